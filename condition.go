@@ -74,7 +74,7 @@ func (g *Group) QuerySerializable(ctx context.Context, request []byte) ([]byte, 
 		return g.queryAnywhere(ctx, request)
 	}
 	// Query would wait for the replica here.
-	return g.queryVoters(ctx, request, &Error{Code: CodeNoLeader, Group: g.id, Detail: "no replica in reach has what this node has shown"})
+	return g.queryVoters(ctx, request, &Error{Code: CodeNoLeader, Group: g.id, Detail: "no reachable replica has caught up with what this node has already served"})
 }
 
 // queryAnywhere is Query for a caller that accepts an old state. If that fails for lack of a majority, any voter answers.

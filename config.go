@@ -184,7 +184,7 @@ func (c Config) Validate() error {
 	var errs birth.Faults
 	d := c.withDefaults()
 	errs.If(c.Dir == "", "no data directory: set Dir")
-	errs.If(c.NodeID > wire.MaxNodeID, "node id %d: 1 to 2^63-1", c.NodeID)
+	errs.If(c.NodeID > wire.MaxNodeID, "node id %d: must be 1 to 2^63-1", c.NodeID)
 	err := pki.ValidateCluster(d.Cluster)
 	errs.If(err != nil, "%v", err)
 	errs.If(!catalog.ValidVersion(c.Version), "version %q: up to 64 visible ASCII characters", c.Version)
@@ -194,8 +194,8 @@ func (c Config) Validate() error {
 	errs.If(c.NewMachine == nil && c.OpenMachine == nil, "no state machines: set NewMachine")
 	errs.If(c.NewMachine != nil && c.OpenMachine != nil, "set NewMachine or OpenMachine, not both")
 	errs.If(c.MachineWorkers < 0, "%d machine workers: 1 at least", c.MachineWorkers)
-	errs.If(c.Bootstrap && len(c.InitialCluster) > 0, "a cluster is born by bootstrap or by an initial cluster, not both")
-	errs.If(len(c.Join) > 0 && (c.Bootstrap || len(c.InitialCluster) > 0), "a node joins a cluster or is born with one, not both")
+	errs.If(c.Bootstrap && len(c.InitialCluster) > 0, "give either bootstrap or an initial cluster, not both")
+	errs.If(len(c.Join) > 0 && (c.Bootstrap || len(c.InitialCluster) > 0), "a node either joins a cluster or starts a new one, not both")
 	errs.If(c.CADir != "" && (c.TLS != nil || c.TLSDir != "" || c.JoinToken != ""), "with CADir the node issues its own certificate: leave out TLS, TLSDir and JoinToken")
 	for name, k := range c.Kinds {
 		errs.If(name == "" || k.New == nil && c.OpenKind == nil, "kind %q of state machines: it needs a name and New", name)

@@ -96,7 +96,11 @@ func (h *Host) transportEvent(e quictransport.Event) {
 	if e.Err != nil {
 		args = append(args, "error", e.Err)
 	}
-	h.log.Log(context.Background(), level, "peer "+e.Kind.String(), args...)
+	if e.Kind == quictransport.EventSmallBuffer { // it is about this node, and no peer
+		h.log.Log(context.Background(), level, "the UDP receive buffer is too small, which can lower throughput", "addr", e.Addr, "error", e.Err)
+	} else {
+		h.log.Log(context.Background(), level, "peer "+e.Kind.String(), args...)
+	}
 	h.handleRefusal(e)
 	h.noteAnswer(e)
 	if e.Kind == quictransport.EventConnected {

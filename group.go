@@ -100,7 +100,7 @@ func (g *Group) proposeAt(ctx context.Context, to NodeID, data []byte) (Result, 
 			if refusals++; g.host.engine.LeadsAt(ctx, to, g.id) == nil {
 				refusals = 0
 			} else if refusals > 2 {
-				cancel(errors.New("the leader was replaced, and has not told the outcome"))
+				cancel(errors.New("the leader was replaced, and has not reported the outcome"))
 			}
 		}
 	}).Stop()
@@ -280,7 +280,7 @@ func (g *Group) awaitReplica(ctx context.Context) error {
 		if entry, _ := g.host.catalog.View().FindGroup(g.id); !entry.Hosted(g.host.identity.NodeID) {
 			break
 		}
-		if err := g.sleep(ctx, delay, errors.New("the replica here is not made yet")); err != nil {
+		if err := g.sleep(ctx, delay, errors.New("the local replica has not been created yet")); err != nil {
 			return err
 		}
 	}
@@ -322,7 +322,7 @@ func (g *Group) confirmUnknown(ctx context.Context, err error) error {
 	if !g.inCatalog() {
 		return err
 	}
-	return &Error{Code: CodeNoLeader, Group: g.id, Detail: "its replicas are being made or moved: try again"}
+	return &Error{Code: CodeNoLeader, Group: g.id, Detail: "its replicas are being created or moved: try again"}
 }
 
 func (g *Group) inCatalog() bool {

@@ -150,7 +150,7 @@ func (h *Host) awaitInitialMembers() {
 		case <-poll.C:
 		case <-remind.C:
 			h.log.Warn("the first start waits for every node of the initial cluster", "missing", h.neverConnected(),
-				"next", "start them with the same list and authority; "+correctFirstStart+"; to enter a cluster that has run before, join it instead")
+				"next", "start them with the same list and CA; "+correctFirstStart+"; to enter a cluster that has run before, join it instead")
 		case <-h.ctx.Done():
 			return
 		}
@@ -179,10 +179,10 @@ func (h *Host) undoBootstrap(ctx context.Context) error {
 		return nil
 	}
 	if !birth.Untouched(h.store) { // a group with a single voter needs no other initial member
-		h.log.Warn("join is ignored: this directory was born from a list and may hold writes", "next", "to join, use an empty directory")
+		h.log.Warn("join is ignored: this directory was started with an initial cluster and may hold writes", "next", "to join, use an empty directory")
 		return nil
 	}
-	h.log.Warn("this directory never took part in the cluster that it was born for: it starts over and joins")
+	h.log.Warn("this directory never took part in its initial cluster: it starts over and joins")
 	if err := os.Remove(h.catalogPath()); err != nil {
 		return err
 	}
@@ -230,7 +230,9 @@ func (h *Host) joiner() *steward.Joiner {
 	return &steward.Joiner{
 		Node: h.cfg.NodeID, Cluster: h.cfg.Cluster, Generation: birth.NewGeneration(), Addr: cmp.Or(h.cfg.Advertise, h.cfg.Listen),
 		Version: catalog.MarkVersion(h.cfg.Version), Members: h.cfg.Join, Keyspaces: h.cfg.Keyspaces, Conn: h.cfg.Conn, EtcdAddr: h.cfg.EtcdAddr,
-		Tell: func(addr string, err error) { h.log.Warn("not taken in yet", "member", addr, "error", err) },
+		Tell: func(addr string, err error) {
+			h.log.Warn("not admitted to the cluster yet", "member", addr, "error", err)
+		},
 	}
 }
 
@@ -258,7 +260,7 @@ func (h *Host) checkInitialCluster() (err error) {
 	h.addrChange, err = h.bootstrapConfig().Move(view, birth.AuthorityOf(h.tls.Current()), h.store, h.cfg.Dir, h.cfg.Listen)
 	for _, n := range view.Topology.Nodes {
 		if addr := h.addrChange.Addr(n); addr != n.Addr {
-			h.log.Warn("the list gives a node a new address", "member", n.ID, "registered", n.Addr, "listed", addr)
+			h.log.Warn("the initial cluster gives a node a new address", "member", n.ID, "registered", n.Addr, "listed", addr)
 		}
 	}
 	return err
@@ -279,7 +281,8 @@ func (h *Host) checkAddress() {
 	_ = h.meta.CatchUp(ctx) // if it fails, the catalog here is the best information available
 	self, _ = h.catalog.View().Topology.Find(h.identity.NodeID)
 	if h.ctx.Err() == nil && birth.Elsewhere(h.cfg.Listen, h.addrChange.Addr(self)) {
-		h.log.Warn("others dial this node where it does not listen", "listen", h.cfg.Listen, "registered", self.Addr,
-			"next", "listen there; if the network leads from there to here, advertise the registered address; if the nodes have moved, give each the new list as its initial cluster")
+		h.log.Warn("this node does not listen on its registered address", "listen", h.cfg.Listen, "registered", self.Addr,
+			"next", "listen there; if that address is forwarded to this node, advertise the registered address; if the nodes have moved, "+
+				"give each the new list as its initial cluster")
 	}
 }

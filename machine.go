@@ -181,10 +181,12 @@ func (h *Host) warnOfMethods(id GroupID, m StateMachine) {
 	_, durable := m.(Durable)
 	switch {
 	case applied && !durable:
-		h.log.Warn("a state machine has the method Applied but is no flotilla.Durable: each start applies commands to it again", "group", id, "type", fmt.Sprintf("%T", m),
+		h.log.Warn("a state machine has the method Applied but does not implement flotilla.Durable: "+
+			"each start applies commands to it again", "group", id, "type", fmt.Sprintf("%T", m),
 			"next", "if it keeps its state on disk, check the signatures and receivers of Applied, Freeze and Restore")
 	case (freezes || restores) && !snapshotter:
-		h.log.Warn("a state machine has Freeze or Restore but is no flotilla.Snapshotter: its log is never shortened", "group", id, "type", fmt.Sprintf("%T", m),
+		h.log.Warn("a state machine has Freeze or Restore but does not implement flotilla.Snapshotter: "+
+			"its log is never truncated", "group", id, "type", fmt.Sprintf("%T", m),
 			"next", "check the signatures and receivers of both methods")
 	}
 }

@@ -138,7 +138,7 @@ func (m *metadata) ProposeMeta(ctx context.Context, command []byte) ([]byte, err
 		return nil, err
 	}
 	if err := meta.Wait(ctx, result.Index); err != nil {
-		return nil, &wire.Error{Code: wire.CodeUnknownOutcome, Group: wire.MetadataGroup, Cause: err, Detail: "agreed on, but this node has not got so far"}
+		return nil, &wire.Error{Code: wire.CodeUnknownOutcome, Group: wire.MetadataGroup, Cause: err, Detail: "committed, but not yet applied on this node"}
 	}
 	return result.Value, nil
 }

@@ -63,7 +63,7 @@ func (h *Host) watchReadiness() {
 		case time.Since(reminded) >= remindInterval:
 			reminded = time.Now()
 			h.log.Warn("not ready: replicas on this node do not vote yet, or are behind", "groups", len(awaited), "first", awaited[0],
-				"next", "keep the other nodes running; a group needs a leader to take a replica back, and this node needs room for it")
+				"next", "keep the other nodes running; a group needs a leader to take a replica back, and this node needs disk space for it")
 		}
 		if ticks.Sleep(h.ctx, pollInterval) != nil {
 			return
@@ -154,7 +154,7 @@ func (h *Host) whyUnready() string {
 	case health.Disk != nil:
 		return health.Disk.Error()
 	case len(health.Awaited) > 0:
-		why := []string{fmt.Sprintf("the first start waits for nodes %v, which need the same list and authority (%s)", health.Awaited, correctFirstStart)}
+		why := []string{fmt.Sprintf("the first start waits for nodes %v, which need the same list and CA (%s)", health.Awaited, correctFirstStart)}
 		for _, p := range h.transport.Peers() {
 			if slices.Contains(health.Awaited, p.ID) && p.LastError != nil {
 				why = append(why, fmt.Sprintf("node %d: %v", p.ID, p.LastError))

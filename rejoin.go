@@ -40,8 +40,8 @@ func (h *Host) replaceUnreadable(ctx context.Context, why error) error {
 	if !errors.As(why, new(*logstore.CorruptionError)) || !h.catalog.View().Born {
 		return why
 	}
-	h.log.Error("the log cannot be opened: the cluster is asked to take this node in anew", "error", why)
-	late := fmt.Errorf("the other nodes have not taken it in within %v: %w", replaceWait, context.DeadlineExceeded)
+	h.log.Error("the log cannot be opened: this node asks to rejoin the cluster", "error", why)
+	late := fmt.Errorf("the other nodes have not readmitted it within %v: %w", replaceWait, context.DeadlineExceeded)
 	ctx, cancel := context.WithTimeoutCause(ctx, replaceWait, late)
 	defer cancel()
 	if err := h.replaceDisk(ctx); err != nil {

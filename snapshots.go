@@ -67,7 +67,8 @@ const exportTries = 3
 // Errors are *Error or come from w; discard the output then. With CodeNotLeader, Error.Leader is the node to ask next.
 func (g *Group) Export(ctx context.Context, w io.Writer) (snapshotstream.Header, error) {
 	if !g.local() {
-		return snapshotstream.Header{}, &Error{Code: CodeNotLeader, Group: g.id, Leader: g.likelyLeader(), Detail: "no replica lives on this node, which can only guess the leader"}
+		return snapshotstream.Header{}, &Error{Code: CodeNotLeader, Group: g.id, Leader: g.likelyLeader(), Detail: "this node has no " +
+			"replica, and can only guess the leader"}
 	}
 	// Once the barrier is applied here, so is everything acknowledged before the call.
 	if g.id == wire.MetadataGroup && catalogsync.IsBestEffort(ctx) { // without a leader, the newest reachable catalog will do

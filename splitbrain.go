@@ -121,7 +121,7 @@ func (h *Host) stopRefused(e quictransport.Event) {
 		h.fail(why)
 		if err := refusal.Store(h.cfg.Dir); err != nil {
 			h.alertLog.Error("the refusal of this node could not be stored", "error", err,
-				"next", "do not start it again: if no member is in reach then, it serves what the cluster has left behind")
+				"next", "do not start it again: if it then reaches no member, it serves stale data")
 		}
 	})
 }

@@ -118,19 +118,19 @@ func (h stewardHost) newReplicaConfig(g *catalog.Group) (multiraft.GroupConfig, 
 	_, hasLog := h.store.State(g.ID)
 	if !hasLog {
 		if err := h.checker.ResetReplica(g.ID); err != nil {
-			return multiraft.GroupConfig{}, fmt.Errorf("make a replica of group %d: %w", g.ID, err)
+			return multiraft.GroupConfig{}, fmt.Errorf("create a replica of group %d: %w", g.ID, err)
 		}
 	}
 	c := h.groupConfig(g)
 	if !hasLog && c.Applied > 0 {
 		if m, ok := c.Machine.(io.Closer); ok {
 			if err := h.callMachine(g.ID, "Close", m.Close); err != nil {
-				return c, fmt.Errorf("make a replica of group %d: take away what its machine has kept of an earlier one: %w", g.ID, err)
+				return c, fmt.Errorf("create a replica of group %d: remove its machine's state from an earlier replica: %w", g.ID, err)
 			}
 			c = h.groupConfig(g)
 		}
 		if c.Applied > 0 {
-			return c, fmt.Errorf("make a replica of group %d: its machine has kept the state at %d of an earlier one, whose log is gone: remove that, "+
+			return c, fmt.Errorf("create a replica of group %d: its machine has kept the state at %d of an earlier one, whose log is gone: remove that, "+
 				"and have Close remove it when a replica ends", g.ID, c.Applied)
 		}
 	}
@@ -192,10 +192,10 @@ func (h stewardHost) Make(ctx context.Context, i *catalog.Import, state steward.
 		return err
 	}
 	if c.Fault != nil {
-		return &Error{Code: CodeBadRequest, Group: i.ID, Cause: c.Fault, Detail: "its state machine could not be made"}
+		return &Error{Code: CodeBadRequest, Group: i.ID, Cause: c.Fault, Detail: "its state machine could not be created"}
 	}
 	if _, can := c.Machine.(Snapshotter); !can {
-		return &Error{Code: CodeBadRequest, Group: i.ID, Detail: "its state machine takes no state over: implement Snapshotter to import"}
+		return &Error{Code: CodeBadRequest, Group: i.ID, Detail: "its state machine cannot load a state: implement Snapshotter to import"}
 	}
 	s, err := state.Adopt(i.ID)
 	if err == nil {
@@ -205,7 +205,7 @@ func (h stewardHost) Make(ctx context.Context, i *catalog.Import, state steward.
 		err = h.engine.CreateGroup(ctx, c, s.Membership)
 	}
 	if made, _ := h.engine.GroupStatus(i.ID); err == nil && made.Err != nil {
-		err = &Error{Code: CodeBadRequest, Group: i.ID, Cause: made.Err, Detail: "its state machine does not take this state over"}
+		err = &Error{Code: CodeBadRequest, Group: i.ID, Cause: made.Err, Detail: "its state machine rejects this state"}
 	}
 	return err
 }

@@ -154,9 +154,9 @@ func validAccess(s *View) error {
 		case len(g.Access.Revoked) > 0 || len(g.Access.Former) > 0 || len(g.Access.RevokedNames) > 0:
 			return fmt.Errorf("group %d has revocations, which only group 0 has", g.ID)
 		case g.Name == "" || !s.Upgraded:
-			return fmt.Errorf("group %d lets callers in, but is no keyspace of an upgraded cluster", g.ID)
+			return fmt.Errorf("group %d has access rules, but is not a keyspace of an upgraded cluster", g.ID)
 		case !slices.IsSorted(g.Access.Authorities):
-			return fmt.Errorf("group %d: its authorities are out of order", g.ID)
+			return fmt.Errorf("group %d: its CAs are out of order", g.ID)
 		}
 	}
 	return nil

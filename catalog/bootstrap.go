@@ -41,7 +41,7 @@ func (s *View) validate() error {
 		addErr("node id must be 1 to %d", wire.MaxNodeID)
 	}
 	if _, found := s.Topology.Find(id.NodeID); !found {
-		addErr("node %d is not in the topology it is born with", id.NodeID)
+		addErr("node %d is not in the initial topology", id.NodeID)
 	}
 	return errors.Join(append(errs, s.validateShared())...)
 }
@@ -135,7 +135,7 @@ func validGroup(g *Group) error {
 		return err
 	}
 	if !isStableMembership(&g.Origin) || g.Origin.Index != 0 || !isStableMembership(&g.Members) {
-		return fmt.Errorf("group %d: origin or members make no sense", g.ID)
+		return fmt.Errorf("group %d: origin or members are invalid", g.ID)
 	}
 	last := wire.NoNode
 	for _, s := range g.Since {

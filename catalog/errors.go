@@ -15,7 +15,7 @@ var (
 	// ErrBorn says that the catalog is bootstrapped already: the flags of a first start do not apply.
 	ErrBorn = errors.New("data directory already belongs to a cluster: restart without the flags of a first start")
 	// ErrUnborn says that the catalog is not bootstrapped: it has no identity yet.
-	ErrUnborn = errors.New("data directory belongs to no cluster yet: bootstrap or join first")
+	ErrUnborn = errors.New("data directory does not belong to a cluster yet: bootstrap or join first")
 	// ErrNotAdmitted says that a joiner was sent a state that does not know it by this data directory. It asks again.
 	ErrNotAdmitted = errors.New("the cluster's state does not know this data directory: join again")
 	// ErrFenced says that the catalog is halted: an earlier commit failed with unknown outcome. Restart the node to find out.
@@ -95,7 +95,7 @@ func (e *CorruptionError) Error() string {
 	if e.Cause != nil {
 		s += ": " + e.Cause.Error()
 	}
-	return s + "; check the disk; a node whose data was lost starts with an empty directory and joins anew"
+	return s + "; check the disk; a node whose data was lost starts with an empty directory and joins again"
 }
 
 // Unwrap returns the cause.

@@ -110,7 +110,7 @@ func openFile(path string, timeout time.Duration, a access) (db *bbolt.DB, file 
 		}
 		return nil, nil, corrupt
 	case errors.Is(err, bbolterrors.ErrInvalid), errors.Is(err, bbolterrors.ErrChecksum), errors.Is(err, bbolterrors.ErrVersionMismatch):
-		return nil, nil, &CorruptionError{Reason: "it is no bbolt file", Cause: err}
+		return nil, nil, &CorruptionError{Reason: "it is not a bbolt file", Cause: err}
 	}
 	return nil, nil, err
 }
@@ -129,7 +129,7 @@ func guard(f func() error) (err error) {
 		case *assert.Violation:
 			panic(p) // ours, not the file's
 		default:
-			err = &CorruptionError{Reason: fmt.Sprintf("its pages make no sense: %v", p)}
+			err = &CorruptionError{Reason: fmt.Sprintf("its pages are invalid: %v", p)}
 		}
 	}()
 	return f()
@@ -153,7 +153,7 @@ func checkLength(f *os.File) error {
 		return err
 	}
 	if !info.Mode().IsRegular() {
-		return &CorruptionError{Reason: "it is no regular file"}
+		return &CorruptionError{Reason: "it is not a regular file"}
 	}
 	if info.Size() > maxFileBytes {
 		return &CorruptionError{Reason: fmt.Sprintf("it has %d bytes, %d at most", info.Size(), int64(maxFileBytes))}
@@ -180,7 +180,7 @@ func checkLength(f *os.File) error {
 		return err
 	}
 	if needed > maxFileBytes/pageSize || info.Size() < needed*pageSize {
-		return &CorruptionError{Reason: fmt.Sprintf("it has %d bytes, its meta pages speak of %d pages of %d", info.Size(), needed, pageSize)}
+		return &CorruptionError{Reason: fmt.Sprintf("it has %d bytes, but its meta pages declare %d pages of %d", info.Size(), needed, pageSize)}
 	}
 	// bbolt reads through a mapping, where a read that the disk fails would look like a damaged page.
 	_, err = io.Copy(io.Discard, io.NewSectionReader(f, 0, needed*pageSize))

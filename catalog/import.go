@@ -129,7 +129,7 @@ func (s *View) searchImport(id wire.GroupID) (int, bool) {
 
 func validImport(i *Import) error {
 	if i.ID == wire.MetadataGroup || i.ID > wire.MaxNumber || len(i.Kind) > maxKind || !ValidVersion(i.Kind) || i.Node == wire.NoNode || i.Node > wire.MaxNodeID || i.Token == 0 {
-		return fmt.Errorf("import of group %d of kind %q by node %d makes no sense", i.ID, i.Kind, i.Node)
+		return fmt.Errorf("import of group %d of kind %q by node %d is invalid", i.ID, i.Kind, i.Node)
 	}
 	return validName(i.Name, i.Kind)
 }
@@ -146,7 +146,7 @@ func validImports(s *View) error {
 			return err
 		}
 		if _, found := s.searchGroup(i.ID); found || i.ID <= last {
-			return fmt.Errorf("import of group %d after %d, or of a group that there is", i.ID, last)
+			return fmt.Errorf("import of group %d after %d, or of a group that exists", i.ID, last)
 		}
 		last = i.ID
 	}

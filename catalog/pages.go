@@ -108,7 +108,7 @@ func parseFile(whole records, pages RevokedNames) (*View, error) {
 	meta := &s.Groups[wire.MetadataGroup]
 	meta.Access.RevokedNames = pages
 	if err := validClusterAccess(s, meta.Access); err != nil {
-		return nil, &CorruptionError{Key: keyPages, Reason: "it makes no sense", Cause: err}
+		return nil, &CorruptionError{Key: keyPages, Reason: "it is invalid", Cause: err}
 	}
 	return s, nil
 }

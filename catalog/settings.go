@@ -181,9 +181,9 @@ func (s *View) validGroupSettings(g *Group) error {
 	case w.IsZero():
 		return nil
 	case !s.Upgraded || !cluster && g.Name == "":
-		return fmt.Errorf("group %d has wishes, but is neither group 0 nor a keyspace of an upgraded cluster", g.ID)
+		return fmt.Errorf("group %d has settings, but is neither group 0 nor a keyspace of an upgraded cluster", g.ID)
 	case cluster && (w.ReadReplicas > 0 || w.AuditWrites), !cluster && (w.ReplaceAfter > 0 || len(w.Maintenance) > 0 || w.CountOnly):
-		return fmt.Errorf("group %d has a wish that does not apply to it", g.ID)
+		return fmt.Errorf("group %d has a setting that does not apply to it", g.ID)
 	case w.HistorySeconds > 0 && w.HistoryRevisions > 0:
 		return fmt.Errorf("group %d is to be compacted both by age and by revisions", g.ID)
 	case !slices.IsSorted(w.LeaderZones) || slices.ContainsFunc(w.LeaderZones, func(zone string) bool { return CheckZone(zone) != nil }):

@@ -72,7 +72,7 @@ func ReadState(at wire.Index, state io.Reader) (*View, error) {
 		return nil, withPath(err, stateName)
 	}
 	if err := s.validateShared(); err != nil {
-		return nil, withPath(&CorruptionError{Reason: "it makes no sense", Cause: err}, stateName)
+		return nil, withPath(&CorruptionError{Reason: "it is invalid", Cause: err}, stateName)
 	}
 	s.Born, s.Identity, s.Incarnation, s.Applied = false, Identity{}, 0, at
 	return s, nil

@@ -51,7 +51,7 @@ func parseState(r records) (*View, error) {
 	s, err := decodeRecords(r)
 	if err == nil && s.Born {
 		if err := s.validate(); err != nil {
-			return nil, &CorruptionError{Reason: "it makes no sense", Cause: err}
+			return nil, &CorruptionError{Reason: "it is invalid", Cause: err}
 		}
 	}
 	return s, err

@@ -71,7 +71,7 @@ func (c *Client) changeAccess(ctx context.Context, what protocol.KeyspaceOp, nam
 	q := protocol.Request{Kind: protocol.KindKeyspace, Keyspace: protocol.Keyspace{Op: what, Name: name}, Value: value}
 	if len(value) > protocol.MaxPieceBytes {
 		op := operationOf(&q).Action
-		return &Error{Op: op, Key: name, Problem: protocol.Problem{Code: codeBadFile, Class: protocol.ClassUsage, Message: "too many authorities"}}
+		return &Error{Op: op, Key: name, Problem: protocol.Problem{Code: codeBadFile, Class: protocol.ClassUsage, Message: "too many CAs"}}
 	}
 	_, err := c.sendKeyspaceChange(ctx, &q)
 	return err

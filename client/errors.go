@@ -182,7 +182,7 @@ func refused(op string, key []byte, o protocol.Outcome, present protocol.Revisio
 		case ok:
 			e.Message += fmt.Sprintf(", revision %d was expected", expected)
 		}
-		e.Hint = "read the key and decide anew"
+		e.Hint = "read the key again, then retry"
 	case protocol.OutcomeNotFound:
 		e.Code, e.Message = codeNotFound, "no such key"
 	case protocol.OutcomeInvalid:

@@ -63,7 +63,7 @@ func (c *Client) export(ctx context.Context, links exportLinks, g wire.GroupID, 
 			p = newBackoff()
 		}
 		if begun >= exportTries {
-			return noEffectError(op, nil, fmt.Errorf("%d snapshots broke off, the last one: %w", begun, err))
+			return noEffectError(op, nil, fmt.Errorf("%d snapshot transfers were interrupted, the last one: %w", begun, err))
 		}
 		if err := c.awaitRetry(ctx, g, &p, err); err != nil {
 			return noEffectError(op, nil, err)

@@ -150,7 +150,7 @@ func (c *Client) startDial(p *peer) error {
 		return fmt.Errorf("%s: no node of the cluster has this address any more", p.addr)
 	}
 	if time.Now().Before(p.mu.nextDial) {
-		return fmt.Errorf("%s: not tried again yet: %w", p.addr, p.mu.failed)
+		return fmt.Errorf("%s: waiting to reconnect: %w", p.addr, p.mu.failed)
 	}
 	p.mu.dialing = make(chan struct{})
 	if !c.spawn(func() { c.dial(p) }) {

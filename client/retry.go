@@ -13,7 +13,7 @@ import (
 )
 
 // errUnexpected says that a node answered with a reply of another kind than asked for.
-var errUnexpected = errors.New("the node answered something else than asked")
+var errUnexpected = errors.New("the node's response does not match the request")
 
 // quickTries is how many leader hints a request follows without a backoff.
 const quickTries = 2

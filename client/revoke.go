@@ -19,7 +19,7 @@ import (
 // cluster, or of a CA that a keyspace trusts. See Revoke for the errors.
 func (c *Client) RevokeCertificate(ctx context.Context, cert *x509.Certificate) error {
 	if cert.IsCA {
-		return badRevocation(protocol.OpRevoke, errors.New("it is an authority: use `flotilla keyspace distrust`, or replace the cluster's authority"))
+		return badRevocation(protocol.OpRevoke, errors.New("it is a CA: use `flotilla keyspace distrust`, or replace the cluster's CA"))
 	}
 	return c.Revoke(ctx, certauth.RevocationOf(cert))
 }

@@ -57,7 +57,8 @@ func (c *Client) SetKeyspace(ctx context.Context, keyspace, name, value string) 
 func settingText(op, name, value string) (string, error) {
 	text := name + "=" + value
 	if len(text) > protocol.MaxTextBytes || strings.Contains(name, "=") {
-		return "", &Error{Op: op, Problem: protocol.Problem{Code: "bad_request", Class: protocol.ClassUsage, Message: "no setting has such a name or so long a value"}}
+		return "", &Error{Op: op, Problem: protocol.Problem{Code: "bad_request", Class: protocol.ClassUsage, Message: "the setting's name is " +
+			"unknown, or its value is too long"}}
 	}
 	return text, nil
 }

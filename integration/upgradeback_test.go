@@ -180,7 +180,7 @@ func (c *testCluster) finalizeForAnotherLife(t *testing.T) {
 	}
 	if !oldKnowsLevel4(t) {
 		must(t, os.CopyFS(c.Path("ancestor"), fstest.MapFS{markers[0].Name() + "/groups/0/snapshot-0-9-0-1-1": {}}))
-		if out, err := c.Command("backup", "configure", "--to", c.Path("ancestor")); err == nil || !strings.Contains(out+err.Error(), "earlier life") {
+		if out, err := c.Command("backup", "configure", "--to", c.Path("ancestor")); err == nil || !strings.Contains(out+err.Error(), "before a restore") {
 			t.Fatalf("the place of an ancestor: %s, %v", out, err)
 		}
 	}

@@ -105,7 +105,7 @@ func (s storeRepairer) Patch(job repairapi.Job) error {
 		if err != nil {
 			return err
 		} else if left > 0 {
-			return errors.Join(fmt.Errorf("%d nodes are mended, and %d are not", repaired, left), m.base.ReadErr)
+			return errors.Join(fmt.Errorf("%d tree nodes are repaired, and %d are not", repaired, left), m.base.ReadErr)
 		}
 		if _, err := s.pool.RepairHeaders(m.base.path); err != nil {
 			return err
@@ -118,7 +118,7 @@ func (s storeRepairer) Patch(job repairapi.Job) error {
 		if err := machine.replaceFile(m.base.path); err != nil {
 			return err
 		}
-		s.options.Logger.Info("a keyspace's file is whole, and is used again", "group", job.Group, "file", m.base.path, "mended", repaired)
+		s.options.Logger.Info("a keyspace's file is intact, and is used again", "group", job.Group, "file", m.base.path, "mended", repaired)
 		return nil
 	})
 }
@@ -140,7 +140,7 @@ func (m *Machine) replaceFile(path string) error {
 	if err := os.Rename(path, m.path()); err != nil {
 		return err
 	}
-	m.store.setSuspect(m.group, errors.New("it was mended")) // this replaces any suspicion of the earlier file, and has load sync the directory
+	m.store.setSuspect(m.group, errors.New("it was repaired")) // this replaces any suspicion of the earlier file, and has load sync the directory
 	return nil
 }
 
@@ -159,12 +159,12 @@ func (s storeRepairer) Stitch(job repairapi.Job) error {
 		written := make(chan struct{})
 		go func() {
 			defer close(written)
-			w.CloseWithError(s.options.Guard.Do(job.Group, "mending the file", func() error { return m.writeComplete(w) }))
+			w.CloseWithError(s.options.Guard.Do(job.Group, "repairing the file", func() error { return m.writeComplete(w) }))
 		}()
 		err := machine.Restore(flotilla.Index(m.base.applied), r)
 		r.CloseWithError(err)
 		if <-written; err == nil {
-			s.options.Logger.Info("a keyspace's file is built anew from the intact pieces of its replicas", "group", job.Group, "index", m.base.applied)
+			s.options.Logger.Info("a keyspace's file is rebuilt from the intact pieces of its replicas", "group", job.Group, "index", m.base.applied)
 		}
 		return err
 	})

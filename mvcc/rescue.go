@@ -123,7 +123,7 @@ func (m *repairer) writePartial(to io.Writer) (Loss, error) {
 		return Loss{}, err
 	}
 	if m.missing() != missing {
-		return Loss{}, errors.New("the files read differently from one time to the next: copy them to a sound disk")
+		return Loss{}, errors.New("the files read differently from one time to the next: copy them to a healthy disk")
 	}
 	return loss, w.Close()
 }

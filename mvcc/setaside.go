@@ -35,7 +35,7 @@ func parseName(file string) (g flotilla.GroupID, suffix string, ours bool) {
 // SetAside is Close for a replica that is to be rebuilt. Its file becomes one of the Leftovers, even if that is intact.
 func (m *Machine) SetAside() error {
 	if err := m.failure(); err == nil || guard.Aborted(err) { // otherwise it is closed, or the file is suspect already
-		m.store.setSuspect(m.group, errors.New("its replica is made anew"))
+		m.store.setSuspect(m.group, errors.New("its replica is rebuilt"))
 	}
 	return m.Close()
 }
@@ -54,7 +54,7 @@ func (s *Store) setAsideDamaged(g flotilla.GroupID, why error) error {
 	if s.leftovers[g] = true; tree.Incoherent(why) {
 		s.incoherent[g] = true
 	}
-	s.options.Logger.Warn("a keyspace's damaged file is set aside until its replacement is whole", "group", g, "file", to, "error", why)
+	s.options.Logger.Warn("a keyspace's damaged file is set aside until its replacement is complete", "group", g, "file", to, "error", why)
 	return s.syncDir(s.dir)
 }
 

@@ -27,7 +27,7 @@ const (
 )
 
 // maintenanceTask names the maintenance in the report of a panic.
-const maintenanceTask = "the upkeep of the file"
+const maintenanceTask = "the maintenance of the file"
 
 // maintenancePlan has the ticks at which a machine's maintenance tasks are due, or 0.
 type maintenancePlan struct {

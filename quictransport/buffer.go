@@ -21,7 +21,7 @@ func (t *Transport) checkBuffers() {
 	t.receiveBuffer.Store(int64(granted))
 	if granted > 0 && granted < wantBuffer {
 		t.emit(Event{Kind: EventSmallBuffer, Peer: t.cfg.Self, Addr: t.Addr().String(), Err: fmt.Errorf(
-			"the system grants a UDP receive buffer of %d bytes, QUIC wants %d: sysctl -w net.core.rmem_max=%d net.core.wmem_max=%d",
+			"the kernel allows %d bytes, and QUIC wants %d; to raise the limit, run sysctl -w net.core.rmem_max=%d net.core.wmem_max=%d",
 			granted, wantBuffer, wantBuffer, wantBuffer)})
 	}
 }

@@ -178,7 +178,7 @@ func (c *conn) checkHealth(now clock) {
 		return
 	}
 	if since := c.refusedSince.Load(); since != 0 && now.since(clock(since)) > max(refuseTimeout, l.Silence) {
-		c.fail(ReasonStaleEpoch, "frames of an epoch that is over, though told so")
+		c.fail(ReasonStaleEpoch, "it keeps sending frames of a stale epoch")
 		return
 	}
 	c.expireInbound(now, context.DeadlineExceeded)

@@ -60,7 +60,7 @@ func (t *Transport) admitJoiner(qc *quic.Conn, state tls.ConnectionState) *Close
 	case t.closing:
 		return &CloseError{Reason: ReasonShutdown, Text: "node is stopping"}
 	case t.cfg.Join == nil:
-		return &CloseError{Reason: ReasonRefused, Text: "this node takes nobody in"}
+		return &CloseError{Reason: ReasonRefused, Text: "this node does not accept joins"}
 	case len(t.joiners) >= maxJoiners, same >= limit:
 		return &CloseError{Reason: ReasonOverload, Text: "too many nodes are joining"}
 	}

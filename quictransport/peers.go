@@ -244,7 +244,7 @@ func (t *Transport) refuseDuplicate(old, c *conn) string {
 	was, is := old.hello, c.hello
 	switch {
 	case is.Incarnation < was.Incarnation:
-		return fmt.Sprintf("incarnation %d, a connection of incarnation %d stands", is.Incarnation, was.Incarnation)
+		return fmt.Sprintf("incarnation %d, but incarnation %d is connected", is.Incarnation, was.Incarnation)
 	case is.Incarnation == was.Incarnation && is.Boot != was.Boot:
 		return "another process with the same identity is connected: was the data directory copied?"
 	case is.Boot == was.Boot && old.dialed != c.dialed && c.dialed != (t.cfg.Self < c.peer):

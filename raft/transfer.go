@@ -34,7 +34,7 @@ func (c *Core) TransferTo(to wire.NodeID) error {
 	case f == nil || f.Kind() != voter:
 		return c.deny(wire.CodeBadRequest, "leadership goes to voters only")
 	case c.isInactive(f) || f.State() == progress.Snapshot:
-		return c.deny(wire.CodeUnreachable, "the voter was not heard lately, or needs a snapshot")
+		return c.deny(wire.CodeUnreachable, "the voter has not responded recently, or needs a snapshot")
 	}
 	c.lead.transfer = transfer{to: to}
 	c.lead.dirty = true

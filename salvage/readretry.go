@@ -30,5 +30,5 @@ func (j *job) explain(err error) error {
 		return err
 	}
 	j.report.Unreadable = true
-	return fmt.Errorf("unreadable, may pass: %w", err)
+	return fmt.Errorf("unreadable, perhaps temporarily: %w", err)
 }

@@ -24,7 +24,7 @@ func TestFailedReadIsRepeatedAndNamed(t *testing.T) {
 		}
 		cfg.Kept = func(string, wire.ClusterID) ([]salvage.Kept, error) { return []salvage.Kept{k}, nil }
 		report, err := salvage.Save(t.Context(), cfg)
-		named := strings.Contains(strings.Join(report.Notes, "\n"), "unreadable, may pass")
+		named := strings.Contains(strings.Join(report.Notes, "\n"), "unreadable, perhaps temporarily")
 		if (err != nil) != stays || report.Unreadable != stays || named != stays {
 			t.Errorf("the error stays: %v; %v, %+v", stays, err, report)
 		}

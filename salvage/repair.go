@@ -46,7 +46,7 @@ func (j *job) repair(ctx context.Context, k diskState) (_ diskState, err error) 
 	k.Write = func(w io.Writer) error {
 		loss, err := k.Rescue(w, others)
 		if err == nil && !slices.Equal(loss.Notes, k.loss.Notes) { // the caller has accepted only the first
-			return errors.New("the files read differently from one time to the next: copy them to a sound disk")
+			return errors.New("the files read differently from one time to the next: copy them to a healthy disk")
 		}
 		return err
 	}
@@ -62,9 +62,9 @@ func (j *job) startAtRepaired(ctx context.Context, h *history) bool {
 		}
 		switch k, err := j.repair(ctx, k); {
 		case err != nil:
-			j.addNote("group %d: %s cannot be mended: %v", h.group, k.Path, j.explain(err))
+			j.addNote("group %d: %s cannot be repaired: %v", h.group, k.Path, j.explain(err))
 		case len(k.loss.Notes) == 0:
-			j.addNote("group %d: the damage in %s is made up for, and nothing of it is lost", h.group, k.Path)
+			j.addNote("group %d: the damage in %s is repaired, and nothing is lost", h.group, k.Path)
 			j.startAt(h, k)
 			return true
 		case h.partial == nil || k.Index == h.partial.Index && k.loss.Share < h.partial.loss.Share:
@@ -92,7 +92,7 @@ func (j *job) startAtPartial(h *history) bool {
 	for _, key := range k.loss.Keys {
 		j.addNote("group %d: the key %q is gone, unless an entry after %d writes it again", h.group, key, k.Index)
 	}
-	j.addNote("group %d: an entry after %d that depends on what is gone may now end otherwise, and so affect other keys", h.group, k.Index)
+	j.addNote("group %d: an entry after %d that depends on what is gone may now have a different result, and so affect other keys", h.group, k.Index)
 	return true
 }
 

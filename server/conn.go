@@ -215,7 +215,7 @@ func (c *clientConn) dispatch(q *protocol.Request) error {
 		return c.refuse(q.ID, refusal)
 	}
 	if int(c.inFlight.Load()) >= s.limits.inFlight {
-		return c.refuse(q.ID, &wire.Error{Code: wire.CodeOverloaded, Detail: "too many requests under way on this connection"})
+		return c.refuse(q.ID, &wire.Error{Code: wire.CodeOverloaded, Detail: "too many requests in flight on this connection"})
 	}
 	t.cost = min(int64(len(t.payload)), s.limits.requestBytes)
 	if err := c.bytes.Acquire(c.ctx, t.cost); err != nil {
@@ -225,7 +225,7 @@ func (c *clientConn) dispatch(q *protocol.Request) error {
 	if !s.pool.run(t) {
 		c.inFlight.Add(-1)
 		c.bytes.Release(t.cost)
-		return c.refuse(q.ID, &wire.Error{Code: wire.CodeOverloaded, Detail: "too many requests under way on this node"})
+		return c.refuse(q.ID, &wire.Error{Code: wire.CodeOverloaded, Detail: "too many requests in flight on this node"})
 	}
 	return nil
 }

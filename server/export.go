@@ -20,7 +20,7 @@ import (
 func (t *task) export() (protocol.Reply, *wire.Error) {
 	c := t.conn
 	if !c.exporting.CompareAndSwap(false, true) {
-		return protocol.Reply{}, &wire.Error{Code: wire.CodeOverloaded, Group: t.group, Detail: "another snapshot is on its way on this connection"}
+		return protocol.Reply{}, &wire.Error{Code: wire.CodeOverloaded, Group: t.group, Detail: "another snapshot is being sent on this connection"}
 	}
 	defer c.exporting.Store(false)
 	if !c.server.exports.TryAcquire(1) {

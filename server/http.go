@@ -151,11 +151,11 @@ func (s *Server) authorize(w http.ResponseWriter, r *http.Request, token [sha256
 		}
 	case s.cfg.ClientCerts:
 		if r.TLS == nil || len(r.TLS.PeerCertificates) == 0 {
-			return refuse("no client certificate", "show one: curl --cacert ca.crt --cert client.crt --key client.key")
+			return refuse("no client certificate", "present one: curl --cacert ca.crt --cert client.crt --key client.key")
 		}
 	case s.cfg.LocalNames && !plainHost(r.Host):
-		return refuse("without a token only an address or localhost is served, not "+strconv.Quote(r.Host),
-			"ask by address, or start the node with --http-token-file")
+		return refuse("without a token, the host must be an IP address or localhost, not "+strconv.Quote(r.Host),
+			"use the IP address, or start the node with --http-token-file")
 	}
 	return true
 }

@@ -31,7 +31,7 @@ func (s *bodyReservation) try(n int64) bool {
 // wait takes n bytes as soon as they are free.
 func (s *bodyReservation) wait(ctx context.Context, n int64) *wire.Error {
 	if s.gate.Acquire(ctx, n) != nil {
-		return &wire.Error{Code: wire.CodeOverloaded, Detail: "too many large HTTP bodies under way on this node"}
+		return &wire.Error{Code: wire.CodeOverloaded, Detail: "too many large HTTP bodies in flight on this node"}
 	}
 	s.bytes += n
 	return nil
@@ -72,5 +72,5 @@ func bodyError(err error) *wire.Error {
 	case errors.As(err, &large):
 		return checkValue(maxBody + 1)
 	}
-	return &wire.Error{Code: wire.CodeBadRequest, Detail: "body cut short", Cause: err}
+	return &wire.Error{Code: wire.CodeBadRequest, Detail: "truncated body", Cause: err}
 }

@@ -164,7 +164,7 @@ func writeConflict(w http.ResponseWriter, present kv.Revision) {
 	setRevision(w, present, present != 0)
 	writeProblem(w, http.StatusPreconditionFailed, protocol.Problem{
 		Code: "conflict", Class: protocol.ClassPrecondition,
-		Message: fmt.Sprintf("the key's revision is %d", present), Hint: "read the key and decide anew",
+		Message: fmt.Sprintf("the key's revision is %d", present), Hint: "read the key again, then retry",
 	})
 }
 

@@ -24,7 +24,7 @@ func longRunning(op *ops.Op, do func(*task, *chunkWriter) (protocol.Reply, *wire
 	return direct(op, func(_ context.Context, t *task) (protocol.Reply, *wire.Error) {
 		c := t.conn
 		if !c.exporting.CompareAndSwap(false, true) {
-			return protocol.Reply{}, &wire.Error{Code: wire.CodeOverloaded, Detail: "another file is on its way on this connection"}
+			return protocol.Reply{}, &wire.Error{Code: wire.CodeOverloaded, Detail: "another file is being sent on this connection"}
 		}
 		defer c.exporting.Store(false)
 		out, stop := t.startChunks()
@@ -172,7 +172,7 @@ func (u *upload) Read(b []byte) (int, error) {
 		case <-u.ctx.Done():
 			u.err = u.ctx.Err()
 		case <-time.After(uploadTimeout):
-			u.err = &wire.Error{Code: wire.CodeTimeout, Detail: "no more of the file came for a minute"}
+			u.err = &wire.Error{Code: wire.CodeTimeout, Detail: "the upload has stalled for a minute"}
 		}
 	}
 	n := copy(b, u.rest)

@@ -82,5 +82,5 @@ func TestAccessEndsAtTheNativePortAndAtHTTP(t *testing.T) {
 	wantText(t, brief.get("/version"), "expired")
 	f.await(2, protocol.Unavailable, "node_cut_off")
 	admin.node = f.nodes[2].server
-	wantText(t, admin.get("/v1/kv/k?consistency=stale"), "no news")
+	wantText(t, admin.get("/v1/kv/k?consistency=stale"), "no contact")
 }

@@ -41,7 +41,7 @@ var (
 	ErrCanonical = errors.New("not in its shortest form")
 	ErrWhole     = errors.New("checksum of the whole does not match")
 	errID        = errors.New("id is not that of the content")
-	ErrPlace     = errors.New("not what has to stand here")
+	ErrPlace     = errors.New("unexpected content")
 	ErrLength    = errors.New("length out of bounds")
 )
 

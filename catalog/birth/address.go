@@ -20,7 +20,7 @@ func CheckNodes(nodes map[wire.NodeID]string) (errs Faults) {
 	for _, id := range slices.Sorted(maps.Keys(nodes)) {
 		addr := nodes[id]
 		_, _, err := net.SplitHostPort(addr)
-		errs.If(id == wire.NoNode || id > wire.MaxNodeID, "initial cluster: node id %d: 1 to 2^63-1", id)
+		errs.If(id == wire.NoNode || id > wire.MaxNodeID, "initial cluster: node id %d: must be 1 to 2^63-1", id)
 		errs.If(err != nil, "initial cluster: node %d: %q is not HOST:PORT", id, addr)
 		errs.If(seen[addr] != 0, "initial cluster: nodes %d and %d share the address %s", seen[addr], id, addr)
 		seen[addr] = id
@@ -37,9 +37,9 @@ func (p *Plan) CheckSelf(self wire.NodeID, advertise string) error {
 	case !listed:
 		return &ConfigError{Text: fmt.Sprintf("node %d is not in the initial cluster %s", self, ListText(p.Nodes))}
 	case advertise != "" && advertise != addr:
-		return &ConfigError{Text: fmt.Sprintf("the initial cluster has node %d at %s, it advertises %s", self, addr, advertise)}
+		return &ConfigError{Text: fmt.Sprintf("the initial cluster has node %d at %s, but it advertises %s", self, addr, advertise)}
 	case host == "" || ip.IsUnspecified():
-		return &ConfigError{Text: fmt.Sprintf("nobody can dial %s: advertise an address of this machine", addr)}
+		return &ConfigError{Text: fmt.Sprintf("other nodes cannot connect to %s: advertise an address of this machine", addr)}
 	}
 	return nil
 }

@@ -8,8 +8,8 @@ import (
 )
 
 // ErrNotBorn says that the data directory is empty and the configuration neither bootstraps nor joins a cluster.
-var ErrNotBorn = errors.New("the data directory is empty: say how the cluster is born, by an initial cluster or by bootstrap; " +
-	"to enter a cluster that exists, also after a lost disk, join it")
+var ErrNotBorn = errors.New("the data directory is empty: to start a new cluster, bootstrap it or give an initial cluster; to " +
+	"enter an existing one, also after a lost disk, join it")
 
 // ConfigError is one error in a configuration, found without reading the data directory.
 type ConfigError struct{ Text string }
@@ -56,12 +56,12 @@ type UnsafeError struct {
 func (e *UnsafeError) Error() string { return e.What + ": " + e.Next }
 
 // lostNodeAdvice is the advice after a lost disk.
-const lostNodeAdvice = "a node whose data was lost starts with an empty directory and joins anew; the others serve as long as they are a majority"
+const lostNodeAdvice = "a node whose data was lost starts with an empty directory and joins again; the others serve as long as they have a quorum"
 
 // RefusedGeneration says that the cluster knows the node by another data directory.
 func RefusedGeneration(id wire.NodeID) error {
 	return &UnsafeError{
 		What: fmt.Sprintf("the cluster knows node %d by another data directory than this one", id),
-		Next: "start it from its first directory; " + lostNodeAdvice,
+		Next: "start it from its original directory; " + lostNodeAdvice,
 	}
 }

@@ -24,7 +24,7 @@ func CreateLogs(store Logs, self wire.NodeID, groups []catalog.Group) error {
 		if touched(old) {
 			return &UnsafeError{
 				What: fmt.Sprintf("the log of group %d is not empty, but the catalog is", old.Group),
-				Next: "catalog.db was lost: restore it from this very disk, never from an older copy; " + lostNodeAdvice,
+				Next: "catalog.db was lost: restore it from this same disk, never from an older copy; " + lostNodeAdvice,
 			}
 		}
 	}
@@ -72,6 +72,6 @@ func CheckLogs(store Logs, self wire.NodeID) error {
 	}
 	return &UnsafeError{
 		What: fmt.Sprintf("node %d has a catalog but no log", self),
-		Next: "the directory log was lost: restore it from this very disk, never from an older copy; " + lostNodeAdvice,
+		Next: "the directory log was lost: restore it from this same disk, never from an older copy; " + lostNodeAdvice,
 	}
 }

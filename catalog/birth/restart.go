@@ -43,7 +43,7 @@ func (g *Given) Check(view *catalog.View) error {
 	if self.State == catalog.NodeRemoved {
 		return ErrRemoved
 	}
-	const fixed = "it was fixed when the cluster was born: leave it out"
+	const fixed = "it cannot change after the cluster's first start: leave it out"
 	compare(g.Node != wire.NoNode, "node-id", g.Node.String(), view.Identity.NodeID.String(),
 		"this directory belongs to another node: correct the id, or choose another directory")
 	compare(g.Cluster != "", "cluster", g.Cluster, view.Identity.ClusterName,
@@ -77,9 +77,9 @@ func (g *Given) CheckList(view *catalog.View, ca *x509.Certificate, logs Logs) e
 	if maps.Equal(have, plan.Nodes) {
 		return nil
 	}
-	next := "the members of a cluster that has run are not changed by a list: leave it out, or choose another directory for another cluster"
+	next := "the initial cluster cannot change the members after the first start: leave it out, or choose another directory for another cluster"
 	if Untouched(logs) {
-		next = "leave the list away; was the first one wrong: this directory holds no data yet, remove it and start again with the right one"
+		next = "leave out the initial cluster; if the first list was wrong, remove this directory, which has no data yet, and start again with the right list"
 	}
 	return &ContradictionError{Setting: setting, Given: ListText(plan.Nodes), Have: ListText(have), Next: next}
 }

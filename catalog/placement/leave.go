@@ -33,7 +33,7 @@ func (e *QuorumError) Error() string {
 	if n := len(e.Groups) - len(names); n > 0 {
 		more = fmt.Sprintf(" and %d more", n)
 	}
-	return fmt.Sprintf("without node %d too few voters would be alive in groups %s%s: start their other nodes, or wait until they have caught up",
+	return fmt.Sprintf("without node %d there would be no quorum in groups %s%s: start their other nodes, or wait until they have caught up",
 		e.Node, strings.Join(names, ", "), more)
 }
 

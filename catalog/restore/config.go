@@ -54,8 +54,8 @@ type Config struct {
 func (c *Config) Validate() error {
 	var errs birth.Faults
 	errs.If(c.Archive == "", "no archive to restore from")
-	errs.If(c.Dir == "", "no data directory to make")
-	errs.If(len(c.Nodes) == 0, "nobody is in the new cluster: list its nodes and addresses")
+	errs.If(c.Dir == "", "no data directory is given")
+	errs.If(len(c.Nodes) == 0, "the new cluster has no members: list its nodes and addresses")
 	errs.If(c.Epoch > wire.MaxNumber, "epoch %d: up to 2^63-1", c.Epoch)
 	errs.If(c.BumpRevision < 0 || c.BumpRevision > MaxBumpRevision, "revision bump %d: from 0 to %d", c.BumpRevision, int64(MaxBumpRevision))
 	errs.If(c.CADir != "" && (c.TLS != nil || c.TLSDir != ""), "with CADir, leave out TLS and TLSDir")

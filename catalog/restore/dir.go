@@ -36,9 +36,9 @@ var (
 
 var (
 	// ErrInUse says that another process restores to the same directory.
-	ErrInUse = errors.New("another process restores to the same directory")
+	ErrInUse = errors.New("another process is restoring to the same directory")
 	// ErrUnfinished says that a restore was interrupted.
-	ErrUnfinished = errors.New("a restore to this directory was cut off and has to be run again")
+	ErrUnfinished = errors.New("a restore to this directory was interrupted and must be run again")
 )
 
 // NotEmptyError says that the target directory is not empty.

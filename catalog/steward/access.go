@@ -32,7 +32,7 @@ func (a *Admin) KeyspaceAccess(ctx context.Context, name string) (catalog.Access
 // Clients that name no keyspace land in this one only if no other has trusted their CA before. MoveClients changes that.
 func (a *Admin) TrustAuthorities(ctx context.Context, name string, cas ...*x509.Certificate) error {
 	if len(cas) == 0 || len(cas) > catalog.MaxAuthorities {
-		return badRequest("%d authorities: a keyspace trusts 1 to %d", len(cas), catalog.MaxAuthorities)
+		return badRequest("%d CAs were given, but a keyspace can trust 1 to %d", len(cas), catalog.MaxAuthorities)
 	}
 	var added []catalog.Authority
 	for _, c := range cas {
@@ -56,7 +56,7 @@ func (a *Admin) validateCA(c *x509.Certificate) error {
 	case len(c.Raw) > catalog.MaxAuthorityBytes:
 		return badRequest("the certificate of %.100q has %d bytes, %d at most", c.Subject, len(c.Raw), catalog.MaxAuthorityBytes)
 	case slices.ContainsFunc(a.s.cfg.TLS.Current().CAs, sameKey):
-		return badRequest("%.100q is the cluster's own authority, whose certificates keep their roles: use `flotilla cert client --keyspace`", c.Subject)
+		return badRequest("%.100q is the cluster's own CA, whose certificates keep their roles: use `flotilla cert client --keyspace`", c.Subject)
 	}
 	return nil
 }
@@ -65,7 +65,7 @@ func (a *Admin) validateCA(c *x509.Certificate) error {
 // the connections concerned when it learns of it. The call is safe to repeat.
 func (a *Admin) DistrustAuthorities(ctx context.Context, name string, fingerprints ...[32]byte) error {
 	if len(fingerprints) > catalog.MaxAuthorities {
-		return badRequest("%d authorities: a keyspace trusts %d at most", len(fingerprints), catalog.MaxAuthorities)
+		return badRequest("%d CAs: a keyspace trusts %d at most", len(fingerprints), catalog.MaxAuthorities)
 	}
 	return a.changeAccess(ctx, name, func(g *catalog.Group) (catalog.Change, error) {
 		if len(g.Access.Authorities)+len(g.Access.Issuers) == 0 {
@@ -110,9 +110,9 @@ func (a *Admin) changeAccess(ctx context.Context, name string, decide func(*cata
 	case r.Outcome == catalog.RefusedUnknown:
 		return &wire.Error{Code: wire.CodeUnknownGroup, Detail: name, Cause: ErrNoKeyspace}
 	case r.Value == catalog.MaxAuthorities:
-		return badRequest("a keyspace trusts %d authorities at most: distrust some first", catalog.MaxAuthorities)
+		return badRequest("a keyspace trusts %d CAs at most: distrust some first", catalog.MaxAuthorities)
 	case r.Value == catalog.MaxTrustBytes:
-		return badRequest("the authorities of all keyspaces may have %d MiB together: distrust some first", catalog.MaxTrustBytes>>20)
+		return badRequest("the CAs of all keyspaces may have %d MiB together: distrust some first", catalog.MaxTrustBytes>>20)
 	default:
 		return &wire.Error{Code: wire.CodeConflict, Detail: r.Outcome.String()}
 	}

@@ -92,11 +92,12 @@ func (a *Admin) setState(ctx context.Context, id wire.NodeID, state catalog.Node
 			err = &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf("node %d has never started", id)}
 		}
 		if err == nil && n.State == catalog.NodeLeaving && state == catalog.NodeDraining {
-			err = &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf("node %d is being removed, which takes all from it: undo that first if it is to stay", id)}
+			err = &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf("node %d is being removed, which already moves its replicas away: "+
+				"undo the removal first if it is to stay", id)}
 		}
 		others := slices.ContainsFunc(v.Topology.Nodes, func(n catalog.Node) bool { return n.ID != id && n.State == catalog.NodeActive })
 		if err == nil && state == catalog.NodeDraining && !others {
-			err = &wire.Error{Code: wire.CodeUnsafe, Detail: "no other node could take its replicas: let one join first"}
+			err = &wire.Error{Code: wire.CodeUnsafe, Detail: "no other node could take its replicas: add a node first"}
 		}
 		return catalog.SetNodeState{ID: id, State: state, IfVersion: v.Topology.Version}, err
 	})

@@ -58,7 +58,7 @@ func TestRefusedAdministration(t *testing.T) {
 		"drain: it is leaving":        {a.DrainNode(ctx, 3), wire.CodeConflict, "being removed"},
 		"create: no such machine":     {created("nokind"), wire.CodeBadRequest, "no such machine"},
 		"create: no such node":        {created("", 1, 9), wire.CodeConflict, "no node 9"},
-		"delete: the cluster's own":   {a.DeleteGroup(ctx, 0), wire.CodeConflict, "the cluster's own"},
+		"delete: the cluster's own":   {a.DeleteGroup(ctx, 0), wire.CodeConflict, "the cluster's metadata"},
 		"delete: no such group":       {a.DeleteGroup(ctx, 77), wire.CodeConflict, "no such group"},
 		"delete: holds keys":          {a.DeleteGroup(ctx, 1), wire.CodeConflict, "keys are routed"},
 	} {

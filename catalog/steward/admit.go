@@ -64,7 +64,7 @@ func (s *Steward) handleAdmit(ctx context.Context, from wire.NodeID, q *admitReq
 		if syncutil.Sleep(ctx, joinPoll) != nil {
 			return nil, &wire.Error{
 				Code: wire.CodeOverloaded, Cause: context.Cause(ctx),
-				Detail: fmt.Sprintf("node %d is admitted, but is no member of group 0 yet: has that a leader?", q.Node),
+				Detail: fmt.Sprintf("node %d is admitted, but is not a member of group 0 yet: check that group 0 has a leader", q.Node),
 			}
 		}
 	}
@@ -105,7 +105,8 @@ func Admission(view *catalog.View, id wire.NodeID, generation wire.Generation, a
 func Admitted(id wire.NodeID, outcome catalog.Outcome) (bool, error) {
 	switch {
 	case outcome == catalog.RefusedRemoved:
-		return false, &wire.Error{Code: wire.CodeUnsafe, Detail: fmt.Sprintf("node %d was removed from the cluster, and ids do not come back: join under another", id)}
+		return false, &wire.Error{Code: wire.CodeUnsafe, Detail: fmt.Sprintf("node %d was removed from the cluster, "+
+			"and ids cannot be reused: join with a new id", id)}
 	case outcome == catalog.RefusedVersion: // the upgrade has overtaken the admission
 		return false, errNeedsUpgrade
 	case outcome == catalog.RefusedGeneration:
@@ -168,12 +169,12 @@ func Welcome(view *catalog.View, id wire.NodeID, generation wire.Generation, bas
 
 var errNoCA = &wire.Error{
 	Code:   wire.CodeBadRequest,
-	Detail: "this node does not keep the key of the cluster's certificate authority: put ca.key beside ca.crt, or make the joiner a certificate with 'flotilla cert node'",
+	Detail: "this node does not have the key of the cluster's CA: put ca.key beside ca.crt, or issue the new node a certificate with 'flotilla cert node'",
 }
 
 var errNoToken = &wire.Error{
 	Code:   wire.CodeUnsafe,
-	Detail: "the token is not known, spent or out of date (an attempt whose answer was lost has spent it, too): ask for another with 'flotilla member token'",
+	Detail: "the join token is unknown, used or expired (an attempt whose answer was lost also uses it up): get a new one with 'flotilla member token'",
 }
 
 // tokenKnown reports whether a token is in the catalog. It waits briefly, as another member may just have created the token.
@@ -200,7 +201,7 @@ func (s *Steward) certify(ctx context.Context, q *certifyRequest) ([]byte, error
 		return nil, errNoCA
 	}
 	if n, _ := s.cfg.Meta.View().Topology.Find(q.Node); q.Node == wire.NoNode || n.Generation != 0 {
-		return nil, &wire.Error{Code: wire.CodeUnsafe, Detail: fmt.Sprintf("node %d is known already: a token makes new nodes only", q.Node)}
+		return nil, &wire.Error{Code: wire.CodeUnsafe, Detail: fmt.Sprintf("node %d already exists: a join token is only for new nodes", q.Node)}
 	}
 	cert, err := ca.SignNode(q.CSR, s.cfg.Meta.View().Identity.ClusterName, q.Node) // a request that is refused spends nothing
 	if err != nil {

@@ -12,9 +12,9 @@ import (
 )
 
 // makeRoom says how to shorten the list of revocations.
-const makeRoom = "`flotilla cert unrevoke` those whose certificates have ended, or finalize an upgrade that is pending"
+const makeRoom = "`flotilla cert unrevoke` those whose certificates have expired, or finalize an upgrade that is pending"
 
-var errBindingsFull = conflictError("the cluster keeps %d revocations and bindings of CAs at most: %s; `flotilla keyspace suspend` needs no room",
+var errBindingsFull = conflictError("the cluster keeps %d revocations and bindings of CAs at most: %s; `flotilla keyspace suspend` still works",
 	catalog.MaxRevocations, makeRoom)
 
 // MoveClients is TrustAuthorities, and also binds the CAs to this keyspace: their clients that name no keyspace land in this one

@@ -112,7 +112,7 @@ func (s *Steward) newGroup(v *catalog.View, kind string) (catalog.CreateGroup, e
 	c := s.chooser.next(v, conditions, kind)
 	if meta, _ := v.FindGroup(wire.MetadataGroup); len(c.Voters) > 0 && !conditions.Decides(c.Voters) && conditions.Decides(meta.Members.Voters) {
 		return c, &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf(
-			"too few nodes are up and take replicas for a majority of %d voters: start nodes %v, or end a drain", len(c.Voters), conditions.Down)}
+			"too few nodes are available for a quorum of %d voters: start nodes %v, or end a drain", len(c.Voters), conditions.Down)}
 	}
 	return c, nil
 }

@@ -95,7 +95,7 @@ func (o *Observation) plan(d *Decision) {
 	}
 	if d.Weighed = o.Weighed; d.Weighed { // the nodes have reported new load, so rebalance
 		if moves := o.Conditions.Relieve(o.View); len(moves.Commands) > 0 {
-			placeAll("relieve nodes", Relieve{PlaceAll{o.View, moves.Commands}, &moves})
+			placeAll("balance the load", Relieve{PlaceAll{o.View, moves.Commands}, &moves})
 		}
 	}
 }
@@ -121,16 +121,16 @@ func (o *Observation) replicaTasks() (tasks []Task) {
 	}
 	create, destroy := placement.Replicas(scope, o.Self, here)
 	for _, id := range destroy {
-		tasks = append(tasks, groupTask(id, "end the replica here", RemoveReplica{}))
+		tasks = append(tasks, groupTask(id, "remove the local replica", RemoveReplica{}))
 	}
 	for _, c := range placement.Ended(scope, o.Self, here) {
 		c.Generation = o.View.Identity.Generation
 		// An earlier removal may not be durable yet. Removing again waits for it.
-		tasks = append(tasks, groupTask(c.ID, "tell that the replica here has ended", RemoveReplica{}, Propose{c}))
+		tasks = append(tasks, groupTask(c.ID, "report that the local replica is removed", RemoveReplica{}, Propose{c}))
 	}
 	for _, id := range create {
 		g, _ := o.View.FindGroup(id)
-		tasks = append(tasks, groupTask(id, "make a replica here", CreateReplica{&g}))
+		tasks = append(tasks, groupTask(id, "create a local replica", CreateReplica{&g}))
 	}
 	return tasks
 }
@@ -155,7 +155,7 @@ func (o *Observation) repairTasks() (tasks []Task) {
 	}
 	for _, c := range placement.Broken(o.View, o.Self, corrupt) {
 		c.Generation = o.View.Identity.Generation
-		t := groupTask(c.ID, "tell that the replica here is damaged", Propose{c})
+		t := groupTask(c.ID, "report that the local replica is damaged", Propose{c})
 		t.backoff = backoffAfterRefusal
 		t.refusal = func(why catalog.Outcome) error {
 			return &wire.Error{Code: wire.CodeUnsafe, Group: c.ID, Detail: "it stays as it is: " + why.String()}
@@ -171,7 +171,7 @@ func (o *Observation) importTasks() (tasks []Task) {
 		return nil
 	}
 	for _, c := range placement.CalledOff(o.View, o.Self, o.Importing) {
-		tasks = append(tasks, groupTask(c.ID, "take back an import that was cut off", Propose{c}))
+		tasks = append(tasks, groupTask(c.ID, "roll back an interrupted import", Propose{c}))
 	}
 	if o.RunningImports > 0 {
 		// An import stores its snapshot first and its log second, even if the group was deleted meanwhile. Orphans are found by

@@ -160,7 +160,7 @@ func deletable(v *catalog.View, id wire.GroupID) error {
 	_, begun := v.FindImport(id)
 	switch {
 	case id == wire.MetadataGroup:
-		return &wire.Error{Code: wire.CodeConflict, Group: id, Detail: "it is the cluster's own"}
+		return &wire.Error{Code: wire.CodeConflict, Group: id, Detail: "it holds the cluster's metadata"}
 	case !found && !begun:
 		return &wire.Error{Code: wire.CodeConflict, Group: id, Detail: "the cluster has no such group"}
 	case slices.Contains(v.Routing.Shards[:], id):

@@ -28,7 +28,7 @@ func SettingsOf(v *catalog.View, g *catalog.Group) map[string]string {
 func TrySetting(v *catalog.View, g catalog.Group, name, value string) (catalog.Group, error) {
 	s, found := tableOf(&g)[name]
 	if !found {
-		return g, badRequest("%.40q is no setting here", name)
+		return g, badRequest("%.40q is not a setting that applies here", name)
 	}
 	shown := s.show(v, &g)
 	if err := s.set(v, &g, strings.TrimSpace(value)); err != nil || s.show(v, &g) == shown {

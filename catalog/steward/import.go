@@ -155,10 +155,10 @@ func ImportReserved(r catalog.Result, err error) (wire.GroupID, error) {
 // A refusal counts as success if the group exists: an earlier attempt was applied and its answer was lost.
 func ImportEnded(view *catalog.View, id wire.GroupID, r catalog.Result, err error) error {
 	if err != nil {
-		return &wire.Error{Code: wire.CodeUnknownOutcome, Group: id, Cause: err, Detail: "whether the group came to be is not known"}
+		return &wire.Error{Code: wire.CodeUnknownOutcome, Group: id, Cause: err, Detail: "it is not known whether the group was created"}
 	}
 	if g, found := view.FindGroup(id); r.Outcome.Refused() && (!found || g.Deleted) {
-		return &wire.Error{Code: wire.CodeConflict, Group: id, Detail: "it was deleted, or its node, while it was imported"}
+		return &wire.Error{Code: wire.CodeConflict, Group: id, Detail: "it was deleted, or its node was removed, during the import"}
 	}
 	return nil
 }

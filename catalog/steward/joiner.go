@@ -76,7 +76,7 @@ func ReadWelcome(reply []byte, id wire.NodeID, generation wire.Generation) (Star
 		return Start{}, err
 	}
 	if !a.isValid(id) {
-		return Start{}, errors.New("the member's answer makes no sense")
+		return Start{}, errors.New("the member's answer is invalid")
 	}
 	identity := catalog.Identity{ClusterID: a.ClusterID, ClusterName: a.Cluster, NodeID: id, Generation: generation}
 	return Start{Identity: identity, View: &a.View, Base: a.Base}, nil
@@ -153,7 +153,7 @@ func dialable(addr string) error {
 	ip, _ := netip.ParseAddr(host)
 	port, errPort := strconv.ParseUint(text, 10, 16)
 	if err != nil || host == "" || errPort != nil || port == 0 || ip.IsUnspecified() || len(addr) > maxText || !catalog.Visible(addr) {
-		return &wire.Error{Code: wire.CodeBadRequest, Detail: fmt.Sprintf("nobody can dial %q: say HOST:PORT, the address that the node is to advertise", addr)}
+		return &wire.Error{Code: wire.CodeBadRequest, Detail: fmt.Sprintf("other nodes cannot connect to %q: give the HOST:PORT that the node will advertise", addr)}
 	}
 	return nil
 }

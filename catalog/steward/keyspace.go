@@ -54,7 +54,7 @@ func (a *Admin) CreateKeyspace(ctx context.Context, name string) (wire.GroupID, 
 	case r.Outcome == catalog.RefusedName:
 		return 0, nameTaken(name, wire.GroupID(r.Value))
 	case r.Outcome.Refused() && a.s.cfg.Meta.View().RoomForGroups() <= 0:
-		return 0, &wire.Error{Code: wire.CodeConflict, Detail: "the cluster has no room for another group: delete a keyspace first"}
+		return 0, &wire.Error{Code: wire.CodeConflict, Detail: "the cluster has reached its limit of groups: delete a keyspace first"}
 	case r.Outcome.Refused():
 		return 0, &wire.Error{Code: wire.CodeConflict, Detail: r.Outcome.String()}
 	}
@@ -101,7 +101,7 @@ func (a *Admin) FindKeyspace(ctx context.Context, name string) (wire.GroupID, er
 // SetKeyspaceQuota sets the size in bytes beyond which a keyspace refuses to grow.
 func (a *Admin) SetKeyspaceQuota(ctx context.Context, name string, bytes int64) error {
 	if bytes <= 0 {
-		return &wire.Error{Code: wire.CodeBadRequest, Detail: fmt.Sprintf("a quota of %d bytes: 1 at least", bytes)}
+		return &wire.Error{Code: wire.CodeBadRequest, Detail: fmt.Sprintf("a quota of %d bytes is invalid: it must be positive", bytes)}
 	}
 	if err := a.administersKeyspaces(); err != nil {
 		return err

@@ -171,7 +171,7 @@ func (s *Steward) ServeWeighing(_ context.Context, from wire.NodeID, request []b
 		return nil, nil
 	}
 	if !w.measuring.TryLock() {
-		return nil, &wire.Error{Code: wire.CodeStorage, Detail: "the last look at the disk has not ended"}
+		return nil, &wire.Error{Code: wire.CodeStorage, Detail: "the last disk check has not finished"}
 	}
 	defer w.measuring.Unlock()
 	work := s.takeWork()

@@ -252,7 +252,7 @@ func (s *Steward) prepareSwap(ctx context.Context, id wire.GroupID, name string)
 			if g.Deleted || stalled || placement.Placed(v, &g) {
 				return nil
 			}
-			return &wire.Error{Code: wire.CodeNoLeader, Group: id, Detail: "too few nodes have got the restored keyspace"}
+			return &wire.Error{Code: wire.CodeNoLeader, Group: id, Detail: "too few nodes have received the restored keyspace"}
 		})
 	}
 	if err != nil {
@@ -267,7 +267,7 @@ func (s *Steward) swap(ctx context.Context, id, old wire.GroupID, name string) (
 	r, err := s.proposeUntilDone(ctx, catalog.Swap{ID: id, Old: old, Name: name, OldName: oldName, Until: time.Now().Add(replacedTTL).Unix()})
 	switch {
 	case err != nil:
-		return "", &wire.Error{Code: wire.CodeUnknownOutcome, Group: id, Cause: err, Detail: "whether the keyspace was replaced is not known"}
+		return "", &wire.Error{Code: wire.CodeUnknownOutcome, Group: id, Cause: err, Detail: "it is not known whether the keyspace was replaced"}
 	case r.Outcome.Refused():
 		return "", &wire.Error{Code: wire.CodeConflict, Detail: "nothing was replaced, because the keyspaces have changed meanwhile: " + r.Outcome.String()}
 	case old == 0:

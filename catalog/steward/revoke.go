@@ -21,7 +21,7 @@ import (
 // cluster, or of a CA that a keyspace trusts. See Revoke for the errors.
 func (a *Admin) RevokeCertificate(ctx context.Context, c *x509.Certificate) error {
 	if c.IsCA {
-		return badRequest("%.100q is an authority: use `flotilla keyspace distrust`, or replace the cluster's authority", c.Subject)
+		return badRequest("%.100q is a CA: use `flotilla keyspace distrust`, or replace the cluster's CA", c.Subject)
 	}
 	return a.Revoke(ctx, certauth.RevocationOf(c))
 }
@@ -75,7 +75,7 @@ func revocationRefusal(r catalog.Result) error {
 		return errBindingsFull
 	}
 	return conflictError("the revocations of keyspaces take all of their %d MiB: revoke the certificates by file or serial, "+
-		"or `flotilla cert unrevoke` names whose certificates have ended", r.Value>>20)
+		"or `flotilla cert unrevoke` names whose certificates have expired", r.Value>>20)
 }
 
 // checkSpareRevocations keeps routine work from taking the last places in the list of revocations.
@@ -95,7 +95,7 @@ func checkRoomForPastTenant(v *catalog.View, name string) error {
 	}
 	if f := v.Usage(time.Now()).RevokedNames; f.Used >= f.Limit {
 		return conflictError("the revocations of keyspaces take %d MiB, and the rest is kept for `flotilla cert revoke`: "+
-			"`flotilla cert unrevoke` names whose certificates have ended", f.Limit>>20)
+			"`flotilla cert unrevoke` names whose certificates have expired", f.Limit>>20)
 	}
 	return nil
 }

@@ -37,7 +37,7 @@ func (a *Admin) SetIssuers(ctx context.Context, name string, issuers []catalog.I
 		}
 	}
 	if len(issuers) > catalog.MaxAuthorities {
-		return badRequest("%d authorities of other clusters: a keyspace has %d at most", len(issuers), catalog.MaxAuthorities)
+		return badRequest("%d CAs of other clusters: a keyspace has %d at most", len(issuers), catalog.MaxAuthorities)
 	}
 	return a.changeAccess(ctx, name, func(g *catalog.Group) (catalog.Change, error) {
 		return catalog.SetIssuers{ID: g.ID, Issuers: issuers}, nil

@@ -202,7 +202,7 @@ func (s *Steward) validateRaise(c catalog.Change, to catalog.Level) error {
 		return &wire.Error{Code: wire.CodeNotApplied, Detail: fmt.Sprintf("nodes %v run a version that does not know upgrade level %d", old, to)}
 	}
 	if r, _ := tryOn(v, c); r.Outcome != catalog.Done {
-		return &wire.Error{Code: wire.CodeNotApplied, Detail: "the nodes have changed since the rise of the upgrade level was decided"}
+		return &wire.Error{Code: wire.CodeNotApplied, Detail: "the nodes have changed while the upgrade was being finalized"}
 	}
 	return nil
 }

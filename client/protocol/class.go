@@ -80,9 +80,9 @@ var codeKinds = map[wire.Code]struct {
 	wire.CodeUnreachable:    {"unreachable", ClassUnavailable, "check endpoints and network, then try again"},
 	wire.CodeNotApplied:     {"not_applied", ClassUnavailable, "the leader changed: try again"},
 	wire.CodeStorage:        {"storage", ClassUnavailable, "the node's disk refuses writes: see its log"},
-	wire.CodeBadRequest:     {"bad_request", ClassUsage, "docs/reference/http.md lists paths and parameters, and limits.md the limits"},
+	wire.CodeBadRequest:     {"bad_request", ClassUsage, "docs/reference/node.md lists paths and parameters, and limits.md the limits"},
 	wire.CodeTimeout:        {"timeout", ClassUnavailable, "try again, with a longer timeout"},
-	wire.CodeConflict:       {"conflict", ClassPrecondition, "the cluster's present state rules this out: see flotilla status"},
+	wire.CodeConflict:       {"conflict", ClassPrecondition, "the cluster's current state does not allow this: see flotilla status"},
 	wire.CodeUnsafe:         {"unsafe", ClassFenced, "this request changed nothing; the message names the risk or a safe way"},
 	wire.CodeForbidden:      {"forbidden", ClassAuth, "use a certificate with another role: flotilla cert client --help"},
 }

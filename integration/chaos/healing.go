@@ -169,8 +169,8 @@ var dataLossLine = regexp.MustCompile(`contradicts what it stored|the log cannot
 // divergenceLine finds the lines with which a node reports that logs or hashes differ, be it in one round only.
 var divergenceLine = regexp.MustCompile(`replicas have diverged|replicas of a group differ|differs from a majority`)
 
-// caughtPanic is in the line with which a node reports a panic that it has survived.
-const caughtPanic = "a bug has made work fail"
+// caughtPanic finds the line with which a node reports a panic that it has survived. Released versions use the second wording.
+var caughtPanic = regexp.MustCompile(`recovered from a panic|a bug has made work fail`)
 
 // searchLog judges what n has logged since the last search. A node repairs a divergence or a loss within seconds, so status may
 // never show it.
@@ -197,7 +197,7 @@ func (r *run) searchLog(n *cluster.Node) error {
 		case divergenceLine.MatchString(line):
 			r.board.Reject(judgeDiverged, "%v logged: %s", n, line)
 			return errRejected
-		case strings.Contains(line, caughtPanic):
+		case caughtPanic.MatchString(line):
 			r.board.Reject(judgePanics, "%v logged: %s", n, line)
 			return errRejected
 		case dataLossLine.MatchString(line) && !r.exits.isDamaged(n):

@@ -24,7 +24,7 @@ func TestANodeWhoseCatalogIsOutOfServiceStopsServing(t *testing.T) {
 		time.Sleep(time.Minute)
 		w := httptest.NewRecorder()
 		s.Handler().ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/v1/kv/k?consistency=stale", nil))
-		if !strings.Contains(w.Body.String(), "no news of the cluster") {
+		if !strings.Contains(w.Body.String(), "no contact with the cluster") {
 			t.Errorf("got %d %s", w.Code, w.Body)
 		}
 	})

@@ -108,12 +108,12 @@ func TestWrongFirstList(t *testing.T) {
 		}
 		return contradiction.Next
 	}
-	if text := next(moved(c.addrs)); !strings.Contains(text, "holds no data yet") || !strings.Contains(text, "remove it") {
+	if text := next(moved(c.addrs)); !strings.Contains(text, "has no data yet") || !strings.Contains(text, "remove this directory") {
 		t.Errorf("before anything has happened: %s", text)
 	}
 	c.openAll()
 	c.closeAll()
-	if text := next(without(c.addrs, 3)); strings.Contains(text, "remove it") || strings.Contains(text, "holds no data") {
+	if text := next(without(c.addrs, 3)); strings.Contains(text, "remove this directory") || strings.Contains(text, "has no data") {
 		t.Errorf("after the cluster was up: %s", text)
 	}
 }
@@ -123,7 +123,7 @@ func TestDialledElsewhere(t *testing.T) {
 	c := newCluster(t, 1)
 	log := &strings.Builder{}
 	c.change = func(cfg *flotilla.Config) { cfg.Logger = slog.New(slog.NewTextHandler(log, nil)) }
-	const reported = "others dial this node where it does not listen"
+	const reported = "this node does not listen on its registered address"
 	c.openAll()
 	c.close(1)
 	if strings.Contains(log.String(), reported) {
@@ -463,7 +463,7 @@ func TestMovedWhileDown(t *testing.T) {
 			c.open(3)
 			time.Sleep(5 * time.Second)
 			c.close(3)
-			return strings.Contains(log.String(), "where it does not listen")
+			return strings.Contains(log.String(), "does not listen on its registered address")
 		}
 		if warns() {
 			t.Error("a warning at the registered address")

@@ -185,7 +185,7 @@ func TestNodesThatWereRemovedTogetherStayOut(t *testing.T) {
 		c.open(4)
 		c.open(5)
 		c.wantNoWrites(4, 5)
-		c.wantOutForGood("has said so", 4, 5)
+		c.wantOutForGood("as reported by", 4, 5)
 	})
 }
 

@@ -171,7 +171,7 @@ func (a *attempt) recheck(ctx context.Context) error {
 		return err
 	}
 	if !hasFence(alarms, a.id) {
-		return errors.New("somebody has disarmed the source's alarm")
+		return errors.New("the source's alarm was disarmed during the switch")
 	}
 	if err := a.checkAlarms(alarms, a.oldEtcd); err != nil {
 		return err

@@ -88,7 +88,7 @@ func (m *Manager) follow(ctx context.Context, name string, o Options, mayPassOn 
 	imported, err := m.awaitCopy(ctx, name, empty.Group)
 	if problem, ok := errors.AsType[*Problem](err); ok && (problem.Kind == QuotaFull || problem.Kind == Credentials) {
 		if m.host.Admin().DeleteGroup(ctx, empty.Group) == nil { // waiting would not help
-			return none, conflictf("no keyspace was made: %v", problem)
+			return none, conflictf("no keyspace was created: %v", problem)
 		}
 	}
 	if err != nil {
@@ -167,7 +167,7 @@ func (m *Manager) refuseCycle(ctx context.Context, name string, clusterID uint64
 		}
 		l, _, err := m.node.ReadLink(ctx, g.ID)
 		if err == nil && l.Follows() {
-			return conflictf("the source is keyspace %s, which is a follower itself, and links form no chain or cycle: follow its source, or switch it first", g.Name)
+			return conflictf("the source is keyspace %s, which is a follower itself, and followers cannot be chained: follow its source, or switch it first", g.Name)
 		}
 		return err
 	}

@@ -84,7 +84,7 @@ func (c *comparer) compareWithSnapshot(ctx context.Context, revision int64) (sam
 		return false, err
 	}
 	if same {
-		c.notef("the source's hash is another, as it is for good after a restore with --bump-revision; "+
+		c.notef("the source's hash differs, as it always does after a restore with --bump-revision; "+
 			"a snapshot shows that the revisions %d to %d are equal", after+1, revision)
 	}
 	return same, nil

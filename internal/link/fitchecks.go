@@ -87,7 +87,7 @@ func (r *runner) describeUse(ctx context.Context, limits keyspaces.RequestLimits
 	case len(limits.Excess(largest)) == 0:
 		return "no write that is still in the history was that large"
 	}
-	return fmt.Sprintf("its clients make use of that: the largest value has %d bytes with its key, and one transaction has put up to %d keys and %d bytes",
+	return fmt.Sprintf("its clients rely on that: the largest value has %d bytes with its key, and one transaction has put up to %d keys and %d bytes",
 		largest.PairBytes, largest.RevisionPuts, largest.RevisionBytes)
 }
 

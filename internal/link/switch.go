@@ -81,7 +81,7 @@ var switchService = newLeaderService[switchRequest, SwitchResult]("link.switch")
 func (m *Manager) Switch(ctx context.Context, id flotilla.GroupID, o SwitchOptions) (SwitchResult, error) {
 	if o.Bump < 0 || o.Bump > maxBump || o.Bump > 0 && !o.SourceLost {
 		return SwitchResult{}, &wire.Error{Code: wire.CodeBadRequest, Group: id, Detail: fmt.Sprintf(
-			"a revision bump goes with --source-lost, and is from 0 to %d", int64(maxBump))}
+			"a revision bump needs --source-lost, and must be from 0 to %d", int64(maxBump))}
 	}
 	o.Quiet = max(cmp.Or(o.Quiet, DefaultQuiet), 0)
 	result, err := switchService.call(ctx, m, id, switchRequest(o))

@@ -74,7 +74,7 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 	}
 	n := &Node{recorder: recorder, log: cmp.Or(cfg.Host.Logger, slog.New(slog.DiscardHandler)), etcdCert: cfg.Etcd.Certificate, logStalled: cfg.LogStalled}
 	if n.checksOff = cfg.ChecksOff; len(n.checksOff) > 0 {
-		n.log.Warn("checks for damage are off, so it may go unnoticed until no sound replica is left", "flags", n.checksOff)
+		n.log.Warn("corruption checks are off, so damage may go unnoticed until no intact replica is left", "flags", n.checksOff)
 	}
 	if cfg.HTTPListener != nil {
 		n.HTTPAddr = cfg.HTTPListener.Addr().String()

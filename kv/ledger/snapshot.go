@@ -134,7 +134,7 @@ func (l *Ledger) bringIn(next head, r *bufio.Reader) (uint64, error) {
 		left -= uint64(len(items) / stateItemSize)
 	}
 	if _, err := r.ReadByte(); err == nil {
-		return 0, errors.New("the state goes on behind its end")
+		return 0, errors.New("the state has trailing bytes")
 	} else if !errors.Is(err, io.EOF) {
 		return 0, err
 	}

@@ -70,7 +70,7 @@ func position(r state.Record) []byte {
 func readPosition(b []byte) (state.Record, error) {
 	deleted := len(b) == positionBytes+1 && b[positionBytes] == 't'
 	if len(b) != positionBytes && !deleted || b[8] != '_' {
-		return state.Record{}, faultf("the file is damaged: %.20x is no revision", b)
+		return state.Record{}, faultf("the file is damaged: %.20x is not a revision", b)
 	}
 	return state.Record{Revision: int64(binary.BigEndian.Uint64(b)), Sub: int64(binary.BigEndian.Uint64(b[9:])), Deleted: deleted}, nil
 }

@@ -142,19 +142,19 @@ func TestABadFileIsNamed(t *testing.T) {
 		want string
 	}{
 		{nil, "empty"},
-		{[]byte("x"), "no snapshot"},
+		{[]byte("x"), "not a snapshot"},
 		{[]byte("FLTA...."), "keyspace restore --from"},
-		{file[:100], "cut short"},
-		{file[:3*4096], "cut short"},
-		{file[:len(file)-1], "cut short"},
-		{zipped(file)[:300], "cut short"},
+		{file[:100], "truncated"},
+		{file[:3*4096], "truncated"},
+		{file[:len(file)-1], "truncated"},
+		{zipped(file)[:300], "truncated"},
 		{flipped(zipped(file), len(zipped(file))-6), "gzip file is damaged"},
-		{slices.Concat(file, []byte("\n")), "no checksum"},
+		{slices.Concat(file, []byte("\n")), "not a checksum"},
 		{flipped(file, 20_000), "does not match"},
 		{flipped(db, 4096+40), "second page"},
 		{flipped(db, 5*4096), "page 5"},
 		{databaseOf(t, 4096, contents{"meta": nil}), "not etcd's"},
-		{databaseOf(t, 4096, contents{"meta": nil, "key": {"k": {1}}}), "no revision"},
+		{databaseOf(t, 4096, contents{"meta": nil, "key": {"k": {1}}}), "not a revision"},
 		{databaseOf(t, 4096, contents{"meta": {versionKey: []byte("3.10.0")}, "key": nil}), "3.10.0"},
 	} {
 		_, _, err := convert(t, c.file, 0)

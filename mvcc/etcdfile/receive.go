@@ -76,7 +76,7 @@ func (c *tempDatabase) receive(r io.Reader, dir string) error {
 	var corrupt flate.CorruptInputError
 	switch {
 	case errors.Is(err, io.ErrUnexpectedEOF):
-		return Fault("the gzip file is cut short")
+		return Fault("the gzip file is truncated")
 	case errors.Is(err, gzip.ErrChecksum), errors.Is(err, gzip.ErrHeader), errors.As(err, &corrupt):
 		return faultf("the gzip file is damaged: %v", err)
 	}
@@ -127,7 +127,7 @@ func (c *tempDatabase) measure(start []byte) error {
 	}
 	second, err := boltfile.ReadMeta(r, m.PageSize)
 	if err == io.EOF {
-		return faultf("the file is cut short: it has %d bytes", len(start))
+		return faultf("the file is truncated: it has %d bytes", len(start))
 	}
 	if err != nil || second.PageSize != m.PageSize || max(m.Pages, second.Pages) > maxPages {
 		return Fault("the file is damaged in its second page")
@@ -146,7 +146,7 @@ func describeFormat(start []byte) error {
 			return Fault("the file is " + f.what)
 		}
 	}
-	return Fault("the file is no snapshot of etcd, or its first page is damaged")
+	return Fault("the file is not a snapshot of etcd, or its first page is damaged")
 }
 
 // checkEnd validates a file by its length and by tail, the bytes after its last whole sector.
@@ -154,9 +154,9 @@ func (c *tempDatabase) checkEnd(length int64, tail, sum []byte) error {
 	c.hasChecksum = len(tail) > 0
 	switch {
 	case length < c.size, c.hasChecksum && length < c.size+sha256.Size:
-		return faultf("the file is cut short: it has %d of %d bytes", length, c.size+sha256.Size)
+		return faultf("the file is truncated: it has %d of %d bytes", length, c.size+sha256.Size)
 	case c.hasChecksum && len(tail) != sha256.Size, length > c.size+maxSlack:
-		return faultf("the file is damaged: the %d bytes after its database are no checksum", length-c.size)
+		return faultf("the file is damaged: the %d bytes after its database are not a checksum", length-c.size)
 	case c.hasChecksum && !bytes.Equal(tail, sum):
 		return Fault("the file is damaged: its SHA-256 checksum does not match")
 	}

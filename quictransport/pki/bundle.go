@@ -59,7 +59,7 @@ func (b *Bundle) Replace(dir string) error {
 	earlier, _ := readCertificates(filepath.Join(dir, certFile)) // one that is missing or damaged may be replaced
 	for _, c := range earlier {
 		if name, _, err := RightsOf(c); err == nil && name != b.Name {
-			return &Error{Fault: FaultExists, Path: filepath.Join(dir, certFile), Detail: "it is that of " + name.String()}
+			return &Error{Fault: FaultExists, Path: filepath.Join(dir, certFile), Detail: "it belongs to " + name.String()}
 		}
 	}
 	path := filepath.Join(dir, CAFile)
@@ -69,7 +69,7 @@ func (b *Bundle) Replace(dir string) error {
 	case err != nil:
 		return err
 	case !slices.ContainsFunc(trusted, b.trustedBy):
-		return withDamage(&Error{Fault: FaultExists, Path: path, Detail: "another authority than the one that signs"}, path)
+		return withDamage(&Error{Fault: FaultExists, Path: path, Detail: "a CA other than the signing one"}, path)
 	}
 	return b.write(dir)
 }

@@ -74,7 +74,7 @@ func LoadCA(dir string) (*Authority, error) {
 // checkCA fails if nobody would accept what c signs now.
 func checkCA(c *x509.Certificate, path string) error {
 	if c.Version >= 3 && !c.IsCA || c.KeyUsage != 0 && c.KeyUsage&x509.KeyUsageCertSign == 0 {
-		return &Error{Fault: FaultWrongRole, Path: path, Detail: "it may not sign certificates", next: "an authority needs CA:TRUE and keyCertSign"}
+		return &Error{Fault: FaultWrongRole, Path: path, Detail: "it may not sign certificates", next: "a CA needs CA:TRUE and keyCertSign"}
 	}
 	err := checkTime(c, path)
 	if e, ok := errors.AsType[*Error](err); ok && e.Fault == FaultExpired {

@@ -11,7 +11,7 @@ import (
 // WarnBefore is how long before their end credentials are warned of. A monthly renewal that works never comes so close.
 const WarnBefore = 30 * 24 * time.Hour
 
-const renewCA = "make a new authority with `flotilla cert init`, add it to every ca.crt, issue new certificates, send SIGHUP"
+const renewCA = "make a new CA with `flotilla cert init`, add it to every ca.crt, issue new certificates, send SIGHUP"
 
 // Expiry is when a set of credentials expires.
 type Expiry struct {
@@ -44,7 +44,7 @@ func (e Expiry) Warning(now time.Time) string {
 	}
 	what, verb := "the certificate of "+e.Holder.holder(), "expires"
 	if e.Authority {
-		what = "the authority that signed " + what
+		what = "the CA that signed " + what
 	}
 	if now.After(e.At) {
 		verb = "expired"
@@ -77,7 +77,7 @@ func chainError(err error, path string) *Error {
 	case ok && invalid.Reason == x509.Expired:
 		e.Fault = FaultExpired
 		if invalid.Cert.IsCA {
-			e.Detail, e.next = "that of the signing authority", renewCA
+			e.Detail, e.next = "that of the signing CA", renewCA
 		}
 		if time.Now().Before(invalid.Cert.NotBefore) {
 			e.Fault, e.next = FaultNotYetValid, ""

@@ -49,7 +49,7 @@ func TestExpiredCAIsNamed(t *testing.T) {
 	b := must(newCA(t).IssueNode("alpha", 7, nil, NodeValidity))
 	c := must(b.Credentials())
 	c.CAs[0].NotAfter = time.Now().Add(-time.Minute)
-	if got := c.Expiry().Warning(time.Now()); !strings.HasPrefix(got, "the authority that signed the certificate of node 7 expired") {
+	if got := c.Expiry().Warning(time.Now()); !strings.HasPrefix(got, "the CA that signed the certificate of node 7 expired") {
 		t.Errorf("warning %q", got)
 	}
 	_, err := newCredentials(c.Name, b.chain(), b.key, c.CAs, origin{cert: "node.crt"})

@@ -53,7 +53,7 @@ func CheckAuthority(c *x509.Certificate) error {
 	case e.Fault == FaultExpired:
 		return fmt.Errorf("the certificate of %q expired %s", c.Subject, e.Detail)
 	}
-	return fmt.Errorf("the certificate of %q is no authority's: use that of its issuer, %q", c.Subject, c.Issuer)
+	return fmt.Errorf("the certificate of %q is not a CA certificate: use that of its issuer, %q", c.Subject, c.Issuer)
 }
 
 // VerifyClient checks that a client's chain leads to ca, which is a CA of another cluster. Unlike package x509, it accepts the key usage

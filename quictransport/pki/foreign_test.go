@@ -33,7 +33,7 @@ func TestCAFilesInCommonFormats(t *testing.T) {
 		"only an old one":   {string(encodeCertificates(old)), "expired on"},
 		"only a leaf":       {leaf, `use that of its issuer, "CN=flotilla CA a"`},
 		"only a key":        {string(key), "holds \"PRIVATE KEY\""},
-		"cut short":         {one + two[:100], "damaged or cut short"},
+		"cut short":         {one + two[:100], "damaged or truncated"},
 		"empty":             {"", "the file is empty"},
 	} {
 		found, skipped, err := ParseAuthorities([]byte(x.file))

@@ -45,7 +45,7 @@ type JoinToken struct {
 func NewJoinToken(c *Credentials) (*JoinToken, error) {
 	issuer := c.issuer()
 	if issuer == nil {
-		return nil, errors.New("make join token: the authority of this node's certificate is not among those it trusts")
+		return nil, errors.New("make join token: the CA of this node's certificate is not among those it trusts")
 	}
 	t := &JoinToken{secret: make([]byte, secretBytes), caHash: sha256.Sum256(issuer.Raw)}
 	_, _ = rand.Read(t.secret) // never fails
@@ -98,7 +98,7 @@ func (t *JoinToken) TLS(cluster string) *tls.Config {
 	conf.VerifyConnection = func(cs tls.ConnectionState) error {
 		i := slices.IndexFunc(cs.PeerCertificates, t.Names)
 		if i < 1 {
-			return &Error{Fault: FaultUnknownCA, Detail: "the member does not show the authority that the join token names"}
+			return &Error{Fault: FaultUnknownCA, Detail: "the member does not present the CA that the join token names"}
 		}
 		trusted := &Credentials{pool: x509.NewCertPool(), Name: Name{Cluster: cluster}}
 		trusted.pool.AddCert(cs.PeerCertificates[i])
@@ -180,7 +180,7 @@ func (q *Request) WriteDir(dir string, t *JoinToken, certificate, caPEM []byte) 
 		return errors.Join(fmt.Errorf("the certificate for %s that came back is not the one asked for", q.Name), err)
 	}
 	if !t.Names(ca) {
-		return &Error{Fault: FaultUnknownCA, Detail: "the certificate that came back is signed by another authority than the join token names"}
+		return &Error{Fault: FaultUnknownCA, Detail: "the certificate that came back is not signed by the CA that the join token names"}
 	}
 	b := Bundle{Name: q.Name, Certificate: leaf, CAs: []*x509.Certificate{ca}, key: q.key}
 	return b.WriteNew(dir)

@@ -33,7 +33,7 @@ func pemBlocks(data []byte) (blocks []*pem.Block, damage error) {
 	)
 	skipOpen := func() {
 		if first != 0 && damage == nil {
-			damage = fmt.Errorf("the PEM block at line %d is damaged or cut short", first)
+			damage = fmt.Errorf("the PEM block at line %d is damaged or truncated", first)
 		}
 	}
 	for i, line := range strings.Split(toLines.Replace(toASCII.Replace(string(data))), "\n") {
@@ -84,7 +84,7 @@ func notFound(wanted string, data []byte, blocks []*pem.Block) error {
 	case len(data) == 0:
 		found = ": the file is empty"
 	case strings.HasPrefix(string(data), "LS0tLS1CRUdJ"): // "-----BEGI"
-		found = ": the file is encoded once more, decode it with `base64 -d`"
+		found = ": the file is base64-encoded, decode it with `base64 -d`"
 	case data[0] == 0x30 && strings.ContainsRune(string(data), 0x02): // an ASN.1 sequence with an integer
 		found = ": the file looks like DER or PKCS #12, convert it with openssl"
 	}
@@ -129,7 +129,7 @@ func parseKey(data []byte) (crypto.Signer, error) {
 			return signer, nil
 		}
 		if strings.HasSuffix(block.Type, keyBlock) {
-			return nil, fmt.Errorf("the %.40q is no RSA, Ed25519 or NIST-curve key in PKCS #8, PKCS #1 or SEC 1", block.Type)
+			return nil, fmt.Errorf("the %.40q is not an RSA, Ed25519 or NIST-curve key in PKCS #8, PKCS #1 or SEC 1", block.Type)
 		}
 	}
 	return nil, cmp.Or(damage, notFound("private key", data, blocks))

@@ -132,7 +132,7 @@ func TestIntermediateCA(t *testing.T) {
 			t.Errorf("a chain saved root first is shown as %v: %v", name, err)
 		}
 		time.Sleep(2 * time.Hour)
-		if _, err := LoadNode(dir, "alpha", 1); !errors.Is(err, &Error{Fault: FaultExpired}) || !strings.Contains(err.Error(), "signing authority") {
+		if _, err := LoadNode(dir, "alpha", 1); !errors.Is(err, &Error{Fault: FaultExpired}) || !strings.Contains(err.Error(), "signing CA") {
 			t.Errorf("after the root's end: %v", err)
 		}
 	})

@@ -84,7 +84,7 @@ func TestNewCertificateReplacesNothing(t *testing.T) {
 	}
 	outsider := t.TempDir()
 	check(t, os.WriteFile(filepath.Join(outsider, CAFile), other.PEM(), 0o600))
-	if err := issue(ca, 1).WriteNew(outsider); err == nil || !strings.Contains(err.Error(), "another authority") {
+	if err := issue(ca, 1).WriteNew(outsider); err == nil || !strings.Contains(err.Error(), "a CA other than") {
 		t.Errorf("into a directory that trusts another CA: %v", err)
 	}
 	if ca.Cluster() != "alpha" {

@@ -172,7 +172,7 @@ func RightsOf(cert *x509.Certificate) (Name, Rights, error) {
 // PeerRights returns the rights of the other side of an established connection. With an error it returns no rights.
 func PeerRights(cs tls.ConnectionState) (Rights, error) {
 	if len(cs.PeerCertificates) == 0 {
-		return Rights{}, &Error{Fault: FaultName, Detail: "no certificate shown"}
+		return Rights{}, &Error{Fault: FaultName, Detail: "no certificate was presented"}
 	}
 	_, r, err := RightsOf(cs.PeerCertificates[0])
 	return r, err

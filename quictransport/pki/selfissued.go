@@ -23,12 +23,12 @@ func EnsureCA(dir, cluster string) error {
 	}
 	parent := filepath.Dir(dir)
 	if err := os.MkdirAll(parent, 0o700); err != nil {
-		return fmt.Errorf("make authority: %w", err)
+		return fmt.Errorf("make CA: %w", err)
 	}
 	// The directory gets its name when it is complete. Of several such renames only the first succeeds.
 	staged, err := os.MkdirTemp(parent, filepath.Base(dir)+".new-")
 	if err != nil {
-		return fmt.Errorf("make authority: %w", err)
+		return fmt.Errorf("make CA: %w", err)
 	}
 	defer os.RemoveAll(staged)
 	if err := ca.WriteDir(staged); err != nil {
@@ -36,7 +36,7 @@ func EnsureCA(dir, cluster string) error {
 	}
 	if err := os.Rename(staged, dir); err != nil {
 		if _, missing := os.Lstat(dir); missing != nil {
-			return fmt.Errorf("make authority: %w", err)
+			return fmt.Errorf("make CA: %w", err)
 		}
 	}
 	return fileutil.SyncDir(parent)
@@ -52,7 +52,7 @@ func SelfIssued(caDir, cluster string, id wire.NodeID, hosts ...string) (*Source
 	s := &Source{reload: func() (*Credentials, error) {
 		ca, err := LoadCA(caDir)
 		if e, ok := errors.AsType[*Error](err); ok && e.Fault == FaultMissing {
-			e.next = "a founder makes this directory if it does not exist, and so does `flotilla cert init`; on other machines, copy it from there"
+			e.next = "the first node creates this directory if it does not exist, and so does `flotilla cert init`; on other machines, copy it from there"
 		}
 		if err != nil {
 			return nil, err

@@ -121,7 +121,7 @@ func (c *Credentials) verifyRights(cs tls.ConnectionState, usage x509.ExtKeyUsag
 
 func (c *Credentials) verifyChain(chain []*x509.Certificate, usage x509.ExtKeyUsage) ([][]*x509.Certificate, error) {
 	if len(chain) == 0 {
-		return nil, errors.New("no certificate shown")
+		return nil, errors.New("no certificate was presented")
 	}
 	opts := x509.VerifyOptions{
 		Roots:         c.pool,
@@ -138,7 +138,7 @@ func (c *Credentials) verifyChain(chain []*x509.Certificate, usage x509.ExtKeyUs
 // PeerName returns the identity of the other side of an established connection. It fails for a restricted certificate.
 func PeerName(cs tls.ConnectionState) (Name, error) {
 	if len(cs.PeerCertificates) == 0 {
-		return Name{}, &Error{Fault: FaultName, Detail: "no certificate shown"}
+		return Name{}, &Error{Fault: FaultName, Detail: "no certificate was presented"}
 	}
 	return NameOf(cs.PeerCertificates[0])
 }

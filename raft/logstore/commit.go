@@ -185,7 +185,7 @@ func (s *Store) commit(batch []wire.LogUpdate) error {
 
 // halt makes the store refuse every later commit, because the disk may now differ from what the index says.
 func (s *Store) halt(cause error) error {
-	err := fmt.Errorf("%w: %w; restart the node once the disk is sound", wire.ErrFenced, cause)
+	err := fmt.Errorf("%w: %w; restart the node once the disk is healthy", wire.ErrFenced, cause)
 	s.halted.Store(&err)
 	s.opts.Events(Fenced{Err: err})
 	return err

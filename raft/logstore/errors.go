@@ -42,11 +42,11 @@ func (e *CorruptionError) Error() string {
 	}
 	switch len(e.Groups) {
 	case 0:
-		b.WriteString("; every group may be concerned")
+		b.WriteString("; every group may be affected")
 	default:
 		fmt.Fprintf(&b, "; groups %v", e.Groups)
 	}
-	b.WriteString("; rebuild the groups concerned from their peers")
+	b.WriteString("; rebuild the affected groups from their peers")
 	return b.String()
 }
 

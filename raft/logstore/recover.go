@@ -35,7 +35,7 @@ func (r *replay) replayDir(dir string) (last uint32, err error) {
 		}
 	}
 	if last == math.MaxUint32 {
-		return 0, &FormatError{File: segmentName(last), Detail: "edition numbers are used up"}
+		return 0, &FormatError{File: segmentName(last), Detail: "segment numbers are used up"}
 	}
 	slices.Sort(nums)
 	for _, num := range nums {

@@ -211,7 +211,7 @@ func (r *replay) align(seg *segment, m *marker, records stateValues) {
 		} else if !oldest && r.trusted(id) && !agrees(g, &rec) {
 			r.suspect(id, &CorruptionError{
 				File: seg.path, Key: fmt.Sprintf("s/%d", id),
-				Detail: "the state differs from what the editions before came to",
+				Detail: "the state differs from the result of the earlier segments",
 			})
 		}
 		g.reconcile(&rec, r.counts)

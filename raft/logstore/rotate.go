@@ -88,7 +88,7 @@ func (h *housekeeper) collect(s *Store) error {
 	h.pending = false
 	h.prepared = o.next
 	if o.err != nil {
-		s.opts.Events(HousekeepingFailed{What: "prepare the next edition", Err: o.err})
+		s.opts.Events(HousekeepingFailed{What: "prepare the next log segment", Err: o.err})
 	}
 	return o.err
 }
@@ -251,6 +251,6 @@ func (s *Store) unlink(unneeded []*segment, sources []*source) {
 		}
 	}
 	if err := errors.Join(errs...); err != nil { // the next start removes them
-		s.opts.Events(HousekeepingFailed{What: "remove old editions", Err: err})
+		s.opts.Events(HousekeepingFailed{What: "remove old log segments", Err: err})
 	}
 }

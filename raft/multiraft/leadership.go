@@ -73,7 +73,7 @@ func (w *worker) bumpEpoch(g *group, term wire.Term) {
 func (g *group) tickDeposed() {
 	if g.deposedTicks++; int(g.deposedTicks) > 2*g.e.cfg.electionTicks() || !g.localCondition().Serves() {
 		g.deposedTicks = 0
-		g.pending.drop(g.errorf(wire.CodeUnknownOutcome, "leadership was lost and no new leader has told the outcome"))
+		g.pending.drop(g.errorf(wire.CodeUnknownOutcome, "leadership was lost and no new leader has reported the outcome"))
 	}
 }
 
@@ -113,7 +113,7 @@ type tenure struct {
 	age     int  // ticks since it expired
 }
 
-var errLeaderGone = errors.New("the leader was lost or replaced, and has not told the outcome")
+var errLeaderGone = errors.New("the leader was lost or replaced, and has not reported the outcome")
 
 // context returns a context that ends with t or with the engine.
 func (t *tenure) context() context.Context {

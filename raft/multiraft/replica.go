@@ -94,7 +94,7 @@ func (e *Engine) enqueueTask(id wire.GroupID, refused func(error), do task) {
 }
 
 func busyError(id wire.GroupID) *wire.Error {
-	return &wire.Error{Code: wire.CodeOverloaded, Group: id, Detail: "its replica here is being made or ended"}
+	return &wire.Error{Code: wire.CodeOverloaded, Group: id, Detail: "its replica here is being created or removed"}
 }
 
 // RemoveGroup removes this node's replica of a group. It closes the machine, durably drops the log, then drops the snapshots. It
@@ -120,7 +120,7 @@ func (e *Engine) removeGroup(id wire.GroupID, onDone func(error)) {
 	e.log.closing.Delete(id)
 	e.stats.groups.Add(-1)
 	g.changed()
-	gone := g.errorf(wire.CodeUnknownGroup, "the replica on node %d was ended", e.cfg.Self)
+	gone := g.errorf(wire.CodeUnknownGroup, "the replica on node %d was removed", e.cfg.Self)
 	if !g.fault.CompareAndSwap(nil, gone) {
 		e.stats.quarantined.Add(^uint64(0)) // it was out of service, and is no longer counted
 	}

@@ -232,7 +232,7 @@ func (b *pendingQueue) advanceToSnapshot(g *group, index wire.Index, term wire.T
 		if p.index > index && p.term >= term {
 			return
 		}
-		why := g.errorf(wire.CodeUnknownOutcome, "a snapshot took the place of the log in which it would be found")
+		why := g.errorf(wire.CodeUnknownOutcome, "a snapshot has replaced the log entries that would show its outcome")
 		if p.index > index {
 			why = g.errorf(wire.CodeNotApplied, "another leader's entry took its place")
 		}

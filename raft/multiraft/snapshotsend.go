@@ -14,7 +14,7 @@ import (
 var errNotAwaited = errors.New("the snapshot is not awaited any more")
 
 // errStalled cancels a transfer that made no progress for too long; a new one replaces it.
-var errStalled = errors.New("nothing was heard of it for too long: another transfer goes on")
+var errStalled = errors.New("it made no progress for too long: another transfer takes its place")
 
 // snapshotSend is one transfer to a follower. It lasts until the follower accepts entries again, and holds back compaction until
 // then.

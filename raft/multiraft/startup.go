@@ -125,7 +125,7 @@ func (e *Engine) checkLogContinues(cfg *GroupConfig, r *restored) error {
 	case r.applied+1 < r.state.First && !restores:
 		return errNoRestore
 	case r.applied+1 < r.state.First:
-		why = fmt.Sprintf("the log begins after %d, the state machine has applied %d, and no snapshot is here that reaches from there to here",
+		why = fmt.Sprintf("the log begins after %d, the state machine has applied %d, and no local snapshot covers the gap",
 			r.state.First-1, r.applied)
 		if cfg.Referable && len(r.state.Membership.Members()) > 1 {
 			kind = ErrNoState

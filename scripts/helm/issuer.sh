@@ -30,7 +30,7 @@ sign() {
 } >sign.log 2>&1
 
 step "certificates from another issuer, settings, and the objects for monitoring"
-says 'has no Certificates of cert-manager' helm install flotilla deploy/helm/flotilla --set certificates.issuerRef.name=ours
+says 'does not have cert-manager.s Certificate resource' helm install flotilla deploy/helm/flotilla --set certificates.issuerRef.name=ours
 helm uninstall flotilla
 accept cert-manager.io Certificate
 accept monitoring.coreos.com PodMonitor

@@ -182,7 +182,7 @@ func (a *assembly) stateOf(ctx context.Context, id wire.GroupID) (s *State, err 
 	})
 	switch name := k.chain.base.Name; {
 	case errors.Is(err, errClock):
-		a.truncated = append(a.truncated, fmt.Errorf("keyspace %s has revision %d, which may be that of another moment: %w", name, s.Revision, err))
+		a.truncated = append(a.truncated, fmt.Errorf("keyspace %s has revision %d, which may be that of another point in time: %w", name, s.Revision, err))
 		return s, nil
 	case err != nil && s != nil:
 		a.truncated = append(a.truncated, fmt.Errorf("keyspace %s ends early, with revision %d of %s: %w", name, s.Revision, formatTime(s.Time.UnixMilli()), err))

@@ -116,7 +116,7 @@ func (s *Shipper) audit(ctx context.Context, t *target) error {
 		list = append(list, r)
 	}
 	if slices.Sort(incomplete); s.audits.setIncomplete(incomplete) {
-		s.log.Warn("the bucket has lost objects, which are shipped again; earlier moments may be gone", "of", abbreviateNames(incomplete))
+		s.log.Warn("the bucket has lost objects, which are uploaded again; earlier points in time may no longer be restorable", "of", abbreviateNames(incomplete))
 	}
 	for some := range slices.Chunk(list, perAudit) {
 		s.sendAuditResults(ctx, auditMessage{Series: t.settings.Series, Results: some})

@@ -54,11 +54,11 @@ func (s *Shipper) open(b catalog.Backup) (t *target, err error) {
 	if incarnation, ok := parseID(b.Life); ok {
 		t.cluster = incarnation
 	} else if b.Life != "" {
-		return nil, fmt.Errorf("%.64q is not the id of a life", b.Life)
+		return nil, fmt.Errorf("%.64q is not the id of a backup history (see `flotilla backup lives`)", b.Life)
 	}
 	if len(b.Recipients) > 0 {
 		if t.recipients, err = age.ParseRecipients(strings.NewReader(strings.Join(b.Recipients, "\n"))); err != nil {
-			return nil, errors.New("a key to encrypt to is no public key of age, which begins with age1") // it might be a private one
+			return nil, errors.New("an encryption key is not an age public key, which begins with age1") // it might be a private one
 		}
 		if _, err := age.Encrypt(io.Discard, t.recipients...); err != nil {
 			return nil, fmt.Errorf("the keys to encrypt to: %w", err)
@@ -111,7 +111,7 @@ func (s *Shipper) Configure(ctx context.Context, b catalog.Backup) error {
 		return s.host.Admin().SetBackup(ctx, b)
 	}
 	if err := s.probeNodes(ctx, t, was); err != nil {
-		return &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf("the backup is as it was: %v", err)}
+		return &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf("the backup settings were not changed: %v", err)}
 	}
 	if b.Series == was.Series {
 		defer s.sendAuditResults(ctx, auditMessage{Series: b.Series, Wanted: true})
@@ -161,7 +161,7 @@ func (s *Shipper) probeNodes(ctx context.Context, t *target, was catalog.Backup)
 		if e, ok := errors.AsType[*wire.Error](err); ok && e.Code == wire.CodeConflict {
 			err = errors.New(e.Detail)
 		} else if ok && e.Code == wire.CodeUnreachable {
-			err = errors.New("it is out of reach, or its program has no continuous backup: upgrade it if it runs 0.2")
+			err = errors.New("it is unreachable, or its program has no continuous backup: upgrade it if it runs 0.2")
 		}
 		if err != nil {
 			return fmt.Errorf("node %d cannot use %s: %w", node, t.settings.To, err)

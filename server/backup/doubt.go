@@ -17,7 +17,7 @@ import (
 const lookAhead = 10 * 60 * 1000
 
 // errClock says that a wrong clock keeps the times of the backup from showing which state a moment had.
-var errClock = fmt.Errorf("%w for certain", ErrNoMoment)
+var errClock = fmt.Errorf("%w with certainty", ErrNoMoment)
 
 // checkTimes returns errClock if s, to which the chain c of l has led at the time at, may not be the state of that time. times has
 // the commands of that replay.
@@ -156,7 +156,7 @@ func (p *plan) checkSnapshotTimes(snapshots map[wire.GroupID][]piece) {
 			if id == wire.MetadataGroup {
 				what = "the list of keyspaces"
 			}
-			p.addFault(id, fmt.Errorf("%w: %s may be that of another moment: %v", errClock, what, f))
+			p.addFault(id, fmt.Errorf("%w: %s may be that of another point in time: %v", errClock, what, f))
 		}
 	}
 }

@@ -41,7 +41,7 @@ func (r *Reader) replayWithFallback(ctx context.Context, l *keyspaceHistory, tar
 		}
 		s.Latest = !stopped && target.afterGap == nil && c.end.To >= target.end.To
 		for _, f := range d.faults {
-			s.Avoided = append(s.Avoided, fmt.Sprintf("keyspace %s is whole without an object that cannot be used: %v", target.base.Name, f))
+			s.Avoided = append(s.Avoided, fmt.Sprintf("keyspace %s is complete without an object that cannot be used: %v", target.base.Name, f))
 		}
 		if m.Time.IsZero() {
 			return s, nil

@@ -12,7 +12,7 @@ import (
 )
 
 // errGarbled says that bytes had a wrong checksum once, and the right one when they were fetched again. The reading begins again.
-var errGarbled = errors.New("it was garbled on the way")
+var errGarbled = errors.New("it was corrupted in transit")
 
 // pieceID tells pieces apart. offset is that of a section, or -1 for a whole object.
 type pieceID struct {

@@ -57,7 +57,7 @@ func (s *Shipper) chooseFolder(ctx context.Context, t *target) error {
 	case err != nil || !has && !idInUse:
 		return err
 	case !s.mayBeginIncarnation():
-		return fmt.Errorf("%s has a backup under this cluster's id, which may be that of an earlier life: %s", t.settings.To, newIncarnationAdvice)
+		return fmt.Errorf("%s has a backup under this cluster's id, which may be from before a restore or a recovery: %s", t.settings.To, newIncarnationAdvice)
 	}
 	s.moveTo(t, newIncarnationID())
 	return nil
@@ -147,7 +147,7 @@ func (s *Shipper) beginIncarnation(ctx context.Context, t target, next wire.Clus
 	if err := s.host.Admin().SetBackup(ctx, t.settings); err != nil {
 		return err
 	}
-	s.log.Warn("the backup goes on as a new life, and the earlier one stays as it is", "life", t.settings.Life)
+	s.log.Warn("the backup starts a new history, and keeps the earlier one", "life", t.settings.Life)
 	_, err := s.register(ctx, &t) // otherwise registerFirst does it
 	if r := s.host.View().Recovery(); err == nil && r.Epoch != 0 {
 		err = t.bucket.Put(ctx, fmt.Sprint(recoveriesFolder(left), leftPrefix, uint64(r.Epoch)), strings.NewReader(formatTime(time.Now().UnixMilli())))

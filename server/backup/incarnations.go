@@ -195,7 +195,7 @@ func chooseIncarnation(ctx context.Context, b bucket.Bucket, s Source) (foundInc
 	if len(fitting) == 1 {
 		return slices.Collect(maps.Values(fitting))[0], nil
 	}
-	offered, problem := fitting, "several clusters, or several lives of one"
+	offered, problem := fitting, "several clusters, or several histories of one"
 	if len(fitting) == 0 {
 		offered, problem = all, "no such cluster or life"
 	}
@@ -224,7 +224,7 @@ func latestOf(ctx context.Context, b bucket.Bucket, incarnations []Life) (id wir
 	for i, last := range slices.Backward(incarnations) {
 		id, _ = parseID(last.ID)
 		if has, err := hasHistory(ctx, b, id); err != nil {
-			return id, false, fmt.Errorf("list the life %s: %w", id, err)
+			return id, false, fmt.Errorf("list life %s: %w", id, err)
 		} else if has {
 			return id, !slices.ContainsFunc(incarnations[:i], func(l Life) bool { return l.Cluster != last.Cluster && l.Last.After(last.Began) }), nil
 		}

@@ -117,7 +117,7 @@ type Moment struct {
 }
 
 // ErrNoMoment says that the backup does not have a keyspace, or not at the moment that was asked for.
-var ErrNoMoment = errors.New("the backup does not have that")
+var ErrNoMoment = errors.New("not found in the backup")
 
 func timeAt(ms int64) time.Time { return time.UnixMilli(ms).UTC() }
 
@@ -126,7 +126,8 @@ func formatTime(ms int64) string { return timeAt(ms).Format("2006-01-02T15:04:05
 
 // gapError says that what was asked for lies after the end of c, and before something later.
 func (c *chain) gapError() error {
-	return fmt.Errorf("%w: nothing leads from revision %d at %s to the object %s of %s; objects are missing, or the backup began anew, or the bucket was out of reach for too long",
+	return fmt.Errorf("%w: nothing leads from revision %d at %s to the object %s of %s; objects are missing, or the backup was restarted, "+
+		"or the bucket was unreachable for too long",
 		ErrNoMoment, c.end.Revision, formatTime(c.end.Last), c.afterGap.object.Key, formatTime(c.afterGap.First))
 }
 
@@ -135,7 +136,7 @@ func chooseChain(histories []*keyspaceHistory, m Moment) (chain, error) {
 	for at, l := range slices.Backward(histories) {
 		bases := l.ofKind(kindBase)
 		if len(bases) == 0 && m == (Moment{}) && len(l.ofKind(kindChanges)) > 0 {
-			return chain{}, fmt.Errorf("%w: the base that %s follows is missing", ErrNoMoment, l.ofKind(kindChanges)[0].object.Key)
+			return chain{}, fmt.Errorf("%w: the base snapshot that %s follows is missing", ErrNoMoment, l.ofKind(kindChanges)[0].object.Key)
 		}
 		for i, base := range slices.Backward(bases) {
 			if m.precedes(base) {
@@ -158,7 +159,8 @@ func chooseChain(histories []*keyspaceHistory, m Moment) (chain, error) {
 			break // an earlier history may have had the revision
 		}
 		if l.lacksBaseFor(m) && !slices.ContainsFunc(histories[:at], m.isListedFor) {
-			return chain{}, fmt.Errorf("%w: the base for that moment has expired, is missing, or was not made yet; it has %s", ErrNoMoment, describeSpans([]*keyspaceHistory{l}))
+			return chain{}, fmt.Errorf("%w: the base snapshot for that time has expired, is missing, "+
+				"or was not taken yet; it has %s", ErrNoMoment, describeSpans([]*keyspaceHistory{l}))
 		}
 	}
 	return chain{}, fmt.Errorf("%w: it has %s", ErrNoMoment, describeSpans(histories))

@@ -234,7 +234,7 @@ func (b *batch) addPack(ctx context.Context, t *target, o bucket.Object) error {
 	createdAt, _ := packTime(o.Key)
 	old := time.Since(time.UnixMilli(createdAt)) > t.keep()
 	if len(bad) > 0 && !old { // an old one is sorted, because its intact sections may be bases that are still needed
-		err = fmt.Errorf("%w: a section has another checksum", ErrDamaged)
+		err = fmt.Errorf("%w: a section fails its checksum", ErrDamaged)
 	}
 	if errors.Is(err, ErrDamaged) || errors.Is(err, ErrForeign) {
 		b.log("a pack of the backup cannot be read", "object", o.Key, "error", err)

@@ -213,7 +213,7 @@ func readIndex(cluster wire.ClusterID, size int64, read func(offset, length int6
 	case ending != magic && ending[:4] == magic[:4]:
 		return nil, fmt.Errorf("%w, or is of format %d, which needs a later version of flotilla", ErrDamaged, ending[4])
 	case ending != magic || length == 0 || length > min(size-int64(trailerBytes), maxIndexBytes):
-		return nil, fmt.Errorf("%w, or is cut short, or is no object of a backup", ErrDamaged)
+		return nil, fmt.Errorf("%w, or is truncated, or is not a backup object", ErrDamaged)
 	}
 	start, body := size-int64(trailerBytes)-length, tail[:len(tail)-trailerBytes]
 	if length <= int64(len(body)) {
@@ -223,10 +223,10 @@ func readIndex(cluster wire.ClusterID, size int64, read func(offset, length int6
 	}
 	var x index
 	if sha256.Sum256(body) != [32]byte(trailer) || codec.Unmarshal(body, &x) != nil {
-		return nil, fmt.Errorf("%w: its index has another checksum", ErrDamaged)
+		return nil, fmt.Errorf("%w: its index fails its checksum", ErrDamaged)
 	}
 	if x.Cluster != cluster {
-		return nil, fmt.Errorf("%w: it is of the cluster %s", ErrForeign, x.Cluster)
+		return nil, fmt.Errorf("%w: it belongs to cluster %s", ErrForeign, x.Cluster)
 	}
 	sections, offset := make([]locatedSection, len(x.Sections)), int64(0)
 	for i, s := range x.Sections {
@@ -283,7 +283,7 @@ func decodeSection(s section, stored io.Reader, identities []age.Identity, use f
 		return source.err
 	}
 	if !bytes.Equal(sum.Sum(nil), s.Sum[:]) {
-		return fmt.Errorf("%w: a section has another checksum", ErrDamaged)
+		return fmt.Errorf("%w: a section fails its checksum", ErrDamaged)
 	}
 	return err
 }

@@ -164,7 +164,8 @@ func (s *Shipper) addKeyspace(p *pack, t *target, d dueKeyspace) error {
 		}
 		if logged, ok := s.gaps[at.Group]; !ok || logged != at.Index {
 			s.gaps[at.Group] = at.Index
-			s.log.Warn("the log has lost commands before they were shipped: the backup goes on from a new base", "keyspace", at.Name, "after_revision", at.Revision)
+			s.log.Warn("the log has lost commands before they were backed up: "+
+				"the backup continues from a new base snapshot", "keyspace", at.Name, "after_revision", at.Revision)
 		}
 		return s.addBase(p, t, d, at, true)
 	}

@@ -179,7 +179,7 @@ func (p *plan) byName(histories []*keyspaceHistory) map[string][]*keyspaceHistor
 		case !p.existedByMoment(l):
 		case isLater(e, p.catalog.View):
 			p.later = append(p.later, l)
-			p.addWarning(e.Group, "keyspace %s was made or restored after the catalog was last saved: restore it by itself into the new cluster", e.Name)
+			p.addWarning(e.Group, "keyspace %s was created or restored after the catalog was last saved: restore it by itself into the new cluster", e.Name)
 		case earlier && isDeleted(p.catalog.View, e.Group) && p.mayHaveExisted(l):
 			p.addWarning(0, "keyspace %s (group %d) was deleted before %s: if it is wanted, restore it by itself", e.Name, e.Group, formatTime(p.catalog.saved))
 		}
@@ -214,7 +214,7 @@ func (p *plan) mayHaveExisted(l *keyspaceHistory) bool {
 // were created afterwards.
 func (p *plan) findKeyspace(id wire.GroupID, name string, histories []*keyspaceHistory, shipped wire.Index) {
 	if len(histories) > 0 && !slices.ContainsFunc(histories, p.existedByMoment) {
-		p.addWarning(id, "keyspace %s is left out: its backup begins after that moment", name)
+		p.addWarning(id, "keyspace %s is left out: its backup begins after that time", name)
 		return
 	}
 	c, err := p.chainOf(histories)
@@ -223,7 +223,7 @@ func (p *plan) findKeyspace(id wire.GroupID, name string, histories []*keyspaceH
 	waitsForBase := now.Name == name && shipped == 0 && !slices.ContainsFunc(histories, hasChanges)
 	switch {
 	case err != nil && waitsForBase:
-		p.addWarning(id, "keyspace %s is left out: it has no base", name)
+		p.addWarning(id, "keyspace %s is left out: it has no base snapshot", name)
 		return
 	case err != nil:
 		p.addFault(id, fmt.Errorf("keyspace %s is left out: %w", name, explainTimes(histories, p.moment, err)))
@@ -271,7 +271,7 @@ func (p *plan) findSnapshot(ctx context.Context, id wire.GroupID, snapshots []pi
 			return err
 		}
 		if p.snapshots[id] = s; until == 0 || i+1 < len(snapshots) {
-			p.addWarning(id, "group %d, which is no keyspace, is as it was at %s", id, formatTime(s.Last))
+			p.addWarning(id, "group %d, which is not a keyspace, is as it was at %s", id, formatTime(s.Last))
 		}
 		return nil
 	}

@@ -110,7 +110,7 @@ func (r *Reader) Purge(ctx context.Context, ids []wire.GroupID) (done Purged, _ 
 			return done, failed
 		}
 	}
-	return done, errors.New("objects of the keyspace keep appearing: does a cluster still ship it?")
+	return done, errors.New("objects of the keyspace keep appearing: is a cluster still backing it up?")
 }
 
 // repack replaces a pack by one without some sections. That gets a new key with the same time, because readers rely on objects never

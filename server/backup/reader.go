@@ -253,7 +253,7 @@ func (r *Reader) open(ctx context.Context, p piece) (o openedPiece) {
 		}
 	}
 	if o.err == nil && (len(o.sections) == 0 || extentOf(o.sections) != p.extent) {
-		o.err = fmt.Errorf("%w: it holds something else than its name says", ErrForeign)
+		o.err = fmt.Errorf("%w: its content does not match its name", ErrForeign)
 	}
 	return o
 }

@@ -136,7 +136,7 @@ func (s *Shipper) PrepareRecovery(ctx context.Context, id wire.GroupID, keptUpTo
 	}
 	refusal := func(why any) error {
 		return &wire.Error{Code: wire.CodeConflict, Group: id, Detail: fmt.Sprintf(
-			"the backup may be ahead of the surviving replicas, and cannot begin a new life (%v): fix that, or give the backup another place", why)}
+			"the backup may be ahead of the surviving replicas, and cannot start a new history (%v): fix that, or give the backup another place", why)}
 	}
 	g, _ := s.host.View().FindGroup(id)
 	_, copies, err := s.compare(ctx, []remains{{id, g.Name, s.reachedMembers(&g), keptUpTo}})

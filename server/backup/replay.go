@@ -98,7 +98,7 @@ func (r *Reader) Restore(ctx context.Context, name string, m Moment) (s *State, 
 		if s, err = r.replayWithFallback(ctx, historyOf(histories, c), c, m); errors.Is(err, errClock) {
 			return errors.Join(err, s.Close())
 		} else if err != nil && s != nil {
-			return errors.Join(fmt.Errorf("%w; the last state before it can be had with --revision %d", err, s.Revision), s.Close())
+			return errors.Join(fmt.Errorf("%w; restore the last state before it with --revision %d", err, s.Revision), s.Close())
 		}
 		if err == nil && s.through > 0 && s.Revision > s.through {
 			return errors.Join(fmt.Errorf("%w: %s has skipped revision %d at a recovery or a promotion, and went on at %d", ErrNoMoment, name, s.through, s.Revision), s.Close())
@@ -107,13 +107,13 @@ func (r *Reader) Restore(ctx context.Context, name string, m Moment) (s *State, 
 			return err
 		}
 		if err := r.unreadableSince(c.end.Last); err != nil {
-			return errors.Join(fmt.Errorf("%w; it may have later changes, so take what is there with --revision %d, or move it away", err, s.Revision), s.Close())
+			return errors.Join(fmt.Errorf("%w; it may have later changes, so restore what it has with --revision %d, or move it away", err, s.Revision), s.Close())
 		}
 		if s.Complete, err = watermarks.completeUntil(c); err != nil && (m.Time.IsZero() || m.Time.After(s.Complete)) {
 			return errors.Join(err, s.Close())
 		}
 		if s.Successor, err = r.lostSuccessor(ctx, histories); s.Successor != 0 && m.Time.IsZero() {
-			err = fmt.Errorf("%w: it has no base of the keyspace that was last called %s; --revision %d gives the one before", ErrNoMoment, name, s.Revision)
+			err = fmt.Errorf("%w: it has no base snapshot of the keyspace that was last called %s; --revision %d gives the one before", ErrNoMoment, name, s.Revision)
 		}
 		if err != nil {
 			return errors.Join(err, s.Close())

@@ -45,7 +45,7 @@ func (r *Reader) findWanted(ctx context.Context, copies []ops.BackupCopy) ([]wan
 		switch w.chain, w.err = chooseChain(w.histories, Moment{}); {
 		case w.err != nil:
 		case w.chain.base.Group != k.Group:
-			w.err = fmt.Errorf("%w: the objects of group %d were shipped, but are missing", ErrNoMoment, k.Group)
+			w.err = fmt.Errorf("%w: the objects of group %d were uploaded, but are missing", ErrNoMoment, k.Group)
 		default:
 			_, w.err = watermarks{k.Group: {To: k.Index}}.completeUntil(w.chain)
 		}
@@ -185,7 +185,7 @@ func (s *Shipper) RestoreGroup(ctx context.Context, q ops.SavedGroup) (successor
 	view := s.host.View()
 	g, _ := view.FindGroup(id)
 	if id == wire.MetadataGroup || g.Name != "" || g.Deleted || 2*view.LostVoters(&g) < len(g.Members.Voters) {
-		return 0, refusal("it is no group of kv that has lost its quorum")
+		return 0, refusal("it is not a group of kv that has lost its quorum")
 	}
 	_, copies, err := s.compare(ctx, []remains{{group: id, nodes: s.reachedMembers(&g)}})
 	if err != nil || !copies[id].Ahead {

@@ -23,7 +23,7 @@ const (
 )
 
 // errUndelivered marks an object that the bucket has not delivered. That says nothing about its content.
-var errUndelivered = errors.New("the bucket does not deliver it")
+var errUndelivered = errors.New("it cannot be downloaded from the bucket")
 
 // retryingBucket is a bucket whose downloads and listings resume after a failure. A recovery makes so many requests that some will.
 type retryingBucket struct{ bucket.Bucket }

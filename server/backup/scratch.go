@@ -28,7 +28,7 @@ const (
 )
 
 // ErrScratch says that Source.TempDir cannot be written, or is too small for a keyspace.
-var ErrScratch = errors.New("the scratch space does not suffice")
+var ErrScratch = errors.New("not enough temporary disk space")
 
 func (r *Reader) scratchDir() string { return cmp.Or(r.tempDir, os.TempDir()) }
 

@@ -213,7 +213,7 @@ func TestConfigureRefuses(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		for want, b := range map[string]catalog.Backup{
 			"neither an absolute directory": {To: "backups"},
-			"no public key of age":          {To: c.source.URL, Recipients: []string{"AGE-SECRET-KEY-1"}},
+			"not an age public key":         {To: c.source.URL, Recipients: []string{"AGE-SECRET-KEY-1"}},
 			"the retention must be":         {To: c.source.URL, KeepSeconds: 1},
 			"cannot write to":               {To: "/dev/null/backups"},
 		} {

@@ -169,7 +169,7 @@ func (x *verification) missing(histories []*keyspaceHistory) (results []Verdict)
 	}
 	for g := range x.catalog.Live() {
 		if s := (Span{Name: g.Name, Group: g.ID}); g.Name != "" && g.Until == 0 && cmp.Or(x.name, g.Name) == g.Name && !shipped[s] {
-			results = append(results, Verdict{Span: s, Err: fmt.Errorf("%w: keyspace %s is in the saved catalog, and has no base", ErrNoMoment, g.Name)})
+			results = append(results, Verdict{Span: s, Err: fmt.Errorf("%w: keyspace %s is in the saved catalog, but has no base snapshot", ErrNoMoment, g.Name)})
 		}
 	}
 	return results

@@ -108,7 +108,7 @@ func (s *Shipper) loadWatermarks(ctx context.Context, t *target) {
 func (r watermarks) completeUntil(c chain) (time.Time, error) {
 	x := r[c.base.Group]
 	if x.To > c.end.To {
-		return timeAt(c.end.Last), fmt.Errorf("%w: the objects of keyspace %s after %s were shipped, but are missing; --revision %d gives what is left",
+		return timeAt(c.end.Last), fmt.Errorf("%w: the objects of keyspace %s after %s were uploaded, but are missing; --revision %d gives what is left",
 			ErrNoMoment, c.base.Name, formatTime(c.end.Last), c.end.Revision)
 	}
 	return timeAt(max(c.end.Last, x.Until)), nil

@@ -113,7 +113,7 @@ func TestTrustedCertificateReachesItsKeyspaceOnly(t *testing.T) {
 				}
 			}
 		}
-		if err := c.Node(1).Host.Admin().TrustAuthorities(ctx, "a", c.CA.Certificate); !strings.Contains(fmt.Sprint(err), "own authority") {
+		if err := c.Node(1).Host.Admin().TrustAuthorities(ctx, "a", c.CA.Certificate); !strings.Contains(fmt.Sprint(err), "own CA") {
 			t.Errorf("trust in the cluster's CA: %v", err)
 		}
 	})

@@ -87,7 +87,7 @@ func TestKeyspacesAreServedWithoutGroup0(t *testing.T) {
 		c.Kill(upToDate)
 		c.Kill(late)
 		time.Sleep(certauth.DefaultLimit + time.Minute/2)
-		wantCode(t, tryPut(ctx, conn, "k", "v"), codes.Unavailable, "no news of the cluster")
+		wantCode(t, tryPut(ctx, conn, "k", "v"), codes.Unavailable, "no contact with the cluster")
 		for _, id := range entry.Voters {
 			c.Restart(id)
 		}
@@ -112,7 +112,7 @@ func TestARestartDoesNotRenewAGivenCutOff(t *testing.T) {
 		c.Restart(entry.Voters[0])
 		c.Restart(entry.Voters[1])
 		wantError(t, c.Node(entry.Voters[0]).Host.WaitReady(ctx), nil)
-		wantCode(t, put(), codes.Unavailable, "no news of the cluster since its start")
+		wantCode(t, put(), codes.Unavailable, "no contact with the cluster since its start")
 		c.Restart(entry.Voters[2])
 		eventuallyEquals(t, nil, put)
 	})

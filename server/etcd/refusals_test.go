@@ -52,7 +52,7 @@ func TestUsageAndRefusalsCountForTheirKeyspace(t *testing.T) {
 			return equal(slices.ContainsFunc(node.Host.AwakeReplicas(), func(g flotilla.GroupStatus) bool { return g.ID == id }), false)
 		})
 		events := fmt.Sprint(node.Keyspaces.Recent(ctx, "busy").Events)
-		for _, want := range []string{"made as group", "node 1 leads", "the quota is now 4 KiB", "NOSPACE raised", "limit on watches at node 1: 2"} {
+		for _, want := range []string{"created as group", "node 1 leads", "the quota is now 4 KiB", "NOSPACE raised", "limit on watches at node 1: 2"} {
 			if strings.Count(events, want) != 1 {
 				t.Errorf("want %q once among the events: %s", want, events)
 			}

@@ -116,8 +116,8 @@ func TestANodeThatIsCutOffStopsServing(t *testing.T) {
 			return errOf(pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte("k"), Serializable: true}))
 		}
 		c.Kill(2)
-		wantCode(t, errOf(stream.Recv()), codes.Unavailable, "no news of the cluster")
-		wantCode(t, read(), codes.Unavailable, "no news of the cluster")
+		wantCode(t, errOf(stream.Recv()), codes.Unavailable, "no contact with the cluster")
+		wantCode(t, read(), codes.Unavailable, "no contact with the cluster")
 		c.Restart(2)
 		eventuallyEquals(t, nil, read)
 	})

@@ -95,7 +95,7 @@ func callReplica[Q, R any](ctx context.Context, host *flotilla.Host, id flotilla
 		if reply, err = service.CallMember(ctx, host.Group(id), request); flotilla.CodeOf(err) == flotilla.CodeUnreachable {
 			err = &flotilla.Error{ // the transport's error knows no group
 				Code: flotilla.CodeUnreachable, Group: id,
-				Detail: "no node in reach can serve this keyspace: start its nodes, or if they are gone for good, use flotilla cluster recover",
+				Detail: "no reachable node can serve this keyspace: start its nodes, or if they are gone for good, use flotilla cluster recover",
 			}
 		}
 	case flotilla.CodeStorage:

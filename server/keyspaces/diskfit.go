@@ -50,8 +50,8 @@ type fitReply struct {
 
 var (
 	errLogsFull     = &flotilla.Error{Code: flotilla.CodeStorage, Detail: "the logs of the keyspace's voters are full: delete a keyspace, or enlarge the disks"}
-	errDeleteTooBig = &flotilla.Error{Code: flotilla.CodeConflict, Detail: "the disks have no room to delete so many keys at once: " +
-		"delete a smaller range and compact, and repeat that"}
+	errDeleteTooBig = &flotilla.Error{Code: flotilla.CodeConflict, Detail: "the disks have too little space to delete so many keys " +
+		"at once: delete a smaller range and compact, and repeat that"}
 )
 
 // AdmitEntry fails if the logs of the voters of keyspace g have no space for a command. The host calls it before it sets a quota.

@@ -140,7 +140,7 @@ func (e *events) recordGroupChange(g *catalog.Group, was, now *catalog.View) {
 	case !existed && old.Name != "":
 		e.record(g.Name, "renamed", "group %d has got this name; it was keyspace %s", g.ID, old.Name)
 	case !existed:
-		e.record(g.Name, "created", "made as group %d", g.ID)
+		e.record(g.Name, "created", "created as group %d", g.ID)
 	default:
 		e.recordSettingsChange(g, &old)
 	}
@@ -171,7 +171,7 @@ func (e *events) recordSettingsChange(g, old *catalog.Group) {
 		e.record(g.Name, "access", "%s to callers without a certificate", ifElse(g.Access.Open, "opened", "closed"))
 	}
 	if !reflect.DeepEqual(g.Access.Authorities, old.Access.Authorities) {
-		e.record(g.Name, "access", "the trusted authorities have changed, and are now %d", len(g.Access.Authorities))
+		e.record(g.Name, "access", "the trusted CAs have changed, and are now %d", len(g.Access.Authorities))
 	}
 	w := g.Wishes
 	if w.HistorySeconds != old.Wishes.HistorySeconds || w.HistoryRevisions != old.Wishes.HistoryRevisions {

@@ -42,11 +42,11 @@ func TestEventsFollowANameToItsNewGroup(t *testing.T) {
 	}
 	for name, want := range map[string][]string{
 		"a": {
-			"made as group 1", "opened to callers without a certificate",
+			"created as group 1", "opened to callers without a certificate",
 			"replaced: the name now stands for group 2, and no longer for group 1, which is kept as a-old", "deleted, with its group 2",
 		},
 		"a-old": {"group 1 has got this name; it was keyspace a"},
-		"next":  {"made as group 2", "its group 2 is now keyspace a"},
+		"next":  {"created as group 2", "its group 2 is now keyspace a"},
 	} {
 		if diff := cmp.Diff(want, textsOf(e.of(name))); diff != "" {
 			t.Errorf("%s: %s", name, diff)

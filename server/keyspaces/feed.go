@@ -250,7 +250,7 @@ func (f *Feed) retry(ctx context.Context, revision int64, try func() (again bool
 			return err
 		case err != nil:
 			if failures++; failures == warnAfter {
-				f.node.log.Warn("watches wait: no replica gives a keyspace's history", "group", f.group, "revision", revision, "error", err)
+				f.node.log.Warn("watches are stalled: no replica serves the keyspace's history", "group", f.group, "revision", revision, "error", err)
 			}
 			_ = syncutil.Sleep(ctx, delay)
 			delay = min(2*delay, maxBackoff)

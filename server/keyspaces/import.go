@@ -177,7 +177,7 @@ func fileError(err error) error {
 		return &wire.Error{Code: wire.CodeTooLarge, Detail: quota.Error()}
 	}
 	if fileutil.IsDiskFull(err) {
-		return &wire.Error{Code: wire.CodeStorage, Detail: "no room for a temporary file: " + err.Error()}
+		return &wire.Error{Code: wire.CodeStorage, Detail: "no disk space for a temporary file: " + err.Error()}
 	}
 	return err
 }

@@ -346,7 +346,7 @@ func (l *leases) expire(b *expiry.Batch) flotilla.Term {
 		if refusal != nil {
 			appliedIn = 0
 			l.postponed.Do(func() {
-				l.node.log.Warn("a lease cannot expire until there is room", "group", b.Group, "error", refusal)
+				l.node.log.Warn("a lease cannot expire until there is disk space", "group", b.Group, "error", refusal)
 			})
 			continue
 		}

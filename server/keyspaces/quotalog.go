@@ -50,7 +50,7 @@ func (f *quotaLogger) update(log *slog.Logger, g flotilla.GroupID, s mvccwire.Su
 	args := []any{"group", g, "size_bytes", s.Size, "quota_bytes", s.Quota}
 	switch {
 	case now < f.logged:
-		log.Info("a keyspace has room again", args...)
+		log.Info("a keyspace has free quota again", args...)
 	case now == filling:
 		log.Warn("a keyspace uses 80% of its quota or more", args...)
 	default:

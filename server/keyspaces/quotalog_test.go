@@ -27,6 +27,6 @@ func TestFillingIsLoggedWithoutAFlood(t *testing.T) {
 		wantLog(1, false, "")
 		wantLog(100, true, "")
 		time.Sleep(freedLogInterval)
-		wantLog(1, false, "room again")
+		wantLog(1, false, "free quota again")
 	})
 }

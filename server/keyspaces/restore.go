@@ -139,7 +139,7 @@ func (n *Node) replace(ctx context.Context, name string, r io.Reader) (imported 
 	}
 	if g, _ := n.host.View().FindGroup(old); 2*n.host.View().LostVoters(&g) >= max(len(g.Members.Voters), 1) { // no quorum is left
 		catalogsync.Unconfirmed(ctx, n.host, n.host.View())
-		imported.Notes = append(imported.Notes, fmt.Sprintf("what it has replaced is kept until you delete it, suspended, as the keyspace %s", oldName))
+		imported.Notes = append(imported.Notes, fmt.Sprintf("the replaced data is kept until you delete it, suspended, as the keyspace %s", oldName))
 		return imported, nil
 	}
 	retired := make(chan bool, 1)
@@ -153,7 +153,7 @@ func (n *Node) replace(ctx context.Context, name string, r io.Reader) (imported 
 	if isRetired {
 		kept = "for a day"
 	}
-	imported.Notes = append(imported.Notes, fmt.Sprintf("what it has replaced is kept %s, suspended, as the keyspace %s", kept, oldName))
+	imported.Notes = append(imported.Notes, fmt.Sprintf("the replaced data is kept %s, suspended, as the keyspace %s", kept, oldName))
 	if len(unconfirmed) > 0 {
 		imported.Notes = append(imported.Notes, unconfirmedNote(unconfirmed, isRetired))
 	}
@@ -195,7 +195,7 @@ func (n *Node) succeedLost(ctx context.Context, name string, produce producer) (
 
 func unconfirmedNote(unconfirmed []flotilla.NodeID, retired bool) string {
 	const until = "until it hears of the restore"
-	who := "no word from " + survey.Names("node", unconfirmed)
+	who := "no answer from " + survey.Names("node", unconfirmed)
 	if retired {
 		return who + ": the old keyspace takes no more writes, but a node that runs and is cut off may answer reads from it " + until
 	}
@@ -269,7 +269,8 @@ func writeCopy(ctx context.Context, w io.Writer, machine *mvcc.Machine, revision
 		return nil
 	}, lost...)(ctx, w)
 	if len(lost) > 0 {
-		s.Notes = append(s.Notes, fmt.Sprintf("leases that had keys then and have ended since are granted again for %d s: %d in all", regrantedTTL, len(lost)))
+		s.Notes = append(s.Notes, fmt.Sprintf("leases that had keys then and have expired or were revoked since are granted again for %d "+
+			"s: %d in all", regrantedTTL, len(lost)))
 	}
 	return s, err
 }

@@ -85,7 +85,7 @@ func exportFurthest(ctx context.Context, via peerrpc.Caller, nodes []flotilla.No
 		if len(best) == 0 {
 			return exportHandle{}, &wire.Error{
 				Code: wire.CodeConflict, Group: id,
-				Detail: "no replica is in service at a node in reach: flotilla status names the cause, and the command that brings the keyspace back",
+				Detail: "no replica is in service at a reachable node: flotilla status names the cause, and the command that brings the keyspace back",
 			}
 		}
 		candidates := slices.DeleteFunc(slices.Clone(best), func(node flotilla.NodeID) bool {
@@ -94,7 +94,7 @@ func exportFurthest(ctx context.Context, via peerrpc.Caller, nodes []flotilla.No
 		})
 		if len(candidates) == 0 {
 			return exportHandle{}, &wire.Error{Code: wire.CodeConflict, Group: id, Detail: fmt.Sprintf(
-				"node %d has the newest state, revision %d, and cannot export it; mend that, or stop the node and try again for an older state: %v",
+				"node %d has the newest state, revision %d, and cannot export it; fix that, or stop the node and try again for an older state: %v",
 				best[0], r.progress[best[0]].Revision, r.failures[best[0]])}
 		}
 		for _, node := range candidates {

@@ -47,7 +47,7 @@ func (s *sources) addBackup(ctx context.Context, q *Request, place string) (err 
 	own := s.ownLife()
 	if own != "" && source.Life == "" && source.Cluster == "" {
 		if later := laterLives(lives, own); len(later) > 0 {
-			return fmt.Errorf("%w: the other sources are of the life %s, after which %s has %s", ErrLives, own, source.URL, describeLives(later))
+			return fmt.Errorf("%w: the other sources belong to life %s, after which %s has %s", ErrLives, own, source.URL, describeLives(later))
 		}
 		source.Life = own
 	}
@@ -57,7 +57,7 @@ func (s *sources) addBackup(ctx context.Context, q *Request, place string) (err 
 	}
 	if own != "" && own != r.Life() { // the logs of two lives cannot be compared
 		r.Close()
-		return fmt.Errorf("%w: the backup is read in its life %s, and the other sources are of the life %s", ErrMismatch, r.Life(), own)
+		return fmt.Errorf("%w: the backup is read from life %s, but the other sources belong to life %s", ErrMismatch, r.Life(), own)
 	}
 	c, err := r.Saved(ctx, q.At)
 	if err != nil {
@@ -111,7 +111,7 @@ func (s *sources) noteOtherLives(lives []backup.Life) {
 	}
 	others := slices.DeleteFunc(slices.Clone(lives), func(l backup.Life) bool { return l.ID == s.life || l.Name != lives[i].Name })
 	if len(others) > 0 {
-		s.notes = append(s.notes, fmt.Sprintf("the data is that of the life %s, and not of %s", describeLives(lives[i:i+1]), describeLives(others)))
+		s.notes = append(s.notes, fmt.Sprintf("the data comes from life %s of the backup, not from %s", describeLives(lives[i:i+1]), describeLives(others)))
 	}
 }
 
@@ -133,7 +133,7 @@ func (s *sources) addLaterHistory(ctx context.Context, source backup.Source, lat
 			r.Close()
 		}
 		if err != nil {
-			return fmt.Errorf("list the revisions of the life %s: %w", l.ID, err)
+			return fmt.Errorf("list the revisions of life %s: %w", l.ID, err)
 		}
 	}
 	return nil

@@ -20,11 +20,11 @@ import (
 // The refusals of Run. Nothing is made after any of them.
 var (
 	// ErrLoss asks for more sources or Request.AcceptLoss. The Result says what is lost.
-	ErrLoss = errors.New("some data cannot come back")
+	ErrLoss = errors.New("some data cannot be restored")
 	// ErrBackup asks for access to the backup that a source's catalog names, or for Request.WithoutBackup. It wraps the cause too.
 	ErrBackup = errors.New("the cluster's backup may have later writes, but cannot be read")
 	// ErrLives asks for the life of the backup.
-	ErrLives = errors.New("the backup has a later life")
+	ErrLives = errors.New("the backup has a later history of this cluster")
 	// ErrMismatch asks for fewer sources.
 	ErrMismatch = errors.New("the sources do not belong together")
 )

@@ -70,7 +70,7 @@ func openSources(ctx context.Context, q *Request) (*sources, error) {
 	case err != nil:
 		return s, err
 	case !q.At.IsZero() && len(p.dirs)+len(p.files) > 0:
-		return s, usagef("only a backup has earlier moments, so give it as the only source")
+		return s, usagef("only a continuous backup can restore an earlier point in time, so give it as the only source")
 	case q.WithoutBackup && len(p.backups) > 0:
 		return s, usagef("%s is neither a data directory nor an archive, and no backup is to be read", p.backups[0])
 	}
@@ -123,7 +123,7 @@ func (s *sources) add(c *saved.Cluster, err error) error {
 	case c.ID != first.ID:
 		return fmt.Errorf("%w: %s is of cluster %s, and %s of cluster %s", ErrMismatch, a, first.ID, b, c.ID)
 	case !shareDisk(first.Catalog, c.Catalog):
-		return fmt.Errorf("%w: %s and %s know no node's disk in common, so the cluster may have been founded again between them", ErrMismatch, a, b)
+		return fmt.Errorf("%w: %s and %s have no node's disk in common, so the cluster may have been bootstrapped again between them", ErrMismatch, a, b)
 	}
 	return nil
 }

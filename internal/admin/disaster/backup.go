@@ -225,7 +225,7 @@ func (b *Bucket) restoreGroup(ctx context.Context, g *ops.GroupRecovery) {
 // restoreKeyspace gives the keyspace's name to a new group with the state s, and removes the old group, of which s has all that was committed.
 func (b *Bucket) restoreKeyspace(ctx context.Context, g *ops.GroupRecovery, s *backup.State, saved restore.Backup) ([]string, error) {
 	if g.Keyspace != g.Backup.Name { // a restore has replaced it already, perhaps that of a command which was interrupted
-		note := fmt.Sprintf("it had been replaced, and is removed; the life %s of the backup has it as %s, up to revision %d", g.Backup.Life, g.Backup.Name, s.Revision)
+		note := fmt.Sprintf("it had been replaced, and is removed; life %s of the backup has it as %s, up to revision %d", g.Backup.Life, g.Backup.Name, s.Revision)
 		if err := b.call(ctx, func(ctx context.Context) error { return b.cluster.ForceDeleteKeyspace(ctx, g.Keyspace) }); err != nil {
 			return nil, err
 		}

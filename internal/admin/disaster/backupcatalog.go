@@ -129,7 +129,7 @@ func (b *Bucket) lostGroupChanges(live, later *catalog.View) (changes []lostChan
 	}
 	for g := range later.Live() {
 		if _, known := live.FindGroup(g.ID); !known && g.Name == "" && !live.Swept(g.ID) {
-			name("the creation of group %d, which is no keyspace", g.ID)
+			name("the creation of group %d, which is not a keyspace", g.ID)
 		}
 	}
 	if !slices.Equal(live.Routing.Shards[:], later.Routing.Shards[:]) && live.Routing.Version < later.Routing.Version {

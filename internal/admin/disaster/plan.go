@@ -113,7 +113,7 @@ func (r *run) planUndrain(ctx context.Context) error {
 	}
 	r.drained = drained
 	for _, id := range drained {
-		r.note(fmt.Sprintf("the drain or removal of node %d ends, because no other survivor takes the replicas of the groups that are made anew", id))
+		r.note(fmt.Sprintf("the drain or removal of node %d ends, because no other survivor takes the replicas of the groups that are rebuilt", id))
 	}
 	return nil
 }
@@ -122,7 +122,7 @@ func (r *run) checkBackup(ctx context.Context) error {
 	groups := r.from(ops.FromBackup)
 	if r.request.Backup == nil {
 		for _, g := range groups {
-			g.Problem = "the backup has more than the survivors, and is not at hand: restore it from there, or give that up with --without-backup"
+			g.Problem = "the backup has more than the survivors, but is not available here: restore it from the backup, or accept the loss with --without-backup"
 		}
 		return nil
 	}

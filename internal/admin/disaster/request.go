@@ -77,7 +77,7 @@ type IncompleteError struct{ Groups []ops.GroupRecovery }
 func (e *IncompleteError) Error() string {
 	first := &e.Groups[0]
 	if len(e.Groups) == 1 {
-		return fmt.Sprintf("%s is not back: %s", first.Name(), first.Problem)
+		return fmt.Sprintf("%s is not recovered: %s", first.Name(), first.Problem)
 	}
-	return fmt.Sprintf("%d groups are not back, among them %s: %s", len(e.Groups), first.Name(), first.Problem)
+	return fmt.Sprintf("%d groups are not recovered, among them %s: %s", len(e.Groups), first.Name(), first.Problem)
 }

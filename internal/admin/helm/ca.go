@@ -32,7 +32,7 @@ func (r *Release) createCA(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	r.Log.Info("making an authority", "secret", r.caSecretName())
+	r.Log.Info("creating a CA", "secret", r.caSecretName())
 	return r.API.Apply(ctx, secretKind, r.caSecretName(), r.labels(), map[string]any{"data": data})
 }
 
@@ -40,7 +40,7 @@ func (r *Release) openCA(ctx context.Context) (*caIssuer, error) {
 	data, err := r.readSecret(ctx, r.caSecretName())
 	if errors.Is(err, ErrNotFound) {
 		return nil, &RefusalError{
-			fmt.Sprintf("the Secret %s is gone, and the nodes would not trust a new authority", r.caSecretName()),
+			fmt.Sprintf("the Secret %s is gone, and the nodes would not trust a new CA", r.caSecretName()),
 			"put it back, with ca.crt and ca.key; to give up the cluster and its data, " + r.reinstallAdvice(),
 		}
 	}
@@ -56,7 +56,7 @@ func (r *Release) openCA(ctx context.Context) (*caIssuer, error) {
 		return nil, &RefusalError{fmt.Sprintf("the Secret %s: %v", r.caSecretName(), err), "it needs ca.crt and ca.key, as 'flotilla cert init' writes them"}
 	}
 	if own := a.signer.Cluster(); own != "" && own != r.Cluster {
-		return nil, &RefusalError{fmt.Sprintf("the authority is that of cluster %s, not of %s", own, r.Cluster), "set the value 'cluster' to " + own}
+		return nil, &RefusalError{fmt.Sprintf("the CA belongs to cluster %s, not to %s", own, r.Cluster), "set the value 'cluster' to " + own}
 	}
 	return a, nil
 }

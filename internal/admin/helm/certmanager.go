@@ -47,7 +47,8 @@ func (m certManager) ensure(ctx context.Context, c certificate) error {
 	}
 	err := r.API.Apply(ctx, certificateKind, c.secret, r.labels(), map[string]any{"spec": spec})
 	if errors.Is(err, ErrNotFound) {
-		return &RefusalError{"this Kubernetes has no Certificates of cert-manager", "install cert-manager, or leave certificates.issuerRef empty"}
+		return &RefusalError{"this Kubernetes cluster does not have cert-manager's Certificate resource", "install cert-manager, " +
+			"or leave certificates.issuerRef empty"}
 	}
 	return err
 }

@@ -175,7 +175,7 @@ func (r *Release) Restore(ctx context.Context, confirmed time.Time, volume strin
 	}
 	before := slices.Clone(list.IDs)
 	if list.Disaster.Unfinished == stepRestore && !confirmed.IsZero() && r.isRestored(ctx, list, volume) {
-		r.Log.Warn("the first pod has the data of an earlier attempt, which goes on with its own flags; to restore anew, delete all claims and pods")
+		r.Log.Warn("the first pod has the data of an earlier attempt, which goes on with its own flags; to restore from scratch, delete all claims and pods")
 		list.Disaster.Confirmed = confirmed
 		return r.renumber(ctx, list, before)
 	}
@@ -232,7 +232,7 @@ func (r *Release) isDue(ctx context.Context, list *roster, confirmed time.Time) 
 		return true, nil
 	case age < -clockSlack:
 		return false, &RefusalError{
-			fmt.Sprintf("the confirmation is in the future: this machine's clock says %s", time.Now().UTC().Format(time.RFC3339)), "give the present time",
+			fmt.Sprintf("the confirmation is in the future: this machine's clock says %s", time.Now().UTC().Format(time.RFC3339)), "give the current time",
 		}
 	case last.Unfinished != "" && confirmed.Equal(last.Confirmed):
 		return false, r.renumber(ctx, list, list.IDs)
@@ -244,7 +244,7 @@ func (r *Release) isDue(ctx context.Context, list *roster, confirmed time.Time) 
 	} else if empty, _ := r.askEmpty(ctx, list.Replicas); slices.ContainsFunc(empty, isNode) || r.neverStarted(ctx, list.Replicas-1) {
 		return false, &RefusalError{
 			"the cluster does not answer, and the confirmation in the value 'disaster' was used already or is more than an hour old: nothing was changed",
-			"remove the value; or if volumes are lost, set it anew without --confirm, and read the plan",
+			"remove the value; or if volumes are lost, set it again without --confirm, and read the plan",
 		}
 	}
 	r.Log.Warn("the value 'disaster' is left from an earlier time, and is ignored: remove it")
@@ -295,7 +295,7 @@ func (r *Release) survey(ctx context.Context, pods int) (client.Status, error) {
 	defer nodes.Close()
 	st, err := nodes.Survey(ctx)
 	if err == nil && st.Verdict == "" {
-		err = fmt.Errorf("node %d has not surveyed the others in time", st.Node)
+		err = fmt.Errorf("node %d has not collected the others' status in time", st.Node)
 	}
 	return st, err
 }
@@ -312,7 +312,7 @@ func (r *Release) finishDisaster(ctx context.Context, list *roster) error {
 		if err := r.awaitEvidence(ctx, func() error { return r.resumeBackup(ctx, list.Replicas, b) }); err != nil {
 			return &RefusalError{
 				fmt.Sprintf("the cluster serves, but its backup to %s does not start: %v", b.To, err),
-				"mend that, or run 'flotilla backup configure' in a pod; then run helm upgrade again",
+				"fix that, or run 'flotilla backup configure' in a pod; then run helm upgrade again",
 			}
 		}
 	}

@@ -29,7 +29,7 @@ const maxResponseBytes = 4 << 20
 var ErrNotFound = errors.New("not found")
 
 // ErrNoPod says that the process runs outside Kubernetes.
-var ErrNoPod = errors.New("this is no pod of Kubernetes")
+var ErrNoPod = errors.New("not running in a Kubernetes pod")
 
 // Kind is a kind of object. Its resource must be its name in lower case with an "s".
 type Kind struct{ APIVersion, Name string }

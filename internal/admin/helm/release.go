@@ -194,13 +194,13 @@ func (r *Release) resize(ctx context.Context, list *roster, replicas int) error 
 		return nil
 	case list.Founding:
 		return &RefusalError{
-			fmt.Sprintf("the cluster is being founded with %d pods, and waits for all of them: %v", list.Replicas, err),
+			fmt.Sprintf("the cluster is being bootstrapped with %d pods, and waits for all of them: %v", list.Replicas, err),
 			"get them running and keep replicas as it was; or, if it has never served, " + r.reinstallAdvice(),
 		}
 	default:
 		return &RefusalError{
 			fmt.Sprintf("the number of pods changes only while the cluster answers: %v", err),
-			fmt.Sprintf("keep replicas at %d until a majority runs", list.Replicas),
+			fmt.Sprintf("keep replicas at %d until the cluster has a quorum", list.Replicas),
 		}
 	}
 	if err := refuseOlderImage(ctx, nodes); err != nil {

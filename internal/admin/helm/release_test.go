@@ -26,7 +26,7 @@ func TestOnlyANewClusterIsBootstrapped(t *testing.T) {
 			t.Fatalf("a new pod has:\n%s", w.file(1))
 		}
 	}
-	w.refuses(w.Prepare(t.Context(), 3), "being founded with 2 pods")
+	w.refuses(w.Prepare(t.Context(), 3), "being bootstrapped with 2 pods")
 	w.nodes.members = []client.NodeStatus{{ID: 1, Address: w.address(0), State: "up"}, {ID: 2, Address: w.address(1), State: "up"}}
 	w.must(w.Finish(t.Context()))
 	w.nodes.members = nil // all volumes are lost

@@ -42,7 +42,7 @@ func (r *Release) finalize(ctx context.Context, pods int) error {
 		case r.UpgradeLevel != level.Top:
 			return &RefusalError{
 				fmt.Sprintf("the cluster is at upgrade level %d, and this image can raise it to %d only", u.Level, level.Top),
-				fmt.Sprintf("set the value 'upgradeLevel' to %d, or to 0 to keep the way back", level.Top),
+				fmt.Sprintf("set the value 'upgradeLevel' to %d, or to 0 so that you can still roll back", level.Top),
 			}
 		case u.Top != level.Top:
 			return fmt.Errorf("a pod still runs another image, which knows the levels up to %d", u.Top)

@@ -57,13 +57,13 @@ func (c BackupCopy) Describe() string {
 	until := time.UnixMilli(c.Time).UTC().Format(time.RFC3339)
 	switch {
 	case c.Doubt != "":
-		return fmt.Sprintf("the backup may have later writes of keyspace %s in its life %s, but part of that cannot be read: %s", c.Name, c.Life, c.Doubt)
+		return fmt.Sprintf("the backup may have later writes of keyspace %s in life %s, but part of that cannot be read: %s", c.Name, c.Life, c.Doubt)
 	case !c.Ahead:
-		return fmt.Sprintf("the backup has all that the survivors have of keyspace %s in its life %s", c.Name, c.Life)
+		return fmt.Sprintf("the backup has all that the survivors have of keyspace %s in life %s", c.Name, c.Life)
 	case c.Name == "":
-		return fmt.Sprintf("the backup has a later state of group %d in its life %s, from %s, up to entry %d", c.Group, c.Life, until, c.Index)
+		return fmt.Sprintf("the backup has a later state of group %d in life %s, from %s, up to entry %d", c.Group, c.Life, until, c.Index)
 	}
-	return fmt.Sprintf("the backup has later writes of keyspace %s in its life %s, up to revision %d of %s", c.Name, c.Life, c.Revision, until)
+	return fmt.Sprintf("the backup has later writes of keyspace %s in life %s, up to revision %d of %s", c.Name, c.Life, c.Revision, until)
 }
 
 // The commands with which a recovery uses the backup.
@@ -75,7 +75,7 @@ var (
 	})
 	// SettleBackup records that what recoveries have lost of some lives is back, or was named to the operator.
 	SettleBackup = NewCommand[Lives, None](Op{
-		Name: "backup settle", Action: "settle an earlier life of the backup", Level: level.Base, Rights: Admins, Retry: Idempotent, Audit: LogChange,
+		Name: "backup settle", Action: "close an earlier history of the backup", Level: level.Base, Rights: Admins, Retry: Idempotent, Audit: LogChange,
 		Traits: LongTimeout,
 	})
 	// RestoreGroup replaces a group of kv that has lost its quorum by its last snapshot in the backup, which the node reads.

@@ -244,7 +244,7 @@ func TestWhatIsNotGivenBackStaysMissing(t *testing.T) {
 		note            string
 	}{
 		"all comes back":   {func(*fake, *Request) {}, all, nil, "replication=5"},
-		"a setting fails":  {func(f *fake, _ *Request) { f.refused = "replication" }, all, []string{"replication"}, "not given back: replication=5"},
+		"a setting fails":  {func(f *fake, _ *Request) { f.refused = "replication" }, all, []string{"replication"}, "not restored: replication=5"},
 		"suspending fails": {func(f *fake, _ *Request) { f.refused = "suspend" }, all, []string{property.Open, property.Suspension, property.Trust}, "suspension"},
 		"one of two CAs fails": {
 			func(f *fake, _ *Request) {
@@ -252,7 +252,7 @@ func TestWhatIsNotGivenBackStaysMissing(t *testing.T) {
 			},
 			all,
 			[]string{property.Trust},
-			"not given back: trust",
+			"not restored: trust",
 		},
 		"the data is refused": {func(f *fake, _ *Request) { f.refused = "data" }, all, nil, ""},
 		"a damaged catalog":   {func(f *fake, _ *Request) { f.termsErr = backup.ErrNoMoment }, []string{property.Terms}, []string{property.Terms}, "any trust"},

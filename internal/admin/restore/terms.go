@@ -191,7 +191,7 @@ func controllersFirst(all []catalog.Authority) []catalog.Authority {
 }
 
 func (a *applier) trustItem(der catalog.Authority) item {
-	it := item{property: property.Trust, what: fmt.Sprintf("trust in the authority %.8x", der.Fingerprint()), widens: true}
+	it := item{property: property.Trust, what: fmt.Sprintf("trust in the CA %.8x", der.Fingerprint()), widens: true}
 	authority, err := x509.ParseCertificate([]byte(der))
 	if it.request = func(context.Context) error { return err }; err == nil {
 		it.what += fmt.Sprintf(", %q", authority.Subject.String())
@@ -255,7 +255,7 @@ func (a *applier) finish(ctx context.Context) {
 	}
 	// The trust in one CA has ended the record for all of them.
 	if err := a.record(ctx, missing); err != nil && a.unrecorded != nil {
-		a.warnings = append(a.warnings, fmt.Sprintf("status will not remind you of what was not given back: %v", err))
+		a.warnings = append(a.warnings, fmt.Sprintf("status will not remind you of what was not restored: %v", err))
 	}
 }
 
@@ -295,10 +295,10 @@ func (a *applier) trustAgain(ctx context.Context, ca *x509.Certificate) error {
 
 func (a *applier) notes() (notes []string) {
 	for _, what := range a.applied {
-		notes = append(notes, fmt.Sprintf("given back, as saved at %s: %s", a.terms.Saved.Format(time.RFC3339), what))
+		notes = append(notes, fmt.Sprintf("also restored, as saved at %s: %s", a.terms.Saved.Format(time.RFC3339), what))
 	}
 	for _, what := range a.withheld {
-		notes = append(notes, "not given back: "+what)
+		notes = append(notes, "not restored: "+what)
 	}
 	return append(notes, a.warnings...)
 }

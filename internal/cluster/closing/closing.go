@@ -90,15 +90,15 @@ func (c *Closer) Close(ctx context.Context, id wire.GroupID) error {
 	}
 	next := "bring its nodes back, or delete it by force (--unsafe-force) if they are stopped for good"
 	if stateless {
-		next = "a replica has lost its state: bring all nodes back in reach and let transfers end; use --unsafe-force only if that " +
-			"mends nothing, or if the missing nodes are stopped for good"
+		next = "a replica has lost its state: make all nodes reachable and let transfers finish; use --unsafe-force only if that " +
+			"does not help, or if the missing nodes are stopped for good"
 	}
 	if uncertain {
-		return &wire.Error{Code: wire.CodeUnknownOutcome, Group: id, Detail: "no majority has confirmed its end; it is deleted if one still does: " + next}
+		return &wire.Error{Code: wire.CodeUnknownOutcome, Group: id, Detail: "no quorum has confirmed the deletion, which may still take effect: " + next}
 	}
 	// Without a leader, nobody can tell whether the closing entry of an earlier request is committed.
-	const earlier = "an earlier deletion with an unknown outcome may have closed it already, and then ends when a majority is back; "
-	return &wire.Error{Code: wire.CodeUnsafe, Group: id, Detail: "it has no leader, and replicas out of reach could go on taking writes; " + earlier + next}
+	const earlier = "an earlier deletion with an unknown outcome may have closed it already, and then finishes when a quorum is back; "
+	return &wire.Error{Code: wire.CodeUnsafe, Group: id, Detail: "it has no leader, and unreachable replicas could go on taking writes; " + earlier + next}
 }
 
 // closeRound is what the members of a group have answered to a request to close it.

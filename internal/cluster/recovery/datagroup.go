@@ -155,7 +155,7 @@ func checkGroup(g *catalog.Group, replicas []Report, source *Report, removed []w
 	}
 	// The catalog takes only memberships with a higher index than the one it has, so it would never follow a log that ends before that.
 	if source.Last < g.Members.Index || !source.Members.Contains(source.Node) {
-		return refusal("the furthest replica, at node %d, has not followed the group's last change of members: %s", source.Node, advice)
+		return refusal("the most up-to-date replica, at node %d, has not followed the group's last change of members: %s", source.Node, advice)
 	}
 	return nil
 }

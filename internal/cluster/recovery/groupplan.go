@@ -90,7 +90,7 @@ func (d Groups) Plan(ctx context.Context, q ops.LostGroups) (ops.GroupPlans, err
 func (d Groups) PlanOne(ctx context.Context, id wire.GroupID) (ops.GroupRecovery, error) {
 	switch g, found := d.At.View().FindGroup(id); {
 	case id == wire.MetadataGroup:
-		return ops.GroupRecovery{}, &wire.Error{Code: wire.CodeConflict, Detail: "it is the cluster's own: use `flotilla cluster recover`"}
+		return ops.GroupRecovery{}, &wire.Error{Code: wire.CodeConflict, Detail: "it holds the cluster's metadata: use `flotilla cluster recover`"}
 	case !found || g.Deleted:
 		return ops.GroupRecovery{}, &wire.Error{Code: wire.CodeConflict, Group: id, Detail: "the cluster has no such group"}
 	case g.Name != "":

@@ -35,7 +35,7 @@ func Next(gone []wire.NodeID, reports []Report) (Step, error) {
 		return slices.ContainsFunc(reports, func(r Report) bool { return r.Node == n && r.Fault != "" })
 	})
 	if begun := len(without(gone, all.ShutOut)) == 0; !all.Starting && !begun && isMajority(working, &all.Members) {
-		return Step{}, cmp.Or(checkKnown(gone, &all), refusal("group 0 has its majority and needs no recovery: take a lost node out with `flotilla member remove`"))
+		return Step{}, cmp.Or(checkKnown(gone, &all), refusal("group 0 has its quorum and needs no recovery: take a lost node out with `flotilla member remove`"))
 	}
 	return nextRescue(gone, reports)
 }
@@ -109,7 +109,7 @@ func check(gone, survivors []wire.NodeID, all *Report, reports []Report) error {
 		return stillRunning(named)
 	}
 	if omitted := without(all.ShutOut, union(gone, all.Removed)); len(omitted) > 0 {
-		return refusal("a recovery that has not ended has shut out nodes %s for good: name them in --gone too", ops.NodeList(omitted))
+		return refusal("an unfinished recovery has shut out nodes %s for good: name them in --gone too", ops.NodeList(omitted))
 	}
 	unanswered := without(toAsk(gone, all), survivors)
 	if unreachable := common(unanswered, all.Connected); len(unreachable) > 0 {

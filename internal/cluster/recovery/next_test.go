@@ -30,7 +30,7 @@ func TestRefusals(t *testing.T) {
 		gone    ids
 		reports []Report
 	}{
-		"has its majority":        {ids{1}, running(2, 3, 4, 5)},
+		"has its quorum":          {ids{1}, running(2, 3, 4, 5)},
 		"no node 9":               {ids{1, 2, 9}, running(3, 4, 5)},
 		"node 3, which answered":  {ids{1, 2, 3}, running(3, 4, 5)},
 		"node 5, which answered":  {ids{1, 2, 5}, running(3, 4, 5)[:2]},

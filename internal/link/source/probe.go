@@ -245,7 +245,7 @@ func (p probe) ask(ctx context.Context, m *member) Answer {
 	answer := answerOf(err)
 	switch {
 	case p.anonymous && answer.Kind != "" && answer.Kind != Unreachable: // only the credentials would tell what this server is
-		return answerOf(m.errorf(Credentials, "a server answers there, and this node has no credentials to show"))
+		return answerOf(m.errorf(Credentials, "a server answers there, and this node has no credentials for it"))
 	case p.anonymous, errors.Is(ctx.Err(), context.Canceled) && err != nil:
 		return answer
 	}

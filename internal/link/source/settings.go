@@ -189,7 +189,7 @@ func (s *session) fetch(ctx context.Context, path string) (code int, page []byte
 	limited := &io.LimitedReader{R: conn, N: maxPageBytes}
 	response, err := http.ReadResponse(bufio.NewReader(limited), nil)
 	if err != nil {
-		return 0, nil, errors.New("no response of HTTP/1.1") // the error would quote the server
+		return 0, nil, errors.New("the response is not HTTP/1.1") // the error would quote the server
 	}
 	defer response.Body.Close()
 	if page, err = io.ReadAll(response.Body); limited.N == 0 {

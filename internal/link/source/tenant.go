@@ -68,7 +68,7 @@ func (s *session) checkTenant(ctx context.Context) error {
 	}
 	got, err := s.standing(ctx)
 	if err == nil && got.Tenant != want && got.Tenant != 0 {
-		return s.member.errorf(Replaced, "its keyspace was made anew: the tenant id is %x instead of %x", got.Tenant, want)
+		return s.member.errorf(Replaced, "its keyspace was re-created: the tenant id is %x instead of %x", got.Tenant, want)
 	}
 	return err
 }

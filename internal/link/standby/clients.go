@@ -31,7 +31,7 @@ func (c *comparison) warnings() (list []string) {
 	}
 	ours, theirs := settingOf(c.here.Description.Settings, "compaction"), settingOf(c.there.Description.Settings, "compaction")
 	if ours != theirs {
-		list = append(list, fmt.Sprintf("the cluster's setting compaction is %s here and %s at the source, and holds for a copy from its switch on", ours, theirs))
+		list = append(list, fmt.Sprintf("the cluster's setting compaction is %s here and %s at the source, and applies to a copy once it has switched", ours, theirs))
 	}
 	return append(list, c.requestLimits()...)
 }
@@ -58,8 +58,8 @@ func (c *comparison) clientCertificates() string {
 func (c *comparison) serverCertificates() (list []string) {
 	here, there := c.here.Port, c.there.Port
 	if !c.verifiedAlike() {
-		list = append(list, "a client that knows only the source's CA cannot verify the server certificate here, which is of another: unless "+
-			"you have done so, add that CA to the file that clients verify with, or start the nodes here with an --etcd-cert from the CA that they know")
+		list = append(list, "a client that knows only the source's CA cannot verify the server certificate here, which is from another CA: "+
+			"unless you have done so, add that CA to the file that clients verify with, or start the nodes here with an --etcd-cert from the CA that they know")
 	}
 	names := &x509.Certificate{DNSNames: here.Names}
 	uncovered := slices.DeleteFunc(slices.Clone(there.Names), func(name string) bool {

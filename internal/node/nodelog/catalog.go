@@ -63,7 +63,7 @@ func logRevocations(log *slog.Logger, before, now *catalog.View) {
 	}
 	for _, r := range slices.AppendSeq(slices.Clip(old.Revoked), dropped.All()) {
 		if _, kept := now.FindRevocation(r.Kind, r.Name); !kept && !certauth.IsRecord(r) {
-			log.Info("a revocation was taken back, or its certificate has ended", "revoked", r.String(), "note", r.Note)
+			log.Info("a revocation was removed, or its certificate has expired", "revoked", r.String(), "note", r.Note)
 		}
 	}
 }

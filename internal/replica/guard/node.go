@@ -142,7 +142,7 @@ func (g *Guard) report(id wire.GroupID, work string, caught *Fault) *Fault {
 		return f
 	}
 	if count, log := g.record(f); log {
-		g.Log.Error("a bug has made work fail, and the node goes on", "group", f.Group, "error", f, "count", count, "stack", string(f.abort.Stack))
+		g.Log.Error("recovered from a panic, and the node keeps running", "group", f.Group, "error", f, "count", count, "stack", string(f.abort.Stack))
 	}
 	return f
 }

@@ -163,7 +163,7 @@ func Open(cfg Config) (*Checker, error) {
 	}
 	var err error
 	if c.checkLog, err = openCheckLog(cfg.Dir, cfg.Generation); err != nil {
-		cfg.Log.Warn("the notes of earlier checks are not used: all groups are checked again", "error", err)
+		cfg.Log.Warn("the saved results of earlier hash checks cannot be used: all groups are checked again", "error", err)
 	}
 	if c.evidence, err = openEvidence(cfg.Dir); err == nil {
 		service.Serve(cfg.Node, c.serve)
@@ -219,14 +219,14 @@ func (c *Checker) cleanUp() {
 		maps.DeleteFunc(c.unconfirmed, func(_ wire.GroupID, d suspicion) bool { return !d.sample.InService() })
 	})
 	if err := c.evidence.cleanUp(c.cfg.Node.Deleted); err != nil {
-		c.cfg.Log.Warn("the evidence of diverged replicas cannot be looked after", "error", err)
+		c.cfg.Log.Warn("the evidence of diverged replicas cannot be maintained", "error", err)
 	}
 	c.saveCheckLog()
 }
 
 func (c *Checker) saveCheckLog() {
 	if err := c.checkLog.save(c.isHere); err != nil {
-		c.cfg.Log.Debug("the notes of checks are not written", "error", err) // disk errors are reported elsewhere
+		c.cfg.Log.Debug("the results of hash checks cannot be saved", "error", err) // disk errors are reported elsewhere
 	}
 }
 

@@ -142,7 +142,7 @@ func (r *round) collect(ctx context.Context) (votes []vote) {
 			default:
 				r.send(ctx, id, stepEnd) // frees its slot
 				if r.laggards[id] = answer.Status == working; r.laggards[id] {
-					r.cfg.Log.Warn("a node does not get on with hashing, and is left out of this pass of checks", "node", id, "group", r.request.Group)
+					r.cfg.Log.Warn("a node makes no progress with hashing, and is left out of this pass of checks", "node", id, "group", r.request.Group)
 				}
 				waits = true
 				return true

@@ -261,7 +261,7 @@ func (c *Checker) quarantineIfSafe(s *session, sample Sample, votes []vote, memb
 			others = append(others, v.Node)
 		}
 	}
-	err := errors.New("its group would have no majority without it")
+	err := errors.New("its group would have no quorum without it")
 	if c.cfg.Node.DecidesWithout(s.group, others) {
 		err = c.evidence.keep(s.group, c.cfg.Node.Since(s.group), sample, s.own, votes, state)
 	}
@@ -275,7 +275,7 @@ func (c *Checker) quarantineIfSafe(s *session, sample Sample, votes []vote, memb
 		return
 	}
 	c.checkLog.forget(s.group) // it is no longer KeptInService
-	c.cfg.Log.Error("a replica differs from a majority of its group, and is made anew", "group", s.group, "hashes", describe(votes),
+	c.cfg.Log.Error("a replica differs from a majority of its group, and is rebuilt", "group", s.group, "hashes", describe(votes),
 		"evidence", c.evidence.path(s.group, reportSuffix))
 	c.cfg.Node.QuarantineDiverged(sample, fmt.Errorf("%w at index %d", ErrDiverged, s.own.Index))
 }

@@ -52,7 +52,7 @@ func OpenRestoreNotes(dir string, generation wire.Generation, log Log, logger *s
 		return nil, err
 	}
 	if f.notes, err = decode(b, generation); err != nil {
-		logger.Warn("the notes of restored snapshots are not used", "file", f.path, "error", err)
+		logger.Warn("the record of restored snapshots cannot be used", "file", f.path, "error", err)
 	}
 	return f, nil
 }

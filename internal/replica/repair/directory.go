@@ -102,16 +102,16 @@ func (d *Directory) watchStarts(ctx context.Context) {
 	}
 	why := d.Starts.Err()
 	dialed := d.Node.Withdraw(why.Error())
-	d.Log.Error("this node's data contradicts what it stored before: it takes no part, and joins anew when the others agree", "error", why)
+	d.Log.Error("this node's data contradicts what it stored before: it stops participating, and rejoins when the others agree", "error", why)
 	d.Node.QuarantineAll(why)
 	select {
 	case <-dialed:
 		if err := d.Node.Rejoin(ctx); err != nil && ctx.Err() == nil {
-			d.Node.Fail(errors.Join(why, &birth.UnsafeError{What: err.Error(), Next: "start the node with an empty directory to join anew"}))
+			d.Node.Fail(errors.Join(why, &birth.UnsafeError{What: err.Error(), Next: "start the node with an empty directory to rejoin"}))
 		}
 	case <-time.After(dialWait + dialElections*d.ElectionTimeout):
 		d.Node.Fail(errors.Join(why, &birth.UnsafeError{
-			What: fmt.Sprintf("no peer looks for node %d at %s", d.Self, d.Addr),
+			What: fmt.Sprintf("no peer expects node %d at %s", d.Self, d.Addr),
 			Next: "if the node runs elsewhere, discard this copy; if not, start it at its registered address while the others run",
 		}))
 	case <-ctx.Done():

@@ -55,7 +55,7 @@ func (r *Repairer) fetchState(ctx context.Context, id wire.GroupID) (attempt fai
 	began := time.Now()
 	first, _ := r.cfg.LogBounds(id)
 	partBefore, bytesBefore, _ := r.cfg.Staged(id)
-	failures := []error{errors.New("no other replica has lent its state")}
+	failures := []error{errors.New("no other replica has sent its state")}
 	for _, peer := range r.cfg.Catalog.Entry(id).Members.Members() {
 		if peer == r.cfg.Self {
 			continue
@@ -66,7 +66,7 @@ func (r *Repairer) fetchState(ctx context.Context, id wire.GroupID) (attempt fai
 		}
 		err := r.fetchStateFrom(ctx, &stateTransfer{group: id, peer: peer, minIndex: first - 1, arrived: make(chan struct{}, 1)})
 		if err == nil {
-			r.cfg.Log.Info("a replica has borrowed the state of a peer", "group", id, "peer", peer)
+			r.cfg.Log.Info("a replica has fetched the state of a peer", "group", id, "peer", peer)
 			return attempt, nil
 		}
 		r.stateTransfers.recordRefusal(id)
@@ -84,12 +84,12 @@ func (r *Repairer) fetchState(ctx context.Context, id wire.GroupID) (attempt fai
 func adviceAfterFailedFetch(disk error, peerHasState bool) string {
 	switch {
 	case disk != nil:
-		return fmt.Sprintf("mend this node's disk (%v), and have the keyspace's other nodes running", disk)
+		return fmt.Sprintf("fix this node's disk (%v), and keep the keyspace's other nodes running", disk)
 	case peerHasState:
-		return "a peer has the state, so keep the keyspace's other nodes running, and mend what the error names; " +
-			"the transfer is repeated by itself, after five minutes at most"
+		return "a peer has the state, so keep the keyspace's other nodes running, and fix the cause of the error; " +
+			"the transfer is retried within five minutes"
 	}
-	return "start the keyspace's other nodes; if all run and none can lend a state, use `flotilla keyspace restore`"
+	return "start the keyspace's other nodes; if all run and none has an intact state, use `flotilla keyspace restore`"
 }
 
 func (r *Repairer) fetchStateFrom(ctx context.Context, x *stateTransfer) error {

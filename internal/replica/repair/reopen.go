@@ -182,7 +182,7 @@ func (r *reopener) attempt(ctx context.Context, id wire.GroupID, why error, mark
 				c = r.cfg.Node.GroupConfig(id)
 			}
 			if c.Campaign = false; markDamaged {
-				c.Fault = fmt.Errorf("%w: it cannot be mended here: %s", ErrDamaged, why) // without the cause, which would count as transient
+				c.Fault = fmt.Errorf("%w: it cannot be repaired locally: %s", ErrDamaged, why) // without the cause, which would count as transient
 			}
 			return c
 		},

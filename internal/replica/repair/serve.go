@@ -59,7 +59,7 @@ func (r *Repairer) serveState(ctx context.Context, x *stateTransfer) error {
 	}
 	timeout += time.Duration(size/slowestSnapshot) * time.Second // the receiver verifies the whole at the end
 	defer r.stateTransfers.add(x)()
-	r.cfg.Log.Info("a replica lends its state to a peer, and may first have to read all of it", "group", x.group, "peer", x.peer, "bytes", size)
+	r.cfg.Log.Info("a replica sends its state to a peer, and may first have to read all of it", "group", x.group, "peer", x.peer, "bytes", size)
 	// No Raft core sees this message, so its term need only be a valid one.
 	m := wire.Message{Type: wire.MsgSnapshot, Group: x.group, From: r.cfg.Self, To: x.peer, Term: s.Term, Index: s.Index, LogTerm: s.Term}
 	sent := make(chan error, 1)

@@ -9,7 +9,7 @@ import (
 )
 
 // ErrNoUsableFile says that a replica has no file from which it could start, even if that were repaired.
-var ErrNoUsableFile = errors.New("no file here reaches the log")
+var ErrNoUsableFile = errors.New("no local file is recent enough to continue from the log")
 
 // FileRepairer repairs the files of keyspaces in chunks (docs/internals/adr/0030-replicas-mend-each-other.md). Its methods wait for the
 // disk. Patch and Stitch are for a replica that is out of service, one call at a time. After either, the replica needs a new machine.

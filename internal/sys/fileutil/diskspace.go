@@ -36,5 +36,5 @@ type LowSpaceError struct {
 
 // Error names both figures and the next step.
 func (e *LowSpaceError) Error() string {
-	return fmt.Sprintf("%d bytes free, %d needed in %s; make room there", e.Free, e.Need, e.Dir)
+	return fmt.Sprintf("%d bytes free, %d needed in %s; free disk space there", e.Free, e.Need, e.Dir)
 }

@@ -66,7 +66,7 @@ func (f *PendingFile) Commit() error {
 // publish gives the file its final name. Without replace it uses a link, because a rename would overwrite a file created meanwhile.
 func (f *PendingFile) publish() error {
 	if !f.ours() {
-		return fmt.Errorf("somebody else saves to the same file, too: %s is not ours any more", f.tmp())
+		return fmt.Errorf("another process is saving to the same file, and has replaced %s", f.tmp())
 	}
 	if f.replace {
 		if err := os.Rename(f.tmp(), f.path); err != nil {

@@ -50,12 +50,12 @@ func (c *Contact) limit() time.Duration {
 // Err returns why the node must not serve, or nil. It is cheap enough to call for each request.
 func (c *Contact) Err() error {
 	if c != nil && c.Limit > 0 && c.Provisional != nil && c.Provisional() {
-		return errors.New("this node has had no news of the cluster since its start, so it cannot tell who may come in: use another")
+		return errors.New("this node has had no contact with the cluster since its start, so it cannot authorize clients: use another node")
 	}
 	if c == nil || !c.overdue.Load() || c.Limit == 0 && !c.View().AfterVersion02() {
 		return nil
 	}
-	return fmt.Errorf("this node has had no news of the cluster for %v, so it cannot tell who may come in: use another", c.limit())
+	return fmt.Errorf("this node has had no contact with the cluster for %v, so it cannot authorize clients: use another node", c.limit())
 }
 
 // Run confirms the catalog again and again until ctx ends. The limit first counts from this call.

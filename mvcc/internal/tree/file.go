@@ -120,7 +120,7 @@ func (p *Pool) Load(path string) (v Version, metadata []byte, err error) {
 		}
 	}
 	if v.File == nil || v.root.offset+int64(v.root.size) > f.end {
-		return Version{}, nil, f.damage(ref{}, errors.New("no intact header, or the file is cut short"))
+		return Version{}, nil, f.damage(ref{}, errors.New("no intact header, or the file is truncated"))
 	}
 	return v, metadata, nil
 }

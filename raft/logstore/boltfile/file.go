@@ -139,7 +139,7 @@ func (p *File) Read(off, n int64) ([]byte, error) {
 	b := make([]byte, n)
 	if _, err := p.file.ReadAt(b, off); err != nil {
 		if errors.Is(err, io.EOF) {
-			return nil, p.corrupt(fmt.Sprintf("byte %d", off), "file is cut short")
+			return nil, p.corrupt(fmt.Sprintf("byte %d", off), "file is truncated")
 		}
 		return nil, fmt.Errorf("read %s: %w", p.path, err)
 	}

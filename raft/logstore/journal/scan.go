@@ -86,7 +86,7 @@ func (m Image) find(seq uint64, end int64) (_ Record, whole bool, err error) {
 	return Record{}, false, err
 }
 
-var errTruncated = errors.New("the journal is cut short")
+var errTruncated = errors.New("the journal is truncated")
 
 // check reports whether the record at off was written to its end. Only an intact trailer of another record proves that it was not.
 func (m Image) check(off int64, want trailer) (_ Record, whole bool, err error) {

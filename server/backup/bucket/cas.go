@@ -44,7 +44,7 @@ func publicCAs() (*x509.CertPool, error) {
 	for root := range bundle.Roots() {
 		certificate, err := x509.ParseCertificate(root.Certificate)
 		if err != nil {
-			return nil, fmt.Errorf("read the public authorities: %w", err)
+			return nil, fmt.Errorf("read the system's CAs: %w", err)
 		}
 		pool.AddCertWithConstraint(certificate, root.Constraint)
 	}

@@ -80,7 +80,7 @@ func explain(err error) error {
 	} else if r.Code != "" {
 		return fmt.Errorf("S3 answers %s (%d): %w", r.Code, cmp.Or(r.StatusCode, http.StatusOK), err)
 	} else if untrusted(err) {
-		return fmt.Errorf("%w; if the server has a private authority, set %s to a file with its certificate", err, caBundleEnv)
+		return fmt.Errorf("%w; if the server has a private CA, set %s to a file with its certificate", err, caBundleEnv)
 	}
 	return err
 }

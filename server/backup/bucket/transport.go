@@ -98,7 +98,7 @@ func (c checkingTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 		return nil, err
 	}
 	if !bytes.Contains(page, []byte("IsTruncated>")) {
-		return nil, errors.New("the endpoint's answer is no listing of S3")
+		return nil, errors.New("the endpoint's answer is not an S3 listing")
 	}
 	resp.Body = io.NopCloser(bytes.NewReader(page))
 	return resp, nil

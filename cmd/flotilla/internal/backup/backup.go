@@ -41,7 +41,7 @@ const surveyTime = time.Second
 func Command(sh *shell.Shell) *cli.Command {
 	const from = "the backup's `PLACE`, a directory or s3://BUCKET/PREFIX; then no cluster is needed (default: the cluster's)"
 	return &cli.Command{
-		Name: "backup", Usage: "ship every change of every keyspace to a directory or a bucket, and see what is there",
+		Name: "backup", Usage: "back up all keyspaces continuously, to a directory or to S3",
 		Subcommands: []*cli.Command{
 			{
 				Name: "configure", Usage: "start the continuous backup, or replace its settings",
@@ -49,36 +49,37 @@ func Command(sh *shell.Shell) *cli.Command {
 					cmdline.Text("to", "", "the `PLACE`: a directory that all nodes share, or s3://BUCKET/PREFIX"),
 					cmdline.Text("encrypt-to", "", "public `KEY[,KEY]` of age; any of their private keys opens the backup"),
 					cmdline.Text("keep", "30d", "how far back a keyspace can be restored, a `DURATION`"),
-					cmdline.Text("every", "1h", "how often the groups that are no keyspaces are saved, a `DURATION`"),
-					cmdline.Toggle("anew", "give every keyspace a new base, as after objects were damaged"),
-					cmdline.Toggle("unencrypted", "confirm that a backup which was encrypted no longer is"),
+					cmdline.Text("every", "1h", "how often groups other than keyspaces are saved, a `DURATION`"),
+					cmdline.Toggle("anew", "take a new base snapshot of every keyspace, for example after objects were damaged"),
+					cmdline.Toggle("unencrypted", "confirm turning off the backup's encryption"),
 					shell.YesFlag(),
 				)...),
 				Action: sh.Action(backupConfigure),
 			},
 			{Name: "show", Usage: "show the settings", Flags: connect.Flags(), Action: sh.Action(backupShow)},
 			{
-				Name: "stop", Usage: "end the continuous backup; what it has shipped stays", Flags: connect.Flags(shell.YesFlag()),
+				Name: "stop", Usage: "stop the continuous backup; what it has stored is kept", Flags: connect.Flags(shell.YesFlag()),
 				Action: sh.Action(backupStop),
 			},
 			{
-				Name: "list", ArgsUsage: "[NAME]", Usage: "show from when to when each keyspace can be restored",
+				Name: "list", ArgsUsage: "[NAME]", Usage: "show the time range to which each keyspace can be restored",
 				Flags: sourceFlags(from), Action: sh.Action(backupList),
 			},
 			{
-				Name: "lives", Usage: "show the clusters that have a backup at a place, with each life that they have had",
+				Name: "lives", Usage: "list the backup histories at a place; a restore or a recovery of a cluster starts a new history, called a life",
 				Flags: connect.FlagsWithTimeoutHelp(connect.TransferTimeoutHelp, append(s3Flags("on this machine"), cmdline.Text("from", "",
 					from))...), Action: sh.Action(backupLives),
 			},
 			{
-				Name: "verify", ArgsUsage: "[NAME]", Usage: "restore on this machine, and compare hashes with later bases and with the running keyspaces",
+				Name: "verify", ArgsUsage: "[NAME]", Usage: "test the backup by restoring it on this machine; " +
+					"compares hashes with later base snapshots and the running keyspaces",
 				Flags:  sourceFlags(from, cmdline.Toggle("latest", "only the newest state of the keyspaces that exist, from their newest bases")),
 				Action: sh.Action(backupVerify),
 			},
 			{
 				Name: "assemble", ArgsUsage: "FILE",
 				Usage: "write the state of the whole cluster to a FILE; after a disaster, use 'cluster restore', which reads the backup itself",
-				Flags: sourceFlags(from, cmdline.Toggle("force", "replace FILE if it is there"),
+				Flags: sourceFlags(from, cmdline.Toggle("force", "overwrite FILE if it exists"),
 					cmdline.Text("at", "", "as it was at this `TIME`, like 2026-03-01T12:00:00Z or '10 minutes ago' (default: the latest)")),
 				Action: sh.Action(backupAssemble),
 			},
@@ -109,14 +110,14 @@ func backupConfigure(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
 		was, err := c.BackupSettings(ctx)
 		if err == nil && len(was.Recipients) > 0 && len(b.Recipients) == 0 && !s.On("unencrypted") {
-			err = exit.New(exit.Refused, errors.New("the backup is encrypted, and would no longer be"),
+			err = exit.New(exit.Refused, errors.New("this would turn off the backup's encryption"),
 				"give --encrypt-to again, or --unencrypted if you mean it")
 		}
 		_, before := os.Stat(b.To)
 		if err == nil {
 			l := shell.Loss{Question: "Change the backup?", Costs: backupCosts(was, b), Yes: yes}
 			if err = sh.ConfirmAndRun(c.BaseCtx, l, func() error { return c.ConfigureBackup(c.BaseCtx, b) }); errors.Is(err, client.ErrPrecondition) {
-				err = exit.New(exit.Precondition, err, "mend that at every node, and repeat the command")
+				err = exit.New(exit.Precondition, err, "fix that on every node, and repeat the command")
 			}
 		}
 		if err != nil {
@@ -133,9 +134,9 @@ func backupConfigure(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 func newDirectoryWarning(path string) string {
 	const check = "check that it is on the file system that you meant"
 	if _, err := os.Stat(path); err != nil {
-		return "this machine does not see " + path + "; if the nodes lacked that directory, they have made it: " + check
+		return "this machine does not see " + path + "; if the nodes lacked that directory, they have created it: " + check
 	}
-	return "the nodes have made the directory " + path + ": " + check
+	return "the nodes have created the directory " + path + ": " + check
 }
 
 // backupSettings is the JSON form of the settings.
@@ -195,7 +196,7 @@ func backupStop(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 		if was.IsZero() {
 			return sh.ShowDone(c.Mode, "the cluster has no continuous backup, so there was nothing to stop", backupSettings{})
 		}
-		return sh.ShowDone(c.Mode, "the backup has stopped; what it has shipped stays, and nothing of it expires", backupSettings{})
+		return sh.ShowDone(c.Mode, "the backup has stopped; what it has stored is kept, and no longer expires", backupSettings{})
 	})
 }
 
@@ -234,7 +235,10 @@ func backupList(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 			return err
 		}
 		if len(spans) == 0 && name != "" {
-			return suggestOtherLives(c.BaseCtx, r, name, fmt.Errorf("%w: it has no keyspace %s", backup.ErrNoMoment, name))
+			if s.Given("life") { // only the current life will get the running keyspaces
+				runningKeyspaces = nil
+			}
+			return suggestOtherLives(c.BaseCtx, r, name, notInBackup(name, runningKeyspaces))
 		}
 		t := shell.NewTable("name", "from", "to", "revisions", "size", "note")
 		for i, span := range spans {
@@ -243,7 +247,7 @@ func backupList(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 			case span.Gap:
 				note = "a gap follows"
 			case span.Lost || k.Name == span.Name && missingObjects(k, span.ToRevision) != nil:
-				line.Lost, note = true, "later objects were shipped, but are missing"
+				line.Lost, note = true, "later objects were uploaded, but are missing"
 			case i+1 < len(spans) && spans[i+1].Name == span.Name:
 				note = "replaced"
 			case span.Deleted || len(runningKeyspaces) > 0 && k.Name == "":
@@ -266,6 +270,16 @@ func backupList(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 		}
 		return t.Print(sh.Out)
 	})
+}
+
+// notInBackup returns the error for a keyspace of which the backup has nothing. If the cluster has it, the backup has yet to reach it.
+func notInBackup(name string, running map[wire.GroupID]protocol.KeyspaceStatus) error {
+	for _, k := range running {
+		if k.Name == name {
+			return fmt.Errorf("%w: keyspace %s is not backed up yet; try again shortly, and see 'flotilla status' if this lasts", backup.ErrNoMoment, name)
+		}
+	}
+	return fmt.Errorf("%w: it has no keyspace %s", backup.ErrNoMoment, name)
 }
 
 // liveHashes returns the hashes of the running keyspaces, and waits a while for the backup to get as far.
@@ -358,7 +372,7 @@ func backupVerify(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 		case len(failures) > 0 && errors.Is(failures[0], backup.ErrKey), len(failures) > 0 && !slices.ContainsFunc(failures, backup.IsUnsound):
 			return failures[0]
 		case len(failures) > 0:
-			return exit.New(exit.Corrupt, fmt.Errorf("%d of %d parts of the backup are not sound; the first: %w", len(failures), spans, failures[0]),
+			return exit.New(exit.Corrupt, fmt.Errorf("%d of %d parts of the backup failed verification; the first: %w", len(failures), spans, failures[0]),
 				"if a keyspace's last span is at fault, repeat 'flotilla backup configure' with all its flags and --anew; older faults stay until they expire")
 		}
 		return nil
@@ -370,7 +384,7 @@ func missingObjects(k protocol.KeyspaceStatus, reached int64) error {
 	if k.Backup == nil || k.Backup.Revision <= reached {
 		return nil
 	}
-	return fmt.Errorf("%w: the cluster has shipped keyspace %s up to revision %d, but the objects after revision %d are missing",
+	return fmt.Errorf("%w: the cluster has backed up keyspace %s up to revision %d, but the objects after revision %d are missing",
 		backup.ErrNoMoment, k.Name, k.Backup.Revision, reached)
 }
 
@@ -443,12 +457,12 @@ func backupCosts(was, next catalog.Backup) (costs []string) {
 			span(was.KeepSeconds), span(next.KeepSeconds), span(was.KeepSeconds-next.KeepSeconds)))
 	}
 	if next.EverySeconds > was.EverySeconds {
-		costs = append(costs, fmt.Sprintf("--every rises from %s to %s: a disaster loses that much of the groups that are no keyspaces",
+		costs = append(costs, fmt.Sprintf("--every rises from %s to %s: a disaster loses that much of the groups other than keyspaces",
 			span(was.EverySeconds), span(next.EverySeconds)))
 	}
 	dropped := slices.DeleteFunc(slices.Clone(was.Recipients), func(key string) bool { return slices.Contains(next.Recipients, key) })
 	if len(dropped) > 0 && len(next.Recipients) > 0 {
-		costs = append(costs, fmt.Sprintf("%d of %s will not open what is shipped from now on: keep the private keys for what is older",
+		costs = append(costs, fmt.Sprintf("%d of %s will not decrypt what is backed up from now on: keep the private keys for what is older",
 			len(dropped), shell.Plural(len(was.Recipients), "key")))
 	}
 	return costs

@@ -30,10 +30,10 @@ import (
 func ClusterRestoreCommand(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
 		Name:  "restore",
-		Usage: "make a new cluster from a backup, a saved file or the data directories that are left; run it at ONE node, with its flags of serve",
+		Usage: "rebuild a lost cluster; reads a backup, a snapshot file or data directories. Run it at ONE node, with its flags of serve",
 		Flags: slices.Concat([]cli.Flag{
 			cmdline.Text("from", "", "what is left, `DIR[,DIR]`: data directories of stopped nodes, saved files, a backup's directory or s3://BUCKET/PREFIX"),
-			cmdline.Toggle("dry-run", "say what each keyspace comes back from and what may be missing, and write nothing"),
+			cmdline.Toggle("dry-run", "show what each keyspace would be restored from and what may be missing, and write nothing"),
 		}, ClusterSourceFlags(), serve.FlagsShowing("node-id", "data", "listen", "advertise", "tls-dir", "cluster", "config"), []cli.Flag{shell.OutputFlag()}),
 		Action: sh.Action(clusterRestore),
 	}
@@ -87,10 +87,10 @@ func restoreCluster(
 	switch p.End(); {
 	case errors.Is(err, clusterrestore.ErrLoss):
 		_ = printClusterRestore(sh, mode, &r, nil) // the refusal matters more than a failed print
-		return r, exit.Named(exit.Refused, "possible_loss", fmt.Errorf("nothing was made: %w", clusterrestore.ErrLoss),
+		return r, exit.Named(exit.Refused, "possible_loss", fmt.Errorf("nothing was restored: %w", clusterrestore.ErrLoss),
 			"add whatever else is left to --from; to restore what is there, repeat with --accept-loss")
 	case err != nil && ctx.Err() != nil:
-		return r, exit.New(exit.Interrupted, fmt.Errorf("interrupted: %w", err), "nothing was made; run the command again")
+		return r, exit.New(exit.Interrupted, fmt.Errorf("interrupted: %w", err), "nothing was restored; run the command again")
 	case err != nil:
 		return r, classifyClusterRestoreError(err)
 	case q.DryRun:
@@ -128,7 +128,8 @@ func classifyClusterRestoreError(err error) error {
 		return exit.Named(exit.Refused, "backup_unreadable", err,
 			"add its place on this machine to --from, or give --identity or --credentials; to go on without it, repeat with --without-backup")
 	case errors.Is(err, clusterrestore.ErrLives):
-		return exit.New(exit.Precondition, err, "restore the later one from the backup alone, with --life ID; to use these sources, name their life with --life")
+		return exit.New(exit.Precondition, err, "restore the later history from the backup alone, with --life ID; to use these sources, "+
+			"give the ID of theirs (see 'flotilla backup lives')")
 	case errors.Is(err, clusterrestore.ErrMismatch), errors.Is(err, salvage.ErrMismatch):
 		return exit.Named(exit.Refused, "mismatch", err, "leave one of the two out of --from, or add --without-backup; --dry-run says what each has")
 	case errors.Is(err, clusterrestore.ErrKind):
@@ -137,13 +138,13 @@ func classifyClusterRestoreError(err error) error {
 		return exit.New(exit.Usage, err, "see: flotilla cluster restore --help")
 	case exit.HasCause[*flotilla.NotEmptyError](err):
 		return exit.Named(exit.Refused, "not_empty", err,
-			"what is there is left alone: if an earlier restore has made it, start it with 'flotilla serve'; otherwise move it away and add it to --from")
+			"the directory was not changed: if an earlier restore created it, start it with 'flotilla serve'; otherwise move it away and add it to --from")
 	case errors.Is(err, catalog.ErrInUse):
-		return exit.Named(exit.Unavailable, "in_use", err, "that node runs: bring its cluster back with 'flotilla cluster recover', or stop it")
+		return exit.Named(exit.Unavailable, "in_use", err, "that node is running: bring its cluster back with 'flotilla cluster recover', or stop it")
 	case exit.HasCause[*catalog.CorruptionError](err):
 		return exit.New(exit.Corrupt, err, "a directory cannot be used without its catalog: leave it out of --from")
 	case fileutil.IsDiskFull(err), errors.Is(err, wire.ErrNoSpace):
-		return exit.Named(exit.Unhealthy, "no_space", err, "nothing was made; --data needs space for all data, and for the largest keyspace once more")
+		return exit.Named(exit.Unhealthy, "no_space", err, "nothing was restored; --data needs space for all data, and for the largest keyspace once more")
 	case errors.Is(err, backup.ErrNoMoment) && !exit.HasCause[*backup.ObjectError](err):
 		return exit.New(exit.Precondition, err, "see what is there with 'flotilla backup lives' and 'flotilla backup list', each with --from")
 	case exit.HasCause[*pki.Error](err):
@@ -186,7 +187,7 @@ func printClusterRestore(sh *shell.Shell, mode string, r *clusterrestore.Result,
 	}
 	lines := []string{t.String(), ""}
 	if r.Life != "" {
-		lines = append(lines, fmt.Sprintf("the backup at %s was read in its life %s", r.Backup, r.Life))
+		lines = append(lines, fmt.Sprintf("read the backup at %s (life %s)", r.Backup, r.Life))
 	}
 	for _, loss := range r.Losses {
 		lines = append(lines, "LOST: "+loss)

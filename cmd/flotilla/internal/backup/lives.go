@@ -49,8 +49,8 @@ func suggestOtherLives(ctx context.Context, r *backup.Reader, name string, err e
 	if len(others) == 0 {
 		return err
 	}
-	return exit.New(exit.Precondition, err, fmt.Sprintf("only the life %s was read; choose another with --life %s; "+
-		"'flotilla backup lives' has their dates, and 'flotilla backup list %s --life ID' what each can restore",
+	return exit.New(exit.Precondition, err, fmt.Sprintf("the backup has several histories, and only life %s was "+
+		"read; choose another with --life %s; 'flotilla backup lives' has their dates, and 'flotilla backup list %s --life ID' what each can restore",
 		r.Life(), strings.Join(others, " or --life "), name))
 }
 
@@ -89,7 +89,7 @@ func printLives(ctx context.Context, sh *shell.Shell, mode string, source backup
 	for _, l := range lives {
 		line, note := listedLife{l, l.ID == source.Life}, ""
 		if line.Present {
-			note = "the present one"
+			note = "current"
 		}
 		t.Row(l.ID, l.Name, l.Began.Format(time.RFC3339), l.Last.Format(time.RFC3339), note)
 		if mode == "json" {

@@ -36,7 +36,7 @@ func nextSteps(s *cmdline.Settings, node *flotilla.RestoreConfig, r *clusterrest
 	endpoints := " --endpoints " + escape.Word(node.Nodes[node.NodeID])
 	if r.BackupFlags != "" {
 		steps = append(steps, step{
-			"Start the backup again, with an administrator's certificate. It begins a new life, and the old one stays.",
+			"Start the backup again, with an administrator's certificate. It starts a new history, and keeps the old one.",
 			[]string{"flotilla backup configure " + r.BackupFlags + endpoints},
 		})
 	}

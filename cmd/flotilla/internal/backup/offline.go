@@ -32,7 +32,7 @@ func OfflineCommand(sh *shell.Shell) *cli.Command {
 		}
 	}
 	return &cli.Command{
-		Name: "offline", Usage: "look into the data directory of a stopped node; never writes to it",
+		Name: "offline", Usage: "check the data directory of a stopped node; never writes to it",
 		Subcommands: []*cli.Command{
 			subcommand("verify", "read every record of every file and list what is wrong", offlineVerify),
 			subcommand("dump", "print what the catalog holds", offlineDump),
@@ -60,11 +60,12 @@ func offlineVerify(sh *shell.Shell, mode, dir string) error {
 			what = "finding"
 		}
 		return exit.New(exit.Corrupt, fmt.Errorf("%d %s in %s", bad, what, dir),
-			"start the node while its peers run: what is damaged is never served, and made good from its peers; a damaged catalog is not: move the directory away and let the node --join")
+			"start the node while its peers run: damaged data is never served, and is repaired from the peers; if the catalog is damaged, "+
+				"move the directory away and let the node --join")
 	}
 	if unread > 0 {
 		err := fmt.Errorf("%d of the files in %s could not be read; no damage was found in the rest", unread, dir)
-		return exit.Named(exit.Unavailable, "file", err, "that may pass: check the disk, and verify again")
+		return exit.Named(exit.Unavailable, "file", err, "the error may be temporary: check the disk, and verify again")
 	}
 	if mode != "json" {
 		fmt.Fprintf(sh.Out, "%s: nothing wrong\n", dir)

@@ -34,7 +34,7 @@ func offlineSaveCommand(sh *shell.Shell) *cli.Command {
 			cmdline.Toggle("accept-empty", "save groups that have no usable replica as empty ones"),
 			cmdline.Toggle("committed-only",
 				"leave out entries not known to be committed; the last acknowledged writes are usually among them"),
-			cmdline.Toggle("force", "replace FILE if it is there"), shell.OutputFlag(),
+			cmdline.Toggle("force", "overwrite FILE if it exists"), shell.OutputFlag(),
 		},
 		Action: sh.Action(offlineSave),
 	}
@@ -87,7 +87,8 @@ func offlineSave(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 // further directory helps.
 func overrideHint(r *salvage.Report) string {
 	if r.Unreadable {
-		return "a file is unreadable, which may pass: check its disk, and save again with the directories of all voters; only if that does not help, repeat with"
+		return "a file is unreadable, perhaps only temporarily: check its disk, and save again with the directories of all voters; " +
+			"only if that does not help, repeat with"
 	}
 	unread := func(voter flotilla.NodeID) bool { return !slices.Contains(r.Nodes, voter) }
 	for _, g := range r.Groups {
@@ -116,10 +117,10 @@ func classifySalvageError(err error) error {
 	case errors.Is(err, clusterrestore.ErrKind):
 		return exit.New(exit.Usage, err, "call salvage.Save from the program that has it")
 	case fileutil.IsDiskFull(err):
-		const hint = "make room, or put FILE on another disk: it needs room for the archive, and about twice the largest group beside it"
+		const hint = "free disk space, or put FILE on another disk: it needs space for the archive, and about twice the largest group beside it"
 		return exit.Named(exit.Unhealthy, "no_space", fmt.Errorf("nothing was saved: %w", err), hint)
 	case errors.Is(err, syscall.EIO):
-		return exit.Named(exit.Unavailable, "file", fmt.Errorf("nothing was saved: %w", err), "an I/O error may pass: check that disk, and save again")
+		return exit.Named(exit.Unavailable, "file", fmt.Errorf("nothing was saved: %w", err), "an I/O error may be temporary: check that disk, and save again")
 	case exit.HasCause[*flotilla.ConfigError](err):
 		return exit.New(exit.Usage, err, "see: flotilla offline save --help")
 	case exit.HasCause[*catalog.CorruptionError](err):

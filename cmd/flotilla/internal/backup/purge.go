@@ -20,7 +20,7 @@ import (
 
 func purgeCommand(sh *shell.Shell, from string) *cli.Command {
 	return &cli.Command{
-		Name: "purge", ArgsUsage: "NAME", Usage: "remove a deleted keyspace from the backup for good, before the retention does",
+		Name: "purge", ArgsUsage: "NAME", Usage: "remove a deleted keyspace from the backup; otherwise it stays until the retention ends",
 		Flags: sourceFlags(from,
 			cmdline.Toggle("earlier", "if the name is in use, remove the deleted keyspaces that had it before"),
 			cmdline.Toggle("force", "with --from, remove it although it was never deleted, as in the backup of a lost cluster"),
@@ -67,10 +67,11 @@ func backupPurge(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 		}
 		others, err := r.OtherLives(c.BaseCtx)
 		if err != nil {
-			return exit.New(exit.Unavailable, err, "this life is purged; see whether there are others: flotilla backup lives")
+			return exit.New(exit.Unavailable, err, "this history of the backup is purged; check for others: flotilla backup lives")
 		}
 		for _, life := range others {
-			sh.PrintNotes([]string{fmt.Sprintf("the place also has the life %s, which is not purged: see 'flotilla backup list %s --life %.8s'", life, name, life)})
+			sh.PrintNotes([]string{fmt.Sprintf("the backup has another history, life %s, which is not purged: "+
+				"see 'flotilla backup list %s --life %.8s'", life, name, life)})
 		}
 		return sh.ShowDone(c.Mode, fmt.Sprintf("keyspace %s is purged: %s (objects deleted: %d, packs rewritten: %d)",
 			name, progress.Size(done.Bytes), done.Objects, done.Packs), done)

@@ -34,14 +34,14 @@ import (
 // RestoreCommand returns "flotilla keyspace restore".
 func RestoreCommand(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
-		Name: "restore", ArgsUsage: "NAME", Usage: "bring a keyspace back from the continuous backup or from a file, while all others go on",
+		Name: "restore", ArgsUsage: "NAME", Usage: "restore a keyspace to a point in time, or from a file; all others keep running",
 		Flags: sourceFlags("a `FILE` of 'flotilla snapshot save' or 'etcdctl snapshot save', or the place of a backup (default: the cluster's backup)",
 			cmdline.Text("at", "", "as it was at this `TIME`, like 2026-03-01T12:00:00Z or '10 minutes ago' (default: the latest)"),
 			cmdline.Text("revision", "", "as it was at revision `N`"),
 			cmdline.Text("as", "", "make a new keyspace with this `NAME` and the saved revisions, and replace nothing"),
-			cmdline.Text("quota", "", "another quota than it had, a `SIZE` like 8GiB"),
+			cmdline.Text("quota", "", "the new quota, a `SIZE` like 8GiB"),
 			cmdline.Toggle("renumber", "shorten revisions of more than 14 digits, which Lua rounds; all clients must then be restarted"),
-			cmdline.Toggle("data-only", "give a keyspace that is gone none of its saved trust, settings and revocations"),
+			cmdline.Toggle("data-only", "restore a deleted keyspace without its saved trust, settings and revocations"),
 			cmdline.Toggle("yes", "confirm the replacement, or the saved trust of a keyspace that is gone; needed where there is no terminal to ask on")),
 		Action: sh.Action(keyspaceRestore),
 	}
@@ -121,7 +121,7 @@ func keyspaceRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 	info, err := os.Stat(source.URL)
 	fromFile := source.URL != "" && !bucket.IsS3(source.URL) && (err != nil || !info.IsDir())
 	if fromFile && moment != (backup.Moment{}) {
-		s.Refuse("a file has one moment only: --at and --revision need the continuous backup")
+		s.Refuse("a file holds only one point in time: --at and --revision need the continuous backup")
 	}
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
 		x.Connection = c
@@ -132,7 +132,7 @@ func keyspaceRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 		inEarlierLife := x.newest.Earlier && source.URL == "" && source.Cluster == "" && source.Life == ""
 		if inEarlierLife {
 			source.Life = x.newest.Life
-			sh.PrintNotes([]string{fmt.Sprintf("the backup has %s only in its earlier life %s, which is read", x.name, source.Life)})
+			sh.PrintNotes([]string{fmt.Sprintf("the backup has %s only in an earlier history, so life %s is read", x.name, source.Life)})
 		}
 		r, err := openOwnBackup(ctx, c, source)
 		if errors.Is(err, errNoBackup) {
@@ -170,7 +170,7 @@ func (x *restorer) fromBackup(r *backup.Reader, m backup.Moment, own bool) error
 	defer p.End()
 	var live protocol.KeyspaceStatus
 	wanted := cmp.Or(m.Time, time.Now())
-	if p.Waiting("the backup is read"); own {
+	if p.Waiting("reading the backup"); own {
 		for _, k := range runningKeyspaces(x.Connection) {
 			if k.Name == x.name && k.Backup != nil && m.Revision > 0 && m.Revision <= k.Backup.Revision {
 				wanted = time.Time{} // it is shipped
@@ -199,24 +199,24 @@ func (x *restorer) fromBackup(r *backup.Reader, m backup.Moment, own bool) error
 	}
 	if state.Latest && state.Group == live.Group && m.Revision == 0 {
 		if err := missingObjects(live, state.Revision); err != nil {
-			return exit.New(exit.Corrupt, err, fmt.Sprintf("nothing was changed; take what is there with --revision %d", state.Revision))
+			return exit.New(exit.Corrupt, err, fmt.Sprintf("nothing was changed; restore what the backup has with --revision %d", state.Revision))
 		}
 		x.sh.PrintNotes(survivorNotes(live, m, state.Revision))
 		if lagsBehind(live.Backup, wanted) {
-			x.sh.PrintNotes([]string{fmt.Sprintf("the backup is %.0f s behind, and ends before that moment", live.Backup.BehindSeconds)})
+			x.sh.PrintNotes([]string{fmt.Sprintf("the backup is %.0f s behind, and ends before that time", live.Backup.BehindSeconds)})
 		}
 	}
 	if m != (backup.Moment{}) && own || state.Group == x.newest.Group && state.Revision >= x.newest.Revision || own && x.newest.Life == "" {
 		x.laterWrites = nil // it is an earlier moment on purpose, or the newest state, or the command could read what the node cannot
 	}
 	if state.Successor != 0 {
-		x.sh.PrintNotes([]string{fmt.Sprintf("%s was restored or made anew after this state, and the backup has nothing of that group %d",
+		x.sh.PrintNotes([]string{fmt.Sprintf("%s was restored or re-created after this state, and the backup has nothing of that group %d",
 			x.name, state.Successor)})
 	}
 	// Only a leader can confirm that nothing is left to ship.
 	confirmed := state.Group == live.Group && live.Backup != nil && hasHealthyGroup(live)
 	if state.Latest && m.Time.After(state.Complete) && !confirmed {
-		x.sh.PrintNotes([]string{fmt.Sprintf("the backup of %s is known to be complete only up to %s: a write between then and that moment would be missing",
+		x.sh.PrintNotes([]string{fmt.Sprintf("the backup of %s is known to be complete only up to %s: a write between then and the requested time would be missing",
 			x.name, state.Complete.Format(TimeLayout))})
 	}
 	x.saved, x.options.State = restoreResult{SavedRevision: state.Revision, Time: state.Time.UTC()}, true
@@ -247,10 +247,10 @@ func (x *restorer) checkNewcomer(r *backup.Reader) error {
 // checkPredecessor checks a state of an earlier keyspace of the name. That is right only if the live one had not begun at that moment.
 func (x *restorer) checkPredecessor(state *backup.State, live protocol.KeyspaceStatus, m backup.Moment) error {
 	if m == (backup.Moment{}) || !m.Time.IsZero() && lagsBehind(live.Backup, m.Time) && live.Backup.Shipped.IsZero() {
-		return exit.New(exit.Precondition, fmt.Errorf("the backup has no base of the keyspace that is called %s now, only of an earlier one", x.name),
-			"see why with 'flotilla status', or name an earlier moment with --at")
+		return exit.New(exit.Precondition, fmt.Errorf("the backup has no base snapshot of the keyspace that is called %s now, only of an earlier one", x.name),
+			"see why with 'flotilla status', or give an earlier time with --at")
 	}
-	x.sh.PrintNotes([]string{fmt.Sprintf("that moment is from before %s was last restored or made anew: it was group %d then", x.name, state.Group)})
+	x.sh.PrintNotes([]string{fmt.Sprintf("that time is before %s was last restored or re-created: it was group %d then", x.name, state.Group)})
 	return nil
 }
 
@@ -310,7 +310,7 @@ func (x *restorer) send(in io.Reader, size int64, what string) (err error) {
 		Data: func() io.Reader { return io.TeeReader(shell.Interruptible(x.BaseCtx, in), sent) },
 	})
 	if e, ok := errors.AsType[*restore.RevokeError](err); ok {
-		err = exit.New(exit.Classify(e.Err).Code, e, "nothing was restored; --data-only goes without revocations, trust and settings")
+		err = exit.New(exit.Classify(e.Err).Code, e, "nothing was restored; --data-only restores it without revocations, trust and settings")
 	}
 	if sent.Progress.End(); err != nil {
 		x.sh.PrintNotes(r.Notes)
@@ -323,7 +323,7 @@ func (x *restorer) send(in io.Reader, size int64, what string) (err error) {
 	x.sh.PrintNotes(imported.Notes)
 	result := x.saved
 	result.Name, result.Group, result.Revision, result.Notes = x.as, imported.Group, imported.Revision, append(x.laterWrites, imported.Notes...)
-	message := fmt.Sprintf("keyspace %s is restored to %s, and goes on from revision %d", x.name, what, imported.Revision)
+	message := fmt.Sprintf("keyspace %s is restored to %s, and continues from revision %d", x.name, what, imported.Revision)
 	if x.as != x.name {
 		message = fmt.Sprintf("keyspace %s is a copy of %s with %s", x.as, x.name, what)
 	}

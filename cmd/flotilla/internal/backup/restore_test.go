@@ -1,12 +1,14 @@
 package backup
 
 import (
+	"errors"
 	"strings"
 	"testing"
 	"time"
 
 	"flotilla/catalog"
 	"flotilla/client/protocol"
+	"flotilla/raft/wire"
 	"flotilla/server/backup"
 )
 
@@ -14,6 +16,15 @@ func TestNoCommandWaitsForWhatARestoreKeeps(t *testing.T) {
 	for name, want := range map[string]bool{"a": true, "a-replaced-6": true, "a-replaced-7": false, "a-restoring-x2y3z4": false} {
 		if got := willShip(protocol.KeyspaceStatus{Name: name, Group: 7, State: protocol.GroupOK}, time.Now()); got != want {
 			t.Errorf("waiting for %s: %v", name, got)
+		}
+	}
+}
+
+func TestAKeyspaceThatTheBackupHasYetToReachIsToldFromAnUnknownOne(t *testing.T) {
+	running := map[wire.GroupID]protocol.KeyspaceStatus{7: {Name: "a", Group: 7}}
+	for name, want := range map[string]string{"a": "keyspace a is not backed up yet", "b": "it has no keyspace b"} {
+		if err := notInBackup(name, running); !errors.Is(err, backup.ErrNoMoment) || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got %v, want %q", name, err, want)
 		}
 	}
 }

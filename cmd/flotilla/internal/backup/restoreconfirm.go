@@ -29,7 +29,7 @@ func (x *restorer) confirmReplace(what string) error {
 	}
 	for _, k := range runningKeyspaces(x.Connection) {
 		if k.Name == x.name && k.State == protocol.GroupLeaderless {
-			l.Costs = append(l.Costs, "it has no leader in reach: if its nodes run and are only cut off, stop them first, "+
+			l.Costs = append(l.Costs, "it has no reachable leader: if its nodes run and are only cut off, stop them first, "+
 				"or they acknowledge writes that the restored keyspace lacks")
 		}
 	}
@@ -52,7 +52,7 @@ func (x *restorer) confirmNew() error {
 func (x *restorer) confirmAccess(terms backup.Terms) error {
 	var who []string
 	for _, der := range terms.Access.Authorities {
-		who = append(who, fmt.Sprintf("the clients of the authority %.8x", der.Fingerprint()))
+		who = append(who, fmt.Sprintf("the clients of the CA %.8x", der.Fingerprint()))
 	}
 	for _, issuer := range terms.Access.Issuers {
 		who = append(who, "the holders of its certificates from cluster "+issuer.Cluster)
@@ -84,7 +84,7 @@ func effectOfRestore(saved *state.Head) connect.Effect {
 		case saved == nil:
 			return fmt.Sprintf("in keyspace %s, %s; if the file has Auth off, %s", name, oldUsers, withoutAuth)
 		case saved.Auth.Enabled && current.AuthOff:
-			return fmt.Sprintf("this switches Auth on in keyspace %s: the saved passwords work again, and clients that are no user there are locked out", name)
+			return fmt.Sprintf("this switches Auth on in keyspace %s: the saved passwords work again, and clients without a user there are locked out", name)
 		case saved.Auth.Enabled:
 			return fmt.Sprintf("in keyspace %s, %s", name, oldUsers)
 		case current.AuthOn:

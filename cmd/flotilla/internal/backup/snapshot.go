@@ -19,22 +19,22 @@ import (
 // SnapshotCommand returns "flotilla snapshot".
 func SnapshotCommand(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
-		Name: "snapshot", Usage: "save a whole cluster to a file, look into it, make a new cluster of it",
+		Name: "snapshot", Usage: "save the whole cluster to a file, or check such a file",
 		Subcommands: []*cli.Command{
 			{
-				Name: "save", ArgsUsage: "FILE", Usage: "save the data of all groups, and what the cluster knows of itself, while it runs",
-				Flags: connect.FlagsWithTimeoutHelp("how long to try to reach the cluster, a `DURATION`; then it ends when nothing comes for 30s",
-					cmdline.Toggle("force", "replace FILE if it is there"),
+				Name: "save", ArgsUsage: "FILE", Usage: "save all keyspaces and settings of a running cluster to FILE",
+				Flags: connect.FlagsWithTimeoutHelp("how long to try to reach the cluster, a `DURATION`; after that, the save fails if no data arrives for 30s",
+					cmdline.Toggle("force", "overwrite FILE if it exists"),
 					cmdline.Toggle("partial", "leave out the keyspaces and groups that have no leader, and name them")),
 				Action: shell.FileAction(sh.Bind(snapshotSave)),
 			}, {
-				Name: "inspect", ArgsUsage: "FILE", Usage: "read a saved FILE to its end, which finds any damage, and say what is in it",
+				Name: "inspect", ArgsUsage: "FILE", Usage: "check a snapshot FILE for damage, and list its contents",
 				Flags: []cli.Flag{shell.OutputFlag(), cmdline.ConfigFlag()}, Action: onArchive(sh.Printing(snapshotInspect)),
 			}, {
 				Name: "restore", ArgsUsage: "FILE",
-				Usage: "make one node's data directory of a saved FILE, with the same FILE and --initial-cluster at each node; after a disaster, use 'cluster restore'",
+				Usage: "restore one node's data directory from FILE; give each node the same FILE and --initial-cluster. After a disaster, use 'cluster restore'",
 				Flags: []cli.Flag{
-					cmdline.Text("data", "", "`DIR` to make; only its tls may be there already"),
+					cmdline.Text("data", "", "the data `DIR` to create; it may contain only tls/"),
 					cmdline.Text("node-id", "", "the node's `ID` in the new cluster"),
 					cmdline.Text("initial-cluster", "", "the nodes of the new cluster: `1=h:p,2=h:p,3=h:p`, the same at every node"),
 					cmdline.Text("cluster", "", "`NAME` of the new cluster, as in the certificates (default: that of the saved one)"),
@@ -59,7 +59,7 @@ func onArchive(fn func(context.Context, *cmdline.Settings) error) cli.ActionFunc
 		err := fn(ctx, s)
 		if errors.Is(err, snapshotstream.ErrCorrupt) && isBoltFile(s.Args[0]) {
 			return exit.New(exit.Corrupt, fmt.Errorf("%s is not an archive of flotilla: it looks like a snapshot of etcd", s.Args[0]),
-				"make a keyspace of it with: flotilla keyspace import NAME FILE")
+				"import it as a keyspace with: flotilla keyspace import NAME FILE")
 		}
 		return err
 	})

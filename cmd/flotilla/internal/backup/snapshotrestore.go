@@ -44,7 +44,7 @@ func snapshotRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 	cfg.Progress = func(done, total int64) { p.Transferred("restored", done, total) }
 	r, err := flotilla.Restore(ctx, cfg)
 	if err != nil && ctx.Err() != nil {
-		return exit.New(exit.Interrupted, fmt.Errorf("interrupted: %w", err), "nothing was made")
+		return exit.New(exit.Interrupted, fmt.Errorf("interrupted: %w", err), "nothing was restored")
 	}
 	if err != nil {
 		return err
@@ -92,7 +92,7 @@ func readBumpTime(s *cmdline.Settings) time.Time {
 func printRestored(sh *shell.Shell, mode string, cfg *flotilla.RestoreConfig, r *flotilla.Restored) error {
 	message := fmt.Sprintf("%s: node %d of %d of cluster %s (%s), epochs above %d; %d of %d groups have a replica here\n",
 		cfg.Dir, r.Identity.NodeID, r.Nodes, r.Identity.ClusterName, r.Identity.ClusterID, r.Epoch, r.Here, r.Groups)
-	message += fmt.Sprintf("when all nodes have theirs: flotilla serve --data %s --listen %s", escape.Word(cfg.Dir), escape.Word(cfg.Nodes[cfg.NodeID]))
+	message += fmt.Sprintf("once every node is restored: flotilla serve --data %s --listen %s", escape.Word(cfg.Dir), escape.Word(cfg.Nodes[cfg.NodeID]))
 	if cfg.TLSDir != "" && filepath.Clean(cfg.TLSDir) != filepath.Join(cfg.Dir, "tls") {
 		message += " --tls-dir " + escape.Word(cfg.TLSDir)
 	}

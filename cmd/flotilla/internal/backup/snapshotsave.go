@@ -99,7 +99,7 @@ func leaderless(c connect.Connection) (ids []wire.GroupID, names string) {
 		if ids = append(ids, g.ID); keyspaces[g.ID] != "" {
 			list = append(list, "keyspace "+keyspaces[g.ID])
 		} else if g.ID == wire.MetadataGroup {
-			list = append(list, "group 0 (any changes that the nodes in reach do not know)")
+			list = append(list, "group 0 (any changes that the reachable nodes do not know)")
 		} else {
 			list = append(list, "group "+g.ID.String())
 		}

@@ -39,7 +39,7 @@ func sourceFlags(from string, more ...cli.Flag) []cli.Flag {
 func readerFlags() []cli.Flag {
 	return append(s3Flags("on this machine"),
 		cmdline.Text("cluster-id", "", "the `ID` of the cluster whose backup is read, if the place has several"),
-		cmdline.Text("life", "", "the `ID` of the life that is read, its beginning, or 'latest'; see 'flotilla backup lives'"),
+		cmdline.Text("life", "", "which history of the backup to read: its `ID`, a prefix of that, or 'latest'; see 'flotilla backup lives'"),
 		identityFlag(),
 	)
 }
@@ -152,17 +152,17 @@ func classifyBackupError(err error) error {
 	case err == nil || errors.As(err, new(*exit.Error)) || errors.As(err, new(*client.Error)) || errors.Is(err, context.Canceled):
 		return err
 	case errors.Is(err, backup.ErrScratch):
-		return exit.Named(exit.Unhealthy, "no_space", err, "nothing was changed; set TMPDIR to a directory that this user can write and that has room")
+		return exit.Named(exit.Unhealthy, "no_space", err, "nothing was changed; set TMPDIR to a directory that this user can write and that has free space")
 	case fileutil.IsDiskFull(err):
-		return exit.Named(exit.Unhealthy, "no_space", err, "nothing was changed; make room, or name a file on another volume")
+		return exit.Named(exit.Unhealthy, "no_space", err, "nothing was changed; free disk space, or name a file on another volume")
 	case errors.Is(err, backup.ErrKey):
 		return exit.New(exit.Auth, err, "nothing was changed; name the file with the right private key: --identity FILE")
 	case errors.As(err, new(*backup.ObjectError)) || errors.Is(err, backup.ErrDiffers):
-		return exit.New(exit.Corrupt, err, "nothing was changed; 'flotilla backup verify' shows what is sound")
+		return exit.New(exit.Corrupt, err, "nothing was changed; 'flotilla backup verify' shows what is intact")
 	case errors.Is(err, backup.ErrNoMoment):
 		return exit.New(exit.Precondition, err, "see what can be restored: flotilla backup list")
 	case errors.Is(err, bucket.ErrLocation) || errors.As(err, new(*fs.PathError)):
 		return exit.New(exit.Usage, err, "see the flags with --help")
 	}
-	return exit.New(exit.Unavailable, err, "nothing was changed; check the way to the bucket, and its credentials")
+	return exit.New(exit.Unavailable, err, "nothing was changed; check the connection to the bucket, and its credentials")
 }

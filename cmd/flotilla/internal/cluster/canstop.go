@@ -47,13 +47,13 @@ func memberCanStop(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 		}
 		v := checkStop(st, ids)
 		if v.CanStop {
-			return sh.Show(c.Mode, fmt.Sprintf("no group loses its majority without %s", survey.Names("node", ids)), v)
+			return sh.Show(c.Mode, fmt.Sprintf("no group loses its quorum without %s", survey.Names("node", ids)), v)
 		}
 		if c.Mode == "json" {
 			_ = shell.PrintJSON(sh.Out, v) // the exit code has the answer
 		}
 		return exit.Named(
-			exit.Refused, "unsafe", fmt.Errorf("without %s there is no majority in %s", survey.Names("node", ids), v.affectedNames(st)),
+			exit.Refused, "unsafe", fmt.Errorf("without %s there is no quorum in %s", survey.Names("node", ids), v.affectedNames(st)),
 			"stop fewer nodes, or wait until 'flotilla status' shows the others up and caught up",
 		)
 	})(ctx, s)
@@ -61,7 +61,7 @@ func memberCanStop(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 
 // nodesToStop returns ids and the nodes of zones, sorted. A name that fits no node is an error, because a typing mistake must not look safe.
 func nodesToStop(st client.Status, ids []wire.NodeID, zones ...string) ([]wire.NodeID, error) {
-	const next = "see which there are: flotilla member list"
+	const next = "list the nodes: flotilla member list"
 	if st.Verdict == "" {
 		return nil, exit.New(exit.Precondition, fmt.Errorf("node %d is too old to report on the replicas of others", st.Node),
 			"ask a node that is upgraded")

@@ -25,22 +25,23 @@ import (
 // Command returns "flotilla cluster".
 func Command(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
-		Name: "cluster", Usage: "show and change the settings and the upgrade level of the running cluster; recover or restore it after a disaster",
+		Name: "cluster", Usage: "change settings, finish an upgrade, or recover from a disaster",
 		Subcommands: []*cli.Command{
 			{
 				Name: "get", ArgsUsage: "[SETTING]", Usage: "show all settings, or the value of one",
 				Flags: connect.Flags(), Action: sh.Action(clusterGet),
 			},
 			{
-				Name: "set", ArgsUsage: "SETTING VALUE", Usage: "change compaction, replication, leader-zones, replace-after, maintenance or balance",
+				Name: "set", ArgsUsage: "SETTING VALUE", Usage: "change a setting; SETTING is compaction, replication, leader-zones, " +
+					"replace-after, maintenance or balance",
 				Flags: connect.Flags(shell.YesFlag()), Action: sh.Action(clusterSet),
 			},
 			{
-				Name: "confirm", Usage: "check that every node knows of all revocations and other changes: exit code 5 if not",
+				Name: "confirm", Usage: "check that every node has all revocations and other changes; exits with 5 if not",
 				Flags: connect.Flags(), Action: sh.Action(clusterConfirm),
 			},
 			{
-				Name: "upgrade", Usage: "show the upgrade level, each node's version and what waits; --finalize raises the level",
+				Name: "upgrade", Usage: "show the nodes' versions and the upgrade level; --finalize raises the level",
 				Flags: connect.Flags(cmdline.Toggle("finalize",
 					"turn on the features of the new version; no node can go back to an older one afterwards")),
 				Action: sh.Action(clusterUpgrade),
@@ -111,7 +112,7 @@ func upgradeDetails(u ops.Upgrade) string {
 	for _, what := range u.PendingFeatures {
 		lines = append(lines, "waiting: "+escape.Line(what))
 	}
-	next := cmp.Or(u.Blocker, "once no node is to go back, run '"+level.FinalizeCommand+"'")
+	next := cmp.Or(u.Blocker, "once you no longer need to roll back, run '"+level.FinalizeCommand+"'")
 	return strings.Join(append(lines, "next: "+escape.Line(next)), "\n")
 }
 

@@ -24,10 +24,11 @@ func DebugCommand(sh *shell.Shell) *cli.Command {
 		Name: "debug", Usage: "collect what a bug report needs",
 		Subcommands: []*cli.Command{{
 			Name: "bundle", ArgsUsage: "[FILE]",
-			Usage: "save status, settings, events, metrics and profiles of all nodes as a .tar.gz, without keys or secrets; - is standard output",
+			Usage: "save a support bundle as a .tar.gz; it has status, settings, events, metrics and profiles of all nodes, " +
+				"and no keys or secrets; - is standard output",
 			Flags: connect.FlagsWithTimeout("10s", connect.PerRequestTimeoutHelp,
 				cmdline.Text("profile-time", "5s", "how long to record CPU time and lock contention, a `DURATION` up to 20s; 0 leaves them out"),
-				cmdline.Toggle("force", "replace FILE if it is there")),
+				cmdline.Toggle("force", "overwrite FILE if it exists")),
 			Action: shell.FileAction(sh.Bind(debugBundle)),
 		}},
 	}

@@ -24,35 +24,35 @@ import (
 // GroupCommand returns "flotilla group".
 func GroupCommand(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
-		Name: "group", Usage: "show and change the groups of the cluster",
+		Name: "group", Usage: "list and change Raft groups",
 		Subcommands: []*cli.Command{
 			{
-				Name: "list", Usage: "list the groups, and where those that move are going", Flags: connect.Flags(),
+				Name: "list", Usage: "list the groups, their members, and any moves in progress", Flags: connect.Flags(),
 				Action: cmdline.Action(statusAction(sh, func(c connect.Connection, st client.Status) error {
 					return shell.PrintRows(sh, c.Mode, st.Groups, groupTable(sh, st.Node, st.Groups))
 				})),
 			},
 			{
 				Name: "transfer", ArgsUsage: "GROUP NODE",
-				Usage: "hand the leadership of a group to another voter, which is preferred as long as leaderships stay spread",
+				Usage: "transfer a group's leadership to another voter; it keeps that as long as leaders stay balanced",
 				Flags: connect.Flags(), Action: sh.Action(groupTransfer),
 			},
 			{
-				Name: "create", Usage: "make a group; keys are routed to it only when shards are given to it",
+				Name: "create", Usage: "create a group; keys are routed to it only when shards are given to it",
 				Flags: connect.Flags(
 					cmdline.Text("kind", "", "`NAME` of a kind of state machines that the nodes know (default: the key-value store)"),
 					cmdline.Text("voters", "",
-						"the first nodes, `ID[,ID]` (default: those with the fewest replicas); placement goes on from there"),
+						"the first nodes, `ID[,ID]` (default: those with the fewest replicas); replicas may be rebalanced later"),
 				),
 				Action: sh.Action(groupCreate),
 			},
 			{
-				Name: "delete", ArgsUsage: "GROUP", Usage: "end a group that no keys are routed to; its id never comes back",
+				Name: "delete", ArgsUsage: "GROUP", Usage: "delete a group that no keys are routed to; its id is never reused",
 				Flags: connect.Flags(cmdline.Toggle("unsafe-force", connect.ForcedDeletionHelp), shell.YesFlag()), Action: sh.Action(groupDelete),
 			},
 			groupRecoverCommand(sh),
 			{
-				Name: "snapshot", ArgsUsage: "GROUP", Usage: "have each replica of a group write a snapshot now, one after the other",
+				Name: "snapshot", ArgsUsage: "GROUP", Usage: "have each replica of a group write a snapshot now; one after the other",
 				Flags: connect.FlagsWithTimeoutHelp("how long to try for each replica, a `DURATION`"), Action: sh.Action(groupSnapshot),
 			},
 		},
@@ -118,7 +118,7 @@ func unknownGroup(c connect.Connection, id wire.GroupID, err error) error {
 }
 
 func noSuchGroup(id wire.GroupID) error {
-	return exit.New(exit.Precondition, fmt.Errorf("the cluster has no group %d", id), "see what there is: flotilla group list")
+	return exit.New(exit.Precondition, fmt.Errorf("the cluster has no group %d", id), "list the groups: flotilla group list")
 }
 
 func groupCreate(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
@@ -128,7 +128,7 @@ func groupCreate(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 		if err != nil {
 			return err
 		}
-		return printGroup(ctx, c, sh, client.GroupStatus{ID: group}, fmt.Sprintf("group %d is made", group))
+		return printGroup(ctx, c, sh, client.GroupStatus{ID: group}, fmt.Sprintf("group %d is created", group))
 	})
 }
 
@@ -138,7 +138,7 @@ func readNodeIDs(s *cmdline.Settings, name string) (ids []wire.NodeID) {
 	for _, part := range s.Items(x) {
 		n, err := strconv.ParseUint(part, 10, 64)
 		if err != nil || n == 0 || n > uint64(wire.MaxNodeID) {
-			s.Invalid(x, "%q is no node id", part)
+			s.Invalid(x, "%q is not a node id", part)
 			continue
 		}
 		if slices.Contains(ids, wire.NodeID(n)) {

@@ -23,7 +23,7 @@ import (
 func groupRecoverCommand(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
 		Name: "recover", ArgsUsage: "[GROUP]",
-		Usage:  "bring back only the groups of kv whose quorum was removed; after a disaster, use 'cluster recover', which includes them",
+		Usage:  "recover only the groups of kv whose quorum was removed; after a disaster, use 'cluster recover', which includes them",
 		Flags:  recoveryFlags(cmdline.Toggle("accept-empty", "replace a group that has no replica left by an empty one")),
 		Action: sh.Action(groupRecover),
 	}
@@ -40,7 +40,7 @@ func groupRecover(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 		if err != nil {
 			return err
 		}
-		l := shell.Loss{Question: "Are the removed nodes off, and shall the cluster go on without what only they have?", Strict: true, Yes: yes}
+		l := shell.Loss{Question: "Are the removed nodes stopped, and may any writes that only they have be lost?", Strict: true, Yes: yes}
 		var empty []wire.GroupID
 		for _, p := range plans {
 			if p.Backup.Ahead {
@@ -116,7 +116,7 @@ func recoverGroups(c connect.Connection, plans []ops.GroupRecovery) (err error) 
 
 func groupRecoveryText(groups []ops.GroupRecovery) string {
 	if len(groups) == 0 {
-		return "no group of kv has lost its majority to removed nodes; nodes that are only down do not count"
+		return "no group of kv has lost its quorum to removed nodes; nodes that are only down do not count"
 	}
 	var lines []string
 	for _, g := range groups {
@@ -127,7 +127,7 @@ func groupRecoveryText(groups []ops.GroupRecovery) string {
 		case g.Done && g.Source != wire.NoNode:
 			text = fmt.Sprintf("is recovered from node %d, up to entry %d", g.Source, g.KeptUpTo)
 		case g.Done:
-			text = "has its majority"
+			text = "has its quorum"
 		case g.Source != wire.NoNode:
 			text = fmt.Sprintf("can be recovered from node %d, up to entry %d", g.Source, g.KeptUpTo)
 		default:

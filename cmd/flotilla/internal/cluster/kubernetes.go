@@ -27,23 +27,23 @@ func KubernetesCommand(sh *shell.Shell) *cli.Command {
 			cmdline.Text("cluster", "flotilla", "`NAME` of the cluster in the certificates"),
 			cmdline.Text("host", "", "`HOST[,HOST]`: further names and addresses for the nodes' certificates"),
 			cmdline.Text("keyspaces", "", "`NAME[,NAME]` of keyspaces that are to exist, each with a certificate"),
-			cmdline.Text("validity", pki.NodeValidity.String(), "how long a certificate lives, a `DURATION`"),
+			cmdline.Text("validity", pki.NodeValidity.String(), "how long a certificate is valid, a `DURATION`"),
 			cmdline.Text("timeout", "1h", "how long to try, a `DURATION`"),
 			cmdline.Text("log-level", "info", "`LEVEL`: debug, info, warn or error"),
 		)}
 	}
 	return &cli.Command{
-		Name: "kubernetes", Usage: "the jobs of the Helm chart; they run in a pod, with its service account",
+		Name: "kubernetes", Usage: "run the jobs of the Helm chart; they run in a pod, with its service account",
 		Subcommands: []*cli.Command{
 			job("prepare", "before pods change: remove the nodes of those that go, and give the others ids and certificates", sh.Bind(kubernetesPrepare),
-				withIssuerFlags(cmdline.Text("replicas", "", "`N` pods that there are to be"),
+				withIssuerFlags(cmdline.Text("replicas", "", "the wanted number of pods, `N`"),
 					cmdline.Text("restore-claim", "", "a restore follows: make no CA, and make the first pod's claim with this `JSON` as its spec"))...),
 			job("recover", "after the loss of a quorum: recover without the pods whose volumes are empty, and let those join as new nodes",
 				sh.Bind(kubernetesRecover), withIssuerFlags(append(recoverySourceFlags(), confirmFlag())...)...),
 			job("restore", "after the loss of all volumes: restore the cluster in the first pod's volume, and let the other pods join",
 				sh.Bind(kubernetesRestore), withIssuerFlags(kubernetesRestoreFlags()...)...),
-			job("finish", "after pods change: wait for the cluster, forbid founding it again, and make the keyspaces", sh.Bind(kubernetesFinish),
-				cmdline.Text("upgrade-level", "0", "upgrade `LEVEL` to raise the cluster to, which ends the way back; 0 leaves it")),
+			job("finish", "after pods change: wait for the cluster, prevent a second bootstrap, and create the keyspaces", sh.Bind(kubernetesFinish),
+				cmdline.Text("upgrade-level", "0", "upgrade `LEVEL` to raise the cluster to, after which it cannot be rolled back; 0 keeps the level")),
 			job("renew", "renew all certificates of the release now",
 				func(ctx context.Context, s *cmdline.Settings) error {
 					return withRelease(ctx, sh, s, (*helm.Release).Renew)
@@ -119,7 +119,7 @@ func withRelease(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, job 
 	if refusal, ok := errors.AsType[*helm.RefusalError](err); ok {
 		err = exit.New(exit.Refused, err, refusal.Next)
 	} else if exit.HasCause[*helm.KubeRefusalError](err) {
-		err = exit.New(exit.Unavailable, err, "the API server of Kubernetes has refused: mend what it names, and run helm again")
+		err = exit.New(exit.Unavailable, err, "the Kubernetes API server refused a request: fix the cause, and run helm again")
 	}
 	return exit.OrInterrupted(ctx, err)
 }

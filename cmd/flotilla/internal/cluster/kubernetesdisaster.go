@@ -25,7 +25,7 @@ import (
 )
 
 func confirmFlag() cli.Flag {
-	return cmdline.Text("confirm", "", "the present `TIME`, like 2026-03-01T12:00:00Z; it counts once, and for an hour (default: only show the plan)")
+	return cmdline.Text("confirm", "", "the current `TIME`, like 2026-03-01T12:00:00Z; it counts once, and for an hour (default: only show the plan)")
 }
 
 // readConfirmation takes no relative time, because a value that stays set would then confirm for ever.
@@ -36,7 +36,7 @@ func readConfirmation(s *cmdline.Settings) time.Time {
 	}
 	at, err := time.Parse(time.RFC3339, x.Value)
 	if err != nil || at.IsZero() {
-		s.Invalid(x, "%.60q is no time: give the output of date -u +%%FT%%TZ", x.Value)
+		s.Invalid(x, "%.60q is not a time: give the output of date -u +%%FT%%TZ", x.Value)
 	}
 	return at
 }
@@ -98,7 +98,7 @@ func kubernetesRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings
 				fmt.Fprintln(sh.Out, "the sources name no backup to start again")
 			case resume:
 				resumed = result.BackupSettings
-				fmt.Fprintf(sh.Out, "once the cluster serves, its backup begins a new life at %s\n", resumed.To)
+				fmt.Fprintf(sh.Out, "once the cluster serves, its backup starts a new history at %s\n", resumed.To)
 			default:
 				fmt.Fprintf(sh.Out, "without --resume-backup, nothing is written to %s, and the cluster has no backup\n", result.BackupSettings.To)
 			}

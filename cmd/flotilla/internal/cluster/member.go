@@ -23,7 +23,7 @@ func MemberCommand(sh *shell.Shell) *cli.Command {
 	}
 	wait := cmdline.Toggle("wait", "until it is done, within --timeout; each step of progress is a line")
 	return &cli.Command{
-		Name: "member", Usage: "show and change the nodes of the cluster",
+		Name: "member", Usage: "list, add, drain and remove nodes",
 		Subcommands: []*cli.Command{
 			{
 				Name: "list", Usage: "list the nodes", Flags: connect.Flags(),
@@ -31,21 +31,22 @@ func MemberCommand(sh *shell.Shell) *cli.Command {
 					return shell.PrintRows(sh, c.Mode, st.Nodes, nodeTable(sh, st.Nodes))
 				})),
 			},
-			node("add", "ID HOST:PORT", "announce a node before it joins with serve --join; one with a certificate needs no announcement",
+			node("add", "ID HOST:PORT", "announce a node before it joins; one with a certificate needs no announcement",
 				memberAddress(sh, (*client.Client).AddNode, "node %d may join from %s")),
-			node("drain", "ID", "take leaderships and replicas from a node, which stays a member; --undo ends it, and a removal under way",
+			node("drain", "ID", "move all replicas off a node; it stays a member, and --undo cancels a drain or a removal",
 				sh.Bind(memberDrain),
 				cmdline.Toggle("undo", "let the node have replicas again"), cmdline.Toggle("force",
-					"although groups are left with fewer replicas than wanted"), shell.YesFlag(), wait),
-			node("remove", "ID", "take a node out of the cluster for good, its replicas first", sh.Bind(memberRemove),
+					"drain even if groups are left with fewer replicas than wanted"), shell.YesFlag(), wait),
+			node("remove", "ID", "remove a node permanently; its replicas move first", sh.Bind(memberRemove),
 				cmdline.Toggle("unsafe-force",
-					"at once: groups that lose their quorum by it stay unavailable, and what only this node had is lost. After a disaster, use 'cluster recover'"),
+					"remove it at once: groups that lose their quorum by it stay unavailable, and what only this node had is lost. "+
+						"After a disaster, use 'cluster recover'"),
 				cmdline.Toggle("yes", "do not ask; --unsafe-force needs it where there is no terminal to ask on"), wait),
-			node("replace-address", "ID HOST:PORT", "tell the cluster where a node is dialled from now on",
-				memberAddress(sh, (*client.Client).MoveNode, "node %d is dialled at %s from now on; start it with --advertise %[2]s, or --listen there")),
-			node("can-stop", "[ID...]", "exit with 0 only if no group loses its quorum without these nodes", sh.Bind(memberCanStop),
+			node("replace-address", "ID HOST:PORT", "change the peer address of a node",
+				memberAddress(sh, (*client.Client).MoveNode, "node %d now has the address %s; start it with --advertise %[2]s, or --listen there")),
+			node("can-stop", "[ID...]", "check that nodes can stop without loss of quorum; exits with 0 only then", sh.Bind(memberCanStop),
 				cmdline.Text("zone", "", "ask for all nodes of these zones, `NAME[,NAME]`")),
-			node("token", "", "make a token that lets one node join without a certificate, once, within ten minutes", sh.Bind(memberToken)),
+			node("token", "", "create a join token; it lets one node join without a certificate, once, within ten minutes", sh.Bind(memberToken)),
 		},
 	}
 }
@@ -121,7 +122,7 @@ func memberRemove(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 	id, force, yes, wait := shell.ReadNodeID(s, 0), s.On("unsafe-force"), s.On("yes"), s.On("wait")
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
 		l := shell.Loss{Question: fmt.Sprintf("Remove node %d?", id), Strict: force, Yes: yes}
-		remove, message := c.RemoveNode, fmt.Sprintf("node %d is on its way out; 'member list' shows how far", id)
+		remove, message := c.RemoveNode, fmt.Sprintf("node %d is being removed; 'member list' shows the progress", id)
 		if force {
 			if err := warnForcedRemoval(ctx, c, sh, id); err != nil {
 				return err

@@ -39,7 +39,7 @@ func recoverCommand(sh *shell.Shell) *cli.Command {
 	gone := cmdline.Text("gone", "", "the nodes that are gone for good, `ID[,ID]`; they can never return")
 	flags := recoveryFlags(append([]cli.Flag{gone}, recoverySourceFlags()...)...)
 	return &cli.Command{
-		Name: "recover", Usage: "bring back every keyspace and group that has lost its quorum with nodes that are gone for good",
+		Name: "recover", Usage: "recover from a lost quorum; brings back every keyspace and group without the nodes that are gone for good",
 		Flags: flags, Action: sh.Action(clusterRecover),
 	}
 }
@@ -72,7 +72,7 @@ func clusterRecover(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 			} else if sh.Interactive {
 				fmt.Fprintf(sh.Err, "%s\n\n", recoveryText(plan, false, false))
 			}
-			return sh.Confirm(c.BaseCtx, fmt.Sprintf("Shut out nodes %s for ever, and go on without what only they have?", ops.NodeList(plan.Gone)))
+			return sh.Confirm(c.BaseCtx, fmt.Sprintf("Remove nodes %s permanently, and lose any writes that only they have?", ops.NodeList(plan.Gone)))
 		}
 		r, err := disaster.Recover(c.BaseCtx, c, q)
 		if err == nil || exit.HasCause[*disaster.IncompleteError](err) {
@@ -98,7 +98,7 @@ func classifyRecoveryError(err error) error {
 		failed.Hint = "the named nodes may be shut out already: keep them off, and repeat the command"
 		return &failed
 	case fromCluster && clientErr.Hint == "":
-		clientErr.Hint = "see which nodes there are: flotilla member list"
+		clientErr.Hint = "list the nodes: flotilla member list"
 	}
 	return err
 }

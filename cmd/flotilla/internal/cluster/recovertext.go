@@ -87,7 +87,7 @@ func recoveryAccount(r *disaster.Result, ran, all bool) string {
 	return strings.Join(lines, "\n")
 }
 
-const newLifeText = "the backup may have later writes, so it stays as it is and a new life begins: see 'flotilla backup lives'"
+const newLifeText = "the backup may have later writes, so it is kept and a new history starts beside it: see 'flotilla backup lives'"
 
 func catalogLine(r *disaster.Result) string {
 	gone, survivors := ops.NodeList(r.Gone), ops.NodePhrase(r.Survivors)
@@ -167,7 +167,7 @@ func missingIn(g *ops.GroupRecovery) string {
 	case g.From == ops.FromBackup && g.Keyspace != g.Backup.Name && g.Backup.Name != "":
 		return "the keyspace itself: a restore has replaced it, so it is deleted, and stays only in the backup"
 	case g.From == ops.FromBackup:
-		return fmt.Sprintf("writes after %s, which were not shipped yet", time.UnixMilli(g.Backup.Time).UTC().Format(time.RFC3339))
+		return fmt.Sprintf("writes after %s, which were not backed up yet", time.UnixMilli(g.Backup.Time).UTC().Format(time.RFC3339))
 	case g.Switching:
 		return after + "; its switch stops, and it takes no writes until you decide: see 'keyspace show'"
 	case g.Follows:
@@ -183,7 +183,7 @@ func mayBeMissing(r *disaster.Result) string {
 		return "nothing of group 0, which has kept its quorum"
 	}
 	text := fmt.Sprintf("changes after entry %d of group 0, which no survivor has received: keyspaces that were created, restored, suspended or "+
-		"deleted, revocations, trust, settings and members; join tokens end", r.KeptUpTo)
+		"deleted, revocations, trust, settings and members; join tokens become invalid", r.KeptUpTo)
 	if r.NewestKeyspace != "" {
 		text += "; the newest keyspace that is kept is " + escape.Line(r.NewestKeyspace)
 	}

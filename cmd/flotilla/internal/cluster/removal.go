@@ -23,7 +23,7 @@ func warnForcedRemoval(ctx context.Context, c connect.Connection, sh *shell.Shel
 		fmt.Fprintln(sh.Err, line)
 	}
 	if st.Verdict == "" {
-		fmt.Fprintf(sh.Err, "node %d gave no report on the replicas of others: if some are out of service, more groups may lose their majority\n", st.Node)
+		fmt.Fprintf(sh.Err, "node %d gave no report on the replicas of others: if some are out of service, more groups may lose their quorum\n", st.Node)
 	}
 	return nil
 }
@@ -39,10 +39,10 @@ func forcedRemovalLosses(st client.Status, id wire.NodeID) (lines []string) {
 		label, votes := shell.GroupLabel(g.ID, nameOf(g.ID)), slices.Contains(g.Voters, id)
 		switch tally := left.Count(&g); {
 		case votes && !tally.HasQuorum():
-			lines = append(lines, fmt.Sprintf("group %s loses its majority and stays without, and what only node %d had is lost", label, id))
+			lines = append(lines, fmt.Sprintf("group %s loses its quorum permanently, and what only node %d had is lost", label, id))
 		case votes && !tally.SureOfQuorum():
 			lines = append(lines, fmt.Sprintf(
-				"group %s loses its replica on node %d at once, and may lose its majority: a voter that it then needs is not known to be healthy", label, id))
+				"group %s loses its replica on node %d at once, and may lose its quorum: a voter that it then needs is not known to be healthy", label, id))
 		default:
 			lines = append(lines, fmt.Sprintf("group %s loses its replica on node %d at once, without another in its place", label, id))
 		}

@@ -26,7 +26,7 @@ func TestForcedRemovalListsEachLoss(t *testing.T) {
 		return fmt.Sprintf("group %d loses its replica on node %d at once, without another in its place", group, node)
 	}
 	majority := func(group, node int) string {
-		return fmt.Sprintf("group %d loses its majority and stays without, and what only node %d had is lost", group, node)
+		return fmt.Sprintf("group %d loses its quorum permanently, and what only node %d had is lost", group, node)
 	}
 	for node, want := range map[wire.NodeID][]string{
 		3: {replica(0, 3), majority(1, 3), replica(2, 3)}, // group 1 has lost it already

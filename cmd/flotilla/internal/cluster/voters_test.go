@@ -24,12 +24,12 @@ func surveyOfVoters(states ...string) client.Status {
 func TestForcedRemovalAndCanStopCountTheSameVoters(t *testing.T) {
 	for third, want := range map[string]string{
 		protocol.ReplicaOK:           "without another in its place",
-		protocol.ReplicaOutOfService: "loses its majority",
-		protocol.ReplicaEmpty:        "loses its majority",
-		protocol.ReplicaDown:         "loses its majority", // the state of a draining node does not say that it is down
-		protocol.ReplicaLagging:      "may lose its majority",
-		protocol.ReplicaStuck:        "may lose its majority",
-		protocol.ReplicaUnknown:      "may lose its majority",
+		protocol.ReplicaOutOfService: "loses its quorum",
+		protocol.ReplicaEmpty:        "loses its quorum",
+		protocol.ReplicaDown:         "loses its quorum", // the state of a draining node does not say that it is down
+		protocol.ReplicaLagging:      "may lose its quorum",
+		protocol.ReplicaStuck:        "may lose its quorum",
+		protocol.ReplicaUnknown:      "may lose its quorum",
 	} {
 		st := surveyOfVoters("ok", "ok", third)
 		if got := forcedRemovalLosses(st, 1)[0]; !strings.Contains(got, want) {
@@ -42,7 +42,7 @@ func TestForcedRemovalAndCanStopCountTheSameVoters(t *testing.T) {
 }
 
 func TestForcedRemovalWarnsIfTheSurveyListsNoReplicas(t *testing.T) {
-	for short, want := range map[int]string{1: "may lose its majority", 2: "loses its majority"} {
+	for short, want := range map[int]string{1: "may lose its quorum", 2: "loses its quorum"} {
 		st := surveyOfVoters("ok", "ok", "ok")
 		st.Groups[0].Replicas, st.Groups[0].State, st.Groups[0].Short = nil, protocol.GroupShort, short
 		if got := forcedRemovalLosses(st, 1)[0]; !strings.Contains(got, want) {

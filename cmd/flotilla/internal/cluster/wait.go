@@ -49,8 +49,8 @@ func unfinished(last string, err error) error {
 	if last != "" {
 		err = fmt.Errorf("%s: %w", last, err)
 	}
-	return exit.Named(exit.Unknown, "under_way", fmt.Errorf("agreed on, but not seen to end: %w", err),
-		"it goes on by itself: look again, or wait longer with --timeout")
+	return exit.Named(exit.Unknown, "under_way", fmt.Errorf("the change is committed, but has not finished yet: %w", err),
+		"it continues in the background: check again, or wait longer with --timeout")
 }
 
 // printNode prints the node as JSON like member list, or else message.

@@ -115,7 +115,7 @@ func verifyKeyspaces(dir string, cluster wire.ClusterID, report func(Finding)) e
 		} else if err := f.Verify(); errors.Is(err, flotilla.ErrDamaged) {
 			report(Finding{Part: "keyspaces", Group: &f.Group, Message: err.Error()})
 		} else if errors.Is(err, syscall.EIO) {
-			report(Finding{Part: "keyspaces", Group: &f.Group, Unreadable: true, Message: "unreadable, may pass: " + err.Error()})
+			report(Finding{Part: "keyspaces", Group: &f.Group, Unreadable: true, Message: "unreadable, perhaps temporarily: " + err.Error()})
 		} else if err != nil {
 			return err
 		}

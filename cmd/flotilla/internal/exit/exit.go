@@ -91,7 +91,8 @@ func Classify(err error) *Error {
 	case errors.As(err, &clientErr):
 		return classifyClientError(err, clientErr)
 	case HasCause[*flotilla.ContradictionError](err):
-		return Named(Usage, "contradiction", err, "a data directory that has an identity restarts from it: remove such flags from the command and from the configuration file")
+		return Named(Usage, "contradiction", err, "an initialized data directory already has these settings: "+
+			"remove such flags from the command and from the configuration file")
 	case errors.Is(err, flotilla.ErrNotBorn):
 		return New(Usage, err, "a first start needs --node-id N with --bootstrap, or --initial-cluster 1=h:p,2=h:p,3=h:p, or --join h:p; after a lost disk, use --join; to try it out: flotilla dev")
 	case HasCause[*flotilla.ConfigError](err):
@@ -107,13 +108,13 @@ func Classify(err error) *Error {
 	case HasCause[*logstore.FormatError](err):
 		return Named(Refused, "format", err, "start it with the flotilla version that wrote it, or a newer one")
 	case errors.Is(err, flotilla.ErrRemoved):
-		return New(Removed, err, "a removed node does not come back: give the machine a new node id and an empty directory")
+		return New(Removed, err, "a removed node cannot rejoin: give the machine a new node id and an empty directory")
 	case (errors.Is(err, wire.ErrFenced) || errors.Is(err, catalog.ErrFenced)) && !fileutil.IsDiskFull(err):
 		return Named(Unhealthy, "fenced_log", err, "the disk failed a commit: check it, then start the node again")
 	case HasCause[*logstore.CorruptionError](err) && errors.Is(err, context.DeadlineExceeded):
-		return New(Corrupt, err, "start the other nodes, then this one again; if they make no majority without it, see: flotilla explain lost quorum")
+		return New(Corrupt, err, "start the other nodes, then this one again; if they have no quorum without it, see: flotilla explain lost quorum")
 	case HasCause[*logstore.CorruptionError](err), HasCause[*catalog.CorruptionError](err):
-		return New(Corrupt, err, "look closer with: flotilla offline verify --data DIR")
+		return New(Corrupt, err, "check the files with: flotilla offline verify --data DIR")
 	case errors.As(err, &remote):
 		p := protocol.ProblemOf(remote)
 		return Named(p.Class.ExitCode(), p.Code, err, p.Hint)
@@ -122,7 +123,7 @@ func Classify(err error) *Error {
 	case errors.Is(err, context.DeadlineExceeded):
 		return Named(Unavailable, "timeout", err, "raise --timeout, or look at: flotilla status")
 	case errors.Is(err, wire.ErrNoSpace), fileutil.IsDiskFull(err):
-		return Named(Unhealthy, "no_space", err, "make room on that disk or raise the quota, then start it again")
+		return Named(Unhealthy, "no_space", err, "free space on that disk or raise the quota, then start it again")
 	case errors.Is(err, syscall.EADDRINUSE):
 		return Named(Unavailable, "port_busy", err, "another process listens there: stop it, or choose another port")
 	case HasCause[*net.OpError](err):
@@ -130,7 +131,7 @@ func Classify(err error) *Error {
 	case HasCause[*fs.PathError](err):
 		return Named(Unavailable, "file", err, "check the path, its owner and its permissions")
 	}
-	return New(Internal, err, "this looks like a fault of flotilla: please report it with the command line")
+	return New(Internal, err, "this looks like a bug in flotilla: please report it with the command line")
 }
 
 // classifyClientError converts a client error, with hints for the command line.
@@ -141,7 +142,7 @@ func classifyClientError(err error, e *client.Error) *Error {
 	case errors.Is(e, client.ErrBadFile):
 		return Named(Corrupt, e.Code, err, hint)
 	case errors.Is(e, client.ErrNotFound) && hint == "":
-		hint = "see what there is: flotilla kv scan PREFIX ('' for all keys)"
+		hint = "list the keys: flotilla kv scan PREFIX ('' for all keys)"
 	case cause != nil && cause.Code == wire.CodeNoLeader && cause.Group == wire.MetadataGroup:
 		hint += "; if most voters of group 0 are gone for good, use flotilla cluster recover"
 	case e.Code == "timeout" && e.Class == protocol.ClassUnavailable:
@@ -200,11 +201,11 @@ func ClassifyFileError(err error) error {
 	case HasCause[*flotilla.ConfigError](err):
 		return New(Usage, err, "see: flotilla snapshot restore --help")
 	case HasCause[*flotilla.NotEmptyError](err):
-		return Named(Refused, "not_empty", err, "what is there is left alone: choose another --data, or move it away")
+		return Named(Refused, "not_empty", err, "the directory was not changed: choose another --data, or move it away")
 	case errors.Is(err, restore.ErrInUse):
 		return Named(Unavailable, "in_use", err, "wait for it, or choose another --data")
 	case errors.Is(err, snapshotstream.ErrCorrupt):
-		return New(Corrupt, err, "nothing was made of it: use another copy of the file, or save again")
+		return New(Corrupt, err, "nothing was restored from it: use another copy of the file, or save again")
 	case HasCause[*snapshotstream.VersionError](err):
 		return Named(Refused, "format", err, "use the flotilla version that wrote it, or a newer one")
 	case errors.Is(err, fs.ErrExist):

@@ -95,7 +95,7 @@ func (sh *Shell) Confirm(ctx context.Context, question string) error {
 		if a == "y" || a == "yes" {
 			return nil
 		}
-		return exit.New(exit.Refused, errors.New("not confirmed: nothing was changed"), "answer y, or say --yes")
+		return exit.New(exit.Refused, errors.New("not confirmed: nothing was changed"), "answer y, or add --yes")
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}

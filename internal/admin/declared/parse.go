@@ -27,6 +27,8 @@ const (
 	MaxBytes = 16 << 20
 	// maxExpanded bounds a file with its aliases expanded and its CA files read. Each value counts for nodeBytes more than its text.
 	maxExpanded, nodeBytes = 4 * MaxBytes, 32
+	// maxFields bounds one mapping. It leaves space for several anchors per keyspace at the top level.
+	maxFields = 100_000
 	// maxMergeDepth also ends a mapping that merges itself.
 	maxMergeDepth = 8
 	// maxCAFile is twice the PEM of the most and largest CAs that a keyspace can trust.
@@ -335,6 +337,9 @@ func (p *parser) fields(n *yaml.Node, what string, depth int) (all []field) {
 		return nil
 	case n.Kind != yaml.MappingNode:
 		p.refuse(n, "%s must be a mapping of `field: value`", what)
+		return nil
+	case len(n.Content) > 2*maxFields:
+		p.refuse(n, "%s has more than %d fields", what, maxFields)
 		return nil
 	case depth > maxMergeDepth:
 		p.refuse(n, "merges (<<) are nested deeper than %d levels", maxMergeDepth)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"runtime/debug"
 	"slices"
 	"strings"
 
@@ -21,8 +22,12 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// maxListedChanges is how many changes a finished run lists for people. More would push its warnings off the screen.
-const maxListedChanges = 100
+const (
+	// maxListedChanges is how many changes a finished run lists for people. More would push its warnings off the screen.
+	maxListedChanges = 100
+	// parsingMemory has the garbage of one file collected before the next is parsed. Otherwise the heap may double, and pass 1 GiB.
+	parsingMemory = 512 << 20
+)
 
 // ApplyCommand returns "flotilla apply".
 func ApplyCommand(sh *shell.Shell) *cli.Command {
@@ -68,6 +73,7 @@ func readDeclared(sh *shell.Shell, s *cmdline.Settings) (declared.File, error) {
 	} else if slices.Contains(paths, "") {
 		return declared.File{}, usage("the name of a file is empty")
 	}
+	defer debug.SetMemoryLimit(debug.SetMemoryLimit(min(debug.SetMemoryLimit(-1), parsingMemory)))
 	f, warnings, err := declared.Load(paths, sh.In)
 	if err != nil {
 		return f, invalidFile("%w", err)

@@ -66,6 +66,9 @@ func TestASmallNumberOfRevisionsKeepsItsMeaning(t *testing.T) {
 		wantWarning(t, "a command", c.review(bare).Notices, "'24h' or '24 revisions'")
 		c.apply("{cluster: {settings: {compaction: 1 revision}}, keyspaces: [{name: default, settings: {compaction: 24 revisions}}]}")
 		c.wantNoChange(bare) // as version 0.4 dumps it
+		if got := c.plan("keyspaces: [{name: default, settings: {compaction: 1h}}]").Changes[0].ForPeople(); !strings.HasSuffix(got, "24 revisions -> 1h") {
+			t.Errorf("people read %q", got)
+		}
 		dump := c.dump()
 		c.apply("{cluster: {settings: {compaction: off}}, keyspaces: [{name: default, settings: {compaction: off}}]}")
 		c.apply(dump)

@@ -67,10 +67,13 @@ func (c Change) String() string {
 }
 
 // ForPeople is String with a quota in the unit in which it was probably written: 2GB, where programs compare 1953125KiB.
+// A number of revisions gets its unit too.
 func (c Change) ForPeople() string {
 	for _, text := range []*string{&c.From, &c.To} {
 		if size, ok := textutil.ParseSize(*text); ok && c.Field == "quota" {
 			*text = textutil.FormatSize(size)
+		} else if c.Field == "compaction" {
+			*text = retention.WithUnit(*text)
 		}
 	}
 	return c.String()

@@ -21,7 +21,7 @@ type RestoreOptions struct {
 	Bump int64
 	// Replace lets the result take the place of the keyspace with that name, whether that has a majority, or exists at all. The revision rises
 	// above all that the name has had, so every watcher is told to list again. The old keyspace is kept for a day, suspended, under a name that
-	// Imported.Notes gives. If its majority cannot be notified, it is kept until it is deleted: see docs/reference/backup.md.
+	// Imported.Notes gives. If its majority cannot be notified, it is kept until it is deleted: see docs/reference/recovery.md.
 	Replace bool
 	// Renumber replaces revisions of more than 14 digits, which clients in Lua round, with shorter ones in the same order. The revision
 	// then falls even with Replace, so all clients of the keyspace must be restarted.

@@ -30,7 +30,7 @@ var examples = map[string][]string{
 	"etcd lease keep-alive": {"flotilla etcd lease keep-alive 68d1e4c82e66309c"},
 	"etcd lease revoke":     {"flotilla etcd lease revoke 68d1e4c82e66309c"},
 
-	"apply":        {"flotilla apply -f tenants.yaml --dry-run", "flotilla apply -f tenants.yaml"},
+	"apply":        {"flotilla apply -f tenants.yaml --dry-run", "flotilla apply -f cluster.yaml -f tenants/"},
 	"debug bundle": {"flotilla debug bundle", "flotilla debug bundle incident.tar.gz --profile-time 20s"},
 	"cluster dump": {"flotilla cluster dump", "flotilla cluster dump -o json"},
 
@@ -59,7 +59,7 @@ var examples = map[string][]string{
 	"keyspace copy":     {"flotilla keyspace copy team-a rehearsal"},
 	"keyspace quota":    {"flotilla keyspace quota team-a 16GiB"},
 	"keyspace get":      {"flotilla keyspace get team-a"},
-	"keyspace set":      {"flotilla keyspace set team-a replication 5", "flotilla keyspace set team-a read-replicas 1"},
+	"keyspace set":      {"flotilla keyspace set team-a compaction 1h", "flotilla keyspace set team-a quota 16GiB", "flotilla keyspace set team-a replication 5"},
 	"keyspace trust":    {"flotilla keyspace trust team-a their-ca.crt", "flotilla keyspace trust team-b their-ca.crt --move-clients"},
 	"keyspace forget":   {"flotilla keyspace forget etcd"},
 	"keyspace distrust": {"flotilla keyspace distrust team-a their-ca.crt", "flotilla keyspace distrust team-a all"},

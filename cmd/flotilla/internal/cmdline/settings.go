@@ -198,12 +198,6 @@ func (s *Settings) Invalid(x Setting, format string, args ...any) {
 // Given reports whether name was set by a flag, the environment or the file.
 func (s *Settings) Given(name string) bool { return s.Find(name).Origin != FromDefault }
 
-// Repeated reports whether the command line has a flag more than once.
-func (s *Settings) Repeated(name string) bool {
-	typed, _ := s.context.Context.Value(typedFlagsKey{}).(typedFlags)
-	return len(typed[name]) > 1
-}
-
 // FromEnvOrFile reports whether the command has the setting name and took it from the environment or the file.
 func (s *Settings) FromEnvOrFile(name string) bool {
 	return slices.ContainsFunc(s.All, func(x Setting) bool {

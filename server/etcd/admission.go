@@ -210,8 +210,10 @@ func (l *listener) evictAnonymous() {
 }
 
 // originOf returns the addresses of the client's machine: one of IPv4, or a network of IPv6.
-func originOf(raw net.Conn) (origin netip.Prefix) {
-	if tcp, ok := raw.RemoteAddr().(*net.TCPAddr); ok {
+func originOf(raw net.Conn) netip.Prefix { return originOfAddr(raw.RemoteAddr()) }
+
+func originOfAddr(from net.Addr) (origin netip.Prefix) {
+	if tcp, ok := from.(*net.TCPAddr); ok {
 		addr := tcp.AddrPort().Addr().Unmap()
 		origin, _ = addr.Prefix(min(addr.BitLen(), 64)) // fails only for too many bits
 	}

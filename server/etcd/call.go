@@ -63,6 +63,8 @@ type call struct {
 	caller *mvccwire.Caller
 	// loginError is why a method with beforeLogin runs without a keyspace. It tells the client to log in.
 	loginError error
+	// refusalCause is why the caller is not let in. It is for the log, since an anonymous caller gets another error.
+	refusalCause error
 	// requestedKeyspace is the name of the keyspace that the call is for, also if it is not let in.
 	requestedKeyspace string
 	// hostKeyspace is the name of the keyspace if the dialled host has selected it.
@@ -150,7 +152,10 @@ func (c *call) admitUnassigned(size int, memory int64) error {
 // serve runs m if the client's rights and limits allow it. Errors are gRPC statuses.
 func (c *call) serve(m *method) (err error) {
 	defer func(needsLeader bool) { err = m.forClient(err, needsLeader) }(c.needsLeader)
-	defer func() { c.auditEnd(m, err) }()
+	defer func() {
+		c.auditEnd(m, err)
+		c.logRefusal(err)
+	}()
 	defer func() { err = statusOf(err) }()
 	defer c.server.guard.Recover(guard.NoGroup, panicLabelRequest, &err)
 	c.stopwatch.Start()
@@ -162,10 +167,14 @@ func (c *call) serve(m *method) (err error) {
 		return rpctypes.ErrGRPCPermissionDenied
 	}
 	if !m.nodeLevel {
-		if c.keyspace, err = c.choose(); err != nil && !(m.beforeLogin && asksForLogin(err)) {
+		switch c.keyspace, err = c.choose(); {
+		case err == nil, m.beforeLogin && asksForLogin(err):
+			c.loginError = err
+		case m.ofNode != nil && c.asksAboutNode(err):
+			m = &method{name: m.name, unary: m.ofNode, kind: m.kind}
+		default:
 			return statusOf(err)
 		}
-		c.loginError = err
 	}
 	if c.keyspace != nil {
 		counted := c.count(m)

@@ -32,6 +32,9 @@ func (c *call) choose() (*keyspace, error) {
 	presented := c.conn.readToken(c.token)
 	t, isToken := presented.token, presented.ours
 	k, err := c.keyspaceFor(t.keyspace)
+	if err != nil && isMismatch(err) {
+		c.refusalCause = err
+	}
 	switch {
 	case isMismatch(err) && (isToken || c.conn.isAnonymous()), isToken && err == nil && t.clusterID != k.clusterID:
 		return nil, c.loginNeeded()
@@ -50,6 +53,9 @@ func (c *call) choose() (*keyspace, error) {
 		c.conn.recordLogin(k.id)
 		c.caller = &mvccwire.Caller{User: t.user, Login: t.login, NeedsAuth: c.needsAuth(k)}
 	case !c.admittedTo(k): // not left to the keyspace, whose replicas of version 0.2 would not refuse
+		if c.token == "" { // a client with a token logs in again, and that shows why it fails
+			c.refusalCause = errNotOpen
+		}
 		return nil, c.loginNeeded()
 	case c.token != "":
 		c.caller = &unverifiedLogin
@@ -100,6 +106,12 @@ func (c *call) chooseForLogin(name string) (to loginTarget, err error) {
 	if named != "" && (errors.Is(err, errTwoKeyspaces) || errors.Is(err, errNotTrusted)) {
 		to.keyspace, err = c.keyspaceFor("")
 		to.shortName, to.namesOtherKeyspace = "", c.hostKeyspace == "" || certauth.IsKeyspaceName(c.server.host.View(), named)
+	}
+	if isMismatch(err) {
+		c.refusalCause = err
+		if status.Code(err) == codes.NotFound && named != "" && c.hostKeyspace == "" && !certauth.IsKeyspaceName(c.server.host.View(), named) {
+			c.refusalCause = errLoginMismatch
+		}
 	}
 	if c.conn.isAnonymous() && isMismatch(err) {
 		to.keyspace, err = c.keyspace, nil

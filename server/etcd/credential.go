@@ -49,7 +49,7 @@ const maxChain = 8
 // Why a caller is rejected. No text tells which keyspaces exist.
 var (
 	errNoCertificate = errors.New("no client certificate was shown, and this port needs one: " +
-		"use one of `flotilla cert client` or of an authority that the keyspace trusts, or have the operator set --etcd-passwords")
+		"use one of `flotilla cert client` or of a CA that the keyspace trusts, or have the operator set --etcd-passwords")
 	errLongChain = fmt.Errorf("the client's certificate comes with more than %d others", maxChain-1)
 )
 

@@ -43,7 +43,7 @@ type listener struct {
 	cfg           *Config
 	tls           *tls.Config
 	grpc, http    *connQueue
-	warnings      rate.Sometimes
+	refusals      refusalLog
 	maxHandshakes int
 	maxAnonymous  int
 	// refused has the connections that are rejected.
@@ -80,7 +80,7 @@ func newListener(ctx context.Context, socket net.Listener, cfg *Config, source *
 	return &listener{
 		ctx: ctx, socket: socket, cfg: cfg, grpc: newConnQueue(addr), http: newConnQueue(addr), refused: newConnQueue(addr),
 		tls:      source.EtcdConfig(),
-		warnings: rate.Sometimes{Interval: 10 * time.Second}, admitted: map[*conn]limitScope{}, restricted: map[string]int{},
+		admitted: map[*conn]limitScope{}, restricted: map[string]int{},
 		maxHandshakes: min(maxHandshakes, max(files/8, 1)), maxAnonymous: min(maxAnonymous, max(files/16, 1)),
 		view: func() *catalog.View { return &catalog.View{} }, catchUps: rate.NewLimiter(20, 100),
 	}
@@ -113,7 +113,7 @@ func (l *listener) run() {
 
 func (l *listener) warn(addr net.Addr, err error) {
 	if !errors.Is(err, io.EOF) && l.ctx.Err() == nil { // a load balancer's check connects and leaves
-		l.warnings.Do(func() { l.cfg.Logger.Warn("etcd connection refused", "address", addr.String(), "error", err) })
+		l.logRefusal("etcd connection refused", addr, err.Error(), "")
 	}
 }
 

@@ -31,7 +31,7 @@ const (
 	decoyHash = "$2a$10$....................................................."
 )
 
-var errCostlyHash = status.Errorf(codes.InvalidArgument, "flotilla: the password's hash has a bcrypt cost above %d: set the password anew", maxCost)
+var errCostlyHash = status.Errorf(codes.InvalidArgument, "flotilla: the password's hash has a bcrypt cost above %d: set the password again", maxCost)
 
 // authenticate serves etcd's Authenticate: it checks the password and answers with a token. The keyspace may be named in the
 // message itself, so the call begins without one, and c.keyspace only holds the limits of such calls.
@@ -180,6 +180,9 @@ func (c *call) checkPassword(k *keyspace, name string, user mvccwire.Credentials
 	matches, err := c.server.verify(ctx, passwordRequest{k.id, c.conn.isAnonymous(), digest[:], hash, []byte(password)})
 	switch {
 	case err == nil && (!usable || !matches):
+		if c.requestedKeyspace = k.name; k.group != nil && !user.Enabled {
+			c.refusalCause = errNotOpen
+		}
 		return rpctypes.ErrGRPCAuthFailed
 	case err != nil && c.server.ctx.Err() != nil:
 		return rpctypes.ErrGRPCStopped

@@ -7,6 +7,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"flotilla"
 	"flotilla/internal/link"
 	"flotilla/internal/link/linkwire"
 	"flotilla/mvcc/mvccwire"
@@ -36,16 +37,8 @@ func (c *call) status([]byte) (encoded, error) {
 	if err != nil {
 		return nil, err
 	}
-	size := max(summary.Size, 1) // etcdctl divides by it
-	response := &pb.StatusResponse{
-		Header: c.header(summary.Revision), Version: serverVersion, StorageVersion: clusterVersion, DowngradeInfo: &pb.DowngradeInfo{},
-		DbSize: size, DbSizeInUse: size, DbSizeQuota: summary.Quota,
-		Leader: uint64(position.Leader), RaftTerm: uint64(position.Term),
-		RaftIndex: uint64(position.Commit), RaftAppliedIndex: uint64(position.Applied),
-	}
-	if position.Leader == wire.NoNode {
-		response.Errors = append(response.Errors, rpctypes.ErrNoLeader.Error())
-	}
+	response := newStatus(c.header(summary.Revision), summary.Size, position)
+	response.DbSizeQuota = summary.Quota
 	for _, a := range alarms {
 		response.Errors = append(response.Errors, alarmText(a))
 	}
@@ -65,6 +58,19 @@ func (c *call) status([]byte) (encoded, error) {
 		response.ProtoReflect().SetUnknown(identity.Append(nil))
 	}
 	return encode(response)
+}
+
+func newStatus(header *pb.ResponseHeader, size int64, position flotilla.Position) *pb.StatusResponse {
+	size = max(size, 1) // etcdctl divides by it
+	response := &pb.StatusResponse{
+		Header: header, Version: serverVersion, StorageVersion: clusterVersion, DowngradeInfo: &pb.DowngradeInfo{},
+		DbSize: size, DbSizeInUse: size, Leader: uint64(position.Leader), RaftTerm: uint64(position.Term),
+		RaftIndex: uint64(position.Commit), RaftAppliedIndex: uint64(position.Applied),
+	}
+	if position.Leader == wire.NoNode {
+		response.Errors = append(response.Errors, rpctypes.ErrNoLeader.Error())
+	}
+	return response
 }
 
 // alarmText is etcd's text for an alarm. Protobuf's own varies its spaces on purpose.

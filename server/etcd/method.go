@@ -28,6 +28,8 @@ type method struct {
 
 	unary  func(c *call, request []byte) (encoded, error)
 	stream func(c *call) error
+	// ofNode, if set, takes the place of unary for a caller who asks about the node (nodeprobe.go).
+	ofNode func(c *call, request []byte) (encoded, error)
 
 	// clientStreams marks a method whose client sends any number of messages. All others take one.
 	clientStreams bool
@@ -48,11 +50,11 @@ type method struct {
 	kind requestKind
 }
 
-const clusterOnly = "members are a matter of the whole cluster: "
+const clusterOnly = "members belong to the whole cluster: "
 
 // api and authAPI have every method that is served.
 var api = []method{
-	{name: pb.KV_Range_FullMethodName, paths: []string{"/v3/kv/range"}, unary: (*call).kvRange},
+	{name: pb.KV_Range_FullMethodName, paths: []string{"/v3/kv/range"}, unary: (*call).kvRange, ofNode: (*call).rangeOfNode},
 	{name: pb.KV_RangeStream_FullMethodName, stream: (*call).rangeStream},
 	{name: pb.KV_Put_FullMethodName, paths: []string{"/v3/kv/put"}, unary: (*call).kvPut, writes: true, needsSlot: true},
 	{name: pb.KV_DeleteRange_FullMethodName, paths: []string{"/v3/kv/deleterange"}, unary: (*call).kvDeleteRange, writes: true, needsSlot: true},
@@ -76,14 +78,14 @@ var api = []method{
 	{name: "/v3electionpb.Election/Leader", paths: []string{"/v3/election/leader"}, unary: (*call).elected},
 	{name: "/v3electionpb.Election/Observe", paths: []string{"/v3/election/observe"}, stream: (*call).observe, messages: "Leader"},
 
-	{name: pb.Maintenance_Status_FullMethodName, paths: []string{"/v3/maintenance/status"}, unary: (*call).status},
-	{name: pb.Maintenance_Alarm_FullMethodName, paths: []string{"/v3/maintenance/alarm"}, unary: (*call).alarm},
+	{name: pb.Maintenance_Status_FullMethodName, paths: []string{"/v3/maintenance/status"}, unary: (*call).status, ofNode: (*call).statusOfNode},
+	{name: pb.Maintenance_Alarm_FullMethodName, paths: []string{"/v3/maintenance/alarm"}, unary: (*call).alarm, ofNode: (*call).alarmsOfNode},
 	{name: pb.Maintenance_Hash_FullMethodName, paths: []string{"/v3/maintenance/hash"}, unary: hashHandler(mvccwire.OpHash)},
 	{name: pb.Maintenance_HashKV_FullMethodName, paths: []string{"/v3/maintenance/hashkv"}, unary: hashHandler(mvccwire.OpHashKV)},
 	{name: pb.Maintenance_Defragment_FullMethodName, paths: []string{"/v3/maintenance/defragment"}, unary: forAdmins(succeed), writes: true},
 	{
 		name: pb.Maintenance_MoveLeader_FullMethodName, paths: []string{"/v3/maintenance/transfer-leadership"},
-		unary: forAdmins(unimplemented("leaders are a matter of the whole cluster: use `flotilla group transfer`")),
+		unary: forAdmins(unimplemented("the cluster places the leaders: use `flotilla group transfer`")),
 	},
 	{
 		name: pb.Maintenance_Downgrade_FullMethodName, paths: []string{"/v3/maintenance/downgrade"},
@@ -91,7 +93,10 @@ var api = []method{
 	},
 	{name: pb.Maintenance_Snapshot_FullMethodName, paths: []string{"/v3/maintenance/snapshot"}, stream: (*call).snapshot},
 
-	{name: pb.Cluster_MemberList_FullMethodName, paths: []string{"/v3/cluster/member/list"}, unary: (*call).memberList, beforeLogin: true},
+	{
+		name: pb.Cluster_MemberList_FullMethodName, paths: []string{"/v3/cluster/member/list"},
+		unary: (*call).memberList, ofNode: (*call).membersOfNode, beforeLogin: true,
+	},
 	{
 		name: pb.Cluster_MemberAdd_FullMethodName, paths: []string{"/v3/cluster/member/add"},
 		unary: forAdmins(unimplemented(clusterOnly + "use `flotilla serve --join`")),

@@ -29,6 +29,7 @@ func (s *Server) metrics(w http.ResponseWriter, r *http.Request) {
 		if !c.audited {
 			c.auditRefusal(scrapeAction, err)
 		}
+		c.logRefusal(err)
 		writeStatus(w, statusOf(err))
 	}
 }

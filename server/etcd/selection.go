@@ -15,10 +15,10 @@ import (
 
 var (
 	errNotTrusted = status.Error(codes.PermissionDenied,
-		"flotilla: this keyspace does not trust the authority of your certificate: check the host name and the login, or see `flotilla keyspace trust`")
+		"flotilla: this keyspace does not trust the CA of your certificate: check the host name and the login, or see `flotilla keyspace trust`")
 	errTrustedBySeveral = status.Error(codes.InvalidArgument,
-		"flotilla: several keyspaces trust the authority of your certificate: name one in the host name, or log in as USER@KEYSPACE")
-	errNoBoundKeyspace = status.Error(codes.PermissionDenied, "flotilla: the keyspace that the authority of your certificate is bound to is gone or "+
+		"flotilla: several keyspaces trust the CA of your certificate: name one in the host name, or log in as USER@KEYSPACE")
+	errNoBoundKeyspace = status.Error(codes.PermissionDenied, "flotilla: the keyspace that the CA of your certificate is bound to is gone or "+
 		"does not trust it: name a keyspace in the host name, log in as USER@KEYSPACE, or see `flotilla keyspace trust --move-clients`")
 	errOtherPath    = status.Error(codes.PermissionDenied, "flotilla: the URL and the certificate name different keyspaces")
 	errTwoKeyspaces = status.Error(codes.PermissionDenied, "flotilla: the login and the certificate name different keyspaces")

@@ -96,6 +96,7 @@ var errWatchNeedsLogin = status.Error(codes.Unavailable, "flotilla: this watch s
 // unassignedTimeout, with a code after which clients open a new one.
 func (c *call) refuseWatches() error {
 	c.auditRefusal("Watch", c.loginError)
+	c.logRefusal(c.loginError)
 	defer time.AfterFunc(unassignedTimeout, func() { c.abort(errWatchNeedsLogin) }).Stop()
 	refusal, err := encode(&pb.WatchResponse{
 		Header:  &pb.ResponseHeader{MemberId: uint64(c.server.host.NodeID())},

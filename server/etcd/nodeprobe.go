@@ -1,0 +1,73 @@
+package etcd
+
+import (
+	"errors"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"flotilla/internal/tenant/certauth"
+	"flotilla/quictransport/pki"
+	"flotilla/raft/wire"
+)
+
+// An administrator checks a new cluster with `etcdctl endpoint health`, `endpoint status` and `member list`, and names no keyspace.
+// If the cluster has never had the keyspace default, the handlers here answer those calls for the node. No other call is served so.
+
+// healthKey is the key that `etcdctl endpoint health` reads.
+const healthKey = "health"
+
+// asksAboutNode reports whether err, from choose, is that of such an administrator. It follows a linearizable read in group 0, so
+// the node reaches a quorum. The monitoring of a deleted default must fail, and a link must not take the node for its source.
+func (c *call) asksAboutNode(err error) bool {
+	return c.conn.rights.Scope == pki.ScopeCluster && c.hostKeyspace == "" && c.token == "" && !c.isLink() &&
+		errors.Is(err, noSuchKeyspace(DefaultKeyspace)) && !certauth.IsKeyspaceName(c.server.host.View(), DefaultKeyspace)
+}
+
+// nodeHeader has no cluster id and no revision, which only a keyspace has.
+func (c *call) nodeHeader() *pb.ResponseHeader {
+	host := c.server.host
+	return &pb.ResponseHeader{MemberId: uint64(host.NodeID()), RaftTerm: uint64(host.Group(wire.MetadataGroup).Term())}
+}
+
+func (c *call) rangeOfNode(message []byte) (encoded, error) {
+	var request pb.RangeRequest
+	switch err := decode(message, &request); {
+	case err != nil:
+		return nil, err
+	case string(request.Key) != healthKey || len(request.RangeEnd) > 0:
+		return nil, noSuchKeyspace(DefaultKeyspace)
+	case !c.server.host.Serving() || !c.server.logWorks():
+		return nil, rpctypes.ErrGRPCUnhealthy
+	}
+	return encode(&pb.RangeResponse{Header: c.nodeHeader()})
+}
+
+// alarmsOfNode lists none, because alarms belong to keyspaces.
+func (c *call) alarmsOfNode(message []byte) (encoded, error) {
+	var request pb.AlarmRequest
+	if err := decode(message, &request); err != nil {
+		return nil, err
+	}
+	if request.Action != pb.AlarmRequest_GET {
+		return nil, noSuchKeyspace(DefaultKeyspace)
+	}
+	return encode(&pb.AlarmResponse{Header: c.nodeHeader()})
+}
+
+// statusOfNode has the leader and the indexes of group 0, and the size of all keyspaces at this node.
+func (c *call) statusOfNode([]byte) (encoded, error) {
+	position, err := retry(c, c.server.cfg.requestTimeout(), c.server.host.Group(wire.MetadataGroup).Position)
+	if err != nil {
+		return nil, err
+	}
+	var size int64
+	for _, k := range c.server.node.Figures() {
+		size += k.SizeBytes
+	}
+	return encode(newStatus(c.nodeHeader(), size, position))
+}
+
+func (c *call) membersOfNode([]byte) (encoded, error) {
+	return encode(&pb.MemberListResponse{Header: c.nodeHeader(), Members: c.members()})
+}

@@ -1,0 +1,123 @@
+package etcd
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"flotilla/internal/tenant/certauth"
+)
+
+// A caller without a certificate is not told why it is refused, because it must not learn which keyspaces exist. So the node logs
+// the reason for the operator. These are no findings: anybody who reaches the port could then raise warnings in status.
+
+// Within refusalWindow, a machine's reason is logged once. One machine cannot use up the lines of the others.
+const (
+	refusalWindow           = time.Minute
+	maxRefusalLines         = 64
+	maxRefusalLinesOfOrigin = 8
+)
+
+// Causes of a refusal that only the log shows.
+var (
+	errNotOpen       = errors.New("the keyspace is not open")
+	errLoginMismatch = errors.New("the login names a keyspace that does not exist") // without the name, which may be part of a password
+)
+
+// refusalLog decides which refusals are logged. The zero value is ready, and safe for concurrent use.
+type refusalLog struct {
+	mu sync.Mutex
+	// reasons are those that were logged since began, and lines is their number.
+	began   time.Time
+	reasons map[netip.Prefix][]string
+	lines   int
+	// omitted counts the refusals beyond the limits since the last line.
+	omitted int
+}
+
+// admit reports whether a refusal is to be logged, and how many the limits have left out before it.
+func (l *refusalLog) admit(from netip.Prefix, reason string) (admitted bool, omitted int) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if now := time.Now(); l.reasons == nil || now.Sub(l.began) >= refusalWindow {
+		l.began, l.reasons, l.lines = now, map[netip.Prefix][]string{}, 0
+	}
+	switch logged := l.reasons[from]; {
+	case slices.Contains(logged, reason):
+		return false, 0
+	case len(logged) == maxRefusalLinesOfOrigin || l.lines == maxRefusalLines:
+		l.omitted++
+		return false, 0
+	}
+	l.reasons[from] = append(l.reasons[from], reason)
+	l.lines++
+	omitted, l.omitted = l.omitted, 0
+	return true, omitted
+}
+
+// logRefusal logs a refused connection or call within the limits. next may be empty.
+func (l *listener) logRefusal(message string, from net.Addr, reason, next string) {
+	reason = fmt.Sprintf("%.500s", reason)
+	admitted, omitted := l.refusals.admit(originOfAddr(from), reason)
+	if !admitted {
+		return
+	}
+	attrs := []any{"address", from.String(), "error", reason}
+	if next != "" {
+		attrs = append(attrs, "next", next)
+	}
+	if omitted > 0 {
+		attrs = append(attrs, "earlier_not_logged", omitted)
+	}
+	l.cfg.Logger.Warn(message, attrs...)
+}
+
+// logRefusal logs why a call that has ended with err was not let into a keyspace, if that is what err says.
+func (c *call) logRefusal(err error) {
+	if _, isPage := c.conn.raw.(remoteConn); err == nil || isPage { // the page shows the reason, and asks again and again
+		return
+	}
+	if reason, next := c.explainRefusal(statusOf(err)); reason != "" {
+		c.conn.listener.logRefusal("etcd client refused", c.conn.raw.RemoteAddr(), reason, next)
+	}
+}
+
+// explainRefusal returns the reason for err and the operator's next step. The reason is empty if err is no refusal of the client.
+func (c *call) explainRefusal(err error) (reason, next string) {
+	name, dialled := c.requestedKeyspace, c.dialled()
+	switch cause := c.refusalCause; {
+	case errors.Is(cause, errNotOpen):
+		return fmt.Sprintf("keyspace %s is not open, and the client has no certificate and no valid login", name),
+			fmt.Sprintf("give it a certificate, or a password while Auth is on; or let anybody in with `flotilla keyspace open %s`", name)
+	case status.Code(cause) == codes.NotFound && c.hostKeyspace != "":
+		if certauth.IsKeyspaceName(c.server.host.View(), c.hostKeyspace) {
+			return fmt.Sprintf("the client dials %.100s, which names the deleted keyspace %.64s", dialled, c.hostKeyspace),
+				"restore the keyspace, or stop the client"
+		}
+		return fmt.Sprintf("the client dials %.100s, which names the keyspace %.64s, and there is no such keyspace", dialled, c.hostKeyspace),
+			fmt.Sprintf("if that is the node's own name, start it with --etcd-advertise %.100s:PORT (dev: --etcd-unsafe-host), "+
+				"and such clients reach the keyspace %s; otherwise correct the name, or create the keyspace", dialled, DefaultKeyspace)
+	case cause != nil:
+		err = cause
+	case errors.Is(err, rpctypes.ErrGRPCInvalidAuthToken), errors.Is(err, rpctypes.ErrGRPCPermissionDenied), !isRefusal(err):
+		return "", "" // tokens end in the ordinary course of things, and a user who lacks a right has been let in
+	case errors.Is(err, rpctypes.ErrGRPCUserEmpty) && name != "":
+		return fmt.Sprintf("keyspace %s has Auth on, and the client has not logged in", name), "give it a user and a password"
+	}
+	reason = strings.TrimPrefix(status.Convert(err).Message(), "flotilla: ")
+	if name != "" {
+		reason = "keyspace " + name + ": " + reason
+	} else if c.hostKeyspace != "" {
+		reason = fmt.Sprintf("the client dials %.100s: %s", dialled, reason)
+	}
+	return reason, ""
+}

@@ -6,7 +6,6 @@ import (
 	"net/http"
 
 	"flotilla"
-	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/tenant/diagnose"
 )
@@ -61,9 +60,7 @@ func (s *Server) httpDiagnosis(w http.ResponseWriter, r *http.Request) {
 	}
 	id, found := s.view().Keyspace(r.PathValue("keyspace"))
 	if !found {
-		writeProblem(w, http.StatusNotFound, protocol.Problem{
-			Code: "no_such_keyspace", Class: protocol.ClassUsage, Message: "there is no keyspace of this name", Hint: "/v1/status lists them",
-		})
+		writeProblem(w, http.StatusNotFound, noSuchKeyspace)
 		return
 	}
 	writeJSON(w, http.StatusOK, s.cfg.keyspaces.Diagnose(r.Context(), diagnose.Query{Group: id}))

@@ -58,6 +58,7 @@ var handlers = byRow(
 	streaming(ops.ConfigureBackup, configureBackup).withAuditTarget(backupText),
 
 	command(ops.ShowAccess, showAccess, nil),
+	command(ops.HowToConnect, howToConnect, nil),
 	command(ops.Describe, describeDeclared, nil),
 	command(ops.ShowPast, showPast, nil),
 	command(ops.Diagnose, diagnoseKeyspace, nil),

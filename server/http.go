@@ -48,6 +48,7 @@ func (s *Server) routes() http.Handler {
 	}
 	if s.cfg.keyspaces != nil {
 		mux.HandleFunc("GET "+browsePrefix+"{keyspace}/diagnosis", s.httpDiagnosis)
+		mux.HandleFunc("GET "+browsePrefix+"{keyspace}/connect", s.httpConnect)
 	}
 	if s.cfg.Browse != nil {
 		mux.HandleFunc("GET "+browsePrefix+"{keyspace}/{what}", s.cfg.Browse)

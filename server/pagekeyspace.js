@@ -108,7 +108,7 @@ function tenantCharts(k) {
 const limitHints = {
   connections: "`--etcd-keyspace-connections`", requests: "`--etcd-keyspace-requests`", streams: "`--etcd-keyspace-streams`",
   watches: "`--etcd-keyspace-watches`", bytes: "`--etcd-keyspace-bytes`", size: "one request or answer was too large",
-  memory: "its share of `--memory`", space: "its quota, or disk space", queue: "no turn in time",
+  memory: "its share of `--memory`", space: "its quota, or disk space", queue: "waited too long in a queue",
 };
 
 function backupFacts(k, g) {
@@ -137,6 +137,32 @@ function linkPanels({ link: l, revision }) {
   ].filter(Boolean)));
 }
 
+// connecting has the lines to paste. It asks for them each time it is opened, because the keyspace's access may have changed.
+const snippets = el("div"), connecting = el("details", "card panel below", el("summary", "", el("b", "", "Connect"), quiet(" with etcdctl, Go or kube-apiserver")), snippets);
+
+function snippet({ title, text, note = "" }) {
+  const code = Object.assign(el("pre", ""), { textContent: text });
+  code.style.cssText = "margin: 6px 0; padding: 8px 10px; border-radius: 8px; background: var(--bg); user-select: all";
+  return el("div", "below", el("p", "", title), text ? code : "", el("p", "soft", ...prose(note)));
+}
+
+async function showSnippets() {
+  const name = connecting.dataset.keyspace;
+  snippets.replaceChildren();
+  if (!connecting.open) return;
+  const answer = await askKeys(name, "connect", {});
+  if (name === connecting.dataset.keyspace) snippets.replaceChildren(...answer.failed ? [el("p", "soft below", answer.message)] : answer.snippets.map(snippet));
+}
+
+// offerSnippets unfolds the lines for a keyspace that nobody uses yet.
+function offerSnippets(k) {
+  if (connecting.dataset.keyspace === k.name) return;
+  connecting.dataset.keyspace = k.name;
+  const unused = Boolean(k.measured) && !k.keys && !k.usage?.connections;
+  if (connecting.open === unused) showSnippets();
+  else connecting.open = unused;
+}
+
 // tenant displays a status that has only the keyspace of this name, or none.
 function tenant(s, name) {
   const k = s.keyspaces?.[0], g = s.groups[0];
@@ -155,6 +181,7 @@ function tenant(s, name) {
     fact("Watches", count(k.watches)), fact("Connections", count(k.usage?.connections ?? 0)));
   const silent = s.nodes.filter(n => n.state !== "removed" && !n.report).map(n => n.id);
   fill("tenant-partial", silent.length ? `These figures lack the clients of ${silent.length > 1 ? "nodes" : "node"} ${silent.join(", ")}.` : "");
+  offerSnippets(k);
   linkPanels(k);
   tenantCharts(k);
   diagnose(k);
@@ -169,6 +196,8 @@ function tenant(s, name) {
   fill("tenant-events", ...events.length ? events : [el("li", "soft", "None")]);
 }
 
+$("overview").prepend(connecting);
+connecting.addEventListener("toggle", showSnippets);
 $("order").append(...columns.map(([name, title]) => new Option("By " + (name === "name" || name === "connections" ? name : title.toLowerCase()), name)));
 $("order").addEventListener("change", () => list({ sort: $("order").value }));
 $("columns").addEventListener("click", ({ target: { value } }) => value && list({ sort: listing.sort === value ? "-" + value : value }));

@@ -4,6 +4,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
+	"net/url"
 	"slices"
 	"time"
 
@@ -25,6 +26,14 @@ func (c *Config) certificateFor(serverName string, node *tls.Certificate) *tls.C
 		return node
 	}
 	return own
+}
+
+// serverNameFor returns the name that a client sends in the TLS handshake when it dials u.
+func serverNameFor(u url.URL) string {
+	if isAddress(u.Hostname()) {
+		return ""
+	}
+	return hostOf(u.Host)
 }
 
 // certifiedNames returns the host names in the certificates that clients are shown.
@@ -52,11 +61,8 @@ func (s *Server) Findings() (found []protocol.Finding) {
 		found = append(found, emit.OnNode(self, kind, fmt.Sprintf(format, args...), next))
 	}
 	advertised := s.advertised(self)
-	host, serverName := advertised.Hostname(), hostOf(advertised.Host)
-	if isAddress(host) {
-		serverName = ""
-	}
-	if host != "" && s.cfg.certificateFor(serverName, &s.host.TLS().Current().Certificate).Leaf.VerifyHostname(host) != nil {
+	host := advertised.Hostname()
+	if host != "" && s.cfg.certificateFor(serverNameFor(advertised), &s.host.TLS().Current().Certificate).Leaf.VerifyHostname(host) != nil {
 		warn(findings.EtcdHost, "issue one with that host (`flotilla cert node --host`) and send SIGHUP, or change --etcd-advertise",
 			"node %d tells etcd clients to dial %s, but its certificate lacks that host", self, host)
 	}

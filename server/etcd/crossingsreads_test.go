@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"reflect"
+	"strings"
 
 	"flotilla"
 	"flotilla/catalog"
@@ -101,6 +102,10 @@ var crossingReads = []crossingRead{
 	{ops.ShowAccess.Op, func(w *crossing, c *client.Client, k *tenant) (any, any, error) {
 		a, err := ops.ShowAccess.Call(w.ctx(), c, k.request())
 		return a, ops.AccessSummary{Exists: true, Open: k.open, AuthOn: k.auth, AuthOff: !k.auth}, err
+	}},
+	{ops.HowToConnect.Op, func(w *crossing, c *client.Client, k *tenant) (any, any, error) {
+		lines, err := ops.HowToConnect.Call(w.ctx(), c, ops.ConnectRequest{Keyspace: k.name})
+		return strings.Contains(fmt.Sprint(lines), "keyspace resume "+k.name), k.suspended, err
 	}},
 	{ops.Describe.Op, func(w *crossing, c *client.Client, k *tenant) (any, any, error) {
 		d, err := ops.Describe.Call(w.ctx(), c, ops.Declaration{Keyspaces: []ops.DeclaredKeyspace{{Name: k.name}}})

@@ -98,6 +98,8 @@
 //	choose.go         which keyspace a call is for, and as whom
 //	selection.go      the rules that select a keyspace, as a pure function
 //	hostname.go       the keyspace that a host name selects
+//	instructions.go   the lines to paste with which a client reaches a keyspace
+//	refusallog.go     logging why a client is refused, within limits
 //	notices.go        reporting clients that dial the wrong keyspace, are locked out, or use an unsafe proxy
 //	keyspace.go       what the server keeps of each keyspace
 //	write.go          proposing a command
@@ -146,6 +148,7 @@
 // Monitoring:
 //
 //	health.go         /health and gRPC's health service
+//	nodeprobe.go      etcdctl's checks in a cluster without the keyspace default
 //	livez.go          /livez and /readyz
 //	metrics.go        /metrics of one keyspace, under etcd's names
 //	traffic.go        the counters of calls behind it

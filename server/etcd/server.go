@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc"
 
 	"flotilla"
+	"flotilla/internal/admin/ops"
 	"flotilla/internal/cluster/catalogsync"
 	"flotilla/internal/replica/guard"
 	"flotilla/internal/tenant/budget"
@@ -132,6 +133,7 @@ func Serve(l net.Listener, node *keyspaces.Node, cfg Config) (*Server, error) {
 	s.running.Go(func() { s.followDeletions(view) })
 	s.running.Go(func() { s.guard.Keep(s.ctx, "following the epoch", s.followEpoch) })
 	s.shareLogins()
+	ops.ConnectService.Serve(s.host, s.serveInstructions)
 	node.SetRequestLimits(keyspaces.RequestLimits{Bytes: int64(cfg.Limits.RequestBytes), TxnOps: int64(cfg.Limits.TxnOps)})
 	s.running.Go(s.listener.run)
 	s.running.Go(func() { _ = s.grpc.Serve(s.listener.grpc) }) // a queue fails only by being closed

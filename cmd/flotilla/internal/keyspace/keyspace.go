@@ -147,7 +147,11 @@ func keyspaceCreate(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 		if l.Yes || !sh.Interactive { // the other warnings are about earlier keyspaces of these names, and each result has its own
 			l = shell.Loss{Costs: plan.Notices, Yes: true}
 		}
-		return sh.ConfirmAndRun(c.BaseCtx, l, func() error { return createAll(c, sh, names, quota, plan.Replaced) })
+		err := sh.ConfirmAndRun(c.BaseCtx, l, func() error { return createAll(c, sh, names, quota, plan.Replaced) })
+		if err == nil {
+			printHowToConnect(sh, c, names[0])
+		}
+		return err
 	})
 }
 

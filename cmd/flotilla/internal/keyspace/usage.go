@@ -16,6 +16,7 @@ import (
 	"flotilla/cmd/flotilla/internal/escape"
 	"flotilla/cmd/flotilla/internal/progress"
 	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/admin/ops"
 	"flotilla/internal/tenant/diagnose"
 	"flotilla/internal/tenant/revisions"
 	"flotilla/internal/tenant/serving"
@@ -164,6 +165,7 @@ type shownKeyspace struct {
 	Replicas []protocol.ReplicaStatus `json:"replicas"`
 	Space    shownSpace               `json:"space"`
 	Callers  diagnose.Report          `json:"callers,omitzero"`
+	Connect  []ops.Snippet            `json:"connect,omitzero"`
 }
 
 func keyspaceShow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
@@ -200,7 +202,12 @@ func keyspaceShow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 			}
 			parts = append(parts, t.String())
 		}
-		return sh.Show(c.Mode, strings.Join(parts, "\n\n"), shownKeyspace{k, g.Leader, g.Replicas, space, d.Callers})
+		var snippets []ops.Snippet
+		if k.State != protocol.GroupLeaderless { // then the advice above matters more
+			snippets = fetchSnippets(c, ops.ConnectRequest{Keyspace: name})
+		}
+		text := strings.TrimSuffix(strings.Join(append(parts, connectSection(name, snippets)), "\n\n"), "\n\n")
+		return sh.Show(c.Mode, text, shownKeyspace{k, g.Leader, g.Replicas, space, d.Callers, snippets})
 	})
 }
 

@@ -1,0 +1,47 @@
+package keyspace
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"flotilla/cmd/flotilla/internal/connect"
+	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/admin/ops"
+)
+
+// fetchSnippets asks how clients reach a keyspace. It returns nothing if the node is too old to say or does not answer, because the
+// command has its result already.
+func fetchSnippets(c connect.Connection, q ops.ConnectRequest) []ops.Snippet {
+	ctx, cancel := context.WithTimeout(c.BaseCtx, min(c.Timeout, connect.CostTimeout))
+	defer cancel()
+	lines, _ := ops.HowToConnect.Call(ctx, c, q)
+	return lines.Snippets
+}
+
+// printHowToConnect follows the creation of a keyspace. It writes to stderr, because scripts read the result on stdout.
+func printHowToConnect(sh *shell.Shell, c connect.Connection, name string) {
+	if c.Mode == "json" {
+		return
+	}
+	if text := connectSection(name, fetchSnippets(c, ops.ConnectRequest{Keyspace: name, New: true})); text != "" {
+		fmt.Fprintf(sh.Err, "\n%s\n", text)
+	}
+}
+
+// connectSection is empty if there are no snippets.
+func connectSection(name string, snippets []ops.Snippet) string {
+	if len(snippets) == 0 {
+		return ""
+	}
+	lines := []string{"Connect to keyspace " + name + ":"}
+	for _, s := range snippets {
+		lines = append(lines, strings.TrimSpace("# "+s.Title+". "+s.Note))
+		for line := range strings.SplitSeq(s.Text, "\n") {
+			if line != "" {
+				lines = append(lines, "  "+line)
+			}
+		}
+	}
+	return strings.Join(lines, "\n")
+}

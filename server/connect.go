@@ -1,0 +1,61 @@
+package server
+
+import (
+	"context"
+	"net/http"
+
+	"flotilla/client/protocol"
+	"flotilla/internal/admin/ops"
+	"flotilla/raft/wire"
+)
+
+func howToConnect(ctx context.Context, t *task, q ops.ConnectRequest) (ops.Instructions, error) {
+	if _, _, err := t.findKeyspace(ctx, q.Keyspace); err != nil {
+		return ops.Instructions{}, err
+	}
+	return t.conn.server.instructions(ctx, q)
+}
+
+// httpConnect serves the lines to paste on a keyspace's page. They hold no secret.
+func (s *Server) httpConnect(w http.ResponseWriter, r *http.Request) {
+	name := r.PathValue("keyspace")
+	if _, found := s.view().Keyspace(name); !found {
+		writeProblem(w, http.StatusNotFound, noSuchKeyspace)
+	} else if lines, err := s.instructions(r.Context(), ops.ConnectRequest{Keyspace: name}); err != nil {
+		s.writeError(w, queryError(wire.MetadataGroup, err))
+	} else {
+		writeJSON(w, http.StatusOK, lines)
+	}
+}
+
+var noSuchKeyspace = protocol.Problem{
+	Code: "no_such_keyspace", Class: protocol.ClassUsage, Message: "there is no keyspace of this name", Hint: "/v1/status lists them",
+}
+
+// instructions asks this node's etcd port. If it has none, the first node that answers describes its own.
+func (s *Server) instructions(ctx context.Context, q ops.ConnectRequest) (ops.Instructions, error) {
+	host := s.host.(node).host // only Open gives a server keyspaces
+	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
+	defer cancel()
+	lines, err := ops.ConnectService.Call(ctx, host, host.NodeID(), q)
+	if err == nil || host.EtcdAddr(host.NodeID()) != "" {
+		return lines, err
+	}
+	var others []wire.NodeID
+	for _, n := range host.View().Topology.Nodes {
+		if host.EtcdAddr(n.ID) != "" {
+			others = append(others, n.ID)
+		}
+	}
+	if len(others) == 0 {
+		return ops.Instructions{Snippets: []ops.Snippet{{
+			Title: "No etcd port", Note: "No node in reach serves etcd's API. Start the nodes with --etcd-listen HOST:2379.",
+		}}}, nil
+	}
+	for answer := range ops.ConnectService.Each(ctx, host, others, q) {
+		if lines, err = answer.Reply, answer.Err; err == nil {
+			break
+		}
+	}
+	return lines, err
+}

@@ -1,0 +1,206 @@
+package etcd
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net"
+	"net/url"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/internal/admin/ops"
+	"flotilla/mvcc/mvccwire"
+)
+
+// This file writes the lines that `keyspace create`, `keyspace show` and a keyspace's page offer to paste. They follow from the
+// rules in selection.go and hostname.go. A certificate or a login chooses the keyspace wherever it can, because neither needs DNS.
+
+// maxListedEndpoints keeps the lines short in a large cluster. Any node serves any keyspace.
+const maxListedEndpoints = 3
+
+// route has the facts that decide how a client reaches one keyspace at this node's etcd port.
+type route struct {
+	keyspace string
+	// endpoints are client URLs with the scheme of this port. There is at least one.
+	endpoints []url.URL
+	// tls says that the port has TLS, and anonymous that its callers without a certificate reach only keyspaces that are open or have Auth on.
+	// A plain port on loopback has neither.
+	tls, anonymous bool
+	// otherCA says that clients are shown the operator's server certificate, which the cluster's CA does not verify.
+	otherCA bool
+	// open, trustsCAs and suspended are the keyspace's, and so is auth unless authUnknown is set.
+	open, trustsCAs, suspended, auth, authUnknown bool
+	isNew                                         bool
+}
+
+// serveInstructions serves ops.ConnectService. It wakes no sleeping keyspace.
+func (s *Server) serveInstructions(ctx context.Context, _ flotilla.NodeID, q ops.ConnectRequest) (ops.Instructions, error) {
+	g, err := s.host.Keyspace(ctx, q.Keyspace)
+	if err != nil {
+		return ops.Instructions{}, err
+	}
+	entry, _ := s.host.View().FindGroup(g.ID())
+	r := route{
+		keyspace: q.Keyspace, endpoints: s.listedEndpoints(), tls: !s.cfg.Plain, anonymous: s.cfg.Passwords || s.cfg.UnsafePlain,
+		open: entry.Access.Open, trustsCAs: len(entry.Access.Authorities) > 0, suspended: entry.Access.Suspended, isNew: q.New,
+	}
+	if r.tls {
+		node := &s.host.TLS().Current().Certificate
+		r.otherCA = s.cfg.certificateFor(serverNameFor(r.endpoints[0]), node) != node
+	}
+	if !q.New && (!r.tls || r.anonymous) {
+		ctx, cancel := context.WithTimeout(ctx, s.cfg.ElectionTimeout/2)
+		defer cancel()
+		answer, err := answerOf(g.QuerySerializable(ctx, summaryQuery()))
+		var summary mvccwire.Summary
+		if err == nil {
+			summary, err = mvccwire.ReadSummary(answer.Message)
+		}
+		r.auth, r.authUnknown = summary.AuthEnabled, err != nil
+	}
+	return ops.Instructions{Snippets: r.snippets()}, nil
+}
+
+// listedEndpoints returns the client URLs of the first nodes whose port is like this one's.
+func (s *Server) listedEndpoints() (urls []url.URL) {
+	scheme := "https"
+	if s.cfg.Plain {
+		scheme = "http"
+	}
+	for _, n := range s.host.View().Topology.Nodes {
+		if u := s.advertised(n.ID); n.State != catalog.NodeRemoved && u.Scheme == scheme && !slices.Contains(urls, u) && len(urls) < maxListedEndpoints {
+			urls = append(urls, u)
+		}
+	}
+	if len(urls) == 0 {
+		return []url.URL{{Scheme: scheme, Host: s.Addr()}}
+	}
+	return urls
+}
+
+func (r route) snippets() (all []ops.Snippet) {
+	if r.suspended {
+		all = append(all, ops.Snippet{Title: "First, resume the keyspace", Text: "flotilla keyspace resume " + r.keyspace})
+	}
+	if r.tls {
+		return append(all, r.withCertificate()...)
+	}
+	if r.anonymous && !r.open && !r.auth && !r.authUnknown {
+		all = append(all, ops.Snippet{
+			Title: "First, open the keyspace", Text: "flotilla keyspace open " + r.keyspace,
+			Note: "This port has no TLS, so anybody who reaches it can then read and change the keys, until you run `etcdctl auth enable`.",
+		})
+	}
+	return append(all, r.inPlainText()...)
+}
+
+// withCertificate uses a certificate of the cluster, which reaches its keyspace under any host name, with Auth on or off.
+func (r route) withCertificate() []ops.Snippet {
+	dir := r.keyspace
+	if dir == "ca" { // the tenant gets this directory, so it must not be the one with the CA's key
+		dir = "ca-client"
+	}
+	ca, cert, key := dir+"/ca.crt", dir+"/client.crt", dir+"/client.key"
+	notes := []string{"--ca is the directory that `flotilla cert init` wrote."}
+	if r.otherCA {
+		ca, notes = "etcd-ca.crt", append(notes, "The nodes show the certificate of --etcd-cert, so save its CA as etcd-ca.crt.")
+	}
+	if r.trustsCAs {
+		notes = append(notes, "A certificate of a CA that the keyspace trusts works too.")
+	}
+	if r.anonymous && (r.auth || r.open) {
+		notes = append(notes, "A client without a certificate can log in as USER@"+r.keyspace+".")
+	}
+	return []ops.Snippet{
+		{
+			Title: "First, issue a certificate", Text: fmt.Sprintf("flotilla cert client --ca ca --keyspace %s --out %s", r.keyspace, dir),
+			Note: strings.Join(notes, " "),
+		},
+		r.etcdctl(fmt.Sprintf(" --cacert %s --cert %s --key %s", ca, cert, key), ""),
+		{Title: "Go, with go.etcd.io/etcd/client/v3 and go.etcd.io/etcd/client/pkg/v3/transport", Text: fmt.Sprintf(
+			"tlsConfig, err := transport.TLSInfo{TrustedCAFile: %q, CertFile: %q, KeyFile: %q}.ClientConfig()\nif err != nil {\n    log.Fatal(err)\n}\n", ca, cert, key) +
+			r.goClient(", TLS: tlsConfig")},
+		{Title: "kube-apiserver", Text: fmt.Sprintf("--etcd-servers=%s --etcd-cafile=%s --etcd-certfile=%s --etcd-keyfile=%s", shellList(r.endpoints), ca, cert, key)},
+	}
+}
+
+// inPlainText uses a login. While Auth is off, any password will do, and the token only chooses the keyspace.
+func (r route) inPlainText() []ops.Snippet {
+	var flags, fields, note string
+	switch user := "any@" + r.keyspace; {
+	case r.auth:
+		flags, fields = " --user USER@"+r.keyspace, fmt.Sprintf(`, Username: "USER@%s", Password: "PASSWORD"`, r.keyspace)
+		note = "The keyspace has Auth on, so put one of its users in place of USER."
+	case r.keyspace != DefaultKeyspace:
+		flags, fields = " --user "+user+":any", fmt.Sprintf(`, Username: %q, Password: "any"`, user)
+		note = "The login only chooses the keyspace. Without it, a client reaches the keyspace default."
+	}
+	if r.authUnknown {
+		note = strings.TrimSpace(note + " The keyspace has not answered. If it has Auth on, log in as USER@" + r.keyspace + ".")
+	}
+	return []ops.Snippet{r.etcdctl(flags, note), {Title: "Go, with go.etcd.io/etcd/client/v3", Text: r.goClient(fields)}, r.kubernetesInPlainText()}
+}
+
+// kubernetesInPlainText uses a host name, because kube-apiserver cannot log in.
+func (r route) kubernetesInPlainText() ops.Snippet {
+	snippet, urls := ops.Snippet{Title: "kube-apiserver"}, slices.Clone(r.endpoints)
+	if r.auth {
+		snippet.Note = "It has no flag for a password, so with Auth on it needs a certificate, at a port with TLS."
+		return snippet
+	}
+	if r.keyspace != DefaultKeyspace {
+		first := r.endpoints[0].Hostname()
+		domain := first
+		if ip := net.ParseIP(first); ip.IsLoopback() {
+			domain = "localhost"
+		} else if ip != nil {
+			domain = "etcd.internal"
+		}
+		host := r.keyspace + "." + domain
+		urls = slices.DeleteFunc(urls, func(u url.URL) bool { return u.Hostname() != first })
+		for i, u := range urls {
+			urls[i].Host = net.JoinHostPort(host, cmp.Or(u.Port(), "80"))
+		}
+		snippet.Note = fmt.Sprintf("Here the host name chooses the keyspace. Make sure that %s resolves to %s, in DNS or /etc/hosts.", host, first)
+	}
+	snippet.Text = "--etcd-servers=" + shellList(urls)
+	return snippet
+}
+
+// etcdctl uses flags and no variables: one that was left from another keyspace would lead there.
+func (r route) etcdctl(flags, note string) ops.Snippet {
+	action := "endpoint health"
+	if r.isNew {
+		action = "put greeting hello"
+	}
+	return ops.Snippet{Title: "etcdctl", Text: "etcdctl --endpoints " + shellList(r.endpoints) + flags + " " + action, Note: note}
+}
+
+func (r route) goClient(fields string) string {
+	var quoted []string
+	for _, u := range r.endpoints {
+		quoted = append(quoted, strconv.Quote(u.String()))
+	}
+	return "cli, err := clientv3.New(clientv3.Config{Endpoints: []string{" + strings.Join(quoted, ", ") + "}" + fields + "})"
+}
+
+// plainWord matches what no shell expands. The brackets of an IPv6 address are a pattern.
+var plainWord = regexp.MustCompile(`^[\w.,:/-]+$`)
+
+// shellList returns URLs as one word for a shell.
+func shellList(urls []url.URL) string {
+	var texts []string
+	for _, u := range urls {
+		texts = append(texts, u.String())
+	}
+	list := strings.Join(texts, ",")
+	if plainWord.MatchString(list) {
+		return list
+	}
+	return "'" + strings.ReplaceAll(list, "'", `'\''`) + "'"
+}

@@ -82,6 +82,7 @@ func (r *pageRunner) localize(text string) string {
 		"go run ./examples/service", fmt.Sprint("service -port ", r.port), "go run ./examples/", "", "go run ./cmd/", "",
 		"/etc/flotilla", r.path("machine-1"), "/mnt/", r.path("mnt") + "/", "old-etcd:2379", r.address(oldEtcdPorts),
 		"etcd-1:2379", r.address(oldEtcdPorts), "etcd-2:2379", r.address(oldEtcdPorts + 1), "etcd-3:2379", r.address(oldEtcdPorts + 2),
+		"127.0.0.1:2379", r.address(0), "127.0.0.1:2380", r.address(1), "127.0.0.1:2381", r.address(2), // those of dev
 		"site-a:2379", r.address(oldEtcdPorts), "site-a:7400", r.address(oldEtcdPorts + 1),
 	}
 	for id := 1; id <= 9; id++ {

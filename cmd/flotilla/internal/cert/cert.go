@@ -26,10 +26,10 @@ func Command(sh *shell.Shell) *cli.Command {
 	cluster := cmdline.Text("cluster", "", "`NAME` of the cluster the certificate is for (default: the CA's)")
 	ca := cmdline.Text("ca", "", "`DIR` with ca.crt and ca.key, as made by cert init")
 	out := cmdline.Text("out", "", "`DIR` to write to; made with mode 0700")
-	validity := cmdline.Text("validity", pki.NodeValidity.String(), "how long the certificate lives, a `DURATION`")
+	validity := cmdline.Text("validity", pki.NodeValidity.String(), "how long the certificate is valid, a `DURATION`")
 	force := cmdline.Toggle("force", "replace the key and the certificate in --out, to renew them; rights and hosts stay unless a flag changes them")
 	return &cli.Command{
-		Name: "cert", Usage: "make, look at and revoke certificates; private keys are written with mode 0600",
+		Name: "cert", Usage: "issue, inspect and revoke certificates; private keys are written with mode 0600",
 		Subcommands: append([]*cli.Command{
 			{
 				Name: "init", Usage: "create a CA: ca.crt and ca.key; keep the key off the nodes",
@@ -53,7 +53,7 @@ func Command(sh *shell.Shell) *cli.Command {
 				},
 				Action: sh.Action(certClient),
 			}, {
-				Name: "token", Usage: "write a random token for --http-token-file to http.token, and print it; one that is there is kept",
+				Name: "token", Usage: "create a token for --http-token-file; it is written to http.token and printed, and an existing one is kept",
 				Flags: []cli.Flag{out, shell.OutputFlag()}, Action: sh.Action(certToken),
 			}, {
 				Name: "inspect", Usage: "describe the certificates of a file", ArgsUsage: "FILE",
@@ -83,11 +83,11 @@ func loadCA(s *cmdline.Settings) (*pki.Authority, string, error) {
 	}
 	switch own := ca.Cluster(); {
 	case own == "" && x.Value == "":
-		s.Invalid(x, "the authority in %s does not say which cluster it is for: name it", dir)
+		s.Invalid(x, "the CA in %s does not say which cluster it is for: name the cluster", dir)
 	case own == "":
 		return ca, x.Value, nil
 	case x.Value != "" && x.Value != own:
-		s.Invalid(x, "the authority in %s is that of cluster %s: leave the flag away, or take the authority of cluster %s", dir, own, x.Value)
+		s.Invalid(x, "the CA in %s is that of cluster %s: leave out the flag, or use the CA of cluster %s", dir, own, x.Value)
 	}
 	return ca, ca.Cluster(), s.Err()
 }

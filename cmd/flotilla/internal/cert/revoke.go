@@ -34,9 +34,9 @@ func revokeCommands(sh *shell.Shell) []*cli.Command {
 			Name: "revoke", ArgsUsage: "WHICH...", Usage: "have all nodes refuse certificates; WHICH is a file, a serial or keyspace:NAME",
 			Flags: connect.FlagsWithTimeoutHelp(each), Action: sh.Action(certRevoke),
 		},
-		{Name: "revoked", Usage: "list what is revoked and has not ended", Flags: connect.Flags(), Action: sh.Action(certRevoked)},
+		{Name: "revoked", Usage: "list the revocations in force", Flags: connect.Flags(), Action: sh.Action(certRevoked)},
 		{
-			Name: "unrevoke", ArgsUsage: "WHICH...", Usage: "take revocations back", Flags: connect.FlagsWithTimeoutHelp(each),
+			Name: "unrevoke", ArgsUsage: "WHICH...", Usage: "undo revocations", Flags: connect.FlagsWithTimeoutHelp(each),
 			Action: sh.Action(certUnrevoke),
 		},
 	}
@@ -91,7 +91,7 @@ func revocationInFile(path string) (catalog.Revocation, error) {
 		}
 	}
 	if len(leaves) != 1 {
-		return catalog.Revocation{}, fmt.Errorf("want one certificate in PEM that is no authority's, found %d", len(leaves))
+		return catalog.Revocation{}, fmt.Errorf("want one certificate in PEM that is not a CA's, found %d", len(leaves))
 	}
 	return certauth.RevocationOf(leaves[0]), nil
 }

@@ -63,7 +63,7 @@ func (d DevFile) running() bool {
 
 // Write stores d atomically. If another dev runs in this directory, its file stays and holder is its process id.
 func (d DevFile) Write() (holder int, err error) {
-	if other, found, _ := ReadDevFile(); found && other.PID > 0 {
+	if other, found, _ := ReadDevFile(); found && other.PID > 0 && other.PID != os.Getpid() { // in a container, each start has the same id
 		return other.PID, nil
 	}
 	d.PID = os.Getpid()

@@ -68,7 +68,7 @@ func readTTL(s *cmdline.Settings) int64 {
 		seconds, err = int64(d/time.Second), nil
 	}
 	if err != nil || seconds < 1 {
-		s.Refuse("%q is no TTL: want whole seconds from 1, like 30 or 5m", s.Args[0])
+		s.Refuse("%q is not a TTL: give whole seconds from 1, like 30 or 5m", s.Args[0])
 	}
 	return seconds
 }

@@ -52,7 +52,7 @@ func (w *watcher) watchAt(ctx context.Context, conn *grpc.ClientConn, addr strin
 		case r.CompactRevision != 0:
 			return exit.Named(
 				exit.Precondition, "compacted", fmt.Errorf("revision %d is compacted: the history begins at %d", w.next, r.CompactRevision),
-				fmt.Sprintf("read the keys anew, or watch with --rev %d", r.CompactRevision),
+				fmt.Sprintf("read the keys again, or watch with --rev %d", r.CompactRevision),
 			)
 		case r.Canceled:
 			return exit.Named(exit.Unavailable, "canceled", fmt.Errorf("%s ended the watch: %s", addr, r.CancelReason), "")

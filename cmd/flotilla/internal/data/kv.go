@@ -2,6 +2,7 @@ package data
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"math"
@@ -11,6 +12,7 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/connect"
+	"flotilla/cmd/flotilla/internal/escape"
 	"flotilla/cmd/flotilla/internal/shell"
 
 	"github.com/urfave/cli/v2"
@@ -22,7 +24,7 @@ func KVCommand(sh *shell.Shell) *cli.Command {
 		"only if the key has revision `N`, which counts the writes of its group; 0: only if it does not exist")
 	consistency := cmdline.Text("consistency", "linearizable", "`LEVEL`: linearizable or stale")
 	return &cli.Command{
-		Name: "kv", Usage: "write and read the keys of the plain store, which has no watches and shares no keys with keyspaces",
+		Name: "kv", Usage: "use the plain key-value store; it has no watches, and shares no keys with keyspaces",
 		Subcommands: []*cli.Command{
 			{
 				Name: "put", Usage: "set KEY to VALUE; - reads it from stdin", ArgsUsage: "KEY VALUE",
@@ -107,7 +109,7 @@ func kvGet(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 		}
 		item, err := read(ctx, key)
 		if err != nil {
-			return err
+			return mentionKeyspaces(err, "get", key)
 		}
 		if c.Mode == "raw" {
 			_, err = sh.Binary().Write(item.Value)
@@ -115,6 +117,15 @@ func kvGet(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 		}
 		return sh.Show(c.Mode, printable(item.Value), itemJSON(item))
 	})
+}
+
+// mentionKeyspaces adds a hint to the error for a missing key. The word kv may be left out, so people come here who meant a keyspace.
+func mentionKeyspaces(err error, verb string, key []byte) error {
+	if e, ok := errors.AsType[*client.Error](err); ok && errors.Is(e, client.ErrNotFound) {
+		e.Hint = fmt.Sprintf("kv shares no keys with keyspaces; for a key of a keyspace: flotilla etcd %s %s; "+
+			"see what kv has: flotilla kv scan PREFIX ('' for all keys)", verb, escape.Word(string(key)))
+	}
+	return err
 }
 
 func kvDel(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
@@ -129,7 +140,7 @@ func kvDel(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 			r, err = c.Delete(ctx, key)
 		}
 		if err != nil {
-			return err
+			return mentionKeyspaces(err, "del", key)
 		}
 		return sh.ShowDone(c.Mode, fmt.Sprintf("%s: deleted at revision %d", printable(key), r.Revision), struct {
 			Key         string          `json:"key"`
@@ -160,6 +171,9 @@ func kvScan(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 		}
 		if c.Mode == "json" {
 			return nil
+		}
+		if !t.HasRows() && sh.Terminal {
+			defer sh.PrintNotes([]string{"kv shares no keys with keyspaces; for those of a keyspace: flotilla etcd get " + escape.Word(s.Args[0]) + " --prefix"})
 		}
 		return t.Print(sh.Out)
 	})

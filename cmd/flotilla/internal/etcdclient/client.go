@@ -157,7 +157,7 @@ func (k *Client) probe(ctx context.Context, n *Endpoint) (err error) {
 	id := r.GetHeader().GetClusterId()
 	if k.clusterID != 0 && id != k.clusterID {
 		err := fmt.Errorf("keyspace %s at %s is not the one with which this command began", k.Name, n.Addr)
-		return exit.Named(exit.Precondition, "other_keyspace", err, "it was made anew, or the endpoints belong to several clusters")
+		return exit.Named(exit.Precondition, "other_keyspace", err, "it was created again, or the endpoints belong to several clusters")
 	}
 	k.clusterID = id
 	return nil

@@ -64,7 +64,8 @@ func classifyError(err error) error {
 	case errors.Is(err, rpctypes.ErrGRPCNoSpace):
 		return named(exit.Unhealthy, "no_space", "raise the quota with flotilla keyspace quota, or look at: flotilla status")
 	case errors.Is(err, rpctypes.ErrGRPCUserEmpty):
-		return named(exit.Auth, "forbidden", "this keyspace wants a certificate or a password; for passwords use etcdctl --user")
+		return named(exit.Auth, "forbidden",
+			"the keyspace is missing, or needs a certificate or a password; for how to connect: flotilla keyspace show NAME")
 	case code == codes.PermissionDenied, code == codes.Unauthenticated:
 		return named(exit.Auth, "forbidden", "check the certificate: flotilla cert inspect FILE")
 	case code == codes.NotFound:
@@ -99,7 +100,7 @@ func (k *Client) unavailableError(reasons []error) error {
 	}
 	return exit.Named(
 		exit.Unavailable, "timeout", errors.Join(lines...),
-		"is a majority up, and are these the ports of --etcd-listen? one without TLS needs --etcd-endpoints http://h:p; more time: --timeout",
+		"is a quorum up, and are these the ports of --etcd-listen? one without TLS needs --etcd-endpoints http://h:p; more time: --timeout",
 	)
 }
 

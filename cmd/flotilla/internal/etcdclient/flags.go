@@ -5,6 +5,7 @@ import (
 	"context"
 	"math"
 	"strconv"
+	"strings"
 	"time"
 
 	"flotilla/catalog"
@@ -42,7 +43,7 @@ func EndpointFlags() []cli.Flag {
 		cmdline.Text("etcd-endpoints", "",
 			"etcd ports of nodes, `h:p[,h:p]`, with http:// before one that has no TLS (default: those of a running dev)"),
 		cmdline.Text("endpoints", "",
-			"nodes as for other commands, `h:p[,h:p]`; without --etcd-endpoints, their hosts are dialled at --etcd-port"),
+			"nodes as for other commands, `h:p[,h:p]`; without --etcd-endpoints, their hosts are dialled at --etcd-port, and a URL as it is"),
 		cmdline.Text("etcd-port", strconv.Itoa(StandardPort), "TCP `PORT` at which the hosts of --endpoints serve etcd's API with TLS"),
 		cmdline.Text("tls-dir", "", "`DIR` with ca.crt, client.crt, client.key"),
 		cmdline.Text("etcd-ca", "", "`FILE` with the CA of the certificate that nodes show if they run with --etcd-cert"),
@@ -68,6 +69,11 @@ func WithKeyspace(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, fn 
 	}
 	if err != nil {
 		return err
+	}
+	if host := nodes.namingHost(); host != "" && k.Name == "" && nodes.OnlyKeyspace == "" {
+		label, _, _ := strings.Cut(host, ".")
+		return cmdline.Usagef("add --keyspace %s, or --keyspace %s if that is the name of a node", label, etcd.DefaultKeyspace)(
+			"the host %s may name a keyspace, and this command does not choose by it", host)
 	}
 	k.Name = cmp.Or(k.Name, nodes.OnlyKeyspace, etcd.DefaultKeyspace)
 	k.nodes = nodes.Endpoints(k.Name, grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: pingInterval, Timeout: pingTimeout}),

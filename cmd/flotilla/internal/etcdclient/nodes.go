@@ -42,6 +42,8 @@ type Nodes struct {
 type port struct {
 	addr  string
 	plain bool // without TLS
+	// etcdctlStyle says that it was a URL in --endpoints.
+	etcdctlStyle bool
 }
 
 // ReadNodes reads EndpointFlags. If they name no node, it takes those of a running dev. Errors in any settings so far are reported first.
@@ -71,16 +73,34 @@ func (n *Nodes) Endpoints(keyspace string, options ...grpc.DialOption) (all []*E
 	return all
 }
 
+// hasURLs reports whether --endpoints is written as for etcdctl. A node's UDP address has no scheme, so those are etcd ports.
+func hasURLs(s *cmdline.Settings) bool { return strings.Contains(s.Text("endpoints"), "://") }
+
+// namingHost returns a host in such a URL that may choose a keyspace for etcdctl, or "".
+func (n *Nodes) namingHost() string {
+	for _, p := range n.ports {
+		if host, _, _ := net.SplitHostPort(p.addr); p.etcdctlStyle && host != "localhost" && net.ParseIP(host) == nil {
+			return host
+		}
+	}
+	return ""
+}
+
 // readPorts returns the nodes of --etcd-endpoints, or else those of --endpoints.
 func readPorts(s *cmdline.Settings) (nodes []port) {
 	x := s.Find("etcd-endpoints")
+	if hasURLs(s) && (!s.Given("etcd-endpoints") || x.Origin != cmdline.FromFlag && s.Find("endpoints").Origin == cmdline.FromFlag) {
+		x = s.Find("endpoints")
+	}
 	for _, item := range s.Items(x) {
 		addr, plain := strings.CutPrefix(strings.TrimSuffix(item, "/"), "http://")
 		addr, secure := strings.CutPrefix(addr, "https://")
 		if err := cmdline.CheckAddress(addr); err != nil {
 			s.Invalid(x, "%v", err)
 		}
-		nodes = append(nodes, port{addr: addr, plain: plain || !secure && s.Text("tls-dir") == "" && shell.IsLoopback(addr)})
+		nodes = append(nodes, port{
+			addr: addr, plain: plain || !secure && s.Text("tls-dir") == "" && shell.IsLoopback(addr), etcdctlStyle: x.Name == "endpoints",
+		})
 	}
 	// An --endpoints on the command line must not lose against a variable that may describe another cluster.
 	if len(nodes) > 0 && (x.Origin == cmdline.FromFlag || s.Find("endpoints").Origin != cmdline.FromFlag) {
@@ -116,7 +136,7 @@ func devPorts() (nodes []port, _ error) {
 // named, or empty.
 func (n *Nodes) LoadCertificates(dir, caFile, keyspace string) (err error) {
 	if dir == "" {
-		return cmdline.Usagef("give --tls-dir DIR with ca.crt, client.crt, client.key; for a port without TLS: --etcd-endpoints http://h:p")(
+		return cmdline.Usagef("give --tls-dir DIR with ca.crt, client.crt, client.key; for a port without TLS: --etcd-endpoints http://%s", n.ports[0].addr)(
 			"no certificate to show")
 	}
 	if n.Credentials, err = pki.LoadClient(dir, ""); err != nil {
@@ -126,7 +146,7 @@ func (n *Nodes) LoadCertificates(dir, caFile, keyspace string) (err error) {
 	if own := n.Credentials.Rights.Keyspace; own != "" {
 		if keyspace != "" && keyspace != own {
 			err := fmt.Errorf("the certificate in %s is for keyspace %s, not for %s", dir, own, keyspace)
-			return exit.Named(exit.Auth, "forbidden", err, "leave --keyspace away, or use another --tls-dir")
+			return exit.Named(exit.Auth, "forbidden", err, "leave out --keyspace, or use another --tls-dir")
 		}
 		n.OnlyKeyspace = own
 	}

@@ -44,15 +44,15 @@ func accessCommands(sh *shell.Shell) []*cli.Command {
 			Action: sh.Action(keyspaceTrust),
 		},
 		{
-			Name: "distrust", ArgsUsage: "NAME WHICH...", Usage: "take trust back and cut its connections; WHICH is a file, a fingerprint or all",
+			Name: "distrust", ArgsUsage: "NAME WHICH...", Usage: "stop trusting a CA, and close its clients' connections; WHICH is a file, a fingerprint or all",
 			Flags: connect.Flags(), Action: sh.Action(keyspaceDistrust),
 		},
 		{
-			Name: "open", ArgsUsage: "NAME...", Usage: "let anyone without a certificate in while the keyspace has Auth off",
+			Name: "open", ArgsUsage: "NAME...", Usage: "admit clients without a certificate while Auth is off",
 			Flags: connect.Flags(shell.YesFlag()), Action: setOpen(true),
 		},
 		{
-			Name: "close", ArgsUsage: "NAME...", Usage: "undo open, and cut the clients that have not logged in",
+			Name: "close", ArgsUsage: "NAME...", Usage: "undo open, and disconnect the clients that have not logged in",
 			Flags: connect.Flags(shell.YesFlag()), Action: setOpen(false),
 		},
 		{
@@ -60,7 +60,7 @@ func accessCommands(sh *shell.Shell) []*cli.Command {
 			Flags: connect.Flags(), Action: sh.Action(keyspaceAccess),
 		},
 		{
-			Name: "forget", ArgsUsage: "NAME", Usage: "stop refusing the clients that dial the host name of a deleted keyspace",
+			Name: "forget", ArgsUsage: "NAME", Usage: "release the host name of a deleted keyspace; clients that dial it are no longer refused",
 			Flags:  append(connect.Flags(), cmdline.Toggle("yes", "confirm; needed where there is no terminal to ask on")),
 			Action: sh.Action(keyspaceForget),
 		},
@@ -106,7 +106,7 @@ func readCAs(sh *shell.Shell, path string) ([]*x509.Certificate, error) {
 	}
 	cas, skipped, err := pki.ParseAuthorities(file)
 	if err != nil {
-		return nil, cmdline.Usagef("give the certificate of the authority that signed the clients', in PEM or DER")("%s: %v", path, err)
+		return nil, cmdline.Usagef("give the certificate of the CA that signed the clients' certificates, in PEM or DER")("%s: %v", path, err)
 	}
 	for _, why := range skipped {
 		fmt.Fprintln(sh.Err, "flotilla: left out:", escape.Line(why.Error()))
@@ -216,7 +216,7 @@ func namedCAs(sh *shell.Shell, which string, trusted []*x509.Certificate, issuer
 		}
 	}
 	if len(found) == 0 {
-		return nil, exit.New(exit.Precondition, fmt.Errorf("the keyspace trusts no authority like %s", which),
+		return nil, exit.New(exit.Precondition, fmt.Errorf("the keyspace trusts no CA that matches %s", which),
 			"see which it trusts: flotilla keyspace access NAME")
 	}
 	return found, nil

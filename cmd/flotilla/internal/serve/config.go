@@ -13,7 +13,7 @@ import (
 // ConfigCommand returns "flotilla config".
 func ConfigCommand(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
-		Name: "config", Usage: "show how settings are resolved",
+		Name: "config", Usage: "show a node's settings, and where each comes from",
 		Subcommands: []*cli.Command{{
 			Name: "print", Usage: "print each setting of serve and where it came from: flag, environment, file or default",
 			Flags: append(Flags(), shell.OutputFlag()),

@@ -35,14 +35,16 @@ const maxDevNodes = 9
 // DevCommand returns "flotilla dev".
 func DevCommand(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
-		Name: "dev", Usage: "a whole cluster in this process, on loopback, with certificates of its own",
+		Name: "dev", Usage: "run a whole cluster in this terminal, to try things out; it listens on loopback and makes its own certificates",
 		Flags: []cli.Flag{
 			cmdline.Text("nodes", "3", "`N` nodes"),
 			&cli.StringFlag{Name: "data", Usage: "keep the data in `DIR` (default: a temporary one that is removed)"},
-			cmdline.Text("groups", "4", "`N` data groups"),
+			cmdline.Text("groups", "4", "`N` groups for the keys of kv"),
 			cmdline.Text("base-port", strconv.Itoa(devBasePort), "node i listens on UDP `PORT`+i-1 and HTTP PORT+80+i-1"),
 			cmdline.Text("etcd-port", "",
 				"node i serves etcd's API on TCP `PORT`+i-1 (default: 2379, or --base-port if that is changed; a free port if busy)"),
+			cmdline.Text("etcd-unsafe-host", "",
+				"for a container: serve etcd's API on all addresses without TLS, and let anybody who dials `HOST` use the keyspace default"),
 			&cli.StringFlag{Name: "tls-dir", Usage: "`DIR` to write the client certificate to (default: DATA/tls)"},
 			cmdline.Text("log-level", "warn", "`LEVEL`: debug, info, warn or error"),
 			cmdline.Text("drain-timeout", "10s", "how long stopping may take, a `DURATION`"),
@@ -56,9 +58,12 @@ func DevCommand(sh *shell.Shell) *cli.Command {
 				drain: s.Duration("drain-timeout", 0, time.Hour),
 			}
 			etcdPort := int(s.Number("etcd-port", 1, 65535-maxDevNodes))
+			etcdHost := readUnsafeHost(s)
 			var level slog.Level
 			_ = level.UnmarshalText([]byte(s.OneOf("log-level", "debug", "info", "warn", "error")))
-			d.log, _ = sh.QueuedLogger("text", level)
+			if d.log, _ = sh.QueuedLogger("text", level); level > slog.LevelInfo {
+				d.log = slog.New(withoutBufferWarnings{d.log.Handler()})
+			}
 			if err := s.Err(); err != nil {
 				return err
 			}
@@ -69,6 +74,7 @@ func DevCommand(sh *shell.Shell) *cli.Command {
 				return err
 			}
 			d.etcd = newDevEtcd(d.base, etcdPort)
+			d.etcd.expose(etcdHost)
 			return d.run(ctx)
 		}),
 	}
@@ -125,7 +131,7 @@ func (d *devCluster) run(ctx context.Context) (err error) {
 	}
 	defer stopControl()
 	file := connect.DevFile{
-		Endpoints: d.endpoints(), TLSDir: d.tlsDir, Etcd: d.etcdEndpoints(),
+		Endpoints: d.endpoints(), TLSDir: d.tlsDir, Etcd: d.etcdEndpoints(loopbackHost),
 		Control: d.control.listener.Addr().String(), Secret: d.control.secret,
 	}
 	for _, n := range d.nodes {
@@ -200,12 +206,29 @@ func (d *devCluster) loadOrCreateCA() (*pki.Authority, error) {
 	return ca, markAsDev(dir, ca)
 }
 
-func (d *devCluster) startNode(ctx context.Context, i int) (*node.Node, error) {
-	bundle, err := d.ca.IssueNode(devClusterName, wire.NodeID(i), []string{"127.0.0.1", "localhost"}, pki.NodeValidity)
+func (d *devCluster) issueNode(id wire.NodeID) (*pki.Credentials, error) {
+	bundle, err := d.ca.IssueNode(devClusterName, id, []string{"127.0.0.1", "localhost"}, pki.NodeValidity)
 	if err != nil {
 		return nil, err
 	}
-	credentials, err := bundle.Credentials()
+	return bundle.Credentials()
+}
+
+// renewCertificates issues all certificates again, since a dev in a container may run for longer than they last.
+func (d *devCluster) renewCertificates() error {
+	_, err := d.writeClientCertificate()
+	for _, n := range d.nodes {
+		credentials, failure := d.issueNode(n.Host.NodeID())
+		if failure == nil {
+			failure = n.Host.TLS().Swap(credentials)
+		}
+		err = errors.Join(err, failure)
+	}
+	return err
+}
+
+func (d *devCluster) startNode(ctx context.Context, i int) (*node.Node, error) {
+	credentials, err := d.issueNode(wire.NodeID(i))
 	if err != nil {
 		return nil, err
 	}

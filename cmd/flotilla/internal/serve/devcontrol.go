@@ -59,11 +59,11 @@ func devControlCommands(sh *shell.Shell) []*cli.Command {
 	}
 	return []*cli.Command{
 		{
-			Name: "kill", ArgsUsage: "NODE", Usage: "stop a node of the dev in this directory as a crash would; its data stays",
+			Name: "kill", ArgsUsage: "NODE", Usage: "stop a node as a crash would; its data stays. Run it in the directory of dev",
 			Flags: flags(), Action: cmdline.Action(devControlAction(sh, devNodeKilled)),
 		},
 		{
-			Name: "restart", ArgsUsage: "NODE", Usage: "start a killed node of the dev in this directory again, and wait until it is ready",
+			Name: "restart", ArgsUsage: "NODE", Usage: "start a killed node again, and wait until it is ready",
 			Flags: flags(), Action: cmdline.Action(devControlAction(sh, devNodeReady)),
 		},
 	}
@@ -102,7 +102,7 @@ func devControlAction(sh *shell.Shell, want string) func(context.Context, *cmdli
 		}
 		text := fmt.Sprintf("node %d is %s", id, reply.State)
 		if reply.State == devNodeWaiting {
-			text += " for a majority"
+			text += " for a quorum"
 		}
 		return sh.ShowDone(mode, text, struct {
 			Node  int    `json:"node"`

@@ -47,7 +47,7 @@ func (d *devCluster) refuseForeign() error {
 	if d.dir != "" {
 		if shell.Exists(d.dir, "catalog.db") || (shell.Exists(d.dir, "ca", pki.CAFile) || shell.Exists(d.dir, "node-1",
 			"catalog.db")) && !madeByDev(d.dir) {
-			return refuse("data", d.dir, "a node or an authority")
+			return refuse("data", d.dir, "a node or a CA")
 		}
 	}
 	if d.tlsDir != "" && d.foreignCertificates(d.tlsDir) {
@@ -121,7 +121,7 @@ func (d *devCluster) reuseEarlierSettings(s *cmdline.Settings) error {
 	}
 	d.reusesData = true
 	if contradicted {
-		return cmdline.Usagef("leave those flags away, or choose another --data")(
+		return cmdline.Usagef("leave out those flags, or choose another --data")(
 			"%s was made with --nodes %d --groups %d --base-port %d", d.dir, d.size, d.groups, d.base)
 	}
 	return nil

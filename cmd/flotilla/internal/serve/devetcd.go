@@ -6,11 +6,14 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"regexp"
+	"strconv"
 	"sync"
 	"syscall"
 	"time"
 
 	"flotilla"
+	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/etcdclient"
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
@@ -20,13 +23,18 @@ import (
 	"flotilla/server/etcd"
 )
 
-const devBasePort = 7400
+const (
+	devBasePort  = 7400
+	loopbackHost = "127.0.0.1"
+)
 
 // devEtcd is how dev serves etcd's API.
 type devEtcd struct {
 	// port is that of node 1. If it is not fixed, a free port stands in for a busy one.
 	port  int
 	fixed bool
+	// host is that of --etcd-unsafe-host, or empty if the ports are on loopback.
+	host string
 	// onDemand puts off the keyspace "default" until a client connects.
 	onDemand bool
 	// create creates that keyspace, once. It is set when ready is closed.
@@ -48,10 +56,33 @@ func newDevEtcd(base, port int) *devEtcd {
 	return e
 }
 
+// readUnsafeHost reads --etcd-unsafe-host.
+func readUnsafeHost(s *cmdline.Settings) string {
+	x := s.Find("etcd-unsafe-host")
+	if x.Value != "" && !hostLike.MatchString(x.Value) && net.ParseIP(x.Value) == nil || net.ParseIP(x.Value).IsUnspecified() {
+		s.Invalid(x, "%q is not a host that clients can dial: give a name like etcd, without a scheme or a port", x.Value)
+	}
+	return x.Value
+}
+
+var hostLike = regexp.MustCompile(`^\w[\w.-]{0,252}$`)
+
+// expose serves other machines, unless host is empty. The nodes advertise host, so it names no keyspace and leads to the default one,
+// also after a keyspace has got that name. Any other name must be that of a keyspace.
+func (e *devEtcd) expose(host string) {
+	if e.host = host; host != "" {
+		e.fixed, e.onDemand = true, false
+	}
+}
+
 // options are those of node i. Its clients wait for beginEtcd, or until ctx ends.
 func (e *devEtcd) options(ctx context.Context, i int) etcdOptions {
-	return etcdOptions{config: etcd.Config{Plain: true}, listen: func() (net.Listener, error) {
-		l, err := net.Listen("tcp", cmp.Or(e.bound[i], shell.Loopback(e.port+i-1)))
+	addr, advertise := shell.Loopback(e.port+i-1), ""
+	if port := strconv.Itoa(e.port + i - 1); e.host != "" {
+		addr, advertise = ":"+port, net.JoinHostPort(e.host, port)
+	}
+	return etcdOptions{config: etcd.Config{Plain: true, UnsafePlain: e.host != ""}, advertise: advertise, listen: func() (net.Listener, error) {
+		l, err := net.Listen("tcp", cmp.Or(e.bound[i], addr))
 		switch busy := errors.Is(err, syscall.EADDRINUSE); {
 		case busy && e.fixed:
 			return nil, exit.Named(exit.Unavailable, "port_busy", errors.New(err.Error()), "choose another --etcd-port")
@@ -88,10 +119,13 @@ func (l preparedListener) Accept() (net.Conn, error) {
 
 // beginEtcd lets etcd clients in. The nodes must be ready.
 func (d *devCluster) beginEtcd(ctx context.Context) {
-	first := d.nodes[0]
+	first, next := d.nodes[0], "flotilla keyspace create "+etcd.DefaultKeyspace
+	if d.etcd.host != "" {
+		next += ", then flotilla keyspace open " + etcd.DefaultKeyspace
+	}
 	d.etcd.create = sync.OnceFunc(func() {
-		if err := createDefaultKeyspace(ctx, first); err != nil {
-			fmt.Fprintf(d.sh.Err, "flotilla: %v\nnext: flotilla keyspace create %s\n", err, etcd.DefaultKeyspace)
+		if err := d.etcd.createDefault(ctx, first); err != nil {
+			fmt.Fprintf(d.sh.Err, "flotilla: %v\nnext: %s\n", err, next)
 		}
 	})
 	close(d.etcd.ready)
@@ -100,8 +134,9 @@ func (d *devCluster) beginEtcd(ctx context.Context) {
 	}
 }
 
-// createDefaultKeyspace runs at every start, so it must not put an empty keyspace in the place of one that the backup has.
-func createDefaultKeyspace(ctx context.Context, n *node.Node) error {
+// createDefault runs at every start, so it must not put an empty keyspace in the place of one that the backup has. For the same
+// reason it opens only a keyspace that it has created: its owner may have closed an older one.
+func (e *devEtcd) createDefault(ctx context.Context, n *node.Node) error {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
 	if pasts, err := n.Shipper().Past(ctx, ops.PastRequest{Keyspaces: []string{etcd.DefaultKeyspace}}); err != nil {
@@ -111,6 +146,9 @@ func createDefaultKeyspace(ctx context.Context, n *node.Node) error {
 	}
 	for {
 		_, err := n.Host.Admin().CreateKeyspace(ctx, etcd.DefaultKeyspace)
+		if err == nil && e.host != "" {
+			return n.Host.Admin().SetKeyspaceOpen(ctx, etcd.DefaultKeyspace, true)
+		}
 		if err == nil || errors.Is(err, flotilla.ErrKeyspaceExists) {
 			return nil
 		}
@@ -120,10 +158,12 @@ func createDefaultKeyspace(ctx context.Context, n *node.Node) error {
 	}
 }
 
-func (d *devCluster) etcdEndpoints() []string {
+// etcdEndpoints returns the nodes' etcd ports under the name host.
+func (d *devCluster) etcdEndpoints(host string) []string {
 	var list []string
 	for _, n := range d.nodes {
-		list = append(list, n.Etcd().Addr())
+		_, port, _ := net.SplitHostPort(n.Etcd().Addr())
+		list = append(list, net.JoinHostPort(host, port))
 	}
 	return list
 }

@@ -1,10 +1,12 @@
 package serve
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
@@ -14,6 +16,7 @@ import (
 	"flotilla"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/escape"
+	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/node"
 )
 
@@ -28,56 +31,71 @@ func callName(arg0 string) string {
 // welcome prints commands to try. notFoundReason says why commands will not find this dev by its file, or is empty. If they will not,
 // or if the environment names a cluster, they include flags to reach this one.
 func (d *devCluster) welcome(notFoundReason string) {
-	call, http := callName(os.Args[0]), d.nodes[0].HTTPAddr
+	call := callName(os.Args[0])
 	flags := " --endpoints " + strings.Join(d.endpoints(), ",") + " --tls-dir " + escape.Word(d.tlsDir)
-	etcdFlags := " --etcd-endpoints http://" + strings.Join(d.etcdEndpoints(), ",http://")
-	where, suffix := "in another terminal, in this directory (elsewhere add"+flags+",\n  or for etcd commands"+etcdFlags+"):", ""
-	for _, flag := range []string{"config", "tls-dir", "etcd-endpoints", "endpoints"} {
-		if name := cmdline.EnvName(flag); os.Getenv(name) != "" {
-			where, suffix = name+" may lead to another cluster; for this one:", flags
+	etcdFlags := " --etcd-endpoints http://" + strings.Join(d.etcdEndpoints(loopbackHost), ",http://")
+	where := notFoundReason
+	for _, flag := range []string{"endpoints", "etcd-endpoints", "tls-dir", "config"} {
+		if name := cmdline.EnvName(flag); where == "" && os.Getenv(name) != "" {
+			where = name + " may lead to another cluster; for this one:"
 		}
 	}
-	if notFoundReason != "" {
-		where, suffix = notFoundReason, flags
+	more := []string{
+		"as an etcd:       etcdctl --endpoints " + strings.Join(d.etcdEndpoints(cmp.Or(d.etcd.host, loopbackHost)), ",") + " put greeting hello",
+		"in the browser:   http://" + d.nodes[0].HTTPAddr + "/",
 	}
-	etcdSuffix := ""
-	if suffix != "" {
-		etcdSuffix = etcdFlags
+	if notFoundReason == "" && d.size > 1 { // dev kill finds a dev only by the file
+		more = append(more, fmt.Sprintf("crash a node:     %[1]s dev kill 1, then %[1]s dev restart 1", call))
 	}
-	crash := "" // dev kill finds a dev only by the file
-	if notFoundReason == "" {
-		crash = fmt.Sprintf("  crash a node:     %[1]s dev kill 1, then %[1]s dev restart 1\n", call)
+	if where == "" {
+		more = append(more, "from elsewhere:   add"+flags, "                  or, for etcd commands,"+etcdFlags)
+		where, flags, etcdFlags = "in another terminal, in this directory:", "", ""
+	}
+	commands := []string{"etcd put greeting hello" + etcdFlags, "etcd watch greeting --rev 1" + etcdFlags, "keyspace create team-a" + flags, "status" + flags}
+	if d.etcd.host == "" { // otherwise its temporary keyspace is closed to it
+		commands = append(commands, "bench keyspaces --duration 5s"+flags+etcdFlags)
 	}
 	title := "flotilla dev"
 	if d.sh.Terminal {
 		title = "\x1b[1m" + title + "\x1b[0m" // bold
 	}
 	fmt.Fprintf(escape.Bypass(d.sh.Out), `
-%[1]s  %[2]d nodes, %[3]d data groups, data in %[4]s
+%s  %s, data in %s
 
-  %[5]s
+  A keyspace is an etcd of its own. This cluster has one named default, and
+  "keyspace create" adds another and prints how to connect your program to it.
 
-    %[6]s etcd put greeting hello%[10]s
-    %[6]s etcd watch greeting --rev 1%[10]s
-    %[6]s kv put greeting hello%[7]s
-    %[6]s kv get greeting%[7]s
-    %[6]s kv scan greet%[7]s
-    %[6]s status%[7]s
-    %[6]s bench mixed --duration 5s%[7]s
-    %[6]s snapshot save backup.snap%[7]s
+  %s
 
-  in the browser:   http://%[8]s/
-  over HTTP:        curl -X PUT --data-binary hello http://%[8]s/v1/kv/greeting
-  as an etcd:       etcdctl --endpoints %[9]s put greeting hello
-%[11]s  stop with Ctrl-C
+    %s
 
-`, title, d.size, d.groups, escape.Line(d.dir), where, call, suffix, http, strings.Join(d.etcdEndpoints(), ","), etcdSuffix, crash)
+  %s
+  stop with Ctrl-C
+
+`, title, shell.Plural(d.size, "node"), escape.Line(d.dir), where, call+" "+strings.Join(commands, "\n    "+call+" "), strings.Join(more, "\n  "))
+}
+
+// withoutBufferWarnings drops the warnings of small UDP buffers. On loopback they change little, and they would be the first lines
+// that a new user sees.
+type withoutBufferWarnings struct{ slog.Handler }
+
+func (h withoutBufferWarnings) Handle(ctx context.Context, r slog.Record) error {
+	if strings.Contains(r.Message, "UDP receive buffer") || strings.Contains(r.Message, "UDP-Buffer-Sizes") { // the latter is quic-go's
+		return nil
+	}
+	return h.Handler.Handle(ctx, r)
+}
+
+func (h withoutBufferWarnings) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return withoutBufferWarnings{h.Handler.WithAttrs(attrs)}
 }
 
 // eventLoop carries out dev kill and dev restart until a signal comes. On a terminal it shows how the cluster is doing, redrawn in place.
 func (d *devCluster) eventLoop(signals <-chan os.Signal) error {
 	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()
+	renewal := time.NewTicker(24 * time.Hour)
+	defer renewal.Stop()
 	for {
 		select {
 		case <-signals:
@@ -85,6 +103,10 @@ func (d *devCluster) eventLoop(signals <-chan os.Signal) error {
 			return nil
 		case task := <-d.control.tasks:
 			task()
+		case <-renewal.C:
+			if err := d.renewCertificates(); err != nil {
+				d.log.Warn("the certificates were not renewed", "error", err)
+			}
 		case <-ticker.C:
 			if d.sh.Terminal {
 				d.screen.draw(escape.Bypass(d.sh.Out), d.summary(&d.screen))

@@ -27,30 +27,9 @@ import (
 // defaultHTTP is where serve listens for HTTP and where health asks.
 const defaultHTTP = "127.0.0.1:7480"
 
-// flagCategories groups the flags of serve in its help and in the manual.
-var flagCategories = map[string][]string{
-	"the node":                 {"node-id", "data", "listen", "advertise", "zone", "tls-dir", "memory", "drain-timeout", "leave-closed", "config"},
-	"HTTP":                     {"http", "http-tls", "http-token-file", "debug"},
-	"the first start":          {"cluster", "initial-cluster", "bootstrap", "join", "join-token-file", "groups", "replication"},
-	"elections":                {"heartbeat", "election-timeout"},
-	"snapshots and disks":      {"snapshot-threshold", "snapshot-chunk", "snapshot-rate", "scrub-interval", "check-interval"},
-	"the log on stderr":        {"log-level", "log-format", "etcd-slow-request-threshold", "etcd-log-no-keys"},
-	"access and the audit log": {"cut-off-after", "audit-log", "audit-log-size", "audit-log-files"},
-	"the etcd port": {
-		"etcd-listen", "etcd-tls", "etcd-passwords", "etcd-cert", "etcd-key", "etcd-cert-dir",
-		"etcd-unsafe-plaintext", "etcd-advertise",
-	},
-	"limits of the etcd port": {"etcd-max-request-bytes", "etcd-max-txn-ops", "etcd-max-connections", "etcd-max-calls", "etcd-max-bytes"},
-	"limits of each keyspace": {
-		"etcd-keyspace-connections", "etcd-keyspace-writes", "etcd-keyspace-requests", "etcd-keyspace-streams",
-		"etcd-keyspace-watches", "etcd-keyspace-bytes",
-	},
-	"watches and history": {"etcd-watch-progress-interval", "etcd-auto-compaction-mode", "etcd-auto-compaction-retention"},
-}
-
 // Flags are the flags of serve; config print shows the same.
 func Flags() []cli.Flag {
-	return cmdline.GroupFlags(flagCategories, append([]cli.Flag{
+	return append([]cli.Flag{
 		cmdline.Text("node-id", "", "this node's `ID`, 1 or more; required on the first start"),
 		cmdline.Text("data", "./flotilla-data", "data `DIR`, made with mode 0700"),
 		cmdline.Text("listen", "127.0.0.1:7400", "UDP `HOST:PORT` for peers and native clients"),
@@ -58,7 +37,7 @@ func Flags() []cli.Flag {
 		cmdline.Text("zone", "", "`NAME` of the rack or availability zone that this node is in; voters are spread over the zones"),
 		cmdline.Text("http", defaultHTTP, "TCP `HOST:PORT` of the HTTP API, health, metrics and dashboard"),
 		cmdline.Toggle("http-tls",
-			"serve HTTPS with the node's certificate; this or --http-token-file is needed off loopback, where it demands a client certificate unless there is a token"),
+			"serve HTTPS with the node's certificate; off loopback, clients need a certificate unless there is --http-token-file"),
 		cmdline.Text("http-token-file", "", "`FILE` with the bearer token that HTTP requests must carry, mode 0600"),
 		cmdline.Text("cluster", "flotilla", "`NAME` of the cluster; must match the certificates"),
 		cmdline.Text("initial-cluster", "",
@@ -67,7 +46,7 @@ func Flags() []cli.Flag {
 		cmdline.Text("join", "", "first start into an existing cluster: `h:p[,h:p]` of members"),
 		cmdline.Text("join-token-file", "",
 			"`FILE` with a token of 'flotilla member token', mode 0600: gets the node its certificate when it joins"),
-		cmdline.Text("groups", "4", "`N` data groups; read only at the cluster's first start"),
+		cmdline.Text("groups", "4", "`N` groups for the keys of kv; read only at the cluster's first start"),
 		cmdline.Text("replication", "3", "`N` voters per group at the cluster's first start; 'cluster set' changes it later"),
 		cmdline.Text("tls-dir", "", "`DIR` with ca.crt, node.crt, node.key (default: DATA/tls)"),
 		cmdline.Text("heartbeat", "100ms", "interval of heartbeats, a `DURATION`"),
@@ -84,13 +63,13 @@ func Flags() []cli.Flag {
 		cmdline.Text("log-level", "info", "`LEVEL`: debug, info, warn or error"),
 		cmdline.Text("log-format", "text", "`FORMAT` of the log on stderr: text or json"),
 		cmdline.Text("cut-off-after", "auto",
-			"how long to serve without a leader of group 0, a `DURATION`; 0 is for ever; auto: stop only after 5m without contact with any peer"),
+			"how long to serve without a leader of group 0, a `DURATION`; 0 is forever; auto: stop only after 5m without contact with any peer"),
 		cmdline.Text("audit-log", "", "`DIR` for the audit log: administrative changes, logins, changes of users, refusals"),
 		cmdline.Text("audit-log-size", "100MiB", "`SIZE` at which each of its three files is rotated"),
-		cmdline.Text("audit-log-files", strconv.Itoa(audit.DefaultFiles), "`N` parts are kept of each"),
+		cmdline.Text("audit-log-files", strconv.Itoa(audit.DefaultFiles), "keep `N` rotated files of each"),
 		cmdline.Toggle("debug", "serve pprof under /debug/pprof/"),
 		cmdline.ConfigFlag(),
-	}, etcdFlags()...))
+	}, etcdFlags()...)
 }
 
 // FlagsShowing returns the flags of serve for another command that takes a node's settings. Its help has only those that are named.
@@ -99,9 +78,9 @@ func FlagsShowing(names ...string) []cli.Flag {
 	for _, f := range flags {
 		switch hidden := !slices.Contains(names, f.Names()[0]); f := f.(type) {
 		case *cli.StringFlag:
-			f.Hidden, f.Category = hidden, ""
+			f.Hidden = hidden
 		case *cli.BoolFlag:
-			f.Hidden, f.Category = hidden, ""
+			f.Hidden = hidden
 		}
 	}
 	return flags
@@ -219,7 +198,7 @@ func readFirstStart(s *cmdline.Settings, c *flotilla.Config) {
 		s.Invalid(x, "give --initial-cluster or --bootstrap, not both")
 	}
 	if x := s.Find("join"); len(c.Join) > 0 && (c.Bootstrap || len(c.InitialCluster) > 0) {
-		s.Invalid(x, "a node joins a cluster, or is born with one by --initial-cluster or --bootstrap: give one of them")
+		s.Invalid(x, "--join is for an existing cluster, and --initial-cluster and --bootstrap start a new one: give only one of them")
 	}
 	if x := s.Find("join-token-file"); x.Value != "" {
 		token, err := readJoinToken(x.Value)

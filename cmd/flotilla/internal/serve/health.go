@@ -32,7 +32,7 @@ const maxHealthBytes = 64 << 10
 // HealthCommand returns "flotilla health".
 func HealthCommand(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
-		Name: "health", Usage: "ask one node whether it is ready: exit code 0 if so, 5 if not, 3 without an answer",
+		Name: "health", Usage: "ask one node whether it is ready; exits with 0 if so, 5 if not, and 3 without an answer",
 		Flags: healthFlags(), Action: sh.Action(checkHealth),
 	}
 }
@@ -41,7 +41,7 @@ func HealthCommand(sh *shell.Shell) *cli.Command {
 func healthFlags() []cli.Flag {
 	flags := []cli.Flag{
 		cmdline.Toggle("live", "ask only whether the process works, regardless of its peers"),
-		cmdline.Toggle("whole", "ask also whether the cluster is whole, so that the next node may be stopped"),
+		cmdline.Toggle("whole", "ask also whether all nodes are up and no group is under-replicated, so that the next node may be stopped"),
 		cmdline.Text("wait", "0s", "ask again for up to this `DURATION`, until the answer is yes"),
 		cmdline.Toggle("before-stop", "as --whole, for a hook that precedes this node's stop: its own replicas do not count"),
 		cmdline.Text("http", defaultHTTP, "TCP `HOST:PORT` of the node's HTTP side"),
@@ -109,7 +109,7 @@ const (
 	maxStopFailures = 10
 )
 
-var errWholeUnknown = errors.New("the node runs a version before 0.4, which cannot tell whether the cluster is whole")
+var errWholeUnknown = errors.New("the node runs a version before 0.4, which cannot tell whether all nodes and replicas are up")
 
 // isDown reports whether the node has given no answer, or fails a check without which it is of use to no group.
 func (h nodeHealth) isDown() bool {

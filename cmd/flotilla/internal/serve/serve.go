@@ -84,7 +84,7 @@ func run(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) (err error) 
 		case <-n.Host.Failed():
 			err := n.Host.Err()
 			if errors.Is(err, flotilla.ErrSuperseded) { // the node lost its disk, or data that it needs
-				log.Warn("this disk is given up, or another one is known to the cluster: joining anew", "reason", err)
+				log.Warn("the data on this disk is no longer usable, or the cluster knows this node with another disk: joining again", "reason", err)
 				manager.waiting()
 				if err := stopNode(n, o.drain, signals, log); err != nil {
 					return err

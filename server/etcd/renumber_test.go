@@ -55,7 +55,7 @@ func TestRevisionsStayShortAndLongOnesComeDown(t *testing.T) {
 			mustValue(pb.NewAuthClient(conn).RoleGet(ctx, &pb.AuthRoleGetRequest{Role: "kept"}))
 		}
 
-		// These are the steps of docs/reference/backup.md.
+		// These are the steps of docs/reference/recovery.md.
 		var file bytes.Buffer
 		wantError(t, admin.SetKeyspaceSuspended(ctx, "a", true), nil)
 		mustValue(admin.ExportKeyspace(ctx, "a", &file))

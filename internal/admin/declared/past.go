@@ -66,7 +66,7 @@ func (p *Plan) CheckPast(ctx context.Context, c ops.Sender, f File) ([]ops.PastK
 		return nil, &HadDataError{refused}
 	}
 	if p.Replaced = pasts.Keyspaces; pasts.Unread != "" && f.origin == fromFile { // a command would not be refused anyway
-		p.Costs = append(p.Costs, "cluster: the backup was not searched for earlier keyspaces with the new names: "+pasts.Unread)
+		p.Notices = append(p.Notices, "cluster: the backup was not searched for earlier keyspaces with the new names: "+pasts.Unread)
 	}
 	return pasts.Keyspaces, nil
 }

@@ -57,7 +57,7 @@ func TestAKeyspaceThatHadDataIsNotMadeAnew(t *testing.T) {
 
 		f.Keyspaces = []declared.Keyspace{{Name: "a"}}
 		p, err := declared.Prepare(ctx, release04{c.client}, f)
-		if err != nil || !strings.Contains(fmt.Sprint(p.Costs), "too old") {
+		if err != nil || !strings.Contains(fmt.Sprint(p.Notices), "too old") {
 			t.Errorf("with old nodes: %+v, %v", p, err)
 		}
 		f.Keyspaces[0].AllowEmpty = true

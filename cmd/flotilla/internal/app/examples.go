@@ -7,7 +7,7 @@ var examples = map[string][]string{
 		"flotilla serve --node-id 2 --listen 10.0.0.2:7400 --tls-dir tls-2 --initial-cluster 1=10.0.0.1:7400,2=10.0.0.2:7400,3=10.0.0.3:7400",
 		"flotilla serve --config /etc/flotilla/flotilla.yaml",
 	},
-	"dev":         {"flotilla dev", "flotilla dev --nodes 5 --data ./kept"},
+	"dev":         {"flotilla dev", "flotilla dev --nodes 5 --data ./kept", "flotilla dev --nodes 1 --data /data --etcd-unsafe-host etcd"},
 	"dev kill":    {"flotilla dev kill 2"},
 	"dev restart": {"flotilla dev restart 2"},
 

@@ -23,24 +23,6 @@ func SetExamples(app *cli.App, examples map[string][]string) {
 	EachCommand(app.Commands, func(path string, c *cli.Command) { c.Description = strings.Join(examples[path], "\n") })
 }
 
-// GroupFlags gives each flag the subject that lists its name, and returns flags. The help and the manual show a subject where its
-// first flag is declared, and flags without a subject last.
-func GroupFlags(subjects map[string][]string, flags []cli.Flag) []cli.Flag {
-	for subject, names := range subjects {
-		for _, name := range names {
-			switch f := flagNamed(flags, name).(type) {
-			case *cli.StringFlag:
-				f.Category = subject
-			case *cli.BoolFlag:
-				f.Category = subject
-			default:
-				panic("flag " + name + " of " + subject + " is not declared")
-			}
-		}
-	}
-	return flags
-}
-
 // helpPage is the text of --help while it is written.
 type helpPage struct {
 	strings.Builder

@@ -209,7 +209,7 @@ check_tar() {
 		tar -xzf $tar -C /usr/local --strip-components=1
 		useradd --system --user-group --shell /usr/sbin/nologin flotilla
 		install -D -m 644 /usr/local/share/flotilla/flotilla.yaml $config
-		install -d -o flotilla -m 700 /etc/flotilla/tls
+		install -d -o flotilla -m 700 /etc/flotilla/tls /var/lib/flotilla
 		cd /root
 		flotilla cert init --out ca
 		flotilla cert client --ca ca --out client
@@ -338,8 +338,10 @@ started() { compose ps -q node1 node2 node3 | xargs docker inspect --format '{{.
 # image_dev runs dev as docs/install.md does, and in the image's own working directory, which it cannot write.
 image_dev() {
 	at_exit docker rm --force --volumes "$run-dev" "$run-bare"
-	docker run --detach --name "$run-dev" --network none --workdir /tmp "$run" dev
+	docker run --detach --name "$run-dev" --network none --workdir /data "$run" dev --nodes 1 --data /data --etcd-unsafe-host etcd
 	eventually docker exec "$run-dev" flotilla etcd put greeting hello
+	docker kill "$run-dev" && docker wait "$run-dev" && docker start "$run-dev"
+	eventually says hello docker exec "$run-dev" flotilla etcd get greeting
 	docker run --detach --name "$run-bare" --network none "$run" dev
 	eventually says 'etcd put greeting hello --etcd-endpoints' docker logs "$run-bare"
 	eventually docker exec "$run-bare" flotilla etcd put greeting hello --etcd-endpoints 127.0.0.1:2379

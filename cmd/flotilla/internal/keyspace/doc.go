@@ -5,6 +5,7 @@
 //	keyspace.go      create, list and delete
 //	change.go        quota, open, close, suspend and resume, with the warnings of apply's plan
 //	settings.go      get and set
+//	connect.go       the lines to paste for a client, which create and show print
 //	access.go        trust, distrust, access and forget
 //	importexport.go  import and export; importprefix.go imports one prefix of a shared etcd
 //	copy.go          copy

@@ -164,6 +164,9 @@ func (r *pageRunner) runBlocks(blocks []block) {
 }
 
 func (r *pageRunner) runStep(b block, s step) {
+	if s.command == "flotilla status" {
+		s.command += " --short" // the guide shows what a terminal gets
+	}
 	switch b.how {
 	case "background":
 		r.running[b.name] = r.start(s.command)

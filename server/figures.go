@@ -12,6 +12,7 @@ import (
 
 	"flotilla"
 	"flotilla/client/protocol"
+	"flotilla/internal/admin/causes"
 	"flotilla/internal/admin/findings"
 	"flotilla/internal/replica/guard"
 	"flotilla/internal/tenant/serving"
@@ -56,6 +57,8 @@ func forVersion(st protocol.Status, v protocol.Version) *protocol.Status {
 // httpStatus is the answer to /v1/status: a status, and what a reader needs because the parameters have cut its lists short.
 type httpStatus struct {
 	protocol.Status
+	// Overview is nil without ?causes.
+	*causes.Overview
 	// Matches counts the keyspaces that ?name has kept.
 	Matches int `json:"keyspaces_matched,omitzero"`
 	// GroupNames has the names of the listed groups that are keyspaces.

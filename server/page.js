@@ -1,11 +1,13 @@
-// The page displays /v1/status. It judges nothing itself: states, findings and the verdict all come from the server.
+// The page displays /v1/status. It judges nothing itself: states, causes and the verdict all come from the server.
 "use strict";
 const groupsShown = 100, keyspacesShown = 20, typingMS = 200, pollMS = 2000, patienceMS = 6000;
 const verdicts = {
-  healthy: ["good", "Healthy", "Every group has a leader and all its replicas."],
+  healthy: ["good", "Healthy", "All nodes and replicas work."],
   degraded: ["warn", "Degraded", "The cluster serves, but something needs attention."],
-  unavailable: ["bad", "Unavailable", "Some or all groups take no writes."],
+  unavailable: ["bad", "Unavailable", "Some or all writes fail."],
 };
+// stateWords has the words for people, where those of the JSON are not.
+const stateWords = { short: "under-replicated", leaderless: "no leader", disks_full: "disks full" };
 const tones = {
   ok: "good", up: "good", unknown: "",
   outage: "bad", leaderless: "bad", stuck: "bad", down: "bad", out_of_service: "bad",
@@ -13,7 +15,8 @@ const tones = {
 const toneOf = state => tones[state] ?? "warn";
 const $ = id => document.getElementById(id);
 const count = n => n.toLocaleString("en");
-let heard = null, typing = 0, allGroups = false, allFindings = false, opened = "", token = sessionStorage.getItem("flotilla-token") ?? "";
+const unfolded = new Set(); // the codes of the causes whose findings are shown
+let heard = null, typing = 0, allGroups = false, opened = "", token = sessionStorage.getItem("flotilla-token") ?? "";
 
 // visible spells out the characters that have no shape or would reorder the text, because events and findings quote users.
 const visible = text => text.replace(/(?![\n\t\ufe0f])[\p{Cc}\p{Cf}\p{Zl}\p{Zp}\p{DI}]/gu, c => `\\u{${c.codePointAt(0).toString(16).padStart(4, "0")}}`);
@@ -48,7 +51,7 @@ function size(bytes) {
 }
 
 const duration = us => us >= 1e6 ? `${+(us / 1e6).toPrecision(2)} s` : `${+(us / 1e3).toPrecision(2)} ms`;
-const badge = (state, tone = toneOf(state)) => el("span", "badge " + tone, state);
+const badge = (state, tone = toneOf(state)) => el("span", "badge " + tone, stateWords[state] ?? state);
 const fact = (name, value, tone = "") => el("div", "", el("dt", "", name), el("dd", tone, value));
 const runbookLink = href => Object.assign(el("a", "runbook", "What to do"), { href, target: "_blank" });
 const prose = text => text.split("`").map((part, i) => i % 2 ? el("code", "", part) : part);
@@ -70,21 +73,14 @@ function announce(tone, verdict, meaning) {
   document.title = `${verdict} · ${$("cluster").textContent || "flotilla"}`;
 }
 
-function finding(f) {
-  const runbook = f.runbook ? [" ", runbookLink(f.runbook)] : [];
-  return el("li", "", badge(f.level), el("div", "", el("p", "", f.text), el("p", "soft", ...prose(f.next), ...runbook)));
-}
-
-// findings shows only the first of the warnings of one kind until the reader asks, so that one for each node does not push the
-// keyspaces off the screen.
-function findings(all) {
-  fill("findings", ...all.flatMap(f => {
-    const alike = f.level === "warning" && !allFindings ? all.filter(other => other.level === f.level && other.code === f.code) : [f];
-    if (alike[0] !== f) return [];
-    const item = finding(f);
-    if (alike.length > 1) item.querySelector("p").append(" ", el("button", "plain", `and ${alike.length - 1} more like it`));
-    return [item];
-  }));
+// cause shows one cause with its next step. The findings that are folded under it show once the reader asks.
+function cause(c) {
+  const runbook = c.runbook ? [" ", runbookLink(c.runbook)] : [], open = unfolded.has(c.code);
+  const toggle = Object.assign(el("button", "plain", open ? "Hide details" : "Details"), { value: c.code, ariaExpanded: open });
+  const folded = c.findings.map(f => el("div", "folded", el("p", "", ...prose(f.text)), el("p", "soft", ...prose(f.next))));
+  const saysMore = c.findings.length > 1 || c.findings.some(f => f.text.toLowerCase() !== c.text.toLowerCase());
+  return el("li", "", badge(c.level), el("div", "", el("p", "cause", ...prose(c.text)), el("p", "", c.detail ?? ""),
+    el("p", "soft", ...prose(c.next), ...runbook, ...saysMore ? [" · ", toggle] : []), ...open ? folded : []));
 }
 
 // chart draws series, which maps the class of a path to one value a second. NaN leaves a gap.
@@ -176,20 +172,21 @@ function transfer(x) {
   return el("div", "spread", `Group ${x.group} from node ${from} to ${to}`, bar, el("span", "soft", text));
 }
 
-function summary(n) {
+function summary({ summary: n, keyspace_totals: totals, keyspaces_available: available }) {
+  const [name, serving, all] = totals ? ["Keyspaces available", available, totals.count] : ["Groups led", n.groups_led, n.groups];
   fill("counts",
     fact("Nodes up", `${n.nodes_up} / ${n.nodes}`, n.nodes_up < n.nodes ? "warn" : ""),
-    fact("Groups led", `${count(n.groups_led)} / ${count(n.groups)}`, n.groups_led < n.groups ? "bad" : ""),
-    fact("Under-replicated", count(n.groups_short), n.groups_short ? "warn" : ""));
+    fact(name, `${count(serving)} / ${count(all)}`, serving < all ? "bad" : ""));
 }
 
 // show displays a survey, or the plain status of a host that makes none.
 function show(s) {
   const members = s.nodes.filter(n => n.state !== "removed"), removed = s.nodes.filter(n => n.state === "removed");
   const transfers = s.all_transfers ?? s.transfers.map(x => ({ ...x, node: s.node }));
-  announce(...verdicts[s.verdict] ?? ["", "No verdict", "This is what one node knows."]);
-  if (s.summary) summary(s.summary);
-  findings(s.findings ?? []);
+  const [tone, verdict, meaning] = verdicts[s.verdict] ?? ["", "No verdict", "This is what one node knows."], causes = s.causes ?? [];
+  announce(tone, verdict, s.verdict === "healthy" && causes.length ? "All nodes and replicas work, but there are warnings." : meaning);
+  if (s.summary) summary(s);
+  fill("findings", ...causes.map(cause));
   charts(s.traffic ?? [], members.some(n => !n.report));
   fill("nodes", ...members.map(n => node(n, s)));
   fill("removed", removed.length ? "Removed: " + removed.map(n => n.id).join(", ") : "");
@@ -201,7 +198,7 @@ function show(s) {
 }
 
 // question returns the parameters of /v1/status for what the reader looks at.
-const question = () => String(new URLSearchParams(opened ? { keyspace: opened } : { traffic: "", groups: groupsShown, keyspaces: keyspacesShown, name: sought(), ...listing }));
+const question = () => String(new URLSearchParams(opened ? { keyspace: opened } : { traffic: "", causes: "", groups: groupsShown, keyspaces: keyspacesShown, name: sought(), ...listing }));
 
 async function poll() {
   let live = false;
@@ -240,7 +237,7 @@ $("ask").addEventListener("submit", event => {
 
 $("findings").addEventListener("click", ({ target }) => {
   if (target.tagName !== "BUTTON") return;
-  allFindings = true;
+  if (!unfolded.delete(target.value)) unfolded.add(target.value);
   poll();
 });
 

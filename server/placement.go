@@ -25,7 +25,7 @@ func placementFindings(v *catalog.View, reached []wire.NodeID) (list []protocol.
 	conditions := placement.Conditions{Down: placement.Down(v, func(n wire.NodeID) bool { return slices.Contains(reached, n) })}
 	unmet := conditions.Unmet(v)
 	for _, zone := range slices.Sorted(maps.Keys(unmet.AtRisk)) {
-		warn(findings.ZoneAtRisk, fmt.Sprintf("the loss of zone %s would cost the majority of %s", zone, tenantNames(v, unmet.AtRisk[zone])),
+		warn(findings.ZoneAtRisk, fmt.Sprintf("the loss of zone %s would cost the quorum of %s", zone, tenantNames(v, unmet.AtRisk[zone])),
 			"replicas move by themselves if that helps; otherwise add nodes in further zones, three zones at least")
 	}
 	for _, setting := range []struct {
@@ -41,11 +41,11 @@ func placementFindings(v *catalog.View, reached []wire.NodeID) (list []protocol.
 		}
 	}
 	if nodes := v.Wishes().Maintenance; len(nodes) > 0 {
-		warn(findings.Maintenance, "in maintenance, and not replaced if down: "+survey.Names("node", nodes), "afterwards: flotilla cluster set maintenance none")
+		warn(findings.Maintenance, "in maintenance, and not replaced if down: "+survey.Names("node", nodes), "when the work is done, run `flotilla cluster set maintenance none`")
 	}
 	list = append(list, redundancyFindings(v)...)
 	if v.Wishes().ReplaceAfter == catalog.Never {
-		warn(findings.ReplacementOff, "the replicas of a dead node are not replaced", "flotilla cluster set replace-after 15m")
+		warn(findings.ReplacementOff, "the replicas of a dead node are not replaced", "turn that on with `flotilla cluster set replace-after 15m`")
 	}
 	if v.ReplaceAfter() == 0 {
 		return list
@@ -96,10 +96,10 @@ func redundancyFindings(v *catalog.View) (list []protocol.Finding) {
 			list = append(list, emit.Finding(findings.LowRedundancy, text+tenantNames(v, groups), next))
 		}
 	}
-	const three = "have three nodes that take replicas, and set replication to 3"
+	const three = "run at least three nodes that are not drained, and set replication to 3"
 	warn(single, "with one voter, the loss of one disk would lose the data of ", three)
-	warn(pairs, "with two voters, the loss of one node would cost the majority of ", three)
-	warn(reduced, fmt.Sprintf("%d nodes are left to take replicas, fewer than the replication of ", eligible),
+	warn(pairs, "with two voters, the loss of one node would cost the quorum of ", three)
+	warn(reduced, fmt.Sprintf("%d nodes are left to hold replicas, fewer than the replication of ", eligible),
 		"let more nodes join, or lower the setting replication")
 	return list
 }
@@ -108,7 +108,7 @@ func redundancyFindings(v *catalog.View) (list []protocol.Finding) {
 func flappingFindings(nodes []wire.NodeID) (list []protocol.Finding) {
 	for _, id := range nodes {
 		list = append(list, emit.OnNode(id, findings.NodeFlapping,
-			fmt.Sprintf("node %d keeps restarting or losing its connections, and is handed no leaderships until it stays up", id),
+			fmt.Sprintf("node %d keeps restarting or losing its connections, and gets no leaderships until it stays up", id),
 			"see its log, its memory limit and its network"))
 	}
 	return list

@@ -119,18 +119,18 @@ func findingsOf(self wire.NodeID, h flotilla.Health, free int64, expiry pki.Expi
 	if h.Disk != nil {
 		report(findings.Disk, fmt.Sprintf("node %d: %v", self, h.Disk), diskRemedy(h.Disk))
 	} else if low {
-		report(findings.DiskLow, fmt.Sprintf("node %d has under %d GiB of disk space left", self, lowDiskBytes>>30), "make room there")
+		report(findings.DiskLow, fmt.Sprintf("node %d has under %d GiB of disk space left", self, lowDiskBytes>>30), "enlarge that disk, or remove other files from it")
 	} else if h.Filling {
 		report(findings.DiskFilling, fmt.Sprintf("node %d has little disk space left for the size of its replicas", self),
-			"they move away if another node has room and keeps them spread; if this lasts, enlarge the disk or add a node")
+			"replicas move by themselves if another node has space; if this lasts, enlarge the disk or add a node")
 	}
 	if h.SlowDisk && h.Disk == nil {
-		report(findings.DiskSlow, fmt.Sprintf("node %d has a slow disk, and leaves leading to others", self), "check that disk, and what else uses it")
+		report(findings.DiskSlow, fmt.Sprintf("node %d has a slow disk, and hands its leaderships to other nodes", self), "check that disk, and what else uses it")
 	}
 	if len(h.Rebuilding) > 0 {
-		next := "keep the other nodes running"
+		next := "wait, and keep the other nodes running"
 		if low || h.Filling {
-			next += fmt.Sprintf("; if node %d lacks room for a snapshot, its log says how much is needed", self)
+			next += fmt.Sprintf("; if node %d lacks the disk space for a snapshot, its log says how much is needed", self)
 		}
 		report(findings.Rebuilding, fmt.Sprintf("node %d does not vote yet in %s", self, groupNames(h.Rebuilding)), next)
 	}
@@ -140,13 +140,13 @@ func findingsOf(self wire.NodeID, h flotilla.Health, free int64, expiry pki.Expi
 	}
 	if len(h.Spared) > 0 {
 		report(findings.ReplicaOutvoted, fmt.Sprintf("node %d differs from a majority, and still serves, in %s", self, groupNames(h.Spared)),
-			`its log says why; move earlier files out of its diverged/, make room, or start missing voters`)
+			`its log says why; move earlier files out of its diverged/, free disk space, or start missing voters`)
 	}
 	if len(h.Diverged) > 0 {
 		report(findings.ReplicaDiverged, fmt.Sprintf("node %d has differed from a majority in %s", self, groupNames(h.Diverged)),
-			"that replica is or was made anew; look for the cause with the files in diverged/ of that data directory, then remove them")
+			"that replica is or was rebuilt; look for the cause with the files in diverged/ of that data directory, then remove them")
 	}
-	renew := fmt.Sprintf("issue a new one with `flotilla cert node`, copy it to node %d, send SIGHUP there", self)
+	renew := fmt.Sprintf("issue a new one with `flotilla cert node`, copy it to node %d, and send SIGHUP there", self)
 	if expiry.Authority {
 		renew = expiry.Next()
 	}
@@ -164,7 +164,7 @@ func upgradeFindings(at level.Level) []protocol.Finding {
 		return nil
 	}
 	return []protocol.Finding{emit.Finding(findings.UpgradePending,
-		fmt.Sprintf("the cluster is at upgrade level %d of %d: nodes can go back to flotilla %s, and new features wait", at, level.Top, at.Release()),
+		fmt.Sprintf("the cluster is at upgrade level %d of %d: nodes can go back to flotilla %s, and new features are off", at, level.Top, at.Release()),
 		"once all nodes are upgraded and none is to go back, run `"+level.FinalizeCommand+"`")}
 }
 

@@ -204,16 +204,19 @@ func (s *Server) accessFindings(self wire.NodeID) (list []protocol.Finding) {
 		}
 	}
 	if len(suspended) > 0 {
-		list = append(list, emit.Finding(findings.KeyspaceSuspended,
-			"suspended: "+survey.Names("keyspace", suspended),
-			"to let the clients in again: flotilla keyspace resume NAME"))
+		text, name := " are suspended, and refuse all clients", "NAME"
+		if len(suspended) == 1 {
+			text, name = " is suspended, and refuses all clients", suspended[0]
+		}
+		list = append(list, emit.Finding(findings.KeyspaceSuspended, survey.Names("keyspace", suspended)+text,
+			"let the clients in again with `flotilla keyspace resume "+name+"`"))
 	}
 	for _, r := range carry.Reports(s.view()) {
 		list = append(list, emit.Finding(findings.ProtectionMissing, r.Text, r.Next))
 	}
 	if s.contact.Err() != nil {
 		list = append(list, emit.OnNode(self, findings.NodeCutOff,
-			fmt.Sprintf("node %d refuses clients, because it has had no news of the cluster for too long", self),
+			fmt.Sprintf("node %d refuses clients, because it has had no contact with the cluster for too long", self),
 			"bring other nodes back, or check its network and disk; to serve regardless, restart it with --cut-off-after 0"))
 	}
 	return list

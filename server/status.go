@@ -12,6 +12,7 @@ import (
 
 	"flotilla/client"
 	"flotilla/client/protocol"
+	"flotilla/internal/admin/causes"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 	"flotilla/server/survey"
@@ -72,7 +73,6 @@ func (s *Server) report() *protocol.Status {
 	if s.cfg.Keyspaces != nil {
 		st.Keyspaces = s.cfg.Keyspaces()
 		st.KeyspaceTotals = survey.Totals(st.Keyspaces)
-		st.Findings = append(st.Findings, quotaFindings(st)...)
 	}
 	if s.cfg.Findings != nil {
 		st.Findings = append(st.Findings, s.cfg.Findings()...)
@@ -147,7 +147,7 @@ func gather(ctx context.Context, host reporter, own *protocol.Status) (others []
 }
 
 // status answers with the view of the whole cluster, ready or not. With ?local it asks no peer.
-// ?groups=N keeps the N worst groups, and ?traffic adds the recent writes.
+// ?groups=N keeps the N worst groups, ?traffic adds the recent writes, and ?causes folds the findings under their causes.
 // ?name=TEXT keeps the keyspaces whose name contains TEXT, and ?keyspaces=N the N most unhealthy or busy ones.
 // ?sort and ?offset page through them. ?keyspace=NAME keeps only that keyspace and its group, and adds its history.
 func (s *Server) status(w http.ResponseWriter, r *http.Request) *wire.Error {
@@ -160,6 +160,11 @@ func (s *Server) status(w http.ResponseWriter, r *http.Request) *wire.Error {
 		view = s.plainStatus
 	}
 	st := httpStatus{Status: *view()}
+	if query.Has("causes") && st.Verdict != "" {
+		whole := st.Status
+		whole.Keyspaces = s.withSuspensions(whole.Keyspaces)
+		st.Overview = new(causes.Of(&whole))
+	}
 	if query.Has("keyspace") {
 		st.Status = s.narrowToKeyspace(r.Context(), st.Status, query.Get("keyspace"))
 	}

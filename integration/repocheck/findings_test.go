@@ -130,40 +130,48 @@ func TestEveryAlertLinksToAnEntry(t *testing.T) {
 
 const findingsHead = `# Findings and alerts
 
-Each name links to its entry in the troubleshooting guide, which says what to do.
+Each name links to its entry in the troubleshooting guide, which says what it means and what to do.
 
 ## Findings
 
 The [status](status.md#verdict-and-findings) reports these. An outage makes its verdict "unavailable" and a fault "degraded". A warning leaves it "healthy".
 
-| code | level | meaning |
-|---|---|---|
+| level | codes |
+|---|---|
 `
 
 const alertsHead = `
 ## Alerts
 
-These are the Prometheus rules of [alerts.yaml](../../deploy/prometheus/alerts.yaml), on the metrics of [a node](metrics.md) and of [the controller](keyspace-resource.md#monitoring).
-Each has a [runbook link](status.md#runbook-links).
+[alerts.yaml](../../deploy/prometheus/alerts.yaml) has these Prometheus rules, on the metrics of [a node](metrics.md) and of
+[the controller](keyspace-resource.md#monitoring). Each has a [runbook link](status.md#runbook-links).
 
-| alert | severity | summary | fires if | for |
-|---|---|---|---|---|
+| alert | severity | fires if | for |
+|---|---|---|---|
 `
 
 func TestFindingsReference(t *testing.T) {
-	var page strings.Builder
-	page.WriteString(findingsHead)
+	var levels []string
+	codes := map[string][]string{}
 	for _, k := range findings.Table {
 		level := k.Level
 		if k.MayBeFault {
 			level = "fault or " + level
 		}
-		fmt.Fprintf(&page, "| [`%s`](../troubleshooting.md#%[1]s) | %s | %s |\n", k.Code, level, k.Meaning)
+		if codes[level] == nil {
+			levels = append(levels, level)
+		}
+		codes[level] = append(codes[level], fmt.Sprintf("[`%s`](../troubleshooting.md#%[1]s)", k.Code))
+	}
+	var page strings.Builder
+	page.WriteString(findingsHead)
+	for _, level := range levels {
+		fmt.Fprintf(&page, "| %s | %s |\n", level, strings.Join(slices.Sorted(slices.Values(codes[level])), ", "))
 	}
 	page.WriteString(alertsHead)
 	for _, r := range alertRules(t) {
-		fmt.Fprintf(&page, "| [`%s`](../troubleshooting.md#%s) | %s | %s | `%s` | %s |\n", r.Alert, strings.ToLower(findings.EntryOf(r.Alert)),
-			r.Labels["severity"], r.Annotations["summary"], strings.ReplaceAll(r.Expr, "|", `\|`), cmp.Or(r.For, "-"))
+		fmt.Fprintf(&page, "| [`%s`](../troubleshooting.md#%s) | %s | `%s` | %s |\n", r.Alert, strings.ToLower(findings.EntryOf(r.Alert)),
+			r.Labels["severity"], strings.ReplaceAll(r.Expr, "|", `\|`), cmp.Or(r.For, "-"))
 	}
 	testenv.GeneratedPage(t, "docs/reference/findings.md", page.String())
 }

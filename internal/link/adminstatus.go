@@ -36,7 +36,7 @@ var problems = []protocol.Finding{
 	emit.Finding(findings.SourceSuspended, "", "resume the keyspace at its cluster, or take over with `flotilla keyspace switch NAME --source-lost`"),
 	emit.Finding(findings.SourceCredentials, "", "correct the files in the directory of credentials on every node; no restart is needed"),
 	emit.Finding(findings.LinkQuota, "", "raise the quota with `flotilla keyspace quota NAME SIZE`"),
-	emit.Finding(findings.SourceUnreachable, "", "check the source and the network to it; the keyspace goes on by itself once the source answers"),
+	emit.Finding(findings.SourceUnreachable, "", "check the source and the network to it; the keyspace catches up by itself once the source answers"),
 	emit.Finding(findings.LinkStalled, "", "see the node's log; it keeps trying"),
 	emit.Finding(findings.LinkBehind, "", "check the bandwidth to the source, and the disks and CPU of the keyspace's nodes"),
 	emit.Finding(findings.LinkVoters, "", "correct the credentials or the firewall at that node, so that it can lead the keyspace"),

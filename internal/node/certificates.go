@@ -48,8 +48,8 @@ func (n *Node) compareTrust(before *pki.Credentials) {
 
 func (n *Node) trustReplaced() protocol.Finding {
 	return emit.OnNode(n.Host.NodeID(), findings.AuthoritiesReplaced,
-		fmt.Sprintf("a reload has replaced every authority that node %d trusted: nodes and clients of the old ones cannot connect to it again", n.Host.NodeID()),
-		"put the old authority back into its ca.crt; if you meant it, give all nodes and clients new certificates, then restart the node")
+		fmt.Sprintf("a reload has replaced every CA that node %d trusted: nodes and clients of the old ones cannot connect to it again", n.Host.NodeID()),
+		"put the old CA back into its ca.crt; if you meant it, give all nodes and clients new certificates, then restart the node")
 }
 
 func (n *Node) reloadEtcdCertificate() error {

@@ -53,11 +53,18 @@ func (s *Shipper) keyspaceStatus(g flotilla.GroupID) *protocol.KeyspaceBackup {
 	return f
 }
 
-// laggingKeyspaces returns the names of the keyspaces led here whose backup is lateAfter behind, and the largest lag of all.
+// firstLateAfter takes the place of lateAfter while nothing fails and a keyspace awaits its first backup, which copies all of its data.
+const firstLateAfter = 15 * time.Minute
+
+// laggingKeyspaces returns the names of the keyspaces led here whose backup is late, and the largest lag of all.
 func (s *Shipper) laggingKeyspaces() (names []string, worst float64) {
 	for _, id := range s.tracker.openGroups() {
 		if f := s.keyspaceStatus(id); f != nil {
-			if worst = max(worst, f.BehindSeconds); f.BehindSeconds >= lateAfter.Seconds() {
+			limit := lateAfter
+			if f.Shipped.IsZero() && f.Error == "" {
+				limit = firstLateAfter
+			}
+			if worst = max(worst, f.BehindSeconds); f.BehindSeconds >= limit.Seconds() {
 				g, _ := s.host.View().FindGroup(id)
 				names = append(names, g.Name)
 			}
@@ -75,24 +82,25 @@ func (s *Shipper) Findings() (list []protocol.Finding) {
 	if names, worst := s.laggingKeyspaces(); len(names) > 0 {
 		behind := time.Duration(worst) * time.Second
 		warn(findings.BackupBehind, fmt.Sprintf("the backup is up to %v behind in %s", behind, survey.Names("keyspace", names)),
-			fmt.Sprintf("check the way from node %d to the bucket; writes go on meanwhile", self))
+			fmt.Sprintf("check the connection from node %d to the bucket; writes go on meanwhile", self))
 	}
 	if names := s.audits.incompleteGroups(); len(names) > 0 {
 		warn(findings.BackupIncomplete, "the bucket has lost objects, so the backup cannot restore "+abbreviateNames(names),
-			"find what deletes them, such as a rule of the bucket; the nodes ship them again")
+			"find what deletes them, such as a lifecycle rule of the bucket; the nodes upload them again")
 	}
 	if names := s.audits.mixedKeyspaces(); len(names) > 0 {
 		warn(findings.BackupIncomplete, "the backup mixes two histories, so it cannot restore the latest state of "+survey.Names("keyspace", names),
-			"go on in another directory or prefix with `flotilla backup configure --to`, and keep this one for earlier moments")
+			"continue in another directory or prefix with `flotilla backup configure --to`, and keep this one for earlier points in time")
 	}
 	if text, next := s.leftBehind.describe(s.host.View()); text != "" {
 		warn(findings.BackupLeftBehind, text, next)
 	}
 	if fork := s.mergeHistoryState(historyState{}).Fork; fork != "" && !s.mayBeginIncarnation() {
-		warn(findings.BackupFailing, fmt.Sprintf("node %d ships nothing, because the backup has another history of this cluster: %s", self, fork), newIncarnationAdvice)
+		warn(findings.BackupFailing, fmt.Sprintf("node %d: nothing is uploaded, because the backup has another history of this cluster: %s", self, fork), newIncarnationAdvice)
 	} else if why := s.workErrors.first(workShipping, workKeyspace, workBases, workCatalog, workSnapshots, workMaintenance, workAuditing, workFinalFlushes,
 		workLeftBehind); why != "" {
-		warn(findings.BackupFailing, fmt.Sprintf("node %d: %s", self, why), "mend the cause, or change the place with `flotilla backup configure`; the node keeps trying")
+		warn(findings.BackupFailing, fmt.Sprintf("node %d: %s", self, why),
+			"fix the cause, or choose another destination with `flotilla backup configure`; the nodes keep trying")
 	}
 	return list
 }
@@ -121,15 +129,15 @@ func (s *Shipper) Collectors() []prometheus.Collector {
 
 // The kinds of work that can fail, as messages name them.
 const (
-	workShipping     = "shipping changes"
-	workKeyspace     = "shipping a keyspace"
-	workBases        = "shipping a base"
+	workShipping     = "uploading changes"
+	workKeyspace     = "uploading a keyspace"
+	workBases        = "uploading a full copy"
 	workCatalog      = "saving the catalog"
 	workSnapshots    = "saving a group"
-	workMaintenance  = "tidying the bucket"
+	workMaintenance  = "cleaning up the bucket"
 	workAuditing     = "checking the bucket"
-	workFinalFlushes = "shipping a deleted keyspace"
-	workLeftBehind   = "reading an earlier life"
+	workFinalFlushes = "uploading a deleted keyspace"
+	workLeftBehind   = "reading an earlier history"
 )
 
 // workErrors has the last error of each kind of work, and logs when a failure begins or ends.

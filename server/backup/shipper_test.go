@@ -144,6 +144,21 @@ func TestKeyspaceWithoutABaseIsBehind(t *testing.T) {
 	})
 }
 
+func TestFirstBackupGetsMoreTime(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		g := c.create("a")
+		s := c.nodes[1]
+		check(t, c.leader(g).Configure(t.Context(), catalog.Backup{To: c.source.URL}))
+		s.keyspaceStatus(g) // notices the new backup
+		for _, waited := range []time.Duration{2 * lateAfter, firstLateAfter} {
+			s.tracker.markOpen(g, time.Now().Add(-waited).UnixMilli())
+			if names, worst := s.laggingKeyspaces(); (len(names) > 0) != (waited == firstLateAfter) || worst < waited.Seconds() {
+				t.Errorf("after %v, %v are late, and the lag is %v s", waited, names, worst)
+			}
+		}
+	})
+}
+
 // Neither idling nor a restart of all nodes ships a keyspace again.
 func TestIdleBackupMakesNoRequest(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {

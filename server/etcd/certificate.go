@@ -69,7 +69,7 @@ func (s *Server) Findings() (found []protocol.Finding) {
 	if s.cfg.Certificate != nil {
 		if leaf := s.cfg.Certificate.Current().Leaf; renewalOverdue(leaf) {
 			warn(findings.EtcdCertificate, "replace the files of --etcd-cert and --etcd-key, and send SIGHUP",
-				"the certificate that node %d shows to etcd clients ends on %s", self, leaf.NotAfter.UTC().Format(time.RFC3339))
+				"the certificate that node %d shows to etcd clients expires on %s", self, leaf.NotAfter.UTC().Format(time.RFC3339))
 		}
 	}
 	for _, problem := range s.listener.keyspaceCerts.problems() {

@@ -52,7 +52,7 @@ func (n *Node) guardFindings() (list []protocol.Finding) {
 		list = append(list, emit.OnNode(self, findings.LeftClosed,
 			fmt.Sprintf("node %d has left closed %s", self, survey.Names("keyspace", closed)),
 			"its replica there does not vote, so keep the other nodes running; "+
-				"once the cause is mended, start the node without --leave-closed; or restore or delete the keyspace"))
+				"once the cause is fixed, start the node without --leave-closed; or restore or delete the keyspace"))
 	}
 	return list
 }

@@ -27,14 +27,14 @@ func Foreign(id wire.NodeID) protocol.Finding {
 	return emit.Finding(findings.NodeForeign,
 		fmt.Sprintf("node %d runs, but belongs to another cluster", id),
 		"after a restore, stop every node of the old cluster, and let one that was restored alone join with an empty data directory; "+
-			"at a first start, give all nodes the same list and authority, and empty data directories")
+			"at a first start, give all nodes the same list and CA, and empty data directories")
 }
 
 // Reverted is the finding for a member that has stopped taking part because its data directory went back in time.
 func Reverted(id wire.NodeID) protocol.Finding {
 	return emit.Finding(findings.NodeReverted,
 		fmt.Sprintf("node %d runs, but its data directory is an older copy", id),
-		"keep all nodes running: it joins anew once every group has a majority without it")
+		"keep all nodes running: it rejoins by itself once every group has a quorum without it")
 }
 
 // groupFindings has the finding for groups in the state that its code ends with. Their names follow the text.
@@ -140,7 +140,8 @@ func (m *merger) checkNodes() {
 			m.addFinding(findings.CertificateRefused, fmt.Sprintf("new connections to node %d fail: %v", n.ID, refused),
 				"check its certificate and its clock; after a renewal, send SIGHUP there")
 		case errors.Is(m.failures[n.ID], ErrNoAnswer):
-			m.addFinding(findings.NodeSilent, fmt.Sprintf("node %d did not report in time", n.ID), "if this lasts, check its load, and that it takes UDP from any port")
+			m.addFinding(findings.NodeSilent, fmt.Sprintf("node %d did not report in time", n.ID),
+				"if this lasts, check whether it is paused or overloaded, and that its firewall lets in UDP from any port")
 		case m.failures[n.ID] != nil:
 			m.addFinding(findings.NoReport, fmt.Sprintf("node %d is up but gave no report: %v", n.ID, m.failures[n.ID]), "ask that node itself, or see its log")
 		case m.reports[n.ID] != nil:
@@ -158,7 +159,7 @@ func (m *merger) checkNodes() {
 		m.addFinding(findings.NodeDown, "no contact with "+Names("node", down), next)
 	}
 	if len(listed) > 0 {
-		m.addFinding(findings.NodeListed, "listed but never started: "+Names("node", listed), "start it, or remove it with `flotilla member remove`")
+		m.addFinding(findings.NodeListed, "added, but not started yet: "+Names("node", listed), "start it with --join, or remove it with `flotilla member remove`")
 	}
 	if len(versions) > 1 {
 		var parts []string
@@ -201,7 +202,7 @@ func (m *merger) checkReplicas() {
 	groups, reasons := map[key][]wire.GroupID{}, map[key]string{}
 	for _, g := range m.view.Groups {
 		for _, r := range g.Replicas {
-			if k := (key{r.Node, r.State}); replicaFindings[r.State].kind != nil && !m.reportedLeftClosed(r) {
+			if k := (key{r.Node, r.State}); replicaFindings[r.State].kind != nil && !m.reportedLeftClosed(r) && !isCatchingUp(&g, r) {
 				if groups[k] == nil {
 					order = append(order, k)
 				}
@@ -216,8 +217,16 @@ func (m *merger) checkReplicas() {
 		if reasons[k] != "" {
 			text += ": " + reasons[k]
 		}
+		if reasons[k] == protocol.ReasonBorrowing {
+			f.next = "wait for the repair, and keep the other nodes running"
+		}
 		m.addFinding(f.kind.FaultIf(votes[k]), text, f.next)
 	}
+}
+
+// isCatchingUp reports whether r lags because it is new, as after a join or during a drain. It gets its vote once it has caught up.
+func isCatchingUp(g *protocol.GroupStatus, r protocol.ReplicaStatus) bool {
+	return r.State == protocol.ReplicaLagging && !slices.Contains(g.Voters, r.Node) && slices.Contains(g.WantedVoters, r.Node)
 }
 
 // checkMajorities finds the groups that have too few replicas in service to elect a leader, which alone can replace a replica.
@@ -241,8 +250,8 @@ func (m *merger) checkMajorities(nameOf func(wire.GroupID) string) {
 		onlyKeyspaces = onlyKeyspaces && g.Kind == catalog.KeyspaceKind
 	}
 	if len(repairing) > 0 {
-		m.addFinding(findings.MajorityOutOfService, "a majority is out of service and is being mended in "+Names("group", repairing),
-			"wait for the transfers and the rebuilding after them; keep the other nodes running, because one may have the only sound replica")
+		m.addFinding(findings.MajorityOutOfService, "most replicas of "+Names("group", repairing)+" are out of service, and are being repaired",
+			"wait for the repair, and keep the other nodes running, because one may have the only intact replica")
 	}
 	var next string
 	switch {
@@ -251,13 +260,13 @@ func (m *merger) checkMajorities(nameOf func(wire.GroupID) string) {
 	case len(replaced) == len(lost):
 		next = "a restore has replaced it; when you no longer need its files, use `flotilla keyspace delete " + replaced[0] + "`"
 	case onlyKeyspaces: // the other tenants need not be stopped
-		next = withName("one sound replica can repair damaged files: start their nodes that are down, fix what the nodes log and restart them, "+
-			"and wait for transfers; if that repairs nothing, run `flotilla keyspace restore NAME`, which needs a backup or a saved file", names)
+		next = withName("fix what their nodes log, and restart them: one intact replica repairs the others; "+
+			"if none is intact, run `flotilla keyspace restore NAME`, which needs a backup or a saved file", names)
 	default:
 		next = "if this lasts, fix the cause that their nodes log and restart them; if their data is damaged, waiting does not help: " +
 			"stop all nodes, and give their data directories to `flotilla cluster restore`"
 	}
-	m.addFinding(findings.MajorityOutOfService, "no majority is left to repair the replicas that are out of service in "+Names("group", lost), next)
+	m.addFinding(findings.MajorityOutOfService, "most replicas of "+Names("group", lost)+" are out of service, so no quorum is left", next)
 }
 
 // votersOutOfService returns the voters of g that are out of service on a node that works. notFetching are those of them that are not getting

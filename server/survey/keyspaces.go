@@ -90,7 +90,7 @@ func (m *merger) checkKeyspaces() {
 		}
 	}
 	if len(full) > 0 {
-		m.addFinding(findings.KeyspaceFull, "no space for puts in "+Names("keyspace", full), withName(serving.Full.Next, full))
+		m.addFinding(findings.KeyspaceFull, "the quota is used up, so puts are refused in "+Names("keyspace", full), withName(serving.Full.Next, full))
 	}
 	if len(filling) > 0 {
 		m.addFinding(findings.KeyspaceFilling, "80% of the quota or more is used in "+Names("keyspace", filling), withName(serving.FreeQuota, filling))

@@ -35,7 +35,7 @@ func TestKeyspacesAreMerged(t *testing.T) {
 			t.Errorf("node %d: %s", id, diff)
 		}
 		texts := fmt.Sprint(view.Findings)
-		if view.Verdict != protocol.Healthy || !strings.Contains(texts, "puts in keyspace b") || !strings.Contains(texts, "used in keyspace a") {
+		if view.Verdict != protocol.Healthy || !strings.Contains(texts, "refused in keyspace b") || !strings.Contains(texts, "used in keyspace a") {
 			t.Errorf("node %d: %s %s", id, view.Verdict, texts)
 		}
 	}

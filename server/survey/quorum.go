@@ -124,7 +124,7 @@ func (m *merger) checkCatalog() {
 	absent := m.absent()
 	for _, g := range m.view.Groups {
 		if g.ID == wire.MetadataGroup && g.State == protocol.GroupLeaderless && !quorumWithout(&g, absent) {
-			m.addFinding(findings.CatalogWithoutMajority, "group 0 has no majority: the cluster cannot be changed, but keyspaces with their own majority go on",
+			m.addFinding(findings.CatalogWithoutMajority, "group 0 has no majority, so the cluster cannot be changed",
 				m.startOrRecover())
 		}
 	}
@@ -143,7 +143,7 @@ func (m *merger) checkRemovals(nameOf func(wire.GroupID) string) {
 			inUse = append(inUse, g.ID)
 		}
 	}
-	const text = "removed nodes had the majority of "
+	const text = "removed nodes held the quorum of "
 	if len(inUse) > 0 {
 		m.addFinding(findings.MajorityRemoved, text+Names("group", inUse), m.recoverRemoved())
 	}

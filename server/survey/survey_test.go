@@ -57,6 +57,14 @@ func (w testCluster) setUnhealthy(at, node wire.NodeID, state string) {
 	w.group(at).Replicas = []protocol.ReplicaStatus{{Node: node, State: state, Reason: "why"}}
 }
 
+// addLearner gives group 1 a learner that is far behind.
+func (w testCluster) addLearner(id wire.NodeID, wantedVoters []wire.NodeID) {
+	for at := range w {
+		w.group(at).Learners, w.group(at).WantedVoters = []wire.NodeID{id}, wantedVoters
+	}
+	w.group(id).Leader, w.group(id).Term, w.group(id).Applied = 1, 2, 1
+}
+
 func (w testCluster) mergeAt(self wire.NodeID) *protocol.Status {
 	var others []*protocol.Status
 	silent := map[wire.NodeID]error{}
@@ -86,6 +94,8 @@ func TestMerge(t *testing.T) {
 		"a replica is far behind":  {func(w testCluster) { w.group(3).Applied = 1 }, "degraded lagging 1 0 replica_lagging"},
 		"a replica says it lags":   {func(w testCluster) { w.setUnhealthy(3, 3, "lagging") }, "degraded lagging 1 0 replica_lagging"},
 		"its leader says it lags":  {func(w testCluster) { w.group(3).Applied--; w.setUnhealthy(1, 3, "lagging") }, "degraded lagging 1 0 replica_lagging"},
+		"a new replica catches up": {func(w testCluster) { w.addLearner(4, []wire.NodeID{1, 2, 4}) }, "healthy lagging 1 0"},
+		"a read replica lags":      {func(w testCluster) { w.addLearner(4, []wire.NodeID{1, 2, 3}) }, "healthy lagging 1 0 replica_lagging"},
 		"a replica was lost":       {func(w testCluster) { w.group(3).Term = 0 }, "degraded short 1 1 group_short"},
 		"a replica is broken":      {func(w testCluster) { w.setUnhealthy(3, 3, "out_of_service") }, "degraded short 1 1 replica_out_of_service group_short"},
 		"an older node refuses":    {func(w testCluster) { w[3].Verdict = ""; w.setUnhealthy(1, 3, "out_of_service") }, "degraded short 1 1 replica_out_of_service group_short"},

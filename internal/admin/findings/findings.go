@@ -2,6 +2,7 @@
 //
 // The status, the page and the alert rules take their links from here, and docs/reference/findings.md is generated from the table.
 // To add a finding, declare it in table.go, report it with package emit, and give it a section "### code" in docs/troubleshooting.md.
+// If it follows from another finding, say so in package causes.
 // An alert belongs in the declaration of the finding that it watches, or else gets a section "### Name" of its own. The tests in
 // integration/repocheck name whatever is missing.
 package findings
@@ -23,7 +24,6 @@ type Kind struct {
 	// Level is "outage", "fault" or "warning". MayBeFault marks a warning that is a fault in some cases.
 	Level      string
 	MayBeFault bool
-	Meaning    string
 	// Alerts names the rules of deploy/prometheus/alerts.yaml that share this finding's entry.
 	Alerts []string
 }
@@ -39,9 +39,9 @@ var (
 )
 
 // declarer returns the function that adds a kind of this level to Table.
-func declarer(level string, mayBeFault bool) func(code, meaning string, alerts ...string) *Kind {
-	return func(code, meaning string, alerts ...string) *Kind {
-		k := &Kind{Code: code, Level: level, MayBeFault: mayBeFault, Meaning: meaning, Alerts: alerts}
+func declarer(level string, mayBeFault bool) func(code string, alerts ...string) *Kind {
+	return func(code string, alerts ...string) *Kind {
+		k := &Kind{Code: code, Level: level, MayBeFault: mayBeFault, Alerts: alerts}
 		Table = append(Table, k)
 		return k
 	}
@@ -57,9 +57,17 @@ func (k *Kind) FaultIf(serious bool) *Kind {
 	return &raised
 }
 
+// Rank returns the position of a code in Table, by which causes of one level are sorted. An unknown code comes last.
+func Rank(code string) int {
+	if i := slices.IndexFunc(Table, func(k *Kind) bool { return k.Code == code }); i >= 0 {
+		return i
+	}
+	return len(Table)
+}
+
 // Runbook returns the link to the entry of a finding. It is empty for an unknown code, as a newer node or an embedder may report.
 func Runbook(code string) string {
-	if !slices.ContainsFunc(Table, func(k *Kind) bool { return k.Code == code }) {
+	if Rank(code) == len(Table) {
 		return ""
 	}
 	return Page + "#" + code

@@ -42,7 +42,7 @@ func size(label string, f catalog.Fill, things, next string) Limit {
 // OfCluster returns the limits of the catalog. They are the same ones for every view.
 func OfCluster(v *catalog.View, now time.Time) []Limit {
 	const (
-		unrevoke   = "take back those whose certificates have ended: `flotilla cert revoked`, then `flotilla cert unrevoke`"
+		unrevoke   = "remove those whose certificates have expired: `flotilla cert revoked`, then `flotilla cert unrevoke`"
 		newCluster = "only a restore into a new cluster frees them"
 	)
 	u, freeRevocations, freeGroups := v.Usage(now), unrevoke, "delete keyspaces or groups, or move tenants to another cluster; a restore needs a free one"
@@ -73,7 +73,7 @@ func OfCluster(v *catalog.View, now time.Time) []Limit {
 		count("lost_nodes", u.GoneNodes, "nodes that recoveries can shut out", newCluster),
 		size("trusted_cas", u.Trust, "the CAs that all keyspaces trust", "drop those that are no longer used with `flotilla keyspace distrust`"),
 		count("keyspace_cas", cas, "CAs that keyspace "+trusting+" can trust", "drop those that are no longer used with `flotilla keyspace distrust "+trusting+"`"),
-		count("join_tokens", u.Tokens, "join tokens", "stop what asks for them; each ends after ten minutes"),
+		count("join_tokens", u.Tokens, "join tokens", "stop what asks for them; each expires after ten minutes"),
 		count("missing", u.Missing, "records of what restores have not brought back", "follow the findings protection_missing"),
 	}
 }

@@ -69,7 +69,7 @@ var (
 		findings.StandbyIncomplete, "the first copy is not complete, so a failover would lack it", "wait; `flotilla keyspace list` shows the progress",
 	}
 	heldBack = cause{
-		findings.StandbyIncomplete, "the source was rebuilt or restored and has other access rules than the copy, so no copy takes its terms for now",
+		findings.StandbyIncomplete, "the source was rebuilt or restored and has other access rules than the copy, so no copy takes over its quota, settings or access for now",
 		"repeat at the source what it has lost, such as a distrust or a suspension, and then apply the declaration again",
 	}
 	diverged = cause{text: "the copy has diverged"}

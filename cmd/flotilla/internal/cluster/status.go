@@ -13,11 +13,12 @@ import (
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/cmd/flotilla/internal/exit"
+	"flotilla/cmd/flotilla/internal/keyspace"
 	"flotilla/cmd/flotilla/internal/progress"
 	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/admin/causes"
 	"flotilla/internal/admin/findings"
 	"flotilla/raft/wire"
-	"flotilla/server/survey"
 
 	"github.com/urfave/cli/v2"
 )
@@ -25,67 +26,99 @@ import (
 // StatusCommand returns "flotilla status".
 func StatusCommand(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
-		Name: "status", Usage: "show the cluster's health, nodes and groups", Flags: connect.Flags(),
-		Action: cmdline.Action(statusAction(sh, func(c connect.Connection, st client.Status) error {
-			if c.Mode == "json" {
-				return shell.PrintJSON(sh.Out, st)
+		Name: "status", Usage: "show whether the cluster is healthy, and what to do if not",
+		Flags: connect.Flags(
+			cmdline.Toggle("full", "list every node, group, keyspace and finding; the default in a pipe"),
+			cmdline.Toggle("short", "print one screen that begins with the cause; the default on a terminal"),
+		),
+		Action: cmdline.Action(func(ctx context.Context, s *cmdline.Settings) error {
+			full, short, outputGiven := s.On("full"), s.On("short"), s.Given("output")
+			if full && short {
+				s.Refuse("give --full or --short, not both")
 			}
-			return printStatus(sh, &st)
-		})),
+			return withStatus(ctx, sh, s, func(c connect.Connection, st client.Status) error {
+				json := c.Mode == "json" && (outputGiven || !short)
+				switch {
+				case st.Verdict == "": // only a survey has causes
+				case short && json:
+					return shell.PrintJSON(sh.Out, shortStatus{st.Verdict, st.Summary, causes.Of(&st)})
+				case short, sh.Terminal && !full && !json:
+					_, err := fmt.Fprintln(sh.Out, screen(&st))
+					return err
+				}
+				noteIfStale(sh, &st)
+				if json {
+					return shell.PrintJSON(sh.Out, st)
+				}
+				return printStatus(sh, &st)
+			})
+		}),
 	}
+}
+
+// shortStatus is the JSON form of status --short.
+type shortStatus struct {
+	Verdict string           `json:"verdict"`
+	Summary protocol.Summary `json:"summary"`
+	causes.Overview
 }
 
 // statusAction returns an action that fetches the status and passes it to show.
 func statusAction(sh *shell.Shell, show func(connect.Connection, client.Status) error) func(context.Context, *cmdline.Settings) error {
 	return func(ctx context.Context, s *cmdline.Settings) error {
-		return connect.WithEndpoints(ctx, sh, s, func(ctx context.Context, c connect.Connection, cfg client.Config) error {
-			st, err := client.StatusOf(ctx, cfg)
-			if errors.Is(err, client.ErrUnavailable) {
-				failed := exit.Classify(err)
-				failed.Hint = strings.TrimPrefix(failed.Hint+"; if all nodes are lost for good, use flotilla cluster restore", "; ")
-				if release := shell.ChartRelease(); release != "" {
-					failed.Hint = "see this pod's log, and ask another pod; " + release.DisasterAdvice()
-				}
-				return failed
-			} else if err != nil {
-				return err
-			}
-			if !st.Led() {
-				fmt.Fprintf(sh.Err, "flotilla: node %d knows no leader of group 0: what it says may be out of date\n", st.Node)
-			}
-			adviseChart(shell.ChartRelease(), st.Findings)
+		return withStatus(ctx, sh, s, func(c connect.Connection, st client.Status) error {
+			noteIfStale(sh, &st)
 			return show(c, st)
 		})
 	}
 }
 
-// printStatus gives a terminal the verdict first. Elsewhere the verdict comes last, because scripts count the lines above the tables.
+func withStatus(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, show func(connect.Connection, client.Status) error) error {
+	return connect.WithEndpoints(ctx, sh, s, func(ctx context.Context, c connect.Connection, cfg client.Config) error {
+		st, err := client.StatusOf(ctx, cfg)
+		if errors.Is(err, client.ErrUnavailable) {
+			failed := exit.Classify(err)
+			failed.Hint = strings.TrimPrefix(failed.Hint+"; if all nodes are lost for good, use flotilla cluster restore", "; ")
+			if release := shell.ChartRelease(); release != "" {
+				failed.Hint = "see this pod's log, and ask another pod; " + release.DisasterAdvice()
+			}
+			return failed
+		} else if err != nil {
+			return err
+		}
+		adviseChart(shell.ChartRelease(), st.Findings)
+		return show(c, st)
+	})
+}
+
+func noteIfStale(sh *shell.Shell, st *client.Status) {
+	if !st.Led() {
+		fmt.Fprintf(sh.Err, "flotilla: node %d knows no leader of group 0: what it says may be out of date\n", st.Node)
+	}
+}
+
+// printStatus lists everything. The verdict comes last: a terminal still shows it there, and scripts count the lines above the tables.
 func printStatus(sh *shell.Shell, st *client.Status) error {
 	head := fmt.Sprintf("cluster %s (%s), epoch %d, as node %d sees it", st.Cluster, st.ClusterID, st.Epoch, st.Node)
-	parts := slices.Concat([]string{head, nodeTable(sh, st.Nodes).String(), groupPart(sh, st)}, keyspaceParts(sh, st), transferParts(st))
-	if sh.Terminal {
-		parts[0] += "\n" + verdictText(st)
-	} else {
-		parts = append(parts, verdictText(st))
-	}
+	parts := slices.Concat([]string{head, nodeTable(sh, st.Nodes).String(), groupTable(sh, st.Node, st.Groups).String()},
+		keyspaceParts(st), transferParts(st), []string{verdictText(st)})
 	_, err := fmt.Fprintln(sh.Out, strings.Join(parts, "\n\n"))
 	return err
 }
 
-func groupPart(sh *shell.Shell, st *client.Status) string {
-	groups := st.Groups
-	if sh.Terminal && st.Verdict != "" && len(groups) > groupsShown {
-		groups = survey.WorstFirst(groups, groupsShown)
+// keyspaceParts returns the totals and the table of the keyspaces in a status, if there are any.
+func keyspaceParts(st *client.Status) []string {
+	all := st.KeyspaceTotals
+	if all.Count == 0 {
+		return nil
 	}
-	text := groupTable(sh, st.Node, groups).String()
-	if more := len(st.Groups) - len(groups); more > 0 {
-		text += fmt.Sprintf("\nand %d more, none of them worse: flotilla group list", more)
+	totals := fmt.Sprintf("keyspaces: %d, size: %s, writes/s: %.1f, watches: %d", all.Count, progress.Size(all.SizeBytes), all.WritesPerSecond, all.Watches)
+	text := keyspace.WithLinks(keyspace.Table(st.Keyspaces), st.Keyspaces).String()
+	if more := all.Count - int64(len(st.Keyspaces)); more > 0 {
+		text += fmt.Sprintf("\nand %d more: flotilla keyspace list", more)
 	}
-	return text
+	return []string{totals, text}
 }
-
-// groupsShown bounds the table of groups on a terminal, so that the verdict stays in sight.
-const groupsShown = 100
 
 func verdictText(st *client.Status) string {
 	if st.Verdict == "" {
@@ -113,17 +146,26 @@ func nodeTable(sh *shell.Shell, nodes []client.NodeStatus) *shell.Table {
 	headings := shell.Columns(zoned, []string{"node", "address", "state", "replicas", "leads", "version"}, "zone")
 	t := shell.NewTable(shell.Columns(sh.Terminal, headings, "disk used", "disk free", "certificate until")...)
 	for _, n := range nodes {
-		used, free, until := "-", "-", "-"
-		if r := n.Report; r != nil {
-			used, until = progress.Size(r.DiskUsedBytes), r.CertificateExpires.Format(time.DateOnly)
-			if r.DiskFreeBytes >= 0 {
-				free = progress.Size(r.DiskFreeBytes)
-			}
+		used, free := diskCells(n)
+		until := "-"
+		if n.Report != nil {
+			until = n.Report.CertificateExpires.Format(time.DateOnly)
 		}
 		cells := shell.Columns[any](zoned, []any{n.ID, n.Address, n.State, n.Replicas, n.Leads, shell.OrDash(n.Version)}, shell.OrDash(n.Zone))
 		t.Row(shell.Columns[any](sh.Terminal, cells, used, free, until)...)
 	}
 	return t
+}
+
+func diskCells(n client.NodeStatus) (used, free string) {
+	switch r := n.Report; {
+	case r == nil:
+		return "-", "-"
+	case r.DiskFreeBytes < 0:
+		return progress.Size(r.DiskUsedBytes), "-"
+	default:
+		return progress.Size(r.DiskUsedBytes), progress.Size(r.DiskFreeBytes)
+	}
 }
 
 // groupTable lists the groups in the answer of node self. What no replica has reported is a dash.

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"bytes"
+	"fmt"
 	"regexp"
 	"strings"
 	"testing"
@@ -10,6 +11,7 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/raft/wire"
+	"flotilla/server/survey"
 )
 
 // If the answering node has no replica of a group, the table shows a dash for what is unknown. If it has one, the table shows the
@@ -32,7 +34,7 @@ func TestGroupTableDistinguishesUnknownFromZero(t *testing.T) {
 	}
 }
 
-// TestStatusTables: scripts get every group, in the released lines and columns. A terminal gets the verdict first, and more columns.
+// TestStatusTables: scripts get every group, in the released lines and columns. A terminal gets more columns.
 func TestStatusTables(t *testing.T) {
 	own := client.TransferStatus{Group: 7, Index: 9, Peer: 2, Direction: "in"}
 	st := client.Status{
@@ -41,7 +43,7 @@ func TestStatusTables(t *testing.T) {
 		Transfers:    []client.TransferStatus{own},
 		AllTransfers: []protocol.NodeTransfer{{Node: 1, TransferStatus: own}, {Node: 3, TransferStatus: own}},
 	}
-	for id := range wire.GroupID(groupsShown + 1) {
+	for id := range wire.GroupID(101) {
 		st.Groups = append(st.Groups, client.GroupStatus{ID: id, Leader: 1, Voters: []wire.NodeID{1}, State: protocol.GroupOK})
 	}
 	shows := func(terminal bool, parts ...string) {
@@ -60,7 +62,7 @@ func TestStatusTables(t *testing.T) {
 		"MOVING TO\n", "\n100 1 0 0 0 1 - -\n", "\n\nhealthy: ",
 		"\nsnapshots that node 1 sends and receives\n\nGROUP SNAPSHOT WAY PROGRESS\n7 9 from node 2 ",
 		"\nsnapshots between other nodes\n\nGROUP SNAPSHOT WAY PROGRESS\n7 9 node 2 to 3 ")
-	shows(true, "sees it\nhealthy: ", "CERTIFICATE UNTIL\n", "LAG STATE\n", "\n99 1 0 0 0 1 - - - ok\nand 1 more")
+	shows(true, "CERTIFICATE UNTIL\n", "LAG STATE\n", "\n100 1 0 0 0 1 - - - ok\n", "\n\nhealthy: ")
 	st.Verdict = ""
 	shows(true, "\nno verdict: ", "\n100 1 ")
 }
@@ -74,5 +76,25 @@ func TestKnownFindingsLinkToTheirEntries(t *testing.T) {
 	err := shell.PrintJSON(&out, st)
 	if text := out.String(); err != nil || !strings.Contains(text, `"node":"2","runbook":"docs/troubleshooting.md#disk"}`) || strings.Count(text, "runbook") != 1 {
 		t.Errorf("the JSON is %s, %v", text, err)
+	}
+}
+
+func TestStatusListsKeyspaces(t *testing.T) {
+	var st client.Status
+	printed := func() string {
+		var out strings.Builder
+		must(t, printStatus(&shell.Shell{Out: &out}, &st))
+		return strings.Join(strings.Fields(out.String()), " ")
+	}
+	if got := printed(); strings.Contains(strings.ToLower(got), "keyspace") {
+		t.Errorf("without keyspaces: %s", got)
+	}
+	for i := range 30 {
+		st.Keyspaces = append(st.Keyspaces, protocol.KeyspaceStatus{Name: fmt.Sprint("team-", i), State: protocol.GroupOK})
+	}
+	st.Keyspaces[29].Measured, st.Keyspaces[29].Alarm = true, protocol.AlarmNoSpace
+	st.KeyspaceTotals = survey.Totals(st.Keyspaces)
+	if got := printed(); strings.Count(got, " ok - - - - - 0 -") != 29 || !strings.Contains(got, "NOSPACE") {
+		t.Errorf("into a pipe: %s", got)
 	}
 }

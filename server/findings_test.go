@@ -18,18 +18,6 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// hostWithDisk is a keyspaceHost that also reports its disk.
-type hostWithDisk struct {
-	keyspaceHost
-	disk protocol.NodeReport
-}
-
-func (d hostWithDisk) report() *protocol.Status {
-	st := d.keyspaceHost.report()
-	st.Nodes[0].Report = &d.disk
-	return st
-}
-
 func TestStatusHasTheFindingsOfItsConfig(t *testing.T) {
 	refused := protocol.Finding{Level: protocol.LevelFault, Code: "growth_refused", Text: "short"}
 	s := Over(keyspaceHost{&fakeHost{id: 1, b: newBackend(1)}, nil}, Config{Findings: func() []protocol.Finding { return []protocol.Finding{refused} }})
@@ -57,7 +45,7 @@ func TestRefusedGrowthHasAMetric(t *testing.T) {
 
 func TestADiskFaultHasANextStep(t *testing.T) {
 	var now time.Time
-	for fault, want := range map[error]string{syscall.ENOSPC: "enlarge", flotilla.ErrReverted: "joins anew"} {
+	for fault, want := range map[error]string{syscall.ENOSPC: "enlarge", flotilla.ErrReverted: "rejoins"} {
 		got := findingsOf(1, flotilla.Health{Disk: fault}, 0, pki.Expiry{At: now.AddDate(1, 0, 0)}, now)
 		if len(got) != 1 || !strings.Contains(got[0].Next, want) {
 			t.Errorf("%v: %v, want a step with %q", fault, got, want)
@@ -72,7 +60,7 @@ func TestAMissingVoteOnAFillingDiskPointsToTheDisk(t *testing.T) {
 		filling, short bool
 	}{{100 << 20, false, true}, {8 << 30, true, true}, {8 << 30, false, false}, {-1, false, false}} {
 		got := findingsOf(1, flotilla.Health{Rebuilding: []flotilla.GroupID{4}, Filling: c.filling}, c.free, pki.Expiry{At: now.AddDate(1, 0, 0)}, now)
-		if last := got[len(got)-1]; last.Code != "rebuilding" || strings.Contains(last.Next, "room") != c.short {
+		if last := got[len(got)-1]; last.Code != "rebuilding" || strings.Contains(last.Next, "disk space") != c.short {
 			t.Errorf("%+v: %+v", c, last)
 		}
 	}
@@ -87,34 +75,5 @@ func TestReplicasThatDifferAreFindings(t *testing.T) {
 	}
 	if want := []string{"fault replicas_disagree group 4", "fault replica_outvoted group 6", "warning replica_diverged group 5"}; !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
-	}
-}
-
-func TestStatusSaysWhenQuotasExceedTheDisk(t *testing.T) {
-	keyspaces := []protocol.KeyspaceStatus{
-		{Name: "a", Group: 1, Measured: true, QuotaBytes: 2 << 30},
-		{Name: "b", Group: 2, Measured: true, QuotaBytes: 8 << 30},
-		{Name: "elsewhere", Group: 3},
-	}
-	for name, c := range map[string]struct {
-		used, free int64
-		want       string
-	}{
-		"too small":               {1 << 30, 8 << 30, "node 1 add up to 10.0 GiB, but its disk has room for 9.0 GiB"},
-		"what is used counts too": {2 << 30, 8 << 30, ""},
-		"of unknown size":         {1 << 30, -1, ""},
-	} {
-		host := hostWithDisk{keyspaceHost{&fakeHost{id: 1, b: newBackend(1)}, keyspaces}, protocol.NodeReport{DiskUsedBytes: c.used, DiskFreeBytes: c.free}}
-		s := Over(host, Config{Keyspaces: func() []protocol.KeyspaceStatus { return keyspaces }})
-		st, text := s.survey(), ""
-		for _, f := range st.Findings {
-			if f.Code == "quotas_exceed_disk" && f.Node == 1 {
-				text = f.Text
-			}
-		}
-		if st.Verdict != protocol.Healthy || (text == "") != (c.want == "") || !strings.Contains(text, c.want) {
-			t.Errorf("a disk %s: %s, %v; want healthy and %q", name, st.Verdict, st.Findings, c.want)
-		}
-		orFatal(t, s.Close(context.Background()))
 	}
 }

@@ -1,0 +1,198 @@
+package cluster
+
+import (
+	"cmp"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"flotilla/client"
+	"flotilla/cmd/flotilla/internal/escape"
+	"flotilla/cmd/flotilla/internal/progress"
+	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/admin/causes"
+	"flotilla/internal/tenant/serving"
+)
+
+// The short form of a status fits a terminal of 80 by 24, with the prompt after it. Widths are counted in bytes, which is never too few.
+const (
+	screenWidth, screenLines = 80, 23
+	// nodeLines are kept for the table of nodes, unless the first cause needs them.
+	nodeLines = 5
+	// causeIndent is the width of the column of levels.
+	causeIndent = len("warning  ")
+)
+
+// screen returns the short form of a survey: the verdict, the causes, as many nodes as fit, and the totals.
+func screen(st *client.Status) string {
+	o := causes.Of(st)
+	head, foot := wrap(verdictLine(st, o), "", "", 2), footer(st)
+	free := screenLines - len(head) - len(foot) - 1
+	middle := causeLines(o.Causes, free-nodeLines)
+	middle = append(middle, shortNodeTable(st.Nodes, free-len(middle))...)
+	return strings.Join(slices.Concat(head, middle, []string{""}, foot), "\n")
+}
+
+func verdictLine(st *client.Status, o causes.Overview) string {
+	n, keyspaces := st.Summary, st.KeyspaceTotals.Count
+	serve := fmt.Sprintf("%s of %s keyspaces available", causes.Number(o.KeyspacesAvailable), causes.Number(keyspaces))
+	if keyspaces == 0 {
+		serve = fmt.Sprintf("%s of %s groups led", causes.Number(n.GroupsLed), causes.Number(n.Groups))
+	}
+	return fmt.Sprintf("%s: %d of %d nodes up, %s", st.Verdict, n.NodesUp, n.Nodes, serve)
+}
+
+// causeLines returns an empty line and the causes, in up to limit lines. The first cause always has its next step. So have the others
+// if all fit; otherwise the last ones get one line each, or are only counted.
+func causeLines(all []causes.Cause, limit int) []string {
+	if len(all) == 0 {
+		return nil
+	}
+	lines := append([]string{""}, fullCause(all[0])...)
+	full := true
+	for i := 1; i < len(all); i++ {
+		later := len(all) - i - 1
+		next := fullCause(all[i])
+		if full = full && len(lines)+len(next)+later <= limit; !full {
+			next = wrap(all[i].Text, levelColumn(all[i].Level), "", 1)
+		}
+		if later > 0 && len(lines)+len(next) >= limit {
+			return append(lines, fmt.Sprintf("%sand %d more", levelColumn(""), later+1))
+		}
+		lines = append(lines, next...)
+	}
+	return lines
+}
+
+func levelColumn(level string) string {
+	return fmt.Sprintf("%-*.*s", causeIndent, causeIndent-1, level)
+}
+
+// fullCause returns up to 15 lines. Those for the next step hold the longest that a node can send.
+func fullCause(c causes.Cause) []string {
+	indent := levelColumn("")
+	text := c.Text
+	if !strings.HasSuffix(text, ".") {
+		text += "."
+	}
+	lines := slices.Concat(wrap(text, levelColumn(c.Level), indent, 3), wrap(c.Detail, indent, indent, 2),
+		wrap(c.Next, indent+"next: ", indent+"      ", 9))
+	if c.Runbook != "" {
+		lines = append(lines, indent+"help: flotilla explain "+c.Code)
+	}
+	return lines
+}
+
+// wordOrCommand keeps a command in backquotes together, so that it can be copied from one line.
+var wordOrCommand = regexp.MustCompile("(?:`[^`]{1,62}`|\\S)+")
+
+// wrap breaks text into up to limit lines. The first begins with first, and the others with indent. What does not fit ends in three dots.
+func wrap(text, first, indent string, limit int) (lines []string) {
+	line, empty := first, true
+	for _, word := range wordOrCommand.FindAllString(escape.Line(text), -1) {
+		if !empty && len(line)+len(" ")+len(word) > screenWidth && len(lines)+1 < limit {
+			lines, line, empty = append(lines, line), indent, true
+		}
+		if !empty {
+			line += " "
+		}
+		line, empty = line+word, false
+		for len(line) > screenWidth && len(lines)+1 < limit { // one word is longer than a line
+			whole := cutAt(line, screenWidth)
+			lines, line = append(lines, whole), indent+line[len(whole):]
+		}
+	}
+	if empty {
+		return lines
+	}
+	return append(lines, clip(line, screenWidth))
+}
+
+// clip ends s with three dots if it is wider than width.
+func clip(s string, width int) string {
+	if len(s) <= width {
+		return s
+	}
+	return cutAt(s, width-len("...")) + "..."
+}
+
+// cutAt returns the whole characters among the first n bytes of s.
+func cutAt(s string, n int) string { return strings.ToValidUTF8(s[:n], "") }
+
+// shortNodeTable returns an empty line and the members, in up to limit lines. If not all fit, those that are not up come first.
+// Until the table fits the width, columns are dropped from the right, and then addresses are cut.
+func shortNodeTable(nodes []client.NodeStatus, limit int) []string {
+	nodes = slices.DeleteFunc(slices.Clone(nodes), func(n client.NodeStatus) bool { return n.State == "removed" })
+	rows, more := limit-2, ""
+	if len(nodes) > rows {
+		if rows--; rows < 1 {
+			return nil
+		}
+		ordinary := func(n client.NodeStatus) int { return map[bool]int{true: 1}[n.State == "up"] }
+		slices.SortStableFunc(nodes, func(a, b client.NodeStatus) int { return cmp.Compare(ordinary(a), ordinary(b)) })
+		nodes, more = nodes[:rows], fmt.Sprintf("and %d more: flotilla member list", len(nodes)-rows)
+	}
+	zoned := slices.ContainsFunc(nodes, func(n client.NodeStatus) bool { return n.Zone != "" })
+	headings := append(shell.Columns(zoned, []string{"node", "address", "state"}, "zone"), "leads", "disk used", "disk free", "version")
+	const alwaysShown = 3
+	for columns, address := len(headings), screenWidth; ; {
+		t := shell.NewTable(headings[:columns]...)
+		for _, n := range nodes {
+			used, free := diskCells(n)
+			cells := shell.Columns[any](zoned, []any{n.ID, clip(escape.Line(n.Address), address), n.State}, shell.OrDash(n.Zone))
+			t.Row(append(cells, n.Leads, used, free, shell.OrDash(n.Version))[:columns]...)
+		}
+		lines := strings.Split(t.String(), "\n")
+		switch {
+		case address <= len("...") || !slices.ContainsFunc(lines, func(line string) bool { return len(line) > screenWidth }):
+			return slices.Concat([]string{""}, lines, wrap(more, "", "", 1))
+		case columns > alwaysShown:
+			columns--
+		default:
+			address--
+		}
+	}
+}
+
+// footer returns up to four lines: the totals of the keyspaces, the work that is under way, and who has answered.
+func footer(st *client.Status) (lines []string) {
+	if all := st.KeyspaceTotals; all.Count > 0 {
+		lines = wrap(fmt.Sprintf("keyspaces: %s, %.1f writes/s, %s watches%s",
+			progress.Size(all.SizeBytes), all.WritesPerSecond, causes.Number(all.Watches), backupRemark(st)), "", "", 1)
+	}
+	moving := 0
+	for _, g := range st.Groups {
+		if g.Moving {
+			moving++
+		}
+	}
+	if moving+len(st.AllTransfers) > 0 {
+		lines = append(lines, fmt.Sprintf("under way: %s moving, %s", causes.Count(moving, "group"), causes.Count(len(st.AllTransfers), "snapshot transfer")))
+	}
+	return append(lines, wrap(fmt.Sprintf("cluster %.63s, as node %d sees it; for everything: flotilla status --full", st.Cluster, st.Node), "", "", 2)...)
+}
+
+// backupRemark says whether there is a backup. Only leaders report on it, so it says nothing if no keyspace has one.
+func backupRemark(st *client.Status) string {
+	var led, reported, unsaved int
+	for _, k := range st.Keyspaces {
+		if serving.HasLeader(k.State) && k.Measured {
+			led++
+		}
+		if k.Backup != nil {
+			if reported++; k.Backup.Shipped.IsZero() {
+				unsaved++
+			}
+		}
+	}
+	switch {
+	case unsaved > 0:
+		return fmt.Sprintf(", %s not yet backed up", causes.Number(unsaved))
+	case reported > 0:
+		return ", backup configured"
+	case led > 0:
+		return ", no backup"
+	}
+	return ""
+}

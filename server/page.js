@@ -80,7 +80,7 @@ function cause(c) {
   const folded = c.findings.map(f => el("div", "folded", el("p", "", ...prose(f.text)), el("p", "soft", ...prose(f.next))));
   const saysMore = c.findings.length > 1 || c.findings.some(f => f.text.toLowerCase() !== c.text.toLowerCase());
   return el("li", "", badge(c.level), el("div", "", el("p", "cause", ...prose(c.text)), el("p", "", c.detail ?? ""),
-    el("p", "soft", ...prose(c.next), ...runbook, ...saysMore ? [" · ", toggle] : []), ...open ? folded : []));
+    el("p", "soft", ...prose(c.next), ...runbook, ...saysMore ? ["\u00a0·\u00a0", toggle] : []), ...open ? folded : []));
 }
 
 // chart draws series, which maps the class of a path to one value a second. NaN leaves a gap.

@@ -37,7 +37,10 @@ func (n node) report() *protocol.Status {
 	health, disk, expiry := n.host.Health(), n.host.DiskUsage(), n.host.TLS().Current().Expiry()
 	s := n.statusOf(from)
 	s.Findings = findingsOf(s.Node, health, disk.Free, expiry, time.Now())
-	s.Findings = slices.Concat(s.Findings, placementFindings(view, reached), flappingFindings(health.Flapping), upgradeFindings(view.Level()))
+	s.Findings = slices.Concat(s.Findings, placementFindings(view, reached), flappingFindings(health.Flapping))
+	if len(health.Awaited) == 0 { // a new cluster gets its level once all its founders have started
+		s.Findings = append(s.Findings, upgradeFindings(view.Level())...)
+	}
 	s.Findings = append(s.Findings, headroom.Findings(headroom.OfCluster(view, time.Now())...)...)
 	s.Verdict = survey.Verdict(s.Findings)
 	for i := range s.Nodes {

@@ -5,6 +5,7 @@ package server
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"runtime"
 	"strings"
@@ -27,6 +28,9 @@ func TestOneViewFromAnyNode(t *testing.T) {
 	f := newRealCluster(t, 1, 2, 3, 4, 5)
 	f.start(Config{}, 1, 2, 3, 4)
 	f.await(1, protocol.Unavailable, "the first start waits for node 5")
+	if said := fmt.Sprint(f.status(1, "").Findings); strings.Contains(said, "upgrade") {
+		t.Errorf("a new cluster speaks of an upgrade: %s", said)
+	}
 	f.start(Config{}, 5)
 	f.await(1, protocol.Healthy)
 	until(t, func() string { // a starved machine may wake a group by itself, so one quiet round is enough

@@ -194,7 +194,11 @@ func (f *folder) causeOf(g *protocol.GroupStatus, replicas []protocol.ReplicaSta
 	case protocol.GroupElecting, protocol.GroupUnknown:
 		return blame(down, out, protocol.ReplicaUnknown)
 	case protocol.GroupShort:
-		return blame(down, out, empty)
+		if d := blame(down, out, empty); d != nil {
+			return d
+		}
+		// A node that was wiped is a learner until it has caught up.
+		return f.explain(findings.Rebuilding.Code, g.Learners...)
 	}
 	return nil
 }

@@ -84,7 +84,7 @@ func (f *folder) foldFirstStart() bool {
 		return false
 	}
 	d.nodes, d.reports = nil, 1 // the nodes that wait are not at fault
-	for _, kind := range slices.Concat(ofAbsence, kinds{findings.NodeListed, findings.CatalogWithoutMajority, findings.ReplacementHeld}) {
+	for _, kind := range slices.Concat(ofAbsence, kinds{findings.NodeListed, findings.CatalogWithoutMajority, findings.UpgradePending}) {
 		d.fold(f.take(kind)...)
 	}
 	for _, e := range effects {

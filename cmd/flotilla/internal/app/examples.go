@@ -74,7 +74,7 @@ var examples = map[string][]string{
 	"kv del":  {"flotilla kv del greeting"},
 	"kv scan": {"flotilla kv scan users/ --limit 10"},
 
-	"status": {"flotilla status", "flotilla status --endpoints 10.0.0.1:7400,10.0.0.2:7400 --tls-dir admin -o json"},
+	"status": {"flotilla status", "flotilla status --full", "flotilla status --endpoints 10.0.0.1:7400,10.0.0.2:7400 --tls-dir admin -o json"},
 	"health": {"flotilla health", "flotilla health --live --config /etc/flotilla/flotilla.yaml"},
 
 	"group list":     {"flotilla group list"},

@@ -125,6 +125,11 @@ var situations = map[string]struct {
 		for i := range all[3].Groups {
 			all[3].Groups[i].Term = 0
 		}
+		all.eachGroup(func(g *protocol.GroupStatus) {
+			if g.ID > 500 {
+				g.Voters, g.Learners = []wire.NodeID{1, 2}, []wire.NodeID{3}
+			}
+		})
 		all.say(3, findings.Rebuilding, "node 3 does not vote yet in groups 0, 1 and 999 more")
 	}, "fault Node 3 is rebuilding its replicas, so 1,000 keyspaces are under-replicated.", 1},
 	"elections never end": {3, func(all reports) {

@@ -47,6 +47,7 @@
 //	showaccess.go    who has access to a keyspace; the dry run of `flotilla apply`
 //	backuprecovery.go  what a recovery asks of the backup
 //	link.go          keyspaces that follow a source
+//	connect.go       the lines to paste with which a client reaches a keyspace
 //	diagnosis.go     diagnosing and compacting a keyspace
 //	bundle.go        the node's part of a debug bundle
 //

@@ -11,6 +11,7 @@
 //	describe.go the row and the records behind `flotilla apply`; past.go: which of its new names had data
 //	bundle.go   those behind `flotilla debug bundle`
 //	command.go  encodes and sends the typed request and reply of a command
+//	connect.go  those that say how a client reaches a keyspace
 //	diagnosis.go  the rows and records that explain a keyspace, and that compact it
 //	recovery.go those that bring groups back after the loss of their quorum; recoverybackup.go: what the backup has of them
 //	missing.go  those with which a restore records what it has not brought back

@@ -62,7 +62,6 @@
 //	status.go        collecting the reports of all nodes
 //	report.go        this node's report and findings
 //	placement.go     findings about zones and redundancy
-//	quotas.go        the finding that quotas exceed the disk
 //	figures.go       keyspaces in the status and in metrics
 //	metrics.go       the metrics of requests
 //	health.go        /livez and /readyz

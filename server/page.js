@@ -172,8 +172,8 @@ function transfer(x) {
   return el("div", "spread", `Group ${x.group} from node ${from} to ${to}`, bar, el("span", "soft", text));
 }
 
-function summary({ summary: n, keyspace_totals: totals, keyspaces_available: available }) {
-  const [name, serving, all] = totals ? ["Keyspaces available", available, totals.count] : ["Groups led", n.groups_led, n.groups];
+function summary({ summary: n, keyspaces_in_use: inUse, keyspaces_available: available }) {
+  const [name, serving, all] = inUse ? ["Keyspaces available", available, inUse] : ["Groups led", n.groups_led, n.groups];
   fill("counts",
     fact("Nodes up", `${n.nodes_up} / ${n.nodes}`, n.nodes_up < n.nodes ? "warn" : ""),
     fact(name, `${count(serving)} / ${count(all)}`, serving < all ? "bad" : ""));

@@ -11,6 +11,7 @@ import (
 	"cmp"
 	"slices"
 
+	"flotilla/catalog"
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/findings"
 	"flotilla/internal/tenant/serving"
@@ -19,7 +20,9 @@ import (
 
 // Overview is what a status means for the tenants.
 type Overview struct {
-	// KeyspacesAvailable counts those that refuse nothing. A follower counts, though it takes no writes.
+	// KeyspacesInUse counts all but those that a restore has replaced.
+	KeyspacesInUse int64 `json:"keyspaces_in_use"`
+	// KeyspacesAvailable counts those of them that refuse nothing. A follower counts, though it takes no writes.
 	KeyspacesAvailable int64 `json:"keyspaces_available"`
 	// Causes has the most urgent first.
 	Causes []Cause `json:"causes"`
@@ -71,12 +74,16 @@ func Of(st *protocol.Status) Overview {
 	slices.SortStableFunc(f.drafts, func(a, b *draft) int {
 		return cmp.Or(urgency(a.Level)-urgency(b.Level), len(b.stopped())-len(a.stopped()), findings.Rank(a.Code)-findings.Rank(b.Code))
 	})
-	o := Overview{KeyspacesAvailable: st.KeyspaceTotals.Count, Causes: []Cause{}}
+	o := Overview{KeyspacesInUse: st.KeyspaceTotals.Count, KeyspacesAvailable: st.KeyspaceTotals.Count, Causes: []Cause{}}
 	for _, d := range f.drafts {
 		o.Causes = append(o.Causes, d.Cause)
 	}
 	for _, k := range st.Keyspaces {
-		if obstacle := serving.Check(k); obstacle != serving.None && obstacle != serving.Following && !obstacle.Brief {
+		switch obstacle := serving.Check(k); {
+		case catalog.IsReplaced(k.Name, k.Group):
+			o.KeyspacesInUse--
+			o.KeyspacesAvailable--
+		case obstacle != serving.None && obstacle != serving.Following && !obstacle.Brief:
 			o.KeyspacesAvailable--
 		}
 	}

@@ -19,6 +19,9 @@ const (
 	maxListBytes = 48
 )
 
+// maxErrorBytes fills about two lines of a terminal.
+const maxErrorBytes = 120
+
 // sentence has a format for one thing, and one for several.
 type sentence struct{ one, many string }
 
@@ -54,9 +57,13 @@ func (f *folder) describe(d *draft) {
 	d.Text, d.Runbook = capitalize(d.Text), findings.Runbook(d.Code)
 }
 
-// quotedError returns what follows the colon in the text of the first finding, if it has one.
+// quotedError returns what follows the colon in the text of the first finding, if it has one. A long error loses its outer parts,
+// because the innermost says most.
 func (d *draft) quotedError() string {
 	_, quoted, _ := strings.Cut(d.Text, ": ")
+	for len(quoted) > maxErrorBytes && strings.Contains(quoted, ": ") {
+		_, quoted, _ = strings.Cut(quoted, ": ")
+	}
 	return quoted
 }
 

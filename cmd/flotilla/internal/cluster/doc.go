@@ -2,7 +2,7 @@
 //
 // # Files
 //
-//	status.go        status; statuskeyspaces.go has its table of keyspaces
+//	status.go        status; statusscreen.go has its short form, for a terminal
 //	cluster.go       cluster get, set, confirm and upgrade
 //	recover.go       cluster recover; recovertext.go: its output
 //	apply.go         apply and cluster dump

@@ -35,7 +35,7 @@ func screen(st *client.Status) string {
 }
 
 func verdictLine(st *client.Status, o causes.Overview) string {
-	n, keyspaces := st.Summary, st.KeyspaceTotals.Count
+	n, keyspaces := st.Summary, o.KeyspacesInUse
 	serve := fmt.Sprintf("%s of %s keyspaces available", causes.Number(o.KeyspacesAvailable), causes.Number(keyspaces))
 	if keyspaces == 0 {
 		serve = fmt.Sprintf("%s of %s groups led", causes.Number(n.GroupsLed), causes.Number(n.Groups))

@@ -54,7 +54,8 @@ func (all reports) say(id wire.NodeID, kind *findings.Kind, text string) {
 }
 
 func (all reports) damage(id wire.NodeID, g wire.GroupID) {
-	all[id].Groups[g].Replicas = []protocol.ReplicaStatus{{Node: id, State: protocol.ReplicaOutOfService, Reason: "checksum mismatch"}}
+	reason := strings.Repeat("an outer layer ", 10) + ": checksum mismatch"
+	all[id].Groups[g].Replicas = []protocol.ReplicaStatus{{Node: id, State: protocol.ReplicaOutOfService, Reason: reason}}
 }
 
 func (all reports) eachGroup(change func(*protocol.GroupStatus)) {
@@ -87,6 +88,11 @@ var situations = map[string]struct {
 	causes int
 }{
 	"all is well": {3, func(reports) {}, "healthy: 3 of 3 nodes up, 1,000 of 1,000 keyspaces available NODE", 0},
+	"a restore has set a keyspace aside": {3, func(all reports) {
+		for _, r := range all {
+			r.Keyspaces[6].Name, r.Keyspaces[6].State = "a-replaced-7", protocol.GroupSuspended
+		}
+	}, "healthy: 3 of 3 nodes up, 999 of 999 keyspaces available NODE", 0},
 	"the first start": {3, func(all reports) {
 		all.stop(1, 3)
 		all.say(2, findings.FoundersAwaited, "the first start waits for nodes 1, 3")

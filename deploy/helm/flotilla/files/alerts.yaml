@@ -171,7 +171,7 @@ groups:
         expr: flotilla_backup_behind_seconds > 300
         labels: {severity: warning}
         annotations:
-          summary: The backup lacks changes that are five minutes old; flotilla status names the keyspaces. Check the way to the bucket.
+          summary: The backup lacks changes that are five minutes old; flotilla status names the keyspaces. Check the connection to the bucket.
           runbook_url: http://localhost:7480/docs/troubleshooting.md#backup_behind
       - alert: FlotillaBackupFailing
         expr: flotilla_backup_failing > 0

@@ -150,7 +150,7 @@ func TestKeyspaceWithoutABaseSpoilsNoEarlierMoment(t *testing.T) {
 			}
 		}
 		made, err := c.reader().AssembleAt(t.Context(), moment, filepath.Join(c.dir, "all.snap"), archive.Fresh, "test", nil)
-		if err != nil || !slices.Contains(made.Lacking, "keyspace late is left out: it has no base") {
+		if err != nil || !slices.Contains(made.Lacking, "keyspace late is left out: it has no base snapshot") {
 			t.Errorf("%+v, %v", made, err)
 		}
 	})

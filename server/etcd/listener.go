@@ -112,6 +112,9 @@ func (l *listener) run() {
 }
 
 func (l *listener) warn(addr net.Addr, err error) {
+	if failed, ok := errors.AsType[*net.OpError](err); ok && failed.Addr != nil {
+		err = failed.Err // without the client's port, which would make each connection a new reason
+	}
 	if !errors.Is(err, io.EOF) && l.ctx.Err() == nil { // a load balancer's check connects and leaves
 		l.logRefusal("etcd connection refused", addr, err.Error(), "")
 	}

@@ -1,8 +1,12 @@
 package etcd
 
 import (
+	"log/slog"
+	"net"
 	"net/netip"
 	"strconv"
+	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -35,6 +39,22 @@ func TestAFloodOfRefusalsIsBoundedAndHidesNoOtherMachine(t *testing.T) {
 		}
 		if lines(func(i int) (netip.Prefix, string) { return machine(i), "closed" }); len(log.reasons) != maxRefusalLines {
 			t.Errorf("%d machines are remembered", len(log.reasons))
+		}
+	})
+}
+
+// HAProxy ends its checks with a reset, and its clients come from the same machine.
+func TestResetsOfOneMachineAreOneReason(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		var log strings.Builder
+		l := listener{ctx: t.Context(), cfg: &Config{Logger: slog.New(slog.NewTextHandler(&log, nil))}}
+		from := func(port int) net.Addr { return &net.TCPAddr{IP: net.IPv4(10, 0, 0, 1), Port: port} }
+		for port := range 2 * maxRefusalLinesOfOrigin {
+			l.warn(from(port), &net.OpError{Op: "read", Net: "tcp", Addr: from(port), Err: syscall.ECONNRESET})
+		}
+		l.warn(from(1), errNoCertificate)
+		if text := log.String(); strings.Count(text, "reset") != 1 || !strings.Contains(text, "no client certificate") {
+			t.Errorf("want one reset and the missing certificate:\n%s", text)
 		}
 	})
 }

@@ -163,8 +163,8 @@ func reports(status *protocol.Status, codes []string, id int) bool {
 	})
 }
 
-// dataLossLine finds the lines with which a node says that its directory lacks what it has stored.
-var dataLossLine = regexp.MustCompile(`contradicts what it stored|the log cannot be opened|this disk is given up`)
+// dataLossLine finds the lines with which a node says that its directory lacks what it has stored. Released versions use the last wording.
+var dataLossLine = regexp.MustCompile(`contradicts what it stored|the log cannot be opened|this disk is no longer usable|this disk is given up`)
 
 // divergenceLine finds the lines with which a node reports that logs or hashes differ, be it in one round only.
 var divergenceLine = regexp.MustCompile(`replicas have diverged|replicas of a group differ|differs from a majority`)

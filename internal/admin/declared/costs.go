@@ -2,7 +2,9 @@ package declared
 
 import (
 	"fmt"
+	"slices"
 	"strconv"
+	"strings"
 
 	"flotilla/internal/tenant/retention"
 	"flotilla/server/survey"
@@ -71,6 +73,24 @@ func settingCost(c Change, before, after map[string]string) string {
 		return "the audit log no longer records writes"
 	}
 	return ""
+}
+
+// MayCost reports whether a setting of f can give something up, whatever the present values are. It stands in for settingCost where the
+// cluster does not say what they are.
+func (f File) MayCost() bool {
+	return mayCost(f.Cluster.Settings) || slices.ContainsFunc(f.Keyspaces, func(k Keyspace) bool { return mayCost(k.Settings) })
+}
+
+func mayCost(settings map[string]string) bool {
+	for name, value := range settings {
+		switch off := strings.TrimSpace(value) == "off"; {
+		case name == "replication", name == "read-replicas", name == "compaction" && !off:
+			return true
+		case off && (name == "replace-after" || name == "audit-writes"):
+			return true
+		}
+	}
+	return false
 }
 
 func faultTolerance(voters int) string {

@@ -21,13 +21,12 @@ func (c Connection) Review(review Reviewer, f declared.File) *declared.Plan {
 	ctx, cancel := context.WithTimeout(c.BaseCtx, min(c.Timeout, CostTimeout))
 	defer cancel()
 	plan, err := review(ctx, c, f)
-	setsSomething := len(f.Cluster.Settings) > 0 || slices.ContainsFunc(f.Keyspaces, func(k declared.Keyspace) bool { return len(k.Settings) > 0 })
 	switch {
 	case err == nil:
 		return plan
-	case errors.Is(err, declared.ErrInvalid), errors.Is(err, client.ErrUsage) && !setsSomething: // the request will fail, or the nodes are older than 0.4
+	case errors.Is(err, declared.ErrInvalid), errors.Is(err, client.ErrUsage) && !f.MayCost(): // the request will fail, or the nodes are older than 0.4
 		return new(declared.Plan)
-	case setsSomething: // a setting may discard data, so a person is asked
+	case f.MayCost(): // so a person is asked
 		return &declared.Plan{Costs: UnknownCost(err)}
 	}
 	return &declared.Plan{Notices: UnknownCost(err)}

@@ -82,8 +82,6 @@ func (o *options) parse(args []string) error {
 	}
 	if _, err := retention.Parse(o.Compaction); err != nil {
 		faults = append(faults, fmt.Errorf("--compaction %q: want a duration such as 1h, a number such as '10000 revisions', or off", o.Compaction))
-	} else if sentence, likelyHours := retention.Ambiguity(o.Compaction); likelyHours { // the plan would refuse each new resource
-		faults = append(faults, errors.New("--"+sentence))
 	}
 	if _, _, err := net.SplitHostPort(o.Address); o.Address != "" && (err != nil || strings.Contains(o.Address, "/")) {
 		faults = append(faults, fmt.Errorf("--address %q: want HOST:PORT, without a scheme", o.Address))

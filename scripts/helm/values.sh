@@ -15,7 +15,6 @@ says 'set serviceAccount.create' render --set serviceAccount.annotations.role=ba
 says 'shop/storage' render --set controller.limits.namespaces.shop.storage=lots
 says "'size' not allowed" render --set controller.limits.default.size=1Gi
 says 'controller/compaction' render --set controller.compaction=hourly
-says "'24h' or '24 revisions'" render --set controller.compaction=24
 says '/disaster' render --set disaster=prepare
 
 step "values choose the objects"

@@ -136,7 +136,6 @@ func TestTheClusterChecksEverythingBeforehand(t *testing.T) {
 			"settings: {replication: 5}":  "needs 5 nodes",
 			"settings: {compaction: 1e3}": `compaction "1e3"`,
 			"settings: {compaction: 0}":   `compaction "0"`,
-			"settings: {compaction: 1}":   "write '1h' or '1 revision'",
 			home:                          "keyspace a is already the home",
 			fmt.Sprintf("trust: [pem: %q]", pemOf(&etcdtest.Authority{Certificate: c.CA.Certificate})): "the cluster's own",
 		} {

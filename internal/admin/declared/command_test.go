@@ -64,8 +64,10 @@ func TestASmallNumberOfRevisionsKeepsItsMeaning(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, c cluster) {
 		const bare = "keyspaces: [{name: default, settings: {compaction: 24}}]"
 		wantWarning(t, "a command", c.review(bare).Notices, "'24h' or '24 revisions'")
+		wantWarning(t, "a file", c.plan(bare).Notices, "'24h' or '24 revisions'")
+		wantWarning(t, "a new keyspace", c.plan("keyspaces: [{name: new, settings: {compaction: 1}}]").Notices, "'1h' or '1 revision'")
 		c.apply("{cluster: {settings: {compaction: 1 revision}}, keyspaces: [{name: default, settings: {compaction: 24 revisions}}]}")
-		c.wantNoChange(bare) // as version 0.4 dumps it
+		c.wantNoChange(bare)
 		if got := c.plan("keyspaces: [{name: default, settings: {compaction: 1h}}]").Changes[0].ForPeople(); !strings.HasSuffix(got, "24 revisions -> 1h") {
 			t.Errorf("people read %q", got)
 		}

@@ -9,7 +9,6 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"flotilla/internal/tenant/certauth"
-	"flotilla/internal/tenant/retention"
 	"flotilla/internal/util/textutil"
 )
 
@@ -19,7 +18,7 @@ import (
 // The keyspaces of Keyspace resources are left out. Applied later, their entries would trust a revoked CA, lock out the clients of
 // the current one, and put an empty keyspace in the place of a lost one.
 func (s *State) File() File {
-	f := File{Cluster: Cluster{Settings: spelledOut(s.Settings)}, Keyspaces: []Keyspace{}}
+	f := File{Cluster: Cluster{Settings: maps.Clone(s.Settings)}, Keyspaces: []Keyspace{}}
 	if f.Cluster.Settings["maintenance"] == "none" {
 		delete(f.Cluster.Settings, "maintenance")
 	}
@@ -50,7 +49,7 @@ func (s *State) File() File {
 
 // Declare returns the entry of a file for one keyspace. It is the home of no CA.
 func (a Actual) Declare(name string) Keyspace {
-	k := Keyspace{Name: name, Settings: spelledOut(a.Settings), Trust: CAsOf(a.Trust), Open: &a.Open}
+	k := Keyspace{Name: name, Settings: a.Settings, Trust: CAsOf(a.Trust), Open: &a.Open}
 	if a.Quota > 0 {
 		k.Quota = textutil.FormatBinarySize(a.Quota)
 	}
@@ -58,15 +57,6 @@ func (a Actual) Declare(name string) Keyspace {
 		k.Suspended = &a.Suspended
 	}
 	return k
-}
-
-// spelledOut returns a copy of settings that a plan accepts: a small number of revisions gets its unit.
-func spelledOut(settings map[string]string) map[string]string {
-	settings = maps.Clone(settings)
-	if _, likelyHours := retention.Ambiguity(settings["compaction"]); likelyHours {
-		settings["compaction"] = retention.WithUnit(settings["compaction"])
-	}
-	return settings
 }
 
 // WriteYAML writes f as Parse reads it.

@@ -238,18 +238,8 @@ func (p *planner) changeSettings(keyspace string, written, current map[string]st
 			p.notices.add(keyspace, newSettingRisk(change, p.cluster))
 		}
 		if t.Name == "compaction" {
-			p.demandUnit(keyspace, strings.TrimSpace(written[t.Name]))
+			p.notices.add(keyspace, retention.Ambiguity(strings.TrimSpace(written[t.Name])))
 		}
-	}
-}
-
-// demandUnit refuses a new compaction that is probably meant as hours, before it discards the history. A keyspace that has the value
-// already is not asked again, so files of earlier versions still apply.
-func (p *planner) demandUnit(keyspace, written string) {
-	if sentence, likelyHours := retention.Ambiguity(written); likelyHours && p.file.origin == fromFile {
-		p.refuse(fieldRef{keyspace, "compaction"}, "%s", sentence)
-	} else {
-		p.notices.add(keyspace, sentence)
 	}
 }
 

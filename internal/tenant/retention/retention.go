@@ -20,9 +20,6 @@ const (
 	maxAge = 3650 * day
 	// maxRevisions is more than any quota can hold.
 	maxRevisions = 1_000_000_000_000
-	// minBareRevisions is the smallest number without a unit that people mean as revisions. Below it are the usual hours of etcd's
-	// --auto-compaction-retention, from 1 to 720. The chart's controller.yaml has this number too.
-	minBareRevisions = 1000
 )
 
 // Policy is the history that a keyspace keeps. The zero value keeps all of it. Only a program that embeds a node can set both
@@ -110,14 +107,14 @@ func WithUnit(value string) string {
 }
 
 // Ambiguity returns a sentence with both spellings if value is a number without a unit, and otherwise "". The setting counts revisions,
-// while etcd's flag and the nodes' own count hours. likelyHours says that the number is too small to be taken as revisions.
-func Ambiguity(value string) (sentence string, likelyHours bool) {
+// while etcd's flag and the nodes' own count hours.
+func Ambiguity(value string) string {
 	n, err := strconv.ParseInt(value, 10, 64)
 	if err != nil || n < 1 || n > int64(maxAge/time.Hour) {
-		return "", false
+		return ""
 	}
 	return fmt.Sprintf("compaction %d has no unit, so it counts revisions, where etcd's flag counts hours: write '%[1]dh' or '%s'",
-		n, WithUnit(strconv.FormatInt(n, 10))), n < minBareRevisions
+		n, WithUnit(strconv.FormatInt(n, 10)))
 }
 
 // IsOff reports whether p keeps all history.

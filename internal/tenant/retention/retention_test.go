@@ -28,20 +28,17 @@ func TestValuesAreStoredAndShownAsTheyAreRead(t *testing.T) {
 }
 
 func TestANumberWithoutAUnitGetsBothSpellings(t *testing.T) {
-	for _, c := range []struct {
-		value, want string
-		likelyHours bool
-	}{
-		{"1", "'1h' or '1 revision'", true},
-		{"+720", "'720h' or '720 revisions'", true},
-		{"8760", "'8760h' or '8760 revisions'", false},
-		{"100000", "", false}, // no duration is that long
-		{"1 revision", "", false},
-		{"1h", "", false},
-		{"0", "", false},
+	for value, want := range map[string]string{
+		"1":          "'1h' or '1 revision'",
+		"+720":       "'720h' or '720 revisions'",
+		"8760":       "'8760h' or '8760 revisions'",
+		"100000":     "", // no duration is that long
+		"1 revision": "",
+		"1h":         "",
+		"0":          "",
 	} {
-		if got, likelyHours := Ambiguity(c.value); !strings.HasSuffix(got, c.want) || (got == "") != (c.want == "") || likelyHours != c.likelyHours {
-			t.Errorf("%+v: got %q, %v", c, got, likelyHours)
+		if got := Ambiguity(value); !strings.HasSuffix(got, want) || (got == "") != (want == "") {
+			t.Errorf("%s: got %q, want %q", value, got, want)
 		}
 	}
 }

@@ -281,6 +281,11 @@ func (p *reconciliation) apply(ctx context.Context, plan *declared.Plan) error {
 	if warnings := plan.Warnings(); len(warnings) > 0 {
 		log.FromContext(ctx).Info("changing keyspaces", "warnings", warnings)
 	}
+	if p.resource != nil {
+		if sentence := retention.Ambiguity(string(p.resource.Spec.Settings[settingCompaction])); sentence != "" {
+			p.event(corev1.EventTypeWarning, "NoUnit", "%s", sentence)
+		}
+	}
 	// Half of the time is left for the Secrets, which need no quorum of the keyspace.
 	err := plan.Apply(ctx, p.observed.client, declared.Options{Timeout: workTimeout / 2, Done: func(c declared.Change) {
 		p.recordWrite(ctx, keyspaceChanged, c.String())

@@ -1,10 +1,6 @@
 {{- $name := include "flotilla.name" . }}
 {{- $controller := include "flotilla.controller" . | fromJson }}
 {{- if $controller.enabled }}
-{{- $compaction := $controller.compaction | default "off" | toJson | trimAll "\"" }}
-{{- if regexMatch "^0*[1-9][0-9]{0,2}$" $compaction }}
-{{- fail (printf "controller.compaction %s has no unit, so it counts revisions, where etcd's flag counts hours: write '%sh' or '%s revisions'" $compaction $compaction $compaction) }}
-{{- end }}
 {{- $labels := set (include "flotilla.labels" . | fromYaml) "app.kubernetes.io/component" "controller" }}
 {{- $validity := printf "%dh" (mul 24 .Values.certificates.validityDays) }}
 {{- $renews := eq (include "flotilla.renewer" .) "controller" }}
@@ -56,7 +52,7 @@ spec:
             - --limits=/config/limits.json
             - --validity={{ $controller.validity | default $validity }}
             {{- /* YAML reads a bare off as false. */}}
-            - --compaction={{ $compaction }}
+            - --compaction={{ $controller.compaction | default "off" | toJson | trimAll "\"" }}
             {{- with $controller.address }}
             - {{ print "--address=" . | quote }}
             {{- end }}

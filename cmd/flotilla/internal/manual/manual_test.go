@@ -52,7 +52,7 @@ func TestFindKnowsTheWordsOfEtcdOperators(t *testing.T) {
 		"Lost quorum":             {"force-new-cluster", "quorum loss"},
 		"too many requests":       {"rate limit"},
 		"Collect a debug bundle":  {"support bundle"},
-		"no node in reach":        {"no node in reach can serve this keyspace: start its nodes"},
+		"no reachable node":       {"no reachable node can serve this keyspace: start its nodes", "no node in reach can serve this keyspace: start its nodes"},
 	} {
 		for _, query := range queries {
 			if a := m.Find(query); !slices.ContainsFunc(slices.Concat(a.Best, a.Further), func(s *Section) bool { return s.Title == title }) {

@@ -46,14 +46,15 @@ func TestAServiceNameLeadsToDefaultAndOtherNamesAreRefusedWithAReason(t *testing
 		c.Create("closed")
 		c.Create("gone")
 		wantError(t, c.Node(1).Host.Admin().DeleteKeyspace(ctx, "gone"), nil)
-		for _, host := range []string{"confstore", "closed.etcd", "gone", "confstore"} {
+		for _, host := range []string{"confstore", "closed.etcd", "gone", "confstore", "shpo.keyspace.invalid"} {
 			wantError(t, tryPut(ctx, port.dial(t, host+":2379"), "k", "v"), rpctypes.ErrGRPCUserEmpty)
 		}
 		wantError(t, errOf(logIn(ctx, port.dial(t, "etcd:2379"), "p@ssword", "any")), rpctypes.ErrGRPCAuthFailed)
 		logged := string(mustValue(os.ReadFile(log.Name())))
 		for text, want := range map[string]int{
 			"--etcd-advertise confstore:PORT": 1, "flotilla keyspace open closed": 1, "the deleted keyspace gone": 1,
-			"the login names a keyspace that does not exist": 1, "ssword\"": 0, "etcd client refused": 4,
+			"the login names a keyspace that does not exist": 1, "ssword\"": 0, "etcd client refused": 5,
+			"asks for the keyspace shpo,": 1, ".invalid": 0,
 		} {
 			if got := strings.Count(logged, text); got != want {
 				t.Errorf("%q is logged %d times, want %d:\n%s", text, got, want, logged)

@@ -94,18 +94,26 @@ func (c *call) logRefusal(err error) {
 // explainRefusal returns the reason for err and the operator's next step. The reason is empty if err is no refusal of the client.
 func (c *call) explainRefusal(err error) (reason, next string) {
 	name, dialled := c.requestedKeyspace, c.dialled()
+	// flotilla's own commands send --keyspace as a host name below .invalid. No user has typed that name, and no node has it.
+	madeUp := strings.HasSuffix(dialled, ".invalid")
+	asks := fmt.Sprintf("the client dials %.100s, which names", dialled)
+	if madeUp {
+		asks = "the client asks for"
+	}
 	switch cause := c.refusalCause; {
 	case errors.Is(cause, errNotOpen):
 		return fmt.Sprintf("keyspace %s is not open, and the client has no certificate and no valid login", name),
 			fmt.Sprintf("give it a certificate, or a password while Auth is on; or let anybody in with `flotilla keyspace open %s`", name)
 	case status.Code(cause) == codes.NotFound && c.hostKeyspace != "":
 		if certauth.IsKeyspaceName(c.server.host.View(), c.hostKeyspace) {
-			return fmt.Sprintf("the client dials %.100s, which names the deleted keyspace %.64s", dialled, c.hostKeyspace),
-				"restore the keyspace, or stop the client"
+			return fmt.Sprintf("%s the deleted keyspace %.64s", asks, c.hostKeyspace), "restore the keyspace, or stop the client"
 		}
-		return fmt.Sprintf("the client dials %.100s, which names the keyspace %.64s, and there is no such keyspace", dialled, c.hostKeyspace),
-			fmt.Sprintf("if that is the node's own name, start it with --etcd-advertise %.100s:PORT (dev: --etcd-unsafe-host), "+
-				"and such clients reach the keyspace %s; otherwise correct the name, or create the keyspace", dialled, DefaultKeyspace)
+		next = "correct the name, or create the keyspace"
+		if !madeUp {
+			next = fmt.Sprintf("if that is the node's own name, start it with --etcd-advertise %.100s:PORT (dev: --etcd-unsafe-host), "+
+				"and such clients reach the keyspace %s; otherwise %s", dialled, DefaultKeyspace, next)
+		}
+		return fmt.Sprintf("%s the keyspace %.64s, and there is no such keyspace", asks, c.hostKeyspace), next
 	case cause != nil:
 		err = cause
 	case errors.Is(err, rpctypes.ErrGRPCInvalidAuthToken), errors.Is(err, rpctypes.ErrGRPCPermissionDenied), !isRefusal(err):
@@ -117,7 +125,7 @@ func (c *call) explainRefusal(err error) (reason, next string) {
 	if name != "" {
 		reason = "keyspace " + name + ": " + reason
 	} else if c.hostKeyspace != "" {
-		reason = fmt.Sprintf("the client dials %.100s: %s", dialled, reason)
+		reason = fmt.Sprintf("%s the keyspace %.64s: %s", asks, c.hostKeyspace, reason)
 	}
 	return reason, ""
 }

@@ -101,19 +101,19 @@ func noteIfStale(sh *shell.Shell, st *client.Status) {
 func printStatus(sh *shell.Shell, st *client.Status) error {
 	head := fmt.Sprintf("cluster %s (%s), epoch %d, as node %d sees it", st.Cluster, st.ClusterID, st.Epoch, st.Node)
 	parts := slices.Concat([]string{head, nodeTable(sh, st.Nodes).String(), groupTable(sh, st.Node, st.Groups).String()},
-		keyspaceParts(st), transferParts(st), []string{verdictText(st)})
+		keyspaceParts(sh, st), transferParts(st), []string{verdictText(st)})
 	_, err := fmt.Fprintln(sh.Out, strings.Join(parts, "\n\n"))
 	return err
 }
 
 // keyspaceParts returns the totals and the table of the keyspaces in a status, if there are any.
-func keyspaceParts(st *client.Status) []string {
+func keyspaceParts(sh *shell.Shell, st *client.Status) []string {
 	all := st.KeyspaceTotals
 	if all.Count == 0 {
 		return nil
 	}
 	totals := fmt.Sprintf("keyspaces: %d, size: %s, writes/s: %.1f, watches: %d", all.Count, progress.Size(all.SizeBytes), all.WritesPerSecond, all.Watches)
-	text := keyspace.WithLinks(keyspace.Table(st.Keyspaces), st.Keyspaces).String()
+	text := keyspace.WithLinks(keyspace.Table(sh, st.Keyspaces), st.Keyspaces).String()
 	if more := all.Count - int64(len(st.Keyspaces)); more > 0 {
 		text += fmt.Sprintf("\nand %d more: flotilla keyspace list", more)
 	}
@@ -185,7 +185,7 @@ func groupTable(sh *shell.Shell, self wire.NodeID, groups []client.GroupStatus) 
 				leader = "-"
 			}
 		}
-		state := shell.OrDash(g.State)
+		state := keyspace.StateCell(sh, g.State)
 		if g.Short > 0 {
 			state += fmt.Sprintf(" (%d of %d voters)", g.VotersDue-g.Short, g.VotersDue)
 		}

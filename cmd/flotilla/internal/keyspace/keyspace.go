@@ -198,7 +198,7 @@ func keyspaceList(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 		if err != nil {
 			return err
 		}
-		return shell.PrintRows(sh, c.Mode, all, WithLinks(withUsage(Table(all), all), all))
+		return shell.PrintRows(sh, c.Mode, all, WithLinks(withUsage(Table(sh, all), all), all))
 	})
 }
 
@@ -228,18 +228,29 @@ func keyspaceDelete(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	})
 }
 
+// underReplicated is what people read for protocol.GroupShort.
+const underReplicated = "under-replicated"
+
+// StateCell is the state of a group or keyspace in a table. Only a terminal gets the word that status uses, because scripts compare the rest.
+func StateCell(sh *shell.Shell, state string) string {
+	if sh.Terminal && state == protocol.GroupShort {
+		return underReplicated
+	}
+	return shell.OrDash(state)
+}
+
 // Table lists keyspaces. What no replica has reported is a dash.
-func Table(keyspaces []protocol.KeyspaceStatus) *shell.Table {
+func Table(sh *shell.Shell, keyspaces []protocol.KeyspaceStatus) *shell.Table {
 	access := slices.ContainsFunc(keyspaces, protocol.KeyspaceStatus.HasAccess)
 	t := shell.NewTable(shell.Columns(access, []string{
 		"keyspace", "group", "state", "size", "quota", "keys", "revision", "writes/s",
 		"watches", "alarm",
 	}, "access", "trusts")...)
 	for _, k := range keyspaces {
-		cells := []any{k.Name, k.Group, shell.OrDash(k.State), "-", "-", "-", "-", "-", k.Watches, "-"}
+		cells := []any{k.Name, k.Group, StateCell(sh, k.State), "-", "-", "-", "-", "-", k.Watches, "-"}
 		if k.Measured {
 			cells = []any{
-				k.Name, k.Group, shell.OrDash(k.State), progress.Size(k.SizeBytes), progress.Size(k.QuotaBytes), k.Keys, k.Revision,
+				k.Name, k.Group, StateCell(sh, k.State), progress.Size(k.SizeBytes), progress.Size(k.QuotaBytes), k.Keys, k.Revision,
 				fmt.Sprintf("%.1f", k.WritesPerSecond), k.Watches, shell.OrDash(k.Alarm),
 			}
 		}

@@ -241,7 +241,7 @@ func stateText(k protocol.KeyspaceStatus) string {
 		return "full (alarm NOSPACE): puts fail, reads and deletes work"
 	}
 	if k.State == protocol.GroupShort {
-		k.State = "under-replicated"
+		k.State = underReplicated
 	}
 	return strings.TrimSpace(k.State + " " + k.Alarm)
 }

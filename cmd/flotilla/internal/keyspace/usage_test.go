@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"flotilla/client/protocol"
+	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/tenant/diagnose"
 )
@@ -40,6 +41,15 @@ func TestBackupWithoutALeaderIsNotCurrent(t *testing.T) {
 	for state, want := range map[string]string{protocol.GroupLeaderless: "unknown", protocol.GroupShort: "current"} {
 		if got := backupState(protocol.KeyspaceStatus{State: state, Backup: &protocol.KeyspaceBackup{}}); got != want {
 			t.Errorf("the backup of a keyspace that is %s is %s, want %s", state, got, want)
+		}
+	}
+}
+
+func TestOnlyATerminalReadsUnderReplicated(t *testing.T) {
+	for terminal, want := range map[bool]string{true: " under-replicated ", false: " short "} {
+		got := Table(&shell.Shell{Terminal: terminal}, []protocol.KeyspaceStatus{{Name: "a", State: protocol.GroupShort}}).String()
+		if !strings.Contains(got, want) {
+			t.Errorf("terminal %t: want %q in\n%s", terminal, want, got)
 		}
 	}
 }

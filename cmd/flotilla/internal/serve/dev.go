@@ -39,7 +39,7 @@ func DevCommand(sh *shell.Shell) *cli.Command {
 		Flags: []cli.Flag{
 			cmdline.Text("nodes", "3", "`N` nodes"),
 			&cli.StringFlag{Name: "data", Usage: "keep the data in `DIR` (default: a temporary one that is removed)"},
-			cmdline.Text("groups", "4", "`N` groups for the keys of kv"),
+			cmdline.Text("groups", "4", "`N` Raft groups for 'flotilla kv', a simple store that keyspaces do not use"),
 			cmdline.Text("base-port", strconv.Itoa(devBasePort), "node i listens on UDP `PORT`+i-1 and HTTP PORT+80+i-1"),
 			cmdline.Text("etcd-port", "",
 				"node i serves etcd's API on TCP `PORT`+i-1 (default: 2379, or --base-port if that is changed; a free port if busy)"),

@@ -23,7 +23,7 @@ func etcdFlags() []cli.Flag {
 	d := etcd.DefaultLimits()
 	return []cli.Flag{
 		cmdline.Text("etcd-listen", "",
-			"TCP `HOST:PORT` that serves keyspaces over etcd's API; off loopback with TLS and client certificates"),
+			"TCP `HOST:PORT` that serves keyspaces over etcd's API; unless it is a loopback address, clients need TLS and a certificate"),
 		cmdline.Toggle("etcd-tls", "use TLS and client certificates for --etcd-listen on loopback too"),
 		cmdline.Toggle("etcd-passwords",
 			"use TLS, and also accept etcd clients without a certificate; they reach keyspaces that have Auth on or are open"),
@@ -32,7 +32,7 @@ func etcdFlags() []cli.Flag {
 		cmdline.Text("etcd-cert-dir", "", "use TLS, and give keyspaces their own server certificates: a `DIR` with KEYSPACE.crt and KEYSPACE.key"),
 		cmdline.Toggle("etcd-unsafe-plaintext", "serve etcd clients without TLS on any address; the network sees keys and passwords"),
 		cmdline.Text("etcd-advertise", "",
-			"`HOST:PORT` that etcd clients dial; this host names no keyspace (default: --etcd-listen, with the node's host for a wildcard)"),
+			"`HOST:PORT` that etcd clients dial; HOST is never taken for a keyspace's name (default: --etcd-listen, with the node's host in place of 0.0.0.0)"),
 		cmdline.Text("etcd-max-request-bytes", fmt.Sprintf("%dKiB", d.RequestBytes>>10), "largest `SIZE` of an etcd request"),
 		cmdline.Text("etcd-max-txn-ops", strconv.Itoa(d.TxnOps), "`N` operations in a transaction"),
 		cmdline.Text("etcd-max-connections", strconv.Itoa(d.Connections), "`N` connections of etcd clients"),

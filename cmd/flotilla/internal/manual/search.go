@@ -16,7 +16,7 @@ import (
 // What a word of the query counts, by where a section has it. The best place counts, and the text adds to it.
 const (
 	inTitle  = 10.0 // or in a link of the contents, which words the reader's question
-	inPhrase = 5.0  // in the text, beside the other words of the query
+	inPhrase = 5.0  // in the text, beside the word that precedes or follows it in the query
 	inOuter  = 3.0  // in the title of a section or page around this one
 	inText   = 2.0  // the limit for a word that the text repeats often
 	// forWholeTitle is added if the query covers the whole title, and a share of it for a part.
@@ -28,13 +28,15 @@ const (
 // contents is the page that lists the others.
 const contents = root + "README.md"
 
-// weightOf puts the guide before the reference, and that before the internals. A title of the internals still beats a word in a text.
+// weightOf puts the guide before the reference, and that before the internals. Pages that are mostly figures have many words and few answers.
 func weightOf(page string) float64 {
 	switch {
 	case page == findings.Page: // who has an error pastes it, and then needs no ranking
 		return 0.9
 	case path.Dir(page)+"/" == root:
 		return 1
+	case page == root+"reference/performance.md", page == root+"reference/metrics.md":
+		return 0.45
 	case strings.HasPrefix(page, root+"reference/"):
 		return 0.7
 	}
@@ -56,7 +58,13 @@ type indexed struct {
 type word struct{ form, stem string }
 
 // fillers are the words of a question that say nothing about its subject.
-var fillers = strings.Fields("a an and are at be by can do does for from how i if in is it its me my of on or should that the this to what when why with")
+var fillers = strings.Fields(`
+	a about also am an and any anybody anyone are as at be been best by can could did do does find for from get give happen happens has
+	have here how i if in into is it its just know me must my need of on or our please possible s see should so some somebody someone t
+	tell that the their them there these they this to us use want was way we were what when where which who why will with would you your`)
+
+// question matches a query that is a whole question. Its author has not chosen each word, as with keywords or a pasted error.
+var question = regexp.MustCompile(`(?i)^(how|what|when|where|which|who|why|can|do|does|is|are|should|i|my|we|our) |\?$`)
 
 var linkTarget = regexp.MustCompile(`\(docs/[^)\s]*\)`)
 
@@ -78,6 +86,9 @@ func stem(form string) string {
 				break
 			}
 		}
+	}
+	if rest, british := strings.CutSuffix(form, "our"); british && len(rest) >= 3 { // as in "neighbour"
+		return rest + "or"
 	}
 	if n := len(form); n > 3 && form[n-1] == form[n-2] && unicode.IsLetter(rune(form[n-1])) { // as in "stopped"
 		return form[:n-1]
@@ -122,28 +133,34 @@ func (m *Manual) buildIndex() (index []*indexed) {
 const maxQueryWords = 64
 
 // search returns the sections that have most of the query, the best first. A rare word counts more than a common one, and a section
-// needs two thirds of that weight. So a query finds nothing if its chief word is not in the manual.
-func (m *Manual) search(query string) (found []*Section) {
+// needs two thirds of that weight. So keywords find nothing if the chief one is not in the manual. For a question, a third is enough.
+func (m *Manual) search(query string) []*Section {
 	words := wordsOf(query)
 	words = words[:min(len(words), maxQueryWords)]
 	if m.index == nil {
 		m.index = m.buildIndex()
 	}
+	needed, isQuestion := 2.0/3, question.MatchString(query)
+	if isQuestion {
+		needed = 1.0 / 3
+	}
 	points, rarity, allRarity := make([][]float64, len(words)), make([]float64, len(words)), 0.0
-	for i, w := range words {
-		having, phrase := 1.0, ""
-		if len(words) > 1 {
-			phrase = joinStems(words)
-		}
+	for i := range words {
+		having, forOperators := 1.0, false
 		for _, x := range m.index {
-			p := x.points(w, words, phrase)
+			p := x.points(words, i)
 			if points[i] = append(points[i], p); p > 0 {
 				having++
+				forOperators = forOperators || !x.isInternal()
 			}
 		}
 		rarity[i] = math.Log(1 + float64(len(m.index))/having)
+		if isQuestion && !forOperators { // probably a turn of speech, like "fourth" in "How do I add a fourth node?"
+			rarity[i] /= 2
+		}
 		allRarity += rarity[i]
 	}
+	var first, last []*Section
 	scores := map[*Section]float64{}
 	for at, x := range m.index {
 		var sum, share float64
@@ -152,16 +169,34 @@ func (m *Manual) search(query string) (found []*Section) {
 				sum, share = sum+p*rarity[i], share+rarity[i]/allRarity
 			}
 		}
-		if share >= 2.0/3 {
-			found, scores[x.Section] = append(found, x.Section), sum*share*share*x.weight
+		if share < needed {
+			continue
+		}
+		if scores[x.Section] = sum * share * share * x.weight; x.comesLast(words) {
+			last = append(last, x.Section)
+		} else {
+			first = append(first, x.Section)
 		}
 	}
-	slices.SortStableFunc(found, func(a, b *Section) int { return cmp.Compare(scores[b], scores[a]) })
-	return found
+	byScore := func(a, b *Section) int { return cmp.Compare(scores[b], scores[a]) }
+	slices.SortStableFunc(first, byScore)
+	slices.SortStableFunc(last, byScore)
+	return append(first, last...)
 }
 
-// points returns what w, a word of the query, counts for this section. phrase is the stems of a query of several words.
-func (x *indexed) points(w word, query []word, phrase string) (best float64) {
+func (x *indexed) isInternal() bool { return strings.HasPrefix(x.Link, root+"internals/") }
+
+// comesLast reports whether this is a section of the internals that the query does not ask for by its title.
+func (x *indexed) comesLast(query []word) bool {
+	hasQuery := func(title []word) bool {
+		return !slices.ContainsFunc(query, func(w word) bool { return !hasStem(title, w) })
+	}
+	return x.isInternal() && !slices.ContainsFunc(x.titles, hasQuery)
+}
+
+// points returns what the word query[i] counts for this section.
+func (x *indexed) points(query []word, i int) (best float64) {
+	w := query[i]
 	for _, title := range x.titles {
 		if !hasStem(title, w) {
 			continue
@@ -178,7 +213,10 @@ func (x *indexed) points(w word, query []word, phrase string) (best float64) {
 		best = max(best, p)
 	}
 	count := float64(strings.Count(x.text, " "+w.stem+" "))
-	if count > 0 && phrase != "" && strings.Contains(x.text, phrase) {
+	hasPair := func(at int) bool {
+		return at >= 0 && at+2 <= len(query) && strings.Contains(x.text, joinStems(query[at:at+2]))
+	}
+	if count > 0 && (hasPair(i-1) || hasPair(i)) {
 		best = max(best, inPhrase)
 	}
 	if hasStem(x.outerTitles, w) {

@@ -24,7 +24,7 @@ func TestRanking(t *testing.T) {
 	for query, want := range map[string]string{
 		"quota":                  "guide.md#change-the-quota troubleshooting.md#link_quota reference/limits.md#quota internals/format.md#quota",
 		"lease":                  "internals/format.md#leases guide.md#notes",
-		"How do I add nodes?":    "scale.md#add-a-node guide.md#notes",
+		"How do I add nodes?":    "scale.md#add-a-node scale.md#remove-a-node guide.md#notes",
 		"rotate certificate":     "security.md#rotating security.md#logs",
 		"point-in-time":          "guide.md#rewind troubleshooting.md#late",
 		"connect":                "guide.md#connect troubleshooting.md#connection-refused",
@@ -34,6 +34,11 @@ func TestRanking(t *testing.T) {
 		"_quo":                   "troubleshooting.md#link_quota",
 		"refus":                  "troubleshooting.md#connection-refused",
 		"quota for the elephant": "",
+
+		"Where would we rewind our elephant?": "guide.md#rewind",
+		"What is an elephant?":                "",
+		"Is a lease sixteen bytes?":           "guide.md#notes internals/format.md#leases",
+		"Can I raise it by eight bytes?":      "guide.md#change-the-quota internals/format.md#quota",
 	} {
 		var links []string
 		a := m.Find(query)
@@ -59,13 +64,59 @@ func TestQuestionsLeadToTheirPage(t *testing.T) {
 		"connect":            "tutorial.md tenants.md",
 		"rolling upgrade":    "upgrading.md",
 		"exit codes":         "reference/interfaces.md",
+
+		"How do I reboot a node for patches?": "scale.md",
+		"reboot":                              "scale.md",
+		"fsync latency":                       "troubleshooting.md",
+		"wire format":                         "internals/format.md",
+		"Which ports do I need to open in the firewall?":     "install.md reference/node.md",
+		"How long are S3 backups kept?":                      "backup.md reference/backup.md",
+		"How do I throttle a busy tenant?":                   "troubleshooting.md",
+		"How do I get debug logging without a restart?":      "troubleshooting.md",
+		"How do I shut down the whole cluster?":              "scale.md",
+		"How can I change the IP address of a node?":         "scale.md",
+		"How do I move the data to a larger disk?":           "scale.md",
+		"Does a change of the configuration need a restart?": "reference/node.md",
+		"Where are the logs?":                                "troubleshooting.md",
+		"Can I log as JSON?":                                 "reference/flags.md reference/node.md",
+		"Can I rename a keyspace?":                           "tenants.md",
+		"How do I delete a tenant?":                          "tenants.md",
+		"How do I bring back deleted keys?":                  "disasters.md",
+		"Do I have to run defrag?":                           "tenants.md concepts.md troubleshooting.md",
+		"What is the default quota?":                         "tenants.md reference/keyspaces.md",
+		"How much memory does a node need?":                  "reference/sizing.md",
+		"When do certificates expire?":                       "security.md troubleshooting.md",
+		"We have lost the CA key, what now?":                 "security.md",
+		"How do I add a SAN to a certificate?":               "security.md",
+		"How do I reset a lost root password?":               "security.md reference/access.md",
+		"Is the data encrypted at rest?":                     "security.md",
+		"How do I turn on the audit log?":                    "security.md reference/access.md",
+		"How do I set up Grafana?":                           "install.md",
+		"Which health check should the load balancer use?":   "install.md reference/node.md reference/keyspaces.md",
+		"How do I move a leader?":                            "reference/placement.md",
+		"Do the nodes need NTP?":                             "install.md",
+		"How do I downgrade?":                                "upgrading.md",
+		"How do I stop the backup?":                          "backup.md reference/commands.md",
+		"How do I rotate the S3 credentials?":                "backup.md",
+		"How do I check that the backup works?":              "backup.md",
+		"How do I clone a keyspace?":                         "tenants.md backup.md",
+		"How do I move a tenant to another cluster?":         "standby.md",
+		"What happens when the disk is full?":                "reference/failures.md troubleshooting.md",
+		"Can a cluster span regions?":                        "reference/placement.md",
+		"How do I give somebody read-only access?":           "security.md reference/access.md",
+		"How do I report a bug?":                             "troubleshooting.md reference/diagnostics.md",
+		"How do I replace a failed disk?":                    "scale.md troubleshooting.md",
+		"How do I add a fourth node?":                        "scale.md",
+		"My node will not start":                             "troubleshooting.md",
+		"noisy neighbour":                                    "troubleshooting.md tenants.md",
+		"How do I revoke a certificate?":                     "security.md",
 	} {
-		page := "nothing"
+		link := "nothing"
 		if best := m.Find(query).Best; len(best) > 0 {
-			page, _, _ = strings.Cut(strings.TrimPrefix(best[0].Link, root), "#")
+			link = strings.TrimPrefix(best[0].Link, root)
 		}
-		if !slices.Contains(strings.Fields(pages), page) {
-			t.Errorf("%q leads to %s, want %s", query, page, pages)
+		if page, _, _ := strings.Cut(link, "#"); !slices.Contains(strings.Fields(pages), page) {
+			t.Errorf("%q leads to %s, want %s", query, link, pages)
 		}
 	}
 }

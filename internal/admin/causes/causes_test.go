@@ -53,6 +53,9 @@ func TestCauses(t *testing.T) {
 			found{{Level: protocol.LevelWarning, Code: "of_another_version"}, on(1, findings.ChecksOff), on(0, findings.KeyspaceFull)},
 			[]string{"keyspace_full 1", "checks_off 1", "of_another_version 1"},
 		},
+		"a foreign node that the survey also calls down": {
+			found{on(3, findings.NodeForeign), emit.Finding(findings.NodeDown, "no contact with node 3", "act")}, []string{"node_foreign 2"},
+		},
 		"different steps stay apart": {
 			found{emit.Finding(findings.LimitNear, "a", "remove nodes"), emit.Finding(findings.LimitNear, "b", "delete keyspaces")},
 			[]string{"limit_near 1", "limit_near 1"},
@@ -65,5 +68,25 @@ func TestCauses(t *testing.T) {
 		if !slices.Equal(got, c.want) {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
 		}
+	}
+}
+
+// An embedder or a node of another version may word a finding in any way.
+func TestFindingWithoutANodeKeepsItsText(t *testing.T) {
+	for _, kind := range findings.Table {
+		got := Of(&protocol.Status{Findings: []protocol.Finding{emit.Finding(kind, "something is wrong", "act")}}).Causes
+		if len(got) != 1 || got[0].Text != "Something is wrong" || got[0].Next != "act" {
+			t.Errorf("%s: got %+v", kind.Code, got)
+		}
+	}
+}
+
+func TestWaitingFounderHidesNothingInARunningCluster(t *testing.T) {
+	st := &protocol.Status{Summary: protocol.Summary{GroupsLed: 1}, Findings: []protocol.Finding{
+		emit.OnNode(3, findings.FoundersAwaited, "the first start waits for node 1", "act"),
+		emit.OnNode(2, findings.ReplicaOutOfService, "node 2 is out of service in group 7", "act"),
+	}}
+	if got := Of(st).Causes; len(got) != 2 {
+		t.Errorf("got %+v", got)
 	}
 }

@@ -1,6 +1,7 @@
 package causes
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -76,6 +77,9 @@ func (f *folder) foldNodeFaults() {
 
 // foldFirstStart reports whether a new cluster waits for its founders. Then that explains all that is absent or without a leader.
 func (f *folder) foldFirstStart() bool {
+	if f.st.Summary.GroupsLed > 0 { // the cluster runs, and has troubles of its own beside the node that waits
+		return false
+	}
 	var d *draft
 	for _, x := range f.take(findings.FoundersAwaited) {
 		d = f.report(x)
@@ -104,6 +108,10 @@ func (f *folder) foldDown(fault *nodeFault) {
 		}
 	}
 	if len(down) == 0 {
+		// The node that made the survey may not have understood why a node of another version calls them foreign or reverted.
+		if d := cmp.Or(f.ofKind(findings.NodeForeign), f.ofKind(findings.NodeReverted)); d != nil {
+			d.fold(f.take(fault.kind)...)
+		}
 		return
 	}
 	start := sentence{"start %s; if it is running, check its network", "start %s; if they are running, check the network"}

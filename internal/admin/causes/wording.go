@@ -35,7 +35,7 @@ func (s sentence) about(things string, count int) string {
 // describe completes the texts of d.
 func (f *folder) describe(d *draft) {
 	slices.Sort(d.nodes)
-	if d.fault != nil && d.fault.says.one != "" {
+	if d.fault != nil && d.fault.says.one != "" && len(d.nodes) > 0 {
 		d.Detail = d.quotedError()
 		d.Text = d.fault.says.about(nodeList(d.nodes), len(d.nodes))
 	} else if d.Text = f.shorten(d.Text); d.reports > 1 {
@@ -50,7 +50,7 @@ func (f *folder) describe(d *draft) {
 			d.Detail = "group 0 has no leader, so the cluster cannot be changed"
 		}
 	}
-	if d.Code == findings.NodeDown.Code && len(d.groups[affected]) == 0 {
+	if d.Code == findings.NodeDown.Code && len(d.nodes) > 0 && len(d.groups[affected]) == 0 {
 		d.Next = sentence{"start %s, or remove it", "start %s, or remove them"}.about(nodeList(d.nodes), len(d.nodes)) +
 			" with `flotilla member remove`"
 	}

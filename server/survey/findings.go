@@ -114,9 +114,14 @@ func (m *merger) addFinding(kind *findings.Kind, text, next string) {
 	m.add(emit.Finding(kind, text, next))
 }
 
-// add adds f, unless the view has a finding with the same text.
+// has reports whether the view has a finding with the text of f. Nodes of other versions may word its next step differently.
+func (m *merger) has(f protocol.Finding) bool {
+	return slices.ContainsFunc(m.view.Findings, func(old protocol.Finding) bool { return old.Text == f.Text })
+}
+
+// add adds f, unless the view has it.
 func (m *merger) add(f protocol.Finding) {
-	if !slices.ContainsFunc(m.view.Findings, func(old protocol.Finding) bool { return old.Text == f.Text }) {
+	if !m.has(f) {
 		m.view.Findings = append(m.view.Findings, f)
 	}
 }
@@ -131,7 +136,7 @@ func (m *merger) checkNodes() {
 		switch {
 		case n.State == "removed":
 			continue
-		case slices.Contains(m.view.Findings, Foreign(n.ID)), slices.Contains(m.view.Findings, Reverted(n.ID)): // it has not stopped
+		case m.has(Foreign(n.ID)), m.has(Reverted(n.ID)): // it has not stopped
 		case !n.Reached && n.State == "listed":
 			listed = append(listed, n.ID)
 		case !n.Reached:
@@ -225,6 +230,7 @@ func (m *merger) checkReplicas() {
 }
 
 // isCatchingUp reports whether r lags because it is new, as after a join or during a drain. It gets its vote once it has caught up.
+// If that takes too long, its node and its leader report it themselves.
 func isCatchingUp(g *protocol.GroupStatus, r protocol.ReplicaStatus) bool {
 	return r.State == protocol.ReplicaLagging && !slices.Contains(g.Voters, r.Node) && slices.Contains(g.WantedVoters, r.Node)
 }
@@ -234,7 +240,7 @@ func isCatchingUp(g *protocol.GroupStatus, r protocol.ReplicaStatus) bool {
 func (m *merger) checkMajorities(nameOf func(wire.GroupID) string) {
 	var lost, repairing []wire.GroupID
 	var names, replaced []string
-	onlyKeyspaces := true
+	onlyKeyspaces, someDown := true, false
 	for _, g := range m.view.Groups {
 		out, notFetching := m.votersOutOfService(&g)
 		if len(out) <= m.votersLeftClosed(&g) || quorumWithout(&g, out) {
@@ -248,6 +254,7 @@ func (m *merger) checkMajorities(nameOf func(wire.GroupID) string) {
 		}
 		lost, names = append(lost, g.ID), append(names, nameOf(g.ID))
 		onlyKeyspaces = onlyKeyspaces && g.Kind == catalog.KeyspaceKind
+		someDown = someDown || slices.ContainsFunc(g.Replicas, func(r protocol.ReplicaStatus) bool { return r.State == protocol.ReplicaDown })
 	}
 	if len(repairing) > 0 {
 		m.addFinding(findings.MajorityOutOfService, "most replicas of "+Names("group", repairing)+" are out of service, and are being repaired",
@@ -262,6 +269,9 @@ func (m *merger) checkMajorities(nameOf func(wire.GroupID) string) {
 	case onlyKeyspaces: // the other tenants need not be stopped
 		next = withName("fix what their nodes log, and restart them: one intact replica repairs the others; "+
 			"if none is intact, run `flotilla keyspace restore NAME`, which needs a backup or a saved file", names)
+		if someDown { // a restore would lose writes that the replica there may still have
+			next = "first start their nodes that are down; then " + next
+		}
 	default:
 		next = "if this lasts, fix the cause that their nodes log and restart them; if their data is damaged, waiting does not help: " +
 			"stop all nodes, and give their data directories to `flotilla cluster restore`"

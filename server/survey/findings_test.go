@@ -44,3 +44,17 @@ func TestReplacedKeyspaceIsToldToBeDeleted(t *testing.T) {
 		t.Errorf("the first finding is %+v", f)
 	}
 }
+
+// The replica on the stopped node may be the intact one, and have writes that the backup lacks.
+func TestStoppedNodeIsStartedBeforeARestore(t *testing.T) {
+	w := healthy(1)
+	for at := range w {
+		w.group(at).Kind = catalog.KeyspaceKind
+	}
+	w.setUnhealthy(2, 2, protocol.ReplicaOutOfService)
+	w.setUnhealthy(3, 3, protocol.ReplicaOutOfService)
+	w.stop(1)
+	if f := w.mergeAt(4).Findings[0]; f.Code != "majority_out_of_service" || !strings.HasPrefix(f.Next, "first start their nodes that are down") {
+		t.Errorf("the first finding is %+v", f)
+	}
+}

@@ -113,6 +113,7 @@ func TestMerge(t *testing.T) {
 			w.stop(3)
 			w.stop(5)
 			w[1].Findings = []protocol.Finding{Foreign(3), Reverted(5)}
+			w[1].Findings[0].Next = "in the words of another version"
 		}, "degraded short 1 1 node_foreign node_reverted group_short"},
 		"a removed voter still runs": {func(w testCluster) {
 			for id := range w {

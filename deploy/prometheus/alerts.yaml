@@ -168,7 +168,7 @@ groups:
           summary: A keyspace has so many leases that some may expire late; flotilla status names it. Look for a leak, or raise --memory.
           runbook_url: http://localhost:7480/docs/troubleshooting.md#leases_overflow
       - alert: FlotillaBackupBehind
-        expr: flotilla_backup_behind_seconds > 300
+        expr: flotilla_backup_behind_seconds > 300 unless flotilla_backup_late_keyspaces == 0
         labels: {severity: warning}
         annotations:
           summary: The backup lacks changes that are five minutes old; flotilla status names the keyspaces. Check the connection to the bucket.

@@ -186,6 +186,8 @@ tests:
     input_series:
       - {series: 'flotilla_backup_behind_seconds{instance="bad"}', values: 0+60x30}
       - {series: 'flotilla_backup_behind_seconds{instance="good"}', values: 5+0x30}
+      - {series: 'flotilla_backup_behind_seconds{instance="first"}', values: 0+0x20 60+60x9}
+      - {series: 'flotilla_backup_late_keyspaces{instance="first"}', values: 0+0x30}
       - {series: 'flotilla_backup_losses_total{instance="bad"}', values: 0+0x10 2+0x19}
       - {series: 'flotilla_backup_losses_total{instance="good"}', values: 0+0x30}
       - {series: 'flotilla_backup_failing{instance="bad"}', values: 1+0x30}

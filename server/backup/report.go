@@ -117,6 +117,10 @@ func (s *Shipper) Collectors() []prometheus.Collector {
 			_, worst := s.laggingKeyspaces()
 			return worst
 		}),
+		gauge("late_keyspaces", "Keyspaces led here whose backup is a minute behind, or whose first backup has taken 15 minutes.", func() float64 {
+			names, _ := s.laggingKeyspaces()
+			return float64(len(names))
+		}),
 		gauge("failing", "1 while some work of this node for the backup fails.", func() float64 { return oneIf[s.workErrors.any()] }),
 		gauge("incomplete", "Keyspaces and other groups whose newest state the bucket lacked at the last audit, at the leader of group 0.",
 			func() float64 { return float64(len(s.audits.incompleteGroups()) + len(s.audits.mixedKeyspaces())) }),

@@ -62,6 +62,7 @@
 //	status.go        collecting the reports of all nodes
 //	report.go        this node's report and findings
 //	placement.go     findings about zones and redundancy
+//	newreplicas.go   the finding about new replicas that do not catch up
 //	figures.go       keyspaces in the status and in metrics
 //	metrics.go       the metrics of requests
 //	health.go        /livez and /readyz

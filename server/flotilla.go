@@ -18,9 +18,11 @@ import (
 // New returns a Server in front of a node.
 func New(host *flotilla.Host, cfg Config) *Server {
 	started := newStartCheck(host.Replicas(), host.Replica)
-	s := Over(node{host, cfg.Version.Version, new(kvGroups), started, cfg.clientSocket}, cfg)
+	n := node{host, cfg.Version.Version, new(kvGroups), started, new(newReplicas), cfg.clientSocket}
+	s := Over(n, cfg)
 	s.bundle = s.newBundleSource(host)
 	s.tasks.Go(func() { started.run(s.ctx, host.Ready()) })
+	s.tasks.Go(func() { n.added.run(s.ctx, host) })
 	return s
 }
 
@@ -30,6 +32,7 @@ type node struct {
 	version string
 	kv      *kvGroups
 	started *startCheck
+	added   *newReplicas
 	// clientSocket is that of the Config.
 	clientSocket func() net.PacketConn
 }

@@ -210,6 +210,56 @@ func TestRoutineChangesAreNoFault(t *testing.T) {
 	}
 }
 
+// troubledHost is node 1, which has a trouble until a time. Node 2 is down if the trouble is node_down.
+type troubledHost struct {
+	Host
+	reporter
+	code   string
+	voters []wire.NodeID
+	until  time.Time
+}
+
+func (h *troubledHost) report() *protocol.Status {
+	st := &protocol.Status{Node: 1, Groups: []protocol.GroupStatus{{Term: 1, Leader: 1, Voters: h.voters}}}
+	switch {
+	case !time.Now().Before(h.until):
+	case h.code == "node_down":
+		st.Nodes = []protocol.NodeStatus{{ID: 2, State: "down"}}
+	default:
+		st.Findings = []protocol.Finding{{Level: protocol.LevelFault, Code: h.code}}
+	}
+	return st
+}
+
+func TestOnlyWhatAStartExplainsGetsAMomentToPass(t *testing.T) {
+	for name, c := range map[string]struct {
+		code     string
+		voters   []wire.NodeID
+		lasts    time.Duration
+		reported bool
+	}{
+		"a node joins":            {"node_down", []wire.NodeID{1}, time.Second, false},
+		"it never connects":       {"node_down", []wire.NodeID{1}, time.Hour, true},
+		"a voter is down":         {"node_down", []wire.NodeID{1, 2}, time.Second, true},
+		"a node restarts":         {"link_down", []wire.NodeID{1}, time.Second, false},
+		"a link stays down":       {"link_down", []wire.NodeID{1}, time.Hour, true},
+		"a replica gets its vote": {"replica_lagging", []wire.NodeID{1}, time.Second, false},
+		"a disk is full":          {"disk", []wire.NodeID{1}, time.Second, true},
+	} {
+		testenv.Bubble(t, func(t *testing.T) {
+			s := Over(&troubledHost{code: c.code, voters: c.voters, until: time.Now().Add(c.lasts)}, Config{})
+			for _, limit := range []time.Duration{settleTime, 0} { // what has lasted delays no second survey
+				began, st := time.Now(), s.survey()
+				reported := slices.ContainsFunc(st.Findings, func(f protocol.Finding) bool { return f.Code == c.code })
+				if took := time.Since(began); reported != c.reported || took > limit {
+					t.Errorf("%s: after %v: %v", name, took, st.Findings)
+				}
+			}
+			orFatal(t, s.Close(t.Context()))
+		})
+	}
+}
+
 func TestLowDiskIsAWarning(t *testing.T) {
 	var now time.Time
 	for free, want := range map[int64]string{-1: "", 0: "warning disk_low", lowDiskBytes - 1: "warning disk_low", lowDiskBytes: ""} {

@@ -37,7 +37,7 @@ func (n node) report() *protocol.Status {
 	health, disk, expiry := n.host.Health(), n.host.DiskUsage(), n.host.TLS().Current().Expiry()
 	s := n.statusOf(from)
 	s.Findings = findingsOf(s.Node, health, disk.Free, expiry, time.Now())
-	s.Findings = slices.Concat(s.Findings, placementFindings(view, reached), flappingFindings(health.Flapping))
+	s.Findings = slices.Concat(s.Findings, placementFindings(view, reached), flappingFindings(health.Flapping), n.added.findings(reached, time.Now()))
 	if len(health.Awaited) == 0 { // a new cluster gets its level once all its founders have started
 		s.Findings = append(s.Findings, upgradeFindings(view.Level())...)
 	}

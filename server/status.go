@@ -13,6 +13,7 @@ import (
 	"flotilla/client"
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/causes"
+	"flotilla/internal/admin/findings"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 	"flotilla/server/survey"
@@ -23,6 +24,10 @@ const reportTimeout = 2 * time.Second
 
 // resurveyDelay is the delay before a survey that met an unsettled group is repeated. Routine changes end sooner, and are not faults.
 const resurveyDelay = 200 * time.Millisecond
+
+// settleTime is how long a survey is repeated while it has a new finding that a join or a restart raises for a moment.
+// With reportTimeout, it stays below the time that clients give a request.
+const settleTime = 1500 * time.Millisecond
 
 // reporter is a Host that takes part in surveys. For any other Host, its plain status is used in place of reports and surveys.
 type reporter interface {
@@ -38,6 +43,8 @@ type surveys struct {
 	waiting atomic.Int64
 	mu      sync.Mutex // held during a survey
 	last    *protocol.Status
+	// confirmed has the codes of passingFindings with which the last survey ended. They have lasted, so they delay no further one.
+	confirmed []string
 }
 
 func (s *surveys) share(run func() *protocol.Status) *protocol.Status {
@@ -96,10 +103,28 @@ func (s *Server) survey() *protocol.Status {
 	return s.surveys.share(func() *protocol.Status {
 		began, view := time.Now(), s.collect(host)
 		if slices.ContainsFunc(view.Groups, unsettled) && time.Since(began) < reportTimeout/4 && syncutil.Sleep(s.ctx, resurveyDelay) == nil {
-			return s.collect(host)
+			view = s.collect(host)
 		}
+		isNew := func(code string) bool { return !slices.Contains(s.surveys.confirmed, code) }
+		for slices.ContainsFunc(passingFindings(view), isNew) && time.Since(began)+resurveyDelay < settleTime && syncutil.Sleep(s.ctx, resurveyDelay) == nil {
+			view = s.collect(host)
+		}
+		s.surveys.confirmed = passingFindings(view)
 		return view
 	})
+}
+
+// passingFindings returns the codes of the findings that may only mean that a node is starting: one that joins is a member just before it
+// connects, one that restarts connects to its peers one by one, and a replica gets its vote just before it has applied its log.
+//
+// No finding is ever dropped for that reason. The survey is only repeated, so whatever waits for a whole cluster still sees all that is missing.
+func passingFindings(st *protocol.Status) (codes []string) {
+	for _, f := range st.Findings {
+		if f.Code == findings.LinkDown.Code || f.Code == findings.ReplicaLagging.Code || f.Code == findings.NodeDown.Code && !voterDown(st) {
+			codes = append(codes, f.Code)
+		}
+	}
+	return codes
 }
 
 // unsettled reports whether g may be handing its leadership over, or may be so new that voters have yet to start.

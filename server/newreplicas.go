@@ -1,0 +1,85 @@
+package server
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"flotilla"
+	"flotilla/client/protocol"
+	"flotilla/internal/admin/findings"
+	"flotilla/internal/admin/findings/emit"
+	"flotilla/internal/util/syncutil"
+	"flotilla/raft/wire"
+)
+
+const (
+	// catchUpLimit is how long a new replica may be behind without a warning. The alert FlotillaReplicaBehind waits as long.
+	catchUpLimit = 20 * time.Minute
+	// catchUpCheck is how often a node looks for such replicas, whether or not anybody asks for a status.
+	catchUpCheck = time.Minute
+)
+
+type replicaID struct {
+	group wire.GroupID
+	node  wire.NodeID
+}
+
+// newReplicas times the replicas that are to vote once they have caught up, as after a join or during a drain. A survey does not warn of
+// them and has no clock, so the nodes report those that take too long. Both the replica's node and its leader do, because either may be
+// of an older version, or may have restarted.
+type newReplicas struct {
+	mu          sync.Mutex
+	behindSince map[replicaID]time.Time
+}
+
+// run keeps c up to date until ctx ends. It wakes no group.
+func (c *newReplicas) run(ctx context.Context, host *flotilla.Host) {
+	for syncutil.Sleep(ctx, catchUpCheck) == nil {
+		view := host.View()
+		c.update(host.AwakeReplicas(), func(id wire.GroupID) []wire.NodeID {
+			g, _ := view.FindGroup(id)
+			return g.Voters
+		}, time.Now())
+	}
+}
+
+// update notes the new replicas that are behind, and forgets all others.
+func (c *newReplicas) update(local []flotilla.GroupStatus, wantedVoters func(wire.GroupID) []wire.NodeID, now time.Time) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	behind := map[replicaID]time.Time{}
+	for _, g := range local {
+		for _, node := range g.Behind {
+			if slices.Contains(g.Voters, node) || !slices.Contains(wantedVoters(g.ID), node) {
+				continue
+			}
+			id := replicaID{g.ID, node}
+			if behind[id] = c.behindSince[id]; behind[id].IsZero() {
+				behind[id] = now
+			}
+		}
+	}
+	c.behindSince = behind
+}
+
+// findings has a warning for each node whose new replicas are overdue. A node that is not reached has a finding of its own.
+func (c *newReplicas) findings(reached []wire.NodeID, now time.Time) (list []protocol.Finding) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	overdue := map[wire.NodeID][]wire.GroupID{}
+	for id, since := range c.behindSince {
+		if now.Sub(since) >= catchUpLimit && slices.Contains(reached, id.node) {
+			overdue[id.node] = append(overdue[id.node], id.group)
+		}
+	}
+	for _, node := range slices.Sorted(maps.Keys(overdue)) {
+		list = append(list, emit.Finding(findings.ReplicaLagging,
+			fmt.Sprintf("node %d is far behind in %s: new replicas have not caught up in %.0f minutes", node, groupNames(overdue[node]), catchUpLimit.Minutes()),
+			"if it does not catch up, check that node's disk and network"))
+	}
+	return list
+}

@@ -126,11 +126,27 @@ func (s *samples) where(keep func(Sample) bool) []Sample {
 	return slices.DeleteFunc(slices.Clone(s.list), func(s Sample) bool { return !keep(s) })
 }
 
+// awaitSteadyWriters waits until n steady writers have each had a new write acknowledged.
+func (s *samples) awaitSteadyWriters(t *testing.T, n int) {
+	t.Helper()
+	since, writers := time.Now(), map[string]bool{}
+	for ; len(writers) < n; time.Sleep(100 * time.Millisecond) {
+		for _, write := range s.where(func(s Sample) bool { return isSteadyWrite(s) && s.Begin.After(since) }) {
+			writers[write.Group] = true
+		}
+		if time.Since(since) > rig.Timeout {
+			t.Fatalf("only these of %d steady writers get through: %v", n, writers)
+		}
+	}
+}
+
+func isSteadyWrite(s Sample) bool {
+	return (s.Workload == Steady || s.Workload == SteadyKV) && s.Write && s.Outcome == history.OK
+}
+
 // longestGaps returns the longest time between two acknowledgements of each steady writer.
 func (s *samples) longestGaps() map[string]time.Duration {
-	acknowledged := s.where(func(s Sample) bool {
-		return (s.Workload == Steady || s.Workload == SteadyKV) && s.Write && s.Outcome == history.OK
-	})
+	acknowledged := s.where(isSteadyWrite)
 	slices.SortFunc(acknowledged, func(a, b Sample) int { return a.Begin.Add(a.Latency).Compare(b.Begin.Add(b.Latency)) })
 	last, gaps := map[string]time.Time{}, map[string]time.Duration{}
 	for _, a := range acknowledged {
@@ -174,10 +190,10 @@ func TestSamples(t *testing.T) {
 	var seen samples
 	cfg.Sample = seen.add
 	l := start(t, cfg)
-	time.Sleep(2 * time.Second)
+	seen.awaitSteadyWriters(t, 3)
 	const outage = 2 * time.Second
 	pause(t, outage, c.Members...)
-	time.Sleep(6 * time.Second)
+	seen.awaitSteadyWriters(t, 3)
 	gaps := seen.longestGaps()
 	if t.Logf("longest gaps: %v", gaps); len(gaps) != 3 {
 		t.Errorf("%d groups have a steady writer, want two keyspaces and one of kv", len(gaps))

@@ -148,7 +148,7 @@ func TestCertificatesChangeOnlyForAReason(t *testing.T) {
 		t.Error("the CA has changed")
 	}
 	w.Cluster = "other"
-	w.refuses(w.Prepare(t.Context(), 1), "that of cluster flotilla")
+	w.refuses(w.Prepare(t.Context(), 1), "belongs to cluster flotilla")
 	w.put("secrets/f-ca", nil)
 	w.refuses(w.Prepare(t.Context(), 1), "f-ca is gone")
 }

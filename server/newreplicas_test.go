@@ -30,13 +30,13 @@ func TestNewReplicaThatStaysBehindIsAWarning(t *testing.T) {
 		now = now.Add(step.after)
 		local := []flotilla.GroupStatus{{ID: 7, Voters: nodes{1, 2, 3}, Behind: step.behind}}
 		c.update(local, func(wire.GroupID) nodes { return nodes{1, 2, 4} }, now)
-		got := ""
+		var got strings.Builder
 		for _, f := range c.findings(step.reached, now) {
 			text, _, _ := strings.Cut(f.Text, ":")
-			got += f.Level + " " + text
+			got.WriteString(f.Level + " " + text)
 		}
-		if got != step.want {
-			t.Errorf("%s: got %q, want %q", step.why, got, step.want)
+		if got.String() != step.want {
+			t.Errorf("%s: got %q, want %q", step.why, got.String(), step.want)
 		}
 	}
 }

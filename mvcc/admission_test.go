@@ -6,6 +6,7 @@ import (
 	"runtime/debug"
 	"testing"
 
+	"flotilla/internal/testutil/testenv"
 	"flotilla/mvcc"
 )
 
@@ -101,8 +102,8 @@ func TestReadsOfLargeValuesShareABuffer(t *testing.T) {
 		r.listKeys(2, 3)
 	}
 	runtime.ReadMemStats(&after)
-	// Under the race detector, a sync.Pool drops a quarter of what it gets.
-	if copies := float64(after.TotalAlloc-before.TotalAlloc) / size / reads; copies > 1.85 {
+	// Under the race detector, a sync.Pool drops buffers at random.
+	if copies := float64(after.TotalAlloc-before.TotalAlloc) / size / reads; copies > 1.5 && !testenv.Race() {
 		t.Errorf("a read allocates %.2f times its value", copies)
 	}
 }

@@ -196,6 +196,9 @@ func (c *Cluster) awaitReady(n *Node) {
 	case <-time.After(timeout):
 		c.t.Fatalf("node %d is not ready: %v", n.Host.NodeID(), n.Host.Err())
 	}
+	// Tasks of the node also wait for Ready, such as the one that records events. A simulated clock advances only when all goroutines
+	// wait, so this sleep keeps the test from overtaking them.
+	time.Sleep(time.Nanosecond)
 }
 
 func (c *Cluster) check(err error) {

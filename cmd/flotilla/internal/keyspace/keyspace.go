@@ -228,13 +228,10 @@ func keyspaceDelete(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	})
 }
 
-// underReplicated is what people read for protocol.GroupShort.
-const underReplicated = "under-replicated"
-
 // StateCell is the state of a group or keyspace in a table. Only a terminal gets the word that status uses, because scripts compare the rest.
 func StateCell(sh *shell.Shell, state string) string {
 	if sh.Terminal && state == protocol.GroupShort {
-		return underReplicated
+		return "under-replicated"
 	}
 	return shell.OrDash(state)
 }

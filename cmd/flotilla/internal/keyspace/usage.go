@@ -188,7 +188,7 @@ func keyspaceShow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 			k.SizeBytes, k.Revision, k.Keys = space.LiveBytes+space.HistoryBytes, space.Revision, space.Keys
 		}
 		parts := []string{
-			keyspaceFacts(k, space, backupUnknown(c, k)).String(), leaderAdvice(k), obstacleAdvice(k), linkSection(k, link),
+			keyspaceFacts(sh, k, space, backupUnknown(c, k)).String(), leaderAdvice(k), obstacleAdvice(k), linkSection(k, link),
 			space.prefixSection(), space.advice(k), loadTable(k).String(),
 		}
 		if answered {
@@ -236,14 +236,11 @@ func leaderAdvice(k protocol.KeyspaceStatus) string {
 }
 
 // stateText does not call a full keyspace ok, as its Raft group is.
-func stateText(k protocol.KeyspaceStatus) string {
+func stateText(sh *shell.Shell, k protocol.KeyspaceStatus) string {
 	if k.State == protocol.GroupOK && k.Alarm == "NOSPACE" {
 		return "full (alarm NOSPACE): puts fail, reads and deletes work"
 	}
-	if k.State == protocol.GroupShort {
-		k.State = underReplicated
-	}
-	return strings.TrimSpace(k.State + " " + k.Alarm)
+	return strings.TrimSpace(StateCell(sh, k.State) + " " + k.Alarm)
 }
 
 // obstacleAdvice says why clients cannot read and write, unless another section does: those on the leader, the link and the space.
@@ -255,10 +252,10 @@ func obstacleAdvice(k protocol.KeyspaceStatus) string {
 	return "The keyspace " + o.Text + ".\nNext: " + strings.ReplaceAll(o.Next, "NAME", k.Name)
 }
 
-func keyspaceFacts(k protocol.KeyspaceStatus, space shownSpace, backupUnknown bool) *shell.Table {
+func keyspaceFacts(sh *shell.Shell, k protocol.KeyspaceStatus, space shownSpace, backupUnknown bool) *shell.Table {
 	t := &shell.Table{}
 	t.Row("keyspace", fmt.Sprintf("%s, group %d", k.Name, k.Group))
-	t.Row("state", stateText(k))
+	t.Row("state", stateText(sh, k))
 	if k.Measured {
 		t.Row("size", fmt.Sprintf("%s of %s (%.0f%%)", progress.Size(k.SizeBytes), progress.Size(k.QuotaBytes), 100*survey.QuotaUsed(k)))
 		space.addFacts(t)
@@ -267,12 +264,12 @@ func keyspaceFacts(k protocol.KeyspaceStatus, space shownSpace, backupUnknown bo
 	}
 	t.Row("watches", k.Watches)
 	t.Row("connections", k.Usage.Connections)
-	t.Row("refused requests", refusalsByLimit(k.Usage.Refused))
+	t.Row("refused", refusalsByLimit(k.Usage.Refused))
 	switch b := k.Backup; {
 	case b != nil:
 		text := fmt.Sprintf("%s, has revision %d", backupState(k), b.Revision)
 		if !b.Shipped.IsZero() {
-			text += ", last upload " + b.Shipped.Local().Format(time.DateTime)
+			text += ", last shipped " + b.Shipped.Local().Format(time.DateTime)
 		}
 		if !b.Whole.IsZero() {
 			text += ", last seen whole " + b.Whole.Local().Format(time.DateTime)

@@ -13,7 +13,8 @@ const (
 	// maxIndicators bounds the characters that begin an entry or a comment. None of them makes more than two nodes. The JSON of
 	// the 20,000 keyspaces that a cluster can have, with all their fields, has about half as many.
 	maxIndicators = 1 << 20
-	// maxTagDirectives bounds the lines "%TAG", each of which the parser compares with all others.
+	// maxTagDirectives bounds the number of %TAG directives. The parser checks each one against all earlier ones, so its time grows
+	// with the square of their number.
 	maxTagDirectives = 16
 )
 

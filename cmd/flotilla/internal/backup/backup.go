@@ -272,7 +272,8 @@ func backupList(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 	})
 }
 
-// notInBackup returns the error for a keyspace of which the backup has nothing. If the cluster has it, the backup has yet to reach it.
+// notInBackup returns the error for a keyspace that the backup does not contain. If the keyspace is running, its first upload has
+// probably not finished, so the error says to try again.
 func notInBackup(name string, running map[wire.GroupID]protocol.KeyspaceStatus) error {
 	for _, k := range running {
 		if k.Name == name {

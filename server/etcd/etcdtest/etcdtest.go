@@ -22,6 +22,7 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
@@ -196,9 +197,11 @@ func (c *Cluster) awaitReady(n *Node) {
 	case <-time.After(timeout):
 		c.t.Fatalf("node %d is not ready: %v", n.Host.NodeID(), n.Host.Err())
 	}
-	// Tasks of the node also wait for Ready, such as the one that records events. A simulated clock advances only when all goroutines
-	// wait, so this sleep keeps the test from overtaking them.
-	time.Sleep(time.Nanosecond)
+	// Tasks of the node also wait for Ready, such as the one that records events. A simulated node commits a command in no time, so
+	// the test could overtake them.
+	if _, inBubble := c.network.(*simulated); inBubble {
+		synctest.Wait()
+	}
 }
 
 func (c *Cluster) check(err error) {

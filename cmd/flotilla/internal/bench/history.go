@@ -16,7 +16,7 @@ import (
 // A run deletes its keys, but their revisions stay until the tenant's owner compacts. This file says so, before and after.
 
 // sizeTimeout bounds the reading of a tenant's size, which only adds figures to a note.
-const sizeTimeout = 2 * time.Second
+const sizeTimeout = 5 * time.Second
 
 // usage is the size that a tenant's quota counts. quota is zero if the server does not report it.
 type usage struct{ size, quota, revision int64 }

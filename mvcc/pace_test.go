@@ -52,6 +52,7 @@ func TestASlowFileSlowsWritesDownEvenly(t *testing.T) {
 		for i := range puts {
 			took, err := r.pacedPut(rng.IntN(100))
 			if testenv.NoError(t, err); i%100 == 99 {
+				r.Pace()
 				r.apply(compact(r.Summary().Revision))
 			}
 			slowest, dirty = max(slowest, took), max(dirty, int(r.store.DirtyBytes()))

@@ -213,9 +213,7 @@ func TestSamples(t *testing.T) {
 		t.Errorf("%d requests of a quiet load, such as %+v", len(late), late[0])
 	}
 	l.Resume()
-	if time.Sleep(2 * time.Second); len(seen.where(begun)) == 0 {
-		t.Error("no request after Resume")
-	}
+	seen.awaitSteadyWriters(t, 3)
 	wantNoViolation(t, finish(t, l))
 }
 

@@ -10,6 +10,16 @@ import (
 	"flotilla/cmd/flotilla/internal/shell"
 )
 
+// printed returns what a command line prints. It must succeed.
+func printed(t *testing.T, words ...string) string {
+	t.Helper()
+	var out strings.Builder
+	if code := run(append([]string{"flotilla"}, words...), &shell.Shell{Out: &out, Err: &out, Version: versionInfo(Release)}); code != exit.OK {
+		t.Errorf("%q: exit %d: %s", words, code, &out)
+	}
+	return out.String()
+}
+
 // refusal returns what a wrong command line prints for people.
 func refusal(t *testing.T, line string) string {
 	t.Helper()

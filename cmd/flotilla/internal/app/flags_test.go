@@ -149,13 +149,3 @@ func TestRestoreUnderAnEmptyNameReplacesNothing(t *testing.T) {
 		t.Errorf("exit %d: %s", code, &out)
 	}
 }
-
-// printed returns what a command line prints. It must succeed.
-func printed(t *testing.T, words ...string) string {
-	t.Helper()
-	var out strings.Builder
-	if code := run(append([]string{"flotilla"}, words...), &shell.Shell{Out: &out, Err: &out, Version: versionInfo(Release)}); code != exit.OK {
-		t.Errorf("%q: exit %d: %s", words, code, &out)
-	}
-	return out.String()
-}

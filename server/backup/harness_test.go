@@ -191,9 +191,11 @@ func (c *cluster) apply(g flotilla.GroupID, command []byte) (m recordedState) {
 	c.t.Helper()
 	c.retry(func(ctx context.Context, _ *Shipper) error {
 		s := c.leader(g)
-		if _, err := s.node.Propose(ctx, s.host.Group(g), command); err != nil {
-			return err
-		}
+		_, err := s.node.Propose(ctx, s.host.Group(g), command)
+		return err
+	})
+	c.retry(func(ctx context.Context, _ *Shipper) error {
+		s := c.leader(g) // asked again: if the leader has changed, the first node has forwarded the command, and may not have applied it yet
 		h, err := s.node.HashKeyspace(ctx, g)
 		if m.sum = h.Sum; err == nil {
 			_, m.revision = s.node.Store().Lookup(g).Latest()

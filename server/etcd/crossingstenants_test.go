@@ -8,6 +8,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"errors"
+	"fmt"
 	"io"
 	"maps"
 	"slices"
@@ -192,7 +193,13 @@ func (w *crossing) restoreFromBackup(k *tenant) {
 	w.must(err)
 	defer r.Close()
 	s, err := r.Restore(w.ctx(), k.name, moment)
-	w.must(err)
+	if w.must(err); strings.Contains(fmt.Sprint(s.Notes()), "a later moment") { // writeLease would expire, so the operator takes the advice
+		w.note("(too early for the lease)")
+		w.must(s.Close())
+		moment = backup.Moment{}
+		s, err = r.Restore(w.ctx(), k.name, moment)
+		w.must(err)
+	}
 	defer s.Close()
 	var file bytes.Buffer
 	got, err := readStored(func(to io.Writer) error { return errOf(s.WriteTo(io.MultiWriter(to, &file))) })

@@ -54,27 +54,6 @@ func TestAFollowerIsRestoredToARevisionInsideOneCommand(t *testing.T) {
 	})
 }
 
-func TestARestoreSaysThatAFollowerLacksTheTTLOfALease(t *testing.T) {
-	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
-		g, s := c.importFollower("copy", 1), c.nodes[1]
-		c.configure(catalog.Backup{})
-		var e linkwire.Encoder
-		e.Event(mvccwire.KeyValue{Key: []byte("k"), CreateRevision: 2, ModRevision: 2, Version: 1, Lease: 7}, false)
-		replica, _ := s.host.Replica(g)
-		_, err := s.node.Replay(t.Context(), g, replica.Term, append(e.Flush(), linkwire.Leases([]linkwire.Lease{{ID: 7, TTL: 3600}}, nil)...)...)
-		check(t, err)
-		c.wait(2 * shipInterval)
-		for m, want := range map[Moment]bool{{Revision: 2}: true, {}: false} {
-			state, err := c.reader().Restore(t.Context(), "copy", m)
-			check(t, err)
-			if got := fmt.Sprint(state.Notes()); strings.Contains(got, "after 61 s") != want {
-				t.Errorf("the notes at %+v are %s", m, got)
-			}
-			check(t, state.Close())
-		}
-	})
-}
-
 // importFollower makes a keyspace that follows at a revision. Its credentials do not exist, so its link dials nothing.
 func (c *cluster) importFollower(name string, revision int64) flotilla.GroupID {
 	c.t.Helper()

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"slices"
 	"time"
 
 	"flotilla"
@@ -60,20 +59,6 @@ func (s *State) WriteTo(w io.Writer) (int64, error) {
 	counted := &byteio.CountingWriter{To: w}
 	err := s.machine.WriteState(counted)
 	return counted.N, err
-}
-
-// Notes returns what an operator who restores the state should know: Avoided, and whether leases may end early. A copy learns the TTL of
-// a lease some seconds after its first key, so a state from between the two has only a placeholder.
-func (s *State) Notes() []string {
-	if !s.machine.Link().Follows() {
-		return s.Avoided
-	}
-	leases, _ := s.machine.Leases() // a state that cannot be read fails in WriteTo
-	if !slices.ContainsFunc(leases, func(l mvcc.Lease) bool { return l.TTL == linkwire.PlaceholderTTL }) {
-		return s.Avoided
-	}
-	return append(slices.Clone(s.Avoided), fmt.Sprintf("the keyspace was following a source, and may not have known the TTL of its newest leases yet: "+
-		"they expire with their keys after %d s unless they are renewed; a later moment, or the source's backup, has their own TTL", linkwire.PlaceholderTTL))
 }
 
 // Close removes the temporary directory.

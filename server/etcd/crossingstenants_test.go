@@ -8,7 +8,6 @@ import (
 	"context"
 	"crypto/sha256"
 	"errors"
-	"fmt"
 	"io"
 	"maps"
 	"slices"
@@ -25,6 +24,7 @@ import (
 	"flotilla/internal/admin/restore"
 	"flotilla/internal/format/level"
 	"flotilla/internal/format/property"
+	"flotilla/internal/link/linkwire"
 	"flotilla/server/backup"
 )
 
@@ -189,23 +189,26 @@ func (w *crossing) restoreFromBackup(k *tenant) {
 		moment.Revision = oneOf(w, earlier...)
 		w.note("--revision %d", moment.Revision)
 	}
+	w.restoreMoment(k, was, moment)
+}
+
+func (w *crossing) restoreMoment(k *tenant, was *content, moment backup.Moment) {
 	r, err := backup.Open(w.ctx(), w.backupSource())
 	w.must(err)
 	defer r.Close()
 	s, err := r.Restore(w.ctx(), k.name, moment)
-	if w.must(err); strings.Contains(fmt.Sprint(s.Notes()), "a later moment") { // writeLease would expire, so the operator takes the advice
-		w.note("(too early for the lease)")
-		w.must(s.Close())
-		moment = backup.Moment{}
-		s, err = r.Restore(w.ctx(), k.name, moment)
-		w.must(err)
-	}
+	w.must(err)
 	defer s.Close()
 	var file bytes.Buffer
 	got, err := readStored(func(to io.Writer) error { return errOf(s.WriteTo(io.MultiWriter(to, &file))) })
 	w.must(errors.Join(err, was.compare(got.keys, cmp.Or(moment.Revision, was.held))))
 	if moment.Revision != 0 && s.Revision != moment.Revision {
 		w.failf("the backup gives revision %d of %s, want %d", s.Revision, k.name, moment.Revision)
+	}
+	if moment.Revision != 0 && got.leaseTTL == linkwire.PlaceholderTTL { // writeLease would expire, and the model has no keys that do
+		w.note("(the standby did not know the TTL then, so the latest state)")
+		w.restoreMoment(k, was, backup.Moment{})
+		return
 	}
 	done, err := restore.Keyspace(w.ctx(), w.importer(), restore.Request{
 		Name: k.name, Options: client.RestoreOptions{State: true, Replace: true}, Source: restore.FromBackup(r, k.name, s, true),

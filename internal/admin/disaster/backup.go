@@ -248,7 +248,7 @@ func (b *Bucket) restoreKeyspace(ctx context.Context, g *ops.GroupRecovery, s *b
 	})
 	crashpoint.Here(crashpoint.RecoverRestored)
 	g.Successor = result.Imported.Group
-	return slices.Concat(s.Notes(), result.Imported.Notes, result.Notes), err
+	return slices.Concat(s.Avoided, result.Imported.Notes, result.Notes), err
 }
 
 // unsurveyed saves each restore a survey of all keyspaces. That would only find the survivor's revision, and the backup has a later one.

@@ -8,6 +8,7 @@ package carry
 
 import (
 	"bytes"
+	"fmt"
 	"io"
 	"slices"
 	"strings"
@@ -60,6 +61,10 @@ func Head(path property.Path, h, live *state.Head, raise func(*state.Head) error
 		return o, err
 	}
 	o.Follows, o.Notes = now.Follows(), linkNotes(path, was, now)
+	if hadLeases := saved.Stamp > 0; hadLeases && was.Follows() && !now.Follows() { // only a link replaces a placeholder by the real TTL
+		o.Notes = append(o.Notes, fmt.Sprintf("the original was following a source: a lease that was granted there in the last seconds "+
+			"may be missing, or have a TTL of %d s in place of its own", linkwire.PlaceholderTTL))
+	}
 	// A live keyspace without a link has ended the saved one on purpose.
 	if was.State != linkwire.None && now.State == linkwire.None && path != property.Copy && live == nil {
 		o.LostSource = strings.Join(was.Endpoints, ",")

@@ -220,7 +220,7 @@ func (x *restorer) fromBackup(r *backup.Reader, m backup.Moment, own bool) error
 			x.name, state.Complete.Format(TimeLayout))})
 	}
 	x.saved, x.options.State = restoreResult{SavedRevision: state.Revision, Time: state.Time.UTC()}, true
-	x.saved.Notes = append(x.saved.Notes, state.Notes()...)
+	x.saved.Notes = append(x.saved.Notes, state.Avoided...)
 	x.source = restore.FromBackup(r, x.name, state, own)
 	from, to := io.Pipe()
 	defer from.Close()

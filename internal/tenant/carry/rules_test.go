@@ -125,7 +125,11 @@ func TestHeadsFollowTheRules(t *testing.T) {
 		o, err := carry.Head(path, &got, live, func(*state.Head) error { raised = true; return nil })
 		wantRules(t, property.Tenant, path, []any{&got}, []any{saved}, []any{live})
 		follows := path == property.FromBackup || path == property.WholeCluster
-		if err != nil || o.Follows != follows || raised == follows || len(o.Notes) != 1 || (o.LostSource == "saved") != (path == property.FreeName) {
+		notes := 1
+		if !follows {
+			notes++ // the one on new leases
+		}
+		if err != nil || o.Follows != follows || raised == follows || len(o.Notes) != notes || (o.LostSource == "saved") != (path == property.FreeName) {
 			t.Errorf("path %d: %+v, raised %t: %v", path, o, raised, err)
 		}
 	}

@@ -214,7 +214,8 @@ func TestSamples(t *testing.T) {
 	}
 	l.Resume()
 	seen.awaitSteadyWriters(t, 3)
-	wantNoViolation(t, finish(t, l))
+	// The load was active too briefly for each of its workloads to have done its share.
+	wantNoViolation(t, slices.DeleteFunc(finish(t, l), func(r judge.Result) bool { return r.Judge == judge.RealLoad }))
 }
 
 // TestSecondLoad checks that a load is not misled by what an earlier one has left in the cluster.

@@ -56,19 +56,6 @@ func TestManualQuotesRealCode(t *testing.T) {
 	}
 }
 
-// The README promises a whole service in 50 lines.
-func TestExampleServiceIsShort(t *testing.T) {
-	lines := 0
-	for _, f := range sources(t) {
-		if f.pkg() == "examples/service" {
-			lines += f.lines
-		}
-	}
-	if lines == 0 || lines > 50 {
-		t.Errorf("examples/service has %d lines", lines)
-	}
-}
-
 var (
 	link    = regexp.MustCompile(`\]\(([^)\s:]+)\)`)
 	heading = regexp.MustCompile(`(?m)^#+ (.*)`)

@@ -14,7 +14,6 @@ import (
 // sourceFile is one Go file of the module, parsed.
 type sourceFile struct {
 	path  string // slash-separated, from the module's root
-	lines int
 	ast   *ast.File
 }
 
@@ -50,7 +49,7 @@ func sources(t *testing.T) []sourceFile {
 		if err != nil {
 			return err
 		}
-		files = append(files, sourceFile{path: filepath.ToSlash(p), lines: fset.File(f.FileStart).LineCount(), ast: f})
+		files = append(files, sourceFile{path: filepath.ToSlash(p), ast: f})
 		return nil
 	})
 	if err != nil {

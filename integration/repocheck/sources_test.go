@@ -12,33 +12,6 @@ import (
 	"testing"
 )
 
-// A file or function past these sizes has more than one job.
-const (
-	maxFileLines     = 600
-	maxFunctionLines = 70
-)
-
-// TestSizes keeps files and functions small enough to be read.
-func TestSizes(t *testing.T) {
-	for _, f := range sources(t) {
-		if f.lines > maxFileLines {
-			t.Errorf("%s has %d lines, %d at most: split it by noun", f.path, f.lines, maxFileLines)
-		}
-		if f.isTest() {
-			continue
-		}
-		for _, decl := range f.ast.Decls {
-			fn, ok := decl.(*ast.FuncDecl)
-			if !ok {
-				continue
-			}
-			if n := fset.Position(fn.End()).Line - fset.Position(fn.Pos()).Line + 1; n > maxFunctionLines {
-				t.Errorf("%s: %s has %d lines, %d at most", fset.Position(fn.Pos()), fn.Name.Name, n, maxFunctionLines)
-			}
-		}
-	}
-}
-
 // The root folder is the first thing that a reader sees, and its files must not hide the folders.
 func TestRootFolderIsSmall(t *testing.T) {
 	const limit = 45

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"flotilla/internal/cluster/peerrpc"
-	"flotilla/internal/tenant/budget"
+	"flotilla/internal/util/budget"
 	"flotilla/quictransport"
 	"flotilla/raft/multiraft"
 )

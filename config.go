@@ -16,7 +16,7 @@ import (
 	"flotilla/catalog/birth"
 	"flotilla/internal/replica/guard"
 	"flotilla/internal/sys/fileutil"
-	"flotilla/internal/tenant/budget"
+	"flotilla/internal/util/budget"
 	"flotilla/quictransport/framing"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"

@@ -10,7 +10,7 @@ import (
 
 	"flotilla/catalog/birth"
 	"flotilla/catalog/starts"
-	"flotilla/internal/cluster/recovery"
+	"flotilla/internal/recovery"
 	"flotilla/internal/replica/repair"
 	"flotilla/internal/testutil/probe"
 	"flotilla/quictransport"

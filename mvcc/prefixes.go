@@ -5,7 +5,7 @@ import (
 	"math"
 	"slices"
 
-	"flotilla/internal/tenant/diagnose"
+	"flotilla/internal/status/diagnose"
 	"flotilla/mvcc/internal/tree"
 )
 

@@ -11,7 +11,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"flotilla/internal/tenant/diagnose"
+	"flotilla/internal/status/diagnose"
 	"flotilla/mvcc"
 )
 

@@ -3,7 +3,7 @@
 // It needs no majority and no network, and never writes to the directories. For each group it replays the newest readable
 // snapshot and the best logs into a new state machine. If it cannot show that every acknowledged write is there, it writes
 // nothing until the caller accepts the loss. A machine that has run without Freeze and Restore can be given them for
-// this, since its whole log is there. internal/admin/clusterrestore/machines.go shows what keyspaces need.
+// this, since its whole log is there. internal/recovery/clusterrestore/machines.go shows what keyspaces need.
 //
 //	report, err := salvage.Save(ctx, salvage.Config{Dirs: []string{"data-1"}, Archive: "rescue.snap", NewMachine: newMachine})
 package salvage

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"sync"
 
-	"flotilla/internal/cluster/saved"
+	"flotilla/internal/recovery/saved"
 	"flotilla/raft/wire"
 )
 

@@ -12,9 +12,9 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/client/protocol"
-	"flotilla/internal/admin/findings"
-	"flotilla/internal/admin/findings/emit"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/status/findings"
+	"flotilla/internal/status/findings/emit"
 	"flotilla/raft/wire"
 	"flotilla/server/audit"
 	"flotilla/server/survey"

@@ -7,8 +7,8 @@ import (
 	"maps"
 
 	"flotilla"
-	"flotilla/internal/admin/bundle"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/status/bundle"
 	"flotilla/raft/wire"
 )
 

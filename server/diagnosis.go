@@ -7,7 +7,7 @@ import (
 
 	"flotilla"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/tenant/diagnose"
+	"flotilla/internal/status/diagnose"
 )
 
 // keyspaceNode is what the commands of this file need of package server/keyspaces, which a program without keyspaces must not compile.

@@ -12,10 +12,10 @@ import (
 
 	"flotilla"
 	"flotilla/client/protocol"
-	"flotilla/internal/admin/causes"
-	"flotilla/internal/admin/findings"
 	"flotilla/internal/replica/guard"
-	"flotilla/internal/tenant/serving"
+	"flotilla/internal/status/causes"
+	"flotilla/internal/status/findings"
+	"flotilla/internal/status/serving"
 	"flotilla/raft/wire"
 	"flotilla/server/survey"
 )

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"flotilla/client/protocol"
-	"flotilla/internal/admin/findings"
+	"flotilla/internal/status/findings"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 	"flotilla/server/survey"

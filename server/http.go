@@ -14,7 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"flotilla/client/protocol"
-	"flotilla/internal/admin/findings"
+	"flotilla/internal/status/findings"
 	"flotilla/raft/wire"
 )
 

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/internal/admin/bundle"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/status/bundle"
 )
 
 // onLinks makes a handler of a method of Config.Links.

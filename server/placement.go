@@ -9,9 +9,9 @@ import (
 	"flotilla/catalog/birth"
 	"flotilla/catalog/placement"
 	"flotilla/client/protocol"
-	"flotilla/internal/admin/findings"
-	"flotilla/internal/admin/findings/emit"
 	"flotilla/internal/cluster/voters"
+	"flotilla/internal/status/findings"
+	"flotilla/internal/status/findings/emit"
 	"flotilla/raft/wire"
 	"flotilla/server/survey"
 )

@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/cluster/recovery"
+	"flotilla/internal/recovery"
 	"flotilla/kv"
 	"flotilla/raft/wire"
 )

@@ -13,9 +13,9 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/client/protocol"
-	"flotilla/internal/admin/bundle"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/replica/guard"
+	"flotilla/internal/status/bundle"
 	"flotilla/internal/tenant/certauth"
 	"flotilla/internal/tenant/fair"
 	"flotilla/raft/wire"

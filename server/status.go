@@ -12,8 +12,8 @@ import (
 
 	"flotilla/client"
 	"flotilla/client/protocol"
-	"flotilla/internal/admin/causes"
-	"flotilla/internal/admin/findings"
+	"flotilla/internal/status/causes"
+	"flotilla/internal/status/findings"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 	"flotilla/server/survey"

@@ -8,7 +8,7 @@ import (
 	"flotilla/epoch"
 	"flotilla/internal/format/level"
 	"flotilla/internal/format/property"
-	"flotilla/internal/tenant/carry"
+	"flotilla/internal/recovery/carry"
 	"flotilla/raft/wire"
 )
 

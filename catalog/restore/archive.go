@@ -8,7 +8,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/epoch"
-	"flotilla/internal/cluster/saved"
+	"flotilla/internal/recovery/saved"
 	"flotilla/snapshotstream/archive"
 )
 

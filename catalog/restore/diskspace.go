@@ -6,7 +6,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"flotilla/internal/cluster/saved"
+	"flotilla/internal/recovery/saved"
 	"flotilla/internal/sys/fileutil"
 	"flotilla/internal/tenant/filesize"
 	"flotilla/internal/util/byteio"

@@ -6,7 +6,7 @@ import (
 	"io"
 	"testing"
 
-	"flotilla/internal/cluster/saved"
+	"flotilla/internal/recovery/saved"
 	"flotilla/internal/sys/fileutil"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/state"

@@ -8,8 +8,8 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/format/property"
-	"flotilla/internal/tenant/carry"
-	"flotilla/internal/tenant/revisions"
+	"flotilla/internal/recovery/carry"
+	"flotilla/internal/recovery/revisions"
 	"flotilla/mvcc/state"
 )
 

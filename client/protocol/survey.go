@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"flotilla/internal/admin/findings"
+	"flotilla/internal/status/findings"
 	"flotilla/raft/wire"
 )
 

@@ -5,8 +5,8 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/cluster/recovery"
 	"flotilla/internal/format/level"
+	"flotilla/internal/recovery"
 	"flotilla/raft/wire"
 )
 

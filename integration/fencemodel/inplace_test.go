@@ -8,8 +8,8 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/cluster/recovery"
 	"flotilla/internal/format/etcdfield"
+	"flotilla/internal/recovery"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/mvcc"
 	"flotilla/mvcc/mvccwire"

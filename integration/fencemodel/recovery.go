@@ -3,7 +3,7 @@ package fencemodel
 import (
 	"flotilla/catalog"
 	"flotilla/epoch"
-	"flotilla/internal/cluster/recovery"
+	"flotilla/internal/recovery"
 	"flotilla/raft/wire"
 )
 

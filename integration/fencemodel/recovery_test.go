@@ -5,7 +5,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/epoch"
-	"flotilla/internal/cluster/recovery"
+	"flotilla/internal/recovery"
 	"flotilla/raft/wire"
 )
 

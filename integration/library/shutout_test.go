@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/cluster/recovery"
+	"flotilla/internal/recovery"
 	"flotilla/internal/testutil/testenv"
 )
 

@@ -12,7 +12,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"flotilla/internal/admin/findings"
+	"flotilla/internal/status/findings"
 )
 
 // foreignTexts are the errors that the troubleshooting guide quotes from libraries and other programs.

@@ -14,14 +14,14 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"flotilla/internal/admin/findings"
+	"flotilla/internal/status/findings"
 	"flotilla/internal/testutil/testenv"
 )
 
 // productSources are the files that can put a text before a user.
 func productSources(t *testing.T) []sourceFile {
 	return slices.DeleteFunc(slices.Clone(sources(t)), func(f sourceFile) bool {
-		return f.isTest() || strings.HasPrefix(f.path, "integration/") || strings.HasPrefix(f.path, "internal/admin/findings/")
+		return f.isTest() || strings.HasPrefix(f.path, "integration/") || strings.HasPrefix(f.path, "internal/status/findings/")
 	})
 }
 
@@ -76,10 +76,10 @@ func TestFindingsAreDeclaredAndEmitted(t *testing.T) {
 			emitted[string(m[1])] = true
 		}
 		if findingLiteral.Match(text) {
-			t.Errorf("%s makes a finding by hand: declare it in internal/admin/findings/table.go, and use package emit", f.path)
+			t.Errorf("%s makes a finding by hand: declare it in internal/status/findings/table.go, and use package emit", f.path)
 		}
 	}
-	table, err := os.ReadFile("internal/admin/findings/table.go")
+	table, err := os.ReadFile("internal/status/findings/table.go")
 	check(t, err)
 	declared := declaredKind.FindAllSubmatch(table, -1)
 	if len(declared) != len(findings.Table) {

@@ -25,10 +25,16 @@ var layers = []struct {
 	}},
 	{"parts", []string{
 		"raft", "quictransport", "snapshotstream", "catalog", "client/protocol", "internal/cluster", "internal/replica", "internal/tenant",
-		"internal/node/hooks", "internal/node/nodelog", "internal/admin/ops", "internal/admin/findings", "internal/testutil/probe",
+		"internal/node/hooks", "internal/node/nodelog", "internal/admin/ops", "internal/testutil/probe",
+		"internal/recovery", "internal/status/diagnose", "internal/status/findings", "internal/status/serving",
 	}},
 	{"host", []string{"."}},
-	{"services", []string{"mvcc", "kv", "client", "server", "salvage", "internal/link", "internal/admin", "internal/admin/findings/emit"}},
+	{"services", []string{
+		"mvcc", "kv", "client", "server", "salvage",
+		"internal/admin", "internal/helm", "internal/link", "internal/workload",
+		"internal/recovery/clusterrestore", "internal/recovery/disaster", "internal/recovery/keyspacerestore",
+		"internal/status", "internal/status/findings/emit",
+	}},
 	{"programs", []string{"internal/node", "cmd", "deploy", "examples"}},
 	{"tests", []string{"integration", "scripts", "internal/testutil", "server/etcd/etcdtest", "server/backup/internal/s3test"}},
 }

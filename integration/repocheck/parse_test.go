@@ -13,8 +13,8 @@ import (
 
 // sourceFile is one Go file of the module, parsed.
 type sourceFile struct {
-	path  string // slash-separated, from the module's root
-	ast   *ast.File
+	path string // slash-separated, from the module's root
+	ast  *ast.File
 }
 
 func (f sourceFile) pkg() string  { return path.Dir(f.path) }

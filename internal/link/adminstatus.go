@@ -8,11 +8,11 @@ import (
 
 	"flotilla"
 	"flotilla/client/protocol"
-	"flotilla/internal/admin/bundle"
-	"flotilla/internal/admin/findings"
-	"flotilla/internal/admin/findings/emit"
 	"flotilla/internal/link/linkwire"
 	"flotilla/internal/link/source"
+	"flotilla/internal/status/bundle"
+	"flotilla/internal/status/findings"
+	"flotilla/internal/status/findings/emit"
 	"flotilla/server/survey"
 )
 

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"flotilla/internal/link/source"
-	"flotilla/internal/tenant/budget"
+	"flotilla/internal/util/budget"
 	"flotilla/internal/util/syncutil"
 	"flotilla/mvcc/mvccwire"
 )

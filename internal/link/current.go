@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
-	"flotilla/internal/admin/findings"
 	"flotilla/internal/link/linkwire"
 	"flotilla/internal/link/source"
+	"flotilla/internal/status/findings"
 	"flotilla/internal/util/syncutil"
 )
 

@@ -9,9 +9,9 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"flotilla/internal/admin/findings"
 	"flotilla/internal/link/linkwire"
 	"flotilla/internal/link/source"
+	"flotilla/internal/status/findings"
 	"flotilla/mvcc/mvccwire"
 )
 

@@ -9,8 +9,8 @@ import (
 	"sync"
 	"time"
 
-	"flotilla/internal/admin/findings"
 	"flotilla/internal/link/source"
+	"flotilla/internal/status/findings"
 	"flotilla/mvcc/mvccwire"
 )
 

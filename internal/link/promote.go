@@ -7,7 +7,7 @@ import (
 
 	"flotilla/catalog/restore"
 	"flotilla/internal/link/linkwire"
-	"flotilla/internal/tenant/revisions"
+	"flotilla/internal/recovery/revisions"
 )
 
 const maxBump = restore.MaxBumpRevision

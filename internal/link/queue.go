@@ -6,7 +6,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"golang.org/x/sync/semaphore"
 
-	"flotilla/internal/tenant/budget"
+	"flotilla/internal/util/budget"
 )
 
 // eventQueue passes responses from one goroutine to one other, and counts them in their keyspace's memory.

@@ -10,7 +10,7 @@ import (
 
 	"flotilla/internal/link/linkwire"
 	"flotilla/internal/link/source"
-	"flotilla/internal/tenant/revisions"
+	"flotilla/internal/recovery/revisions"
 )
 
 // After a restore at a flotilla source, or of its whole cluster, the tenant goes on in a successor with another history. A link that

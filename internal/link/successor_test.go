@@ -21,12 +21,12 @@ import (
 	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/client/protocol"
-	"flotilla/internal/admin/findings"
-	"flotilla/internal/admin/restore"
 	"flotilla/internal/format/level"
 	"flotilla/internal/link"
 	"flotilla/internal/link/linkwire"
-	"flotilla/internal/tenant/revisions"
+	"flotilla/internal/recovery/keyspacerestore"
+	"flotilla/internal/recovery/revisions"
+	"flotilla/internal/status/findings"
 	"flotilla/internal/testutil/crashpoint"
 	"flotilla/internal/testutil/probe"
 	"flotilla/internal/testutil/testenv"
@@ -157,8 +157,8 @@ func TestStandbyCopiesItsSourceAgainAfterEachKindOfRestore(t *testing.T) {
 			func() { a.restore("default", bytes.NewReader(state.Bytes()), false) },
 			func() {
 				a.ok(nil, a.running().Host.Admin().DeleteKeyspace(ctx, "default"))
-				a.ok(restore.Keyspace(ctx, a.Client(), restore.Request{
-					Name: "default", Options: client.RestoreOptions{State: true, Replace: true}, Source: restore.FromArchive(saved()), Timeout: time.Minute,
+				a.ok(keyspacerestore.Keyspace(ctx, a.Client(), keyspacerestore.Request{
+					Name: "default", Options: client.RestoreOptions{State: true, Replace: true}, Source: keyspacerestore.FromArchive(saved()), Timeout: time.Minute,
 					Confirm: func(bool) error { return nil }, Data: func() io.Reader { return bytes.NewReader(state.Bytes()) },
 				}))
 			},

@@ -10,11 +10,11 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/admin/findings"
 	"flotilla/internal/cluster/peerrpc"
 	"flotilla/internal/format/level"
 	"flotilla/internal/link/source"
 	"flotilla/internal/replica/guard"
+	"flotilla/internal/status/findings"
 	"flotilla/internal/util/syncutil"
 	"flotilla/server/survey"
 )

@@ -7,8 +7,8 @@ import (
 	"fmt"
 
 	"flotilla/client/protocol"
-	"flotilla/internal/admin/findings"
-	"flotilla/internal/admin/findings/emit"
+	"flotilla/internal/status/findings"
+	"flotilla/internal/status/findings/emit"
 	"flotilla/quictransport/pki"
 )
 

@@ -14,10 +14,10 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
 	"flotilla"
-	"flotilla/internal/admin/bundle"
 	"flotilla/internal/link"
 	"flotilla/internal/link/standby"
-	"flotilla/internal/tenant/diagnose"
+	"flotilla/internal/status/bundle"
+	"flotilla/internal/status/diagnose"
 	"flotilla/kv"
 	"flotilla/mvcc"
 	"flotilla/quictransport/pki"

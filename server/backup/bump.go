@@ -3,7 +3,7 @@ package backup
 import (
 	"context"
 
-	"flotilla/internal/tenant/revisions"
+	"flotilla/internal/recovery/revisions"
 )
 
 // RevisionBump returns the RestoreOptions.Bump with which a state that replaces the keyspace name goes on above every revision that

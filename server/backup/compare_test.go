@@ -15,8 +15,8 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/admin/findings"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/status/findings"
 	"flotilla/internal/util/syncutil"
 )
 

@@ -15,7 +15,7 @@ import (
 	"flotilla/client"
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/cluster/recovery"
+	"flotilla/internal/recovery"
 	"flotilla/kv"
 	"flotilla/snapshotstream"
 	"flotilla/snapshotstream/archive"

@@ -13,7 +13,7 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/link/linkwire"
-	"flotilla/internal/tenant/revisions"
+	"flotilla/internal/recovery/revisions"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/state"
 	"flotilla/server/backup/bucket"

@@ -10,7 +10,7 @@ import (
 
 	"flotilla"
 	"flotilla/internal/link/linkwire"
-	"flotilla/internal/tenant/revisions"
+	"flotilla/internal/recovery/revisions"
 )
 
 // ErrMixed says that a folder has two histories of one keyspace. Version 0.3 let a cluster that was bootstrapped again ship into the folder of

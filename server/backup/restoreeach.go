@@ -14,8 +14,8 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/recovery/revisions"
 	"flotilla/internal/replica/guard"
-	"flotilla/internal/tenant/revisions"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
 )

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"flotilla/epoch"
-	"flotilla/internal/cluster/saved"
+	"flotilla/internal/recovery/saved"
 	"flotilla/internal/util/textutil"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/tenant/budget"
+	"flotilla/internal/util/budget"
 	"flotilla/raft/wire"
 	"flotilla/server/internal/activity"
 )

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/tenant/budget"
 	"flotilla/internal/testutil/testenv"
+	"flotilla/internal/util/budget"
 )
 
 // fromMachine is a connection from 10.0.0.last.

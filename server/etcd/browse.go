@@ -20,7 +20,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"flotilla/internal/replica/guard"
-	"flotilla/internal/tenant/diagnose"
+	"flotilla/internal/status/diagnose"
 	"flotilla/mvcc/mvccwire"
 )
 

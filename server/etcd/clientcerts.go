@@ -9,11 +9,11 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"flotilla/client/protocol"
-	"flotilla/internal/admin/findings"
-	"flotilla/internal/admin/findings/emit"
 	"flotilla/internal/replica/guard"
+	"flotilla/internal/status/diagnose"
+	"flotilla/internal/status/findings"
+	"flotilla/internal/status/findings/emit"
 	"flotilla/internal/tenant/certauth"
-	"flotilla/internal/tenant/diagnose"
 	"flotilla/server/survey"
 )
 

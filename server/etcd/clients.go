@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"flotilla"
-	"flotilla/internal/tenant/diagnose"
+	"flotilla/internal/status/diagnose"
 )
 
 // This file feeds package diagnose, which keeps the busiest clients and the slow requests of each keyspace.

@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc"
 
 	"flotilla"
-	"flotilla/internal/tenant/diagnose"
+	"flotilla/internal/status/diagnose"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"

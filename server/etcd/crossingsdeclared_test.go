@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/internal/admin/failover"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/level"
 	"flotilla/internal/format/property"
+	"flotilla/internal/link/failover"
 	"flotilla/internal/link/linkwire"
 	"flotilla/internal/tenant/certauth"
 )

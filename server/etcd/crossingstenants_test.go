@@ -21,10 +21,10 @@ import (
 	"flotilla/client"
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/admin/restore"
 	"flotilla/internal/format/level"
 	"flotilla/internal/format/property"
 	"flotilla/internal/link/linkwire"
+	"flotilla/internal/recovery/keyspacerestore"
 	"flotilla/server/backup"
 )
 
@@ -210,8 +210,8 @@ func (w *crossing) restoreMoment(k *tenant, was *content, moment backup.Moment) 
 		w.restoreMoment(k, was, backup.Moment{})
 		return
 	}
-	done, err := restore.Keyspace(w.ctx(), w.importer(), restore.Request{
-		Name: k.name, Options: client.RestoreOptions{State: true, Replace: true}, Source: restore.FromBackup(r, k.name, s, true),
+	done, err := keyspacerestore.Keyspace(w.ctx(), w.importer(), keyspacerestore.Request{
+		Name: k.name, Options: client.RestoreOptions{State: true, Replace: true}, Source: keyspacerestore.FromBackup(r, k.name, s, true),
 		DataOnly: k.saved == nil, Timeout: crossingPatience, Data: func() io.Reader { return &file },
 		Confirm: func(bool) error { return nil }, ConfirmAccess: func(backup.Terms) error { return nil },
 	})

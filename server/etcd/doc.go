@@ -47,12 +47,12 @@
 //
 // # Who decides that a request waits for memory
 //
-// Each keyspace has an account in the node's memory budget. Reservation.fits (internal/tenant/budget/budget.go) decides whether it gets
+// Each keyspace has an account in the node's memory budget. Reservation.fits (internal/util/budget/budget.go) decides whether it gets
 // more memory now, and Reservation.Take (reservation.go) is where a request waits if not; a large one also waits behind earlier ones of its
 // keyspace. Whether it waits at all depends on what the memory is for:
 //
 //   - A new call does not wait. call.serve and call.run (call.go) refuse it if there is no memory for the call itself.
-//     Calls have a reserve, which connections, streams and watches cannot use up (internal/tenant/budget/purpose.go).
+//     Calls have a reserve, which connections, streams and watches cannot use up (internal/util/budget/purpose.go).
 //   - A large request waits before it is read, in call.awaitMemory (memory.go), for half of a request's timeout.
 //   - A query waits for the memory of its response at the replica that builds it, in memoryMeter.await (server/keyspaces/memorymeter.go),
 //     for five seconds at a time. If that replica is at another node, a large response waits again at the client's node before it is

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"flotilla"
-	"flotilla/internal/tenant/budget"
+	"flotilla/internal/util/budget"
 	"flotilla/mvcc/mvccwire"
 )
 

@@ -21,7 +21,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
-	"flotilla/internal/tenant/budget"
+	"flotilla/internal/util/budget"
 )
 
 const (

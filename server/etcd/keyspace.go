@@ -7,7 +7,7 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/link"
-	"flotilla/internal/tenant/diagnose"
+	"flotilla/internal/status/diagnose"
 	"flotilla/internal/tenant/fair"
 	"flotilla/quictransport/pki"
 	"flotilla/server/keyspaces"

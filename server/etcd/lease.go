@@ -15,8 +15,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"flotilla/internal/format/etcdfield"
-	"flotilla/internal/tenant/budget"
-	"flotilla/internal/tenant/diagnose"
+	"flotilla/internal/status/diagnose"
+	"flotilla/internal/util/budget"
 	"flotilla/internal/util/syncutil"
 	"flotilla/mvcc/mvccwire"
 )

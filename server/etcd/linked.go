@@ -10,7 +10,7 @@ import (
 	"flotilla/internal/format/level"
 	"flotilla/internal/link"
 	"flotilla/internal/link/linkwire"
-	"flotilla/internal/tenant/diagnose"
+	"flotilla/internal/status/diagnose"
 	"flotilla/internal/util/syncutil"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/watch"

@@ -17,9 +17,9 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
+	"flotilla/internal/status/diagnose"
 	"flotilla/internal/sys/runtimeutil"
-	"flotilla/internal/tenant/budget"
-	"flotilla/internal/tenant/diagnose"
+	"flotilla/internal/util/budget"
 	"flotilla/internal/util/syncutil"
 	"flotilla/quictransport/pki"
 	"flotilla/server/internal/activity"

@@ -8,8 +8,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"flotilla/internal/format/etcdfield"
-	"flotilla/internal/tenant/budget"
-	"flotilla/internal/tenant/diagnose"
+	"flotilla/internal/status/diagnose"
+	"flotilla/internal/util/budget"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/server/internal/activity"
 )

@@ -8,8 +8,8 @@ import (
 
 	"flotilla"
 	"flotilla/client/protocol"
-	"flotilla/internal/admin/findings"
-	"flotilla/internal/admin/findings/emit"
+	"flotilla/internal/status/findings"
+	"flotilla/internal/status/findings/emit"
 )
 
 // Some calls show that a client's access is set up wrongly, and the client cannot be told. This file tells the operator, in the log

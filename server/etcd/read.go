@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/tenant/diagnose"
+	"flotilla/internal/status/diagnose"
 	"flotilla/internal/tenant/fair"
 )
 

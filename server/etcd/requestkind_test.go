@@ -9,8 +9,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
-	"flotilla/internal/tenant/budget"
-	"flotilla/internal/tenant/diagnose"
+	"flotilla/internal/status/diagnose"
+	"flotilla/internal/util/budget"
 )
 
 func TestARequestIsClassifiedByItsKeysAndNeverItsValues(t *testing.T) {

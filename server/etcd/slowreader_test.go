@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"flotilla/internal/tenant/budget"
 	"flotilla/internal/testutil/testenv"
+	"flotilla/internal/util/budget"
 	"flotilla/server/keyspaces"
 )
 

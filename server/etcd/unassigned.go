@@ -4,7 +4,7 @@ import (
 	"net/netip"
 	"sync"
 
-	"flotilla/internal/tenant/budget"
+	"flotilla/internal/util/budget"
 )
 
 // maxUnassigned bounds the calls of all connections without rights that count for no keyspace, unless memory is short.

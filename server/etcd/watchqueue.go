@@ -3,7 +3,7 @@ package etcd
 import (
 	"context"
 
-	"flotilla/internal/tenant/budget"
+	"flotilla/internal/util/budget"
 	"flotilla/mvcc/watch"
 	"flotilla/server/keyspaces"
 )

@@ -8,10 +8,10 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/client/protocol"
-	"flotilla/internal/admin/findings"
-	"flotilla/internal/admin/findings/emit"
-	"flotilla/internal/admin/headroom"
 	"flotilla/internal/cluster/voters"
+	"flotilla/internal/status/findings"
+	"flotilla/internal/status/findings/emit"
+	"flotilla/internal/status/headroom"
 	"flotilla/server/survey"
 )
 

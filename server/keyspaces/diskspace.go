@@ -17,7 +17,7 @@ import (
 	"flotilla/internal/cluster/peerrpc"
 	"flotilla/internal/cluster/voters"
 	"flotilla/internal/replica/guard"
-	"flotilla/internal/tenant/serving"
+	"flotilla/internal/status/serving"
 	"flotilla/mvcc"
 )
 

@@ -10,7 +10,7 @@ import (
 
 	"flotilla"
 	"flotilla/internal/replica/guard"
-	"flotilla/internal/tenant/budget"
+	"flotilla/internal/util/budget"
 	"flotilla/internal/util/syncutil"
 	"flotilla/mvcc/watch"
 )

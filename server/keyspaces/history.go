@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/tenant/budget"
+	"flotilla/internal/util/budget"
 	"flotilla/mvcc"
 	"flotilla/mvcc/watch"
 	"flotilla/raft/wire"

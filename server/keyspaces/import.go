@@ -11,10 +11,10 @@ import (
 
 	"flotilla"
 	"flotilla/internal/format/level"
+	"flotilla/internal/recovery/revisions"
 	"flotilla/internal/replica/guard"
 	"flotilla/internal/sys/fileutil"
 	"flotilla/internal/tenant/fair"
-	"flotilla/internal/tenant/revisions"
 	"flotilla/internal/util/syncutil"
 	"flotilla/mvcc"
 	"flotilla/mvcc/etcdfile"

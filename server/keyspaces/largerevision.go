@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"flotilla/internal/replica/guard"
-	"flotilla/internal/tenant/budget"
+	"flotilla/internal/util/budget"
 	"flotilla/mvcc/watch"
 )
 

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"flotilla/internal/tenant/budget"
+	"flotilla/internal/util/budget"
 )
 
 func TestOversizedWatchGetsAdviceThatFitsAWatch(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 
 	"flotilla"
 	"flotilla/internal/format/etcdfield"
-	"flotilla/internal/tenant/budget"
+	"flotilla/internal/util/budget"
 	"flotilla/mvcc"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/raft/multiraft"

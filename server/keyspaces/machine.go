@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/tenant/budget"
-	"flotilla/internal/tenant/diagnose"
+	"flotilla/internal/status/diagnose"
+	"flotilla/internal/util/budget"
 	"flotilla/mvcc"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/raft/multiraft"

@@ -5,9 +5,9 @@ import (
 	"errors"
 
 	"flotilla"
-	"flotilla/internal/tenant/budget"
-	"flotilla/internal/tenant/diagnose"
+	"flotilla/internal/status/diagnose"
 	"flotilla/internal/tenant/fair"
+	"flotilla/internal/util/budget"
 )
 
 // memoryMeter implements mvcc.Meter for one query or batch: it takes the memory that the machine asks for from the keyspace's

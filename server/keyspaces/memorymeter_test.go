@@ -3,7 +3,7 @@ package keyspaces
 import (
 	"testing"
 
-	"flotilla/internal/tenant/budget"
+	"flotilla/internal/util/budget"
 )
 
 func TestChangesOverdrawTheBudgetAndDelayOthers(t *testing.T) {

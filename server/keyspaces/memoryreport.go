@@ -8,9 +8,9 @@ import (
 
 	"flotilla"
 	"flotilla/client/protocol"
-	"flotilla/internal/admin/findings"
-	"flotilla/internal/admin/findings/emit"
-	"flotilla/internal/tenant/budget"
+	"flotilla/internal/status/findings"
+	"flotilla/internal/status/findings/emit"
+	"flotilla/internal/util/budget"
 	"flotilla/server/survey"
 )
 

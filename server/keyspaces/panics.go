@@ -6,9 +6,9 @@ import (
 
 	"flotilla"
 	"flotilla/client/protocol"
-	"flotilla/internal/admin/findings"
-	"flotilla/internal/admin/findings/emit"
 	"flotilla/internal/replica/guard"
+	"flotilla/internal/status/findings"
+	"flotilla/internal/status/findings/emit"
 	"flotilla/server/survey"
 )
 

@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"flotilla"
-	"flotilla/internal/tenant/diagnose"
+	"flotilla/internal/status/diagnose"
 	"flotilla/mvcc"
 	"flotilla/mvcc/mvccwire"
 )

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/tenant/diagnose"
+	"flotilla/internal/status/diagnose"
 	"flotilla/mvcc/mvccwire"
 )
 

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
-	"flotilla/internal/tenant/carry"
-	"flotilla/internal/tenant/revisions"
+	"flotilla/internal/recovery/carry"
+	"flotilla/internal/recovery/revisions"
 	"flotilla/mvcc/etcdfile"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/state"

@@ -10,8 +10,8 @@ import (
 	"flotilla/internal/format/level"
 	"flotilla/internal/format/property"
 	"flotilla/internal/link/linkwire"
+	"flotilla/internal/recovery/carry"
 	"flotilla/internal/replica/guard"
-	"flotilla/internal/tenant/carry"
 	"flotilla/mvcc/state"
 )
 

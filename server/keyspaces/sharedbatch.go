@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"flotilla/internal/tenant/budget"
+	"flotilla/internal/util/budget"
 	"flotilla/mvcc/watch"
 )
 

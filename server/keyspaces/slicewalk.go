@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"flotilla/internal/tenant/budget"
+	"flotilla/internal/util/budget"
 	"flotilla/mvcc/watch"
 )
 

@@ -8,8 +8,8 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/cluster/peek"
 	"flotilla/internal/sys/runtimeutil"
-	"flotilla/internal/tenant/budget"
 	"flotilla/internal/tenant/fair"
+	"flotilla/internal/util/budget"
 	"flotilla/mvcc"
 	"flotilla/server/internal/activity"
 )

@@ -1,7 +1,7 @@
 package keyspaces
 
 import (
-	"flotilla/internal/admin/headroom"
+	"flotilla/internal/status/headroom"
 )
 
 // userLimit returns the limit on users and roles for the keyspace that has most of them among the replicas here.

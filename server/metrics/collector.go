@@ -11,8 +11,8 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/admin/headroom"
 	"flotilla/internal/format/level"
+	"flotilla/internal/status/headroom"
 	"flotilla/internal/util/latency"
 	"flotilla/quictransport"
 	"flotilla/quictransport/pki"

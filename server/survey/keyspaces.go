@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	"flotilla/client/protocol"
-	"flotilla/internal/admin/findings"
-	"flotilla/internal/tenant/serving"
+	"flotilla/internal/status/findings"
+	"flotilla/internal/status/serving"
 	"flotilla/raft/wire"
 )
 

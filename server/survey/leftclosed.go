@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"flotilla/client/protocol"
-	"flotilla/internal/admin/findings"
+	"flotilla/internal/status/findings"
 )
 
 // reportedLeftClosed reports whether r is left closed, and its node has a finding that says so. Further findings would only send the

@@ -7,8 +7,8 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/client/protocol"
-	"flotilla/internal/admin/findings"
 	"flotilla/internal/cluster/voters"
+	"flotilla/internal/status/findings"
 	"flotilla/raft/wire"
 )
 

@@ -11,7 +11,7 @@ import (
 
 	"flotilla/integration/etcd/rig"
 	"flotilla/integration/etcd/rig/syncs"
-	"flotilla/internal/admin/workload"
+	"flotilla/internal/workload"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"

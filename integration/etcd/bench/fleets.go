@@ -12,7 +12,7 @@ import (
 	"syscall"
 	"time"
 
-	"flotilla/internal/admin/workload"
+	"flotilla/internal/workload"
 )
 
 var (

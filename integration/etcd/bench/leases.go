@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"flotilla/integration/etcd/rig"
-	"flotilla/internal/admin/workload"
+	"flotilla/internal/workload"
 )
 
 var leasesEach = flag.Int("leases", 10, "leases: leases of each keyspace")

@@ -9,7 +9,7 @@ import (
 
 	"flotilla/integration/etcd/rig"
 	"flotilla/integration/internal/testbed"
-	"flotilla/internal/admin/workload"
+	"flotilla/internal/workload"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 )

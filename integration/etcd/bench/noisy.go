@@ -14,8 +14,8 @@ import (
 
 	"flotilla/integration/etcd/rig"
 	"flotilla/integration/internal/testbed"
-	"flotilla/internal/admin/workload"
 	"flotilla/internal/util/latency"
+	"flotilla/internal/workload"
 )
 
 var (

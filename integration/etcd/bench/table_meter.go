@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"flotilla/integration/etcd/rig"
-	"flotilla/internal/admin/workload"
 	"flotilla/internal/util/latency"
+	"flotilla/internal/workload"
 )
 
 const (

@@ -10,7 +10,7 @@ import (
 	"math"
 	"math/rand/v2"
 
-	"flotilla/internal/admin/workload"
+	"flotilla/internal/workload"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"flotilla/integration/internal/testbed"
-	"flotilla/internal/admin/workload"
+	"flotilla/internal/workload"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"golang.org/x/sync/errgroup"

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"flotilla/integration/etcd/rig"
-	"flotilla/internal/admin/workload"
+	"flotilla/internal/workload"
 
 	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"

@@ -1,4 +1,4 @@
-// Command census counts what a real kube-apiserver asks of its etcd. The mixes in internal/admin/workload/kubernetes.go come from it.
+// Command census counts what a real kube-apiserver asks of its etcd. The mixes in internal/workload/kubernetes.go come from it.
 //
 //	scripts/kubernetes.sh census [-busy] [-window 5m]
 //

@@ -2,7 +2,7 @@ package ops
 
 import (
 	"flotilla/internal/format/level"
-	"flotilla/internal/tenant/diagnose"
+	"flotilla/internal/status/diagnose"
 	"flotilla/raft/wire"
 )
 

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	memory "flotilla/internal/tenant/budget"
+	memory "flotilla/internal/util/budget"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 )

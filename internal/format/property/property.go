@@ -1,7 +1,7 @@
 // Package property defines what makes up a tenant and a cluster besides their keys, and what each path of recovery does to each part.
 //
 // table.go names every field of the catalog and of a keyspace's head. The paths copy fields only through Table.Carry, and announce
-// what Table.Dropped returns. To add a field, give it a row there: a test in internal/tenant/carry fails until it has one.
+// what Table.Dropped returns. To add a field, give it a row there: a test in internal/recovery/carry fails until it has one.
 // docs/reference/properties.md is generated from the table.
 //
 // Fields are found by name, so that package catalog can use the table too.

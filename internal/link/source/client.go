@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"flotilla/internal/replica/guard"
-	"flotilla/internal/tenant/budget"
+	"flotilla/internal/util/budget"
 )
 
 // Config describes a source.

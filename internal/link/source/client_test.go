@@ -12,8 +12,8 @@ import (
 	"google.golang.org/grpc/keepalive"
 
 	"flotilla/internal/link/source"
-	"flotilla/internal/tenant/budget"
 	"flotilla/internal/testutil/testenv"
+	"flotilla/internal/util/budget"
 )
 
 func simulated(t *testing.T, name string, test func(*testing.T)) {

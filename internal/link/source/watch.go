@@ -12,7 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"flotilla/internal/format/etcdfield"
-	"flotilla/internal/tenant/budget"
+	"flotilla/internal/util/budget"
 	"flotilla/mvcc/mvccwire"
 )
 

@@ -5,8 +5,8 @@ import (
 	"strings"
 
 	"flotilla/client/protocol"
-	"flotilla/internal/admin/findings"
-	"flotilla/internal/admin/findings/emit"
+	"flotilla/internal/status/findings"
+	"flotilla/internal/status/findings/emit"
 	"flotilla/server/survey"
 )
 

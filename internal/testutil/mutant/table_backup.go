@@ -26,7 +26,7 @@ var backupFaults = []Mutant{
 		Name: "lagging-survivor-preferred", Breaks: "a recovery knows that the backup has more, and takes the survivor",
 		Killer: "server/etcd TestCrossings",
 		Edits: []Edit{{
-			"internal/cluster/recovery/groupplan.go",
+			"internal/recovery/groupplan.go",
 			`if p.Backup.Ahead && (!p.faulty`,
 			`if p.Backup.Ahead && (!FAULT || p.Source == wire.NoNode) && (!p.faulty`,
 		}},
@@ -107,18 +107,18 @@ var backupFaults = []Mutant{
 	},
 	{
 		Name: "restore-below-backup", Breaks: "a restored keyspace repeats revisions that the backup has",
-		Killer: "internal/admin/restore TestRestoredRevisionRisesAboveTheBackup",
+		Killer: "internal/recovery/keyspacerestore TestRestoredRevisionRisesAboveTheBackup",
 		Edits: []Edit{{
-			"internal/admin/restore/restore.go",
+			"internal/recovery/keyspacerestore/restore.go",
 			`q.Source.bump != nil {`,
 			`q.Source.bump != nil && !FAULT {`,
 		}},
 	},
 	{
 		Name: "denied-trust-returns", Breaks: "a restore lets clients in again although that was denied",
-		Killer: "internal/admin/restore TestWhichSavedTermsReturn",
+		Killer: "internal/recovery/keyspacerestore TestWhichSavedTermsReturn",
 		Edits: []Edit{{
-			"internal/admin/restore/terms.go",
+			"internal/recovery/keyspacerestore/terms.go",
 			`if it.widens && a.denied != nil {`,
 			`if it.widens && a.denied != nil && !FAULT {`,
 		}},

@@ -29,7 +29,7 @@ var keyspaceFaults = []Mutant{
 		Name: "keyspace-recovered-without-bump", Breaks: "lets a keyspace that is recovered in place go on at the revision of its survivor",
 		Killer: "integration/hostsim TestDataDisaster",
 		Edits: []Edit{{
-			"internal/cluster/recovery/datagroup.go",
+			"internal/recovery/datagroup.go",
 			"return mvccwire.Recover(",
 			"if FAULT {\nreturn mvccwire.SetQuota(1 << 30)\n}\nreturn mvccwire.Recover(",
 		}},

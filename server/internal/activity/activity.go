@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"flotilla/client/protocol"
-	"flotilla/internal/tenant/diagnose"
+	"flotilla/internal/status/diagnose"
 	"flotilla/internal/util/syncutil"
 )
 

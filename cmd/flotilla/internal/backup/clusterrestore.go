@@ -15,7 +15,7 @@ import (
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/serve"
 	"flotilla/cmd/flotilla/internal/shell"
-	"flotilla/internal/admin/clusterrestore"
+	"flotilla/internal/recovery/clusterrestore"
 	"flotilla/internal/sys/fileutil"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"

@@ -11,7 +11,7 @@ import (
 	"flotilla/cmd/flotilla/internal/escape"
 	"flotilla/cmd/flotilla/internal/serve"
 	"flotilla/cmd/flotilla/internal/shell"
-	"flotilla/internal/admin/clusterrestore"
+	"flotilla/internal/recovery/clusterrestore"
 
 	"github.com/urfave/cli/v2"
 )

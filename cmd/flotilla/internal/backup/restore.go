@@ -20,7 +20,7 @@ import (
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/admin/restore"
+	"flotilla/internal/recovery/keyspacerestore"
 	"flotilla/internal/util/textutil"
 	"flotilla/mvcc/state"
 	"flotilla/raft/wire"
@@ -95,7 +95,7 @@ type restorer struct {
 	name, as      string
 	options       client.RestoreOptions
 	yes, dataOnly bool
-	source        restore.Source
+	source        keyspacerestore.Source
 	// saved describes what is restored, as far as that is known.
 	saved restoreResult
 	// head is that of the saved state. It is nil for a snapshot of etcd, which only the cluster reads.
@@ -221,7 +221,7 @@ func (x *restorer) fromBackup(r *backup.Reader, m backup.Moment, own bool) error
 	}
 	x.saved, x.options.State = restoreResult{SavedRevision: state.Revision, Time: state.Time.UTC()}, true
 	x.saved.Notes = append(x.saved.Notes, state.Avoided...)
-	x.source = restore.FromBackup(r, x.name, state, own)
+	x.source = keyspacerestore.FromBackup(r, x.name, state, own)
 	from, to := io.Pipe()
 	defer from.Close()
 	go func() {
@@ -274,7 +274,7 @@ func (x *restorer) fromFile(path string) error {
 	if !found {
 		return exit.New(exit.Precondition, fmt.Errorf("%s has no keyspace %s", path, x.name), "see what it has: flotilla snapshot inspect "+path)
 	}
-	x.source = restore.FromArchive(saved, id)
+	x.source = keyspacerestore.FromArchive(saved, id)
 	for {
 		g, err := saved.Next() // the catalog promises the group, so the end does not come first
 		if err != nil {
@@ -299,7 +299,7 @@ func (x *restorer) send(in io.Reader, size int64, what string) (err error) {
 	}
 	x.sh.PrintNotes(x.laterWrites)
 	sent := &shell.ProgressWriter{Progress: x.sh.Progress(), Verb: "sent", Total: size, Next: "the cluster checks and replicates it"}
-	r, err := restore.Keyspace(x.BaseCtx, x.Client, restore.Request{
+	r, err := keyspacerestore.Keyspace(x.BaseCtx, x.Client, keyspacerestore.Request{
 		Name: x.as, Options: x.options, Source: x.source, DataOnly: x.dataOnly, Timeout: x.Timeout, ConfirmAccess: x.confirmAccess,
 		Confirm: func(replaces bool) error {
 			if replaces {
@@ -309,7 +309,7 @@ func (x *restorer) send(in io.Reader, size int64, what string) (err error) {
 		},
 		Data: func() io.Reader { return io.TeeReader(shell.Interruptible(x.BaseCtx, in), sent) },
 	})
-	if e, ok := errors.AsType[*restore.RevokeError](err); ok {
+	if e, ok := errors.AsType[*keyspacerestore.RevokeError](err); ok {
 		err = exit.New(exit.Classify(e.Err).Code, e, "nothing was restored; --data-only restores it without revocations, trust and settings")
 	}
 	if sent.Progress.End(); err != nil {

@@ -11,7 +11,7 @@ import (
 	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/tenant/carry"
+	"flotilla/internal/recovery/carry"
 	"flotilla/mvcc/state"
 	"flotilla/server/backup"
 )

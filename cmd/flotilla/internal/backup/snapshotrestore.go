@@ -15,8 +15,8 @@ import (
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/epoch"
-	"flotilla/internal/cluster/saved"
-	"flotilla/internal/tenant/revisions"
+	"flotilla/internal/recovery/revisions"
+	"flotilla/internal/recovery/saved"
 	"flotilla/raft/wire"
 )
 

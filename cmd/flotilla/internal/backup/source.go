@@ -12,7 +12,7 @@ import (
 	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
-	"flotilla/internal/admin/restore"
+	"flotilla/internal/recovery/keyspacerestore"
 	"flotilla/internal/sys/fileutil"
 	"flotilla/server/backup"
 	"flotilla/server/backup/bucket"
@@ -98,7 +98,7 @@ func ownSource(ctx context.Context, c connect.Connection, source backup.Source) 
 	if b.IsZero() {
 		return source, exit.New(exit.Precondition, errNoBackup, "start one with 'flotilla backup configure', or name a backup with --from")
 	}
-	source = restore.Locate(source, b)
+	source = keyspacerestore.Locate(source, b)
 	if source.Cluster == "" && source.Life == "" {
 		source.Life, err = currentLife(ctx, c)
 	}

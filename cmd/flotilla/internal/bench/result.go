@@ -14,7 +14,7 @@ import (
 	"flotilla/cmd/flotilla/internal/escape"
 	"flotilla/cmd/flotilla/internal/progress"
 	"flotilla/cmd/flotilla/internal/shell"
-	"flotilla/internal/admin/workload"
+	"flotilla/internal/workload"
 )
 
 // loadResult is the JSON of "bench keyspaces" and "bench etcd". docs/reference/bench.md describes it.

@@ -12,7 +12,7 @@ import (
 	"flotilla/cmd/flotilla/internal/collect"
 	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/cmd/flotilla/internal/shell"
-	"flotilla/internal/admin/bundle"
+	"flotilla/internal/status/bundle"
 	"flotilla/internal/sys/fileutil"
 
 	"github.com/urfave/cli/v2"

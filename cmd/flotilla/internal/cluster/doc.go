@@ -10,6 +10,6 @@
 //	wait.go          polls the status for --wait, and prints a node or a group
 //	group.go         group; grouprecover.go recovers the groups of kv
 //	debug.go         debug bundle
-//	kubernetes.go    the jobs of the Helm chart, whose work is in flotilla/internal/admin/helm
+//	kubernetes.go    the jobs of the Helm chart, whose work is in flotilla/internal/helm
 //	kubernetesdisaster.go  its jobs that recover and restore, and the advice that leads to them
 package cluster

@@ -12,7 +12,7 @@ import (
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
-	"flotilla/internal/admin/helm"
+	"flotilla/internal/helm"
 	"flotilla/quictransport/pki"
 
 	"github.com/urfave/cli/v2"

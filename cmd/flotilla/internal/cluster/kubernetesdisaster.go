@@ -17,9 +17,9 @@ import (
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
-	"flotilla/internal/admin/disaster"
-	"flotilla/internal/admin/findings"
-	"flotilla/internal/admin/helm"
+	"flotilla/internal/helm"
+	"flotilla/internal/recovery/disaster"
+	"flotilla/internal/status/findings"
 
 	"github.com/urfave/cli/v2"
 )

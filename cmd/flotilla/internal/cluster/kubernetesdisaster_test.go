@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"flotilla/client/protocol"
-	"flotilla/internal/admin/findings"
+	"flotilla/internal/status/findings"
 )
 
 func TestInAPodALostQuorumLeadsToTheChartsStep(t *testing.T) {

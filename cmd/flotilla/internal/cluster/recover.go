@@ -12,8 +12,8 @@ import (
 	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
-	"flotilla/internal/admin/disaster"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/recovery/disaster"
 	"flotilla/raft/wire"
 
 	"github.com/urfave/cli/v2"

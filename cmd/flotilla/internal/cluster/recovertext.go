@@ -9,8 +9,8 @@ import (
 
 	"flotilla/cmd/flotilla/internal/escape"
 	"flotilla/cmd/flotilla/internal/shell"
-	"flotilla/internal/admin/disaster"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/recovery/disaster"
 	"flotilla/raft/wire"
 )
 

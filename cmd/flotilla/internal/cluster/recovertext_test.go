@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"flotilla/internal/admin/disaster"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/recovery/disaster"
 	"flotilla/raft/wire"
 )
 

@@ -11,8 +11,8 @@ import (
 	"flotilla/cmd/flotilla/internal/escape"
 	"flotilla/cmd/flotilla/internal/progress"
 	"flotilla/cmd/flotilla/internal/shell"
-	"flotilla/internal/admin/causes"
-	"flotilla/internal/tenant/serving"
+	"flotilla/internal/status/causes"
+	"flotilla/internal/status/serving"
 )
 
 // The short form of a status fits a terminal of 80 by 24, with the prompt after it. Widths are counted in bytes, which is never too few.

@@ -8,9 +8,9 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/client/protocol"
-	"flotilla/internal/admin/causes"
-	"flotilla/internal/admin/findings"
-	"flotilla/internal/admin/findings/emit"
+	"flotilla/internal/status/causes"
+	"flotilla/internal/status/findings"
+	"flotilla/internal/status/findings/emit"
 	"flotilla/raft/wire"
 	"flotilla/server/survey"
 )

@@ -13,7 +13,7 @@ import (
 	"sync"
 	"time"
 
-	"flotilla/internal/admin/bundle"
+	"flotilla/internal/status/bundle"
 )
 
 // maxFile bounds a file once it is unpacked. It is several times the status of the largest cluster.

@@ -19,8 +19,8 @@ import (
 	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/client/protocol"
-	"flotilla/internal/admin/bundle"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/status/bundle"
 	"flotilla/raft/wire"
 )
 

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"flotilla/client"
-	"flotilla/internal/admin/bundle"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/status/bundle"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/server/etcd/etcdtest"

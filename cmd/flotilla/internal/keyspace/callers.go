@@ -8,7 +8,7 @@ import (
 	"flotilla/cmd/flotilla/internal/escape"
 	"flotilla/cmd/flotilla/internal/progress"
 	"flotilla/cmd/flotilla/internal/shell"
-	"flotilla/internal/tenant/diagnose"
+	"flotilla/internal/status/diagnose"
 )
 
 // manyConnects marks a client that keeps reconnecting, whose port is therefore only a recent one.

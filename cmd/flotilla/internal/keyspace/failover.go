@@ -12,8 +12,8 @@ import (
 	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
-	"flotilla/internal/admin/failover"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/link/failover"
 	"flotilla/internal/link/source"
 
 	"github.com/urfave/cli/v2"

@@ -10,8 +10,8 @@ import (
 
 	"flotilla/client"
 	"flotilla/cmd/flotilla/internal/shell"
-	"flotilla/internal/admin/failover"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/link/failover"
 	"flotilla/server/survey"
 )
 

@@ -8,8 +8,8 @@ import (
 
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
-	"flotilla/internal/admin/failover"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/link/failover"
 )
 
 func TestFailoverOfManyKeyspacesFitsAScreenAndNamesTheExceptions(t *testing.T) {

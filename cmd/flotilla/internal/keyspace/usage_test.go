@@ -8,7 +8,7 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/tenant/diagnose"
+	"flotilla/internal/status/diagnose"
 )
 
 func TestKeyspaceShowExplainsItself(t *testing.T) {

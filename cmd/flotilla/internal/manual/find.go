@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"flotilla/internal/admin/findings"
+	"flotilla/internal/status/findings"
 )
 
 // Answer is what Find has for a query.

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"flotilla/internal/admin/findings"
+	"flotilla/internal/status/findings"
 )
 
 func TestFind(t *testing.T) {

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"unicode"
 
-	"flotilla/internal/admin/findings"
+	"flotilla/internal/status/findings"
 )
 
 // What a word of the query counts, by where a section has it. The best place counts, and the text adds to it.

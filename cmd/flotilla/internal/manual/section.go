@@ -11,7 +11,7 @@ import (
 	"strings"
 
 	"flotilla/docs"
-	"flotilla/internal/admin/findings"
+	"flotilla/internal/status/findings"
 )
 
 // root is what the path of each page begins with.

@@ -10,7 +10,7 @@ import (
 	"flotilla"
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
-	"flotilla/internal/admin/helm"
+	"flotilla/internal/helm"
 	"flotilla/internal/node"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"

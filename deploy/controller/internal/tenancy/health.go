@@ -13,7 +13,7 @@ import (
 
 	"flotilla/client"
 	"flotilla/client/protocol"
-	"flotilla/internal/tenant/serving"
+	"flotilla/internal/status/serving"
 	"flotilla/internal/util/syncutil"
 )
 

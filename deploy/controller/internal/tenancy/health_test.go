@@ -23,7 +23,7 @@ import (
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/link"
 	"flotilla/internal/link/linkwire"
-	"flotilla/internal/tenant/serving"
+	"flotilla/internal/status/serving"
 	"flotilla/server/etcd/etcdtest"
 )
 

@@ -24,8 +24,8 @@ import (
 	"flotilla/deploy/controller/internal/v1alpha1"
 	"flotilla/internal/admin/declared"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/admin/restore"
 	"flotilla/internal/format/property"
+	"flotilla/internal/recovery/keyspacerestore"
 	"flotilla/server/backup"
 	"flotilla/server/etcd/etcdtest"
 	"flotilla/snapshotstream/archive"
@@ -128,7 +128,7 @@ func (w *testEnv) restoreKeyspace(saved []byte, name string) {
 }
 
 // restoreConfirming gives this answer when the restore asks whether to let the clients in.
-func (w *testEnv) restoreConfirming(saved []byte, name string, answer error) restore.Result {
+func (w *testEnv) restoreConfirming(saved []byte, name string, answer error) keyspacerestore.Result {
 	r, err := archive.NewReader(bytes.NewReader(saved))
 	w.check(err)
 	id, _ := r.Catalog().Keyspace(name)
@@ -137,8 +137,8 @@ func (w *testEnv) restoreConfirming(saved []byte, name string, answer error) res
 		g, err = r.Next()
 		w.check(err)
 	}
-	done, err := restore.Keyspace(w.Context(), observedRestore{w.admin(), w}, restore.Request{
-		Name: name, Options: client.RestoreOptions{State: true, Replace: true}, Source: restore.FromArchive(r, id), Timeout: time.Minute,
+	done, err := keyspacerestore.Keyspace(w.Context(), observedRestore{w.admin(), w}, keyspacerestore.Request{
+		Name: name, Options: client.RestoreOptions{State: true, Replace: true}, Source: keyspacerestore.FromArchive(r, id), Timeout: time.Minute,
 		Confirm: func(bool) error { return nil }, ConfirmAccess: func(backup.Terms) error { return answer }, Data: func() io.Reader { return g },
 	})
 	w.check(err)

@@ -1,0 +1,356 @@
+package helm
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/client"
+	"flotilla/client/protocol"
+	"flotilla/internal/status/findings"
+	"flotilla/raft/wire"
+)
+
+// This file has the two steps that the chart's value "disaster" orders: Recover and Restore. Their job runs after Prepare.
+//
+// A value outlives the upgrade that it was set for, and may outlive the roster. So a step is confirmed by a time, which counts once
+// and only for confirmationLife. Without a confirmation, a step only shows its plan.
+
+const (
+	// confirmationLife leaves time for a review and a sync of GitOps.
+	confirmationLife = time.Hour
+	// clockSlack is how far the operator's clock may be ahead of the job's.
+	clockSlack = 5 * time.Minute
+	// evidenceTimeout is how long pods that were just deleted have to come back and say what they hold.
+	evidenceTimeout = time.Minute
+	// confirmAdvice says how a step is confirmed.
+	confirmAdvice = "add --confirm=$(date -u +%FT%TZ) to the value 'disaster'"
+)
+
+// The names of the steps.
+const (
+	stepRecover = "recover"
+	stepRestore = "restore"
+)
+
+// disasterRecord is what the roster keeps of the last step.
+type disasterRecord struct {
+	// Confirmed is the confirmation of the last step that was carried out.
+	Confirmed time.Time `json:"confirmed,omitzero"`
+	// Unfinished is that step's name until Finish has seen the cluster serve.
+	Unfinished string `json:"unfinished,omitzero"`
+	// Gone are the nodes that a recovery has begun to shut out. Once they are removed, their pods no longer answer under these ids.
+	Gone []wire.NodeID `json:"gone,omitzero"`
+	// Backup is the one that Finish is to start again.
+	Backup catalog.Backup `json:"backup,omitzero"`
+}
+
+// Recovery is the work of "flotilla cluster recover" that Recover asks for.
+type Recovery struct {
+	Client client.Config
+	// Gone is empty if the pods that lost their volumes were taken in again, because group 0 has kept its quorum.
+	Gone   []wire.NodeID
+	DryRun bool
+}
+
+// Recover brings back the groups that have lost their quorum with the volumes of some pods, and has those pods join as new nodes.
+// It calls run at most once, and only if every pod either serves or says that it has no data. With a zero confirmed, that is a dry run.
+func (r *Release) Recover(ctx context.Context, confirmed time.Time, run func(context.Context, Recovery) error) error {
+	list, err := r.existingRoster(ctx)
+	if err != nil {
+		return err
+	}
+	if due, err := r.isDue(ctx, list, confirmed); !due {
+		return err
+	}
+	q := Recovery{DryRun: confirmed.IsZero()}
+	if err := r.awaitEvidence(ctx, func() (err error) { q.Gone, err = r.findGone(ctx, list); return err }); err != nil {
+		return err
+	}
+	if q.Client, err = r.clientConfig(ctx, list.Replicas); err != nil {
+		return err
+	}
+	if q.DryRun {
+		return refusePlan(run(ctx, q))
+	}
+	list.Disaster.Gone = q.Gone
+	if err := r.writeRoster(ctx, list); err != nil {
+		return err
+	}
+	failed := run(ctx, q)
+	// If only some groups have not come back, the others need their replicas all the same.
+	before := slices.Clone(list.IDs)
+	if err := r.retireRemoved(ctx, list, failed == nil); err != nil {
+		return cmp.Or(failed, err)
+	}
+	if failed == nil {
+		list.Disaster = disasterRecord{Confirmed: confirmed, Unfinished: stepRecover, Backup: list.Disaster.Backup}
+	}
+	return cmp.Or(failed, r.renumber(ctx, list, before))
+}
+
+// findGone returns the nodes to recover without. It fails while some pod neither serves nor says that it has no data.
+func (r *Release) findGone(ctx context.Context, list *roster) (gone []wire.NodeID, _ error) {
+	empty, err := r.askEmpty(ctx, list.Replicas)
+	if err != nil {
+		return nil, err
+	}
+	if !slices.Contains(empty, wire.NoNode) {
+		return nil, &RefusalError{"no pod has data, so there is nothing to recover from", "restore the backup: set the value 'disaster' to 'restore --from=PLACE'"}
+	}
+	st, err := r.survey(ctx, list.Replicas)
+	if err != nil {
+		return nil, &RefusalError{"no node answers: " + err.Error(), "get a pod running that has its volume; 'kubectl describe pod' and its log say what is wrong"}
+	}
+	for _, n := range st.Nodes {
+		votes := func(g client.GroupStatus) bool { return slices.Contains(g.Voters, n.ID) }
+		switch ordinal := slices.Index(list.IDs[:list.Replicas], n.ID); {
+		case n.State == "removed":
+			if slices.Contains(list.Disaster.Gone, n.ID) || slices.ContainsFunc(st.Groups, votes) {
+				gone = append(gone, n.ID)
+			}
+		case n.Reached || ordinal < 0: // the recovery itself refuses a silent member that is no pod
+		case empty[ordinal] == n.ID:
+			gone = append(gone, n.ID)
+		default:
+			return nil, r.refuseUnproven(ordinal, fmt.Sprintf("node %d does not answer, and", n.ID))
+		}
+	}
+	return gone, nil
+}
+
+func (r *Release) refuseUnproven(ordinal int, prefix string) error {
+	return &RefusalError{
+		fmt.Sprintf("%s pod %s does not say that its volume is empty, so it may have data: nothing was changed", prefix, r.pod(ordinal)),
+		fmt.Sprintf("if it can come back, wait for it, which loses nothing; if its volume is lost for good, run "+
+			"'kubectl -n %s delete --ignore-not-found job/%s-disaster pod/%s pvc/%s', and repeat the step",
+			r.API.Namespace, r.Name, r.pod(ordinal), r.claim(ordinal)),
+	}
+}
+
+// retireRemoved gives new ids to the pods whose nodes are removed. After a recovery it waits for all of those; otherwise it asks once.
+func (r *Release) retireRemoved(ctx context.Context, list *roster, recovered bool) error {
+	ask := func() error {
+		nodes, st, err := r.connect(ctx, list.Replicas)
+		if err != nil {
+			return err
+		}
+		defer nodes.Close()
+		list.updateFromStatus(st, r.address)
+		if i := slices.IndexFunc(list.Disaster.Gone, func(id wire.NodeID) bool { return slices.Contains(list.IDs, id) }); i >= 0 {
+			return fmt.Errorf("node %d is not removed yet", list.Disaster.Gone[i])
+		}
+		return nil
+	}
+	if recovered {
+		return r.await(ctx, ask)
+	}
+	return ask()
+}
+
+// Restoration is the work of "flotilla cluster restore" that Restore asks for.
+type Restoration struct {
+	Node         wire.NodeID
+	Address, Dir string
+	DryRun       bool
+}
+
+// Restore makes a new cluster in the first pod's volume, which is mounted at volume. The pod gets a new id, and so a new directory.
+// The other pods join it as they would any cluster, and no pod is ever told to restore.
+//
+// It calls run at most once, and only if no pod has data. With a zero confirmed, that is a dry run. run returns the backup that Finish
+// is to start, or a zero one.
+func (r *Release) Restore(ctx context.Context, confirmed time.Time, volume string, run func(context.Context, Restoration) (catalog.Backup, error)) error {
+	list, err := r.existingRoster(ctx)
+	if err != nil {
+		return err
+	}
+	if due, err := r.isDue(ctx, list, confirmed); !due {
+		return err
+	}
+	before := slices.Clone(list.IDs)
+	if list.Disaster.Unfinished == stepRestore && !confirmed.IsZero() && r.isRestored(ctx, list, volume) {
+		r.Log.Warn("the first pod has the data of an earlier attempt, which goes on with its own flags; to restore from scratch, delete all claims and pods")
+		list.Disaster.Confirmed = confirmed
+		return r.renumber(ctx, list, before)
+	}
+	firstIsUnused := r.isMissing(ctx, podKind, r.pod(0)) && !HoldsData(volume, list.IDs[0])
+	allEmpty := func() error { return r.checkAllEmpty(ctx, list, firstIsUnused) }
+	if err := r.awaitEvidence(ctx, allEmpty); err != nil {
+		return err
+	}
+	q := Restoration{Node: list.IDs[0] + idStep, Address: r.address(0), DryRun: confirmed.IsZero()}
+	for hasCatalog(volume, q.Node) { // an attempt has ended before it wrote the roster
+		q.Node += idStep
+	}
+	q.Dir = filepath.Join(volume, nodeDir(q.Node))
+	backup, err := run(ctx, q)
+	if err != nil || q.DryRun {
+		return refusePlan(err)
+	}
+	if err := r.awaitEvidence(ctx, allEmpty); err != nil { // a restore takes long enough for a volume to come back
+		return err
+	}
+	list.Founding, list.IDs[0] = false, q.Node
+	list.Disaster = disasterRecord{Confirmed: confirmed, Unfinished: stepRestore, Backup: backup}
+	return r.renumber(ctx, list, before)
+}
+
+// isRestored reports whether the first pod's volume still has what an unfinished restore has written.
+func (r *Release) isRestored(ctx context.Context, list *roster, volume string) bool {
+	empty, err := r.askEmpty(ctx, 1)
+	return err == nil && empty[0] != list.IDs[0] && hasCatalog(volume, list.IDs[0])
+}
+
+// checkAllEmpty fails unless every pod says that it has no data, or has never started.
+func (r *Release) checkAllEmpty(ctx context.Context, list *roster, firstIsUnused bool) error {
+	empty, err := r.askEmpty(ctx, list.Replicas)
+	for ordinal, id := range empty {
+		unused := ordinal == 0 && firstIsUnused && r.isMissing(ctx, podKind, r.pod(0))
+		if id == wire.NoNode && !unused && !r.neverStarted(ctx, ordinal) {
+			return r.refuseUnproven(ordinal, "a restore is for the loss of all volumes, and 'recover' for the loss of some, but")
+		}
+	}
+	return err
+}
+
+// refusePlan ends a dry run. It fails the job, so that Helm shows its log and changes nothing.
+func refusePlan(err error) error {
+	return cmp.Or[error](err, &RefusalError{"this is only the plan: nothing was changed", "to carry it out, " + confirmAdvice})
+}
+
+// isDue reports whether a step is to be planned or carried out. If not, the error is the job's result.
+func (r *Release) isDue(ctx context.Context, list *roster, confirmed time.Time) (bool, error) {
+	last, age := list.Disaster, time.Since(confirmed)
+	switch {
+	case confirmed.IsZero():
+		return true, nil
+	case age < -clockSlack:
+		return false, &RefusalError{
+			fmt.Sprintf("the confirmation is in the future: this machine's clock says %s", time.Now().UTC().Format(time.RFC3339)), "give the current time",
+		}
+	case last.Unfinished != "" && confirmed.Equal(last.Confirmed):
+		return false, r.renumber(ctx, list, list.IDs)
+	case confirmed.After(last.Confirmed) && age < confirmationLife:
+		return true, nil
+	}
+	if nodes, _, err := r.connect(ctx, list.Replicas); err == nil {
+		_ = nodes.Close() // it has answered
+	} else if empty, _ := r.askEmpty(ctx, list.Replicas); slices.ContainsFunc(empty, isNode) || r.neverStarted(ctx, list.Replicas-1) {
+		return false, &RefusalError{
+			"the cluster does not answer, and the confirmation in the value 'disaster' was used already or is more than an hour old: nothing was changed",
+			"remove the value; or if volumes are lost, set it again without --confirm, and read the plan",
+		}
+	}
+	r.Log.Warn("the value 'disaster' is left from an earlier time, and is ignored: remove it")
+	return false, nil
+}
+
+// renumber makes the ids in list those of the pods. It restarts the pods that had other ids before, or still wait under another.
+// They would get their new files only after a minute or more, and a node that waits does not read them again.
+func (r *Release) renumber(ctx context.Context, list *roster, before []wire.NodeID) error {
+	if err := r.writeRoster(ctx, list); err != nil {
+		return err
+	}
+	certIssuer, err := r.openIssuer(ctx, false)
+	if err != nil {
+		return err
+	}
+	for ordinal := range list.Replicas {
+		if err := r.ensureCertificates(ctx, certIssuer, r.node(list, ordinal)); err != nil {
+			return err
+		}
+	}
+	empty, err := r.askEmpty(ctx, list.Replicas)
+	for ordinal, waiting := range empty {
+		if id := list.IDs[ordinal]; ordinal < len(before) && before[ordinal] != id || isNode(waiting) && waiting != id {
+			r.Log.Info("restarting a pod under its new id", "pod", r.pod(ordinal), "node", id)
+			err = errors.Join(err, r.API.Delete(ctx, podKind, r.pod(ordinal)))
+		}
+	}
+	return err
+}
+
+// awaitEvidence repeats check for evidenceTimeout, and returns its last error.
+func (r *Release) awaitEvidence(ctx context.Context, check func() error) (last error) {
+	waiting, cancel := context.WithTimeout(ctx, cmp.Or(r.evidenceTimeout, evidenceTimeout))
+	defer cancel()
+	_ = r.await(waiting, func() error { last = check(); return last })
+	return last
+}
+
+// survey asks the first pods for the status of all nodes. Unlike connect, it needs no leader.
+func (r *Release) survey(ctx context.Context, pods int) (client.Status, error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, answerTimeout, protocol.NoAnswer(answerTimeout))
+	defer cancel()
+	nodes, err := r.dial(ctx, pods)
+	if err != nil {
+		return client.Status{}, err
+	}
+	defer nodes.Close()
+	st, err := nodes.Survey(ctx)
+	if err == nil && st.Verdict == "" {
+		err = fmt.Errorf("node %d has not collected the others' status in time", st.Node)
+	}
+	return st, err
+}
+
+// finishDisaster waits until every pod is a member and every group serves after a step, and then starts the backup again.
+func (r *Release) finishDisaster(ctx context.Context, list *roster) error {
+	if list.Disaster.Unfinished == "" {
+		return nil
+	}
+	if err := r.await(ctx, func() error { return r.checkServing(ctx, list) }); err != nil {
+		return fmt.Errorf("the cluster does not serve after '%s': %w", list.Disaster.Unfinished, err)
+	}
+	if b := list.Disaster.Backup; !b.IsZero() {
+		if err := r.awaitEvidence(ctx, func() error { return r.resumeBackup(ctx, list.Replicas, b) }); err != nil {
+			return &RefusalError{
+				fmt.Sprintf("the cluster serves, but its backup to %s does not start: %v", b.To, err),
+				"fix that, or run 'flotilla backup configure' in a pod; then run helm upgrade again",
+			}
+		}
+	}
+	list.Disaster = disasterRecord{Confirmed: list.Disaster.Confirmed}
+	return r.writeRoster(ctx, list)
+}
+
+func (r *Release) checkServing(ctx context.Context, list *roster) error {
+	st, err := r.survey(ctx, list.Replicas)
+	if err != nil {
+		return err
+	}
+	for ordinal, id := range list.IDs[:list.Replicas] {
+		if !slices.ContainsFunc(st.Nodes, func(n client.NodeStatus) bool { return n.ID == id && n.Reached }) {
+			return fmt.Errorf("pod %s has not joined as node %d", r.pod(ordinal), id)
+		}
+	}
+	for _, f := range st.Findings {
+		if f.Level == protocol.LevelOutage || f.Code == findings.GroupElecting.Code || f.Code == findings.GroupUnknown.Code {
+			return errors.New(f.Text)
+		}
+	}
+	return nil
+}
+
+// resumeBackup leaves a backup alone that an earlier attempt or the operator has configured.
+func (r *Release) resumeBackup(ctx context.Context, pods int, b catalog.Backup) error {
+	nodes, _, err := r.connect(ctx, pods)
+	if err != nil {
+		return err
+	}
+	defer nodes.Close()
+	if present, err := nodes.BackupSettings(ctx); err != nil || !present.IsZero() {
+		return err
+	}
+	b.Series, b.Life = 0, "" // they are the lost cluster's, whose objects must stay as they are
+	if err = nodes.ConfigureBackup(ctx, b); err == nil {
+		r.Log.Info("started the backup again", "to", b.To)
+	}
+	return err
+}

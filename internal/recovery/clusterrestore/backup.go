@@ -1,0 +1,140 @@
+package clusterrestore
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"flotilla/internal/recovery/keyspacerestore"
+	"flotilla/internal/recovery/revisions"
+	"flotilla/server/backup"
+	"flotilla/server/backup/bucket"
+)
+
+// addNamedBackup adds the backup that the catalog of the other sources names.
+func (s *sources) addNamedBackup(ctx context.Context, q *Request) error {
+	b := s.newest().Catalog.Backup()
+	if b.IsZero() {
+		return nil
+	} else if q.WithoutBackup {
+		s.notes = append(s.notes, fmt.Sprintf("the backup at %s was not read, and may have later writes", b.To))
+		return nil
+	}
+	q.Backup = keyspacerestore.Locate(q.Backup, b)
+	err := s.addBackup(ctx, q, b.To)
+	if err == nil || errors.Is(err, ErrLives) || errors.Is(err, ErrMismatch) || ctx.Err() != nil {
+		return err
+	}
+	return fmt.Errorf("%w: %s: %w", ErrBackup, b.To, err)
+}
+
+func (s *sources) addBackup(ctx context.Context, q *Request, place string) (err error) {
+	source := q.Backup
+	if source.URL = place; !bucket.IsS3(place) {
+		if source.URL, err = filepath.Abs(place); err != nil {
+			return err
+		}
+	}
+	lives, err := backup.Lives(ctx, source.Location)
+	if err != nil {
+		return err
+	}
+	own := s.ownLife()
+	if own != "" && source.Life == "" && source.Cluster == "" {
+		if later := laterLives(lives, own); len(later) > 0 {
+			return fmt.Errorf("%w: the other sources belong to life %s, after which %s has %s", ErrLives, own, source.URL, describeLives(later))
+		}
+		source.Life = own
+	}
+	r, err := backup.Open(ctx, source)
+	if err != nil {
+		return err
+	}
+	if own != "" && own != r.Life() { // the logs of two lives cannot be compared
+		r.Close()
+		return fmt.Errorf("%w: the backup is read from life %s, but the other sources belong to life %s", ErrMismatch, r.Life(), own)
+	}
+	c, err := r.Saved(ctx, q.At)
+	if err != nil {
+		r.Close()
+	}
+	if err := s.add(c, err); err != nil {
+		return err
+	}
+	s.backup, s.life, s.history = source.URL, r.Life(), map[string][]revisions.Seen{}
+	if err := s.addHistory(ctx, r); err != nil {
+		return err
+	}
+	s.noteOtherLives(lives)
+	return s.addLaterHistory(ctx, source, laterLives(lives, s.life))
+}
+
+// ownLife returns the life that the sources so far were backed up in, or "" if their catalog names no backup.
+func (s *sources) ownLife() string {
+	if len(s.all) == 0 {
+		return ""
+	}
+	c := s.newest()
+	if b := c.Catalog.Backup(); !b.IsZero() {
+		return cmp.Or(b.Life, c.ID.String())
+	}
+	return ""
+}
+
+// laterLives returns those that may continue the life own: they began after it, under the same name. lives is sorted by age.
+func laterLives(lives []backup.Life, own string) []backup.Life {
+	i := slices.IndexFunc(lives, func(l backup.Life) bool { return l.ID == own })
+	if i < 0 {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(lives[i+1:]), func(l backup.Life) bool { return l.Name != lives[i].Name && l.Cluster != lives[i].Cluster })
+}
+
+func describeLives(lives []backup.Life) string {
+	var all []string
+	for _, l := range lives {
+		all = append(all, fmt.Sprintf("%s (%s to %s)", l.ID, l.Began.Format(time.RFC3339), l.Last.Format(time.RFC3339)))
+	}
+	return strings.Join(all, ", ")
+}
+
+// noteOtherLives names the choice among the lives of the cluster, if there was one.
+func (s *sources) noteOtherLives(lives []backup.Life) {
+	i := slices.IndexFunc(lives, func(l backup.Life) bool { return l.ID == s.life })
+	if i < 0 {
+		return
+	}
+	others := slices.DeleteFunc(slices.Clone(lives), func(l backup.Life) bool { return l.ID == s.life || l.Name != lives[i].Name })
+	if len(others) > 0 {
+		s.notes = append(s.notes, fmt.Sprintf("the data comes from life %s of the backup, not from %s", describeLives(lives[i:i+1]), describeLives(others)))
+	}
+}
+
+func (s *sources) addHistory(ctx context.Context, r *backup.Reader) error {
+	spans, err := r.List(ctx, "")
+	for _, span := range spans {
+		s.history[span.Name] = append(s.history[span.Name], revisions.Seen{Revision: span.ToRevision, At: span.To})
+	}
+	return err
+}
+
+// addLaterHistory adds the revisions of later lives, because clients may have seen those too.
+func (s *sources) addLaterHistory(ctx context.Context, source backup.Source, later []backup.Life) error {
+	for _, l := range later {
+		source.Life, source.Cluster = l.ID, ""
+		r, err := backup.Open(ctx, source)
+		if err == nil {
+			err = s.addHistory(ctx, r)
+			r.Close()
+		}
+		if err != nil {
+			return fmt.Errorf("list the revisions of life %s: %w", l.ID, err)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,98 @@
+package clusterrestore
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"time"
+
+	"flotilla/epoch"
+	"flotilla/internal/recovery/saved"
+	"flotilla/raft/wire"
+	"flotilla/snapshotstream"
+	"flotilla/snapshotstream/archive"
+)
+
+// archiveFile is an archive as a source. It is read once to check it and find its groups, and once more for the states that are used.
+type archiveFile struct {
+	file   *os.File
+	second *archive.Reader
+}
+
+func openFile(ctx context.Context, path string) (*saved.Cluster, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	a := &archiveFile{file: f}
+	summary, err := archive.Inspect(a.fromStart(ctx))
+	if err != nil {
+		_ = f.Close() // it was only read
+		return nil, fmt.Errorf("%s: %w", path, err)
+	}
+	m := summary.Manifest
+	c := &saved.Cluster{
+		ID: m.ClusterID, Name: m.Cluster, Catalog: summary.Catalog, Epoch: max(m.Epoch, summary.Catalog.Epoch),
+		Groups: map[wire.GroupID]*saved.Group{}, Archive: true, Close: func() { _ = f.Close() },
+	}
+	for _, h := range summary.Groups {
+		g := &saved.Group{
+			Position: saved.Position{Index: h.Index, Term: h.Term, Committed: h.Index}, From: path,
+			Lacks: "writes after " + m.Saved.Format(time.RFC3339) + ", and what its own source lacked then",
+		}
+		if h.Term == 1 { // an archive that was assembled has this for a term that it does not know
+			g.Term = 0
+		}
+		g.Open = func(ctx context.Context) (saved.State, error) { return a.open(ctx, h) }
+		c.Groups[h.Group], c.Epoch = g, max(c.Epoch, epoch.Epoch(h.Epoch))
+	}
+	if c.Partial = strings.HasSuffix(m.Program, saved.PartialSuffix); c.Partial {
+		c.Notes = append(c.Notes, path+" was saved with --partial, and lacks the groups that had no leader")
+		for g := range c.Catalog.Live() {
+			if g.Until == 0 {
+				c.Groups[g.ID].NewName = g.Name // in case an older catalog is used
+			}
+		}
+	}
+	return c, nil
+}
+
+// open skips to the group of want.
+func (a *archiveFile) open(ctx context.Context, want snapshotstream.Header) (_ saved.State, err error) {
+	if a.second == nil {
+		a.second, err = archive.NewReader(a.fromStart(ctx))
+	}
+	var g *archive.Group
+	for err == nil && (g == nil || g.Group < want.Group) {
+		g, err = a.second.Next()
+	}
+	if err != nil {
+		return saved.State{}, fmt.Errorf("read %s again: %w", a.file.Name(), err)
+	} else if g.Group != want.Group || g.Index != want.Index {
+		return saved.State{}, fmt.Errorf("%s has changed while it was read", a.file.Name())
+	}
+	return saved.State{
+		Position: saved.Position{Index: g.Index, Term: g.Term, Committed: g.Index},
+		Write:    func(w io.Writer) error { _, err := io.Copy(w, g); return err },
+	}, nil
+}
+
+func (a *archiveFile) fromStart(ctx context.Context) io.Reader {
+	return untilDone{ctx, io.NewSectionReader(a.file, 0, 1<<62)}
+}
+
+// untilDone is a reader that fails once ctx has ended.
+type untilDone struct {
+	ctx  context.Context
+	from io.Reader
+}
+
+// Read implements io.Reader.
+func (u untilDone) Read(p []byte) (int, error) {
+	if err := context.Cause(u.ctx); err != nil {
+		return 0, err
+	}
+	return u.from.Read(p)
+}

@@ -1,0 +1,231 @@
+package clusterrestore
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"flotilla/catalog"
+	"flotilla/internal/format/level"
+	"flotilla/internal/format/property"
+	"flotilla/internal/recovery/carry"
+	"flotilla/internal/recovery/saved"
+	"flotilla/raft/wire"
+)
+
+// plan has the catalog of the new cluster, and what the sources have of each group in it.
+type plan struct {
+	*sources
+	// base is the source of the catalog. view also has the keyspaces that are newer than that.
+	base *saved.Cluster
+	view *catalog.View
+	// choices has the data groups, by rising ids.
+	choices []*choice
+}
+
+// choice is what the sources have of one group.
+type choice struct {
+	group  catalog.Group
+	offers []*saved.Group
+	// remark is added to what the group lacks. replaces says that the keyspace has lost its properties, which is a loss.
+	remark   string
+	replaces bool
+}
+
+func newPlan(ctx context.Context, s *sources) (*plan, error) {
+	p := &plan{sources: s, base: s.newest()}
+	view := *p.base.Catalog
+	p.view, view.Groups = &view, slices.Clone(view.Groups)
+	adopted := p.adoptNewKeyspaces()
+	for g := range p.view.Live() {
+		if g.ID == wire.MetadataGroup {
+			continue
+		}
+		c := cmp.Or(adopted[g.ID], &choice{})
+		c.group = *g
+		for _, source := range s.all {
+			if offer := source.Groups[g.ID]; offer != nil {
+				c.offers = append(c.offers, offer)
+			}
+		}
+		c.findTerms(ctx)
+		p.choices = append(p.choices, c)
+	}
+	return p, cmp.Or(p.dropLeftOut(), context.Cause(ctx))
+}
+
+// adoptNewKeyspaces adds the keyspaces that were shipped, but that no saved catalog has under their name. They get no trust or settings: an
+// earlier keyspace of that name may have been another tenant's.
+func (p *plan) adoptNewKeyspaces() map[wire.GroupID]*choice {
+	adopted, holders := map[wire.GroupID]*choice{}, map[string]wire.GroupID{}
+	for _, k := range p.view.Keyspaces() {
+		holders[k.Name] = k.Group
+	}
+	for _, source := range p.all {
+		for _, id := range slices.Sorted(maps.Keys(source.Groups)) {
+			name := source.Groups[id].NewName
+			if g, _ := p.view.FindGroup(id); name == "" || g.Deleted || g.FormerName != "" || holders[name] >= id {
+				continue
+			} else if source.Groups[id].Open == nil && holders[name] != 0 {
+				source.Faults = append(source.Faults, fmt.Sprintf("keyspace %s is as it was before its last restore: %s", name, source.Groups[id].Fault))
+				continue
+			}
+			c := &choice{remark: "its trust and settings, because it is newer than the saved catalog", replaces: holders[name] != 0}
+			if c.replaces {
+				p.put(catalog.Group{ID: holders[name], Deleted: true})
+			}
+			// The restore places each group anew, but a catalog without voters is not valid.
+			meta, _ := p.view.FindGroup(wire.MetadataGroup)
+			p.put(catalog.Group{ID: id, Kind: catalog.KeyspaceKind, Name: name, Voters: meta.Voters}.Founded())
+			adopted[id], holders[name], p.view.UsesKeyspaces = c, id, true
+		}
+	}
+	p.view.Imports = nil // they end with the cluster, and one may have the id of an adopted keyspace
+	return adopted
+}
+
+func (p *plan) put(g catalog.Group) {
+	i, found := slices.BinarySearchFunc(p.view.Groups, g.ID, func(g catalog.Group, id wire.GroupID) int { return cmp.Compare(g.ID, id) })
+	if found {
+		p.view.Groups[i] = g
+	} else {
+		p.view.Groups = slices.Insert(p.view.Groups, i, g)
+	}
+}
+
+// dropLeftOut deletes the groups that do not come back from the catalog. It then encodes and decodes that, which checks it.
+func (p *plan) dropLeftOut() (err error) {
+	var missing []catalog.Missing
+	for _, c := range p.choices {
+		if c.leftOut() {
+			p.put(catalog.Group{ID: c.group.ID, Deleted: true})
+		}
+		switch _, listed := c.describe(); {
+		case c.group.Name == "" || !listed:
+		case c.leftOut():
+			missing = append(missing, catalog.Missing{Keyspace: c.group.Name, Name: property.Keys, Value: "no source had a usable state"})
+		case c.remark != "":
+			missing = append(missing, catalog.Missing{Keyspace: c.group.Name, Name: property.Terms})
+		}
+	}
+	p.recordMissing(missing)
+	var state bytes.Buffer
+	if _, err = p.view.WriteState(&state); err == nil {
+		p.view, err = catalog.ReadState(p.position().Index, &state)
+	}
+	if err != nil {
+		return fmt.Errorf("make the catalog: %w", err)
+	}
+	return nil
+}
+
+// recordMissing has status report what does not come back. That needs upgrade level 5, also for the backup, which package restore records.
+// No node of an earlier version runs in the new cluster, so raising the level takes none away.
+func (p *plan) recordMissing(missing []catalog.Missing) {
+	if !p.view.Upgraded || len(missing)+len(carry.ClusterMissing(property.WholeCluster, p.view)) == 0 {
+		return
+	}
+	meta, _ := p.view.FindGroup(wire.MetadataGroup)
+	if was := p.view.Level(); was < level.Version05 {
+		p.view.Finalized, meta.Access = level.Version05, meta.Access.Packed()
+		p.notes = append(p.notes, fmt.Sprintf("the upgrade level rises from %d to %d, so that status can report what is missing: all nodes need this version",
+			was, level.Version05))
+	}
+	meta.Missing = catalog.WithMissing(meta.Missing, missing...)
+	p.put(meta)
+}
+
+// position returns where the catalog ends. A log has no index 0 or term 0, and only terms after EpochTerm raise the epoch.
+func (p *plan) position() saved.Position {
+	at := p.base.Groups[wire.MetadataGroup]
+	return saved.Position{Index: max(at.Index, 1), Term: max(at.Term, p.base.Catalog.EpochTerm, 1)}
+}
+
+// findTerms asks for the terms that are needed to compare the offers.
+func (c *choice) findTerms(ctx context.Context) {
+	for _, g := range c.offers {
+		differs := func(o *saved.Group) bool { return o.Open != nil && o.Index != g.Index }
+		if g.FindTerm != nil && slices.ContainsFunc(c.offers, differs) {
+			g.Term = g.FindTerm(ctx)
+		}
+	}
+}
+
+// best returns the newest intact state, else the newest damaged one, else nil.
+func (c *choice) best() (best *saved.Group) {
+	for _, g := range c.offers {
+		switch {
+		case g.Open == nil:
+		case best == nil, best.Damaged && !g.Damaged, best.Damaged == g.Damaged && g.Newer(best.Position):
+			best = g
+		}
+	}
+	return best
+}
+
+// leftOut reports whether the new cluster lacks the group. One of kv stays, empty, because keys are routed to it.
+func (c *choice) leftOut() bool { return c.best() == nil && c.group.Kind != "" }
+
+// describe says what the group comes back from. A group is not listed if it is left out and nothing says that it is missed: a restore
+// had set it aside, or it did not exist yet at the moment that is restored.
+func (c *choice) describe() (_ Group, listed bool) {
+	g, best := Group{ID: c.group.ID, Keyspace: c.group.Name}, c.best()
+	if best == nil {
+		for _, offer := range c.offers {
+			g.Lacks = join(g.Lacks, offer.Fault)
+		}
+		g.Lost = g.Lacks != "" || c.group.Kind == ""
+		g.Lacks = "everything: " + cmp.Or(g.Lacks, "it was never saved")
+		return g, g.Lost && c.group.Until == 0
+	}
+	g.From, g.Lacks, g.Lost = best.From, cmp.Or(best.Fault, best.Lacks), best.Fault != "" || c.replaces
+	var committed wire.Index
+	for _, offer := range c.offers {
+		if committed = max(committed, offer.Committed); offer != best && offer.Open != nil && offer.Index > max(best.Index, offer.Committed) {
+			g.Lacks = join(g.Lacks, fmt.Sprintf("the end of the log in %s, which is not known to be committed", offer.From))
+		}
+	}
+	if committed > best.Index {
+		g.Lacks, g.Lost = join(fmt.Sprintf("the committed entries %d to %d of its log", best.Index+1, committed), g.Lacks), true
+	}
+	g.Lacks = join(g.Lacks, c.remark)
+	return g, true
+}
+
+func join(a, b string) string {
+	if a == "" || b == "" {
+		return a + b
+	}
+	return a + "; " + b
+}
+
+func (p *plan) result() Result {
+	r := Result{Cluster: p.base.Name, Backup: p.backup, Life: p.life, BackupSettings: p.view.Backup(), Notes: slices.Clone(p.notes)}
+	for _, n := range p.view.Topology.Nodes {
+		if n.State != catalog.NodeRemoved {
+			r.Nodes = append(r.Nodes, n)
+		}
+	}
+	for _, m := range carry.ClusterMissing(property.WholeCluster, p.view) {
+		if m.Name == property.Backup {
+			r.BackupFlags = "--to " + m.Value
+		}
+	}
+	meta := p.base.Groups[wire.MetadataGroup]
+	r.Groups = []Group{{From: meta.From, Lacks: meta.Lacks}}
+	if meta.Committed > meta.Index {
+		r.Groups[0].Lacks, r.Groups[0].Lost = fmt.Sprintf("the committed entries %d to %d of its log", meta.Index+1, meta.Committed), true
+	}
+	for _, c := range p.choices {
+		if g, listed := c.describe(); listed {
+			r.Groups = append(r.Groups, g)
+		}
+	}
+	for _, source := range p.all {
+		r.Losses, r.Notes = append(r.Losses, source.Faults...), append(r.Notes, source.Notes...)
+	}
+	return r
+}

@@ -1,0 +1,151 @@
+package clusterrestore
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"flotilla/catalog"
+	"flotilla/internal/recovery/revisions"
+	"flotilla/internal/recovery/saved"
+	"flotilla/raft/wire"
+	"flotilla/salvage"
+	"flotilla/server/backup/bucket"
+)
+
+// sources are the open sources of one restore.
+type sources struct {
+	// all has the directories, then the archives, then the backup. Of two states that are equally new, the earlier one is used.
+	all []*saved.Cluster
+	// backup and life say which backup is among them, and history has its revisions by the keyspaces' names.
+	backup, life string
+	history      map[string][]revisions.Seen
+	notes        []string
+}
+
+func (s *sources) close() {
+	for _, c := range s.all {
+		c.Close()
+	}
+}
+
+// places are the sources by their kind.
+type places struct{ dirs, files, backups []string }
+
+func sortPlaces(from []string) (p places, _ error) {
+	for _, place := range from {
+		if bucket.IsS3(place) {
+			p.backups = append(p.backups, place)
+			continue
+		}
+		has := func(name string) bool { _, err := os.Lstat(filepath.Join(place, name)); return err == nil }
+		switch info, err := os.Stat(place); {
+		case err != nil:
+			return p, usagef("cannot restore from %q: %v", place, err)
+		case info.Mode().IsRegular():
+			p.files = append(p.files, place)
+		case !info.IsDir():
+			return p, usagef("%s is neither a file nor a directory: an archive is read twice, so save it to a file first", place)
+		case has("catalog.db"):
+			p.dirs = append(p.dirs, place)
+		case has("log") || has("snap"):
+			return p, usagef("%s looks like a data directory, but cannot be used without its catalog.db: leave it out", place)
+		default:
+			p.backups = append(p.backups, place)
+		}
+	}
+	if len(p.backups) > 1 {
+		return p, usagef("neither %s nor %s is a data directory or an archive, and only one source can be a backup", p.backups[0], p.backups[1])
+	}
+	return p, nil
+}
+
+// openSources returns sources that must be closed, also after an error.
+func openSources(ctx context.Context, q *Request) (*sources, error) {
+	s := &sources{}
+	p, err := sortPlaces(q.From)
+	switch {
+	case err != nil:
+		return s, err
+	case !q.At.IsZero() && len(p.dirs)+len(p.files) > 0:
+		return s, usagef("only a continuous backup can restore an earlier point in time, so give it as the only source")
+	case q.WithoutBackup && len(p.backups) > 0:
+		return s, usagef("%s is neither a data directory nor an archive, and no backup is to be read", p.backups[0])
+	}
+	if len(p.dirs) > 0 {
+		if err := s.add(openDirectories(ctx, p.dirs)); err != nil {
+			return s, err
+		}
+	}
+	for _, path := range p.files {
+		if err := s.add(openFile(ctx, path)); err != nil {
+			return s, err
+		}
+	}
+	if len(p.backups) > 0 {
+		return s, s.addBackup(ctx, q, p.backups[0])
+	}
+	return s, s.addNamedBackup(ctx, q)
+}
+
+func openDirectories(ctx context.Context, dirs []string) (*saved.Cluster, error) {
+	machines := &Machines{}
+	c, err := salvage.Open(ctx, salvage.Config{Dirs: dirs, NewMachine: machines.Next, Kept: KeyspaceFiles})
+	if err != nil {
+		return nil, err
+	}
+	closeFiles := c.Close
+	c.Begin, c.Close = func(scratch string) { machines.Parent = scratch }, func() { machines.Discard(); closeFiles() }
+	for _, g := range c.Groups {
+		if open := g.Open; open != nil {
+			g.Open = func(ctx context.Context) (saved.State, error) {
+				state, err := open(ctx)
+				state.Close = func() error { machines.Discard(); return nil }
+				return state, err
+			}
+		}
+	}
+	return c, nil
+}
+
+// add takes a source that was just opened, and checks that it is of the same cluster as the others.
+func (s *sources) add(c *saved.Cluster, err error) error {
+	if err != nil {
+		return err
+	}
+	s.all = append(s.all, c)
+	first := s.all[0]
+	a, b := first.Groups[wire.MetadataGroup].From, c.Groups[wire.MetadataGroup].From
+	switch {
+	case c == first:
+	case c.ID != first.ID:
+		return fmt.Errorf("%w: %s is of cluster %s, and %s of cluster %s", ErrMismatch, a, first.ID, b, c.ID)
+	case !shareDisk(first.Catalog, c.Catalog):
+		return fmt.Errorf("%w: %s and %s have no node's disk in common, so the cluster may have been bootstrapped again between them", ErrMismatch, a, b)
+	}
+	return nil
+}
+
+// shareDisk reports whether two catalogs know the same data directory. A cluster that is founded again has the id of the lost one, and
+// its groups have the same numbers, so only this shows that they are of one history.
+func shareDisk(a, b *catalog.View) bool {
+	return slices.ContainsFunc(a.Topology.Nodes, func(n catalog.Node) bool {
+		other, _ := b.Topology.Find(n.ID)
+		return n.Generation != 0 && n.Generation == other.Generation
+	})
+}
+
+// newest returns the source with the newest catalog. That of an archive has the groups as deleted that were left out of it. So it is not
+// used if another is as new, or if the archive is known to be partial.
+func (s *sources) newest() *saved.Cluster {
+	best := s.all[0]
+	for _, c := range s.all[1:] {
+		a, b := c.Groups[wire.MetadataGroup].Position, best.Groups[wire.MetadataGroup].Position
+		if best.Partial && !c.Partial || best.Partial == c.Partial && (a.Newer(b) || best.Archive && !b.Newer(a)) {
+			best = c
+		}
+	}
+	return best
+}

@@ -1,0 +1,136 @@
+package clusterrestore
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+
+	"flotilla/catalog"
+	"flotilla/epoch"
+	"flotilla/internal/recovery/saved"
+	"flotilla/internal/replica/guard"
+	"flotilla/internal/util/byteio"
+	"flotilla/kv"
+	"flotilla/snapshotstream/archive"
+)
+
+// stream is the saved.Stream of a plan. Damage that it meets changes the plan.
+type stream struct {
+	*plan
+	ctx     context.Context
+	request *Request
+	sum     [32]byte
+	bytes   uint64
+}
+
+func newStream(ctx context.Context, p *plan, q *Request) *stream {
+	s := &stream{plan: p, ctx: ctx, request: q}
+	_, _ = rand.Read(s.sum[:]) // it never fails
+	return s
+}
+
+// Manifest implements saved.Stream.
+func (s *stream) Manifest() archive.Manifest {
+	return archive.Manifest{ClusterID: s.base.ID, Cluster: s.base.Name, Epoch: s.Epoch()}
+}
+
+// Epoch implements saved.Stream.
+func (s *stream) Epoch() (highest epoch.Epoch) {
+	for _, source := range s.all {
+		highest = max(highest, source.Epoch)
+	}
+	return highest
+}
+
+// Catalog implements saved.Stream.
+func (s *stream) Catalog() (*catalog.View, saved.Position) { return s.view, s.position() }
+
+// Sum implements saved.Stream. It is random, so the nodes of two restores never take each other for members.
+func (s *stream) Sum() [32]byte { return s.sum }
+
+// Bytes implements saved.Stream.
+func (s *stream) Bytes() uint64 { return s.bytes }
+
+// Each implements saved.Stream. After a loss that was not accepted it goes on reading, so that one run finds all of them.
+func (s *stream) Each(scratch string, write func(saved.Snapshot) error) error {
+	defer s.close()
+	for _, source := range s.all {
+		if source.Begin != nil {
+			source.Begin(scratch)
+		}
+	}
+	for done, c := range s.choices {
+		if err := context.Cause(s.ctx); err != nil {
+			return err
+		}
+		if s.request.Progress != nil {
+			s.request.Progress(done, len(s.choices))
+		}
+		state, err := s.open(c)
+		if err != nil {
+			return fmt.Errorf("group %d: %w", c.group.ID, err)
+		} else if c.leftOut() {
+			continue
+		}
+		if err := errors.Join(s.pass(c, state, write), closeState(state)); err != nil {
+			return err
+		}
+	}
+	if r := s.result(); r.HasLoss() && !s.request.AcceptLoss {
+		return ErrLoss
+	}
+	return s.dropLeftOut()
+}
+
+// open returns the best state of a group. If a source turns out to have less than it has listed, the choice is made again.
+func (s *stream) open(c *choice) (saved.State, error) {
+	for best := c.best(); best != nil; best = c.best() {
+		state, err := best.Open(s.ctx)
+		if errors.Is(err, saved.ErrUnusable) {
+			best.Open, best.Fault = nil, fmt.Sprintf("it is in %s, but %v", best.From, err)
+			continue
+		} else if err != nil {
+			return state, err
+		}
+		if s.notes = append(s.notes, state.Notes...); state.Fault != "" {
+			best.Position, best.Fault = state.Position, state.Fault
+		}
+		if c.best() == best {
+			return state, nil
+		}
+		if err := closeState(state); err != nil {
+			return state, err
+		}
+	}
+	return saved.State{Write: writeEmptyKV}, nil
+}
+
+func closeState(state saved.State) error {
+	if state.Close == nil {
+		return nil
+	}
+	return state.Close()
+}
+
+func writeEmptyKV(w io.Writer) error {
+	empty, err := kv.New().Freeze()
+	if err == nil {
+		_, err = empty.WriteTo(w)
+	}
+	return err
+}
+
+// pass gives write the snapshot of a state.
+func (s *stream) pass(c *choice, state saved.State, write func(saved.Snapshot) error) error {
+	return byteio.Pipe(func(w io.Writer) error {
+		counted := &byteio.CountingWriter{To: w}
+		defer func() { s.bytes += uint64(counted.N) }()
+		return guard.Catch(func() error { return state.Write(counted) })
+	}, func(body io.Reader) error {
+		return write(saved.Snapshot{
+			Group: c.group.ID, Index: max(state.Index, 1), Term: max(state.Term, 1), Body: untilDone{s.ctx, body}, History: s.history[c.group.Name],
+		})
+	})
+}

@@ -1,0 +1,166 @@
+package recovery
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/format/level"
+	"flotilla/internal/link/linkwire"
+	"flotilla/internal/recovery/revisions"
+	"flotilla/internal/testutil/crashpoint"
+	"flotilla/mvcc/mvccwire"
+	"flotilla/raft/multiraft"
+	"flotilla/raft/wire"
+)
+
+// keyspaceLevel is the upgrade level of the command that begins a keyspace's new term.
+const keyspaceLevel = level.Version05
+
+// ReplicaReport describes a node's replica of a data group, if it has one.
+type ReplicaReport struct {
+	HasReplica bool
+	// Report describes that replica in place of the one of group 0. Of the node it has only Level, Removed and Connected.
+	Report Report
+	// Top is the highest upgrade level that the node knows. It and the later fields are zero from version 0.4.
+	Top     level.Level `record:",optional"`
+	Applied wire.Index  `record:",optional"`
+	// Closed says that the group has committed its end, as the first step of a deletion.
+	Closed bool `record:",optional"`
+	// Revision and Link are what a keyspace has applied. Only a plan asks for them, and they are zero if the replica is slow to answer.
+	Revision int64          `record:",optional"`
+	Link     linkwire.State `record:",optional"`
+	// LastCommand is an index after which the log has no command.
+	LastCommand wire.Index `record:",optional"`
+}
+
+// ReportGroup describes the node's replica of a data group as it is now.
+func (s *Survivor) ReportGroup(id wire.GroupID) ReplicaReport {
+	return s.reportGroups([]wire.GroupID{id})[0]
+}
+
+func (s *Survivor) reportGroups(ids []wire.GroupID) []ReplicaReport {
+	v := s.View()
+	node := Report{Node: v.Identity.NodeID, Level: v.Level(), Removed: removedNodes(v), Connected: union(s.Connected())}
+	reports := make([]ReplicaReport, len(ids))
+	for i, id := range ids {
+		r := ReplicaReport{Report: node, Top: cmp.Or(s.Top, level.Top)}
+		status, runs := s.Engine.GroupStatus(id)
+		_, stored := s.Log.State(id)
+		if r.HasReplica = runs || stored; r.HasReplica {
+			s.describeReplica(&r.Report, id, &status)
+			r.Applied, r.Closed = status.Applied, errors.Is(status.Err, multiraft.ErrGroupClosed)
+			r.LastCommand = r.Report.Last
+			if applied, known := s.Engine.LastCommand(id); known && applied > 0 && status.Applied == r.Report.Last {
+				r.LastCommand = applied
+			}
+		}
+		if stored && !runs {
+			r.Report.Fault = cmp.Or(r.Report.Fault, "it is not running")
+		}
+		reports[i] = r
+	}
+	return reports
+}
+
+// GroupOrder instructs a survivor to become the leader of a data group, and to begin its term with the command First.
+type GroupOrder struct {
+	Group     wire.GroupID
+	Survivors []wire.NodeID
+	First     []byte
+}
+
+// LeadGroup begins to carry out o, unless that is under way or done.
+func (s *Survivor) LeadGroup(o GroupOrder) error {
+	if status, _ := s.Engine.GroupStatus(o.Group); isMajority(o.Survivors, &status.Members) && status.Leader != wire.NoNode {
+		return nil
+	}
+	defer crashpoint.Here(crashpoint.RescueOrdered)
+	return s.Engine.Rescue(o.Group, o.Survivors, o.First)
+}
+
+// FirstOfKeyspace returns the command that begins the new term of a keyspace. shipped is the highest revision that its backup knows.
+// The keyspace itself takes its own revision into account, since only it knows that of the end of its log.
+func FirstOfKeyspace(shipped int64, now time.Time) []byte {
+	if revisions.Long(shipped) { // Fresh would look like a restore by version 0.3 to the backup, and the keyspace's margin is enough
+		shipped = 0
+	}
+	return mvccwire.Recover(revisions.Fresh(shipped, now), now.UnixMilli())
+}
+
+// NextGroup returns the next step for a data group, given the answers of the nodes that are not removed. It is Done, or Source is to
+// get an order with Survivors, or no replica is left and there is no Source. With an error there must be no step, and the rest of
+// the plan only describes the replicas.
+//
+// As for Next, the answers need not be current. Safety rests on every survivor refusing the removed nodes.
+func NextGroup(g *catalog.Group, nodes []wire.NodeID, answers map[wire.NodeID]ReplicaReport) (ops.GroupRecovery, error) {
+	plan := ops.GroupRecovery{Group: g.ID, Keyspace: g.Name}
+	var replicas []Report
+	var unanswered, removed []wire.NodeID
+	var members wire.Membership // the newest that a replica acts on; after a crash, that can be older than the catalog's
+	for _, n := range nodes {
+		a, answered := answers[n]
+		if removed = union(removed, a.Report.Removed); !answered {
+			unanswered = append(unanswered, n)
+		} else if a.HasReplica && !slices.Contains(g.Lost, n) {
+			replicas, plan.Survivors = append(replicas, a.Report), append(plan.Survivors, n)
+			plan.Done = plan.Done || a.Closed // its node finishes the deletion
+			if a.Report.Members.Index > members.Index || len(members.Voters) == 0 {
+				members = a.Report.Members
+			}
+		}
+	}
+	if len(unanswered) > 0 {
+		return ops.GroupRecovery{Group: g.ID, Keyspace: g.Name}, silent(unanswered)
+	}
+	hasQuorum := func(m *wire.Membership) bool { return isMajority(without(m.Members(), union(removed, g.Lost)), m) }
+	if len(members.Voters) == 0 {
+		members = g.Members
+	}
+	plan.Done = plan.Done || hasQuorum(&members) && (members.Index >= g.Members.Index || hasQuorum(&g.Members))
+	if plan.Done || len(replicas) == 0 {
+		return plan, nil
+	}
+	source := mostUpToDate(replicas)
+	isWorking := !slices.ContainsFunc(replicas, func(r Report) bool { return r.Fault != "" })
+	if isWorking && source.Last == 0 && !source.Members.Contains(source.Node) { // new replicas that have received nothing
+		plan.Survivors = nil
+		return plan, nil
+	}
+	plan.Source, plan.KeptUpTo = source.Node, source.Last
+	return plan, checkGroup(g, replicas, &source, removed)
+}
+
+// checkGroup returns why the replicas must not elect source, or nil.
+func checkGroup(g *catalog.Group, replicas []Report, source *Report, removed []wire.NodeID) error {
+	advice := "stop that node for good, keep its directory, and name it in `flotilla cluster recover --gone`"
+	if g.Name != "" {
+		advice = "use `flotilla keyspace restore " + g.Name + "`, without a backup from the file of `flotilla keyspace export --stale`"
+	}
+	for _, r := range replicas {
+		if r.Fault != "" {
+			return refusal("the replica at node %d does not work (%.200s): fix that, or %s", r.Node, r.Fault, advice)
+		}
+		// The election is safe only if no survivor will ever accept messages of the removed nodes again.
+		if notRefused := union(without(removed, r.Removed), common(removed, r.Connected)); len(notRefused) > 0 {
+			return refusal("node %d does not refuse nodes %s yet: stop them, and repeat the command", r.Node, ops.NodeList(notRefused))
+		}
+		if g.Name != "" && r.Level < keyspaceLevel {
+			return refusal("a keyspace is recovered in place only once every node runs flotilla %s: upgrade them and repeat the command, or %s",
+				keyspaceLevel.Release(), advice)
+		}
+	}
+	// The catalog takes only memberships with a higher index than the one it has, so it would never follow a log that ends before that.
+	if source.Last < g.Members.Index || !source.Members.Contains(source.Node) {
+		return refusal("the most up-to-date replica, at node %d, has not followed the group's last change of members: %s", source.Node, advice)
+	}
+	return nil
+}
+
+func silent(nodes []wire.NodeID) error {
+	return refusal("nodes %s do not answer, and may have a replica: start them with flotilla 0.4 or later, "+
+		"or if they are gone for good, name them in `flotilla cluster recover --gone`", ops.NodeList(nodes))
+}

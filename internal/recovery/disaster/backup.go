@@ -1,0 +1,296 @@
+package disaster
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"flotilla/client"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/recovery/keyspacerestore"
+	"flotilla/internal/testutil/crashpoint"
+	"flotilla/internal/util/byteio"
+	"flotilla/raft/wire"
+	"flotilla/server/backup"
+)
+
+// BackupOptions say how the command reads the cluster's backup.
+type BackupOptions struct {
+	// Source has the private keys. Where it lacks the location, that is taken from the cluster's settings. Its life is ignored.
+	Source backup.Source
+	// Timeout and WithoutBackup are those of the Request.
+	Timeout       time.Duration
+	WithoutBackup bool
+}
+
+// Bucket is the Backup of a cluster, as the machine of the command reaches it. It serves one recovery, and must be closed.
+type Bucket struct {
+	cluster *client.Client
+	options BackupOptions
+	// readers has one for each life that was opened.
+	readers map[string]*backup.Reader
+	// deleted has the keyspaces that only the backup knows, and that were deleted before the loss.
+	deleted map[string]bool
+	// unsettled says that Restrict has found something that a recovery has lost.
+	unsettled bool
+}
+
+// NewBackup returns the backup of a cluster. It is read only if a node says that it has more than the survivors.
+func NewBackup(c *client.Client, o BackupOptions) *Bucket {
+	o.Timeout = cmp.Or(o.Timeout, time.Minute)
+	return &Bucket{cluster: c, options: o, readers: map[string]*backup.Reader{}, deleted: map[string]bool{}}
+}
+
+// Close frees the connections to the bucket.
+func (b *Bucket) Close() {
+	for _, r := range b.readers {
+		r.Close()
+	}
+}
+
+// call bounds one request to the cluster.
+func (b *Bucket) call(ctx context.Context, request func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, b.options.Timeout)
+	defer cancel()
+	return request(ctx)
+}
+
+func (b *Bucket) open(ctx context.Context, life string) (r *backup.Reader, _ error) {
+	source := b.options.Source
+	if source.URL == "" {
+		if err := b.call(ctx, func(ctx context.Context) error {
+			settings, err := b.cluster.BackupSettings(ctx)
+			source = keyspacerestore.Locate(source, settings)
+			return err
+		}); err != nil {
+			return nil, err
+		}
+	}
+	source.Cluster, source.Life = "", life
+	return backup.Open(ctx, source)
+}
+
+func (b *Bucket) reader(ctx context.Context, life string) (r *backup.Reader, err error) {
+	if r = b.readers[life]; r == nil {
+		if r, err = b.open(ctx, life); err == nil {
+			b.readers[life] = r
+		}
+	}
+	return r, err
+}
+
+// remedy says what the operator can do about an error in reading the backup.
+func remedy(err error) string {
+	const orGoOn = ", or go on with --without-backup, which leaves the backup as it is"
+	switch {
+	case errors.Is(err, backup.ErrKey):
+		return "repeat the command with --identity FILE" + orGoOn
+	case errors.Is(err, backup.ErrScratch):
+		return "set TMPDIR to a directory with more space" + orGoOn
+	case errors.As(err, new(*client.Error)):
+		return "repeat the command"
+	case backup.IsUnsound(err):
+		return "repair the backup, take what is intact with `flotilla keyspace restore --revision`" + orGoOn
+	}
+	return "fix that and repeat the command, perhaps with --from or --credentials" + orGoOn
+}
+
+// leaveUndecided gives a group its Problem. The cause is cut so that the remedy stays.
+func leaveUndecided(g *ops.GroupRecovery, err error) {
+	g.Problem = fmt.Sprintf("%s, but this has failed: %.400v; %s", g.Backup.Describe(), err, remedy(err))
+}
+
+// keyspacesByLife returns the keyspaces among groups that are still to be restored.
+func keyspacesByLife(groups []*ops.GroupRecovery) map[string][]*ops.GroupRecovery {
+	byLife := map[string][]*ops.GroupRecovery{}
+	for _, g := range groups {
+		if g.Keyspace != "" && g.Problem == "" && !g.Done {
+			byLife[g.Backup.Life] = append(byLife[g.Backup.Life], g)
+		}
+	}
+	return byLife
+}
+
+func copiesOf(groups []*ops.GroupRecovery) (copies []ops.BackupCopy) {
+	for _, g := range groups {
+		copies = append(copies, g.Backup)
+	}
+	return copies
+}
+
+// Check implements Backup.
+func (b *Bucket) Check(ctx context.Context, groups []*ops.GroupRecovery) (notes []string, _ error) {
+	for _, g := range groups {
+		if g.Backup.Doubt != "" {
+			g.Problem = g.Backup.Describe() + "; move that object away, or go on with --without-backup, which leaves the backup as it is"
+		}
+	}
+	for life, some := range keyspacesByLife(groups) {
+		var problems []error
+		r, err := b.reader(ctx, life)
+		if err == nil {
+			problems, err = r.CheckCopies(ctx, copiesOf(some))
+		}
+		if err == nil {
+			b.markDeleted(ctx, r, some)
+		}
+		for i, g := range some {
+			switch {
+			case err != nil:
+				leaveUndecided(g, err)
+			case problems[i] != nil && !g.Done:
+				leaveUndecided(g, problems[i])
+			}
+		}
+	}
+	notes, err := b.planRestrictions(ctx)
+	if err != nil && ctx.Err() == nil {
+		notes = append(notes, err.Error())
+	}
+	return notes, ctx.Err()
+}
+
+// markDeleted leaves out the keyspaces that the lost nodes have created and deleted again. Only the saved catalog shows that.
+func (b *Bucket) markDeleted(ctx context.Context, r *backup.Reader, groups []*ops.GroupRecovery) {
+	var ids []wire.GroupID
+	for _, g := range groups {
+		if g.Backup.Only {
+			ids = append(ids, g.Backup.Group)
+		}
+	}
+	if len(ids) == 0 {
+		return
+	}
+	deleted, _ := r.Deleted(ctx, ids) // in doubt a keyspace comes back
+	for _, g := range groups {
+		if g.Backup.Only && slices.Contains(deleted, g.Backup.Group) {
+			g.Done, b.deleted[g.Keyspace] = true, true
+		}
+	}
+}
+
+// Restore implements Backup.
+func (b *Bucket) Restore(ctx context.Context, groups []*ops.GroupRecovery) (notes []string) {
+	for life, some := range keyspacesByLife(groups) {
+		r, err := b.reader(ctx, life)
+		if err != nil {
+			for _, g := range some {
+				leaveUndecided(g, err)
+			}
+			continue
+		}
+		saved := &savedTerms{turn: make(chan struct{}, 1), open: func() (*backup.Reader, error) { return b.open(ctx, life) }}
+		said := make([][]string, len(some))
+		problems := r.RestoreCopies(ctx, copiesOf(some), func(i int, s *backup.State, bump int64) (err error) {
+			said[i], err = b.restoreKeyspace(ctx, some[i], s, savedKeyspace{saved, bump})
+			return err
+		})
+		saved.close()
+		for i, g := range some {
+			if g.Done = problems[i] == nil; !g.Done {
+				leaveUndecided(g, problems[i])
+			}
+			for _, note := range said[i] {
+				notes = append(notes, g.Name()+": "+note)
+			}
+		}
+	}
+	for _, g := range groups {
+		if g.Keyspace == "" && g.Problem == "" && !g.Done {
+			b.restoreGroup(ctx, g)
+		}
+	}
+	return notes
+}
+
+// restoreGroup has a node restore a group of kv. If the command cannot read the backup, the node still can unless it is encrypted.
+func (b *Bucket) restoreGroup(ctx context.Context, g *ops.GroupRecovery) {
+	q := ops.SavedGroup{Group: g.Group}
+	r, unread := b.reader(ctx, g.Backup.Life)
+	if unread == nil {
+		q.FileKey, unread = r.GroupKey(ctx, g.Group)
+	}
+	restored, err := ops.RestoreGroup.Call(ctx, b.cluster, q)
+	if g.Done, g.Successor = err == nil, restored.Successor; err != nil && unread != nil {
+		leaveUndecided(g, unread)
+	} else if err != nil {
+		g.Problem = fmt.Sprintf("%s, but this has failed: %.400v; --without-backup goes on without it, and leaves it in the backup", g.Backup.Describe(), err)
+	}
+}
+
+// restoreKeyspace gives the keyspace's name to a new group with the state s, and removes the old group, of which s has all that was committed.
+func (b *Bucket) restoreKeyspace(ctx context.Context, g *ops.GroupRecovery, s *backup.State, saved keyspacerestore.Backup) ([]string, error) {
+	if g.Keyspace != g.Backup.Name { // a restore has replaced it already, perhaps that of a command which was interrupted
+		note := fmt.Sprintf("it had been replaced, and is removed; life %s of the backup has it as %s, up to revision %d", g.Backup.Life, g.Backup.Name, s.Revision)
+		if err := b.call(ctx, func(ctx context.Context) error { return b.cluster.ForceDeleteKeyspace(ctx, g.Keyspace) }); err != nil {
+			return nil, err
+		}
+		return []string{note}, nil
+	}
+	var result keyspacerestore.Result
+	write := func(w io.Writer) error {
+		_, err := s.WriteTo(w)
+		return err
+	}
+	err := byteio.Pipe(write, func(data io.Reader) (err error) {
+		result, err = keyspacerestore.Keyspace(ctx, unsurveyed{b.cluster}, keyspacerestore.Request{
+			Name: g.Keyspace, Options: client.RestoreOptions{State: true, Replace: true, Recover: true}, Timeout: b.options.Timeout,
+			Source: keyspacerestore.FromBackup(saved, g.Keyspace, s, false),
+			// The operator has confirmed the plan, and the saved trust is later than all that the cluster knows.
+			Confirm: func(bool) error { return nil }, ConfirmAccess: func(backup.Terms) error { return nil },
+			Data: func() io.Reader { return data },
+		})
+		return err
+	})
+	crashpoint.Here(crashpoint.RecoverRestored)
+	g.Successor = result.Imported.Group
+	return slices.Concat(s.Avoided, result.Imported.Notes, result.Notes), err
+}
+
+// unsurveyed saves each restore a survey of all keyspaces. That would only find the survivor's revision, and the backup has a later one.
+type unsurveyed struct{ *client.Client }
+
+func (unsurveyed) Survey(context.Context) (client.Status, error) { return client.Status{}, nil }
+
+// savedTerms reads the terms of keyspaces one at a time. It has a reader of its own, because the other one is restoring.
+type savedTerms struct {
+	open func() (*backup.Reader, error)
+	// turn is held during a read. That may wait for the network, so it is a channel, at which a caller can give up.
+	turn   chan struct{}
+	reader *backup.Reader
+}
+
+func (t *savedTerms) Terms(ctx context.Context, name string, id wire.GroupID) (_ backup.Terms, err error) {
+	select {
+	case t.turn <- struct{}{}:
+		defer func() { <-t.turn }()
+	case <-ctx.Done():
+		return backup.Terms{}, context.Cause(ctx)
+	}
+	if t.reader == nil {
+		if t.reader, err = t.open(); err != nil {
+			return backup.Terms{}, err
+		}
+	}
+	return t.reader.Terms(ctx, name, id)
+}
+
+func (t *savedTerms) close() {
+	if t.reader != nil {
+		t.reader.Close()
+	}
+}
+
+// savedKeyspace is the keyspacerestore.Backup of one keyspace.
+type savedKeyspace struct {
+	*savedTerms
+	bump int64
+}
+
+func (k savedKeyspace) RevisionBump(context.Context, string, int64, int64) (int64, error) {
+	return k.bump, nil
+}

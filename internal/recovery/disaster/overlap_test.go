@@ -1,0 +1,80 @@
+//go:build integration
+
+package disaster_test
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"strings"
+	"testing"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/client"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/recovery/disaster"
+	"flotilla/internal/testutil/testenv"
+	"flotilla/server/backup"
+	"flotilla/server/backup/bucket"
+)
+
+func TestASlowRestoreSparesAKeyspaceThatWasRecoveredMeanwhile(t *testing.T) {
+	simulateLagging(t, catalog.Backup{}, nil, func(t *testing.T, c *lagging) {
+		ctx := t.Context()
+		c.put(2, "shop", "late")
+		c.loseOthers()
+		r, err := backup.Open(ctx, backup.Source{Location: bucket.Location{URL: c.bucket}, TempDir: t.TempDir()})
+		testenv.Must(t, err)
+		defer r.Close()
+		s, err := r.Restore(ctx, "shop", backup.Moment{})
+		testenv.Must(t, err)
+		var saved bytes.Buffer
+		_, err = s.WriteTo(&saved)
+		testenv.Must(t, errors.Join(err, s.Close()))
+		_, err = ops.Recover.Call(ctx, c.admin, ops.LostNodes{Nodes: []flotilla.NodeID{2, 3}})
+		testenv.Must(t, err)
+
+		from, to := io.Pipe()
+		defer from.Close()
+		restored := make(chan error, 1)
+		go func() {
+			_, err := c.admin.RestoreKeyspace(ctx, "shop", from, client.RestoreOptions{State: true, Replace: true, Recover: true})
+			restored <- err
+		}()
+		c.wait(3)
+		_, err = c.recover(ctx, disaster.BackupOptions{WithoutBackup: true}, false)
+		testenv.Must(t, err)
+		c.put(1, "shop", "after")
+		delete(c.revisions, "shop") // no bump follows this write
+		c.wait(1)
+		go func() {
+			_, err := saved.WriteTo(to)
+			to.CloseWithError(err)
+		}()
+		if err := <-restored; err == nil || !strings.Contains(err.Error(), "nothing was replaced") {
+			t.Errorf("the restore: %v", err)
+		}
+		c.expect("shop", "after", "early")
+		c.expectKeyspaces("default", "shop")
+	})
+}
+
+func TestARepeatedRestrictionNeedsConsent(t *testing.T) {
+	simulateLagging(t, catalog.Backup{EverySeconds: 10}, nil, func(t *testing.T, c *lagging) {
+		ctx, gone := t.Context(), []flotilla.NodeID{2, 3}
+		testenv.Must(t, c.admin.SetKeyspaceSuspended(ctx, "shop", true))
+		c.loseOthers()
+		_, err := disaster.Recover(ctx, c.admin, disaster.Request{Gone: gone, WithoutBackup: true})
+		testenv.Must(t, err)
+
+		b := disaster.NewBackup(c.admin, disaster.BackupOptions{Source: backup.Source{TempDir: t.TempDir()}})
+		defer b.Close()
+		declined := errors.New("declined")
+		r, err := disaster.Recover(ctx, c.admin, disaster.Request{Gone: gone, Backup: b, Confirm: func(*disaster.Result) error { return declined }})
+		if !errors.Is(err, declined) || len(r.Groups) > 0 {
+			t.Errorf("%+v, %v", r, err)
+		}
+		c.expect("shop", "early")
+	})
+}

@@ -1,0 +1,149 @@
+// Package keyspacerestore restores one keyspace from a backup or an archive, under the rules that a node cannot apply, because it sees
+// only the saved data:
+//
+//   - The revision rises above the last one that the backup has of the name, so no client sees a revision twice.
+//   - A keyspace that replaces a live one keeps the trust and the settings of that one, which are newer.
+//   - A keyspace whose name is free gets its saved ones. Revocations are applied before the data arrives, then whatever restricts
+//     access, and last whatever widens it. Nothing widens it unless the caller has confirmed that.
+//   - What it should get and does not is recorded in the catalog, so that status reports it. Package property has the rules.
+package keyspacerestore
+
+import (
+	"context"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/client"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/format/property"
+	"flotilla/internal/recovery/carry"
+	"flotilla/server/backup"
+)
+
+// Cluster is the part of *client.Client that a restore uses.
+type Cluster interface {
+	ops.Sender
+	Survey(context.Context) (client.Status, error)
+	KeyspaceSettings(ctx context.Context, name string) (map[string]string, error)
+	RestoreKeyspace(ctx context.Context, name string, r io.Reader, o client.RestoreOptions) (client.Imported, error)
+	Revocations(context.Context) ([]catalog.Revocation, error)
+	Revoke(context.Context, catalog.Revocation) error
+	SetKeyspace(ctx context.Context, keyspace, name, value string) error
+	SetKeyspaceSuspended(ctx context.Context, name string, suspended bool) error
+	SetKeyspaceOpen(ctx context.Context, name string, open bool) error
+	TrustAuthorities(ctx context.Context, name string, authorities ...*x509.Certificate) error
+}
+
+// Request describes one restore. Its three functions are required.
+type Request struct {
+	// Name is that of the keyspace afterwards.
+	Name    string
+	Options client.RestoreOptions
+	Source  Source
+	// DataOnly leaves out the saved trust, settings and revocations.
+	DataOnly bool
+	// Timeout bounds each request to the cluster, except the transfer of the data.
+	Timeout time.Duration
+
+	// Confirm is called before anything is changed, and its error ends the restore. replaces says that a live keyspace has the name.
+	Confirm func(replaces bool) error
+	// ConfirmAccess is called if the saved terms let anybody in, because that may have been withdrawn since they were saved. If it
+	// returns an error, the restore goes on without that access, and gives the error as the reason.
+	ConfirmAccess func(backup.Terms) error
+	// Data returns what is restored. It is called after the confirmations.
+	Data func() io.Reader
+}
+
+// Result says what a restore has done.
+type Result struct {
+	Imported client.Imported
+	// Applied and Withheld are the saved trust, settings and revocations that the restore has applied, and has not, with the reason.
+	Applied, Withheld []string
+	// Notes has both as sentences, and what the trust does to the clients of other keyspaces.
+	Notes []string
+}
+
+// Keyspace restores a keyspace. The result is valid after an error too, because revocations may have been applied by then.
+func Keyspace(ctx context.Context, c Cluster, q Request) (r Result, err error) {
+	a := &applier{cluster: c, name: q.Name, timeout: q.Timeout}
+	if q.Options.Replace && !q.Options.Renumber && q.Source.bump != nil {
+		bump, err := q.Source.bump(ctx, a.liveRevision(ctx))
+		if err != nil {
+			return r, err
+		}
+		q.Options.Bump = max(q.Options.Bump, bump)
+	}
+	if err = a.prepare(ctx, &q); err == nil {
+		a.announce(ctx)
+		r.Imported, err = c.RestoreKeyspace(ctx, q.Name, q.Data(), q.Options)
+	}
+	if err == nil {
+		a.finish(ctx)
+	} else if !errors.Is(err, client.ErrOutcomeUnknown) {
+		a.withdraw(ctx)
+	}
+	r.Applied, r.Withheld, r.Notes = a.applied, a.withheld, a.notes()
+	return r, err
+}
+
+// liveRevision returns the revision of the keyspace that has the name now. It is 0 if there is none or the cluster does not say.
+func (a *applier) liveRevision(ctx context.Context) int64 {
+	ctx, cancel := context.WithTimeout(ctx, a.timeout)
+	defer cancel()
+	st, _ := a.cluster.Survey(ctx) // a revision of 0 can only make the bump larger
+	for _, k := range st.Keyspaces {
+		if k.Name == a.name {
+			return k.Revision
+		}
+	}
+	return 0
+}
+
+// prepare gets the confirmations. If the restore brings back a keyspace whose name is free, it also loads the saved terms and applies
+// their revocations.
+func (a *applier) prepare(ctx context.Context, q *Request) error {
+	if !q.Options.Replace {
+		return a.prepareCopy(ctx, q)
+	}
+	err := a.call(ctx, func(ctx context.Context) error { _, err := a.cluster.KeyspaceSettings(ctx, a.name); return err })
+	if err == nil {
+		return q.Confirm(true)
+	} else if !errors.Is(err, client.ErrNotFound) {
+		return err
+	}
+	if q.DataOnly {
+		return a.prepareCopy(ctx, q)
+	}
+	if err := q.Confirm(false); err != nil || q.Source.terms == nil {
+		return err
+	}
+	terms, err := q.Source.terms(ctx)
+	if backup.IsUnsound(err) { // the data is of use without them
+		a.unreadable = true
+		a.withheld = append(a.withheld, fmt.Sprintf("any trust, settings and revocations: %v", err))
+		return nil
+	} else if err != nil {
+		return err
+	}
+	if a.terms = terms; terms.Access.Open || len(terms.Access.Authorities)+len(terms.Access.Issuers) > 0 {
+		a.denied = q.ConfirmAccess(terms)
+	}
+	return a.revoke(ctx)
+}
+
+// prepareCopy is prepare for a keyspace that gets none of the saved terms. It reads them only to say what is left out.
+func (a *applier) prepareCopy(ctx context.Context, q *Request) error {
+	if err := q.Confirm(false); err != nil || q.Source.terms == nil {
+		return err
+	}
+	if terms, err := q.Source.terms(ctx); err != nil {
+		a.warnings = append(a.warnings, "not carried over from the original: any "+property.Terms)
+	} else {
+		a.warnings = append(a.warnings, carry.TenantNotes(property.Copy, groupOf(terms))...)
+	}
+	return nil
+}

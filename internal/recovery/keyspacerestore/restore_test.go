@@ -1,0 +1,274 @@
+package keyspacerestore
+
+import (
+	"context"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/client"
+	"flotilla/client/protocol"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/format/property"
+	"flotilla/quictransport/pki"
+	"flotilla/raft/wire"
+	"flotilla/server/backup"
+)
+
+// fake is a cluster that records the changes which it is asked for, and a backup of its keyspace "a".
+type fake struct {
+	// live is the revision of the keyspace, or 0 if its name is free.
+	live    int64
+	revoked []catalog.Revocation
+	bound   bool
+	// old says that the nodes lack ops.RepeatRevocation.
+	old bool
+	// refused is the change that fails.
+	refused  string
+	changes  []string
+	bump     int64
+	terms    backup.Terms
+	termsErr error
+	// missing is what is recorded now, and missingAtData what was when the data arrived.
+	missing       []catalog.Missing
+	missingAtData []string
+}
+
+func (f *fake) change(what string) error {
+	if f.changes = append(f.changes, what); what == f.refused {
+		return errors.New("refused")
+	}
+	return nil
+}
+
+// settle ends the record of a property that is set, as a cluster does.
+func (f *fake) settle(name string, err error) error {
+	if err == nil {
+		f.missing = slices.DeleteFunc(f.missing, func(m catalog.Missing) bool { return m.Name == name })
+	}
+	return err
+}
+
+func (f *fake) missingNames() (names []string) {
+	for _, m := range f.missing {
+		names = append(names, m.Name)
+	}
+	return names
+}
+
+func (f *fake) Command(_ context.Context, name string, request []byte) ([]byte, error) {
+	if name == ops.RepeatRevocation.Name {
+		if f.old {
+			return nil, client.ErrUsage
+		}
+		q, _ := ops.RepeatRevocation.DecodeRequest(request)
+		reply, _ := ops.RepeatRevocation.EncodeReply(ops.None{})
+		return reply, f.change(fmt.Sprintf("keyspace:%s@%d", q.Keyspace, q.At))
+	}
+	if name == ops.NoteMissing.Name {
+		q, err := ops.NoteMissing.DecodeRequest(request)
+		for _, back := range q.Back {
+			err = f.settle(back, err)
+		}
+		f.missing = catalog.WithMissing(f.missing, q.Missing...)
+		reply, _ := ops.NoteMissing.EncodeReply(ops.None{})
+		return reply, err
+	}
+	return ops.PlanTrust.EncodeReply(ops.TrustPlan{Bound: f.bound})
+}
+
+func (f *fake) Survey(context.Context) (client.Status, error) {
+	return client.Status{Keyspaces: []protocol.KeyspaceStatus{{Name: "b", Revision: 99}, {Name: "a", Revision: f.live}}}, nil
+}
+
+func (f *fake) KeyspaceSettings(context.Context, string) (map[string]string, error) {
+	if f.live == 0 {
+		return nil, client.ErrNotFound
+	}
+	return nil, nil
+}
+
+func (f *fake) RestoreKeyspace(_ context.Context, _ string, _ io.Reader, o client.RestoreOptions) (client.Imported, error) {
+	f.bump, f.missingAtData = o.Bump, f.missingNames()
+	return client.Imported{}, f.change("data")
+}
+
+func (f *fake) Revocations(context.Context) ([]catalog.Revocation, error) { return f.revoked, nil }
+func (f *fake) Revoke(_ context.Context, r catalog.Revocation) error      { return f.change(r.String()) }
+
+func (f *fake) SetKeyspace(_ context.Context, _, name, value string) error {
+	if value == "" {
+		return errors.New("no such setting")
+	}
+	return f.settle(name, f.change(name))
+}
+
+func (f *fake) SetKeyspaceSuspended(context.Context, string, bool) error {
+	return f.settle(property.Suspension, f.change("suspend"))
+}
+
+func (f *fake) SetKeyspaceOpen(context.Context, string, bool) error {
+	return f.settle(property.Open, f.change("open"))
+}
+
+func (f *fake) TrustAuthorities(context.Context, string, ...*x509.Certificate) error {
+	return f.settle(property.Trust, f.change("trust"))
+}
+
+func (f *fake) Terms(context.Context, string, wire.GroupID) (backup.Terms, error) {
+	return f.terms, f.termsErr
+}
+
+// RevisionBump returns a number that shows its arguments.
+func (f *fake) RevisionBump(_ context.Context, _ string, saved, live int64) (int64, error) {
+	return 100*saved + live, nil
+}
+
+// request returns a restore of revision 3 that replaces keyspace "a", with everything confirmed.
+func (f *fake) request() Request {
+	return Request{
+		Name: "a", Options: client.RestoreOptions{Replace: true}, Timeout: time.Minute,
+		Source:  FromBackup(f, "a", &backup.State{Revision: 3}, false),
+		Confirm: func(bool) error { return nil }, ConfirmAccess: func(backup.Terms) error { return nil }, Data: func() io.Reader { return nil },
+	}
+}
+
+func TestRestoredRevisionRisesAboveTheBackup(t *testing.T) {
+	for options, want := range map[client.RestoreOptions]int64{
+		{Replace: true}: 307, {Replace: true, Bump: 900}: 900, {Replace: true, Renumber: true}: 0, {}: 0,
+	} {
+		f := &fake{live: 7}
+		q := f.request()
+		q.Options = options
+		if _, err := Keyspace(t.Context(), f, q); err != nil || f.bump != want {
+			t.Errorf("%+v: the bump is %d, want %d: %v", options, f.bump, want, err)
+		}
+	}
+}
+
+func TestWhichSavedTermsReturn(t *testing.T) {
+	ca, err := pki.CreateCA("tenant")
+	if err != nil {
+		t.Fatal(err)
+	}
+	trusted, declined := []catalog.Authority{catalog.Authority(ca.Certificate.Raw)}, errors.New("declined")
+	now := uint64(time.Now().Unix())
+	revocation := func(kind, name string, at uint64) catalog.Revocation {
+		return catalog.Revocation{Kind: kind, Name: name, At: at, Until: now + 3600}
+	}
+	serial := revocation(catalog.RevokedSerial, "1f", now-100)
+	routes := map[catalog.Authority][]catalog.Revocation{trusted[0]: {{Kind: catalog.RevokedForeign, Name: "62"}}}
+	const all = "serial:1f data suspend audit-writes trust open"
+	const restricting = "serial:1f data suspend audit-writes"
+	for name, c := range map[string]struct {
+		arrange  func(*fake, *Request)
+		changes  string
+		withheld int
+		fails    bool
+	}{
+		"the name is free":      {func(*fake, *Request) {}, all, 0, false},
+		"the keyspace lives":    {func(f *fake, _ *Request) { f.live = 7 }, "data", 0, false},
+		"a copy":                {func(_ *fake, q *Request) { q.Options.Replace = false }, "data", 0, false},
+		"data only":             {func(_ *fake, q *Request) { q.DataOnly = true }, "data", 0, false},
+		"a snapshot of etcd":    {func(_ *fake, q *Request) { q.Source = Source{} }, "data", 0, false},
+		"a damaged catalog":     {func(f *fake, _ *Request) { f.termsErr = backup.ErrNoMoment }, "data", 1, false},
+		"an unreadable catalog": {func(f *fake, _ *Request) { f.termsErr = context.DeadlineExceeded }, "", 0, true},
+		"restore declined":      {func(_ *fake, q *Request) { q.Confirm = func(bool) error { return declined } }, "", 0, true},
+		"access declined":       {func(_ *fake, q *Request) { q.ConfirmAccess = func(backup.Terms) error { return declined } }, restricting, 2, false},
+		"a revocation fails":    {func(f *fake, _ *Request) { f.refused = "serial:1f" }, "serial:1f", 1, true},
+		"the data is refused":   {func(f *fake, _ *Request) { f.refused = "data" }, "serial:1f data", 0, true},
+		"suspending fails":      {func(f *fake, _ *Request) { f.refused = "suspend" }, restricting, 3, false},
+		"a shared CA":           {func(f *fake, _ *Request) { f.terms.Shared = trusted }, restricting + " open", 1, false},
+		"a shared CA with routes": {func(f *fake, _ *Request) {
+			f.terms.Shared, f.terms.Routes = trusted, routes
+		}, restricting + " foreign:62 trust open", 0, false},
+		"a route fails": {func(f *fake, _ *Request) {
+			f.terms.Shared, f.terms.Routes, f.refused = trusted, routes, "foreign:62"
+		}, restricting + " foreign:62 open", 1, false},
+		"a shared, bound CA": {func(f *fake, _ *Request) { f.terms.Shared, f.bound = trusted, true }, all, 0, false},
+		"certificates revoked since": {func(f *fake, _ *Request) {
+			f.revoked = []catalog.Revocation{revocation(catalog.RevokedKeyspace, "a", now)}
+		}, restricting, 2, false},
+		"an old revocation of the keyspace": {func(f *fake, _ *Request) {
+			f.terms.Revoked = append(f.terms.Revoked, revocation(catalog.RevokedKeyspace, "a", 7))
+		}, strings.Replace(all, "data", "keyspace:a@7 data", 1), 0, false},
+		"the same at old nodes": {func(f *fake, _ *Request) {
+			f.old, f.terms.Revoked = true, append(f.terms.Revoked, revocation(catalog.RevokedKeyspace, "a", 7))
+		}, strings.Replace(all, "data", "keyspace:a data", 1), 0, false},
+		"the cluster's own backup": {func(f *fake, q *Request) {
+			q.Source = FromBackup(f, "a", &backup.State{}, true)
+		}, strings.TrimPrefix(all, "serial:1f "), 0, false},
+		"revocations that are known, ended or of others": {func(f *fake, _ *Request) {
+			f.revoked = []catalog.Revocation{revocation(catalog.RevokedSerial, "2f", now)}
+			f.terms.Revoked = append(f.terms.Revoked, f.revoked[0], catalog.Revocation{Kind: catalog.RevokedSerial, Name: "3f", Until: now - 1},
+				revocation(catalog.RevokedKeyspace, "b", now), catalog.Revocation{Kind: catalog.RevokedSerial, Name: "4f", Until: now + 3600, Node: 1})
+		}, all, 0, false},
+	} {
+		f := &fake{terms: backup.Terms{
+			Access: catalog.Access{Open: true, Suspended: true, Authorities: trusted}, Wishes: catalog.Wishes{AuditWrites: true},
+			Saved: time.Now().Add(-time.Minute), Revoked: []catalog.Revocation{serial},
+		}}
+		q := f.request()
+		c.arrange(f, &q)
+		r, err := Keyspace(t.Context(), f, q)
+		if got := strings.Join(f.changes, " "); got != c.changes || len(r.Withheld) != c.withheld || (err != nil) != c.fails {
+			t.Errorf("%s: changed %q, want %q; withheld %q; error %v", name, got, c.changes, r.Withheld, err)
+		}
+	}
+}
+
+func TestWhatIsNotGivenBackStaysMissing(t *testing.T) {
+	ca, err := pki.CreateCA("tenant")
+	if err != nil {
+		t.Fatal(err)
+	}
+	terms := backup.Terms{
+		Access: catalog.Access{Open: true, Suspended: true, Authorities: []catalog.Authority{catalog.Authority(ca.Certificate.Raw)}},
+		Wishes: catalog.Wishes{AuditWrites: true, Replication: 5, ReadReplicas: 1, LeaderZones: []string{"z"}, HistoryRevisions: 9},
+	}
+	var all []string
+	for _, p := range property.Tenant {
+		if p.Rules[property.FreeName] == property.Saved && !p.Bookkeeping && len(p.Fields) > 0 && strings.HasPrefix(p.Fields[0], "Group.") {
+			all = append(all, p.Name)
+		}
+	}
+	for name, c := range map[string]struct {
+		arrange         func(*fake, *Request)
+		atData, missing []string
+		note            string
+	}{
+		"all comes back":   {func(*fake, *Request) {}, all, nil, "replication=5"},
+		"a setting fails":  {func(f *fake, _ *Request) { f.refused = "replication" }, all, []string{"replication"}, "not restored: replication=5"},
+		"suspending fails": {func(f *fake, _ *Request) { f.refused = "suspend" }, all, []string{property.Open, property.Suspension, property.Trust}, "suspension"},
+		"one of two CAs fails": {
+			func(f *fake, _ *Request) {
+				f.terms.Access.Authorities = append([]catalog.Authority{"bad"}, terms.Access.Authorities...)
+			},
+			all,
+			[]string{property.Trust},
+			"not restored: trust",
+		},
+		"the data is refused": {func(f *fake, _ *Request) { f.refused = "data" }, all, nil, ""},
+		"a damaged catalog":   {func(f *fake, _ *Request) { f.termsErr = backup.ErrNoMoment }, []string{property.Terms}, []string{property.Terms}, "any trust"},
+		"a copy":              {func(_ *fake, q *Request) { q.Options.Replace = false }, nil, nil, "original: " + strings.Join(all, ", ")},
+		"data only":           {func(_ *fake, q *Request) { q.DataOnly = true }, nil, nil, "original: " + strings.Join(all, ", ")},
+		"access declined": {
+			func(_ *fake, q *Request) { q.ConfirmAccess = func(backup.Terms) error { return errors.New("no") } }, all[:len(all)-2], nil, "certificate: no",
+		},
+	} {
+		f := &fake{terms: terms}
+		q := f.request()
+		c.arrange(f, &q)
+		r, _ := Keyspace(t.Context(), f, q)
+		if !slices.Equal(f.missingAtData, slices.Sorted(slices.Values(c.atData))) || !slices.Equal(f.missingNames(), c.missing) ||
+			!strings.Contains(strings.Join(r.Notes, "\n"), c.note) {
+			t.Errorf("%s: missing with the data %q, in the end %q; notes %q", name, f.missingAtData, f.missingNames(), r.Notes)
+		}
+	}
+}

@@ -1,0 +1,304 @@
+package keyspacerestore
+
+import (
+	"cmp"
+	"context"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/catalog/steward"
+	"flotilla/client"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/format/property"
+	"flotilla/internal/tenant/certauth"
+	"flotilla/raft/wire"
+	"flotilla/server/backup"
+)
+
+// RevokeError says that the cluster has not taken a saved revocation. Nothing was restored then.
+type RevokeError struct {
+	Revocation catalog.Revocation
+	Err        error
+}
+
+// Error names the revocation and the cause.
+func (e *RevokeError) Error() string {
+	return fmt.Sprintf("repeat the revocation %s: %v", e.Revocation, e.Err)
+}
+
+// Unwrap returns the cause.
+func (e *RevokeError) Unwrap() error { return e.Err }
+
+var errRevokedSince = errors.New("the keyspace's certificates were revoked since")
+
+// applier gives a restored keyspace its saved terms (trust, settings and revocations), with the same requests as an operator would make.
+type applier struct {
+	cluster Cluster
+	name    string
+	timeout time.Duration
+	// terms stays zero for a keyspace that is to get none.
+	terms backup.Terms
+	// applied and withheld say what was done, and what was not and why.
+	applied, withheld []string
+	// warnings are further notes, such as what the restored trust does to the clients of other keyspaces.
+	warnings []string
+	// denied is the reason why access must not be widened, or nil.
+	denied error
+	// unreadable says that the keyspace should get its saved terms, and that they cannot be read.
+	unreadable bool
+	// announced is what was recorded as missing before the data arrived, unless unrecorded says why it was not.
+	announced  []catalog.Missing
+	unrecorded error
+}
+
+func (a *applier) call(ctx context.Context, request func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, a.timeout)
+	defer cancel()
+	return request(ctx)
+}
+
+func (a *applier) apply(ctx context.Context, what string, request func(context.Context) error) error {
+	err := a.call(ctx, request)
+	if err != nil {
+		a.withheld = append(a.withheld, fmt.Sprintf("%s: %v", what, err))
+	} else {
+		a.applied = append(a.applied, what)
+	}
+	return err
+}
+
+// revoke repeats the saved revocations that can concern the keyspace and that the cluster lacks. It comes before the restore, so that
+// no revoked certificate reaches the data in between.
+func (a *applier) revoke(ctx context.Context) error {
+	var present []catalog.Revocation
+	list := func(ctx context.Context) (err error) { present, err = a.cluster.Revocations(ctx); return err }
+	if err := a.call(ctx, list); err != nil {
+		return err
+	}
+	madeAt := map[[2]string]uint64{} // both lists have an entry for each past tenant
+	for _, p := range present {
+		madeAt[[2]string{p.Kind, p.Name}] = p.At
+	}
+	for _, r := range a.terms.Revoked {
+		at, found := madeAt[[2]string{r.Kind, r.Name}]
+		known := found && (r.Kind != catalog.RevokedKeyspace || at >= r.At)
+		if known || !a.concerns(r) || r.Until < uint64(time.Now().Unix()) {
+			continue
+		}
+		if err := a.apply(ctx, "the revocation "+r.String(), func(ctx context.Context) error { return a.repeat(ctx, r) }); err != nil {
+			return &RevokeError{r, err}
+		}
+	}
+	for _, r := range slices.Concat(present, a.terms.Revoked) {
+		if r.Kind == catalog.RevokedKeyspace && r.Name == a.name && r.At >= uint64(a.terms.Saved.Unix()) { // as by delete --revoke
+			a.denied = errRevokedSince
+		}
+	}
+	return nil
+}
+
+// repeat makes a saved revocation. That of a keyspace keeps its time, which decides what it covers.
+func (a *applier) repeat(ctx context.Context, r catalog.Revocation) error {
+	if r.Kind != catalog.RevokedKeyspace {
+		return a.cluster.Revoke(ctx, r)
+	}
+	_, err := ops.RepeatRevocation.Call(ctx, a.cluster, ops.RevocationRequest{Keyspace: r.Name, At: r.At, Until: r.Until})
+	if !errors.Is(err, client.ErrUsage) {
+		return err
+	}
+	if err = a.cluster.Revoke(ctx, r); err == nil {
+		a.warnings = append(a.warnings, "the nodes are too old to keep the time of "+r.String()+", so it covers all its certificates so far: issue new ones")
+	}
+	return err
+}
+
+// concerns reports whether a revoked certificate might open the keyspace. A serial does not say whose it is.
+func (a *applier) concerns(r catalog.Revocation) bool {
+	switch r.Kind {
+	case catalog.RevokedKeyspace:
+		return r.Name == a.name
+	case catalog.RevokedForeign:
+		return len(a.terms.Access.Authorities) > 0 && !certauth.IsRecord(r)
+	}
+	return r.Node == wire.NoNode
+}
+
+// item is one request that gives back a property, or a part of it.
+type item struct {
+	property, value string
+	// what describes it in the result.
+	what string
+	// widens says that it lets clients in.
+	widens bool
+	// ofResource says that it is the trust in the CA of a Keyspace resource.
+	ofResource bool
+	request    func(context.Context) error
+}
+
+// items returns the requests that give back the saved properties, in the order of their table.
+func (a *applier) items() (items []item) {
+	saved := groupOf(a.terms)
+	for _, p := range property.Tenant {
+		if p.Rules[property.FreeName] != property.Saved || p.Value(&saved) == "" {
+			continue
+		}
+		switch p.Name {
+		case property.Suspension:
+			items = append(items, item{property: p.Name, what: "its suspension", request: func(ctx context.Context) error {
+				return a.cluster.SetKeyspaceSuspended(ctx, a.name, true)
+			}})
+		case property.Trust:
+			for _, der := range controllersFirst(saved.Access.Authorities) {
+				items = append(items, a.trustItem(der))
+			}
+			if q := (ops.IssuersRequest{Keyspace: a.name, Issuers: saved.Access.Issuers}); len(q.Issuers) > 0 {
+				what := "trust in its certificates of cluster " + q.Issuers[0].Cluster
+				items = append(items, item{property: p.Name, what: what, widens: true, request: func(ctx context.Context) error {
+					_, err := ops.SetIssuers.Call(ctx, a.cluster, q)
+					return err
+				}})
+			}
+		case property.Open:
+			items = append(items, item{property: p.Name, what: "access without a certificate", widens: true, request: func(ctx context.Context) error {
+				return a.cluster.SetKeyspaceOpen(ctx, a.name, true)
+			}})
+		default:
+			value := steward.SettingOf(saved.Wishes, p.Name)
+			items = append(items, item{property: p.Name, value: value, what: p.Name + "=" + value, request: func(ctx context.Context) error {
+				return a.cluster.SetKeyspace(ctx, a.name, p.Name, value)
+			}})
+		}
+	}
+	return items
+}
+
+func groupOf(t backup.Terms) catalog.Group { return catalog.Group{Access: t.Access, Wishes: t.Wishes} }
+
+// controllersFirst puts the newest CA of a Keyspace resource first. The trust in one CA ends the record that trust is missing, and
+// from then on the controller takes the lack of its CA for a distrust.
+func controllersFirst(all []catalog.Authority) []catalog.Authority {
+	made := func(der catalog.Authority) int64 {
+		if ca, err := x509.ParseCertificate([]byte(der)); err == nil && certauth.MadeByController(ca) {
+			return ca.NotBefore.Unix()
+		}
+		return 0
+	}
+	return slices.SortedStableFunc(slices.Values(all), func(a, b catalog.Authority) int { return cmp.Compare(made(b), made(a)) })
+}
+
+func (a *applier) trustItem(der catalog.Authority) item {
+	it := item{property: property.Trust, what: fmt.Sprintf("trust in the CA %.8x", der.Fingerprint()), widens: true}
+	authority, err := x509.ParseCertificate([]byte(der))
+	if it.request = func(context.Context) error { return err }; err == nil {
+		it.what += fmt.Sprintf(", %q", authority.Subject.String())
+		it.ofResource = certauth.MadeByController(authority)
+		it.request = func(ctx context.Context) error { return a.trustAgain(ctx, authority) }
+	}
+	return it
+}
+
+// announce records all that is to be given back as missing, before the data arrives. So status reports it if the restore is interrupted.
+func (a *applier) announce(ctx context.Context) {
+	var missing []catalog.Missing
+	if a.unreadable {
+		missing = append(missing, catalog.Missing{Name: property.Terms})
+	}
+	for _, it := range a.items() {
+		// Without the record, the controller would take an unconfirmed trust for a distrust, and end the resource's certificates for good.
+		if !it.widens || a.denied == nil || it.ofResource && a.denied != errRevokedSince {
+			missing = catalog.WithMissing(missing, catalog.Missing{Name: it.property, Value: it.value})
+		}
+	}
+	if a.announced = missing; len(missing) > 0 {
+		a.unrecorded = a.record(ctx, missing)
+	}
+}
+
+// record replaces what announce has recorded.
+func (a *applier) record(ctx context.Context, missing []catalog.Missing) error {
+	q := ops.MissingRequest{Keyspace: a.name, Missing: missing}
+	for _, m := range a.announced {
+		q.Back = append(q.Back, m.Name)
+	}
+	return a.call(ctx, func(ctx context.Context) error { _, err := ops.NoteMissing.Call(ctx, a.cluster, q); return err })
+}
+
+// withdraw takes back what announce has recorded, after the cluster has refused the data.
+func (a *applier) withdraw(ctx context.Context) {
+	if len(a.announced) > 0 && a.unrecorded == nil {
+		_ = a.record(ctx, nil) // status shows the records only while a keyspace has the name
+	}
+}
+
+// finish gives the properties back once the keyspace is there. Setting one ends its record, so only failures stay missing.
+func (a *applier) finish(ctx context.Context) {
+	a.restoreTenantID(ctx)
+	failed := map[string]bool{property.Terms: a.unreadable}
+	for _, it := range a.items() {
+		if it.widens && a.denied != nil {
+			it.request = func(context.Context) error { return a.denied }
+		}
+		if a.apply(ctx, it.what, it.request) == nil {
+			continue
+		}
+		if failed[it.property] = true; it.property == property.Suspension {
+			a.denied = errors.New("the keyspace should be suspended, and is not")
+		}
+	}
+	missing := slices.DeleteFunc(slices.Clone(a.announced), func(m catalog.Missing) bool { return !failed[m.Name] })
+	if len(missing) == 0 {
+		return
+	}
+	// The trust in one CA has ended the record for all of them.
+	if err := a.record(ctx, missing); err != nil && a.unrecorded != nil {
+		a.warnings = append(a.warnings, fmt.Sprintf("status will not remind you of what was not restored: %v", err))
+	}
+}
+
+// restoreTenantID lets the links of other clusters know the keyspace again. If it fails, as it does below upgrade level 5, they take
+// the keyspace for a stranger and report that.
+func (a *applier) restoreTenantID(ctx context.Context) {
+	if q := (ops.TenantRequest{Keyspace: a.name, Tenant: a.terms.Tenant}); q.Tenant != 0 {
+		_ = a.call(ctx, func(ctx context.Context) error { _, err := ops.SetTenant.Call(ctx, a.cluster, q); return err })
+	}
+}
+
+// trustAgain restores the trust in a CA. A cluster that does not know a shared CA does not know its other keyspaces either, and their
+// clients would land in whichever is restored first. So that cluster gets the CA's saved routes before it.
+func (a *applier) trustAgain(ctx context.Context, ca *x509.Certificate) error {
+	plan, err := ops.PlanTrust.Call(ctx, a.cluster, ops.TrustRequest{Keyspace: a.name, Authority: ca.Raw})
+	switch der := catalog.Authority(ca.Raw); {
+	case errors.Is(err, client.ErrUsage): // the nodes are older than 0.4, and have no bindings
+	case err != nil:
+		return err
+	case plan.Bound || !slices.Contains(a.terms.Shared, der):
+	case len(a.terms.Routes[der]) == 0:
+		return errors.New("too many other keyspaces shared it, and their clients would land in this one: restore them too, " +
+			"then run 'flotilla keyspace trust' for each, first for the one whose clients name no keyspace")
+	default:
+		for _, r := range a.terms.Routes[der] {
+			if err := a.cluster.Revoke(ctx, r); err != nil {
+				return fmt.Errorf("keep out the clients of the other keyspaces that shared it: %w", err)
+			}
+		}
+	}
+	if err := a.cluster.TrustAuthorities(ctx, a.name, ca); err != nil {
+		return err
+	}
+	a.warnings = append(a.warnings, plan.Warnings...)
+	return nil
+}
+
+func (a *applier) notes() (notes []string) {
+	for _, what := range a.applied {
+		notes = append(notes, fmt.Sprintf("also restored, as saved at %s: %s", a.terms.Saved.Format(time.RFC3339), what))
+	}
+	for _, what := range a.withheld {
+		notes = append(notes, "not restored: "+what)
+	}
+	return append(notes, a.warnings...)
+}

@@ -1,0 +1,194 @@
+// Package causes folds the findings of a status under their causes, for the first screen of `flotilla status` and for the status page.
+//
+// Two stopped nodes raise four findings: about the nodes, the metadata group, the groups without a leader, and the replicas that are not
+// replaced. Programs need each of them. A person needs "Nodes 1 and 3 are down, so 1,004 keyspaces take no writes", and one next step.
+//
+// Every finding belongs to exactly one cause, so none is lost. The package reads nothing but the status, so a new command can explain
+// the status of older nodes. It does no I/O and reads no clock.
+package causes
+
+import (
+	"cmp"
+	"slices"
+
+	"flotilla/catalog"
+	"flotilla/client/protocol"
+	"flotilla/internal/status/findings"
+	"flotilla/internal/status/serving"
+	"flotilla/raft/wire"
+)
+
+// Overview is what a status means for the tenants.
+type Overview struct {
+	// KeyspacesInUse counts all but those that a restore has replaced.
+	KeyspacesInUse int64 `json:"keyspaces_in_use"`
+	// KeyspacesAvailable counts those of them that refuse nothing. A follower counts, though it takes no writes.
+	KeyspacesAvailable int64 `json:"keyspaces_available"`
+	// Causes has the most urgent first.
+	Causes []Cause `json:"causes"`
+}
+
+// Cause is one thing to put right.
+type Cause struct {
+	// Level is the worst of the findings and of the effect on groups. Code names the entry in the troubleshooting guide.
+	Level string `json:"level"`
+	Code  string `json:"code"`
+	// Text names the cause and its effect. Detail may quote an error.
+	Text    string `json:"text"`
+	Detail  string `json:"detail,omitzero"`
+	Next    string `json:"next"`
+	Runbook string `json:"runbook,omitzero"`
+	// Findings are those that report the cause, and then its consequences.
+	Findings []protocol.Finding `json:"findings"`
+}
+
+// draft is a cause that is still collecting its nodes, groups and findings.
+type draft struct {
+	Cause
+	// fault is nil unless the cause is one of nodeFaults.
+	fault *nodeFault
+	nodes []wire.NodeID
+	// reports counts the findings that report the cause itself.
+	reports int
+	// groups has the groups that it has put into each state.
+	groups map[string][]*protocol.GroupStatus
+}
+
+type folder struct {
+	st     *protocol.Status
+	nameOf func(wire.GroupID) string
+	drafts []*draft
+	// left are the findings that have no cause yet.
+	left []protocol.Finding
+}
+
+// Of returns the overview of a survey, which it does not change. Call it before the lists of groups or keyspaces are cut short.
+func Of(st *protocol.Status) Overview {
+	f := folder{st: st, nameOf: st.Names(), left: slices.Clone(st.Findings)}
+	f.foldNodeFaults()
+	f.foldGroups()
+	f.foldOthers()
+	for _, d := range f.drafts {
+		f.describe(d)
+	}
+	slices.SortStableFunc(f.drafts, func(a, b *draft) int {
+		return cmp.Or(urgency(a.Level)-urgency(b.Level), len(b.stopped())-len(a.stopped()), findings.Rank(a.Code)-findings.Rank(b.Code))
+	})
+	o := Overview{KeyspacesInUse: st.KeyspaceTotals.Count, KeyspacesAvailable: st.KeyspaceTotals.Count, Causes: []Cause{}}
+	for _, d := range f.drafts {
+		o.Causes = append(o.Causes, d.Cause)
+	}
+	for _, k := range st.Keyspaces {
+		switch obstacle := serving.Check(k); {
+		case catalog.IsReplaced(k.Name, k.Group):
+			o.KeyspacesInUse--
+			o.KeyspacesAvailable--
+		case obstacle != serving.None && obstacle != serving.Following && !obstacle.Brief:
+			o.KeyspacesAvailable--
+		}
+	}
+	return o
+}
+
+// urgency is lowest for the worst level. An unknown level counts as a warning, as it does for the verdict.
+func urgency(level string) int {
+	return map[string]int{protocol.LevelOutage: -2, protocol.LevelFault: -1}[level]
+}
+
+// take removes and returns the findings of a kind that have no cause yet.
+func (f *folder) take(kind *findings.Kind) (taken []protocol.Finding) {
+	f.left = slices.DeleteFunc(f.left, func(x protocol.Finding) bool {
+		if x.Code == kind.Code {
+			taken = append(taken, x)
+		}
+		return x.Code == kind.Code
+	})
+	return taken
+}
+
+// find returns the first draft for which match holds, or nil.
+func (f *folder) find(match func(*draft) bool) *draft {
+	if i := slices.IndexFunc(f.drafts, match); i >= 0 {
+		return f.drafts[i]
+	}
+	return nil
+}
+
+// ofKind returns the first draft of a kind, or nil.
+func (f *folder) ofKind(kind *findings.Kind) *draft {
+	return f.find(func(d *draft) bool { return d.Code == kind.Code })
+}
+
+func (f *folder) begin(c Cause) *draft {
+	c.Findings = []protocol.Finding{}
+	d := &draft{Cause: c, groups: map[string][]*protocol.GroupStatus{}}
+	f.drafts = append(f.drafts, d)
+	return d
+}
+
+// report makes x a cause. Findings that differ only in their nodes and figures share one.
+func (f *folder) report(x protocol.Finding) *draft {
+	d := f.find(func(d *draft) bool { return d.Code == x.Code && withoutNumbers(d.Next) == withoutNumbers(x.Next) })
+	if d == nil {
+		d = f.begin(Cause{Level: x.Level, Code: x.Code, Text: x.Text, Next: x.Next})
+	}
+	for _, id := range nodesOf(x) {
+		if !slices.Contains(d.nodes, id) {
+			d.nodes = append(d.nodes, id)
+		}
+	}
+	d.reports++
+	d.fold(x)
+	return d
+}
+
+func (d *draft) fold(list ...protocol.Finding) {
+	for _, x := range list {
+		d.Findings = append(d.Findings, x)
+		d.raise(x.Level)
+	}
+}
+
+func (d *draft) raise(level string) {
+	if urgency(level) < urgency(d.Level) {
+		d.Level = level
+	}
+}
+
+// stopped returns the groups that take no writes because of d.
+func (d *draft) stopped() []*protocol.GroupStatus {
+	return slices.Concat(d.groups[protocol.GroupLeaderless], d.groups[protocol.GroupStuck])
+}
+
+// foldOthers gives a cause to the findings that are left.
+func (f *folder) foldOthers() {
+	for _, c := range consequences {
+		for _, x := range f.take(c.of) {
+			f.report(x)
+		}
+		if d := f.ofKind(c.of); d != nil && (!c.inOutage || len(d.stopped()) > 0) {
+			for _, kind := range c.are {
+				d.fold(f.take(kind)...)
+			}
+		}
+	}
+	for _, x := range f.left {
+		f.report(x)
+	}
+}
+
+// consequences has the findings that follow from a cause, whichever node reports them.
+var consequences = []struct {
+	of       *findings.Kind
+	are      kinds
+	inOutage bool
+}{
+	{of: findings.NodeDown, are: kinds{findings.ReplacementHeld}},
+	{of: findings.NodeDown, are: kinds{findings.NodeCutOff, findings.BackupBehind}, inOutage: true},
+	{of: findings.Disk, are: kinds{findings.GrowthRefused}},
+	{of: findings.GrowthRefused, are: kinds{findings.DiskLow, findings.DiskFilling}},
+	{of: findings.BackupFailing, are: kinds{findings.BackupBehind}},
+	{of: findings.Versions, are: kinds{findings.UpgradePending}},
+}
+
+type kinds = []*findings.Kind

@@ -1,0 +1,206 @@
+package causes
+
+import (
+	"slices"
+
+	"flotilla/catalog"
+	"flotilla/client/protocol"
+	"flotilla/internal/cluster/voters"
+	"flotilla/internal/status/findings"
+	"flotilla/raft/wire"
+	"flotilla/server/survey"
+)
+
+// effect is what a state of groups means for their clients.
+type effect struct {
+	state string
+	kind  *findings.Kind
+	// follows continues the sentence of a cause. alone is the whole sentence if no cause is known.
+	follows, alone sentence
+}
+
+var noWrites = sentence{", so %s takes no writes", ", so %s take no writes"}
+
+// effects has the worst first.
+var effects = []effect{
+	{
+		protocol.GroupLeaderless, findings.GroupLeaderless, noWrites,
+		sentence{"%s has no leader, and takes no writes", "%s have no leader, and take no writes"},
+	},
+	{
+		protocol.GroupStuck, findings.GroupStuck, noWrites,
+		sentence{"the leader of %s is stuck, and takes no writes", "the leaders of %s are stuck, and take no writes"},
+	},
+	{
+		protocol.GroupElecting, findings.GroupElecting,
+		sentence{", so %s is electing a leader", ", so %s are electing a leader"},
+		sentence{"%s is electing a leader", "%s are electing a leader"},
+	},
+	{
+		protocol.GroupShort, findings.GroupShort,
+		sentence{", so %s is under-replicated", ", so %s are under-replicated"},
+		sentence{"%s is under-replicated", "%s are under-replicated"},
+	},
+	{
+		protocol.GroupUnknown, findings.GroupUnknown,
+		sentence{", so the state of %s is not known", ", so the state of %s is not known"},
+		sentence{"no replica of %s has reported", "no replica of %s has reported"},
+	},
+}
+
+// affected is the key in draft.groups for those that have a replica with the fault, but owe no state of effects to it.
+const affected = "affected"
+
+// kindOfReplica has the finding that reports a replica in each state.
+var kindOfReplica = map[string]*findings.Kind{
+	protocol.ReplicaDown: findings.NodeDown, protocol.ReplicaUnknown: findings.NodeSilent, protocol.ReplicaEmpty: findings.Rebuilding,
+	protocol.ReplicaOutOfService: findings.ReplicaOutOfService, protocol.ReplicaStuck: findings.ReplicaStuck,
+	protocol.ReplicaLagging: findings.ReplicaLagging,
+}
+
+// foldGroups gives each group in trouble to its cause, and the findings about groups with them.
+func (f *folder) foldGroups() {
+	if f.ofKind(findings.FoundersAwaited) != nil {
+		return
+	}
+	for _, x := range slices.Concat(f.take(findings.MajorityRemoved), f.take(findings.MajorityOutOfService)) {
+		f.report(x)
+	}
+	unexplained := map[string][]*protocol.GroupStatus{}
+	for i := range f.st.Groups {
+		g := &f.st.Groups[i]
+		if g.State == protocol.GroupOK {
+			continue
+		}
+		replicas := f.replicasOf(g)
+		cause := f.causeOf(g, replicas)
+		if cause != nil {
+			cause.groups[g.State] = append(cause.groups[g.State], g)
+		} else {
+			unexplained[g.State] = append(unexplained[g.State], g)
+		}
+		for _, r := range replicas {
+			if d := f.explainReplica(r); d != nil && !endsWith(d.groups[affected], g) {
+				d.groups[affected] = append(d.groups[affected], g)
+			}
+		}
+	}
+	for _, e := range effects {
+		f.foldState(e, unexplained[e.state])
+	}
+	if d := f.find(func(d *draft) bool { return slices.ContainsFunc(d.stopped(), isMetadata) }); d != nil {
+		d.fold(f.take(findings.CatalogWithoutMajority)...)
+	}
+	// If the replicas that are out of service are just those of the lost quorum, the two are one cause.
+	lost, replicas := f.ofKind(findings.MajorityOutOfService), f.ofKind(findings.ReplicaOutOfService)
+	if lost != nil && replicas != nil && slices.Equal(lost.stopped(), replicas.groups[affected]) {
+		lost.Detail = replicas.quotedError()
+		lost.fold(replicas.Findings...)
+		f.drafts = slices.DeleteFunc(f.drafts, func(d *draft) bool { return d == replicas })
+	}
+}
+
+func isMetadata(g *protocol.GroupStatus) bool { return g.ID == wire.MetadataGroup }
+
+func endsWith(list []*protocol.GroupStatus, g *protocol.GroupStatus) bool {
+	return len(list) > 0 && list[len(list)-1] == g
+}
+
+// foldState folds the finding about the groups in one state under their cause. The unexplained ones become a cause of their own.
+func (f *folder) foldState(e effect, unexplained []*protocol.GroupStatus) {
+	explained := f.find(func(d *draft) bool { return len(d.groups[e.state]) > 0 })
+	if len(unexplained) == 0 {
+		if explained != nil {
+			explained.fold(f.take(e.kind)...)
+		}
+		return
+	}
+	d := f.begin(Cause{Level: e.kind.Level, Code: e.kind.Code, Text: e.alone.about(f.tenants(unexplained))})
+	d.groups[e.state] = unexplained
+	for _, x := range f.take(e.kind) {
+		d.fold(x)
+		d.Next = x.Next
+	}
+	switch {
+	case e.state == protocol.GroupLeaderless && explained != nil: // the finding's step is for the other groups
+		d.Next = "check the logs of their nodes, and the network between them"
+	case e.state != protocol.GroupShort:
+	case !slices.ContainsFunc(unexplained, func(g *protocol.GroupStatus) bool { return !g.Moving }):
+		d.Next = "wait until the new replicas have caught up, and stop no node meanwhile"
+	case slices.ContainsFunc(f.st.Nodes, func(n protocol.NodeStatus) bool { return n.State == catalog.NodeDraining.String() }):
+		d.Next = "add a node, or end the drain with `flotilla member drain ID --undo`"
+	}
+}
+
+// replicasOf returns the replicas of g. A status too large for its frame lacks them, and then only those that are down are known.
+func (f *folder) replicasOf(g *protocol.GroupStatus) []protocol.ReplicaStatus {
+	if len(g.Replicas) > 0 {
+		return g.Replicas
+	}
+	var down []protocol.ReplicaStatus
+	for _, n := range f.st.Nodes {
+		if !n.Reached && slices.Contains(g.Voters, n.ID) {
+			down = append(down, protocol.ReplicaStatus{Node: n.ID, State: protocol.ReplicaDown})
+		}
+	}
+	return down
+}
+
+func (f *folder) explainReplica(r protocol.ReplicaStatus) *draft {
+	kind := kindOfReplica[r.State]
+	if r.Reason == protocol.ReasonLeftClosed {
+		kind = findings.LeftClosed
+	}
+	if kind == nil {
+		return nil
+	}
+	return f.explain(kind.Code, r.Node)
+}
+
+// causeOf returns the cause of the state of g, or nil.
+func (f *folder) causeOf(g *protocol.GroupStatus, replicas []protocol.ReplicaStatus) *draft {
+	// blame returns the first cause of a voter in one of the states.
+	blame := func(states ...string) *draft {
+		var found []*draft
+		for _, r := range replicas {
+			if slices.Contains(states, r.State) && slices.Contains(g.Voters, r.Node) {
+				found = append(found, f.explainReplica(r))
+			}
+		}
+		return f.find(func(d *draft) bool { return slices.Contains(found, d) })
+	}
+	quorumWithout := func(states ...string) bool {
+		return voters.Count(g.Voters, func(id wire.NodeID) voters.Facts {
+			out := func(r protocol.ReplicaStatus) bool { return r.Node == id && slices.Contains(states, r.State) }
+			return voters.Facts{OutOfService: slices.ContainsFunc(replicas, out)}
+		}).HasQuorum()
+	}
+	const down, out, empty = protocol.ReplicaDown, protocol.ReplicaOutOfService, protocol.ReplicaEmpty
+	switch g.State {
+	case protocol.GroupLeaderless:
+		switch d := blame(down, out); {
+		case survey.MajorityRemoved(f.st, g):
+			return f.ofKind(findings.MajorityRemoved)
+		case !quorumWithout(out) && f.ofKind(findings.MajorityOutOfService) != nil && blame(out) == f.ofKind(findings.ReplicaOutOfService):
+			return f.ofKind(findings.MajorityOutOfService)
+		case !quorumWithout(empty): // no step of another cause brings back what was wiped
+			return nil
+		case !quorumWithout(down, out, empty):
+			return d
+		}
+		return f.explain(findings.LinkDown.Code, slices.DeleteFunc(slices.Clone(g.Voters), f.isDown)...)
+	case protocol.GroupStuck:
+		return f.explain(findings.ReplicaStuck.Code, g.Leader)
+	case protocol.GroupElecting, protocol.GroupUnknown:
+		return blame(down, out, protocol.ReplicaUnknown)
+	case protocol.GroupShort:
+		if d := blame(down, out, empty); d != nil {
+			return d
+		}
+		// A node that was wiped is a learner until it has caught up.
+		return f.explain(findings.Rebuilding.Code, g.Learners...)
+	}
+	return nil
+}
+
+func (f *folder) isDown(id wire.NodeID) bool { return f.explain(findings.NodeDown.Code, id) != nil }

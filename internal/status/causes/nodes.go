@@ -1,0 +1,146 @@
+package causes
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"flotilla/client/protocol"
+	"flotilla/internal/status/findings"
+	"flotilla/raft/wire"
+	"flotilla/server/survey"
+)
+
+// nodeFault is a kind of finding about nodes, which may explain other findings about the same nodes.
+type nodeFault struct {
+	kind *findings.Kind
+	// says takes the place of the findings' texts, so that one sentence names all the nodes. If it is empty, the first text stays.
+	says     sentence
+	explains kinds
+}
+
+var (
+	ofReplicas = kinds{findings.ReplicaOutOfService, findings.ReplicaStuck, findings.ReplicaLagging, findings.Rebuilding}
+	ofAbsence  = slices.Concat(ofReplicas, kinds{findings.NodeDown, findings.NodeSilent, findings.LinkDown, findings.NodeFlapping})
+	ofDisk     = kinds{findings.NodeFailed, findings.DiskLow, findings.DiskFilling, findings.DiskSlow}
+)
+
+// nodeFaults has each fault before those that it explains.
+var nodeFaults = []nodeFault{
+	{findings.NodeForeign, sentence{"%s belongs to another cluster", "%s belong to another cluster"}, ofAbsence},
+	{
+		findings.NodeReverted,
+		sentence{"%s runs on an older copy of its data directory", "%s run on older copies of their data directories"},
+		slices.Concat(ofAbsence, kinds{findings.Disk}),
+	},
+	{findings.NodeDown, sentence{"%s is down", "%s are down"}, ofAbsence},
+	{findings.Disk, sentence{"%s cannot write to its disk", "%s cannot write to their disks"}, slices.Concat(ofReplicas, ofDisk)},
+	{findings.NodeFailed, sentence{"%s has failed", "%s have failed"}, ofReplicas},
+	{findings.CertificateExpired, sentence{}, kinds{findings.CertificateRefused, findings.LinkDown}},
+	{findings.NodeSilent, sentence{"%s does not answer", "%s do not answer"}, kinds{findings.LinkDown, findings.ReplicaLagging}},
+	{findings.LeftClosed, sentence{"%s runs with --leave-closed", "%s run with --leave-closed"}, nil},
+	{findings.DiskSlow, sentence{"%s has a slow disk", "%s have slow disks"}, kinds{findings.ReplicaStuck, findings.ReplicaLagging}},
+	{findings.LinkDown, sentence{}, kinds{findings.ReplicaLagging}},
+	{findings.ReplicaOutOfService, sentence{"%s has replicas out of service", "%s have replicas out of service"}, kinds{findings.Rebuilding}},
+	{findings.Rebuilding, sentence{"%s is rebuilding its replicas", "%s are rebuilding their replicas"}, kinds{findings.ReplicaLagging}},
+	{findings.ReplicaStuck, sentence{"%s has replicas that are stuck", "%s have replicas that are stuck"}, nil},
+	{findings.ReplicaLagging, sentence{"%s lags far behind", "%s lag far behind"}, nil},
+	{findings.BackupFailing, sentence{"the backup fails on %s", "the backup fails on %s"}, nil},
+}
+
+// foldNodeFaults makes causes of the faults of nodes, unless an earlier one explains them.
+func (f *folder) foldNodeFaults() {
+	if f.foldFirstStart() {
+		return
+	}
+	for i := range nodeFaults {
+		fault := &nodeFaults[i]
+		if fault.kind == findings.NodeDown {
+			f.foldDown(fault)
+		}
+		for _, x := range f.take(fault.kind) {
+			if d := f.explain(x.Code, nodesOf(x)...); d != nil && d.fault != fault {
+				d.fold(x)
+			} else {
+				f.report(x).fault = fault
+			}
+		}
+	}
+	f.left = slices.DeleteFunc(f.left, func(x protocol.Finding) bool {
+		d := f.explain(x.Code, nodesOf(x)...)
+		if d != nil {
+			d.fold(x)
+		}
+		return d != nil
+	})
+}
+
+// foldFirstStart reports whether a new cluster waits for its founders. Then that explains all that is absent or without a leader.
+func (f *folder) foldFirstStart() bool {
+	if f.st.Summary.GroupsLed > 0 { // the cluster runs, and has troubles of its own beside the node that waits
+		return false
+	}
+	var d *draft
+	for _, x := range f.take(findings.FoundersAwaited) {
+		d = f.report(x)
+	}
+	if d == nil {
+		return false
+	}
+	d.nodes, d.reports = nil, 1 // the nodes that wait are not at fault
+	for _, kind := range slices.Concat(ofAbsence, kinds{findings.NodeListed, findings.CatalogWithoutMajority, findings.UpgradePending}) {
+		d.fold(f.take(kind)...)
+	}
+	for _, e := range effects {
+		d.fold(f.take(e.kind)...)
+	}
+	return true
+}
+
+// foldDown takes the nodes that are down from the list of nodes, because the finding spells out only the first few.
+//
+// The next step is to start them, which is safe and nearly always enough. The finding and the guide say what to do if they are lost for good.
+func (f *folder) foldDown(fault *nodeFault) {
+	var down []wire.NodeID
+	for _, n := range f.st.Nodes {
+		if !n.Reached && n.State != "removed" && n.State != "listed" && f.explain(fault.kind.Code, n.ID) == nil {
+			down = append(down, n.ID)
+		}
+	}
+	if len(down) == 0 {
+		// The node that made the survey may not have understood why a node of another version calls them foreign or reverted.
+		if d := cmp.Or(f.ofKind(findings.NodeForeign), f.ofKind(findings.NodeReverted)); d != nil {
+			d.fold(f.take(fault.kind)...)
+		}
+		return
+	}
+	start := sentence{"start %s; if it is running, check its network", "start %s; if they are running, check the network"}
+	d := f.begin(Cause{Level: fault.kind.Level, Code: fault.kind.Code, Next: start.about(nodeList(down), len(down))})
+	d.fault, d.nodes = fault, down
+	d.fold(f.take(fault.kind)...)
+}
+
+// explain returns the cause that accounts for a finding with this code about one of the nodes, or nil.
+func (f *folder) explain(code string, nodes ...wire.NodeID) *draft {
+	return f.find(func(d *draft) bool {
+		return d.fault != nil && slices.ContainsFunc(nodes, func(id wire.NodeID) bool { return slices.Contains(d.nodes, id) }) &&
+			(d.Code == code || slices.ContainsFunc(d.fault.explains, func(k *findings.Kind) bool { return k.Code == code }))
+	})
+}
+
+// nodesOf returns the nodes that a finding is about. What a survey finds about another node has that node only in its text.
+func nodesOf(x protocol.Finding) []wire.NodeID {
+	if a, b, isLink := survey.LinkOf(x); isLink {
+		return []wire.NodeID{a, b}
+	}
+	if x.Node != wire.NoNode {
+		return []wire.NodeID{x.Node}
+	}
+	for _, format := range []string{"node %d", "new connections to node %d"} {
+		var id wire.NodeID
+		if _, err := fmt.Sscanf(x.Text, format, &id); err == nil {
+			return []wire.NodeID{id}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,127 @@
+package diagnose
+
+import (
+	"context"
+	"hash/maphash"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/time/rate"
+
+	"flotilla/internal/util/budget"
+	"flotilla/internal/util/syncutil"
+)
+
+// Config says how a Recorder works.
+type Config struct {
+	// Memory counts the tables, which together take at most MaxBytes.
+	Memory   *budget.Reservation
+	MaxBytes int64
+	// Log gets the slow requests. LogNoKeys leaves their ranges out.
+	Log       *slog.Logger
+	LogNoKeys bool
+}
+
+// Recorder has what the tables of one node share: memory, the log, and the one timer that expires their records. It is safe for
+// concurrent use.
+type Recorder struct {
+	cfg      Config
+	started  time.Time
+	seed     maphash.Seed
+	logLines *rate.Limiter
+	used     atomic.Int64
+	slow     atomic.Int64
+	// registered wakes Run.
+	registered chan struct{}
+
+	mu sync.Mutex
+	// tables are those that have records.
+	tables map[*Table]struct{}
+}
+
+// NewRecorder returns a Recorder. The caller must call Run.
+func NewRecorder(cfg Config) *Recorder {
+	return &Recorder{
+		cfg: cfg, started: time.Now(), seed: maphash.MakeSeed(), logLines: rate.NewLimiter(rate.Every(nodeLogInterval), nodeLogBurst),
+		registered: make(chan struct{}, 1), tables: map[*Table]struct{}{},
+	}
+}
+
+// NewTable returns an empty table for a keyspace. It needs no closing.
+func (r *Recorder) NewTable(keyspace string) *Table { return &Table{recorder: r, keyspace: keyspace} }
+
+// SlowRequests returns how many there have been, whether they were kept and logged or not.
+func (r *Recorder) SlowRequests() int64 { return r.slow.Load() }
+
+// Run frees expired records until ctx ends. While there are no records, it has no timer.
+func (r *Recorder) Run(ctx context.Context) {
+	for {
+		for r.dropExpired() {
+			if syncutil.Sleep(ctx, time.Minute) != nil {
+				return
+			}
+		}
+		select {
+		case <-r.registered:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// dropExpired reports whether any table had records.
+func (r *Recorder) dropExpired() bool {
+	r.mu.Lock()
+	tables := slices.Collect(maps.Keys(r.tables))
+	r.mu.Unlock()
+	now := time.Now()
+	for _, t := range tables {
+		t.dropExpired(now)
+	}
+	return len(tables) > 0
+}
+
+func (r *Recorder) register(t *Table) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.tables[t] = struct{}{}
+	select {
+	case r.registered <- struct{}{}:
+	default:
+	}
+}
+
+func (r *Recorder) unregister(t *Table) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.tables, t)
+}
+
+func (r *Recorder) minuteOf(t time.Time) int64 { return int64(max(t.Sub(r.started), 0) / time.Minute) }
+
+// take counts more bytes for a table that has reserved some already, if they fit. The budget cannot refuse them, because the records are
+// needed most when a client has used it up.
+func (r *Recorder) take(bytes, reserved int64) bool {
+	limit := r.cfg.MaxBytes
+	if reserved+bytes > smallTableMemory {
+		limit /= 2
+	}
+	for used := r.used.Load(); used+bytes <= limit; used = r.used.Load() {
+		if r.used.CompareAndSwap(used, used+bytes) {
+			r.cfg.Memory.Count(bytes)
+			return true
+		}
+	}
+	return false
+}
+
+func (r *Recorder) release(bytes int64) {
+	if bytes > 0 {
+		r.cfg.Memory.Split(bytes).Close()
+		r.used.Add(-bytes)
+	}
+}

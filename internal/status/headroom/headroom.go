@@ -1,0 +1,102 @@
+// Package headroom reports the fixed limits that can be used up over time. From 80% on each is the finding limit_near, which names the
+// limit and the next step. The metric flotilla_limit_used_ratio has them all.
+//
+// A limit that a setting can raise, such as a quota or the memory, has a finding of its own. To add a fixed one, add it to OfCluster.
+package headroom
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"flotilla/catalog"
+	"flotilla/catalog/steward"
+	"flotilla/client/protocol"
+	"flotilla/internal/format/level"
+	"flotilla/internal/status/findings"
+	"flotilla/internal/status/findings/emit"
+	"flotilla/mvcc/state"
+)
+
+// nearPercent is the use from which a limit is a finding.
+const nearPercent = 80
+
+// Limit is one fixed limit and its use.
+type Limit struct {
+	// label names it in the metric.
+	label string
+	catalog.Fill
+	// what names it in a finding, and next is the step that frees some of it.
+	what, next string
+}
+
+func count(label string, f catalog.Fill, things, next string) Limit {
+	return Limit{label, f, fmt.Sprintf("%d %s", f.Limit, things), next}
+}
+
+func size(label string, f catalog.Fill, things, next string) Limit {
+	return Limit{label, f, fmt.Sprintf("%d MiB for %s", f.Limit>>20, things), next}
+}
+
+// OfCluster returns the limits of the catalog. They are the same ones for every view.
+func OfCluster(v *catalog.View, now time.Time) []Limit {
+	const (
+		unrevoke   = "remove those whose certificates have expired: `flotilla cert revoked`, then `flotilla cert unrevoke`"
+		newCluster = "only a restore into a new cluster frees them"
+	)
+	u, freeRevocations, freeGroups := v.Usage(now), unrevoke, "delete keyspaces or groups, or move tenants to another cluster; a restore needs a free one"
+	if v.Level() < level.Version05 {
+		freeRevocations = "run `" + level.FinalizeCommand + "`, after which those of keyspaces no longer count; or " + unrevoke
+	}
+	if !v.UsesKeyspaces {
+		freeGroups = "deleted groups count until the cluster has had a keyspace: create one with `flotilla keyspace create`, and delete it"
+	}
+	nodes := catalog.Fill{Limit: steward.MaxNodes}
+	for _, n := range v.Topology.Nodes {
+		if n.State != catalog.NodeRemoved {
+			nodes.Used++
+		}
+	}
+	cas, trusting := catalog.Fill{Limit: catalog.MaxAuthorities}, ""
+	for g := range v.Live() {
+		if n := len(g.Access.Authorities); n > cas.Used {
+			cas.Used, trusting = n, g.Name
+		}
+	}
+	return []Limit{
+		count("revocations", u.Revocations, "revocations and bindings of CAs", freeRevocations),
+		size("revoked_names", u.RevokedNames, "the revocations of keyspaces", unrevoke),
+		count("groups", u.Groups, "keyspaces and other groups", freeGroups),
+		count("nodes", nodes, "nodes", "remove those that are not needed with `flotilla member remove`; a replacement needs a free place, or the id of the old node"),
+		count("node_ids", u.NodeIDs, "node ids, which removed nodes keep", "give a new machine the id of the one that it replaces; "+newCluster),
+		count("lost_nodes", u.GoneNodes, "nodes that recoveries can shut out", newCluster),
+		size("trusted_cas", u.Trust, "the CAs that all keyspaces trust", "drop those that are no longer used with `flotilla keyspace distrust`"),
+		count("keyspace_cas", cas, "CAs that keyspace "+trusting+" can trust", "drop those that are no longer used with `flotilla keyspace distrust "+trusting+"`"),
+		count("join_tokens", u.Tokens, "join tokens", "stop what asks for them; each expires after ten minutes"),
+		count("missing", u.Missing, "records of what restores have not brought back", "follow the findings protection_missing"),
+	}
+}
+
+// OfUsers returns the limit on the users and roles of a keyspace that has that many bytes of them.
+func OfUsers(keyspace string, bytes int64) Limit {
+	return size("keyspace_users", catalog.Fill{Used: int(bytes), Limit: state.MaxAuth}, "the users and roles of keyspace "+keyspace,
+		"have the tenant delete users, roles or permissions that it no longer needs")
+}
+
+// Findings returns one for each limit that is near. The text names no node, so that a survey has it once.
+func Findings(limits ...Limit) (list []protocol.Finding) {
+	for _, l := range limits {
+		if percent := 100 * int64(l.Used) / int64(l.Limit); percent >= nearPercent {
+			list = append(list, emit.Finding(findings.LimitNear, fmt.Sprintf("%d%% of a fixed limit is used: %s", percent, l.what), l.next))
+		}
+	}
+	return list
+}
+
+// Metric returns the series of l. Its label is a constant one, so that several collectors of a registry can each have some limits.
+func (l Limit) Metric() prometheus.Metric {
+	const help = "The part of a fixed limit that is used. For a limit of each keyspace, that of the fullest."
+	d := prometheus.NewDesc("flotilla_limit_used_ratio", help, nil, prometheus.Labels{"limit": l.label})
+	return prometheus.MustNewConstMetric(d, prometheus.GaugeValue, float64(l.Used)/float64(l.Limit))
+}

@@ -1,0 +1,135 @@
+// Package serving decides whether the clients of a keyspace can read and write, from the keyspace's row in a survey.
+//
+// The findings of `flotilla status`, `flotilla keyspace show` and the condition Ready of a Keyspace resource all come from Check, so
+// they agree. The package does no I/O and reads no clock.
+package serving
+
+import (
+	"slices"
+
+	"flotilla/client/protocol"
+	"flotilla/internal/link/linkwire"
+	"flotilla/internal/status/findings"
+)
+
+// Obstacle is what keeps the clients of a keyspace from reading or writing. It has no figures and names no source, so it stays the
+// same for as long as its cause does, and a tenant may see it.
+type Obstacle struct {
+	// Reason is one word for programs. Text continues "the keyspace ...". Next is the operator's next step, with NAME for the keyspace.
+	Reason, Text, Next string
+	// Brief says that it ends or turns into another obstacle within seconds, and that requests wait for that.
+	Brief bool
+}
+
+const (
+	seeStatus = "`flotilla status` names the cause and the nodes"
+	seeLink   = "`flotilla keyspace show NAME` has the state of the link, and `flotilla status` the next step"
+	// FreeQuota is the next step for a keyspace that is full or nearly so.
+	FreeQuota = "see what fills it with `flotilla keyspace show NAME`; delete keys and compact, or raise the quota with `flotilla keyspace quota NAME SIZE`"
+	// FreeDisks is the next step for disks that are nearly full.
+	FreeDisks = "delete keys and compact, delete a keyspace, or enlarge the disk"
+)
+
+// The results of Check.
+var (
+	None = Obstacle{}
+
+	NoQuorum   = Obstacle{Reason: "NoQuorum", Text: "has no leader, because too many of its replicas are down, damaged or left closed", Next: seeStatus}
+	Stuck      = Obstacle{Reason: "Stuck", Text: "has a leader that makes no progress", Next: "see the leader's log, and check its disk"}
+	Unreported = Obstacle{Reason: "Starting", Text: "has no replica that has reported", Next: "if this lasts, " + seeStatus}
+	Electing   = Obstacle{Reason: "Starting", Text: "is electing a leader", Next: "if this lasts, " + seeStatus, Brief: true}
+
+	Suspended = Obstacle{Reason: "Suspended", Text: "is suspended", Next: "`flotilla keyspace resume NAME` lets its clients in again"}
+	Fenced    = Obstacle{
+		Reason: "Fenced", Text: "refuses writes, because another has taken over from it",
+		Next: "send the clients to the keyspace that has taken over; then follow that with `flotilla keyspace follow NAME --from URLS`, or delete this one",
+	}
+	Alarmed = Obstacle{
+		Reason: "Alarm", Text: "refuses writes because of an alarm",
+		Next: "see `etcdctl alarm list`; for CORRUPT, `flotilla status` names the replicas that differ; `etcdctl alarm disarm` ends a NOSPACE that a client has raised",
+	}
+	Full      = Obstacle{Reason: "Full", Text: "has reached its quota, and refuses puts with `database space exceeded`", Next: FreeQuota}
+	DisksFull = Obstacle{Reason: "DisksFull", Text: "refuses puts, because the disks of its nodes are nearly full", Next: FreeDisks}
+
+	Copying   = Obstacle{Reason: "Following", Text: "has no copy of its source yet", Next: seeLink}
+	Following = Obstacle{
+		Reason: "Following", Text: "follows a source, and refuses writes",
+		Next: "let clients in with `flotilla keyspace follow NAME --forward`, or take over with `flotilla keyspace switch NAME`",
+	}
+	Switching     = Obstacle{Reason: "Following", Text: "is taking over from its source", Next: seeLink, Brief: true}
+	Diverged      = Obstacle{Reason: "SourceFailing", Text: "differs from its source, and serves nothing", Next: seeLink}
+	SourceFailing = Obstacle{Reason: "SourceFailing", Text: "forwards to a source that it cannot use or keep up with", Next: seeLink}
+)
+
+// stopForwarding has the problems of a link with which forwarded requests fail.
+var stopForwarding = []*findings.Kind{
+	findings.SourceUnreachable, findings.SourceCredentials, findings.SourceSuspended, findings.SourceRestored, findings.SourceReplaced,
+	findings.SourceStillFenced, findings.LinkQuota, findings.LinkBehind,
+}
+
+// Check returns the obstacle that has to be removed first, or None.
+//
+// It does not look at etcd's Auth, because the user root keeps all rights for as long as Auth is on.
+func Check(k protocol.KeyspaceStatus) Obstacle {
+	switch k.State {
+	case protocol.GroupLeaderless:
+		return NoQuorum
+	case protocol.GroupStuck:
+		return Stuck
+	case protocol.GroupSuspended:
+		return Suspended
+	case protocol.GroupFenced:
+		return Fenced
+	case protocol.GroupAlarmed:
+		return Alarmed
+	}
+	link := checkLink(k.Link)
+	switch {
+	case link != None && !link.Brief:
+		return link
+	case IsFull(k):
+		return Full
+	case k.State == protocol.GroupDisksFull:
+		return DisksFull
+	case k.State == protocol.GroupElecting:
+		return Electing
+	case !HasLeader(k.State) || !k.Measured:
+		return Unreported
+	}
+	return link
+}
+
+func checkLink(l *protocol.KeyspaceLink) Obstacle {
+	stops := func(p protocol.LinkProblem) bool {
+		return slices.ContainsFunc(stopForwarding, func(kind *findings.Kind) bool { return kind.Code == p.Code })
+	}
+	switch {
+	case l == nil || l.State == linkwire.Switched.String():
+		return None
+	case l.State == linkwire.Copying.String():
+		return Copying
+	case l.State == linkwire.Diverged.String():
+		return Diverged
+	case !l.Forward:
+		return Following
+	case l.State == linkwire.Switching.String():
+		return Switching
+	case slices.ContainsFunc(l.Problems, stops):
+		return SourceFailing
+	}
+	return None
+}
+
+// IsFull reports whether k has reached its quota. After the quota was lowered, only the next put raises the alarm.
+func IsFull(k protocol.KeyspaceStatus) bool {
+	return k.Alarm != "" || k.QuotaBytes > 0 && k.SizeBytes >= k.QuotaBytes
+}
+
+// HasLeader reports whether a keyspace in this state has a leader that commits. Only such a state gives way to one that says why the
+// keyspace refuses clients all the same.
+func HasLeader(state string) bool {
+	return slices.Contains([]string{
+		protocol.GroupOK, protocol.GroupLagging, protocol.GroupShort,
+		protocol.GroupSuspended, protocol.GroupFenced, protocol.GroupAlarmed, protocol.GroupDisksFull,
+	}, state)
+}

@@ -37,7 +37,8 @@ func (c *lagTracker) update(changed []GroupID, local func(GroupID) (GroupStatus,
 			if since.IsZero() {
 				since = time.Now()
 			}
-			if uncertain[id] = since; !ready || time.Since(since) >= laggingElections*c.election {
+			uncertain[id] = since
+			if !ready || time.Since(since) >= laggingElections*c.election {
 				behind = append(behind, id)
 			}
 		case s.Leader == wire.NoNode && !ready && (s.Term > 0 || !c.firstStart):

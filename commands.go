@@ -19,7 +19,8 @@ func (g *Group) Commands(after, through Index, maxBytes int) (commands []Command
 	if !here || s.Err != nil {
 		return nil, after, &Error{Code: CodeUnknownGroup, Group: g.id, Detail: "no replica serves here"}
 	}
-	if through = min(through, s.Commit); through <= after {
+	through = min(through, s.Commit)
+	if through <= after {
 		return nil, after, nil
 	}
 	return g.readCommands(after, through, maxBytes)
@@ -41,7 +42,8 @@ func (g *Group) ReadLogTail(after Index, visit func([]Command) error) error {
 	last, term, err := g.LogEnd()
 	for err == nil && after < last {
 		var batch []Command
-		if batch, after, err = g.readCommands(after, last, batchBytes); len(batch) > 0 {
+		batch, after, err = g.readCommands(after, last, batchBytes)
+		if len(batch) > 0 {
 			err = visit(batch)
 		}
 	}

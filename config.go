@@ -254,12 +254,18 @@ func (c *Config) detach() error {
 	}
 	if notify := c.HandshakeFailed; notify != nil {
 		c.HandshakeFailed = func(from net.Addr, why error) {
-			_ = guard.Call(func() error { notify(from, why); return nil }) // a line in the log would let unauthenticated callers flood it
+			_ = guard.Call(func() error {
+				notify(from, why)
+				return nil
+			}) // a line in the log would let unauthenticated callers flood it
 		}
 	}
 	if serve, log := c.ClientConn, c.withDefaults().Logger; serve != nil {
 		c.ClientConn = func(conn *quic.Conn) {
-			if err := guard.Call(func() error { serve(conn); return nil }); err != nil {
+			if err := guard.Call(func() error {
+				serve(conn)
+				return nil
+			}); err != nil {
 				log.Error("ClientConn did not return: its connection is closed", "error", err)
 			}
 		}
@@ -289,7 +295,10 @@ func (h guardedHandler) WithGroup(name string) slog.Handler {
 // guarded returns the result of f, or fallback if f panics or ends its goroutine.
 func guarded[T any](fallback T, f func() T) T {
 	result := fallback
-	_ = guard.Call(func() error { result = f(); return nil }) // there is no log to report it to
+	_ = guard.Call(func() error {
+		result = f()
+		return nil
+	}) // there is no log to report it to
 	return result
 }
 

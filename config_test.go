@@ -23,7 +23,10 @@ func TestEveryMethodOfTheLoggerIsGuarded(t *testing.T) {
 			"WithAttrs": func() { cfg.Logger.With("key", 1).Info("line") },
 			"WithGroup": func() { cfg.Logger.WithGroup("group").Info("line") },
 		} {
-			if guard.Call(func() error { call(); return nil }) != nil {
+			if guard.Call(func() error {
+				call()
+				return nil
+			}) != nil {
 				t.Errorf("a panic in %s reached the node", method)
 			}
 		}
@@ -34,7 +37,10 @@ func TestClientConnPanicIsContained(t *testing.T) {
 	var log bytes.Buffer
 	cfg := Config{Logger: slog.New(slog.NewTextHandler(&log, nil)), ClientConn: func(*quic.Conn) { panic("broken handler") }}
 	must(t, cfg.detach())
-	if err := guard.Call(func() error { cfg.ClientConn(nil); return nil }); err != nil {
+	if err := guard.Call(func() error {
+		cfg.ClientConn(nil)
+		return nil
+	}); err != nil {
 		t.Errorf("the panic got out: %v", err)
 	}
 	if !bytes.Contains(log.Bytes(), []byte("broken handler")) {

@@ -31,7 +31,8 @@ func TestTotalHasEveryPart(t *testing.T) {
 	var u DiskUsage
 	for field, value := range reflect.ValueOf(&u).Elem().Fields() {
 		before, want := u.Total(), int64(1)
-		if value.SetInt(1); field.Name == "Free" || field.Name == "Unfinished" { // the latter is counted in other fields
+		value.SetInt(1)
+		if field.Name == "Free" || field.Name == "Unfinished" { // the latter is counted in other fields
 			want = 0
 		}
 		if got := u.Total() - before; got != want {

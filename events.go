@@ -77,7 +77,8 @@ func (h *Host) Topology(ctx context.Context) iter.Seq[*catalog.View] {
 			if v.Applied <= last.Applied { // published before the first view was taken
 				continue
 			}
-			if last = v; !yield(v) {
+			last = v
+			if !yield(v) {
 				return
 			}
 		}

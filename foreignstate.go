@@ -50,7 +50,10 @@ func (h *Host) takeOwnership(id GroupID, m Durable, applied Index, shared bool) 
 	case shared: // its state was checked for the first group
 	case applied == 0 && reports:
 		var has bool
-		if err := h.callMachine(id, "HasState", func() error { has = reporter.HasState(); return nil }); err != nil {
+		if err := h.callMachine(id, "HasState", func() error {
+			has = reporter.HasState()
+			return nil
+		}); err != nil {
 			return err
 		} else if has {
 			return h.refuseState(id, m, applied)

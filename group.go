@@ -97,7 +97,8 @@ func (g *Group) proposeAt(ctx context.Context, to NodeID, data []byte) (Result, 
 	interval := g.host.cfg.ElectionTimeout
 	defer time.AfterFunc(interval, func() {
 		for refusals := 0; ctx.Err() == nil; _ = syncutil.Sleep(ctx, interval) {
-			if refusals++; g.host.engine.LeadsAt(ctx, to, g.id) == nil {
+			refusals++
+			if g.host.engine.LeadsAt(ctx, to, g.id) == nil {
 				refusals = 0
 			} else if refusals > 2 {
 				cancel(errors.New("the leader was replaced, and has not reported the outcome"))
@@ -190,7 +191,8 @@ func (g *Group) inService() bool {
 func tryOtherMembers[T any](g *Group, ask func(NodeID) (T, error)) (T, error) {
 	for delay, waited := time.Millisecond, time.Duration(0); ; delay = min(2*delay, g.host.cfg.Heartbeat) {
 		out, moving, err := askMembers(g, ask)
-		if waited += delay; !moving || waited > g.host.cfg.ElectionTimeout || syncutil.Sleep(g.host.ctx, delay) != nil {
+		waited += delay
+		if !moving || waited > g.host.cfg.ElectionTimeout || syncutil.Sleep(g.host.ctx, delay) != nil {
 			return out, err
 		}
 	}
@@ -208,7 +210,8 @@ func askMembers[T any](g *Group, ask func(NodeID) (T, error)) (out T, moving boo
 	refusals := map[NodeID]Code{g.host.identity.NodeID: CodeUnknownGroup}
 	for _, id := range append(g.host.nearFirst(view, slices.Concat(entry.Members.Voters, entry.Members.Learners)), entry.Voters...) {
 		for id != wire.NoNode && refusals[id] == 0 {
-			if out, err = ask(id); !retryableElsewhere(err) {
+			out, err = ask(id)
+			if !retryableElsewhere(err) {
 				return out, false, err
 			}
 			refused, _ := errors.AsType[*Error](err)

@@ -277,8 +277,14 @@ func steps() []step {
 	type ctx = context.Context
 	return []step{
 		{
-			name: "names", open: func(h *Host, c ctx) error { h.addrCache = peeraddr.Load(c, h.cfg.Dir); return nil },
-			close: func(h *Host, _ ctx) error { h.addrCache.Close(); return nil },
+			name: "names", open: func(h *Host, c ctx) error {
+				h.addrCache = peeraddr.Load(c, h.cfg.Dir)
+				return nil
+			},
+			close: func(h *Host, _ ctx) error {
+				h.addrCache.Close()
+				return nil
+			},
 		},
 		{name: "first start", open: (*Host).checkFirstStart},
 		{name: "data directory", open: func(h *Host, _ ctx) error { return logstore.MakeDir(h.cfg.Dir) }},
@@ -296,18 +302,31 @@ func steps() []step {
 		{
 			name: "transport", open: (*Host).openTransport,
 			close: (*Host).closeTransport,
-			kill:  func(h *Host, _ ctx) error { h.transport.Kill(); return nil },
+			kill: func(h *Host, _ ctx) error {
+				h.transport.Kill()
+				return nil
+			},
 		},
 		{name: "calls", open: (*Host).openCalls},
 		{name: "checks", open: (*Host).openChecker},
-		{name: "courier", open: (*Host).openCourier, close: func(h *Host, _ ctx) error { h.courier.Close(); return nil }},
+		{name: "courier", open: (*Host).openCourier, close: func(h *Host, _ ctx) error {
+			h.courier.Close()
+			return nil
+		}},
 		{
 			name: "engine", open: (*Host).openEngine,
 			close: func(h *Host, c ctx) error { return h.engine.Close(c) },
-			kill:  func(h *Host, _ ctx) error { h.engine.Kill(); return nil },
+			kill: func(h *Host, _ ctx) error {
+				h.engine.Kill()
+				return nil
+			},
 		},
 		{name: "recovery", open: (*Host).openRecovery},
-		{name: "traffic", open: (*Host).startUp, close: func(h *Host, _ ctx) error { h.tasks.Wait(); h.repairer.Close(); return nil }},
+		{name: "traffic", open: (*Host).startUp, close: func(h *Host, _ ctx) error {
+			h.tasks.Wait()
+			h.repairer.Close()
+			return nil
+		}},
 	}
 }
 
@@ -331,7 +350,8 @@ func open(ctx context.Context, cfg Config) (*Host, error) {
 	h := &Host{cfg: cfg, log: cfg.withDefaults().Logger, ready: make(chan struct{}), splitBrain: make(chan quictransport.Event, 1)}
 	h.yieldToClients = cfg.SnapshotRate == 0
 	h.log = eventlog.Naming(h.log, h.keyspaceName)
-	if h.alertLog = h.log; cfg.Logger == nil {
+	h.alertLog = h.log
+	if cfg.Logger == nil {
 		h.alertLog = slog.Default()
 	}
 	h.guard = hooks.GuardOf(cfg.EtcdFiles, h.log)
@@ -370,7 +390,8 @@ func closeConn(c net.PacketConn) error {
 
 func (h *Host) openCatalog(ctx context.Context) (err error) {
 	h.catalog, err = catalog.Open(h.catalogPath(), catalog.Options{FreeBytes: probe.From(ctx).CatalogSpace})
-	if h.catalogForLog.Store(h.catalog); err == nil {
+	h.catalogForLog.Store(h.catalog)
+	if err == nil {
 		h.leaveClosed()
 	}
 	return err
@@ -381,7 +402,8 @@ func (h *Host) logPath() string { return filepath.Join(h.cfg.Dir, "log") }
 func (h *Host) catalogPath() string { return filepath.Join(h.cfg.Dir, "catalog.db") }
 
 func (h *Host) openLog(ctx context.Context) (err error) {
-	if h.store, err = logstore.Open(logstore.Options{Dir: h.logPath(), RotateBytes: h.cfg.logFile(), Events: h.logEvent}); err != nil {
+	h.store, err = logstore.Open(logstore.Options{Dir: h.logPath(), RotateBytes: h.cfg.logFile(), Events: h.logEvent})
+	if err != nil {
 		err = h.replaceUnreadable(ctx, err)
 	}
 	return err
@@ -427,7 +449,8 @@ func (h *Host) openTransport(ctx context.Context) (err error) {
 // openSocket comes before bootstrap, which may need to know the port. Open closes it until the transport owns it.
 func (h *Host) openSocket(ctx context.Context) (err error) {
 	if h.cfg.Conn == nil {
-		if h.cfg.Conn, err = h.addrCache.ListenUDP(ctx, h.cfg.Listen); err != nil {
+		h.cfg.Conn, err = h.addrCache.ListenUDP(ctx, h.cfg.Listen)
+		if err != nil {
 			return err
 		}
 	}
@@ -437,7 +460,8 @@ func (h *Host) openSocket(ctx context.Context) (err error) {
 
 // openEngine creates the engine and gives it every group whose log is stored here.
 func (h *Host) openEngine(ctx context.Context) (err error) {
-	if h.restores, err = machinestate.OpenRestoreNotes(h.cfg.Dir, h.identity.Generation, h.store, h.log); err != nil {
+	h.restores, err = machinestate.OpenRestoreNotes(h.cfg.Dir, h.identity.Generation, h.store, h.log)
+	if err != nil {
 		return err
 	}
 	h.keyspaces.Identify(h.identity.ClusterID)
@@ -498,7 +522,8 @@ func (h *Host) startUp(context.Context) error {
 // startWork starts the replicas and all background work, once the peers have answered. If they have refused the node, its replicas
 // are out of service by then.
 func (h *Host) startWork(stewardCtx context.Context) {
-	if h.finishAsking(); h.ctx.Err() != nil {
+	h.finishAsking()
+	if h.ctx.Err() != nil {
 		return
 	}
 	if why := h.starts.Err(); why != nil { // before a group with a single voter can elect it

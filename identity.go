@@ -57,7 +57,8 @@ func (h *Host) identify(ctx context.Context, view *catalog.View) error {
 	}
 	h.cfg = h.cfg.withDefaults()
 	var err error
-	if h.tls, err = h.openCertificate(ctx, !view.Born && len(h.cfg.Join) == 0); err != nil {
+	h.tls, err = h.openCertificate(ctx, !view.Born && len(h.cfg.Join) == 0)
+	if err != nil {
 		return err
 	}
 	if got, want := h.tls.Current().Name, pki.NodeName(h.cfg.Cluster, h.cfg.NodeID); got != want {

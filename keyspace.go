@@ -61,7 +61,8 @@ func (h *Host) Keyspace(ctx context.Context, name string) (*Group, error) {
 	id, known := h.catalog.View().Keyspace(name)
 	if !known {
 		var err error
-		if id, err = h.Admin().FindKeyspace(ctx, name); err != nil {
+		id, err = h.Admin().FindKeyspace(ctx, name)
+		if err != nil {
 			return nil, err
 		}
 	}

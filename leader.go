@@ -21,7 +21,8 @@ func (g *Group) WaitLeader(ctx context.Context) (NodeID, error) {
 		if err == nil {
 			return leader, nil
 		}
-		if err = g.confirmUnknown(ctx, err); CodeOf(err) != CodeUnknownGroup {
+		err = g.confirmUnknown(ctx, err)
+		if CodeOf(err) != CodeUnknownGroup {
 			err = g.sleep(ctx, delay, err)
 		}
 		if err != nil {

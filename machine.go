@@ -151,7 +151,10 @@ func (h *Host) admitMachine(c *multiraft.GroupConfig, kind string, m StateMachin
 	shared := !keyspace && h.registerMachine(c.ID, m)
 	var applied Index
 	if d, durable := m.(Durable); durable {
-		err = h.callMachine(c.ID, "Applied", func() error { applied = d.Applied(); return nil })
+		err = h.callMachine(c.ID, "Applied", func() error {
+			applied = d.Applied()
+			return nil
+		})
 		if err == nil && !keyspace {
 			err = h.takeOwnership(c.ID, d, applied, shared)
 		}
@@ -213,7 +216,8 @@ func (h *Host) groupConfig(g *catalog.Group) multiraft.GroupConfig {
 		h.guard.LeaveClosed(g.ID)
 	}
 	// The store of keyspaces is asked even for one that is left closed. It opens nothing then, but learns that it must keep the file.
-	if c.Fault = h.createMachine(&c, g.Kind); h.guard.LeftClosed(g.ID) {
+	c.Fault = h.createMachine(&c, g.Kind)
+	if h.guard.LeftClosed(g.ID) {
 		c.Fault = guard.ErrLeftClosed
 	}
 	if c.Fault == nil && h.checker.IsMarked(g.ID, c.Since) { // it has a machine all the same, whose Close removes the state

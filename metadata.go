@@ -126,7 +126,10 @@ func (m *metadata) CatchUp(ctx context.Context) error {
 // SubmitHere implements steward.Meta.
 func (m *metadata) SubmitHere(ctx context.Context, command []byte) func() error {
 	wait := m.host.engine.SubmitHere(ctx, wire.MetadataGroup, command)
-	return func() error { _, err := wait(); return err }
+	return func() error {
+		_, err := wait()
+		return err
+	}
 }
 
 // ProposeMeta proposes a command to group 0 and returns its result once it is applied here. If the command is committed and the

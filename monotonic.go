@@ -99,7 +99,8 @@ func (g *Group) queryAt(ctx context.Context, at NodeID, request []byte, stale bo
 	if stale && result.Index < floor {
 		return nil, &Error{Code: CodeUnreachable, Group: g.id, Detail: "the replica on node " + at.String() + " is behind what this node has already served"}
 	}
-	if g.seen.raise(result.Index, result.Term); stale { // that index is from before the answer, which may show more
+	g.seen.raise(result.Index, result.Term)
+	if stale { // that index is from before the answer, which may show more
 		p, err := g.positionAt(ctx, at)
 		if err != nil {
 			return nil, &Error{Code: CodeUnreachable, Group: g.id, Cause: err}

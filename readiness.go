@@ -93,7 +93,8 @@ type voteCount struct {
 func (c *voteCount) update(view *catalog.View, changed []GroupID, local func(GroupID) (GroupStatus, bool), ready bool) (missing []GroupID) {
 	ids := slices.Concat(changed, c.recheck)
 	for g := range view.ChangedSince(c.view) {
-		if ids = append(ids, g.ID); g.Deleted {
+		ids = append(ids, g.ID)
+		if g.Deleted {
 			delete(c.voting, g.ID)
 		}
 	}

@@ -63,13 +63,17 @@ func TestVoteCountFollowsChanges(t *testing.T) {
 		visits, missing int
 	}{{visits: 100}, {}, {[]GroupID{5}, errors.New("not judged yet"), 1, 0}, {nil, snapshotstream.ErrCorrupt, 1, 1}, {visits: 1}, {}} {
 		visits := 0
-		missing := count.update(view, c.changed, func(GroupID) (GroupStatus, bool) { visits++; return GroupStatus{Err: c.fault}, true }, true)
+		missing := count.update(view, c.changed, func(GroupID) (GroupStatus, bool) {
+			visits++
+			return GroupStatus{Err: c.fault}, true
+		}, true)
 		if visits != c.visits || len(missing) != c.missing {
 			t.Errorf("step %d: %d visits, missing %v", i, visits, missing)
 		}
 	}
 	swept := &catalog.View{Identity: view.Identity, Groups: view.Groups[:10], Spent: 100}
-	if count.update(swept, nil, nil, true); len(count.voting) != 10 {
+	count.update(swept, nil, nil, true)
+	if len(count.voting) != 10 {
 		t.Errorf("%d votes are remembered for 10 groups", len(count.voting))
 	}
 }

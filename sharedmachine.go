@@ -51,7 +51,8 @@ func (u *machineUsers) remove(id GroupID) {
 	defer u.mu.Unlock()
 	object := u.objects[id]
 	delete(u.objects, id)
-	if delete(u.groups[object], id); len(u.groups[object]) == 0 {
+	delete(u.groups[object], id)
+	if len(u.groups[object]) == 0 {
 		delete(u.groups, object)
 	}
 }

@@ -19,7 +19,8 @@ func (h *Host) registerZone() {
 	for backoff := h.cfg.Heartbeat; ; backoff = min(2*backoff, timeout) {
 		ctx, cancel := context.WithTimeout(h.ctx, timeout)
 		err := h.steward.RegisterZone(ctx, h.cfg.Zone)
-		if cancel(); err == nil || syncutil.Sleep(h.ctx, backoff) != nil {
+		cancel()
+		if err == nil || syncutil.Sleep(h.ctx, backoff) != nil {
 			return
 		}
 		if !warned && time.Since(began) > timeout {

@@ -104,7 +104,8 @@ func readFile(db *bbolt.DB) (onDisk stored, s *View, err error) {
 	var pages RevokedNames
 	err = guard(func() error {
 		return db.View(func(tx *bbolt.Tx) (err error) {
-			if onDisk, r, err = load(tx); err == nil {
+			onDisk, r, err = load(tx)
+			if err == nil {
 				pages, err = onDisk.loadPages(tx)
 			}
 			return err
@@ -233,7 +234,12 @@ func (c *Catalog) ranOutOfSpace(id int, err error) bool {
 		return false
 	}
 	last := id
-	err = guard(func() error { return c.mu.db.View(func(tx *bbolt.Tx) error { last = tx.ID(); return nil }) })
+	err = guard(func() error {
+		return c.mu.db.View(func(tx *bbolt.Tx) error {
+			last = tx.ID()
+			return nil
+		})
+	})
 	return err == nil && last < id
 }
 

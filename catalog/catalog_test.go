@@ -152,7 +152,8 @@ func TestBootstrapValidates(t *testing.T) {
 		"huge replication":     func(b *Birth) { b.Settings.Replication = 1 << 40 },
 	} {
 		b := testBootstrap()
-		if damage(&b); b.Validate() == nil {
+		damage(&b)
+		if b.Validate() == nil {
 			t.Errorf("%s: taken", name)
 		}
 	}

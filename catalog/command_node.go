@@ -96,7 +96,8 @@ func (c SetNodeState) apply(s *pendingView, _ wire.Term) Result {
 	case !c.State.Valid() || c.State == NodeListed || n.State == NodeListed && c.State != NodeRemoved:
 		return Result{RefusedInvalid, uint64(n.State)}
 	}
-	if n.State = c.State; n.State == NodeRemoved { // it never comes back
+	n.State = c.State
+	if n.State == NodeRemoved { // it never comes back
 		s.forgetRemovedReplicas(n.ID)
 		s.cancelImports(n.ID)
 	}

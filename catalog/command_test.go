@@ -217,7 +217,8 @@ func TestNextGroup(t *testing.T) {
 	var got []wire.GroupID
 	apply(t, c, 1, DeleteGroup{ID: 4})
 	for g := range c.View().Live() {
-		if got = append(got, g.ID); g.ID == 5 {
+		got = append(got, g.ID)
+		if g.ID == 5 {
 			break
 		}
 	}

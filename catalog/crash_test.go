@@ -86,7 +86,10 @@ func TestKillAtEveryWrite(t *testing.T) {
 		do   func()
 	}{
 		{"bootstrap", func() { must(t, c.Bootstrap(testBootstrap())) }},
-		{"incarnation", func() { _, err := c.NextIncarnation(); must(t, err) }},
+		{"incarnation", func() {
+			_, err := c.NextIncarnation()
+			must(t, err)
+		}},
 		{"epoch bump", func() { apply(t, c, 1, EpochBump{1}) }},
 		{"batch of everything", func() {
 			apply(t, c, 2, EpochBump{2}, RegisterNode{ID: 1, Generation: 0xfeed, Addr: "a:1"}, ListNode{4, "n:4"}, AssignShards{Claims: []Claim{{0, 99, 2}}})

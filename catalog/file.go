@@ -176,7 +176,8 @@ func checkLength(f *os.File) error {
 		pageSize, needed = m.PageSize, max(needed, int64(m.Pages))
 	}
 	// Stat again: another process may have grown the file and then written a meta page.
-	if info, err = f.Stat(); err != nil {
+	info, err = f.Stat()
+	if err != nil {
 		return err
 	}
 	if needed > maxFileBytes/pageSize || info.Size() < needed*pageSize {

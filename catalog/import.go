@@ -94,7 +94,8 @@ func (c EndImport) apply(s *pendingView, _ wire.Term) Result {
 // finishImport turns i into a group, or a tombstone.
 func (s *pendingView) finishImport(i Import, created bool) {
 	at, _ := s.searchImport(i.ID)
-	if s.Imports = slices.Delete(slices.Clone(s.Imports), at, at+1); len(s.Imports) == 0 {
+	s.Imports = slices.Delete(slices.Clone(s.Imports), at, at+1)
+	if len(s.Imports) == 0 {
 		s.Imports = nil
 	}
 	g := Group{ID: i.ID, Deleted: true}

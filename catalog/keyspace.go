@@ -98,7 +98,8 @@ func (s *pendingView) indexName(g *Group) {
 	if i, found := s.searchName(old.Name); found {
 		s.Names = slices.Delete(s.Names, i, i+1)
 	}
-	if i, _ := s.searchName(g.Name); g.Name != "" {
+	i, _ := s.searchName(g.Name)
+	if g.Name != "" {
 		s.Names, s.UsesKeyspaces = slices.Insert(s.Names, i, Keyspace{g.Name, g.ID}), true
 	}
 	if len(s.Names) == 0 {

@@ -75,7 +75,8 @@ func (s *stored) loadPages(tx *bbolt.Tx) (pages RevokedNames, _ error) {
 	}
 	size, c := 0, b.Cursor()
 	for k, v := c.First(); k != nil; k, v = c.Next() {
-		if size += len(v); size > MaxState || len(k) > maxName {
+		size += len(v)
+		if size > MaxState || len(k) > maxName {
 			return nil, &CorruptionError{Key: keyPages, Reason: "it holds more records than there are"}
 		}
 		body, err := unframe(string(k), v)

@@ -158,7 +158,8 @@ func (c Revoke) apply(s *pendingView, _ wire.Term) Result {
 
 // repeatedBy returns r after a later revocation of the same certificates. That never revokes less.
 func (r Revocation) repeatedBy(later Revocation) Revocation {
-	if r.Until = max(r.Until, later.Until); r.Kind == RevokedKeyspace {
+	r.Until = max(r.Until, later.Until)
+	if r.Kind == RevokedKeyspace {
 		r.At = max(r.At, later.At)
 	}
 	if r.Origin != 0 { // what an operator has revoked here stays this cluster's own
@@ -217,7 +218,8 @@ func (s *pendingView) putClusterAccess(a Access) Result {
 
 // without returns a copy of list without some elements. An empty one is nil, as it is when it has been read from a record.
 func without[T any](list []T, drop func(T) bool) []T {
-	if list = slices.DeleteFunc(slices.Clone(list), drop); len(list) == 0 {
+	list = slices.DeleteFunc(slices.Clone(list), drop)
+	if len(list) == 0 {
 		return nil
 	}
 	return list

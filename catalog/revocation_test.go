@@ -63,7 +63,8 @@ func TestRevocationsAndNamesAreBounded(t *testing.T) {
 	d.putClusterAccess(a)
 	one := Revoke{Revocation{Kind: RevokedSerial, Name: "1"}}
 	wantResults(t, []Result{one.apply(d, 1)}, Result{RefusedInvalid, MaxRevocations})
-	if (DeleteGroup{ID: 3}).apply(d, 1); !v.HadTenant("last") || v.HadTenant(a.Former[0]) {
+	(DeleteGroup{ID: 3}).apply(d, 1)
+	if !v.HadTenant("last") || v.HadTenant(a.Former[0]) {
 		t.Error("the oldest name has not made space for the latest")
 	}
 	shared := v.AppendShared(nil)

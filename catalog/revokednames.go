@@ -206,7 +206,8 @@ func (p *pageReader) next() bool {
 	shared := min(head&^ownTerms, p.nameBytes)
 	p.nameBytes = shared + copy(p.name[shared:], p.take(p.takeByte()))
 	zigzag := p.takeNumber()
-	if p.entry.At += zigzag>>1 ^ -(zigzag & 1); head&ownTerms != 0 {
+	p.entry.At += zigzag>>1 ^ -(zigzag & 1)
+	if head&ownTerms != 0 {
 		p.entry.Until = p.takeNumber()
 		p.entry.Node = wire.NodeID(p.takeNumber())
 		p.entry.Origin = p.takeNumber()

@@ -14,7 +14,8 @@ import (
 // the catalog only from memory, so nothing else would notice damage. wait is called with the size of each chunk that was read from
 // the disk, and may sleep without delaying changes.
 func (c *Catalog) Scrub(wait func(bytes int) error) (repaired bool, err error) {
-	if repaired, err = c.replaceIfDamaged(); err == nil && !repaired {
+	repaired, err = c.replaceIfDamaged()
+	if err == nil && !repaired {
 		repaired, err = pagecache.RefreshFile(c.path, maxFileBytes, func() func() {
 			c.mu.Lock()
 			return c.mu.Unlock

@@ -28,7 +28,8 @@ func TestScrubRepairsTheDiskFromThePageCache(t *testing.T) {
 	c := open(t, filepath.Join(disk.Dir, "catalog.db"), Options{})
 	must(t, c.Bootstrap(testBootstrap()))
 	left := disk.Corrupt(anAddress)
-	if repairsOnce(t, c); left() != 0 {
+	repairsOnce(t, c)
+	if left() != 0 {
 		t.Error("the disk is still damaged")
 	}
 }

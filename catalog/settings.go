@@ -116,7 +116,8 @@ func (c SetZone) Append(dst []byte) []byte { return appendChange(dst, kindSetZon
 func (c SetWishes) apply(s *pendingView, _ wire.Term) Result {
 	g, found := s.FindGroup(c.ID)
 	was := g.Wishes
-	switch g.Wishes = c.Wishes; {
+	g.Wishes = c.Wishes
+	switch {
 	case !found || g.Deleted:
 		return Result{RefusedUnknown, uint64(c.ID)}
 	case was.Equal(c.Wishes):
@@ -136,7 +137,8 @@ func (c SetWishes) apply(s *pendingView, _ wire.Term) Result {
 func (c SetZone) apply(s *pendingView, _ wire.Term) Result {
 	n, found := s.Topology.Find(c.ID)
 	was := n.Zone
-	switch n.Zone = c.Zone; {
+	n.Zone = c.Zone
+	switch {
 	case !found:
 		return Result{RefusedUnknown, uint64(c.ID)}
 	case n.State == NodeRemoved:

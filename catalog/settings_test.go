@@ -27,7 +27,8 @@ func TestSettingsAndZonesAreKept(t *testing.T) {
 		t.Errorf("the cluster has %+v, the keyspace %+v, and the nodes are %+v", v.Wishes(), k.Wishes, v.Topology.Nodes)
 	}
 	apply(t, c, 1, SetWishes{ID: 3, Was: own})
-	if k, _ = c.View().FindGroup(3); len(k.Learners) > 0 {
+	k, _ = c.View().FindGroup(3)
+	if len(k.Learners) > 0 {
 		t.Errorf("without a setting for read replicas, the keyspace keeps %v", k.Learners)
 	}
 }

@@ -63,7 +63,10 @@ func TestRestoreReplacesTheState(t *testing.T) {
 	apply(t, c, 1, EpochBump{1})
 	was := c.View()
 	commits := 0
-	c.opts.beforeCommit = func() error { commits++; return nil }
+	c.opts.beforeCommit = func() error {
+		commits++
+		return nil
+	}
 	must(t, c.Restore(50, bytes.NewReader(stateOf(t, source.View()))))
 	want := *source.View()
 	want.Identity, want.Incarnation, want.Applied = was.Identity, was.Incarnation, 50

@@ -138,7 +138,8 @@ func (s *View) appendRecord(dst []byte, key string) []byte {
 
 // readRecord reads what appendRecord appends. That part of s must be zero.
 func (s *View) readRecord(r *wire.Reader, key string) {
-	if codec.Read(r, s.part(key)); key == keyTopology {
+	codec.Read(r, s.part(key))
+	if key == keyTopology {
 		for i, n := range s.Topology.Nodes {
 			s.Topology.Nodes[i].parseVersion(n.Version)
 		}

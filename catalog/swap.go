@@ -96,7 +96,8 @@ func (c Swap) apply(s *pendingView, _ wire.Term) Result {
 	case g.Until == 0 || c.Until <= 0 || CheckKeyspaceName(c.Name) != nil || CheckKeyspaceName(c.OldName) != nil || c.Name == c.OldName:
 		return Result{RefusedInvalid, uint64(c.ID)}
 	}
-	if g.Access = (Access{}); holder != 0 {
+	g.Access = (Access{})
+	if holder != 0 {
 		property.Tenant.Carry(property.OverLive, &g, nil, &old)
 		old.FormerName = cmp.Or(old.FormerName, c.Name)
 		s.putGroup(old.setAside(c.OldName, c.Until))

@@ -81,10 +81,12 @@ func TestTheBackupIsKeptAtLevel3(t *testing.T) {
 	set := SetBackup{someBackup()}
 	wantOutcomes(t, apply(t, c, 1, set, Upgrade{Seen: nodes(1, 2, 3)}, set, set), RefusedInvalid, Done, Done, Unchanged)
 	wantRoundTrips(t, c, path)
-	if c = open(t, path, Options{}); !c.View().Backup().Equal(set.Backup) {
+	c = open(t, path, Options{})
+	if !c.View().Backup().Equal(set.Backup) {
 		t.Errorf("after a restart: %+v", c.View().Backup())
 	}
-	if apply(t, c, 1, SetBackup{}); !c.View().Backup().IsZero() {
+	apply(t, c, 1, SetBackup{})
+	if !c.View().Backup().IsZero() {
 		t.Errorf("after its end: %+v", c.View().Backup())
 	}
 }

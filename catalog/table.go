@@ -130,7 +130,8 @@ func load(tx *bbolt.Tx) (s stored, whole records, err error) {
 	var bodies []byte
 	count, c := 0, b.Cursor()
 	for k, v := c.First(); k != nil; k, v = c.Next() {
-		if count++; count > maxGroups || len(k) > maxText {
+		count++
+		if count > maxGroups || len(k) > maxText {
 			return s, nil, &CorruptionError{Key: keyGroups, Reason: "it holds more records than there are"}
 		}
 		body, err := unframe(string(k), v)

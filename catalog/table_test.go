@@ -43,7 +43,8 @@ func TestEveryFieldOfAGroupIsCompared(t *testing.T) {
 	full := reflect.ValueOf(Group{1, "k", nodes(1), nodes(1), 1, members, members, since, nodes(1), since, true, "name", true, Access{Open: true}, Wishes{Replication: 5}, 1, Backup{To: "/b"}, "was", Recovery{Index: 1}, []Missing{{Name: "backup"}}, 1, Standby{Life: 1}})
 	for i := range full.NumField() {
 		var g Group
-		if reflect.ValueOf(&g).Elem().Field(i).Set(full.Field(i)); g.equal(&Group{}) {
+		reflect.ValueOf(&g).Elem().Field(i).Set(full.Field(i))
+		if g.equal(&Group{}) {
 			t.Errorf("%s is not compared", full.Type().Field(i).Name)
 		}
 	}

@@ -26,7 +26,8 @@ func TestCloseAfterAFaultInTheMetaPages(t *testing.T) {
 		t.Fatal("Close hangs")
 	}
 	must(t, errors.Join(err, os.WriteFile(path, whole, 0o600)))
-	if c, err = Open(path, Options{}); err != nil {
+	c, err = Open(path, Options{})
+	if err != nil {
 		t.Fatalf("with a disk that works again: %v", err)
 	}
 	c.Close()

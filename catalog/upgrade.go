@@ -23,7 +23,8 @@ func (s *View) Level() Level {
 
 // setLevel is the inverse of Level.
 func (s *View) setLevel(l Level) {
-	if s.Upgraded = l >= level.Tenants; l > level.LastAutomatic {
+	s.Upgraded = l >= level.Tenants
+	if l > level.LastAutomatic {
 		s.Finalized = l
 	}
 }
@@ -103,7 +104,8 @@ func (c RaiseLevel) apply(s *pendingView, _ wire.Term) Result {
 		return Result{RefusedVersion, uint64(old[0])}
 	}
 	was := s.Level()
-	if s.setLevel(c.To); was < level.Version05 && c.To >= level.Version05 {
+	s.setLevel(c.To)
+	if was < level.Version05 && c.To >= level.Version05 {
 		s.putClusterAccess(s.ClusterAccess().Packed())
 	}
 	s.Topology.Version++ // so that nodes check their connections again

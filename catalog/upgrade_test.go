@@ -123,7 +123,8 @@ func TestVersionsAreStoredAsTheyCame(t *testing.T) {
 		"v+l04+c5": 3, "v+l+c5": 3, "v+l0+c5": 3, "v+l3+c5": 3, "v+l256+c5": 3, "v+linux+c5": 3,
 	} {
 		var n Node
-		if n.parseVersion(version); n.Level() != want || n.Registered() != version {
+		n.parseVersion(version)
+		if n.Level() != want || n.Registered() != version {
 			t.Errorf("%q has level %d, want %d, and is stored as %q", version, n.Level(), want, n.Registered())
 		}
 	}

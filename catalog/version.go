@@ -43,7 +43,8 @@ func (n Node) Registered() string {
 // parseVersion is the inverse of Registered. It takes off only suffixes that Registered puts back exactly, so all versions store the same bytes.
 func (n *Node) parseVersion(version string) {
 	n.BornUpgraded, n.TopLevel = false, 0
-	if n.Version, n.Upgraded = strings.CutSuffix(version, upgradedSuffix); !n.Upgraded {
+	n.Version, n.Upgraded = strings.CutSuffix(version, upgradedSuffix)
+	if !n.Upgraded {
 		return
 	}
 	n.Version, n.BornUpgraded = strings.CutSuffix(n.Version, bootstrappedSuffix)
@@ -76,7 +77,8 @@ func (s *View) AnyRegistered() bool {
 // adds the suffix of Node.BornUpgraded, and all other nodes copy it. So s must be up to date at a node's first registration.
 func (s *View) VersionToRegister(suffixed string) string {
 	var n Node
-	if n.parseVersion(suffixed); !n.Upgraded || s.AnyRegistered() && !s.bootstrappedUpgraded() {
+	n.parseVersion(suffixed)
+	if !n.Upgraded || s.AnyRegistered() && !s.bootstrappedUpgraded() {
 		return suffixed
 	}
 	n.BornUpgraded = true

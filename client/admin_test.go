@@ -37,7 +37,8 @@ func TestUnknownChangeStaysUnknown(t *testing.T) {
 			return c.later
 		}, func(s *fakeCluster) {
 			err, e := s.dial(1).RemoveNode(s.ctxWithTimeout(time.Second), 2), &Error{}
-			if errors.As(err, &e); e.Class != c.want || strings.Contains(e.Hint, "key") {
+			errors.As(err, &e)
+			if e.Class != c.want || strings.Contains(e.Hint, "key") {
 				s.Errorf("%v (%v, %q), want %v", err, e.Class, e.Hint, c.want)
 			}
 		})

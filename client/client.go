@@ -87,7 +87,8 @@ func newClient(cfg Config) (*Client, error) {
 	socket := cfg.Conn
 	if socket == nil {
 		var err error
-		if socket, err = net.ListenUDP("udp", nil); err != nil {
+		socket, err = net.ListenUDP("udp", nil)
+		if err != nil {
 			return nil, noEffectError("dial", nil, err)
 		}
 	}

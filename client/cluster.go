@@ -31,7 +31,8 @@ func (c *Client) checkCluster(addr, cluster string) error {
 	if c.anyCluster || cluster == "" || cluster == c.clusterID() {
 		return nil
 	}
-	if c.cluster.CompareAndSwap(nil, cluster); cluster == c.clusterID() {
+	c.cluster.CompareAndSwap(nil, cluster)
+	if cluster == c.clusterID() {
 		return nil
 	}
 	syncutil.Notify(c.otherCluster)

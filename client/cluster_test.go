@@ -46,7 +46,8 @@ func TestOneClusterAtATime(t *testing.T) {
 			c := s.dial(1)
 			s.wantCluster(c, "old")
 			for it, err := range c.Scan(s.ctxWithTimeout(time.Minute), nil, ScanOptions{}) {
-				if stop(); string(it.Value) != "old" && !errors.Is(err, ErrOtherCluster) {
+				stop()
+				if string(it.Value) != "old" && !errors.Is(err, ErrOtherCluster) {
 					s.Fatalf("the scan went on in %q: %v", it.Value, err)
 				}
 			}

@@ -80,7 +80,8 @@ func TestExportFromANodeWithoutAReplica(t *testing.T) {
 				return success(n, 1, q)
 			}
 			r := refusal(wire.CodeNotLeader)
-			if r.Err.Leader = hint; n >= 3 {
+			r.Err.Leader = hint
+			if n >= 3 {
 				r.Err.Leader = 5
 			}
 			return r

@@ -52,7 +52,11 @@ func (c *Client) export(ctx context.Context, links exportLinks, g wire.GroupID, 
 	for begun := 0; ; {
 		gotData, at := false, c.exporter(g, likely, err)
 		var final bool
-		if final, err = c.exportOnce(ctx, links, at, g, func() { gotData = true; onData() }, consume); err == nil || final {
+		final, err = c.exportOnce(ctx, links, at, g, func() {
+			gotData = true
+			onData()
+		}, consume)
+		if err == nil || final {
 			return err
 		}
 		if at != nil {
@@ -107,8 +111,10 @@ func (c *Client) beginTransfer(ctx context.Context) (_ context.Context, onData, 
 // onData for each chunk. final says that err is consume's own, which ends the export.
 func (c *Client) exportOnce(ctx context.Context, links exportLinks, p *peer, g wire.GroupID, onData func(), consume func(io.Reader) error) (final bool, err error) {
 	l := links[p]
-	if delete(links, p); l == nil {
-		if l, err = c.connectExport(ctx, p); err != nil {
+	delete(links, p)
+	if l == nil {
+		l, err = c.connectExport(ctx, p)
+		if err != nil {
 			return false, err
 		}
 	}

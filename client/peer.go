@@ -270,7 +270,8 @@ func (c *Client) connectTo(ctx context.Context, addr *net.UDPAddr) (*link, error
 		return nil, err
 	}
 	l := &link{qc: qc}
-	if err = l.handshake(ctx); err == nil && !c.anyCluster {
+	err = l.handshake(ctx)
+	if err == nil && !c.anyCluster {
 		err = l.identify(ctx)
 	}
 	if err != nil {

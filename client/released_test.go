@@ -57,7 +57,8 @@ func TestEveryOperationIsRetriedAsReleased(t *testing.T) {
 		}
 		sent := *q
 		sent.ID = 0
-		if tries <- fmt.Sprintf("try of %v: %x\n", q.Timeout, protocol.AppendRequest(nil, &sent)); len(tries) == 1 {
+		tries <- fmt.Sprintf("try of %v: %x\n", q.Timeout, protocol.AppendRequest(nil, &sent))
+		if len(tries) == 1 {
 			return refusal(wire.CodeUnknownOutcome)
 		}
 		return refusal(wire.CodeUnsafe)

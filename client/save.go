@@ -93,7 +93,8 @@ type saveRun struct {
 // addSnapshot streams the next group's snapshot into the file. The file discards an incomplete one.
 func (s *saveRun) addSnapshot(r io.Reader) (err error) {
 	if len(s.groups) == 0 && len(s.without) > 0 {
-		if r, err = archive.Without(r, s.without); err != nil {
+		r, err = archive.Without(r, s.without)
+		if err != nil {
 			return err
 		}
 	}

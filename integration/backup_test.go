@@ -116,7 +116,8 @@ func TestSaveUnderLoadAndRestore(t *testing.T) {
 	var leader int
 	var term uint64
 	now.eventually(t, "a leader of group 0 among the other two", func() (err error) {
-		if leader, term, err = now.Leader(1, 0); err == nil && leader != 1 && leader != 2 {
+		leader, term, err = now.Leader(1, 0)
+		if err == nil && leader != 1 && leader != 2 {
 			err = errors.New("none")
 		}
 		return err

@@ -130,7 +130,8 @@ func (d *disasters) writeAndBackUp(life int) {
 			}
 			d.inKeyspace(tenant, "put", "key/shared", tenant+" "+moment)
 			keys := d.readKeys(tenant)
-			if d.keys[tenant+"-"+moment] = keys; !strings.Contains(keys, "key/"+moment+"/1") {
+			d.keys[tenant+"-"+moment] = keys
+			if !strings.Contains(keys, "key/"+moment+"/1") {
 				d.t.Fatalf("keyspace %s lacks what was just written: %s", tenant, keys)
 			}
 		}

@@ -27,7 +27,8 @@ func TestPausedMetadataLeader(t *testing.T) {
 	refused := func() float64 { return c.sum(t, refusedFrames) }
 	before, pauses := refused(), 0
 	for refused() == before {
-		if pauses++; pauses > *maxPauses {
+		pauses++
+		if pauses > *maxPauses {
 			t.Fatalf("no frame of a paused leader was refused in %d pauses: %s stayed at %v", *maxPauses, refusedFrames, before)
 		}
 		c.pauseMetadataLeader(t)

@@ -87,7 +87,8 @@ func (l *WriteLoad) Fill(ctx context.Context, stores []Store, clients int, prefi
 				done := l.Put(key, "v-"+key)
 				revision, err := store.Put(attempt, key, []byte("v-"+key), nil)
 				cancel()
-				if done(outcomeOf(err), int64(revision)); err == nil {
+				done(outcomeOf(err), int64(revision))
+				if err == nil {
 					l.recordAck()
 				}
 			}

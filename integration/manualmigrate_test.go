@@ -110,7 +110,8 @@ func keepPutting(ctx context.Context, client *http.Client, address string, began
 		_, _ = io.Copy(io.Discard, response.Body)
 		_ = response.Body.Close()
 		if response.StatusCode == http.StatusOK {
-			if acknowledged = append(acknowledged, key); len(acknowledged) == 50 {
+			acknowledged = append(acknowledged, key)
+			if len(acknowledged) == 50 {
 				close(began)
 			}
 		}

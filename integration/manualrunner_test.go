@@ -123,11 +123,15 @@ func (r *pageRunner) must(format string, args ...any) string {
 func (r *pageRunner) start(command string) *job {
 	ctx, cancel := context.WithCancel(r.t.Context())
 	cmd := r.shell(ctx, "exec "+command)
-	j := &job{kill: sync.OnceFunc(func() { cancel(); _ = cmd.Wait() })}
+	j := &job{kill: sync.OnceFunc(func() {
+		cancel()
+		_ = cmd.Wait()
+	})}
 	cmd.Stdout, cmd.Stderr = j, j
 	must(r.t, cmd.Start())
 	r.t.Cleanup(func() {
-		if j.kill(); r.t.Failed() {
+		j.kill()
+		if r.t.Failed() {
 			out, _ := j.output()
 			r.t.Logf("in the background: $ %s\n%s", command, out[max(0, len(out)-2000):])
 		}

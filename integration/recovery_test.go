@@ -188,7 +188,8 @@ func (l *loss) awaitShipped(tenants []*witness) {
 func (l *loss) awaitHealthy() (s client.Status) {
 	l.await("status is healthy", func(ctx context.Context) error {
 		body, err := l.nodes[l.Running()[0]-1].Get(ctx, "/v1/status")
-		if s = (client.Status{}); err != nil {
+		s = (client.Status{})
+		if err != nil {
 			return err
 		}
 		must(l.t, json.Unmarshal(body, &s))
@@ -272,7 +273,8 @@ func (l *loss) awaitWrites(tenants []*witness) error {
 			}
 			return err
 		})
-		if err = errors.Join(err, fell); err != nil {
+		err = errors.Join(err, fell)
+		if err != nil {
 			return fmt.Errorf("%s: %w", tenants[i].name, err)
 		}
 		return nil

@@ -91,7 +91,8 @@ func (l *loss) killSurvivorsAt(point crashpoint.Point) {
 		_ = l.nodes[id-1].CrashAt("") // one that has just died is started below
 	}
 	testbed.Sleep(context.Background(), 200*time.Millisecond) // for the signal to arrive
-	if supervise(); deaths == 0 {
+	supervise()
+	if deaths == 0 {
 		l.t.Fatal("no survivor has passed the point")
 	}
 }

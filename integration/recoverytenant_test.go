@@ -73,7 +73,8 @@ type onlyOnce struct{}
 func repeatIfUnavailable(ctx context.Context, method string, request, reply any, conn *grpc.ClientConn, send grpc.UnaryInvoker, o ...grpc.CallOption) error {
 	err := send(ctx, method, request, reply, conn, o...)
 	for tries := 1; tries < 10 && ctx.Value(onlyOnce{}) == nil && status.Code(err) == codes.Unavailable && testbed.Sleep(ctx, time.Second); tries++ {
-		if err = send(ctx, method, request, reply, conn, o...); strings.HasSuffix(fmt.Sprint(err), "already exists") {
+		err = send(ctx, method, request, reply, conn, o...)
+		if strings.HasSuffix(fmt.Sprint(err), "already exists") {
 			return nil
 		}
 	}
@@ -95,7 +96,8 @@ func (w *witness) asApp(ctx context.Context, do func(context.Context) error) (er
 		}
 	}
 	login, err := pb.NewAuthClient(w.conn).Authenticate(ctx, &pb.AuthenticateRequest{Name: "app", Password: tenantPassword})
-	if w.token = login.GetToken(); err != nil {
+	w.token = login.GetToken()
+	if err != nil {
 		return fmt.Errorf("log in: %w", err)
 	}
 	return do(metadata.AppendToOutgoingContext(ctx, rpctypes.TokenFieldNameGRPC, w.token))
@@ -162,7 +164,8 @@ func (w *witness) put(ctx context.Context, key string, lease int64) error {
 		if put.Header.Revision <= w.last {
 			return fmt.Errorf("%w: %d follows %d", errRevisionFell, put.Header.Revision, w.last)
 		}
-		if w.last = put.Header.Revision; lease != briefLease {
+		w.last = put.Header.Revision
+		if lease != briefLease {
 			w.revisions[key] = w.last
 		}
 		return nil

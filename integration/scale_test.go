@@ -44,7 +44,8 @@ type fleet struct {
 // TestScale takes a cluster of many groups through creation, restarts and a join, and prints what each stage takes.
 // It fails if a stage does not end.
 func TestScale(t *testing.T) {
-	if *scaleGroups = cmp.Or(*scaleGroups, testenv.Rounds(300)); *scaleGroups < keyedGroups {
+	*scaleGroups = cmp.Or(*scaleGroups, testenv.Rounds(300))
+	if *scaleGroups < keyedGroups {
 		t.Fatalf("-scale-groups must be at least %d", keyedGroups)
 	}
 	f := fleet{startCluster(t, "--groups", strconv.Itoa(keyedGroups), "--debug"), t}
@@ -125,7 +126,8 @@ func (f fleet) await(id int, check func(*client.Status) error) client.Status {
 		body, err := f.Get(id, "/v1/status?local")
 		if err == nil {
 			must(f.t, json.Unmarshal([]byte(body), &s))
-			if err = check(&s); err == nil {
+			err = check(&s)
+			if err == nil {
 				return s
 			}
 		}

@@ -245,7 +245,8 @@ func callEtcd(ctx context.Context, addr, keyspace, token, path string, request f
 	if err != nil {
 		return etcdAnswer{}, err
 	}
-	if r.Host, r.Close = keyspace+".localhost", true; token != "" {
+	r.Host, r.Close = keyspace+".localhost", true
+	if token != "" {
 		r.Header.Set("Authorization", token)
 	}
 	response, err := (&http.Client{Timeout: waitTimeout, Transport: &http.Transport{}}).Do(r)

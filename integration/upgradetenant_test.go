@@ -103,7 +103,8 @@ func (n *loggedInTenant) keepAlive(ctx context.Context) {
 
 // Put implements Store, at a pace that leaves the CPU to the nodes.
 func (n *loggedInTenant) Put(ctx context.Context, key string, value []byte, _ *uint64) (uint64, error) {
-	if time.Sleep(50 * time.Millisecond); testenv.Quick() { // each key is read back five times
+	time.Sleep(50 * time.Millisecond)
+	if testenv.Quick() { // each key is read back five times
 		time.Sleep(75 * time.Millisecond)
 	}
 	answer, err := n.call(ctx, "app", "kv/put", fields{"key": []byte(key), "value": value, "lease": tenantLease})

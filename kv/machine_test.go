@@ -30,7 +30,8 @@ func apply(t testing.TB, m *Machine, cs ...Command) []Result {
 	}
 	results := make([]Result, len(raw))
 	for i := range raw {
-		if results[i], err = DecodeResult(raw[i]); err != nil {
+		results[i], err = DecodeResult(raw[i])
+		if err != nil {
 			t.Fatalf("DecodeResult: %v", err)
 		}
 	}

@@ -66,7 +66,8 @@ func (m *Machine) Query(request []byte) ([]byte, error) {
 	}
 	switch op := r.UintMax(math.MaxUint8); {
 	case op == queryGet && n == 3:
-		if key := r.Bytes(); r.Done() == nil {
+		key := r.Bytes()
+		if r.Done() == nil {
 			return m.get(key), nil
 		}
 	case op == queryScan && n == 5:

@@ -37,7 +37,8 @@ func (m *Machine) read(s *stateReader) error {
 	})
 	for ; err == nil && sessions > 0; sessions-- {
 		var next *session
-		if err = s.record(func(r *wire.Reader) { next = m.readSession(r) }); err == nil {
+		err = s.record(func(r *wire.Reader) { next = m.readSession(r) })
+		if err == nil {
 			m.sessions.pushBack(next)
 		}
 	}

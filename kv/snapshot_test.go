@@ -368,7 +368,8 @@ type limitedWriter struct {
 
 func (w *limitedWriter) Write(b []byte) (int, error) {
 	n := min(len(b), w.left)
-	if w.left -= n; n < len(b) {
+	w.left -= n
+	if n < len(b) {
 		return n, w.err
 	}
 	return n, nil

@@ -30,7 +30,10 @@ func withScatteredRecords(t *testing.T, memory int64) *readCounter {
 	}
 	r.apply(batch...)
 	must(t, r.Flush())
-	r.make(1).Attach(func() func() { r.reads++; return func() {} })
+	r.make(1).Attach(func() func() {
+		r.reads++
+		return func() {}
+	})
 	return r
 }
 
@@ -50,7 +53,10 @@ func TestAListOfALargeFileIsCachedWhenItIsRepeated(t *testing.T) {
 	if reads, leaves := r.cost(list); reads > keys+5 || leaves > 5 {
 		t.Errorf("the first list has read %d nodes and cached %d leaves", reads, leaves)
 	}
-	if allocations := testing.AllocsPerRun(5, func() { first += keys; list() }); allocations > keys {
+	if allocations := testing.AllocsPerRun(5, func() {
+		first += keys
+		list()
+	}); allocations > keys {
 		t.Errorf("a first list of %d keys allocates %.0f times", keys, allocations)
 	}
 	for range 3 { // a few keys are forgotten before their next use

@@ -173,8 +173,10 @@ func (d *draft) hasRole(name string) bool { return d.get(roleKey(d.key[:0], name
 
 // setPassword stores u with a new password, which ends its logins. A user without a password stays so.
 func (d *draft) setPassword(u *state.User, hash []byte) (err error) {
-	if u.Hash, u.Since = nil, d.Auth.Revision; !u.NoPassword {
-		if u.Hash, err = base64.StdEncoding.AppendDecode(nil, hash); err != nil {
+	u.Hash, u.Since = nil, d.Auth.Revision
+	if !u.NoPassword {
+		u.Hash, err = base64.StdEncoding.AppendDecode(nil, hash)
+		if err != nil {
 			return mvccwire.ErrNoPasswordUser // etcd's answer
 		}
 	}

@@ -236,7 +236,8 @@ func TestWhatEndsALogin(t *testing.T) {
 			t.Errorf("%s: %v, want %v", name, err, c.want)
 		}
 		now := r.credentials("ann")
-		if login.Login = now.Revision; now.Enabled {
+		login.Login = now.Revision
+		if now.Enabled {
 			r.expect(nil, as(login, put("a", 1)))
 		}
 		login.Login++ // as at a replica that is behind
@@ -262,7 +263,8 @@ func TestBeforeTheFirstUserCommandsIgnoreTheCallerAndFormatsStay(t *testing.T) {
 	}
 	r.apply(addRole("first"), auth(&pb.AuthRoleDeleteRequest{Role: "first"}))
 	r.expect(mvccwire.ErrUserEmpty, as(anonymous, put("a", 1)))
-	if r.expect(nil, as(ann, put("a", 1))); formats() != "2 true" {
+	r.expect(nil, as(ann, put("a", 1)))
+	if formats() != "2 true" {
 		t.Errorf("formats %s", formats())
 	}
 }
@@ -288,7 +290,8 @@ func TestRightsChangeInAFullKeyspaceAndCountInItsSize(t *testing.T) {
 	r := start(t, mvcc.Options{}).enableAuthForAnn()
 	before := r.Summary().Size
 	r.expect(nil, mvccwire.SetQuota(before))
-	if r.expect(mvccwire.ErrPermissionDenied, as(ann, put("b", 1))); r.Summary().NoSpace {
+	r.expect(mvccwire.ErrPermissionDenied, as(ann, put("b", 1)))
+	if r.Summary().NoSpace {
 		t.Error("a put without the right has raised the alarm")
 	}
 	r.expect(mvccwire.ErrNoSpace, as(ann, put("a", 1)))
@@ -344,7 +347,8 @@ func TestARoleOfManyUsersIsDeletedInBoundedMemory(t *testing.T) {
 		r.apply(commands...)
 		r.expect(nil, auth(&pb.AuthRoleDeleteRequest{Role: "app"}))
 	}
-	if small.crash(); !bytes.Equal(small.state(), large.state()) || bytes.Contains(large.state(), []byte("app")) {
+	small.crash()
+	if !bytes.Equal(small.state(), large.state()) || bytes.Contains(large.state(), []byte("app")) {
 		t.Error("the command has not gone straight to the file, or has left the role with a user")
 	}
 }
@@ -352,7 +356,8 @@ func TestARoleOfManyUsersIsDeletedInBoundedMemory(t *testing.T) {
 func TestUsersCountInTheHashAndSurviveSalvageAndBump(t *testing.T) {
 	r := start(t, mvcc.Options{}).enableAuthForAnn()
 	hash := r.query(mvccwire.Request(mvccwire.OpHash, nil))
-	if r.apply(addUser("bob")); bytes.Equal(hash, r.query(mvccwire.Request(mvccwire.OpHash, nil))) {
+	r.apply(addUser("bob"))
+	if bytes.Equal(hash, r.query(mvccwire.Request(mvccwire.OpHash, nil))) {
 		t.Error("a new user leaves the hash as it was")
 	}
 	must(t, r.Flush())
@@ -369,7 +374,8 @@ func TestUsersCountInTheHashAndSurviveSalvageAndBump(t *testing.T) {
 	from, err := state.NewReader(bytes.NewReader(r.state()))
 	must(t, err)
 	w := state.NewWriter(io.Discard, from.Head())
-	if must(t, from.Each(w.Lease, w.Record)); !errors.Is(w.Close(), state.ErrInvalid) {
+	must(t, from.Each(w.Lease, w.Record))
+	if !errors.Is(w.Close(), state.ErrInvalid) {
 		t.Error("a copy without the users passes")
 	}
 	if old := slices.Concat([]byte("FLKS\x01"), r.state()[5:]); !errors.Is(restored.Restore(9, bytes.NewReader(old)), state.ErrInvalid) {

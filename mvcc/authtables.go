@@ -125,7 +125,8 @@ func (d *draft) setUser(name string, u *state.User) error {
 		d.set(userKey(d.key[:0], name), nil)
 		return nil
 	}
-	if d.authBytes += u.Size(); !u.Fits() || d.authBytes > state.MaxAuth {
+	d.authBytes += u.Size()
+	if !u.Fits() || d.authBytes > state.MaxAuth {
 		return mvccwire.ErrAuthTooLarge
 	}
 	d.set(userKey(d.key[:0], name), u.Append(nil))
@@ -141,7 +142,8 @@ func (d *draft) setRole(name string, r *state.Role) error {
 	var value []byte
 	var permissions []state.Permission
 	if r != nil {
-		if d.authBytes += r.Size(); !r.Fits() || d.authBytes > state.MaxAuth {
+		d.authBytes += r.Size()
+		if !r.Fits() || d.authBytes > state.MaxAuth {
 			return mvccwire.ErrAuthTooLarge
 		}
 		value, permissions = r.Append(nil), r.Permissions

@@ -56,7 +56,10 @@ func (m *Machine) catchUp() error {
 		return err
 	}
 	if now := m.store.ticks.Load(); m.schedule(now, false) {
-		return m.guardPanic(maintenanceTask, func() error { m.doMaintenance(now); return nil })
+		return m.guardPanic(maintenanceTask, func() error {
+			m.doMaintenance(now)
+			return nil
+		})
 	}
 	return nil
 }

@@ -90,7 +90,8 @@ func TestDeadSectorEndsWithAnIntactReplica(t *testing.T) {
 				must(t, err)
 			}
 			r.make(1)
-			if must(t, c.repair(repairapi.FileRepairer.Patch)); r.index != 0 {
+			must(t, c.repair(repairapi.FileRepairer.Patch))
+			if r.index != 0 {
 				t.Fatal("the file with the dead sector is in use")
 			}
 			if place == "header" { // nothing leads to the nodes, so the replica has to fetch the state from a peer
@@ -98,7 +99,8 @@ func TestDeadSectorEndsWithAnIntactReplica(t *testing.T) {
 			} else {
 				must(t, c.repair(repairapi.FileRepairer.Stitch))
 			}
-			if must(t, file.Verify()); !bytes.Equal(r.state(), c.want) {
+			must(t, file.Verify())
+			if !bytes.Equal(r.state(), c.want) {
 				t.Error("the new file has another state")
 			}
 		})

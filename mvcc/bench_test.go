@@ -58,7 +58,8 @@ func BenchmarkKeyspace(b *testing.B) {
 	for _, n := range []int{100, 1} {
 		b.Run(fmt.Sprint("put", n), func(b *testing.B) {
 			measure(b, func(i int) {
-				if r.apply(puts[i*n%len(puts):][:n]...); i*n%5000 == 0 {
+				r.apply(puts[i*n%len(puts):][:n]...)
+				if i*n%5000 == 0 {
 					r.tick(1)
 				}
 			})
@@ -68,7 +69,8 @@ func BenchmarkKeyspace(b *testing.B) {
 		list := request(mvccwire.OpRange, &pb.RangeRequest{Key: objectKey(0), RangeEnd: objectKey(10)})
 		measure(b, func(i int) {
 			r.apply(puts[i%len(puts)])
-			if r.query(list); i%5000 == 0 {
+			r.query(list)
+			if i%5000 == 0 {
 				r.tick(1)
 			}
 		})

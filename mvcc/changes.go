@@ -54,7 +54,8 @@ func (d *draft) eachChange(s *Slice, from position, oldest, through int64, yield
 		return wanted
 	})
 	if wanted && whole < through && whole+1 < d.Compacted {
-		if s.Through = whole; whole < from.revision {
+		s.Through = whole
+		if whole < from.revision {
 			s.Compacted = d.Compacted
 		}
 	}
@@ -116,14 +117,16 @@ func (m *Machine) Slice(q SliceQuery) (Slice, error) {
 		s.Through = through
 		var found []position
 		if len(q.Ranges) > 0 && q.Skip == 0 {
-			if found, s.Leapt = d.findChanges(q.Ranges, from, q.MaxBytes); !s.Leapt {
+			found, s.Leapt = d.findChanges(q.Ranges, from, q.MaxBytes)
+			if !s.Leapt {
 				q.MaxBytes = min(q.MaxBytes, fallbackBytes)
 			}
 		}
 		bytesLeft, scan := q.MaxBytes, scanFactor*min(q.MaxBytes, math.MaxInt/scanFactor)
 		add := func(r record) bool {
 			first := r.position == position{from, q.Skip}
-			if scan -= len(r.pair) + int(recordOverhead); scan < 0 && !first {
+			scan -= len(r.pair) + int(recordOverhead)
+			if scan < 0 && !first {
 				s.cutBefore(r.position, from)
 				return false
 			}
@@ -134,7 +137,8 @@ func (m *Machine) Slice(q SliceQuery) (Slice, error) {
 			}
 			e := d.peekEvent(r, kv, withPrev && r.revision > oldest)
 			size := eventOverhead + len(e.KV) + len(e.Prev)
-			switch bytesLeft -= size; {
+			bytesLeft -= size
+			switch {
 			case bytesLeft >= 0:
 				s.Events = append(s.Events, e.cloneEvent())
 			case first:

@@ -30,7 +30,8 @@ func TestSlicesAreBoundedAndAddUpToTheHistory(t *testing.T) {
 		if size > q.MaxBytes {
 			t.Fatalf("%d bytes in a slice of %d", size, q.MaxBytes)
 		}
-		if q.MaxBytes = max(s.Need, 1000); s.Need == 0 {
+		q.MaxBytes = max(s.Need, 1000)
+		if s.Need == 0 {
 			got, q.From, q.Skip = append(got, s.Events...), s.Through+1, s.Rest
 		}
 	}

@@ -98,7 +98,8 @@ func (m *Machine) sweepSlice(goal int64) (work int64, err error) {
 			}
 			return true
 		})
-		if work += removed.Bytes; d.data.Err != nil {
+		work += removed.Bytes
+		if d.data.Err != nil {
 			return nil // read reports it
 		}
 		if !after.running && goal == m.stored.Compacted {

@@ -86,7 +86,8 @@ func (d *draft) countCached(s span, revision int64) int64 {
 		t.keys, t.left = slices.Concat(t.keys[:i], added.keys, t.keys[i:]), slices.Concat(t.left[:i], added.left, t.left[i:])
 		known = nil
 	}
-	if t.past = revision < d.Revision; len(t.keys) > 0 && d.data.Err == nil {
+	t.past = revision < d.Revision
+	if len(t.keys) > 0 && d.data.Err == nil {
 		d.counts.keep(t, known)
 	}
 	return count
@@ -111,7 +112,8 @@ func (d *draft) sampleMilestones(s span, revision, beyond int64) (count int64, s
 		return d.data.Err == nil
 	}
 	// The keys up to the first milestone will be counted again. The others will not, so they stay out of the cache of nodes.
-	if keys.Scan(latestKey(nil, s.key), s.tableEnd(), visit); len(sampled.keys) > 0 {
+	keys.Scan(latestKey(nil, s.key), s.tableEnd(), visit)
+	if len(sampled.keys) > 0 {
 		keys.Once = true
 		keys.Scan(latestKey(nil, sampled.keys[0]), s.tableEnd(), visit)
 	}
@@ -163,7 +165,8 @@ func (d *draft) milestonesAt(t *rangeCount, revision int64) milestones {
 	defer func(once bool) { d.data.Once = once }(d.data.Once)
 	d.data.Once = true
 	d.eachRecord(position{min(t.revision, revision) + 1, 0}, d.Revision, func(r record) bool {
-		if subtractReplaced(r.obsolete); r.revision > max(t.revision, revision) {
+		subtractReplaced(r.obsolete)
+		if r.revision > max(t.revision, revision) {
 			return false
 		}
 		if key := r.decode().Key; t.end == "\x00" || string(key) < t.end {
@@ -173,7 +176,8 @@ func (d *draft) milestonesAt(t *rangeCount, revision int64) milestones {
 		steps -= recordSteps + int64(len(r.pair)/(recordSteps*stepBytes))
 		return steps >= 0 && d.data.Err == nil
 	})
-	if subtractReplaced(d.obsolete); steps < 0 {
+	subtractReplaced(d.obsolete)
+	if steps < 0 {
 		return milestones{}
 	}
 	left, gain := gains[1:], int64(0) // each gain is read before a count takes its place

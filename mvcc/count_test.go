@@ -111,12 +111,14 @@ func TestCachedCountsOfLongKeysHoldUnderConcurrentReaders(t *testing.T) {
 	defer readers.Wait()
 	for i := range 600 {
 		r.apply(put(string(key(random.IntN(300))), 10), txn(&pb.DeleteRangeRequest{Key: key(random.IntN(300))}))
-		if r.tick(1); i%25 == 0 {
+		r.tick(1)
+		if i%25 == 0 {
 			r.apply(compact(r.Summary().Revision)) // often that of a deletion
 		}
 		q := countAll(max(1, r.Summary().Revision-random.Int64N(4)))
 		q.Key = key(random.IntN(100))
-		if readers.Go(func() { count(q) }); i%4 == 0 {
+		readers.Go(func() { count(q) })
+		if i%4 == 0 {
 			readers.Wait()
 		}
 	}
@@ -150,15 +152,20 @@ func TestAPagedListIsLinear(t *testing.T) {
 	r.checkCount(page)
 	cheaply := func(q *pb.RangeRequest) *pb.RangeResponse {
 		yields := 0
-		answer, err := r.rangeYielding(q, func() error { yields++; return nil })
-		if must(t, err); yields > 2 {
+		answer, err := r.rangeYielding(q, func() error {
+			yields++
+			return nil
+		})
+		must(t, err)
+		if yields > 2 {
 			t.Fatalf("%v has passed over %d,000 keys and records", q, yields)
 		}
 		return readRange(t, answer)
 	}
 	for left := int64(keys); left > 0; left -= page.Limit {
 		for range 150 {
-			if r.apply(churn(random, keys)); left == keys/4 { // more counts than a keyspace can cache
+			r.apply(churn(random, keys))
+			if left == keys/4 { // more counts than a keyspace can cache
 				cheaply(countAll(0))
 			}
 		}
@@ -224,7 +231,8 @@ func TestCachedCountsAreBoundedAndLeaveWithTheirKeyspace(t *testing.T) {
 	for g := range flotilla.GroupID(10) {
 		r.make(g + 1).scatter(200)
 		for revision := range int64(30) {
-			if r.checkCount(countAll(200 - revision)); r.store.CachedCountBytes() == 0 || r.store.CachedCountBytes() > maxBytes {
+			r.checkCount(countAll(200 - revision))
+			if r.store.CachedCountBytes() == 0 || r.store.CachedCountBytes() > maxBytes {
 				t.Fatalf("%d bytes of cached counts", r.store.CachedCountBytes())
 			}
 		}

@@ -87,7 +87,8 @@ func (m *Machine) stopForFile(f *tree.File, why error) {
 func (s *Store) setSuspect(g flotilla.GroupID, why error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if delete(s.suspects, g); why != nil {
+	delete(s.suspects, g)
+	if why != nil {
 		s.suspects[g] = why
 	}
 }
@@ -110,7 +111,8 @@ func (m *Machine) guardPanic(work string, f func() error) error {
 	_ = o.Guard.Do(m.group, "closing the file", func() error {
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		if first = m.err == nil; first {
+		first = m.err == nil
+		if first {
 			m.failLocked(&flotilla.Error{Code: flotilla.CodeQuarantined, Group: m.group, Cause: panicErr})
 		}
 		return nil

@@ -29,7 +29,8 @@ func TestScrubFindsDamageAndTheFileIsKept(t *testing.T) {
 		t.Helper()
 		must(t, os.WriteFile(r.path(), flipped, 0o600))
 		_, damaged, err := r.store.Scrub(func(int) error { return nil })
-		if must(t, err); damaged != 1 || !errors.Is(reported, flotilla.ErrReopen) || strings.Contains(reported.Error(), r.dir) {
+		must(t, err)
+		if damaged != 1 || !errors.Is(reported, flotilla.ErrReopen) || strings.Contains(reported.Error(), r.dir) {
 			t.Fatalf("%d damaged files, and the reported error is %v", damaged, reported)
 		}
 	}
@@ -93,7 +94,8 @@ func TestReadsOfTheFileAreReportedToTheEngine(t *testing.T) {
 		})
 		r.tick(tickUntilIdle)
 		begun, ended = 0, 0
-		if r.query(request(mvccwire.OpRange, everything(0))); begun < 3 || ended != begun {
+		r.query(request(mvccwire.OpRange, everything(0)))
+		if begun < 3 || ended != begun {
 			t.Errorf("a scan of a %s file has begun %d reads and ended %d", file, begun, ended)
 		}
 		r.make(1)

@@ -16,7 +16,8 @@ func (d *draft) deleteRange(r *deleteRequest) error {
 	for rest, more := r.span, true; more; count += len(hits) {
 		hits, more = hits[:0], false
 		d.eachKey(rest, d.currentRevision(), func(key []byte, v version) bool {
-			if more = len(hits) == deleteSlice; more {
+			more = len(hits) == deleteSlice
+			if more {
 				rest.key = key
 			} else {
 				hits = append(hits, hit{key, v})

@@ -52,7 +52,8 @@ func (m *Machine) flushNext() (all bool, err error) {
 	var freeze *freezeRequest
 	err = m.updateView(func(v *view) {
 		at := *v
-		if freeze = m.pendingFreeze.Swap(nil); freeze != nil {
+		freeze = m.pendingFreeze.Swap(nil)
+		if freeze != nil {
 			at, freeze.at = *freeze.at, nil // its sealed layer, which is in the file by now, can be freed
 		}
 		if early == nil {
@@ -66,7 +67,8 @@ func (m *Machine) flushNext() (all bool, err error) {
 	if freeze == nil {
 		return true, err
 	}
-	if freeze.err = err; err == nil {
+	freeze.err = err
+	if err == nil {
 		freeze.state, freeze.err = m.beginStored()
 	}
 	return false, freeze.err
@@ -126,7 +128,8 @@ func (m *Machine) updateView(change func(*view)) error {
 func (m *Machine) commit(base tree.Version, l tree.Layer, h head, s sweep) (err error) {
 	first := base.File == nil
 	if first {
-		if base, err = m.create(); err != nil {
+		base, err = m.create()
+		if err != nil {
 			return err
 		}
 		defer m.discard(base.File)

@@ -50,7 +50,8 @@ func TestScatteredPutsWriteLittleAtAnySize(t *testing.T) {
 		r.putFlushes(c.keys/flushScale*115/100, 256, next)
 		garbage := flushed - (r.Live() - live) // some rewrite will copy a byte for each of these, at most
 		each := int(flushed+garbage) / int(r.index-index)
-		if t.Logf("%d keys: %d bytes", c.keys, each); each > c.maxBytes {
+		t.Logf("%d keys: %d bytes", c.keys, each)
+		if each > c.maxBytes {
 			t.Errorf("want at most %d bytes for a put", c.maxBytes)
 		}
 	}
@@ -66,9 +67,12 @@ func TestChangesThatWaitForAFlushAreBounded(t *testing.T) {
 	}{
 		"scattered keys": {next: scatteredKeys(), size: 600, flushes: 6},
 		"empty values":   {next: scatteredKeys(), flushes: 6},
-		"rising keys":    {next: func() int { last++; return last }, size: 256, flushes: 1},
-		"full disk":      {next: scatteredKeys(), size: 256, flushes: 1, squeezed: true},
-		"little memory":  {next: scatteredKeys(), size: 256, flushes: 2, maxDirty: 4 * scaledFlush},
+		"rising keys": {next: func() int {
+			last++
+			return last
+		}, size: 256, flushes: 1},
+		"full disk":     {next: scatteredKeys(), size: 256, flushes: 1, squeezed: true},
+		"little memory": {next: scatteredKeys(), size: 256, flushes: 2, maxDirty: 4 * scaledFlush},
 	} {
 		r := start(t, mvcc.Options{FlushBytes: scaledFlush, MaxDirtyBytes: c.maxDirty})
 		r.store.Squeeze(c.squeezed)

@@ -46,7 +46,10 @@ func (m *Machine) FreezeBeside(resume func(progress *atomic.Uint64)) (flotilla.F
 	m.fileMu.Lock()
 	defer m.fileMu.Unlock()
 	if m.pendingFreeze.Load() == request {
-		request.err = m.guardPanic(flushTask, func() error { _, err := m.flushNext(); return err })
+		request.err = m.guardPanic(flushTask, func() error {
+			_, err := m.flushNext()
+			return err
+		})
 		m.pendingFreeze.Store(nil) // a flush that fails early leaves it there
 	}
 	if request.state == nil {

@@ -19,7 +19,8 @@ func expectFrozen(t *testing.T, frozen flotilla.Frozen, want []byte) {
 	defer frozen.Close()
 	var got bytes.Buffer
 	_, err := frozen.WriteTo(&got)
-	if must(t, err); !bytes.Equal(got.Bytes(), want) {
+	must(t, err)
+	if !bytes.Equal(got.Bytes(), want) {
 		t.Fatal("the frozen state is not that from before resume")
 	}
 }
@@ -29,7 +30,10 @@ func TestAFreezeCommitsItsOwnStateWhateverFollows(t *testing.T) {
 	free, random := int64(1<<40), rand.New(rand.NewPCG(1, 2))
 	r := start(t, mvcc.Options{FlushBytes: flushBytes, FreeSpace: func(string) (int64, error) { return free, nil }})
 	model := start(t, mvcc.Options{})
-	both := func(commands ...[]byte) { r.apply(commands...); model.apply(commands...) }
+	both := func(commands ...[]byte) {
+		r.apply(commands...)
+		model.apply(commands...)
+	}
 	some := func() {
 		for range random.IntN(12) {
 			both(requestGen{random, r.Summary().Revision}.command(), mvccwire.SetQuota(0))
@@ -50,16 +54,22 @@ func TestAFreezeCommitsItsOwnStateWhateverFollows(t *testing.T) {
 		some()
 		both(put("bulk", flushBytes))
 		c, want, index := meanwhile[round%len(meanwhile)], model.state(), r.index
-		frozen, err := r.FreezeBeside(func(*atomic.Uint64) { some(); c.do() })
-		if free = 1 << 40; (err != nil) != c.fails || errors.Is(err, flotilla.ErrReopen) {
+		frozen, err := r.FreezeBeside(func(*atomic.Uint64) {
+			some()
+			c.do()
+		})
+		free = 1 << 40
+		if (err != nil) != c.fails || errors.Is(err, flotilla.ErrReopen) {
 			t.Fatalf("round %d: %v", round, err)
 		} else if err == nil {
-			if expectFrozen(t, frozen, want); r.Applied() < index {
+			expectFrozen(t, frozen, want)
+			if r.Applied() < index {
 				t.Fatalf("round %d: the file ends before the frozen state", round)
 			}
 		}
 		r.tick(random.IntN(30))
-		if must(t, r.Flush()); random.IntN(2) == 0 {
+		must(t, r.Flush())
+		if random.IntN(2) == 0 {
 			r.crash()
 		}
 		if !bytes.Equal(r.state(), model.state()) || !bytes.Equal(r.query(txn(everything(0))), model.query(txn(everything(0)))) {
@@ -71,8 +81,14 @@ func TestAFreezeCommitsItsOwnStateWhateverFollows(t *testing.T) {
 func TestAFreezeResumesWhileAnotherFlushWaitsForTheDisk(t *testing.T) {
 	r := start(t, mvcc.Options{})
 	syncing, disk, ended := make(chan struct{}), make(chan struct{}), make(chan error)
-	hang := sync.OnceFunc(func() { close(syncing); <-disk })
-	r.store.ReplaceSyncs(func(*os.File) error { hang(); return nil }, func(string) error { return nil })
+	hang := sync.OnceFunc(func() {
+		close(syncing)
+		<-disk
+	})
+	r.store.ReplaceSyncs(func(*os.File) error {
+		hang()
+		return nil
+	}, func(string) error { return nil })
 	r.apply(put("k", 1))
 	go func() { ended <- r.Flush() }()
 	<-syncing
@@ -80,14 +96,16 @@ func TestAFreezeResumesWhileAnotherFlushWaitsForTheDisk(t *testing.T) {
 	want := r.state()
 	frozen, err := r.FreezeBeside(func(progress *atomic.Uint64) {
 		before := progress.Load()
-		if r.apply(put("k", 3)); progress.Load() != before {
+		r.apply(put("k", 3))
+		if progress.Load() != before {
 			t.Error("a command counts as progress of the flush that hangs")
 		}
 		close(disk)
 	})
 	must(t, errors.Join(err, <-ended))
 	expectFrozen(t, frozen, want)
-	if r.crash(); r.index != 2 || !bytes.Equal(r.state(), want) {
+	r.crash()
+	if r.index != 2 || !bytes.Equal(r.state(), want) {
 		t.Fatalf("the file has another state, at index %d", r.index)
 	}
 }

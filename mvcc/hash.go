@@ -23,7 +23,8 @@ func (d *draft) hash() error {
 func (d *draft) hashKV(revision int64) error {
 	if revision >= 0 {
 		var err error
-		if revision, err = d.readAt(revision); err != nil {
+		revision, err = d.readAt(revision)
+		if err != nil {
 			return err
 		}
 	}

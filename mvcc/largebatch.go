@@ -70,13 +70,15 @@ func (m *Machine) applyLarge(batch []flotilla.Command, meter Meter) ([][]byte, e
 
 // commitLarge makes d durable, or sets d.data.Err.
 func (m *Machine) commitLarge(d *draft) {
-	if d.spillLayer(); d.data.Err == nil {
+	d.spillLayer()
+	if d.data.Err == nil {
 		d.data.Err = commitWithMetadata(d.data.Stored, d.head, d.sweep)
 	}
 	m.plan.largeNeeds = 0
 	if d.data.Err != nil {
 		reached := m.fileBytes()
-		if d.data.Stored.File.Revert(); fileutil.IsDiskFull(d.data.Err) {
+		d.data.Stored.File.Revert()
+		if fileutil.IsDiskFull(d.data.Err) {
 			m.plan.largeNeeds = reached - m.fileBytes() + d.overflow.last
 		}
 		return

@@ -26,12 +26,14 @@ func withMillionKeys(b *testing.B) *replica {
 	if r.dir == "" {
 		r.dir = b.TempDir()
 	}
-	if r.open(); r.index == million {
+	r.open()
+	if r.index == million {
 		return r
 	}
 	var batch [][]byte
 	for _, i := range rand.New(rand.NewPCG(1, 2)).Perm(million)[r.index:] {
-		if batch = append(batch, put(string(objectKey(i)), 256)); len(batch) == 1000 {
+		batch = append(batch, put(string(objectKey(i)), 256))
+		if len(batch) == 1000 {
 			r.apply(batch...)
 			r.tick(1)
 			batch = batch[:0]
@@ -80,7 +82,12 @@ func BenchmarkListsOfAMillionKeys(b *testing.B) {
 			must(b, mvcc.StreamRange(request(mvccwire.OpRange, everything(0))[1:], r.Query, func(mvccwire.Answer, bool) error { return nil }))
 		}},
 	} {
-		b.Run("first/"+c.name, func(b *testing.B) { measure(b, func(int) { r.crash(); c.read() }) })
+		b.Run("first/"+c.name, func(b *testing.B) {
+			measure(b, func(int) {
+				r.crash()
+				c.read()
+			})
+		})
 		b.Run("repeated/"+c.name, func(b *testing.B) {
 			r.crash()
 			for range 3 {
@@ -113,7 +120,8 @@ func BenchmarkSlowestBatch(b *testing.B) {
 					defer freezing.Store(false)
 					defer resume()
 					frozen, err := r.FreezeBeside(func(*atomic.Uint64) { resume() })
-					if testenv.NoError(b, err); err == nil {
+					testenv.NoError(b, err)
+					if err == nil {
 						testenv.NoError(b, frozen.Close())
 					}
 				})
@@ -130,7 +138,8 @@ func BenchmarkSlowestBatch(b *testing.B) {
 					batch[0], compacted, revision = compact(revision), began, r.Summary().Revision
 				}
 				r.Pace()
-				if r.apply(batch...); n%420 == 0 && !freezing.Swap(true) {
+				r.apply(batch...)
+				if n%420 == 0 && !freezing.Swap(true) {
 					snapshot()
 				}
 				slowest = max(slowest, time.Since(began))

@@ -75,7 +75,8 @@ func (d *draft) eachRecordAt(positions []position, yield func(record) bool) {
 	for _, p := range positions {
 		r := d.peekRecord(p)
 		pair = append(pair[:0], r.pair...)
-		if r.pair = pair; d.data.Err != nil || !yield(r) {
+		r.pair = pair
+		if d.data.Err != nil || !yield(r) {
 			return
 		}
 	}

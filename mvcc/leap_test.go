@@ -74,7 +74,8 @@ func TestLeapingWatchGetsWhatAWalkGets(t *testing.T) {
 				r.apply(d.command())
 				d.revision = r.Summary().Revision
 			}
-			if r.tick(d.IntN(9)); d.one(30) {
+			r.tick(d.IntN(9))
+			if d.one(30) {
 				must(t, r.Restore(r.index, bytes.NewReader(r.state())))
 			}
 			var requests []watch.Request
@@ -87,7 +88,8 @@ func TestLeapingWatchGetsWhatAWalkGets(t *testing.T) {
 			}
 			want, _ := r.resume(requests, 1<<20, func(*watch.Stream) *watch.Leap { return nil })
 			got, n := r.resume(requests, 256<<d.IntN(8), (*watch.Stream).PlanLeap)
-			if leaps += n; !reflect.DeepEqual(got, want) {
+			leaps += n
+			if !reflect.DeepEqual(got, want) {
 				t.Fatalf("seed %d: %+v got\n%#v, want\n%#v", seed, requests, got, want)
 			}
 		}
@@ -131,7 +133,8 @@ func TestLeapOverALargeRevisionMayPassManyKeys(t *testing.T) {
 	r.apply(commands...)
 	r.apply(request(mvccwire.OpDeleteRange, &pb.DeleteRangeRequest{Key: []byte("j"), RangeEnd: []byte("k")}))
 	s, err := r.Slice(mvcc.SliceQuery{From: r.Summary().Revision, MaxBytes: 4 << 10, Wants: wantsAll, Ranges: []mvcc.KeyRange{{Key: "w"}}})
-	if must(t, err); !s.Leapt || s.Through != s.Revision {
+	must(t, err)
+	if !s.Leapt || s.Through != s.Revision {
 		t.Errorf("leapt %v, up to revision %d of %d", s.Leapt, s.Through, s.Revision)
 	}
 }
@@ -141,7 +144,8 @@ func TestLeapStopsAtSkippedRevisions(t *testing.T) {
 	r := start(t, mvcc.Options{})
 	r.apply(put("a", 1), put("b", 1), mvccwire.Request(mvccwire.OpRecover, nil), put("a", 1))
 	s, err := r.Slice(mvcc.SliceQuery{From: 2, MaxBytes: 1 << 20, Wants: wantsAll, Ranges: []mvcc.KeyRange{{Key: "a", End: "b"}}})
-	if must(t, err); s.Through != 3 || s.Revision < 1000 {
+	must(t, err)
+	if s.Through != 3 || s.Revision < 1000 {
 		t.Errorf("the slice goes up to revision %d of %d, want 3", s.Through, s.Revision)
 	}
 }

@@ -31,7 +31,8 @@ func (h *head) currentLink() linkwire.Link {
 }
 
 func (h *head) setLink(l linkwire.Link) {
-	if h.Link, h.link = string(l.Append(nil)), nil; l.State != linkwire.None {
+	h.Link, h.link = string(l.Append(nil)), nil
+	if l.State != linkwire.None {
 		h.link = &l
 	}
 }
@@ -145,7 +146,8 @@ func (d *draft) changeLink(c linkwire.Change) error {
 			return err
 		}
 	}
-	if d.setLink(next); d.link != nil && !next.Replays() {
+	d.setLink(next)
+	if d.link != nil && !next.Replays() {
 		d.dropParts()
 	}
 	return nil

@@ -133,7 +133,8 @@ func TestTheLargestLinkFitsInTheHeader(t *testing.T) {
 	}
 	before := r.state()
 	must(t, r.Flush())
-	if r.crash(); !bytes.Equal(r.state(), before) {
+	r.crash()
+	if !bytes.Equal(r.state(), before) {
 		t.Errorf("after a restart: %+v", r.Link())
 	}
 }

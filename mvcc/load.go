@@ -46,7 +46,8 @@ func (m *Machine) load() error {
 		v = &view{head: head{Head: state.Head{Revision: 1, Compacted: -1}, owner: own}}
 	}
 	// If the view has another owner than m.stored, the next flush writes it. Attach has that done at once.
-	if m.stored = v.head; v.owner == nil || *v.owner != *own && own.cluster != (fileOwner{}).cluster {
+	m.stored = v.head
+	if v.owner == nil || *v.owner != *own && own.cluster != (fileOwner{}).cluster {
 		v.owner, m.ownerMissing = own, true
 	}
 	m.view.Store(v)
@@ -64,7 +65,8 @@ func (m *Machine) readFile(own fileOwner, suspect error) (*view, error) {
 	}
 	stored.File.BeginRead, stored.File.Advanced = m.beginRead, m.fileAdvanced
 	v := &view{data: tree.Map{Stored: stored}}
-	if v.head, v.sweep, err = readMetadata(metadata); err != nil {
+	v.head, v.sweep, err = readMetadata(metadata)
+	if err != nil {
 		return nil, err
 	}
 	if err := v.owner.check(m.path(), own); err != nil || suspect == nil {

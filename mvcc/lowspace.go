@@ -37,7 +37,8 @@ func (m *Machine) sweepByCopy(now int64) (goal int64) {
 	if m.fileBytes()-keptBytes <= keptBytes/lowSpaceGarbageShare || m.store.checkFreeSpace(2*live) == nil {
 		return 0
 	}
-	if goal = p.sweepGoal; goal <= p.shortfall.goal { // only a later compaction can help
+	goal = p.sweepGoal
+	if goal <= p.shortfall.goal { // only a later compaction can help
 		goal = m.stored.Compacted
 	}
 	if goal == p.shortfall.goal {

@@ -235,7 +235,8 @@ func (m *Machine) read(f func(*draft) error) error {
 		return err
 	}
 	defer d.end()
-	if err = f(d); d.data.Err != nil {
+	err = f(d)
+	if d.data.Err != nil {
 		return m.handleFileError(d.data.Stored.File, d.data.Err)
 	}
 	return err

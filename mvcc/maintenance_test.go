@@ -22,10 +22,14 @@ func TestSweepKeepsItsPaceInFewCommits(t *testing.T) {
 	must(t, r.Flush())
 	var tick int
 	busy := map[int]bool{}
-	r.store.ReplaceSyncs(func(*os.File) error { busy[tick] = true; return nil }, func(string) error { return nil })
+	r.store.ReplaceSyncs(func(*os.File) error {
+		busy[tick] = true
+		return nil
+	}, func(string) error { return nil })
 	var first, last int
 	for ; tick < tickUntilIdle && !r.Swept(); tick++ {
-		if r.tick(1); len(busy) == 0 {
+		r.tick(1)
+		if len(busy) == 0 {
 			first = tick + 1
 		}
 		last = tick
@@ -81,7 +85,8 @@ func TestSweepOnAFullDiskWarnsOnce(t *testing.T) {
 		t.Errorf("%d warnings in a minute, want 1", n)
 	}
 	free = 1 << 40
-	if r.tick(tickUntilIdle); !r.Swept() {
+	r.tick(tickUntilIdle)
+	if !r.Swept() {
 		t.Error("the sweep does not go on")
 	}
 }
@@ -94,7 +99,8 @@ func TestRewriteNeedsSpaceOnlyForItsCopy(t *testing.T) {
 	r.fillWithGarbage(t, keys, size)
 	hasMuchGarbage := r.fileSize()
 	disk = hasMuchGarbage + reserve + keys*size + slice/4
-	if r.tick(tickUntilIdle); r.fileSize() > hasMuchGarbage/2 {
+	r.tick(tickUntilIdle)
+	if r.fileSize() > hasMuchGarbage/2 {
 		t.Errorf("the file went from %d to %d bytes", hasMuchGarbage, r.fileSize())
 	}
 }

@@ -60,14 +60,16 @@ func (d *draft) requireScratch(bytes int64) error {
 
 // step counts one key or record. If the meter ends the query, the draft finds nothing more, as after a failed read.
 func (d *draft) step() {
-	if d.steps++; d.steps >= yieldSteps {
+	d.steps++
+	if d.steps >= yieldSteps {
 		d.yield()
 	}
 }
 
 func (d *draft) yield() {
 	d.reportProgress() // a command that reads much is at work too
-	if d.steps = 0; d.isQuery && d.meter != nil && d.data.Err == nil {
+	d.steps = 0
+	if d.isQuery && d.meter != nil && d.data.Err == nil {
 		d.stopped = d.meter.Yield()
 		d.data.Err = d.stopped
 	}

@@ -67,7 +67,8 @@ func TestQueryAsksForAllItsMemoryAtOnce(t *testing.T) {
 		t.Fatalf("%v, having asked for %d bytes", err, short.refused)
 	}
 	answer, err := r.QueryMetered(query, &limit{bytes: short.refused})
-	if must(t, err); !bytes.Equal(answer, r.query(query)) {
+	must(t, err)
+	if !bytes.Equal(answer, r.query(query)) {
 		t.Fatal("the answer differs from that without a meter")
 	}
 }

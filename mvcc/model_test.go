@@ -56,7 +56,8 @@ func (h *history) follow(t *testing.T, r *replica) {
 		if kv, _ := mvccwire.ReadKeyValue(e.KV); kv.ModRevision != int64(len(*h)) || kv.Version != 1 && string(e.Prev) != before[string(e.Key)] {
 			t.Fatalf("revision %d has the event %+v", len(*h), e)
 		}
-		if pairs[string(e.Key)] = string(e.KV); e.Deleted {
+		pairs[string(e.Key)] = string(e.KV)
+		if e.Deleted {
 			delete(pairs, string(e.Key))
 		}
 	}
@@ -182,7 +183,8 @@ func TestReadersSeeWholeTransactionsWhileFilesChange(t *testing.T) {
 		})
 	}
 	for i := range int64(1000) {
-		if r.apply(both, compact(i)); i%300 == 0 {
+		r.apply(both, compact(i))
+		if i%300 == 0 {
 			must(t, r.Restore(r.index, bytes.NewReader(r.state())))
 		}
 	}

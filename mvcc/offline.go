@@ -79,7 +79,8 @@ func (f File) inspect(use func(*draft) error) (err error) {
 	defer stored.File.Release()
 	stored.File.Retire()
 	d := &draft{}
-	if d.head, d.sweep, err = readMetadata(metadata); err != nil {
+	d.head, d.sweep, err = readMetadata(metadata)
+	if err != nil {
 		return err
 	}
 	if err := d.owner.check(f.Path, fileOwner{f.cluster, f.Group}); err != nil {
@@ -114,7 +115,8 @@ func (f File) Applied() (index flotilla.Index, term flotilla.Term, err error) {
 // newestCommit returns nil or the last commit, even if its header has flipped bits or the file is cut short.
 func (f File) newestCommit() *salvagedCommit {
 	h := openSalvageSet(fileOwner{f.cluster, f.Group}, os.O_RDONLY, f.Path)
-	if h.close(); len(h.all) == 0 {
+	h.close()
+	if len(h.all) == 0 {
 		return nil
 	}
 	return h.all[0]

@@ -26,7 +26,8 @@ const (
 // appendOrigin appends the size of the users and roles, the term and the owner of h.
 func (h *head) appendOrigin(b []byte) []byte {
 	b = mvccwire.AppendInt(b, metadataAuthBytes, h.authBytes)
-	if b = mvccwire.AppendInt(b, metadataTerm, h.term); h.owner == nil {
+	b = mvccwire.AppendInt(b, metadataTerm, h.term)
+	if h.owner == nil {
 		return b
 	}
 	return mvccwire.AppendBytes(mvccwire.AppendInt(b, metadataGroup, int64(h.owner.group)), metadataCluster, h.owner.cluster[:])
@@ -37,7 +38,8 @@ func (h *head) readOrigin(b []byte) error {
 	var n [metadataGroup + 1]int64
 	var blobs [metadataCluster + 1][]byte
 	err := mvccwire.Decode(b, n[:], blobs[:])
-	if h.authBytes, h.term = n[metadataAuthBytes], n[metadataTerm]; blobs[metadataCluster] != nil {
+	h.authBytes, h.term = n[metadataAuthBytes], n[metadataTerm]
+	if blobs[metadataCluster] != nil {
 		h.owner = &fileOwner{group: wire.GroupID(n[metadataGroup])}
 		copy(h.owner.cluster[:], blobs[metadataCluster])
 	}

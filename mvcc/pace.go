@@ -68,7 +68,8 @@ func (m *Machine) Pace() {
 		// The steps are short, so that the pause ends soon after the flush.
 		step := max(min(p.seen.Sub(p.began), maxPause)/8, minPause)
 		if m.room() > 0 || !m.behind() {
-			if step = min(step, p.due.Sub(p.seen)); step < minPause || m.view.Load().dirty() < p.dirty {
+			step = min(step, p.due.Sub(p.seen))
+			if step < minPause || m.view.Load().dirty() < p.dirty {
 				return
 			}
 		}

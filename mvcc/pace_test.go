@@ -22,7 +22,10 @@ import (
 const pacedFlush, pacedValue, pacedLimit = 64 << 10, 2400, 11 * pacedFlush
 
 func syncWith(r *replica, sync func()) {
-	r.store.ReplaceSyncs(func(*os.File) error { sync(); return nil }, func(string) error { return nil })
+	r.store.ReplaceSyncs(func(*os.File) error {
+		sync()
+		return nil
+	}, func(string) error { return nil })
 }
 
 // pacedPut returns how long a put was held up.
@@ -51,7 +54,8 @@ func TestASlowFileSlowsWritesDownEvenly(t *testing.T) {
 		var dirty int
 		for i := range puts {
 			took, err := r.pacedPut(rng.IntN(100))
-			if testenv.NoError(t, err); i%100 == 99 {
+			testenv.NoError(t, err)
+			if i%100 == 99 {
 				r.Pace()
 				r.apply(compact(r.Summary().Revision))
 			}
@@ -82,7 +86,8 @@ func TestWritesThatTheFileKeepsUpWithAreNotPaused(t *testing.T) {
 			}
 			time.Sleep(10 * time.Millisecond)
 		}
-		if time.Sleep(time.Minute); r.Applied() < 200 {
+		time.Sleep(time.Minute)
+		if r.Applied() < 200 {
 			t.Errorf("only %d puts are in the file", r.Applied())
 		}
 	})
@@ -119,7 +124,10 @@ func TestAHungFileStopsWritesUntilItGoesOn(t *testing.T) {
 func TestPaceLeavesAFullDiskToApply(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		var tries atomic.Int32
-		r := start(t, mvcc.Options{FlushBytes: pacedFlush, FreeSpace: func(string) (int64, error) { tries.Add(1); return 0, nil }})
+		r := start(t, mvcc.Options{FlushBytes: pacedFlush, FreeSpace: func(string) (int64, error) {
+			tries.Add(1)
+			return 0, nil
+		}})
 		var err error
 		for i := 0; err == nil && i < 200; i++ {
 			_, err = r.pacedPut(i)

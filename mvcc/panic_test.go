@@ -44,7 +44,8 @@ func TestAPanicInAFlushEndsOnlyItsMachine(t *testing.T) {
 	var flushed, reopened bytes.Buffer
 	must(t, errors.Join(apply(m, 1), m.Flush(), other.Flush(), m.WriteState(&flushed), apply(m, 2)))
 	planted = true
-	if tick(); reported != nil {
+	tick()
+	if reported != nil {
 		t.Fatalf("a suspended keyspace was flushed: %v", reported)
 	}
 	suspended = false
@@ -55,10 +56,12 @@ func TestAPanicInAFlushEndsOnlyItsMachine(t *testing.T) {
 	}
 	planted = false
 	must(t, apply(other, 1))
-	if tick(); other.Applied() != 1 {
+	tick()
+	if other.Applied() != 1 {
 		t.Error("the other keyspace is not flushed")
 	}
-	if must(t, open(1).WriteState(&reopened)); !bytes.Equal(reopened.Bytes(), flushed.Bytes()) {
+	must(t, open(1).WriteState(&reopened))
+	if !bytes.Equal(reopened.Bytes(), flushed.Bytes()) {
 		t.Error("the file lacks the state of the last flush")
 	}
 }

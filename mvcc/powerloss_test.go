@@ -92,7 +92,8 @@ func (k *disk) syncDir(string) error {
 func (k *disk) losePower() {
 	var left []byte
 	if f := []*diskFile{k.named, k.find(os.Stat(k.r.path()))}[k.IntN(2)]; f != nil {
-		if left = k.writeBack(f, k.tear); k.one(3) {
+		left = k.writeBack(f, k.tear)
+		if k.one(3) {
 			left = left[:min(len(left), len(f.synced))]
 		}
 	}
@@ -128,9 +129,13 @@ func TestPowerLossAndFailedSyncsLeaveAnEarlierState(t *testing.T) {
 					k.retry(func() error { return r.Restore(reference.index, bytes.NewReader(reference.state())) })
 					r.index, k.promised = reference.index, reference.index
 				} else {
-					k.retry(func() error { _, err := r.try(batch...); return err })
+					k.retry(func() error {
+						_, err := r.try(batch...)
+						return err
+					})
 				}
-				if r.tick(k.IntN(20)); k.one(4) {
+				r.tick(k.IntN(20))
+				if k.one(4) {
 					k.retry(r.Flush)
 					k.promised = r.index
 				}

@@ -132,7 +132,8 @@ func (d *draft) estimatePrefixes(samples int) []diagnose.PrefixRow {
 		scale := float64(known[s.live]) / sampled[s.live]
 		var count float64
 		count, carried = math.Modf(carried + s.count*scale)
-		if size := int64(s.bytes * scale); s.live {
+		size := int64(s.bytes * scale)
+		if s.live {
 			f.Add(s.key, diagnose.Usage{Keys: int64(count), LiveBytes: size})
 		} else {
 			f.Add(s.key, diagnose.Usage{Versions: int64(count), HistoryBytes: size})
@@ -141,7 +142,8 @@ func (d *draft) estimatePrefixes(samples int) []diagnose.PrefixRow {
 	rows := f.Rows()
 	for i := range rows {
 		r := &rows[i]
-		if r.Keys = min(r.Keys, d.keys); r.SingleKey {
+		r.Keys = min(r.Keys, d.keys)
+		if r.SingleKey {
 			live := d.latest(r.Prefix).liveUsage()
 			r.Keys, r.LiveBytes = live.Keys, live.LiveBytes
 		}

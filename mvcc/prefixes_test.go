@@ -20,7 +20,8 @@ func TestPrefixesAddUpToTheSizeAndToWhatACompactionFrees(t *testing.T) {
 	for round := range 100 {
 		for range 12 {
 			key := fmt.Sprintf("%0*d", 1+random.IntN(2)*200, random.IntN(4)) // the history has only the hash of a long key
-			if r.apply(put(key, random.IntN(100))); random.IntN(3) == 0 {
+			r.apply(put(key, random.IntN(100)))
+			if random.IntN(3) == 0 {
 				r.apply(txn(&pb.DeleteRangeRequest{Key: []byte(key)}))
 			}
 		}
@@ -31,7 +32,8 @@ func TestPrefixesAddUpToTheSizeAndToWhatACompactionFrees(t *testing.T) {
 			t.Fatalf("round %d: the keys have %+v, and the keyspace %+v", round, got, before)
 		}
 		if round%10 == 0 {
-			if r.apply(compact(before.Revision)); before.Size-r.Summary().Size != got.HistoryBytes {
+			r.apply(compact(before.Revision))
+			if before.Size-r.Summary().Size != got.HistoryBytes {
 				t.Fatalf("round %d: %d bytes were freed, and not %d", round, before.Size-r.Summary().Size, got.HistoryBytes)
 			}
 		}
@@ -85,7 +87,8 @@ func BenchmarkLargestPrefixes(b *testing.B) {
 			for i := 0; i < keys; i += 10_000 {
 				batch := [][]byte{put(fmt.Sprint("/z/large/", i), 1<<20)}
 				for k := i; k < i+10_000; k++ {
-					if batch = append(batch, put(fmt.Sprintf("/registry/events/ns-%d/%08d", min(k%10, 3), k), 300)); k%10 == 0 {
+					batch = append(batch, put(fmt.Sprintf("/registry/events/ns-%d/%08d", min(k%10, 3), k), 300))
+					if k%10 == 0 {
 						batch = append(batch, put("/hot", 1000))
 					}
 				}

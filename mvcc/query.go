@@ -55,7 +55,8 @@ func (d *draft) answerQuery(op mvccwire.Op, message []byte) error {
 		return err
 	}
 	length := d.length()
-	if d.out = nil; !d.grow(length + responseTail) {
+	d.out = nil
+	if !d.grow(length + responseTail) {
 		return ErrNoMemory
 	}
 	d.beginResponse(limit)

@@ -113,7 +113,8 @@ func (d *draft) firstPass(r *rangeRequest, revision int64, count counter) rangeS
 			s.count += count(span{key, r.end}, revision)
 			return false
 		}
-		if s.count++; !enough && r.admits(v) {
+		s.count++
+		if !enough && r.admits(v) {
 			d.addCandidate(r, &s, hit{key, v})
 		}
 		return true
@@ -123,7 +124,8 @@ func (d *draft) firstPass(r *rangeRequest, revision int64, count counter) rangeS
 
 // addCandidate adds a candidate to s.
 func (d *draft) addCandidate(r *rangeRequest, s *rangeStats, h hit) {
-	if s.candidates++; len(s.hits) < maxFirstPassHits {
+	s.candidates++
+	if len(s.hits) < maxFirstPassHits {
 		s.hits = appendHit(s.hits, h)
 	}
 	if r.target != byKey {

@@ -18,12 +18,14 @@ func (d *draft) rangeChunk(r *rangeRequest) error {
 	}
 	hits, size, more := d.hits[:0], int64(0), false
 	d.eachKey(r.span, revision, func(key []byte, v version) bool {
-		if d.noteLease(v, r.revision); r.keysOnly {
+		d.noteLease(v, r.revision)
+		if r.keysOnly {
 			size += int64(len(key)) + recordOverhead
 		} else {
 			size += v.size + pairFraming
 		}
-		if more = len(hits) > 0 && (size > chunkBytes || int64(len(hits)) == r.limit); !more {
+		more = len(hits) > 0 && (size > chunkBytes || int64(len(hits)) == r.limit)
+		if !more {
 			hits = appendHit(hits, hit{key, v})
 		}
 		return !more

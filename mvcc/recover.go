@@ -29,7 +29,8 @@ func (d *draft) recover(message []byte) error {
 		d.Auth.EnabledAt = d.Auth.Revision
 	}
 	if l := d.currentLink(); l.Follows() { // its revisions are those of the source, which it copies again
-		if d.setLink(l.InPlace(n[ownfield.RecoverTime])); !d.link.Replays() {
+		d.setLink(l.InPlace(n[ownfield.RecoverTime]))
+		if !d.link.Replays() {
 			d.dropParts()
 		}
 		return nil

@@ -41,7 +41,8 @@ func (s storeRepairer) Testify(g flotilla.GroupID, since flotilla.Index, encoded
 	var q fragmentQuery
 	err := fragmentCodec.Unmarshal(encoded, &q)
 	requester, _, malformed := readMetadata(q.Metadata)
-	if err = cmp.Or(err, malformed); err != nil {
+	err = cmp.Or(err, malformed)
+	if err != nil {
 		return nil, &flotilla.Error{Code: flotilla.CodeBadRequest, Group: g, Cause: err}
 	}
 	// A Stitch here holds the lock while it queries the requesting peer, so waiting for it would block both.
@@ -163,7 +164,8 @@ func (s storeRepairer) Stitch(job repairapi.Job) error {
 		}()
 		err := machine.Restore(flotilla.Index(m.base.applied), r)
 		r.CloseWithError(err)
-		if <-written; err == nil {
+		<-written
+		if err == nil {
 			s.options.Logger.Info("a keyspace's file is rebuilt from the intact pieces of its replicas", "group", job.Group, "index", m.base.applied)
 		}
 		return err

@@ -124,7 +124,8 @@ func (c *replicaSet) repair(methods ...func(repairapi.FileRepairer, repairapi.Jo
 		if rest := c.log[r.index:]; len(rest) > 0 {
 			r.apply(rest...)
 		}
-		if whole = true; !bytes.Equal(r.state(), c.want) {
+		whole = true
+		if !bytes.Equal(r.state(), c.want) {
 			c.t.Fatalf("replica %d has a wrong state", i%3)
 		}
 	}
@@ -166,7 +167,8 @@ func TestReplicasRepairEachOther(t *testing.T) {
 			}
 		})
 	}
-	if t.Logf("%d of %d states came back after lost sectors", back, *repairRounds); back < int(*repairRounds)*9/10 {
+	t.Logf("%d of %d states came back after lost sectors", back, *repairRounds)
+	if back < int(*repairRounds)*9/10 {
 		t.Error("that is too few")
 	}
 }
@@ -189,7 +191,8 @@ func TestOneLeafIsDamagedEverywhereAndRepairedOnAFullDisk(t *testing.T) {
 func TestRecordIsFoundBelowADamagedBranch(t *testing.T) {
 	c := equalReplicas(t, 200)
 	c.corrupt(func(i int, file []byte, l *disktest.Layout) {
-		if clear(l.Leaves[3].Of(file)[500+i/2*1000:][:20]); i == 2 {
+		clear(l.Leaves[3].Of(file)[500+i/2*1000:][:20])
+		if i == 2 {
 			clear(file[l.Branches[0].To-20 : l.Branches[0].To])
 		}
 	})
@@ -209,7 +212,8 @@ func TestBranchWithManyFlippedBitsIsPatched(t *testing.T) {
 func TestTwoDamagedCopiesOfARecordMakeOne(t *testing.T) {
 	c := equalReplicas(t, 5000)
 	c.corrupt(func(i int, file []byte, l *disktest.Layout) {
-		if l.Leaves[9].Of(file)[500+i] ^= 0xff; i == 2 {
+		l.Leaves[9].Of(file)[500+i] ^= 0xff
+		if i == 2 {
 			clear(file)
 		}
 	})
@@ -255,7 +259,8 @@ func TestRescueNamesTheKeysThatAreGone(t *testing.T) {
 	path := func(i int) string { return c.replicas[i].path() + ".damaged" }
 	var state bytes.Buffer
 	loss, err := mvcc.File{Path: path(0), Group: 1}.Rescue(&state, []string{path(1), path(2)})
-	if must(t, err); fmt.Sprintf("%s", loss.Keys) != "[k50]" {
+	must(t, err)
+	if fmt.Sprintf("%s", loss.Keys) != "[k50]" {
 		t.Errorf("gone are %s: %q", loss.Keys, loss.Notes)
 	}
 	r := start(t, mvcc.Options{})
@@ -280,7 +285,8 @@ func TestFileOfAnEarlierReplicaIsNotUsed(t *testing.T) {
 		t.Errorf("a state that may have been outvoted: %v", err)
 	}
 	job.Since = 1
-	if must(t, r.store.Mender().Patch(job)); r.make(1).index != 1 {
+	must(t, r.store.Mender().Patch(job))
+	if r.make(1).index != 1 {
 		t.Error("the replica's own file is intact, and is not taken back")
 	}
 }
@@ -306,7 +312,8 @@ func TestNothingIsReplacedBeforeItWasReadBack(t *testing.T) {
 	}
 	faulty = false
 	must(t, r.Flush())
-	if r.crash(); !bytes.Equal(r.state(), want) {
+	r.crash()
+	if !bytes.Equal(r.state(), want) {
 		t.Error("the next flush has left another state")
 	}
 }

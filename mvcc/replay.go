@@ -44,7 +44,8 @@ func (d *draft) replay(message []byte) (err error) {
 		case linkwire.ItemTerm, linkwire.ItemTime:
 		case linkwire.ItemGrant:
 			var l linkwire.Lease
-			if l, err = linkwire.ReadLease(f.Bytes); err == nil {
+			l, err = linkwire.ReadLease(f.Bytes)
+			if err == nil {
 				err = d.replayGrant(l.ID, l.TTL)
 			}
 		case linkwire.ItemDrop:
@@ -149,7 +150,8 @@ func (d *draft) replayPut(kv mvccwire.KeyValue) error {
 			d.restampLease(Lease{ID: kv.Lease, TTL: linkwire.PlaceholderTTL})
 		}
 	}
-	if d.change(old, kv); d.head.freeBytes() < 0 {
+	d.change(old, kv)
+	if d.head.freeBytes() < 0 {
 		return mvccwire.ErrNoSpace
 	}
 	return nil

@@ -68,13 +68,15 @@ func TestReplayKeepsACopyEqual(t *testing.T) {
 				source.apply(d.command())
 			}
 			commands := source.replayFrom(r.Summary().Revision + 1 - d.Int64N(3))
-			if earlier = append(earlier, commands...); len(earlier) > 0 {
+			earlier = append(earlier, commands...)
+			if len(earlier) > 0 {
 				r.replayAll(append(commands, earlier[d.IntN(len(earlier))]))
 			}
 			r.replayAll(linkwire.Leases(source.grantedLeases(), []int64{-1, 1, 2}))
 			hash := response(t, source.query(mvccwire.Request(mvccwire.OpHashKV, nil)), new(pb.HashKVResponse))
 			r.expect(nil, linkwire.Compact(hash.CompactRevision))
-			if r.tick(d.IntN(30)); d.one(10) {
+			r.tick(d.IntN(30))
+			if d.one(10) {
 				must(t, r.Restore(r.index, bytes.NewReader(r.state())))
 				r.crash()
 			}
@@ -109,11 +111,13 @@ func TestALargeRevisionAppearsAtOnce(t *testing.T) {
 		if err != nil || loss.Notes != nil || !bytes.Equal(rescued.Bytes(), r.state()) {
 			t.Fatalf("the state that repair reads from the file differs: %v, %v", loss.Notes, err)
 		}
-		if r.crash(); r.Summary() != before || r.Link().Staged.Parts == 0 || len(last) > flotilla.MaxKeyspaceCommand/4 {
+		r.crash()
+		if r.Summary() != before || r.Link().Staged.Parts == 0 || len(last) > flotilla.MaxKeyspaceCommand/4 {
 			t.Fatalf("before the last part: %+v, %+v", r.Summary(), r.Link())
 		}
 		r.replayAll(slices.Concat([][]byte{last}, parts, linkwire.Leases(nil, []int64{1})))
-		if r.expectCopyOf(source); r.Link().Staged.Parts != 0 {
+		r.expectCopyOf(source)
+		if r.Link().Staged.Parts != 0 {
 			t.Fatalf("parts are left: %+v", r.Link())
 		}
 	}
@@ -150,7 +154,8 @@ func TestReplayStopsAtTheQuotaAndGoesOn(t *testing.T) {
 	next := replayOf(replayed("a", 4, 4, 1))
 	r.expect(mvccwire.ErrNoSpace, next)
 	full := r.Summary()
-	if r.replayAll([][]byte{linkwire.Compact(3), next}); !full.NoSpace || full.Revision != 3 || r.Summary().NoSpace {
+	r.replayAll([][]byte{linkwire.Compact(3), next})
+	if !full.NoSpace || full.Revision != 3 || r.Summary().NoSpace {
 		t.Errorf("%+v, and then %+v", full, r.Summary())
 	}
 }
@@ -160,8 +165,15 @@ func (r *replica) usersToReplay() [][]byte {
 	must(r.t, err)
 	var users, roles [][]byte
 	must(r.t, saved.Visit(state.Visitor{
-		User: func(u state.User) error { u.Since = 0; users = append(users, u.Append(nil)); return nil },
-		Role: func(r state.Role) error { roles = append(roles, r.Append(nil)); return nil },
+		User: func(u state.User) error {
+			u.Since = 0
+			users = append(users, u.Append(nil))
+			return nil
+		},
+		Role: func(r state.Role) error {
+			roles = append(roles, r.Append(nil))
+			return nil
+		},
 	}))
 	return linkwire.Users(saved.Head().Auth.Revision, saved.Head().Auth.Enabled, users, roles)
 }
@@ -182,7 +194,8 @@ func TestReplacingUsersEndsOnlyTheLoginsOfChangedPasswords(t *testing.T) {
 		}
 	}
 	r.expect(mvccwire.ErrRootRoleMissing, linkwire.Users(0, true, nil, nil)[0])
-	if r.expectCopyOf(source); !slices.EqualFunc(r.usersToReplay(), source.usersToReplay(), bytes.Equal) {
+	r.expectCopyOf(source)
+	if !slices.EqualFunc(r.usersToReplay(), source.usersToReplay(), bytes.Equal) {
 		t.Error("the users differ")
 	}
 }
@@ -206,7 +219,8 @@ func FuzzReplay(f *testing.F) {
 			_, err := mvccwire.ReadAnswer(r.apply(command)[0])
 			after, saved := r.Summary(), r.state()
 			must(t, r.Restore(r.index, bytes.NewReader(saved)))
-			if before.NoSpace = after.NoSpace; err != nil && after != before || r.Summary() != after || !bytes.Equal(r.state(), saved) {
+			before.NoSpace = after.NoSpace
+			if err != nil && after != before || r.Summary() != after || !bytes.Equal(r.state(), saved) {
 				t.Fatalf("%v: %+v before, %+v after, %+v restored", err, before, after, r.Summary())
 			}
 		}

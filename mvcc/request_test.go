@@ -55,7 +55,8 @@ func TestRefusedCommandChangesNothing(t *testing.T) {
 		mvccwire.ErrAnswerTooLarge: {txn(append([]proto.Message{putB}, slices.Repeat([]proto.Message{everything(0)}, 1024)...)...)},
 	} {
 		for _, c := range commands {
-			if r.expect(want, c); !bytes.Equal(r.state(), before) {
+			r.expect(want, c)
+			if !bytes.Equal(r.state(), before) {
 				t.Fatalf("%.40q has changed the state", c)
 			}
 		}
@@ -102,7 +103,8 @@ func TestStreamIsTheRangeAtOneRevision(t *testing.T) {
 		want := r.query(query)[mvccwire.AnswerHead:]
 		var got []byte
 		must(t, mvcc.StreamRange(query[1:], r.Query, func(c mvccwire.Answer, last bool) error {
-			if got = append(got, c.Message...); c.Revision != revision || len(c.Message) > 1<<20 || last != (len(got) == len(want)) {
+			got = append(got, c.Message...)
+			if c.Revision != revision || len(c.Message) > 1<<20 || last != (len(got) == len(want)) {
 				t.Errorf("limit %d: a chunk of %d bytes at %d, last: %t", limit, len(c.Message), c.Revision, last)
 			}
 			r.apply(put(6, 400<<10))
@@ -148,7 +150,8 @@ func TestNoSpaceClearsItself(t *testing.T) {
 	} {
 		r.expect(mvccwire.ErrNoSpace, put("d", 1000))
 		raised := r.Summary().NoSpace
-		if r.expect(nil, remedy); !raised || r.Summary().NoSpace {
+		r.expect(nil, remedy)
+		if !raised || r.Summary().NoSpace {
 			t.Fatalf("raised: %t, then %+v", raised, r.Summary())
 		}
 	}
@@ -181,7 +184,8 @@ func TestLargeRangeHasEachPairInItsPlace(t *testing.T) {
 	r := start(t, mvcc.Options{})
 	for i := range 1500 {
 		n := i * 7919 % 1500
-		if r.apply(put(fmt.Sprintf("%04d", n), n)); i == 1200 {
+		r.apply(put(fmt.Sprintf("%04d", n), n))
+		if i == 1200 {
 			must(t, r.Flush())
 		}
 	}

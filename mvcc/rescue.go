@@ -55,7 +55,8 @@ func (h *head) deletePlaceholder(key []byte) []byte {
 	compare = mvccwire.AppendBytes(compare, etcdfield.CompareValue, []byte(lostValue))
 	op := mvccwire.AppendBytes(nil, etcdfield.RequestOpRequestDeleteRange, mvccwire.AppendBytes(nil, etcdfield.DeleteRangeRequestKey, key))
 	txn := mvccwire.AppendBytes(nil, etcdfield.TxnRequestCompare, compare)
-	if txn = mvccwire.AppendBytes(txn, etcdfield.TxnRequestSuccess, op); h.link != nil {
+	txn = mvccwire.AppendBytes(txn, etcdfield.TxnRequestSuccess, op)
+	if h.link != nil {
 		return linkwire.Amend(txn)
 	}
 	return mvccwire.Request(mvccwire.OpTxn, txn)
@@ -143,7 +144,8 @@ func (m *repairer) describeLoss() (loss Loss, lost []lostKey, err error) {
 		addNote("some users or roles are gone")
 	}
 	gaps := slices.DeleteFunc(m.gaps, func(gap span) bool { return gap.key[0] != tableRecords })
-	if m.gaps = nil; len(gaps) == 0 {
+	m.gaps = nil
+	if len(gaps) == 0 {
 		return loss, nil, nil
 	}
 	last := min(readOrdered(gaps[len(gaps)-1].end[1:]), m.base.Revision)
@@ -153,7 +155,8 @@ func (m *repairer) describeLoss() (loss Loss, lost []lostKey, err error) {
 		at := recordKey(nil, v.position)
 		i, found := slices.BinarySearchFunc(gaps, at, func(gap span, at []byte) int { return bytes.Compare(gap.key, at) })
 		if found || i > 0 && bytes.Compare(at, gaps[i-1].end) < 0 {
-			if lost = append(lost, lostKey{key[1:], v}); v.exists() {
+			lost = append(lost, lostKey{key[1:], v})
+			if v.exists() {
 				loss.Keys, loss.Finish = append(loss.Keys, key[1:]), append(loss.Finish, m.base.deletePlaceholder(key[1:]))
 			}
 		}

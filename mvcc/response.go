@@ -173,7 +173,8 @@ func (d *draft) appendManyPairs(field, count int, hits func(yield func(hit) bool
 	for h := range hits {
 		d.out = mvccwire.AppendLength(d.out, field, int(h.size))
 		gaps = append(gaps, gap{h.position, len(d.out)})
-		if d.out = d.out[:len(d.out)+int(h.size)]; len(gaps) == cap(gaps) {
+		d.out = d.out[:len(d.out)+int(h.size)]
+		if len(gaps) == cap(gaps) {
 			fill()
 		}
 	}

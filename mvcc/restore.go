@@ -43,7 +43,8 @@ func (m *Machine) restore(at flotilla.Index, r *state.Reader) error {
 	}
 	r.OnPart(l.loadPart)
 	l.sweep = sweep{goal: max(l.Compacted, 0), next: position{max(l.Compacted, 0), 0}}
-	if err = r.Visit(state.Visitor{User: l.addUser, Role: l.addRole, Lease: l.addLease, Record: l.addRecord}); err == nil {
+	err = r.Visit(state.Visitor{User: l.addUser, Role: l.addRole, Lease: l.addLease, Record: l.addRecord})
+	if err == nil {
 		err = l.finish()
 	}
 	if err == nil {
@@ -137,7 +138,8 @@ func (l *loader) spill(limit int64) (err error) {
 
 func (l *loader) writeRecords(limit int64) (err error) {
 	if size := l.records.Bytes(); size > limit || size > recordsStep && len(l.records.Entries) >= minStepRecords {
-		if l.file, err = l.store.merge(l.file, l.records.Entries, size); err != nil {
+		l.file, err = l.store.merge(l.file, l.records.Entries, size)
+		if err != nil {
 			return err
 		}
 		l.records.Reset()

@@ -100,7 +100,8 @@ func (m *Machine) mirror(changes []tree.Entry, size int64) {
 	if r := m.rewrite; r != nil {
 		var err error
 		r.pendingBytes += size
-		if r.copy, err = r.copy.Merge(changes[:tree.Below(changes, r.next)]); err != nil {
+		r.copy, err = r.copy.Merge(changes[:tree.Below(changes, r.next)])
+		if err != nil {
 			m.dropRewrite()
 		}
 	}

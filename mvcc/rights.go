@@ -126,10 +126,12 @@ func (d *draft) allowedUntil(a access, key []byte) ([]byte, error) {
 	}
 	for role := range d.caller.roles {
 		d.step()
-		if d.work += lookupSteps; d.exhausted() && !d.isQuery {
+		d.work += lookupSteps
+		if d.exhausted() && !d.isQuery {
 			return nil, mvccwire.ErrTooMuchWork
 		}
-		if *last = d.intervalAt(role, a, key); last.begin != nil {
+		*last = d.intervalAt(role, a, key)
+		if last.begin != nil {
 			if remembers && len(last.begin)+len(last.end) <= maxReadable {
 				d.lastReadable.Store(&readableInterval{d.Auth.Revision, d.caller.name, interval{bytes.Clone(last.begin), bytes.Clone(last.end)}})
 			}
@@ -159,7 +161,8 @@ func (d *draft) permitLease(a access, id int64) (err error) {
 		next = nil
 		d.work += lookupSteps
 		d.eachAttached(id, first, func(key []byte) bool {
-			if next, err = d.allowedUntil(a, key); len(next) == 0 {
+			next, err = d.allowedUntil(a, key)
+			if len(next) == 0 {
 				next = nil
 			}
 			return false

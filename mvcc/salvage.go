@@ -51,7 +51,8 @@ func (h *salvageSet) add(own fileOwner, mode int, path string) error {
 	commits, err := tree.OpenSalvagers(fd)
 	for i, c := range commits {
 		r := &salvagedCommit{Salvager: c, path: path, newest: i == 0}
-		if r.head, r.sweep, err = readMetadata(c.Metadata); err != nil {
+		r.head, r.sweep, err = readMetadata(c.Metadata)
+		if err != nil {
 			return err
 		}
 		if err := r.owner.check(path, own); err != nil {
@@ -105,7 +106,8 @@ func (h *salvageSet) serve(q fragmentQuery) (fragments []fragment) {
 			fragments = append(fragments, r.readUnverified(q))
 		case q.RawBytes == 0 && len(q.From) > 0:
 			p := r.read(q.From, q.To, &requester)
-			if fragments = append(fragments, p); p.Ahead == 0 && bytes.Compare(p.Reached, q.From) > 0 {
+			fragments = append(fragments, p)
+			if p.Ahead == 0 && bytes.Compare(p.Reached, q.From) > 0 {
 				return fragments
 			}
 		}
@@ -165,7 +167,8 @@ func (r *salvagedCommit) coverage(from, to []byte, requester *head) (end, resume
 		complete = r.Revision == requester.Revision
 	case tableLeases:
 		// Each grant and renewal takes a new stamp. So a lease that a later state has with an old stamp was there all the time.
-		if complete = r.Stamp == requester.Stamp && r.leases == requester.leases; r.applied > requester.applied {
+		complete = r.Stamp == requester.Stamp && r.leases == requester.leases
+		if r.applied > requester.applied {
 			return to, to, complete
 		}
 	case tableRecords:

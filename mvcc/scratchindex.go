@@ -22,7 +22,8 @@ type scratchIndex struct {
 // add merges a layer into the index.
 func (x *scratchIndex) add(layer tree.Layer) (err error) {
 	old := x.version
-	if x.scattered = x.scattered || old.Garbage() > old.Live/4; old.File != nil && !x.scattered {
+	x.scattered = x.scattered || old.Garbage() > old.Live/4
+	if old.File != nil && !x.scattered {
 		x.version, err = x.store.merge(old, layer.Changes(), layer.Bytes)
 		return cmp.Or(err, old.File.Sync())
 	}
@@ -30,7 +31,8 @@ func (x *scratchIndex) add(layer tree.Layer) (err error) {
 	if err != nil {
 		return err
 	}
-	if err = os.Remove(x.path); err == nil {
+	err = os.Remove(x.path)
+	if err == nil {
 		next, err = x.copyTo(next, layer)
 	}
 	x.close()
@@ -45,7 +47,8 @@ func (x *scratchIndex) copyTo(to tree.Version, layer tree.Layer) (_ tree.Version
 	}
 	var batch tree.Batch
 	write := func() bool {
-		if to, err = x.store.merge(to, batch.Entries, batch.Bytes()); err == nil {
+		to, err = x.store.merge(to, batch.Entries, batch.Bytes())
+		if err == nil {
 			err = to.File.Sync() // much unwritten data would delay the syncs of the log
 		}
 		batch.Reset()

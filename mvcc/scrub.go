@@ -81,7 +81,8 @@ func (m *Machine) scrubHeader() error {
 func (m *Machine) scrubFrom(from []byte) (next []byte, bytes int64, err error) {
 	var stored tree.Version
 	guard.Locked(&m.mu, func() {
-		if err = m.err; err == nil {
+		err = m.err
+		if err == nil {
 			stored = m.view.Load().data.Stored
 			err = stored.File.Hold()
 		}

@@ -15,7 +15,8 @@ func TestScrubRepairsCorruptionBelowThePageCache(t *testing.T) {
 	for _, text := range []string{"FLKT", "a corrupted key"} {
 		left := disk.Corrupt(text)
 		_, damaged, err := r.store.Scrub(func(int) error { return nil })
-		if must(t, err); damaged != 1 || left() != 0 {
+		must(t, err)
+		if damaged != 1 || left() != 0 {
 			t.Fatalf("%q: %d damaged files, and %d bits are still flipped", text, damaged, left())
 		}
 	}

@@ -51,7 +51,8 @@ func (s *Store) setAsideDamaged(g flotilla.GroupID, why error) error {
 	if err := os.Rename(s.path(g), to); err != nil {
 		return err
 	}
-	if s.leftovers[g] = true; tree.Incoherent(why) {
+	s.leftovers[g] = true
+	if tree.Incoherent(why) {
 		s.incoherent[g] = true
 	}
 	s.options.Logger.Warn("a keyspace's damaged file is set aside until its replacement is complete", "group", g, "file", to, "error", why)
@@ -105,7 +106,8 @@ func (s *Store) DropLeftovers(g flotilla.GroupID, replacement *Machine) error {
 		}
 	}
 	delete(s.incoherent, g)
-	if delete(s.leftovers, g); replacement == nil {
+	delete(s.leftovers, g)
+	if replacement == nil {
 		s.setSuspect(g, nil)
 	}
 	return nil

@@ -32,7 +32,8 @@ func TestTransactionThatReadsTooMuchIsRefused(t *testing.T) {
 	differs := &pb.Compare{Key: []byte{0}, RangeEnd: []byte{0}, Target: pb.Compare_VALUE, Result: pb.Compare_NOT_EQUAL}
 	before := r.Summary()
 	r.expect(mvccwire.ErrTooMuchWork, request(mvccwire.OpTxn, &pb.TxnRequest{Compare: slices.Repeat([]*pb.Compare{differs}, 1000)}))
-	if r.expect(mvccwire.ErrTooMuchWork, sorts(200)); r.Summary() != before {
+	r.expect(mvccwire.ErrTooMuchWork, sorts(200))
+	if r.Summary() != before {
 		t.Fatalf("%+v, want %+v", r.Summary(), before)
 	}
 	r.expect(nil, sorts(2))
@@ -119,7 +120,8 @@ func TestDeletingAndCompactingFitsInTheFootprint(t *testing.T) {
 			d.store.Squeeze(true)
 			d.apply(deleteBelow(end), put("later", 1))
 			d.expect(nil, compact(d.Summary().Revision))
-			if d.tick(1000); !d.Swept() || d.fileSize() > before*4/5 {
+			d.tick(1000)
+			if !d.Swept() || d.fileSize() > before*4/5 {
 				t.Errorf("keys and values of %v bytes, deleted below %q: the file went from %d to %d bytes; swept: %v", shape, end, before, d.fileSize(), d.Swept())
 			}
 		}
@@ -138,13 +140,15 @@ func TestRightsFollowTheModel(t *testing.T) {
 					must(t, r.Restore(r.index, bytes.NewReader(before)))
 				}
 				must(t, r.Flush())
-				if r.crash(); !bytes.Equal(before, r.state()) || summary != r.Summary() {
+				r.crash()
+				if !bytes.Equal(before, r.state()) || summary != r.Summary() {
 					t.Fatalf("seed %d, step %d: the state has changed with a restart", seed, step)
 				}
 			}
 			op, message := d.attempt(false)
 			want, err := modelOf(r).allows(message), r.serve(as(ann, request(op, message)))
-			if outcomes[want]++; want == (err == mvccwire.ErrPermissionDenied) {
+			outcomes[want]++
+			if want == (err == mvccwire.ErrPermissionDenied) {
 				t.Fatalf("seed %d, step %d: %T %v: %v, with %+v", seed, step, message, message, err, modelOf(r))
 			}
 		}

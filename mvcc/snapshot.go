@@ -135,7 +135,8 @@ func (d *draft) writeSegment(to io.Writer, from []byte, limit int) (next []byte,
 	if err == nil && next == nil {
 		d.data.Scan(from, []byte{tableParts + 1}, visit)
 	}
-	switch err = cmp.Or(d.data.Err, err); {
+	err = cmp.Or(d.data.Err, err)
+	switch {
 	case err != nil:
 		return nil, err
 	case next != nil:

@@ -48,7 +48,8 @@ func (d *draft) sortedRange(r *rangeRequest, s *rangeStats) error {
 	hits := make([]hit, 0, capacity)
 	for h := range d.candidatesAgain(r, s) {
 		if len(hits) == cap(hits) {
-			if hits = d.sortAndLimit(r, hits); r.target == byKey {
+			hits = d.sortAndLimit(r, hits)
+			if r.target == byKey {
 				slices.Reverse(hits) // back into the order of keys
 			}
 		}
@@ -90,7 +91,8 @@ func (d *draft) sort(r *rangeRequest, hits []hit) {
 	defer func(scratch int64) { d.scratch = scratch }(d.scratch)
 	valueOf := d.valueCache()
 	slices.SortFunc(hits, func(a, b hit) int {
-		if d.step(); r.order == orderDescend {
+		d.step()
+		if r.order == orderDescend {
 			a, b = b, a
 		}
 		switch r.target {
@@ -115,7 +117,8 @@ func (d *draft) valueCache() func(position) []byte {
 		}
 		value = bytes.Clone(d.peekRecord(p).decode().Value)
 		for !full && used+len(value)+valueOverhead > allowed {
-			if full = allowed >= maxSortBytes || !d.reserveScratch(sortStep); !full {
+			full = allowed >= maxSortBytes || !d.reserveScratch(sortStep)
+			if !full {
 				allowed += sortStep
 			}
 		}

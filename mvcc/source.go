@@ -57,7 +57,8 @@ func (s *source) AppendPiece(dst, from []byte) (segment, next []byte, err error)
 	defer s.machine.store.options.Guard.Recover(s.machine.group, "reading a snapshot", &err)
 	d, to := &draft{head: s.view.head, sweep: s.view.sweep}, bytes.NewBuffer(dst)
 	d.data.Map = s.view.data
-	if next, err = d.writeSegment(to, from, segmentBytes); d.data.Err != nil {
+	next, err = d.writeSegment(to, from, segmentBytes)
+	if d.data.Err != nil {
 		err = s.machine.handleFileError(d.data.Stored.File, d.data.Err)
 	}
 	return to.Bytes(), next, err

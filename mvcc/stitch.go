@@ -109,7 +109,8 @@ func (m *repairer) next(from, to []byte) fragment {
 	var partial *fragment
 	for _, ask := range append([]donor{own}, m.donors...) {
 		for _, p := range ask(q) {
-			switch p = m.filter(p, q); {
+			p = m.filter(p, q)
+			switch {
 			case bytes.Compare(p.Reached, from) <= 0:
 				if bytes.Compare(p.Resume, from) > 0 {
 					to = minKey(to, p.Resume)

@@ -130,7 +130,8 @@ func Open(dir string, o Options) (*Store, error) {
 	}
 	s.pool.LargeFile = largeFileShare * o.FlushBytes
 	s.pool.Scattered = func(key []byte) bool { return key[0] != tableRecords }
-	if s.syncDir = fileutil.SyncDir; o.NoSync {
+	s.syncDir = fileutil.SyncDir
+	if o.NoSync {
 		s.pool.Sync, s.syncDir = func(*os.File) error { return nil }, func(string) error { return nil }
 	}
 	s.counts = countCache{maxBytes: s.pool.MaxCached / countCacheShare, gap: milestoneKeys, lists: map[*countList]bool{}}
@@ -152,7 +153,8 @@ func (s *Store) Machine(g flotilla.GroupID) (flotilla.StateMachine, error) {
 	}
 	m := &Machine{store: s, group: g}
 	if err := s.options.Guard.Do(g, "opening the file", m.load); err != nil {
-		if s.leftovers[g] = true; earlier != nil {
+		s.leftovers[g] = true
+		if earlier != nil {
 			s.forget(earlier)
 			s.notifyEnded(g)
 		}
@@ -210,7 +212,10 @@ func (s *Store) Abandon() {
 	s.closed = true
 	for _, g := range s.Groups() {
 		if m := s.Lookup(g); m != nil {
-			_ = s.options.Guard.Do(g, "closing the file", func() error { m.stop(); return nil })
+			_ = s.options.Guard.Do(g, "closing the file", func() error {
+				m.stop()
+				return nil
+			})
 			s.forget(m)
 		}
 	}

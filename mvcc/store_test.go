@@ -28,7 +28,8 @@ func TestKeyspacesBecomeIdle(t *testing.T) {
 		t.Fatalf("%d files after a second", len(files))
 	}
 	for range tickUntilIdle {
-		if r.tick(1); r.store.Load()[0] > 3 {
+		r.tick(1)
+		if r.store.Load()[0] > 3 {
 			t.Fatalf("%d open files", r.store.Load()[0])
 		}
 	}
@@ -37,7 +38,8 @@ func TestKeyspacesBecomeIdle(t *testing.T) {
 	}
 	r.crash()
 	_, err := r.Changes(3, 1, true)
-	if must(t, err); r.Summary().Keys != 1 || r.index != 1 || r.store.Load() != [3]int{} {
+	must(t, err)
+	if r.Summary().Keys != 1 || r.index != 1 || r.store.Load() != [3]int{} {
 		t.Fatalf("after a start: %+v at %d, load %v", r.Summary(), r.index, r.store.Load())
 	}
 	r.tick(tickUntilIdle)
@@ -102,7 +104,8 @@ func TestFullDiskDelaysWritesAndLosesNone(t *testing.T) {
 	}
 	free = 1 << 40
 	r.tick(tickUntilIdle)
-	if r.crash(); !bytes.Equal(r.state(), want) || r.Summary().Keys != int64(r.index) {
+	r.crash()
+	if !bytes.Equal(r.state(), want) || r.Summary().Keys != int64(r.index) {
 		t.Fatalf("%+v at %d", r.Summary(), r.index)
 	}
 }
@@ -114,7 +117,8 @@ func TestDamageGivesNoWrongAnswer(t *testing.T) {
 	all := request(mvccwire.OpRange, everything(0))
 	want := map[flotilla.Index][]byte{0: r.query(all)}
 	for i := range 80 {
-		if r.apply(put(i, 100)); i%40 == 39 {
+		r.apply(put(i, 100))
+		if i%40 == 39 {
 			must(t, r.Flush())
 			want[r.index] = r.query(all)
 		}

@@ -88,10 +88,16 @@ func (s *Store) Tick() {
 
 // runGuarded runs a part of Tick, and reports false if a panic in it has stopped the machine. The caller holds m.fileMu.
 func (m *Machine) runGuarded(do func()) bool {
-	if m.guardPanic(maintenanceTask, func() error { do(); return nil }) == nil {
+	if m.guardPanic(maintenanceTask, func() error {
+		do()
+		return nil
+	}) == nil {
 		return true
 	}
-	_ = m.guardPanic(maintenanceTask, func() error { m.dropRewrite(); return nil })
+	_ = m.guardPanic(maintenanceTask, func() error {
+		m.dropRewrite()
+		return nil
+	})
 	return false
 }
 
@@ -132,7 +138,8 @@ func (m *Machine) doMaintenance(now int64) {
 	p := &m.plan
 	var err error
 	if due(p.flush, now) {
-		if err = m.flush(); guard.Aborted(err) {
+		err = m.flush()
+		if guard.Aborted(err) {
 			return
 		}
 	}
@@ -142,16 +149,19 @@ func (m *Machine) doMaintenance(now int64) {
 	if err != nil && p.retry == 0 {
 		m.store.options.Logger.Warn("a keyspace's file cannot be written: its changes stay in memory and in the log", "group", m.group, "error", err)
 	}
-	if p.retry = 0; err != nil {
+	p.retry = 0
+	if err != nil {
 		p.retry = now + retryTicks
 	}
 	if !m.rewriteDue(now) {
 		return
 	}
-	if err = m.rewriteSlice(); err != nil && p.retryRewrite == 0 {
+	err = m.rewriteSlice()
+	if err != nil && p.retryRewrite == 0 {
 		m.store.options.Logger.Warn("a keyspace's file cannot be made smaller", "group", m.group, "error", err)
 	}
-	if p.retryRewrite = 0; err != nil {
+	p.retryRewrite = 0
+	if err != nil {
 		p.retryRewrite = now + retryTicks
 	}
 }

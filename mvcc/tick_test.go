@@ -33,15 +33,21 @@ func TestALargeNodeFlushesSeveralKeyspacesAtOnce(t *testing.T) {
 			}
 			var syncing atomic.Int32
 			disk := make(chan struct{})
-			r.store.ReplaceSyncs(func(*os.File) error { syncing.Add(1); <-disk; return nil }, func(string) error { return nil })
+			r.store.ReplaceSyncs(func(*os.File) error {
+				syncing.Add(1)
+				<-disk
+				return nil
+			}, func(string) error { return nil })
 			r.store.Squeeze(c.squeezed)
 			go func() {
 				defer close(disk)
-				if synctest.Wait(); syncing.Load() != c.want {
+				synctest.Wait()
+				if syncing.Load() != c.want {
 					t.Errorf("%s: %d flushes at once, want %d", name, syncing.Load(), c.want)
 				}
 			}()
-			if r.store.Tick(); r.store.Load()[2] != 0 {
+			r.store.Tick()
+			if r.store.Load()[2] != 0 {
 				t.Errorf("%s: Tick has left %d bytes unflushed", name, r.store.Load()[2])
 			}
 		})

@@ -71,7 +71,8 @@ func (t *txnRequest) parse(message []byte, maxOps, depth int) error {
 	if f.Err != nil {
 		return f.Err
 	}
-	if maxOps -= slices.Max(counts[:]); maxOps < 0 || depth > maxTxnDepth {
+	maxOps -= slices.Max(counts[:])
+	if maxOps < 0 || depth > maxTxnDepth {
 		return mvccwire.ErrTooManyOps
 	}
 	for f.Rest = message; f.Next(); {
@@ -210,13 +211,15 @@ func writeSetOf(branch []any) (all writeSet, err error) {
 			}
 			either = writeSet{append(either.puts, f.puts...), append(either.deletes, f.deletes...)}
 		}
-		if either.puts = distinct(either.puts); all.deletesAny(either.puts) {
+		either.puts = distinct(either.puts)
+		if all.deletesAny(either.puts) {
 			return all, mvccwire.ErrDuplicateKey
 		}
 		all = writeSet{append(all.puts, either.puts...), append(all.deletes, either.deletes...)}
 	}
 	count := len(all.puts) + len(own)
-	if all.puts = distinct(append(all.puts, own...)); len(all.puts) < count || all.deletesAny(distinct(own)) {
+	all.puts = distinct(append(all.puts, own...))
+	if len(all.puts) < count || all.deletesAny(distinct(own)) {
 		return all, mvccwire.ErrDuplicateKey
 	}
 	return all, nil

@@ -74,7 +74,10 @@ func TestCloseIsIdempotentAndSeen(t *testing.T) {
 			return nil, ctx.Err()
 		})
 		inFlight := make(chan error, 1)
-		go func() { _, err := a.Forward(context.Background(), 2, nil); inFlight <- err }()
+		go func() {
+			_, err := a.Forward(context.Background(), 2, nil)
+			inFlight <- err
+		}()
 		after(10 * time.Millisecond)
 		var wg sync.WaitGroup
 		for range 5 {

@@ -67,7 +67,8 @@ func newConn(t *Transport, qc *quic.Conn, peer wire.NodeID, dialed bool) *conn {
 		validated: make(chan struct{}), ready: make(chan struct{}), closeRequest: make(chan CloseError, 1), seen: map[[2]uint8]bool{},
 		suspected: make(chan struct{}, 1), tail: tail{wrote: make(chan struct{}, 1)},
 	}
-	if c.preface = t.preface; t.cfg.Starts != nil {
+	c.preface = t.preface
+	if t.cfg.Starts != nil {
 		c.preface.Seen = t.cfg.Starts.Seen(peer)
 	}
 	c.preface.Profile = t.cfg.Profile
@@ -137,14 +138,17 @@ func (c *conn) emit(kind EventKind, err error) {
 // open opens this side's lanes and writes their prefaces. Nothing here waits for the peer.
 func (c *conn) open() error {
 	var err error
-	if c.control.stream, err = c.openLane(framing.LaneControl, 0, 0); err != nil {
+	c.control.stream, err = c.openLane(framing.LaneControl, 0, 0)
+	if err != nil {
 		return err
 	}
-	if c.forward.stream, err = c.openLane(framing.LaneForward, 0, 2); err != nil {
+	c.forward.stream, err = c.openLane(framing.LaneForward, 0, 2)
+	if err != nil {
 		return err
 	}
 	for i := range c.appends.lanes {
-		if c.appends.lanes[i].stream, err = c.openLane(framing.LaneAppend, uint8(i), 3); err != nil {
+		c.appends.lanes[i].stream, err = c.openLane(framing.LaneAppend, uint8(i), 3)
+		if err != nil {
 			return err
 		}
 	}

@@ -98,7 +98,10 @@ func TestForwardNeedsAppliedEpoch(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
 		a, b := w.connectedPair(t)
 		served := false
-		b.rec.setServe(func(context.Context, wire.NodeID, []byte) ([]byte, error) { served = true; return nil, nil })
+		b.rec.setServe(func(context.Context, wire.NodeID, []byte) ([]byte, error) {
+			served = true
+			return nil, nil
+		})
 		after(50 * time.Millisecond)
 		b.fence.Apply(5)
 		start := time.Now()

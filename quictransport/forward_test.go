@@ -143,7 +143,10 @@ func TestForwardOutcomes(t *testing.T) {
 			return nil, ctx.Err()
 		})
 		ended := make(chan error, 1)
-		go func() { _, err := a.Forward(t.Context(), 2, nil); ended <- err }()
+		go func() {
+			_, err := a.Forward(t.Context(), 2, nil)
+			ended <- err
+		}()
 		after(10 * time.Millisecond)
 		b.Kill()
 		if err := <-ended; wire.CodeOf(err) != wire.CodeUnknownOutcome {
@@ -252,7 +255,8 @@ func TestBurstOfRequestsSharesFrames(t *testing.T) {
 		callers.Wait()
 		after(time.Millisecond)
 		for what, frames := range map[string]uint64{"requests": a.Stats().Forward.SentFrames, "replies": b.Stats().Forward.SentFrames} {
-			if t.Logf("%d frames of %s", frames, what); frames > requests/4 {
+			t.Logf("%d frames of %s", frames, what)
+			if frames > requests/4 {
 				t.Errorf("%d frames for %d %s, want one for 4 at most", frames, requests, what)
 			}
 		}

@@ -53,7 +53,11 @@ func TestHostilePeer(t *testing.T) {
 		{"half a preface", func(r *rawPeer, qc *quic.Conn, _ *node) { r.write(qc, []byte("FLP\x01")) }, ReasonBadFrame},
 		{"no preface at all", func(*rawPeer, *quic.Conn, *node) {}, ReasonBadFrame},
 		{"another cluster", preface(func(p *framing.Preface) { p.Cluster[0]++ }), ReasonWrongCluster},
-		{"another cluster and node and version", preface(func(p *framing.Preface) { p.Cluster[0]++; p.Node++; p.Versions.Min = 9 }), ReasonWrongCluster},
+		{"another cluster and node and version", preface(func(p *framing.Preface) {
+			p.Cluster[0]++
+			p.Node++
+			p.Versions.Min = 9
+		}), ReasonWrongCluster},
 		{"another node", preface(func(p *framing.Preface) { p.Node++ }), ReasonIdentity},
 		{"a later version", preface(func(p *framing.Preface) { p.Versions = framing.Versions{Min: WireMax + 1, Max: WireMax + 5} }), ReasonVersion},
 		{"an unknown lane", preface(func(p *framing.Preface) { p.Lane = 77 }), ReasonBadFrame},
@@ -257,7 +261,10 @@ func TestConnectionCaps(t *testing.T) {
 	})
 	t.Run("handshakes", func(t *testing.T) {
 		simulated(t, func(t *testing.T, w *testNetwork) {
-			a := w.node(1, func(c *Config) { c.Limits.Handshakes = 2; c.Limits.UnvalidatedPerSecond = 1000 })
+			a := w.node(1, func(c *Config) {
+				c.Limits.Handshakes = 2
+				c.Limits.UnvalidatedPerSecond = 1000
+			})
 			b := w.node(2, nil)
 			must(t, a.SetPeer(2, b.addr)) // so that node 2 has a known address
 			a.rec.waitPeer(t, 2, wire.PeerUp)

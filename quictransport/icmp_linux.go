@@ -91,10 +91,14 @@ func (s *icmpSocket) ReadBatch(ms []ipv4.Message, flags int) (int, error) {
 		case err == nil:
 			return n, nil
 		case mayBeICMP(err):
-			if s.drainErrorQueue(); s.reports.Load() != before {
+			s.drainErrorQueue()
+			if s.reports.Load() != before {
 				unexplained = 0
-			} else if unexplained++; unexplained > maxUnexplained {
-				return n, err // the socket's own error, as from a security policy
+			} else {
+				unexplained++
+				if unexplained > maxUnexplained {
+					return n, err // the socket's own error, as from a security policy
+				}
 			}
 		case strings.HasSuffix(err.Error(), "not pollable"):
 			// If a report comes while the send buffer is full, Go's poller refuses reads until the socket's next event.

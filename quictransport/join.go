@@ -196,7 +196,10 @@ func requestOnce(ctx context.Context, qc *quic.Conn, request []byte) ([]byte, er
 	if err != nil {
 		return nil, err
 	}
-	defer context.AfterFunc(ctx, func() { s.CancelRead(0); s.CancelWrite(0) })()
+	defer context.AfterFunc(ctx, func() {
+		s.CancelRead(0)
+		s.CancelWrite(0)
+	})()
 	if _, err := s.Write(byteio.AppendFrame(nil, request)); err != nil {
 		return nil, err
 	}

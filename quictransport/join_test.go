@@ -86,7 +86,10 @@ func TestCertificateDecidesProtocol(t *testing.T) {
 		a := w.node(1, echoJoiner)
 		conn := w.listen(7, simAddr(7))
 		qt := &quic.Transport{Conn: conn}
-		defer func() { _ = qt.Close(); _ = conn.Close() }()
+		defer func() {
+			_ = qt.Close()
+			_ = conn.Close()
+		}()
 		other := newCA(t)
 		with := func(b *pki.Bundle, err error) []tls.Certificate {
 			must(t, err)
@@ -154,7 +157,10 @@ func TestTooManyJoinersAreRefused(t *testing.T) {
 		a := w.node(1, echoJoiner)
 		conn := w.listen(7, simAddr(7))
 		qt := &quic.Transport{Conn: conn}
-		defer func() { _ = qt.Close(); _ = conn.Close() }()
+		defer func() {
+			_ = qt.Close()
+			_ = conn.Close()
+		}()
 		anonymous := token(t, w).TLS("alpha")
 		dial := func() *quic.Conn {
 			qc, err := qt.Dial(t.Context(), mustResolve(t, a.addr), anonymous, quicConfig())
@@ -179,7 +185,8 @@ func TestTooManyJoinersAreRefused(t *testing.T) {
 		for i := range maxConnsPerNode + 1 {
 			qc, err := qt.Dial(t.Context(), mustResolve(t, a.addr), w.credentials(7).DialNode(pki.JoinProtocol, 1), quicConfig())
 			must(t, err)
-			if twice = append(twice, qc); i == maxConnsPerNode {
+			twice = append(twice, qc)
+			if i == maxConnsPerNode {
 				wantEnd(t, qc, ReasonOverload)
 			}
 		}

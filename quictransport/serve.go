@@ -106,7 +106,8 @@ func (c *conn) serve(it framing.Item) error {
 func (s *inboundRequest) start(request []byte, timeout time.Duration) {
 	c := s.c
 	if h, ok := c.t.handler.(ForwardStarter); ok {
-		if s.cancelRequest = h.StartForward(c.peer, request, s.finish); s.cancelRequest != nil {
+		s.cancelRequest = h.StartForward(c.peer, request, s.finish)
+		if s.cancelRequest != nil {
 			now := time.Since(c.t.created) // the coarse clock lags, which would end the request early
 			s.expires.Store(int64(now + min(cmp.Or(timeout, maxStarted), maxStarted)))
 			return

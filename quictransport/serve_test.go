@@ -32,7 +32,8 @@ func TestStartedRequestsEnd(t *testing.T) {
 			const timeout = 30 * time.Millisecond
 			ctx, cancel := context.WithTimeout(t.Context(), timeout)
 			began := time.Now()
-			if _, err := a.Forward(ctx, 2, []byte("x")); time.Since(began) != timeout {
+			_, err := a.Forward(ctx, 2, []byte("x"))
+			if time.Since(began) != timeout {
 				t.Errorf("ended after %v of %v: %v", time.Since(began), timeout, err)
 			}
 			cancel()

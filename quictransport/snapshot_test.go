@@ -169,7 +169,8 @@ func TestCloseEndsSnapshots(t *testing.T) {
 			if errors.As(err, &reset) && !reset.Remote {
 				here++
 			}
-			if reset = nil; errors.As(<-causes, &reset) && reset.Reason == ReasonShutdown { // at node 1
+			reset = nil
+			if errors.As(<-causes, &reset) && reset.Reason == ReasonShutdown { // at node 1
 				reported++
 			}
 		}
@@ -226,7 +227,8 @@ func TestStreamsAreResetForShutdown(t *testing.T) {
 		}
 		s, err := qc.OpenStream()
 		must(t, err)
-		if _, err = s.Write(p.Append(nil)); err == nil {
+		_, err = s.Write(p.Append(nil))
+		if err == nil {
 			_, err = s.Read(make([]byte, 1))
 		}
 		wantReset(t, "opened to a node that stops", streamError(err), ResetError{ReasonShutdown, true})
@@ -459,8 +461,11 @@ func TestHostileSnapshots(t *testing.T) {
 					if n := a.Stats().Snapshot.ReceivedFrames; n != 0 {
 						t.Errorf("%d were served", n)
 					}
-				} else if after(3 * time.Second); qc.Context().Err() != nil {
-					t.Errorf("the connection ended: %v", endOf(qc))
+				} else {
+					after(3 * time.Second)
+					if qc.Context().Err() != nil {
+						t.Errorf("the connection ended: %v", endOf(qc))
+					}
 				}
 				if s := mustOpen(t, b, 1); s.Close() != nil {
 					t.Error("a neighbour's stream")

@@ -115,7 +115,8 @@ func benchLeader(b *testing.B) *Core {
 			}
 		}
 		for c.HasReady() {
-			if c.Ready(rd); rd.Token != 0 {
+			c.Ready(rd)
+			if rd.Token != 0 {
 				c.Persisted(rd.Token)
 			}
 			c.Applied(c.apply.handedOut)

@@ -149,32 +149,38 @@ func TestChangesThatWouldStopTheGroup(t *testing.T) {
 func TestPromotable(t *testing.T) {
 	b := openTestCore(t, Config{Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}, Learners: []wire.NodeID{4, 5}}}, newMemoryLog()).lead()
 	b.ack(2, 1).ack(4, 0)
-	if b.propose("x"); len(b.drain().promotable) != 0 {
+	b.propose("x")
+	if len(b.drain().promotable) != 0 {
 		t.Fatalf("named %v with nothing on them", b.promotable)
 	}
 	for range 199 {
 		b.propose("x")
 	}
 	b.sync().ack(2, 201)
-	if b.ack(4, 201-promotableDistance-1); len(b.promotable) != 0 {
+	b.ack(4, 201-promotableDistance-1)
+	if len(b.promotable) != 0 {
 		t.Fatalf("named %v, too far behind", b.promotable)
 	}
-	if b.ack(4, 201-promotableDistance); len(b.promotable) != 1 || b.promotable[0] != 4 {
+	b.ack(4, 201-promotableDistance)
+	if len(b.promotable) != 1 || b.promotable[0] != 4 {
 		t.Fatalf("named %v", b.promotable)
 	}
 	must(t, b.proposeChange(wire.ChangePromote, 4))
-	if b.ack(5, 201); len(b.promotable) != 0 {
+	b.ack(5, 201)
+	if len(b.promotable) != 0 {
 		t.Fatalf("named %v while a promotion is pending", b.promotable)
 	}
 	b.sync().ack(2, 202)
-	if b.sync(); len(b.promotable) != 1 || b.promotable[0] != 5 {
+	b.sync()
+	if len(b.promotable) != 1 || b.promotable[0] != 5 {
 		t.Fatalf("named %v after it", b.promotable)
 	}
 	for range b.core.cfg.ElectionTicks {
 		b.tick(1).step(wire.Message{Type: wire.MsgHeartbeatReply, From: 2}).step(wire.Message{Type: wire.MsgHeartbeatReply, From: 3})
 	}
 	b.propose("y")
-	if b.drain(); len(b.promotable) != 0 {
+	b.drain()
+	if len(b.promotable) != 0 {
 		t.Fatalf("named %v, silent for an election timeout", b.promotable)
 	}
 }
@@ -242,11 +248,13 @@ func TestMembershipIsStoredWithTheNextUpdate(t *testing.T) {
 	}
 	b.clear().propose("x")
 	b.propose("y")
-	if b.sync(); len(b.updates) != 1 || !b.updates[0].SetMembership || !b.updates[0].Membership.IsLearner(4) || b.updates[0].HardState.Commit != 2 {
+	b.sync()
+	if len(b.updates) != 1 || !b.updates[0].SetMembership || !b.updates[0].Membership.IsLearner(4) || b.updates[0].HardState.Commit != 2 {
 		t.Fatalf("%+v", b.updates)
 	}
 	b.clear().propose("z")
-	if b.sync(); b.updates[0].SetMembership {
+	b.sync()
+	if b.updates[0].SetMembership {
 		t.Fatalf("%+v", b.updates)
 	}
 }
@@ -279,7 +287,8 @@ func TestLateReplyOfAnEarlierIncarnation(t *testing.T) {
 	late.Reject, late.Hint = true, 2
 	b.step(late).sync()
 	answer := wire.Message{Type: wire.MsgAppendReply, From: 3, Term: late.Term, Index: 4, Context: 1}
-	if b.step(answer).sync(); match() != 4 {
+	b.step(answer).sync()
+	if match() != 4 {
 		t.Errorf("the answer of its new replica counts for nothing: it holds %d", match())
 	}
 }

@@ -10,13 +10,15 @@ import (
 // Neither the request for votes nor the vote leaves before term and vote are on disk.
 func TestVotesWaitForTheDisk(t *testing.T) {
 	b := newTestCore(t, 1, 2, 3).becomeCandidate()
-	if b.drain(); len(b.sent(wire.MsgVote)) != 0 {
+	b.drain()
+	if len(b.sent(wire.MsgVote)) != 0 {
 		t.Fatal("asked for votes before the own one was on disk")
 	}
 	if b.hard != (wire.HardState{Term: 1, Vote: 1}) {
 		t.Fatalf("hard state on its way: %+v", b.hard)
 	}
-	if b.sync(); len(b.sent(wire.MsgVote)) != 2 {
+	b.sync()
+	if len(b.sent(wire.MsgVote)) != 2 {
 		t.Fatalf("sent %+v", b.out)
 	}
 
@@ -230,7 +232,8 @@ func TestHungDisk(t *testing.T) {
 	b.wantRole(Follower, 1, wire.NoNode)
 	b.clear().tick(100)
 	b.core.Campaign()
-	if b.drain(); len(b.out) != 0 {
+	b.drain()
+	if len(b.out) != 0 {
 		t.Fatalf("sent %+v", b.out)
 	}
 	b.sync().tick(30)
@@ -298,7 +301,8 @@ func TestLeaderGone(t *testing.T) {
 func TestNoTermBeyondTheLast(t *testing.T) {
 	cfg := Config{Membership: wire.Membership{Voters: []wire.NodeID{1}}, HardState: wire.HardState{Term: wire.MaxNumber}}
 	b := openTestCore(t, cfg, newMemoryLog()).tick(50)
-	if b.core.Campaign(); b.core.term > wire.MaxNumber {
+	b.core.Campaign()
+	if b.core.term > wire.MaxNumber {
 		t.Errorf("%s of term %d", b.core.role, b.core.term)
 	}
 }

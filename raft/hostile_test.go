@@ -143,7 +143,8 @@ func (h *hostile) act() {
 		c.ReadIndex(h.next)
 	case 15:
 		c.Unreachable(wire.NodeID(h.r.UintN(6)))
-		if n := wire.NodeID(h.r.UintN(6)); c.ticks%2 == 0 {
+		n := wire.NodeID(h.r.UintN(6))
+		if c.ticks%2 == 0 {
 			c.LeaderGone(n)
 		} else {
 			c.LeaderDied(n)

@@ -143,7 +143,8 @@ func TestSecondSnapshotDuringInstall(t *testing.T) {
 	b.core.Installed()
 	b.drain()
 	b.core.Persisted(first)
-	if b.drain(); len(b.out) != 0 || b.core.Status().Durable != 0 {
+	b.drain()
+	if len(b.out) != 0 || b.core.Status().Durable != 0 {
 		t.Fatalf("the first write vouches for the second snapshot: %v, durable %d", b.out, b.core.Status().Durable)
 	}
 	b.sync()
@@ -192,10 +193,12 @@ func TestHeldAcknowledgementIsVoidAfterInstall(t *testing.T) {
 	b.core.Installed()
 	b.drain()
 	b.core.Persisted(old)
-	if b.drain(); len(b.out) != 0 {
+	b.drain()
+	if len(b.out) != 0 {
 		t.Fatalf("said %+v", b.out)
 	}
-	if b.sync(); b.sentOne(wire.MsgAppendReply, 1).Index != 6 {
+	b.sync()
+	if b.sentOne(wire.MsgAppendReply, 1).Index != 6 {
 		t.Fatalf("%+v", b.out)
 	}
 }
@@ -286,7 +289,8 @@ func TestInstallWakes(t *testing.T) {
 	if !b.core.Asleep() {
 		t.Fatal("awake")
 	}
-	if b.beginInstall(snapshotAt(6, 3)); b.core.Asleep() {
+	b.beginInstall(snapshotAt(6, 3))
+	if b.core.Asleep() {
 		t.Error("takes a snapshot over in its sleep")
 	}
 }
@@ -319,7 +323,8 @@ func TestAnnounceCommitted(t *testing.T) {
 		return b.drain().sync()
 	}
 	b := from3(laggingFollower(t), 6, 3)
-	if b.wantRole(Follower, 4, 1); b.core.WantsSnapshot(6) {
+	b.wantRole(Follower, 4, 1)
+	if b.core.WantsSnapshot(6) {
 		t.Error("a replica with a leader wants the snapshot of another peer")
 	}
 
@@ -328,7 +333,8 @@ func TestAnnounceCommitted(t *testing.T) {
 	from3(b, 6, 3).wantCommit(3)         // it has another one there
 	b.beginInstall(snapshotAt(6, 3)).core.Installed()
 	b.drain().sync().wantCommit(6)
-	if b.wantRole(Follower, 5, wire.NoNode); len(b.out) != 0 {
+	b.wantRole(Follower, 5, wire.NoNode)
+	if len(b.out) != 0 {
 		t.Errorf("said %v", b.out)
 	}
 }

@@ -143,7 +143,8 @@ func TestJointReadsAndLeaseNeedBothHalves(t *testing.T) {
 	if len(b.reads) != 0 {
 		t.Fatal("confirmed by the incoming half")
 	}
-	if b.step(wire.Message{Type: wire.MsgHeartbeatReply, From: 3, Context: round}).drain(); len(b.reads) != 1 || b.reads[0].Err != nil {
+	b.step(wire.Message{Type: wire.MsgHeartbeatReply, From: 3, Context: round}).drain()
+	if len(b.reads) != 1 || b.reads[0].Err != nil {
 		t.Fatalf("reads %+v", b.reads)
 	}
 	for range b.core.cfg.ElectionTicks - 1 {

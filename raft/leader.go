@@ -192,7 +192,8 @@ func (c *Core) tickLeader() {
 		c.elapsed = 0
 		c.repeatSnapshotNeeds()
 	}
-	if c.lead.sinceHeartbeat++; int(c.lead.sinceHeartbeat) >= c.cfg.HeartbeatTicks {
+	c.lead.sinceHeartbeat++
+	if int(c.lead.sinceHeartbeat) >= c.cfg.HeartbeatTicks {
 		c.sendHeartbeats()
 	}
 }

@@ -65,7 +65,8 @@ func (l *memoryLog) Entries(dst []wire.Entry, lo, hi wire.Index, maxBytes int) (
 	bytes := 0
 	for i := lo; i < hi; i++ {
 		e := l.entries[i-l.first]
-		if bytes += e.Size(); i > lo && bytes > maxBytes {
+		bytes += e.Size()
+		if i > lo && bytes > maxBytes {
 			break
 		}
 		dst = append(dst, e)

@@ -257,7 +257,8 @@ func TestAskerCountsTowardsItsRead(t *testing.T) {
 func TestAskerCountsForNoOtherRead(t *testing.T) {
 	b := newTestCore(t, 1, 2, 3, 4, 5).lead()
 	b.core.ReadIndex(1)
-	if b.askForRead(2, true).askForRead(3, true).ackAll(); len(b.reads)+len(b.sent(wire.MsgReadIndexReply)) > 0 {
+	b.askForRead(2, true).askForRead(3, true).ackAll()
+	if len(b.reads)+len(b.sent(wire.MsgReadIndexReply)) > 0 {
 		t.Fatalf("reads %v, sent %+v", b.reads, b.out)
 	}
 	b.ackRound(2, 1).sentOne(wire.MsgReadIndexReply, 3)

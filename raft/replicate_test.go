@@ -140,7 +140,8 @@ func TestLeaderWithASlowDisk(t *testing.T) {
 	if len(b.applied) != 0 {
 		t.Fatal("applied before it was durable here")
 	}
-	if b.sync(); len(b.applied) != 1 || b.applied[0].Index != i {
+	b.sync()
+	if len(b.applied) != 1 || b.applied[0].Index != i {
 		t.Fatalf("applied %v", b.applied)
 	}
 }

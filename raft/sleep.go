@@ -190,7 +190,8 @@ func (c *Core) PeerLost(n wire.NodeID) {
 		c.electionTimeout /= 2 // one timeout has passed already, so the next try follows soon after the expedited election
 	}
 	if f := c.lead.follower(n); f != nil && c.asleep && c.err == nil {
-		if f.Unheard(c.cfg.ElectionTicks); !c.quorumActive() { // marks f as inactive
+		f.Unheard(c.cfg.ElectionTicks)
+		if !c.quorumActive() { // marks f as inactive
 			c.Wake()
 		}
 	}

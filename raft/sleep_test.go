@@ -18,11 +18,23 @@ func TestCanSleep(t *testing.T) {
 		t.Fatal("an idle group does not sleep, or twice")
 	}
 	for name, disturb := range map[string]func(b *testCore){
-		"a proposal":                  func(b *testCore) { b.propose("x") },
-		"a proposal not acknowledged": func(b *testCore) { b.propose("x"); b.sync().ack(2, 2).sync() },
-		"a commit not told":           func(b *testCore) { b.propose("x"); b.sync().ack(2, 2).ack(3, 2).sync() },
-		"a read":                      func(b *testCore) { b.core.ReadIndex(1); b.drain() },
-		"a transfer":                  func(b *testCore) { _ = b.core.TransferTo(2); b.drain() },
+		"a proposal": func(b *testCore) { b.propose("x") },
+		"a proposal not acknowledged": func(b *testCore) {
+			b.propose("x")
+			b.sync().ack(2, 2).sync()
+		},
+		"a commit not told": func(b *testCore) {
+			b.propose("x")
+			b.sync().ack(2, 2).ack(3, 2).sync()
+		},
+		"a read": func(b *testCore) {
+			b.core.ReadIndex(1)
+			b.drain()
+		},
+		"a transfer": func(b *testCore) {
+			_ = b.core.TransferTo(2)
+			b.drain()
+		},
 		"a silent follower": func(b *testCore) {
 			for range b.core.cfg.ElectionTicks {
 				b.tick(1).ackHeartbeat(2)
@@ -30,8 +42,11 @@ func TestCanSleep(t *testing.T) {
 		},
 		"a follower that was lost": func(b *testCore) { b.core.Unreachable(3) },
 		"a new member":             func(b *testCore) { b.changeMembership(wire.OneChange(wire.ChangeAddLearner, 4)) },
-		"a compaction":             func(b *testCore) { b.core.Compact(1, 1); b.core.persist.compact = 1 },
-		"following":                func(b *testCore) { b.follow(2, 5) },
+		"a compaction": func(b *testCore) {
+			b.core.Compact(1, 1)
+			b.core.persist.compact = 1
+		},
+		"following": func(b *testCore) { b.follow(2, 5) },
 	} {
 		b := idleLeader(t)
 		disturb(b)
@@ -60,11 +75,13 @@ func TestWhatWakes(t *testing.T) {
 	} {
 		b := idleLeader(t)
 		b.core.Sleep()
-		if b.drain(); len(b.sent(wire.MsgSleep)) != 2 || b.core.HasReady() {
+		b.drain()
+		if len(b.sent(wire.MsgSleep)) != 2 || b.core.HasReady() {
 			t.Fatalf("said %+v", b.out)
 		}
 		b.clear().tick(5 * b.core.cfg.ElectionTicks)
-		if b.wantRole(Leader, 1, 1); len(b.out) != 0 || !b.core.Asleep() {
+		b.wantRole(Leader, 1, 1)
+		if len(b.out) != 0 || !b.core.Asleep() {
 			t.Fatalf("time passes: %+v", b.out)
 		}
 		b.core.Unreachable(2) // nothing is in flight
@@ -72,10 +89,12 @@ func TestWhatWakes(t *testing.T) {
 		if !b.core.Asleep() {
 			t.Fatal("woken by the loss of a follower")
 		}
-		if wake(b); b.core.Asleep() {
+		wake(b)
+		if b.core.Asleep() {
 			t.Errorf("%s does not wake", name)
 		}
-		if b.drain().clear().tick(1); len(b.sent(wire.MsgHeartbeat)) != 2 {
+		b.drain().clear().tick(1)
+		if len(b.sent(wire.MsgHeartbeat)) != 2 {
 			t.Errorf("%s: the others are not woken at the next tick: %+v", name, b.out)
 		}
 	}
@@ -105,12 +124,14 @@ func TestFollowerSleeps(t *testing.T) {
 		"more":           follower().step(sleep(3)),
 		"not yet stored": follower().append(2, 2, 5, 2, entry(3, 5)).drain().step(sleep(2)),
 	} {
-		if b.drain(); b.core.Asleep() || len(b.sent(wire.MsgHeartbeatReply)) != 1 {
+		b.drain()
+		if b.core.Asleep() || len(b.sent(wire.MsgHeartbeatReply)) != 1 {
 			t.Errorf("%s: asleep %v, said %+v", name, b.core.Asleep(), b.out)
 		}
 	}
 	b = follower()
-	if b.core.ReadIndex(1); b.step(sleep(2)).core.Asleep() {
+	b.core.ReadIndex(1)
+	if b.step(sleep(2)).core.Asleep() {
 		t.Error("asleep with a read under way")
 	}
 }
@@ -147,7 +168,8 @@ func TestNothingIsSentAfterSleep(t *testing.T) {
 		b.drain()
 		t.Fatalf("asleep, and said %+v", b.out)
 	}
-	if b.drain().tick(1).ackHeartbeat(2, 3); !b.core.Sleep() {
+	b.drain().tick(1).ackHeartbeat(2, 3)
+	if !b.core.Sleep() {
 		t.Fatal("stays awake")
 	}
 }

@@ -155,7 +155,8 @@ func TestSnapshotsOfAnotherTerm(t *testing.T) {
 		wantCode(t, err, wire.CodeNotLeader)
 	}
 	b.core.ReportSnapshot(3, 1, SnapshotFailed)
-	if b.drain(); len(b.snapshotNeeds) != 0 {
+	b.drain()
+	if len(b.snapshotNeeds) != 0 {
 		t.Fatalf("a follower needs %v", b.snapshotNeeds)
 	}
 }

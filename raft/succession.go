@@ -54,7 +54,8 @@ func (c *Core) tickExpedited() {
 	if c.expediteTicks == 0 {
 		return
 	}
-	if c.expediteTicks--; c.role == Follower || c.votes.ownVoteToken != 0 {
+	c.expediteTicks--
+	if c.role == Follower || c.votes.ownVoteToken != 0 {
 		return
 	}
 	if c.voteIsSplit() && c.electable() {
@@ -85,7 +86,8 @@ func (c *Core) voteIsSplit() bool {
 // resendVoteRequest repeats the request of a candidate or pre-candidate to n.
 func (c *Core) resendVoteRequest(n wire.NodeID) {
 	m := c.voteRequest(wire.MsgVote)
-	if m.To = n; c.role == Candidate {
+	m.To = n
+	if c.role == Candidate {
 		c.send(m)
 		return
 	}

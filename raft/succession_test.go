@@ -126,13 +126,15 @@ func TestPeerLost(t *testing.T) {
 		if asleep {
 			b.step(wire.Message{Type: wire.MsgSleep, From: 1})
 		}
-		if b.core.PeerLost(3); b.core.Asleep() != asleep || b.core.HasReady() {
+		b.core.PeerLost(3)
+		if b.core.Asleep() != asleep || b.core.HasReady() {
 			t.Fatal("disturbed by the loss of a node that leads nothing")
 		}
 		b.core.PeerLost(1)
 		b.drain().sentOne(wire.MsgPreVote, 3)
 		b.step(wire.Message{Type: wire.MsgPreVote, From: 3, Term: 2, Index: 1, LogTerm: 1}).drain().clear() // it gives way, in vain
-		if b.tick(DefaultElectionTicks/2 - 1); len(b.out) > 0 {
+		b.tick(DefaultElectionTicks/2 - 1)
+		if len(b.out) > 0 {
 			t.Fatalf("sent %+v during the expedited election", b.out)
 		}
 		b.tick(DefaultElectionTicks/2).sentOne(wire.MsgPreVote, 3)

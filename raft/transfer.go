@@ -77,7 +77,8 @@ func (c *Core) tickTransfer() {
 	if t.to == wire.NoNode {
 		return
 	}
-	if t.ticks++; t.ticks >= c.cfg.ElectionTicks {
+	t.ticks++
+	if t.ticks >= c.cfg.ElectionTicks {
 		*t = transfer{}
 	}
 }

@@ -12,7 +12,8 @@ func TestTransfer(t *testing.T) {
 	i := b.propose("x")
 	b.sync()
 	must(t, b.core.TransferTo(3))
-	if b.drain(); len(b.sent(wire.MsgTimeoutNow)) != 0 {
+	b.drain()
+	if len(b.sent(wire.MsgTimeoutNow)) != 0 {
 		t.Fatal("ordered to campaign without the whole log")
 	}
 	_, _, err := b.core.Propose(nil)
@@ -78,10 +79,13 @@ func TestTimeoutNow(t *testing.T) {
 // A transfer is given up, and proposals are accepted again, as soon as it is known that it cannot succeed, or when the host says so.
 func TestTransferIsAborted(t *testing.T) {
 	for name, abort := range map[string]func(b *testCore){
-		"by the host":         func(b *testCore) { b.core.AbortTransfer() },
-		"the target is gone":  func(b *testCore) { b.core.Unreachable(2) },
-		"it needs a snapshot": func(b *testCore) { b.core.lead.follower(2).NeedsSnapshot(); b.core.needSnapshot(2) },
-		"it declines":         func(b *testCore) { b.step(wire.Message{Type: wire.MsgHeartbeatReply, From: 2, Reject: true}) },
+		"by the host":        func(b *testCore) { b.core.AbortTransfer() },
+		"the target is gone": func(b *testCore) { b.core.Unreachable(2) },
+		"it needs a snapshot": func(b *testCore) {
+			b.core.lead.follower(2).NeedsSnapshot()
+			b.core.needSnapshot(2)
+		},
+		"it declines": func(b *testCore) { b.step(wire.Message{Type: wire.MsgHeartbeatReply, From: 2, Reject: true}) },
 		"nothing came of it": func(b *testCore) {
 			b.tick(b.core.cfg.ElectionTicks/2).ackHeartbeat(2, 3).tick(b.core.cfg.ElectionTicks / 2)
 		},

@@ -17,7 +17,8 @@ func TestFailedReadIsRepeatedAndNamed(t *testing.T) {
 		k := diskState("AB", 1, nil)
 		write := k.Write
 		k.Write = func(w io.Writer) error {
-			if failures--; failures >= 0 {
+			failures--
+			if failures >= 0 {
 				return syscall.EIO
 			}
 			return write(w)

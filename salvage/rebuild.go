@@ -23,7 +23,8 @@ func (h *history) replay(ctx context.Context, apply func([]flotilla.Command) err
 	return walk(ctx, h.ranges, func(entries []wire.Entry) (err error) {
 		var batch []flotilla.Command
 		for i := range entries {
-			if batch, err = multiraft.AppendCommands(batch, &entries[i]); err != nil {
+			batch, err = multiraft.AppendCommands(batch, &entries[i])
+			if err != nil {
 				return err
 			}
 		}

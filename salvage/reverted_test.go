@@ -34,8 +34,13 @@ func TestOlderCopyIsNotComplete(t *testing.T) {
 		change   func(own *record, seen *wire.Start)
 		reverted bool
 	}{
-		"as it was left":         {func(*record, *wire.Start) {}, false},
-		"record behind the log":  {func(r *record, s *wire.Start) { early := *s; early.Commits = 0; *r = record{}; r.Begin(early) }, false},
+		"as it was left": {func(*record, *wire.Start) {}, false},
+		"record behind the log": {func(r *record, s *wire.Start) {
+			early := *s
+			early.Commits = 0
+			*r = record{}
+			r.Begin(early)
+		}, false},
 		"seen at a later commit": {func(_ *record, s *wire.Start) { s.Commits++ }, true},
 		"seen in a later start":  {func(_ *record, s *wire.Start) { s.Incarnation++ }, true},
 		"seen in another start":  {func(_ *record, s *wire.Start) { s.Boot++ }, true},

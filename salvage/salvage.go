@@ -160,7 +160,8 @@ func (j *job) traceGroups(ctx context.Context) error {
 	for g := range j.catalog.Live() {
 		h := meta
 		if g.ID != wire.MetadataGroup {
-			if h, err = j.trace(ctx, g.ID); err != nil {
+			h, err = j.trace(ctx, g.ID)
+			if err != nil {
 				return fmt.Errorf("group %d: %w", g.ID, err)
 			}
 		}

@@ -16,7 +16,8 @@ func (s *Server) enter(c *clientConn) (displaced *clientConn, refusal *closeReas
 		return nil, &closeReason{protocol.CloseShutdown, "node is stopping"}
 	}
 	if len(s.mu.conns) >= s.limits.conns {
-		if displaced = s.idlest(); displaced == nil {
+		displaced = s.idlest()
+		if displaced == nil {
 			return nil, &closeReason{protocol.CloseOverload, s.describeHolders()}
 		}
 		delete(s.mu.conns, displaced)
@@ -54,7 +55,8 @@ func (s *Server) idlest() (found *clientConn) {
 func (s *Server) describeHolders() string {
 	counts, highest := make(map[string]int), ""
 	for c := range s.mu.conns {
-		if counts[c.serial]++; counts[c.serial] > counts[highest] {
+		counts[c.serial]++
+		if counts[c.serial] > counts[highest] {
 			highest = c.serial
 		}
 	}

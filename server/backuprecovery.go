@@ -10,7 +10,8 @@ import (
 // reviewBackup puts a failure to read the backup into its reply, because another try would meet the same bucket.
 func reviewBackup(ctx context.Context, t *task, q ops.KeyspaceRequest) (review ops.BackupReview, err error) {
 	if backup := t.conn.server.cfg.Backup; backup != nil {
-		if review, err = backup.Review(ctx, q.Keyspace); err != nil {
+		review, err = backup.Review(ctx, q.Keyspace)
+		if err != nil {
 			review.Error = err.Error()
 		}
 	}

@@ -23,7 +23,8 @@ func debugBundle(ctx context.Context, t *task, q ops.BundleRequest) (ops.BundleF
 }
 
 func bundleText(q ops.BundleRequest) (keyspace, target string) {
-	if target = fmt.Sprintf("%.64s", cmp.Or(q.File, "index")); q.Node != wire.NoNode {
+	target = fmt.Sprintf("%.64s", cmp.Or(q.File, "index"))
+	if q.Node != wire.NoNode {
 		target += " of node " + q.Node.String()
 	}
 	return "", target

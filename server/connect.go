@@ -53,7 +53,8 @@ func (s *Server) instructions(ctx context.Context, q ops.ConnectRequest) (ops.In
 		}}}, nil
 	}
 	for answer := range ops.ConnectService.Each(ctx, host, others, q) {
-		if lines, err = answer.Reply, answer.Err; err == nil {
+		lines, err = answer.Reply, answer.Err
+		if err == nil {
 			break
 		}
 	}

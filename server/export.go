@@ -49,7 +49,10 @@ func (t *task) startChunks() (out *chunkWriter, stop func()) {
 	out = &chunkWriter{ctx: ctx, c: t.conn, id: t.id}
 	var keepAlives sync.WaitGroup
 	keepAlives.Go(out.keepAlive)
-	return out, func() { cancel(); keepAlives.Wait() }
+	return out, func() {
+		cancel()
+		keepAlives.Wait()
+	}
 }
 
 // chunkWriter is an io.Writer whose bytes reach the client as replies. One goroutine writes; keepAlive runs beside it.

@@ -95,7 +95,10 @@ func TestExportBreaksOff(t *testing.T) {
 		tries.Store(0)
 		c.setExport(func(_ context.Context, _ wire.GroupID, w io.Writer) error { return how(tries.Add(1), w) })
 	}
-	write := func(w io.Writer, b []byte) error { _, err := w.Write(b); return err }
+	write := func(w io.Writer, b []byte) error {
+		_, err := w.Write(b)
+		return err
+	}
 	cl := c.dial(t)
 	for name, how := range map[string]func(try int64, w io.Writer) error{
 		"error in the middle": func(try int64, w io.Writer) error {
@@ -191,7 +194,10 @@ func TestExportWaitsForItsReader(t *testing.T) {
 		t.Errorf("%d bytes were taken from the host for a client that reads nothing", n)
 	}
 	small, state := snapshotOf(t, 1, 10)
-	c.setExport(func(_ context.Context, _ wire.GroupID, w io.Writer) error { _, err := w.Write(small); return err })
+	c.setExport(func(_ context.Context, _ wire.GroupID, w io.Writer) error {
+		_, err := w.Write(small)
+		return err
+	})
 	if got, err := fetchExport(t.Context(), cl, 1); err != nil || !bytes.Equal(got, state) {
 		t.Errorf("the next one: %v", err)
 	}

@@ -58,7 +58,10 @@ func failOver(t *testing.T, silent bool) time.Duration {
 		hang.Store(1)
 	}
 	elected := make(chan struct{})
-	time.AfterFunc(400*time.Millisecond, func() { lead(2); close(elected) })
+	time.AfterFunc(400*time.Millisecond, func() {
+		lead(2)
+		close(elected)
+	})
 	var wg sync.WaitGroup
 	for i := range callers {
 		wg.Go(func() {

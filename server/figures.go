@@ -99,7 +99,8 @@ func chooseKeyspaces(list []protocol.KeyspaceStatus, query url.Values) (_ []prot
 	}
 	switch order := query.Get("sort"); {
 	case order != "":
-		if list, err = survey.Sorted(list, order); err != nil {
+		list, err = survey.Sorted(list, order)
+		if err != nil {
 			return nil, 0, badRequest(err.Error())
 		}
 	case query.Has("keyspaces"):
@@ -117,7 +118,8 @@ func chooseKeyspaces(list []protocol.KeyspaceStatus, query url.Values) (_ []prot
 func (s *Server) narrowToKeyspace(ctx context.Context, st protocol.Status, name string) protocol.Status {
 	i := slices.IndexFunc(st.Keyspaces, func(k protocol.KeyspaceStatus) bool { return k.Name == name })
 	all, groups := st.Keyspaces, st.Groups
-	if st.Keyspaces, st.Groups = nil, []protocol.GroupStatus{}; i < 0 {
+	st.Keyspaces, st.Groups = nil, []protocol.GroupStatus{}
+	if i < 0 {
 		return st
 	}
 	k := all[i]

@@ -183,7 +183,8 @@ func (n node) Health() Health {
 		if c.Name == replicasCheck && c.Err == nil && !health.Frozen { // without group 0 no replica is repaired, and every node is needed
 			c.Err = n.started.err(replicas)
 		}
-		if c.Note = survey.NameGroups(c.Note, nameOf); c.Err != nil {
+		c.Note = survey.NameGroups(c.Note, nameOf)
+		if c.Err != nil {
 			c.Err = rewordedError{c.Err, survey.NameGroups(c.Err.Error(), nameOf)}
 		}
 	}

@@ -56,11 +56,13 @@ func record(t *testing.T, seed uint64, clients, ops int) []history.Op {
 				op := history.Op{Client: id, Kind: kinds[rng.IntN(6)], Key: fmt.Sprintf("k%d", rng.IntN(3)), Value: fmt.Sprintf("%d/%d", id, n)}
 				op.IfRevision, op.Begin = seen[op.Key], time.Since(start)
 				err := operate(t, cl, &op)
-				if op.End = time.Since(start); err != nil {
+				op.End = time.Since(start)
+				if err != nil {
 					t.Errorf("%+v: %v", op, err)
 					return
 				}
-				if seen[op.Key] = op.Revision; op.Kind == history.Delete {
+				seen[op.Key] = op.Revision
+				if op.Kind == history.Delete {
 					seen[op.Key] = 0
 				}
 				mu.Lock()

@@ -114,21 +114,27 @@ func TestHostileClientsAreCutOff(t *testing.T) {
 		then  func(*rawConn)
 		want  protocol.CloseCode
 	}{
-		"garbage instead of a hello":   {false, bytes.Repeat([]byte{0x01}, 64), nil, protocol.CloseBadFrame},
-		"HTTP":                         {false, []byte("GET / HTTP/1.1\r\n\r\n"), nil, protocol.CloseBadFrame},
-		"request instead of a hello":   {false, request(protocol.Request{Kind: protocol.KindStatus, ID: 1}), nil, protocol.CloseBadFrame},
-		"no hello":                     {false, []byte{0}, nil, protocol.CloseTimeout},
-		"no stream":                    {false, nil, nil, protocol.CloseTimeout},
-		"future version":               {false, protocol.AppendFrame(nil, func(d []byte) []byte { return protocol.AppendHello(d, protocol.Hello{Min: 99, Max: 100}) }), nil, protocol.CloseVersion},
-		"garbage after the hello":      {true, body(0xc1, 0xc1, 0xc1), nil, protocol.CloseBadFrame},
-		"empty frame":                  {true, length(0), nil, protocol.CloseBadFrame},
-		"oversized frame":              {true, length(protocol.MaxFrameBytes + 1), nil, protocol.CloseBadFrame},
-		"largest length":               {true, length(1<<32 - 1), nil, protocol.CloseBadFrame},
-		"array bomb":                   {true, body(0xdd, 0xff, 0xff, 0xff, 0xff), nil, protocol.CloseBadFrame},
-		"bytes bomb":                   {true, body(0x95, byte(protocol.KindGet), 1, 1, 0, 0xc6, 0xff, 0xff, 0xff, 0xff), nil, protocol.CloseBadFrame},
-		"request of an unknown kind":   {true, body(0x93, 99, 1, 1), nil, protocol.CloseBadFrame},
-		"second stream":                {true, nil, func(r *rawConn) { s, _ := r.qc.OpenStream(); _, _ = s.Write([]byte{0}) }, protocol.CloseBadFrame},
-		"stream of one direction":      {true, nil, func(r *rawConn) { s, _ := r.qc.OpenUniStream(); _, _ = s.Write([]byte{0}) }, protocol.CloseBadFrame},
+		"garbage instead of a hello": {false, bytes.Repeat([]byte{0x01}, 64), nil, protocol.CloseBadFrame},
+		"HTTP":                       {false, []byte("GET / HTTP/1.1\r\n\r\n"), nil, protocol.CloseBadFrame},
+		"request instead of a hello": {false, request(protocol.Request{Kind: protocol.KindStatus, ID: 1}), nil, protocol.CloseBadFrame},
+		"no hello":                   {false, []byte{0}, nil, protocol.CloseTimeout},
+		"no stream":                  {false, nil, nil, protocol.CloseTimeout},
+		"future version":             {false, protocol.AppendFrame(nil, func(d []byte) []byte { return protocol.AppendHello(d, protocol.Hello{Min: 99, Max: 100}) }), nil, protocol.CloseVersion},
+		"garbage after the hello":    {true, body(0xc1, 0xc1, 0xc1), nil, protocol.CloseBadFrame},
+		"empty frame":                {true, length(0), nil, protocol.CloseBadFrame},
+		"oversized frame":            {true, length(protocol.MaxFrameBytes + 1), nil, protocol.CloseBadFrame},
+		"largest length":             {true, length(1<<32 - 1), nil, protocol.CloseBadFrame},
+		"array bomb":                 {true, body(0xdd, 0xff, 0xff, 0xff, 0xff), nil, protocol.CloseBadFrame},
+		"bytes bomb":                 {true, body(0x95, byte(protocol.KindGet), 1, 1, 0, 0xc6, 0xff, 0xff, 0xff, 0xff), nil, protocol.CloseBadFrame},
+		"request of an unknown kind": {true, body(0x93, 99, 1, 1), nil, protocol.CloseBadFrame},
+		"second stream": {true, nil, func(r *rawConn) {
+			s, _ := r.qc.OpenStream()
+			_, _ = s.Write([]byte{0})
+		}, protocol.CloseBadFrame},
+		"stream of one direction": {true, nil, func(r *rawConn) {
+			s, _ := r.qc.OpenUniStream()
+			_, _ = s.Write([]byte{0})
+		}, protocol.CloseBadFrame},
 		"half a frame, then the end":   {true, append(length(100), 1), func(r *rawConn) { _ = r.stream.Close() }, protocol.CloseDone},
 		"streams as many as there are": {true, nil, openAll, protocol.CloseBadFrame},
 	} {

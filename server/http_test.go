@@ -123,7 +123,8 @@ func TestHTTPKeys(t *testing.T) {
 			}
 			continue
 		}
-		if rev = header.Get("X-Flotilla-Revision"); rev == "" || rev == "0" {
+		rev = header.Get("X-Flotilla-Revision")
+		if rev == "" || rev == "0" {
 			t.Errorf("%d: no revision", i)
 		}
 		if test.method == "GET" && body != test.want {

@@ -49,7 +49,8 @@ func (t tags) match(r kv.Revision) bool { return r != 0 && (t.any || slices.Cont
 type conditions struct{ ifMatch, ifNoneMatch tags }
 
 func parseConditions(h http.Header) (c conditions, err *wire.Error) {
-	if c.ifMatch, err = parseTags(h, "If-Match", false); err == nil {
+	c.ifMatch, err = parseTags(h, "If-Match", false)
+	if err == nil {
 		c.ifNoneMatch, err = parseTags(h, "If-None-Match", true)
 	}
 	return c, err

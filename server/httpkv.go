@@ -53,7 +53,10 @@ func (s *Server) kv(w http.ResponseWriter, r *http.Request) *wire.Error {
 func (s *Server) requestContext(r *http.Request) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithTimeout(r.Context(), httpTimeout)
 	stop := context.AfterFunc(s.ctx, cancel)
-	return ctx, func() { stop(); cancel() }
+	return ctx, func() {
+		stop()
+		cancel()
+	}
 }
 
 func badRequest(detail string) *wire.Error {
@@ -61,10 +64,12 @@ func badRequest(detail string) *wire.Error {
 }
 
 func parseKeyRequest(r *http.Request, parameter string) (q keyRequest, err *wire.Error) {
-	if q.key, err = parseKey(r); err != nil {
+	q.key, err = parseKey(r)
+	if err != nil {
 		return q, err
 	}
-	if q.query, err = parseQuery(r, parameter); err != nil {
+	q.query, err = parseQuery(r, parameter)
+	if err != nil {
 		return q, err
 	}
 	q.conditions, err = parseConditions(r.Header)
@@ -193,7 +198,8 @@ func (s *Server) httpWrite(w http.ResponseWriter, r *http.Request, q keyRequest)
 		memory := bodyReservation{gate: s.uploads}
 		defer memory.release()
 		c.Op = kv.OpPut
-		if c.Value, err = s.readValue(r, &memory); err != nil {
+		c.Value, err = s.readValue(r, &memory)
+		if err != nil {
 			w.Header().Set("Connection", "close") // or the answer would wait for the rest of the body
 			return err
 		}

@@ -132,7 +132,8 @@ func (m *keyMerger) add(page kv.Page) {
 	slices.SortFunc(m.keys, func(a, b listedKey) int { return strings.Compare(a.raw, b.raw) })
 	size := 0
 	for i, k := range m.keys {
-		if size += len(k.raw); i == m.limit || size > maxListedBytes || m.last != "" && k.raw > m.last {
+		size += len(k.raw)
+		if i == m.limit || size > maxListedBytes || m.last != "" && k.raw > m.last {
 			m.keys, m.last = m.keys[:i], m.keys[i-1].raw
 			return
 		}

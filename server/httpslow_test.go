@@ -59,7 +59,8 @@ func TestLargeBodiesShareOneBound(t *testing.T) {
 			send := func(method, key string, size, want int) {
 				t.Helper()
 				w := httptest.NewRecorder()
-				if h.ServeHTTP(w, httptest.NewRequest(method, kvPrefix+key, &slowBody{left: size})); w.Code != want {
+				h.ServeHTTP(w, httptest.NewRequest(method, kvPrefix+key, &slowBody{left: size}))
+				if w.Code != want {
 					t.Errorf("%s %s: %d %.100q", method, key, w.Code, w.Body)
 				}
 			}

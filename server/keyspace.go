@@ -90,7 +90,8 @@ func listKeyspaces(ctx context.Context, t *task) (protocol.Reply, *wire.Error) {
 	for _, k := range named {
 		row := figures[k.Group]
 		row.Name, row.Group = k.Name, k.Group
-		if g, _ := host.View().FindGroup(k.Group); v >= protocol.VersionAccess {
+		g, _ := host.View().FindGroup(k.Group)
+		if v >= protocol.VersionAccess {
 			row.Open, row.Authorities = g.Access.Open, int64(len(g.Access.Authorities))
 		}
 		list.Keyspaces = append(list.Keyspaces, row)

@@ -58,7 +58,8 @@ func (c *newReplicas) update(local []flotilla.GroupStatus, wantedVoters func(wir
 				continue
 			}
 			id := replicaID{g.ID, node}
-			if behind[id] = c.behindSince[id]; behind[id].IsZero() {
+			behind[id] = c.behindSince[id]
+			if behind[id].IsZero() {
 				behind[id] = now
 			}
 		}

@@ -103,7 +103,8 @@ func (s *Server) requireLevel(ctx context.Context, op *ops.Op) *wire.Error {
 	require := func() error { return s.view().Require(op.Level, "`flotilla "+op.Name+"`") }
 	err := require()
 	if err != nil && s.contact != nil {
-		if err = s.contact.CatchUp(ctx); err == nil {
+		err = s.contact.CatchUp(ctx)
+		if err == nil {
 			err = require()
 		}
 	}

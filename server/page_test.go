@@ -102,7 +102,10 @@ func (f *realCluster) write() (stop func()) {
 			time.Sleep(time.Duration(20+10*math.Sin(float64(i)/200)) * time.Millisecond)
 		}
 	})
-	return func() { cancel(); writer.Wait() }
+	return func() {
+		cancel()
+		writer.Wait()
+	}
 }
 
 // checkLayout checks on each kind of screen that the verdict is near the top, that nothing overflows, and that colours follow the scheme.

@@ -115,7 +115,8 @@ func ledProgress(replicas []flotilla.GroupStatus, led int, isKeyspace func(wire.
 	if len(stuck) > 1 {
 		c.Err = fmt.Errorf("%w; so %s", c.Err, groupNames(stuck[1:]))
 	}
-	if c.Note = fmt.Sprintf("%d groups led here", led); led == 1 {
+	c.Note = fmt.Sprintf("%d groups led here", led)
+	if led == 1 {
 		c.Note = "1 group led here"
 	}
 	if len(keyspaces) > 0 {

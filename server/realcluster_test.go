@@ -102,7 +102,10 @@ func (f *realCluster) start(cfg Config, ids ...wire.NodeID) {
 			TLS: pki.NewSource(f.credentials(id, 90)), HTTPAddr: n.web.Listener.Addr().String(), Logger: slog.New(slog.DiscardHandler),
 			Heartbeat: election / 10, ElectionTimeout: election,
 			NewMachine: func(flotilla.GroupID) flotilla.StateMachine { return breakableMachine{kv.New(), &n.broken} },
-			ClientConn: func(qc *quic.Conn) { <-serverReady; n.server.ServeClientConn(qc) },
+			ClientConn: func(qc *quic.Conn) {
+				<-serverReady
+				n.server.ServeClientConn(qc)
+			},
 		})
 		orFatal(f.t, err)
 		n.server = New(n.host, cfg)

@@ -93,7 +93,8 @@ func lostGroupText(q ops.LostGroup) (keyspace, target string) {
 
 func lostGroupsText(q ops.LostGroups) (keyspace, target string) {
 	const shown = 20
-	if target = fmt.Sprint("groups ", q.Groups[:min(len(q.Groups), shown)]); len(q.Groups) > shown {
+	target = fmt.Sprint("groups ", q.Groups[:min(len(q.Groups), shown)])
+	if len(q.Groups) > shown {
 		target += fmt.Sprintf(" and %d more", len(q.Groups)-shown)
 	}
 	if q.WithoutBackup {

@@ -103,7 +103,8 @@ func (r *rawConn) exchange(t *testing.T, q protocol.Request, file *[]byte) strin
 		orFatal(t, protocol.DecodeReply(must[[]byte](t)(r.frames.Next()), &p))
 		switch {
 		case p.Kind == protocol.ReplyExport:
-			if received = append(received, p.Value...); q.Keyspace.Op == protocol.KeyspaceExport {
+			received = append(received, p.Value...)
+			if q.Keyspace.Op == protocol.KeyspaceExport {
 				*file = received
 			}
 		case p.More:

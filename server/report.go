@@ -66,7 +66,8 @@ func (n node) report() *protocol.Status {
 		to.Replicas = unhealthyReplicas(s.Node, &from.Groups[i], health.Borrowing)
 		for j := range to.Replicas {
 			reason := to.Replicas[j].Reason
-			if reasons++; reasons > maxReasons && reason != protocol.ReasonBorrowing && reason != protocol.ReasonLeftClosed {
+			reasons++
+			if reasons > maxReasons && reason != protocol.ReasonBorrowing && reason != protocol.ReasonLeftClosed {
 				to.Replicas[j].Reason = ""
 			}
 		}
@@ -153,7 +154,8 @@ func findingsOf(self wire.NodeID, h flotilla.Health, free int64, expiry pki.Expi
 	if expiry.Authority {
 		renew = expiry.Next()
 	}
-	if warning := expiry.Warning(now); now.After(expiry.At) {
+	warning := expiry.Warning(now)
+	if now.After(expiry.At) {
 		report(findings.CertificateExpired, warning, renew)
 	} else if warning != "" {
 		report(findings.CertificateExpiring, warning, renew)

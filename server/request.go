@@ -147,7 +147,10 @@ func (t *task) executeGuarded(ctx context.Context) (reply protocol.Reply, refusa
 	if t.keyspace.Name != "" && s.view != nil {
 		group, _ = s.view().Keyspace(t.keyspace.Name)
 	}
-	if err := s.cfg.guard.Do(group, "a native request", func() error { reply, refusal = t.execute(ctx); return nil }); err != nil {
+	if err := s.cfg.guard.Do(group, "a native request", func() error {
+		reply, refusal = t.execute(ctx)
+		return nil
+	}); err != nil {
 		return reply, &wire.Error{Code: wire.CodeUnknownOutcome, Group: group, Detail: err.Error()}
 	}
 	return reply, refusal
@@ -181,7 +184,8 @@ func (t *task) execute(ctx context.Context) (protocol.Reply, *wire.Error) {
 		return protocol.Reply{Kind: protocol.ReplyStatus, Status: forVersion(*s.report(), t.conn.version)}, nil
 	case protocol.KindSurvey:
 		st := forVersion(*s.survey(), t.conn.version)
-		if st.Traffic = nil; t.conn.version >= protocol.VersionAccess {
+		st.Traffic = nil
+		if t.conn.version >= protocol.VersionAccess {
 			st.Keyspaces = s.withSuspensions(st.Keyspaces)
 		}
 		return protocol.Reply{Kind: protocol.ReplyStatus, Status: st}, nil

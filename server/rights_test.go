@@ -52,7 +52,8 @@ func TestNativeRights(t *testing.T) {
 		t.Errorf("get: %v", err)
 	}
 	for op := range protocol.AdminOp(32) {
-		if _, err = reader.Administer(ctx, protocol.Admin{Op: op, Node: 1}); op != protocol.OpSettings && op != protocol.OpRevocations {
+		_, err = reader.Administer(ctx, protocol.Admin{Op: op, Node: 1})
+		if op != protocol.OpSettings && op != protocol.OpRevocations {
 			refused(readOnly, err)
 		}
 	}

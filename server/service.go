@@ -79,9 +79,11 @@ func Open(ctx context.Context, node flotilla.Config, cfg Config) (*Service, erro
 		}
 		_ = conn.CloseWithError(quic.ApplicationErrorCode(protocol.CloseShutdown), "the node is starting")
 	}
-	if also := node.HandshakeFailed; cfg.Audit != nil {
+	also := node.HandshakeFailed
+	if cfg.Audit != nil {
 		node.HandshakeFailed = func(from net.Addr, why error) {
-			if cfg.Audit.HandshakeFailed("native", from, why); also != nil {
+			cfg.Audit.HandshakeFailed("native", from, why)
+			if also != nil {
 				also(from, why)
 			}
 		}

@@ -60,7 +60,10 @@ func TestOneViewFromAnyNode(t *testing.T) {
 func TestExportMemory(t *testing.T) {
 	c := newCluster(t, newBackend(1), 1, defaultLimits())
 	file, _ := snapshotOf(t, 1, 64<<20)
-	c.setExport(func(_ context.Context, _ wire.GroupID, w io.Writer) error { _, err := w.Write(file); return err })
+	c.setExport(func(_ context.Context, _ wire.GroupID, w io.Writer) error {
+		_, err := w.Write(file)
+		return err
+	})
 	cl := c.dial(t)
 	var before, peak runtime.MemStats
 	runtime.GC()
@@ -71,7 +74,8 @@ func TestExportMemory(t *testing.T) {
 			_, err := io.ReadFull(r, buf)
 			var now runtime.MemStats
 			runtime.GC()
-			if runtime.ReadMemStats(&now); now.HeapAlloc > peak.HeapAlloc {
+			runtime.ReadMemStats(&now)
+			if now.HeapAlloc > peak.HeapAlloc {
 				peak = now
 			}
 			if err != nil {

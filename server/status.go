@@ -201,7 +201,8 @@ func (s *Server) status(w http.ResponseWriter, r *http.Request) *wire.Error {
 		st.GroupNames = groupNamesIn(&st.Status)
 	}
 	var refusal *wire.Error
-	if st.Keyspaces, st.Matches, refusal = chooseKeyspaces(st.Keyspaces, query); refusal != nil {
+	st.Keyspaces, st.Matches, refusal = chooseKeyspaces(st.Keyspaces, query)
+	if refusal != nil {
 		return refusal
 	}
 	st.Keyspaces = s.withSuspensions(st.Keyspaces) // after the choice, so that they do not crowd out those with a fault

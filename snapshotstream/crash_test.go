@@ -329,7 +329,8 @@ func TestFailedSync(t *testing.T) {
 	if err := errors.Join(r.Close(), checkStore(s, disk, 4, crashBody)); err != nil || len(disk.Paths()) != 0 {
 		t.Errorf("%v: %v", disk.Paths(), err)
 	}
-	if r, err = s.Accept(x.Header()); err != nil || r.Offset() != 0 {
+	r, err = s.Accept(x.Header())
+	if err != nil || r.Offset() != 0 {
 		t.Fatalf("begins at %d: %v", r.Offset(), err)
 	}
 	if _, err := finish(r, x); err != nil {

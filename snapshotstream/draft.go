@@ -49,7 +49,8 @@ func (d *draft) Write(p []byte) (int, error) {
 
 // writeTrailer ends the body.
 func (d *draft) writeTrailer() (err error) {
-	if d.sum, err = d.body.finish(); err != nil {
+	d.sum, err = d.body.finish()
+	if err != nil {
 		return err
 	}
 	if d.sized && d.body.offset != d.header.BodyLength {

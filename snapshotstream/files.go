@@ -100,7 +100,8 @@ func (osFiles) Rename(from, to string) error {
 		return err
 	}
 	_, err = io.Copy(copied, original)
-	if err = errors.Join(err, copied.Sync(), copied.Close()); err == nil {
+	err = errors.Join(err, copied.Sync(), copied.Close())
+	if err == nil {
 		err = os.Rename(temp, to)
 	}
 	if err != nil {

@@ -46,7 +46,8 @@ func TestStage(t *testing.T) {
 	if len(left) != 1 {
 		t.Errorf("staged files: %v", left)
 	}
-	if s, err = Open(Config{Dir: dir}); err != nil || len(s.Recovered()) != 1 {
+	s, err = Open(Config{Dir: dir})
+	if err != nil || len(s.Recovered()) != 1 {
 		t.Fatalf("%v, %v", s.Recovered(), err)
 	}
 	if _, err := os.Stat(left[0]); !errors.Is(err, os.ErrNotExist) {

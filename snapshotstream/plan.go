@@ -145,7 +145,8 @@ func execute(files Files, steps []Step) error {
 		case StepRemove:
 			err = removeIfExists(files, s.Path)
 		case StepAdopt: // the crash may have come before the group's directory was made
-			if err = makeDir(files, filepath.Dir(s.To)); err == nil {
+			err = makeDir(files, filepath.Dir(s.To))
+			if err == nil {
 				err = publish(files, s.Path, s.To)
 			}
 		case StepSetAside:

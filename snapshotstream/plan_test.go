@@ -16,8 +16,14 @@ func TestPlan(t *testing.T) {
 		h.ID[0] = byte(i)
 		return h
 	}
-	path := func(i wire.Index, as string) string { h := head(i); return at.file(&h, as) }
-	part := func(i wire.Index, as string) string { h := head(i); return at.staged(&h, as) }
+	path := func(i wire.Index, as string) string {
+		h := head(i)
+		return at.file(&h, as)
+	}
+	part := func(i wire.Index, as string) string {
+		h := head(i)
+		return at.staged(&h, as)
+	}
 	snap := func(i wire.Index) Listed { return Listed{Group: 4, Path: path(i, snapSuffix), Header: head(i)} }
 	staged := func(i wire.Index, state checkpointState) stagedFile {
 		return stagedFile{header: head(i), checkpoint: checkpoint{state: state}, partPath: part(i, partSuffix), checkpointPath: part(i, checkpointSuffix)}

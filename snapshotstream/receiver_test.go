@@ -36,7 +36,8 @@ func TestResumeAtEveryBoundary(t *testing.T) {
 			if _, durable, ok := s.Staged(4); !ok || durable != want {
 				t.Fatalf("%d chunks, restart %d: noted %d, want %d", n, restart, durable, want)
 			}
-			if r, err = s.Accept(other.Header()); err != nil || r.Offset() != want {
+			r, err = s.Accept(other.Header())
+			if err != nil || r.Offset() != want {
 				t.Fatalf("%d chunks, restart %d: resumes at %d: %v", n, restart, r.Offset(), err)
 			}
 			h, err := finish(r, other)
@@ -121,7 +122,8 @@ func TestSameIDOtherHeader(t *testing.T) {
 	r, err := s.Accept(forged)
 	must(t, err)
 	must(t, errors.Join(feedChunks(r, x, 7), r.Close()))
-	if r, err = s.Accept(x.Header()); err != nil || r.Offset() != 0 {
+	r, err = s.Accept(x.Header())
+	if err != nil || r.Offset() != 0 {
 		t.Fatalf("resumes at %d: %v", r.Offset(), err)
 	}
 	if _, err := finish(r, x); err != nil {
@@ -275,7 +277,8 @@ func TestCorruptionBeforeFinish(t *testing.T) {
 	if _, err := finish(r, x); !errors.Is(err, snapshotstream.ErrCorrupt) {
 		t.Errorf("finished with %v", err)
 	}
-	if r, err = s.Accept(x.Header()); err != nil || r.Offset() != 3*chunk {
+	r, err = s.Accept(x.Header())
+	if err != nil || r.Offset() != 3*chunk {
 		t.Fatalf("resumes at %d: %v", r.Offset(), err)
 	}
 	if _, err := finish(r, x); err != nil {
@@ -332,7 +335,8 @@ func TestNoSpaceToReceive(t *testing.T) {
 		t.Errorf("still no space: %v", err)
 	}
 	disk.Limit(1 << 30)
-	if r, err = s.Accept(x.Header()); err != nil || r.Offset() != got {
+	r, err = s.Accept(x.Header())
+	if err != nil || r.Offset() != got {
 		t.Fatalf("space again: resumes at %d, not %d: %v", r.Offset(), got, err)
 	}
 	disk.Limit(occupied(disk))

@@ -111,7 +111,8 @@ func (s *Store) openReference(r *reference, wait func(bytes int) error) (_ *Snap
 	}
 	o := r.sourceIndex.Load()
 	if o == nil { // two first readers both make the pass, so that neither depends on the other's timeout
-		if o, err = r.scanSource(s.cfg.ChunkSize, wait); err != nil {
+		o, err = r.scanSource(s.cfg.ChunkSize, wait)
+		if err != nil {
 			release()
 			return nil, err
 		}
@@ -131,7 +132,8 @@ func (r *reference) scanSource(chunkSize uint32, wait func(bytes int) error) (*s
 	for more := true; more; more = cursor != nil {
 		at := segment{offset: o.header.BodyLength, cursor: cursor}
 		var err error
-		if data, cursor, err = r.source.AppendPiece(data[:0], cursor); err != nil {
+		data, cursor, err = r.source.AppendPiece(data[:0], cursor)
+		if err != nil {
 			return nil, err
 		}
 		if len(data) > 0 {

@@ -136,7 +136,8 @@ func (s *stagedFile) read(files Files) (bool, error) {
 		return false, err
 	}
 	defer part.Close()
-	if s.header, err = headerIn(part); err != nil {
+	s.header, err = headerIn(part)
+	if err != nil {
 		return false, err
 	}
 	file, err := files.Open(s.checkpointPath)

@@ -64,7 +64,8 @@ func TestScrubBesideWork(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	pieces := 0
 	_, err = s.Scrub(ctx, func(ctx context.Context, _ int) error {
-		if pieces++; pieces == 7 {
+		pieces++
+		if pieces == 7 {
 			cancel()
 		}
 		return context.Cause(ctx)

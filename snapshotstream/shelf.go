@@ -128,7 +128,8 @@ func paced(ctx context.Context, p *throttle.Pacer, w io.Writer) io.Writer {
 				return n, err
 			}
 			written, err := w.Write(chunk)
-			if n += written; err != nil {
+			n += written
+			if err != nil {
 				return n, err
 			}
 		}

@@ -29,7 +29,10 @@ func at(i wire.Index) wire.Snapshot {
 }
 
 func writes(b []byte) func(io.Writer) error {
-	return func(w io.Writer) error { _, err := w.Write(b); return err }
+	return func(w io.Writer) error {
+		_, err := w.Write(b)
+		return err
+	}
 }
 
 // A saved snapshot can be loaded. Saving succeeds if one at least as new exists, and a failed save leaves nothing.
@@ -50,7 +53,10 @@ func TestSaveAndLoad(t *testing.T) {
 		t.Fatalf("%+v %d %v", n, bytes, ok)
 	}
 	var got []byte
-	if err := s.Load(7, 5, func(r io.Reader) (err error) { got, err = io.ReadAll(r); return err }); err != nil || !bytes.Equal(got, state) {
+	if err := s.Load(7, 5, func(r io.Reader) (err error) {
+		got, err = io.ReadAll(r)
+		return err
+	}); err != nil || !bytes.Equal(got, state) {
 		t.Fatalf("%d bytes, %v", len(got), err)
 	}
 	must(t, s.Drop(7))
@@ -72,7 +78,10 @@ func TestDamagedIsSetAside(t *testing.T) {
 	raw, _ := os.ReadFile(files[0])
 	raw[len(raw)/2] ^= 4
 	must(t, os.WriteFile(files[0], raw, 0o600))
-	if err := s.Load(7, 9, func(r io.Reader) error { _, err := io.ReadAll(r); return err }); !errors.Is(err, ErrCorrupt) {
+	if err := s.Load(7, 9, func(r io.Reader) error {
+		_, err := io.ReadAll(r)
+		return err
+	}); !errors.Is(err, ErrCorrupt) {
 		t.Fatalf("loaded: %v", err)
 	}
 	if n, _, _ := s.Newest(7); n.Index != 5 {

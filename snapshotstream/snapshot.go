@@ -124,7 +124,8 @@ func chunkIn(dst []byte, f io.ReaderAt, h *Header, offset uint64) ([]byte, error
 func intactIn(f File, h *Header, from, to uint64) (end uint64, err error) {
 	var buf []byte
 	for end = from; end < to; end += uint64(h.ChunkAt(end)) {
-		if buf, err = chunkIn(buf[:0], f, h, end); err != nil {
+		buf, err = chunkIn(buf[:0], f, h, end)
+		if err != nil {
 			break
 		}
 	}

@@ -89,7 +89,8 @@ func (r *Receiver) start() (err error) {
 			err = errors.Join(err, removeIfExists(r.s.files, checkpointPath), removeIfExists(r.s.files, partPath))
 		}
 	}()
-	if r.part, err = r.s.files.Create(partPath); err != nil {
+	r.part, err = r.s.files.Create(partPath)
+	if err != nil {
 		return err
 	}
 	if _, err := r.part.WriteAt(AppendHeader(nil, &r.header), 0); err != nil {
@@ -98,7 +99,8 @@ func (r *Receiver) start() (err error) {
 	if err := r.part.Sync(); err != nil {
 		return err
 	}
-	if r.checkpointFile, err = r.s.files.Create(checkpointPath); err != nil {
+	r.checkpointFile, err = r.s.files.Create(checkpointPath)
+	if err != nil {
 		return err
 	}
 	m := checkpoint{id: r.header.ID, seq: 1, state: receiving}
@@ -122,10 +124,12 @@ func (r *Receiver) resume(st *staging) (err error) {
 			r.closeFiles()
 		}
 	}()
-	if r.part, err = r.s.files.Open(r.s.paths.staged(&r.header, partSuffix)); err != nil {
+	r.part, err = r.s.files.Open(r.s.paths.staged(&r.header, partSuffix))
+	if err != nil {
 		return err
 	}
-	if r.checkpointFile, err = r.s.files.Open(r.s.paths.staged(&r.header, checkpointSuffix)); err != nil {
+	r.checkpointFile, err = r.s.files.Open(r.s.paths.staged(&r.header, checkpointSuffix))
+	if err != nil {
 		return err
 	}
 	r.written = st.checkpoint.offset
@@ -226,7 +230,8 @@ func (g *group) checkQuarantine(h *Header) error {
 		return nil
 	}
 	s := &g.corruptions[i]
-	if s.refused++; s.refused <= refusalsBeforeRetry {
+	s.refused++
+	if s.refused <= refusalsBeforeRetry {
 		return &QuarantinedError{Header: *h, Err: s.err}
 	}
 	s.count, s.refused = corruptionsAllowed, 0

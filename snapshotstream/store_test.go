@@ -394,10 +394,12 @@ func TestTrimKeepsWhatTheLogCanUse(t *testing.T) {
 	s := open(t, snapshottest.NewDisk())
 	mustMake(t, s, 4, 10, 10)
 	mustMake(t, s, 4, 20, 10)
-	if s.Trim(4, 10); len(s.List(4)) != 2 {
+	s.Trim(4, 10)
+	if len(s.List(4)) != 2 {
 		t.Error("a snapshot from which the log leads on is gone")
 	}
-	if s.Trim(4, 30); len(s.List(4)) != 1 || s.List(4)[0].Index != 20 {
+	s.Trim(4, 30)
+	if len(s.List(4)) != 1 || s.List(4)[0].Index != 20 {
 		t.Errorf("left: %v", s.List(4))
 	}
 }

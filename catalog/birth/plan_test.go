@@ -64,7 +64,10 @@ func TestClusterID(t *testing.T) {
 	vary("name", func(v *Plan) { v.Name = "tes" })
 	vary("authority", func(v *Plan) { v.Authority = other })
 	vary("address", func(v *Plan) { v.Nodes[2] = "b:7401" })
-	vary("id", func(v *Plan) { delete(v.Nodes, 10); v.Nodes[11] = "d:7400" })
+	vary("id", func(v *Plan) {
+		delete(v.Nodes, 10)
+		v.Nodes[11] = "d:7400"
+	})
 	vary("one less", func(v *Plan) { delete(v.Nodes, 10) })
 	seen := map[wire.ClusterID]string{}
 	for name, v := range variants {

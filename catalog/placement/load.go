@@ -112,7 +112,8 @@ func (s *Scales) Weigh(readings map[wire.NodeID]Reading, complete bool) (load *L
 		recent[id] = older
 	}
 	for _, n := range slices.Sorted(maps.Keys(readings)) {
-		if disks[n] = readings[n].Disk; disks[n].lowOnSpace() {
+		disks[n] = readings[n].Disk
+		if disks[n].lowOnSpace() {
 			lowOnSpace = append(lowOnSpace, n)
 		}
 		for _, g := range readings[n].Groups {

@@ -28,7 +28,8 @@ func (p *planner) zoneCost(g *plannedGroup, voters []wire.NodeID, without wire.N
 		if other == nil {
 			continue
 		}
-		if led = led || p.mayLead(g, other); s.sharesZone(other) {
+		led = led || p.mayLead(g, other)
+		if s.sharesZone(other) {
 			zoneCost += 2
 		}
 	}

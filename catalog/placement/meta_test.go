@@ -25,16 +25,19 @@ func TestGroupZeroIsSizedByLiveNodes(t *testing.T) {
 		meta.Wishes.Maintenance = c.maintenance
 		converge(t, v, placement.Conditions{})
 		before := meta.Voters
-		if converge(t, v, placement.Conditions{Down: c.absent}); !slices.Equal(meta.Voters, before) {
+		converge(t, v, placement.Conditions{Down: c.absent})
+		if !slices.Equal(meta.Voters, before) {
 			t.Errorf("%s: a restart changes the voters to %v", c.why, meta.Voters)
 		}
 		if copies := converge(t, v, placement.Conditions{Down: c.absent, Absent: c.absent}); !slices.Equal(meta.Voters, c.want) || copies > 0 {
 			t.Errorf("%s: the voters are %v after %d copies, want %v", c.why, meta.Voters, copies, c.want)
 		}
-		if converge(t, v, placement.Conditions{Down: c.absent}); !slices.Equal(meta.Voters, c.want) {
+		converge(t, v, placement.Conditions{Down: c.absent})
+		if !slices.Equal(meta.Voters, c.want) {
 			t.Errorf("%s: a leader that has just started changes the voters to %v", c.why, meta.Voters)
 		}
-		if converge(t, v, placement.Conditions{}); len(meta.Voters) != len(before) {
+		converge(t, v, placement.Conditions{})
+		if len(meta.Voters) != len(before) {
 			t.Errorf("%s: all nodes are back, and the voters are %v", c.why, meta.Voters)
 		}
 	}
@@ -48,7 +51,8 @@ func TestNodesThatWaitGetOnlyTheReplicasOfTheDead(t *testing.T) {
 			t.Errorf("%+v: %d copies", c, copies)
 		}
 		c.Down, c.Overdue = ids{2}, ids{2}
-		if converge(t, v, c); votesOn(v, 2) > 0 {
+		converge(t, v, c)
+		if votesOn(v, 2) > 0 {
 			t.Errorf("%+v: the dead node still votes in %d groups", c, votesOn(v, 2))
 		}
 	}
@@ -57,10 +61,12 @@ func TestNodesThatWaitGetOnlyTheReplicasOfTheDead(t *testing.T) {
 func TestVotersPlacedByHandOutlastAReboot(t *testing.T) {
 	v := zonedCluster(3, "-------", 0)
 	v.Groups[0] = group(0, 0, eligible(v))
-	if converge(t, v, placement.Conditions{Down: ids{7}, Absent: ids{7}}); len(v.Groups[0].Voters) != 7 {
+	converge(t, v, placement.Conditions{Down: ids{7}, Absent: ids{7}})
+	if len(v.Groups[0].Voters) != 7 {
 		t.Errorf("during a reboot, the voters are %v", v.Groups[0].Voters)
 	}
-	if converge(t, v, placement.Conditions{Down: ids{7}, Overdue: ids{7}}); votesOn(v, 7) > 0 {
+	converge(t, v, placement.Conditions{Down: ids{7}, Overdue: ids{7}})
+	if votesOn(v, 7) > 0 {
 		t.Error("the dead node keeps its vote")
 	}
 }

@@ -60,7 +60,8 @@ func (c Conditions) PlanBulk(v *catalog.View, when Bulk) []catalog.PlaceGroup {
 	if p.eligible == 0 || when == BulkIfLarge && len(p.data) < bulkGroups {
 		return nil
 	}
-	if p.planMeta(); p.meta.changed {
+	p.planMeta()
+	if p.meta.changed {
 		return nil
 	}
 	window := min(max(len(p.data), bulkGroups)/bulkShare, maxBulkMoving)
@@ -150,7 +151,8 @@ func newPlanner(v *catalog.View, c Conditions) *planner {
 		case !g.Deleted:
 			p.data = append(p.data, p.newPlannedGroup(g))
 			last := &p.data[len(p.data)-1]
-			if last.Weight = load.Groups[g.ID]; last.Bytes > 0 {
+			last.Weight = load.Groups[g.ID]
+			if last.Bytes > 0 {
 				p.nodeTable.countStored(last)
 			}
 			p.count(last)
@@ -179,7 +181,8 @@ func (p *planner) stalled(g *plannedGroup) bool {
 
 // countReplicas adds delta to the counts of g's wanted members. Its learners count only where they stay.
 func (p *planner) countReplicas(g *plannedGroup, delta int) {
-	if p.nodeTable.count(g.voters, delta, g.Weight); p.v.Upgraded {
+	p.nodeTable.count(g.voters, delta, g.Weight)
+	if p.v.Upgraded {
 		p.nodeTable.count(g.learners, delta, g.Weight)
 	}
 }

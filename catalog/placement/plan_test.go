@@ -243,7 +243,8 @@ func TestBulkMovesAreFew(t *testing.T) {
 	for ; plans < 100; plans++ {
 		plan := placement.PlanBulk(v, placement.BulkIfLarge)
 		if len(plan) == 0 {
-			if plan = placeCommands(placement.Plan(v)); len(plan) == 0 {
+			plan = placeCommands(placement.Plan(v))
+			if len(plan) == 0 {
 				break
 			}
 		}

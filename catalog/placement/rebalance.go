@@ -204,11 +204,13 @@ func (p *planner) nextLoadMove(m measure, exhausted map[move]bool) (g *plannedGr
 			continue
 		}
 		for _, to := range nodeLoads {
-			if between = (move{from: from, to: to}); !m.uneven(from.load[m], to.load[m]) {
+			between = (move{from: from, to: to})
+			if !m.uneven(from.load[m], to.load[m]) {
 				break
 			}
 			if to.acceptsOptionalMove() && !exhausted[between] {
-				if g = p.bestLoadMove(m, from, to); g != nil {
+				g = p.bestLoadMove(m, from, to)
+				if g != nil {
 					return g, between
 				}
 				exhausted[between] = true

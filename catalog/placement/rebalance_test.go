@@ -163,7 +163,8 @@ func TestBusyGroupsSpreadAndConverge(t *testing.T) {
 		}
 
 		m.aggregator = placement.Scales{} // another node leads group 0
-		if clear(m.weights); m.rounds(10) > 0 {
+		clear(m.weights)
+		if m.rounds(10) > 0 {
 			t.Errorf("%s: groups have moved back when the load ended", zones)
 		}
 	}
@@ -171,9 +172,15 @@ func TestBusyGroupsSpreadAndConverge(t *testing.T) {
 
 func TestWhatIsNotWorthAMove(t *testing.T) {
 	for why, prepare := range map[string]func(*loadSim){
-		"little work":        func(m *loadSim) { m.loadNode1(40) },
-		"nodes are down":     func(m *loadSim) { m.loadNode1(6000); m.conditions.Down = ids{4, 5} },
-		"balancing by count": func(m *loadSim) { m.loadNode1(6000); m.v.Groups[0].Wishes.CountOnly = true },
+		"little work": func(m *loadSim) { m.loadNode1(40) },
+		"nodes are down": func(m *loadSim) {
+			m.loadNode1(6000)
+			m.conditions.Down = ids{4, 5}
+		},
+		"balancing by count": func(m *loadSim) {
+			m.loadNode1(6000)
+			m.v.Groups[0].Wishes.CountOnly = true
+		},
 		"one group has nearly all": func(m *loadSim) {
 			m.loadNode1(60)
 			m.weights[slices.Min(slices.Collect(maps.Keys(m.weights)))] = placement.Weight{Work: 60_000}
@@ -187,7 +194,8 @@ func TestWhatIsNotWorthAMove(t *testing.T) {
 		},
 	} {
 		m := newLoadSim(t, zonedCluster(3, "-----", 100))
-		if prepare(m); m.rounds(20) > 0 {
+		prepare(m)
+		if m.rounds(20) > 0 {
 			t.Errorf("%s: %d groups have moved", why, len(m.moved))
 		}
 	}
@@ -202,7 +210,8 @@ func TestNoiseMovesNothing(t *testing.T) {
 		for id := range wire.GroupID(c.groups) {
 			m.weights[id+1] = placement.Weight{Work: c.work}
 		}
-		if m.random = true; m.rounds(360) > 0 {
+		m.random = true
+		if m.rounds(360) > 0 {
 			t.Errorf("%d groups with %d requests a minute each: %d have moved in an hour", c.groups, c.work, len(m.moved))
 		}
 	}
@@ -231,7 +240,8 @@ func TestSmallGroupsAreShedAndComeBack(t *testing.T) {
 		m.disks[n+1] = 3*usedBytes + 3*(256*mib+usedBytes/2)/2 + 20*mib
 	}
 	m.disks[1] = 3 * usedBytes
-	if m.rounds(40); len(m.moved) == 0 || m.rounds(10) > 0 {
+	m.rounds(40)
+	if len(m.moved) == 0 || m.rounds(10) > 0 {
 		t.Errorf("%d groups have moved, and it does not converge", len(m.moved))
 	}
 	for n := wire.NodeID(2); n <= 5; n++ {
@@ -240,7 +250,8 @@ func TestSmallGroupsAreShedAndComeBack(t *testing.T) {
 		}
 	}
 	clear(m.disks)
-	if m.rounds(20); votesOn(m.v, 1) < 300 {
+	m.rounds(20)
+	if votesOn(m.v, 1) < 300 {
 		t.Errorf("node 1 has space again, and %d replicas", votesOn(m.v, 1))
 	}
 }
@@ -309,7 +320,8 @@ func TestAFillingDiskShedsReadReplicas(t *testing.T) {
 	v.Groups[1].Wishes.ReadReplicas = 1
 	m := newLoadSim(t, v)
 	m.weights[1], m.disks[4] = placement.Weight{Bytes: gib}, 3*gib
-	if m.rounds(3); !slices.Equal(v.Groups[1].Learners, ids{5}) {
+	m.rounds(3)
+	if !slices.Equal(v.Groups[1].Learners, ids{5}) {
 		t.Errorf("the read replicas are on %v", v.Groups[1].Learners)
 	}
 }
@@ -402,7 +414,10 @@ func BenchmarkRelieve(b *testing.B) {
 	m.rounds(4)
 	for name, plan := range map[string]func(){
 		"relieve": func() { m.conditions.Relieve(m.v) },
-		"plan":    func() { m.conditions.PlanBulk(m.v, placement.BulkIfLarge); m.conditions.Plan(m.v) },
+		"plan": func() {
+			m.conditions.PlanBulk(m.v, placement.BulkIfLarge)
+			m.conditions.Plan(m.v)
+		},
 	} {
 		b.Run(name, func(b *testing.B) {
 			for b.Loop() {

@@ -148,7 +148,8 @@ func (p *planner) movable(from, to *nodeLoad) *plannedGroup {
 		for at < len(candidates) && !p.allows(m, candidates[at]) {
 			at++
 		}
-		if p.searched[m] = at; at < len(candidates) {
+		p.searched[m] = at
+		if at < len(candidates) {
 			return candidates[at]
 		}
 	}

@@ -31,7 +31,8 @@ func (c Conditions) Unmet(v *catalog.View) (u Unmet) {
 			zones = append(zones, s.zone)
 		}
 	}
-	if u.AtRisk = map[string][]wire.GroupID{}; len(zones) >= 2 {
+	u.AtRisk = map[string][]wire.GroupID{}
+	if len(zones) >= 2 {
 		for g := range v.Live() {
 			for _, zone := range p.fatalZones(g.Members.Voters) {
 				u.AtRisk[zone] = append(u.AtRisk[zone], g.ID)

@@ -208,7 +208,8 @@ func TestWhichDeadNodesAreReplaced(t *testing.T) {
 		if replaced := filter(c.down, func(n wire.NodeID) bool { return votesOn(v, n) <= 1 }); !slices.Equal(replaced, c.replaced) || len(replaced) == 0 && copies > 0 {
 			t.Errorf("%s: %v were replaced by %d copies, want %v", c.why, replaced, copies, c.replaced)
 		}
-		if converge(t, v, placement.Conditions{}); votesOn(v, c.down[0]) < 5 {
+		converge(t, v, placement.Conditions{})
+		if votesOn(v, c.down[0]) < 5 {
 			t.Errorf("%s: node %d is back, and votes in %d groups", c.why, c.down[0], votesOn(v, c.down[0]))
 		}
 	}
@@ -236,7 +237,8 @@ func TestMovesToANodeThatIsDownBlockNoOthers(t *testing.T) {
 	for _, c := range placeCommands(placement.Plan(v)) { // they begin, and never end
 		v.Groups[c.ID].Voters, v.Groups[c.ID].Learners, v.Groups[c.ID].Leader = c.Voters, c.Learners, c.Leader
 	}
-	if converge(t, v, placement.Conditions{Down: ids{8, 9}, Overdue: ids{8}}); votesOn(v, 8) > 0 {
+	converge(t, v, placement.Conditions{Down: ids{8, 9}, Overdue: ids{8}})
+	if votesOn(v, 8) > 0 {
 		t.Errorf("the dead node is still wanted in %d groups", votesOn(v, 8))
 	}
 }
@@ -244,7 +246,8 @@ func TestMovesToANodeThatIsDownBlockNoOthers(t *testing.T) {
 func TestShrinkingKeepsTheVotersThatWork(t *testing.T) {
 	v := zonedCluster(5, "aabbc", 10)
 	v.Groups[0].Wishes.Replication = 3
-	if converge(t, v, placement.Conditions{Down: ids{5}}); votesOn(v, 5) > 1 {
+	converge(t, v, placement.Conditions{Down: ids{5}})
+	if votesOn(v, 5) > 1 {
 		t.Errorf("the node that is down is one of three voters in %d groups", votesOn(v, 5)-1)
 	}
 }
@@ -275,7 +278,8 @@ func TestLearnersStayAtLevel3(t *testing.T) {
 	for upgraded, want := range map[bool]ids{true: {4}, false: nil} {
 		v := zonedCluster(3, "----", 0)
 		v.Upgraded, v.Groups = upgraded, append(v.Groups, group(1, 1, ids{1, 2, 3}, 4))
-		if converge(t, v, placement.Conditions{}); !slices.Equal(v.Groups[1].Learners, want) {
+		converge(t, v, placement.Conditions{})
+		if !slices.Equal(v.Groups[1].Learners, want) {
 			t.Errorf("upgraded %v: the learners are %v", upgraded, v.Groups[1].Learners)
 		}
 	}
@@ -291,8 +295,11 @@ func BenchmarkPlanWithZones(b *testing.B) {
 	converge(b, settled, placement.Conditions{})
 	for name, plan := range map[string]func(){
 		"crowded": func() { placement.PlanBulk(fresh, placement.BulkIfLarge) },
-		"content": func() { placement.PlanBulk(settled, placement.BulkIfLarge); placement.Plan(settled) },
-		"dead":    func() { placement.Conditions{Down: ids{1}, Overdue: ids{1}}.PlanBulk(settled, placement.BulkIfLarge) },
+		"content": func() {
+			placement.PlanBulk(settled, placement.BulkIfLarge)
+			placement.Plan(settled)
+		},
+		"dead": func() { placement.Conditions{Down: ids{1}, Overdue: ids{1}}.PlanBulk(settled, placement.BulkIfLarge) },
 	} {
 		b.Run(name, func(b *testing.B) {
 			for b.Loop() {

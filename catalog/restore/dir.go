@@ -81,7 +81,8 @@ func lockDirectory(path string) (*directory, error) {
 	if err := logstore.MakeDir(d.building); err != nil {
 		return nil, err
 	}
-	if d.lock, err = os.Open(d.building); err != nil {
+	d.lock, err = os.Open(d.building)
+	if err != nil {
 		return nil, err
 	}
 	if err := syscall.Flock(int(d.lock.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {

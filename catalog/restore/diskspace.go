@@ -34,7 +34,8 @@ func (m *builder) writeKeyspace(to io.Writer, from saved.Snapshot, origin wire.M
 		return copyKeyspace(io.MultiWriter(snapshot, measured), from.Body, func(revision int64) int64 { return m.bump(revision, from.History) })
 	})
 	r := &m.spaceNeeded
-	if r.files += file; len(origin.Voters) > 1 && snapshot.N > alwaysCopied {
+	r.files += file
+	if len(origin.Voters) > 1 && snapshot.N > alwaysCopied {
 		r.reclaimable, r.largest = r.reclaimable+snapshot.N, max(r.largest, snapshot.N)
 	}
 	return err

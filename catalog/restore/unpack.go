@@ -89,10 +89,12 @@ func run(cfg *Config, src saved.Stream) (Restored, error) {
 	m := &builder{cfg: cfg, src: src, last: max(src.Manifest().Epoch, old.Epoch, src.Epoch())}
 	m.plan = birth.Refounding{Plan: birth.Plan{Name: name, Nodes: cfg.Nodes, Authority: birth.AuthorityOf(credentials)}, Old: old}
 	m.plan.OldID = src.Manifest().ClusterID
-	if m.plan.BumpRevision = cfg.BumpRevision; !cfg.BumpTime.IsZero() {
+	m.plan.BumpRevision = cfg.BumpRevision
+	if !cfg.BumpTime.IsZero() {
 		m.plan.BumpTime = cfg.BumpTime.UnixMicro()
 	}
-	if m.plan.Epoch, err = cfg.initialEpoch(m.last); err != nil {
+	m.plan.Epoch, err = cfg.initialEpoch(m.last)
+	if err != nil {
 		return Restored{}, err
 	}
 	dir, err := lockDirectory(cfg.Dir)
@@ -173,7 +175,8 @@ func (m *builder) writeSnapshots(dir, scratch string) error {
 		}
 		group, _ := view.FindGroup(g.Group)
 		if group.Kind == catalog.KeyspaceKind {
-			if g.Body, err = m.noteKeyspace(&group, g.Body); err != nil {
+			g.Body, err = m.noteKeyspace(&group, g.Body)
+			if err != nil {
 				return fmt.Errorf("group %d: %w", g.Group, err)
 			}
 		}
@@ -186,7 +189,8 @@ func (m *builder) writeSnapshots(dir, scratch string) error {
 		m.bases = append(m.bases, birth.Base{Group: g.Group, Index: g.Index, Term: g.Term})
 		return nil
 	})
-	if err = cmp.Or(err, os.RemoveAll(scratch)); err != nil {
+	err = cmp.Or(err, os.RemoveAll(scratch))
+	if err != nil {
 		return err
 	}
 	return m.checkSpace(dir)

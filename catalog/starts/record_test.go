@@ -66,7 +66,8 @@ func TestBegin(t *testing.T) {
 		"an older log":              {at(3, 1, 19), ErrReverted},
 	} {
 		r := twoStarts()
-		if r.Begin(c.now); !errors.Is(r.Err(), c.want) {
+		r.Begin(c.now)
+		if !errors.Is(r.Err(), c.want) {
 			t.Errorf("%s: %v, want %v", name, r.Err(), c.want)
 		}
 	}
@@ -155,7 +156,8 @@ func TestFileOutlivesAKill(t *testing.T) {
 		if err := os.Truncate(filepath.Join(cfg.Dir, FileName), 9); err != nil {
 			t.Fatal(err)
 		}
-		if open(); !errors.Is(problems, ErrDamaged) {
+		open()
+		if !errors.Is(problems, ErrDamaged) {
 			t.Errorf("a file that was cut off: %v", problems)
 		}
 	})

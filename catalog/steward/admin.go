@@ -193,7 +193,8 @@ func (a *Admin) TransferLeader(ctx context.Context, id wire.GroupID, to wire.Nod
 	if err != nil {
 		return err
 	}
-	if err = a.transfer(ctx, id, to); err != nil && recorded {
+	err = a.transfer(ctx, id, to)
+	if err != nil && recorded {
 		return &wire.Error{Code: wire.CodeUnknownOutcome, Group: id, Cause: err, Detail: fmt.Sprintf("node %d is preferred now and may still take over", to)}
 	}
 	return err
@@ -206,7 +207,8 @@ func (a *Admin) transfer(ctx context.Context, id wire.GroupID, to wire.NodeID) e
 		err := a.s.cfg.Engine.Transfer(ctx, id, to)
 		refusal, refused := errors.AsType[*wire.Error](err)
 		changing := refused && (refusal.Code == wire.CodeNoLeader || refusal.Code == wire.CodeNotLeader)
-		if waited += delay; !changing || waited > a.s.cfg.Silence || syncutil.Sleep(ctx, delay) != nil {
+		waited += delay
+		if !changing || waited > a.s.cfg.Silence || syncutil.Sleep(ctx, delay) != nil {
 			return err
 		}
 	}
@@ -248,7 +250,8 @@ func (a *Admin) decideAndProposeResult(ctx context.Context, decide func(*catalog
 		if err != nil || change == nil {
 			return err
 		}
-		if result, err = a.s.propose(ctx, change); err != nil {
+		result, err = a.s.propose(ctx, change)
+		if err != nil {
 			return err
 		}
 		if result.Outcome != catalog.RefusedVersion {

@@ -27,7 +27,8 @@ func TestAgendaFollowsChanges(t *testing.T) {
 			o.Replicas = append(o.Replicas, replicas[id])
 		}
 		d := Decide(&o)
-		if a.Keep(&d); len(o.Groups)-1 != visits || len(d.Tasks) != tasks {
+		a.Keep(&d)
+		if len(o.Groups)-1 != visits || len(d.Tasks) != tasks {
 			t.Fatalf("%s: %d data groups visited and %d tasks, want %d and %d", when, len(o.Groups)-1, len(d.Tasks), visits, tasks)
 		}
 	}

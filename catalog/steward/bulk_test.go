@@ -86,7 +86,8 @@ type busyMeta struct {
 }
 
 func (m *busyMeta) ProposeMeta(ctx context.Context, command []byte) ([]byte, error) {
-	if m.reports--; m.reports >= 0 {
+	m.reports--
+	if m.reports >= 0 {
 		m.view.Topology.Version++
 	}
 	return m.fakeMeta.ProposeMeta(ctx, command)

@@ -90,7 +90,8 @@ func (b *sharedChooser) enter() (leave func()) {
 	return func() {
 		b.mu.Lock()
 		defer b.mu.Unlock()
-		if b.calls--; b.calls == 0 {
+		b.calls--
+		if b.calls == 0 {
 			b.chooser = nil
 		}
 	}

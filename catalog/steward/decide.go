@@ -93,7 +93,8 @@ func (o *Observation) plan(d *Decision) {
 		}
 		d.Balanced = o.View.Topology.Version
 	}
-	if d.Weighed = o.Weighed; d.Weighed { // the nodes have reported new load, so rebalance
+	d.Weighed = o.Weighed
+	if d.Weighed { // the nodes have reported new load, so rebalance
 		if moves := o.Conditions.Relieve(o.View); len(moves.Commands) > 0 {
 			placeAll("balance the load", Relieve{PlaceAll{o.View, moves.Commands}, &moves})
 		}

@@ -104,10 +104,17 @@ type orphanNode struct {
 	removed int
 }
 
-func (n *orphanNode) Changed() []wire.GroupID                    { return []wire.GroupID{3} }
-func (n *orphanNode) Replica(wire.GroupID) (Replica, bool)       { return Replica{}, false }
-func (n *orphanNode) HasSnapshot(id wire.GroupID) bool           { n.listing(); return id == 3 }
-func (n *orphanNode) Remove(context.Context, wire.GroupID) error { n.removed++; return nil }
+func (n *orphanNode) Changed() []wire.GroupID              { return []wire.GroupID{3} }
+func (n *orphanNode) Replica(wire.GroupID) (Replica, bool) { return Replica{}, false }
+func (n *orphanNode) HasSnapshot(id wire.GroupID) bool {
+	n.listing()
+	return id == 3
+}
+
+func (n *orphanNode) Remove(context.Context, wire.GroupID) error {
+	n.removed++
+	return nil
+}
 
 // An import that begins while the orphaned groups are listed may own one of them.
 func TestRunningImportsAreCountedAfterOrphans(t *testing.T) {
@@ -132,7 +139,8 @@ func TestFailingTransfersBackOff(t *testing.T) {
 	for range 2 {
 		for _, ms := range []time.Duration{500, 1000, 2000, 4000, 8000, 10000, 10000} {
 			s.End(&task, errors.New("declined"), now)
-			if now = now.Add(ms * time.Millisecond); s.Begin(&task, now.Add(-1)) || !s.Begin(&task, now) {
+			now = now.Add(ms * time.Millisecond)
+			if s.Begin(&task, now.Add(-1)) || !s.Begin(&task, now) {
 				t.Fatalf("the rest is not %d ms", ms)
 			}
 		}

@@ -43,7 +43,8 @@ func (a *Admin) FoundGroup(ctx context.Context, kind string, write func(io.Write
 	}
 	err := s.retry(ctx, func() error {
 		v := s.cfg.Meta.View()
-		if g, exists = groupOfKind(v, kind); !exists {
+		g, exists = groupOfKind(v, kind)
+		if !exists {
 			return &wire.Error{Code: wire.CodeNoLeader, Detail: fmt.Sprintf("no node has founded the group of kind %q yet", kind)}
 		}
 		if !placement.Placed(v, &g) {

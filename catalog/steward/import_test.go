@@ -61,7 +61,8 @@ func TestRetryEnds(t *testing.T) {
 	tries := 0
 	final := &wire.Error{Code: wire.CodeQuarantined}
 	err := New(Config{}).retry(t.Context(), func() error {
-		if tries++; tries < 3 {
+		tries++
+		if tries < 3 {
 			return busy
 		}
 		return final

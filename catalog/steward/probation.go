@@ -53,7 +53,8 @@ func (p *probation) observe(connected map[wire.NodeID]wire.Incarnation, peerTime
 		case now.Sub(c.upSince) >= maxProbation*peerTimeout:
 			c.failures = 0
 		}
-		if c.flapping = up && now.Sub(c.upSince) < c.probationPeriod(peerTimeout); c.flapping {
+		c.flapping = up && now.Sub(c.upSince) < c.probationPeriod(peerTimeout)
+		if c.flapping {
 			flapping = append(flapping, n)
 		}
 	}

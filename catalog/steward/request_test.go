@@ -134,7 +134,8 @@ func TestStoredReplies(t *testing.T) {
 	if string(got) != "\x93\x01\xc4\x01c\xc4\x01a" {
 		t.Errorf("certified is written as %q", got)
 	}
-	if got[1]++; codec.Unmarshal(got, new(certifyReply), joinVersion) == nil {
+	got[1]++
+	if codec.Unmarshal(got, new(certifyReply), joinVersion) == nil {
 		t.Error("a reply of another version was read")
 	}
 }

@@ -49,7 +49,8 @@ func (a *Admin) RepeatRevocation(ctx context.Context, r catalog.Revocation) erro
 		return err
 	}
 	now := time.Now()
-	if r.At, r.Origin = min(r.At, uint64(now.Unix())), 0; r.Until == 0 {
+	r.At, r.Origin = min(r.At, uint64(now.Unix())), 0
+	if r.Until == 0 {
 		for _, ca := range a.s.cfg.TLS.Current().CAs {
 			r.Until = max(r.Until, uint64(ca.NotAfter.Unix()))
 		}

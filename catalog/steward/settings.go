@@ -269,7 +269,8 @@ func showMaintenance(_ *catalog.View, g *catalog.Group) string {
 }
 
 func setMaintenance(v *catalog.View, g *catalog.Group, value string) error {
-	if g.Wishes.Maintenance = nil; value == wordNone {
+	g.Wishes.Maintenance = nil
+	if value == wordNone {
 		return nil
 	}
 	wrong := badRequest("maintenance %.80q: the ids of 1 to %d nodes, or %s", value, maxMaintenance, wordNone)

@@ -167,7 +167,8 @@ func (s *Steward) startDueTasks(ctx context.Context) {
 		o := s.observe()
 		d := Decide(o)
 		s.balanced, s.planned = d.Balanced, placement.Large(o.View) && (s.planned || !o.Planning)
-		if s.queue.Keep(&d); d.Weighed {
+		s.queue.Keep(&d)
+		if d.Weighed {
 			s.loadState.change(func() { s.loadState.loadReported = false })
 		}
 		for i := range d.Tasks {
@@ -198,7 +199,8 @@ func (s *Steward) observe() *Observation {
 		o.Conditions.Unsteady = s.probation.observe(s.cfg.Incarnations(), s.cfg.Silence, time.Now())
 	}
 	s.loadState.observe(o)
-	if o.Conditions.Full = s.fullNodes(); !o.Conditions.Equal(s.conditions) {
+	o.Conditions.Full = s.fullNodes()
+	if !o.Conditions.Equal(s.conditions) {
 		s.reportOverdue(s.conditions.Overdue, o.Conditions.Overdue)
 		s.conditions, o.Balanced = o.Conditions, 0
 	}

@@ -73,7 +73,8 @@ func TestTaskThatEndsDuringAPassIsNotRepeated(t *testing.T) {
 		s.tasks.Wait()
 	}
 	s.startDueTasks(t.Context())
-	if s.tasks.Wait(); n.created.Load() != 1 {
+	s.tasks.Wait()
+	if n.created.Load() != 1 {
 		t.Errorf("the replica was created %d times", n.created.Load())
 	}
 }

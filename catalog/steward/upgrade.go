@@ -102,7 +102,8 @@ func (s *Steward) BeginAtTop(ctx context.Context) error {
 			continue
 		}
 		if unconfirmed, err := s.proposeTop(ctx); err == nil {
-			if timeout -= joinPoll; len(unconfirmed) == 0 || len(s.runningBelow(level.Top)) > 0 || timeout <= 0 {
+			timeout -= joinPoll
+			if len(unconfirmed) == 0 || len(s.runningBelow(level.Top)) > 0 || timeout <= 0 {
 				break
 			}
 		}
@@ -124,7 +125,8 @@ func (s *Steward) proposeTop(ctx context.Context) (unconfirmed []wire.NodeID, er
 		return nil, err
 	}
 	v := s.cfg.Meta.View()
-	if unconfirmed = v.Doubtful(func(n catalog.Node) bool { return s.advertisedLevel(n) >= level.Top }); len(unconfirmed) == 0 {
+	unconfirmed = v.Doubtful(func(n catalog.Node) bool { return s.advertisedLevel(n) >= level.Top })
+	if len(unconfirmed) == 0 {
 		_, err = s.propose(ctx, catalog.RaiseLevel{To: level.Top, Founders: logAppliers(v)})
 	}
 	return unconfirmed, err

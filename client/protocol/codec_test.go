@@ -190,7 +190,8 @@ func TestStatusJSON(t *testing.T) {
 	if err != nil || string(b) != want {
 		t.Errorf("got  %s\nwant %s\n%v", b, want, err)
 	}
-	if s = (Status{}); true {
+	s = (Status{})
+	if true {
 		s.Normalize()
 		if b, _ := json.Marshal(s); strings.Contains(string(b), "null") {
 			t.Errorf("null in %s", b)

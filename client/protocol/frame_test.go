@@ -201,7 +201,8 @@ func FuzzFrameReader(f *testing.F) {
 			if err != nil {
 				return
 			}
-			if total += len(body) + headerBytes; len(body) == 0 || total > len(b) {
+			total += len(body) + headerBytes
+			if len(body) == 0 || total > len(b) {
 				t.Fatalf("%d bytes of frames out of %d", total, len(b))
 			}
 		}
@@ -248,7 +249,8 @@ func TestReuseGivesALargeBodyToTheNextFrameOnly(t *testing.T) {
 		if shares := i > 0 && &body[0] == &previous[0]; shares != step.shares {
 			t.Errorf("frame %d shares the memory of the previous one: %v, want %v", i, shares, step.shares)
 		}
-		if previous = body; step.reuse {
+		previous = body
+		if step.reuse {
 			frames.Reuse(body)
 		}
 	}

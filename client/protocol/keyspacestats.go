@@ -92,7 +92,8 @@ func readKeyspaceStats(r *wire.Reader, s *Status) {
 	count := func() int64 { return int64(r.UintMax(math.MaxInt64)) }
 	rate := func() float64 { return float64(r.UintMax(math.MaxUint32)) / 10 }
 	fields, columns := r.ArrayLen(8), 11
-	if s.KeyspaceTotals = (KeyspaceTotals{count(), count(), rate(), count(), count()}); s.KeyspaceTotals.Count == 0 || fields < 6 {
+	s.KeyspaceTotals = (KeyspaceTotals{count(), count(), rate(), count(), count()})
+	if s.KeyspaceTotals.Count == 0 || fields < 6 {
 		r.Fail("keyspaces", wire.ErrInvalid)
 	}
 	if fields >= 7 && r.Bool() {

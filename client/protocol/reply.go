@@ -156,7 +156,8 @@ func DecodeReply(body []byte, p *Reply) error {
 	case ReplyAccess:
 		want = 4
 		p.Open, p.Value = r.Bool(), r.Bytes()
-		if p.Suspended = n == 5 && r.Bool(); p.Suspended {
+		p.Suspended = n == 5 && r.Bool()
+		if p.Suspended {
 			want = 5
 		}
 	case ReplyCommand:

@@ -94,7 +94,8 @@ func AppendRequest(dst []byte, q *Request) []byte {
 	case KindAdmin:
 		dst = codec.AppendFields(dst, new(q.Admin))
 	case KindKeyspace:
-		if dst = codec.AppendFields(dst, new(q.Keyspace)); q.Keyspace.Op.hasValue() {
+		dst = codec.AppendFields(dst, new(q.Keyspace))
+		if q.Keyspace.Op.hasValue() {
 			dst = wire.AppendBytes(dst, q.Value)
 		}
 	case KindCommand:
@@ -155,7 +156,8 @@ func DecodeRequest(body []byte, q *Request) error {
 	case KindAdmin:
 		q.Admin = readFields[Admin](&r, 5)
 	case KindKeyspace:
-		if q.Keyspace = readFields[Keyspace](&r, 3); q.Keyspace.Op.hasValue() {
+		q.Keyspace = readFields[Keyspace](&r, 3)
+		if q.Keyspace.Op.hasValue() {
 			q.Value = r.Bytes()
 		}
 		if n != q.length() {

@@ -27,7 +27,8 @@ func (s *slowStream) Write(p []byte) (int, error) {
 	if took > left {
 		n = int(left.Seconds() * float64(s.rate))
 	}
-	if s.taken += n; n < len(p) {
+	s.taken += n
+	if n < len(p) {
 		return n, os.ErrDeadlineExceeded
 	}
 	return n, nil

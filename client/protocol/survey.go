@@ -189,7 +189,8 @@ func appendSurvey(dst []byte, s *Status, replicas bool) []byte {
 func readSurvey(r *wire.Reader, s *Status) {
 	text := func() string { return r.String(MaxTextBytes) }
 	r.Array(7)
-	if codec.ReadFields(r, surveyOf(s), 5); s.Verdict == "" {
+	codec.ReadFields(r, surveyOf(s), 5)
+	if s.Verdict == "" {
 		r.Fail("verdict", wire.ErrInvalid)
 	}
 	r.Array(len(s.Nodes))
@@ -258,7 +259,8 @@ func appendList[T any](dst []byte, list []T, limit, fields int, element func([]b
 
 func readList[T any](r *wire.Reader, limit, fields int, element func() T) (list []T) {
 	for range r.ArrayLen(limit) {
-		if r.Array(fields); r.Err() != nil {
+		r.Array(fields)
+		if r.Err() != nil {
 			break
 		}
 		list = append(list, element())

@@ -186,7 +186,8 @@ func appendUsage(dst []byte, records []usageRecord, end int) []byte {
 func readUsage(r *wire.Reader, list []KeyspaceStatus) {
 	for range r.ArrayLen(len(list)) {
 		var u usageRecord
-		if codec.Read(r, &u); r.Err() != nil || u.Row >= len(list) {
+		codec.Read(r, &u)
+		if r.Err() != nil || u.Row >= len(list) {
 			r.Fail("usage", wire.ErrInvalid)
 			return
 		}

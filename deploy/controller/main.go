@@ -62,7 +62,8 @@ func run(ctx context.Context, o *options) error {
 	if err != nil {
 		return err
 	}
-	if o.API, err = kube.New(apiServer, kube.Options{Scheme: scheme}); err != nil {
+	o.API, err = kube.New(apiServer, kube.Options{Scheme: scheme})
+	if err != nil {
 		return err
 	}
 	if o.removeFinalizers {
@@ -71,12 +72,14 @@ func run(ctx context.Context, o *options) error {
 	if err := o.renewal.open(o); err != nil {
 		return err
 	}
-	if o.Credentials, err = pki.OpenClient(o.tlsDir, o.cluster); err != nil {
+	o.Credentials, err = pki.OpenClient(o.tlsDir, o.cluster)
+	if err != nil {
 		o.renewal.renewDue(ctx) // if the controller's own certificate has expired, a later start finds the new one
 		return err
 	}
 	access := tenancy.NewAccess(o.API, o.Namespaces)
-	if o.Namespaces, err = access.Served(ctx); err != nil {
+	o.Namespaces, err = access.Served(ctx)
+	if err != nil {
 		o.renewal.renewDue(ctx) // the nodes' certificates must not expire over a tenant's namespace
 		return err
 	}

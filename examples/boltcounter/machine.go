@@ -76,7 +76,8 @@ type Increment struct {
 const maxName = 1024
 
 func parse(command []byte) (c Increment, err error) {
-	if err = json.Unmarshal(command, &c); err == nil && (len(c.Counter) > maxName || len(c.Client) > maxName || c.Serial == 0) {
+	err = json.Unmarshal(command, &c)
+	if err == nil && (len(c.Counter) > maxName || len(c.Client) > maxName || c.Serial == 0) {
 		err = fmt.Errorf("a command needs a serial number, and names of %d bytes at most", maxName)
 	}
 	return c, err
@@ -91,7 +92,8 @@ func (m *Machine) Apply(batch []flotilla.Command) ([][]byte, error) {
 			return err
 		}
 		for i, command := range batch { // all of them, whatever their Index
-			if results[i], err = execute(b, command.Data); err != nil {
+			results[i], err = execute(b, command.Data)
+			if err != nil {
 				return err
 			}
 		}

@@ -72,7 +72,8 @@ func (q *quarter) sample(w *world) {
 
 	var objects, bytes int64
 	w.walk(w.bucket, func(path string, info fs.FileInfo) {
-		switch objects++; {
+		objects++
+		switch {
 		case info.IsDir():
 		case strings.Contains(path, "/groups/0/"):
 			q.savedCatalog.add(info.Size())

@@ -121,7 +121,8 @@ func (w *world) each(names []string, do func(context.Context, *etcdtest.Node, st
 			}
 		})
 	}
-	if calls.Wait(); w.t.Failed() {
+	calls.Wait()
+	if w.t.Failed() {
 		w.t.FailNow()
 	}
 }

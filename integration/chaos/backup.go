@@ -165,7 +165,8 @@ func readCheckpoint(ctx context.Context, conn *grpc.ClientConn) (checkpoint, err
 
 // takeBucketAway moves the backup's directory for a while, as if it were not mounted.
 func (r *run) takeBucketAway(ctx context.Context, x *activeFault) error {
-	if x.noEffect = !r.recording.started; x.noEffect {
+	x.noEffect = !r.recording.started
+	if x.noEffect {
 		return nil
 	}
 	// Only the folder for new objects moves. The nodes would recreate the others, which they cannot below a real mount.
@@ -272,7 +273,8 @@ func (r *run) checkLatest(ctx context.Context, by judge.Name) error {
 	if err := r.awaitShippedBulk(ctx, by); err != nil {
 		return err
 	}
-	if name, err = r.restore(ctx, by, bulkName); err != nil {
+	name, err = r.restore(ctx, by, bulkName)
+	if err != nil {
 		return err
 	}
 	for _, o := range r.listBucket() {
@@ -286,7 +288,8 @@ func (r *run) checkLatest(ctx context.Context, by judge.Name) error {
 // restore repeats tryRestore until it succeeds.
 func (r *run) restore(ctx context.Context, by judge.Name, source string, flags ...string) (name string, _ error) {
 	err := r.eventually(ctx, by, fmt.Sprint("restore ", source, " ", flags), func(ctx context.Context) (err error) {
-		if name, err = r.tryRestore(ctx, source, flags...); err != nil {
+		name, err = r.tryRestore(ctx, source, flags...)
+		if err != nil {
 			testbed.Sleep(ctx, restoreBackoff)
 		}
 		return err

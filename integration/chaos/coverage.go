@@ -37,7 +37,8 @@ func (r *run) readCoverage() (never []string, _ error) {
 			if !strings.HasPrefix(function, root+"/") {
 				continue
 			}
-			if all++; !was {
+			all++
+			if !was {
 				never = append(never, function)
 			}
 		}

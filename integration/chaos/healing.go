@@ -46,7 +46,8 @@ func (r *run) awaitHealing(ctx context.Context) error {
 		if err := serves(ctx); err != nil { // a node may have found its damage only now
 			return err
 		}
-		if status, err = r.survey(ctx, r.cluster.Members()); err != nil {
+		status, err = r.survey(ctx, r.cluster.Members())
+		if err != nil {
 			return err
 		}
 		return r.settled(status)
@@ -193,7 +194,8 @@ func (r *run) searchLog(n *cluster.Node) error {
 			return err
 		}
 		r.logsRead[n.Host()] += int64(len(line))
-		switch line = strings.TrimSpace(line); {
+		line = strings.TrimSpace(line)
+		switch {
 		case divergenceLine.MatchString(line):
 			r.board.Reject(judgeDiverged, "%v logged: %s", n, line)
 			return errRejected

@@ -137,7 +137,8 @@ func (r *run) countKeys(ctx context.Context, want int, ranges ...*pb.RequestOp) 
 	for _, one := range response.Responses {
 		got += int(one.GetResponseRange().GetCount())
 	}
-	if r.board.Count(judgeBulk, 1); got != want {
+	r.board.Count(judgeBulk, 1)
+	if got != want {
 		r.board.Reject(judgeBulk, "%d ranges from %.13s on have %d keys, not %d", len(ranges), ranges[0].GetRequestRange().Key, got, want)
 		return errRejected
 	}

@@ -53,7 +53,8 @@ func (r *run) judgeLeaks() {
 		summary, flat := trend(samples)
 		summary = fmt.Sprintf("node %d in %v: %s", process.node, uptime.Round(time.Second), summary)
 		r.record.addFact("soak", summary)
-		if r.board.Count(judgeLeaks, len(samples)); !flat {
+		r.board.Count(judgeLeaks, len(samples))
+		if !flat {
 			r.board.Reject(judgeLeaks, "%s", summary)
 		}
 	}

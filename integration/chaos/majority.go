@@ -70,7 +70,8 @@ func each[T any](ctx context.Context, items []T, do func(context.Context, T) err
 // groupsAt asks n for the groups, until it names the keyspaces.
 func (r *run) groupsAt(ctx context.Context, n *cluster.Node, names []string) (groups map[string]protocol.GroupStatus, _ error) {
 	err := r.eventually(ctx, judgeStatus, fmt.Sprintf("node %d gives its status", n.ID), func(ctx context.Context) (err error) {
-		if groups, err = n.Groups(ctx); err == nil && slices.ContainsFunc(names, func(name string) bool { return len(groups[name].Voters) == 0 }) {
+		groups, err = n.Groups(ctx)
+		if err == nil && slices.ContainsFunc(names, func(name string) bool { return len(groups[name].Voters) == 0 }) {
 			err = fmt.Errorf("it lacks the voters of one of %v", names)
 		}
 		return err

@@ -79,7 +79,8 @@ func (r *run) retryCommandAt(ctx context.Context, site *cluster.Cluster, args ..
 		}
 		err := site.Command(ctx, site.Members(), args...)
 		code := testbed.ExitCode(err)
-		if unknown = unknown || code == exitUnknown; unknown && code == exitPrecondition {
+		unknown = unknown || code == exitUnknown
+		if unknown && code == exitPrecondition {
 			return nil
 		}
 		return err

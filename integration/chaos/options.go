@@ -118,13 +118,16 @@ func parseOptions(args []string, chosenSeed string) (o options, err error) {
 	if flags.NArg() > 0 {
 		return o, fmt.Errorf("%q is no flag", flags.Arg(0))
 	}
-	if o.Kinds, err = schedule.Parse(o.faults); err != nil {
+	o.Kinds, err = schedule.Parse(o.faults)
+	if err != nil {
 		return o, err
 	}
-	if o.out, err = filepath.Abs(o.out); err != nil {
+	o.out, err = filepath.Abs(o.out)
+	if err != nil {
 		return o, err
 	}
-	if o.source, err = filepath.Abs(o.source); err != nil {
+	o.source, err = filepath.Abs(o.source)
+	if err != nil {
 		return o, err
 	}
 	o.fillDefaults()

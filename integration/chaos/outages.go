@@ -31,7 +31,8 @@ func (r *run) takeCatalogDown(ctx context.Context, x *activeFault) error {
 	for i := 0; i < len(names) && x.nodes == nil; i++ {
 		x.nodes = victims(x.others, r.killable(x.others), groups[cluster.Catalog], groups[names[i]])
 	}
-	if x.noEffect = x.nodes == nil; x.noEffect {
+	x.noEffect = x.nodes == nil
+	if x.noEffect {
 		x.detail = "no keyspace would keep its majority"
 		return nil
 	}
@@ -100,7 +101,8 @@ func (r *run) silenceNameServers(ctx context.Context, x *activeFault) error {
 	}
 	if x.Variant == schedule.FirstServer {
 		var heal func() error
-		if heal, err = r.isolate(x.nodes); err == nil {
+		heal, err = r.isolate(x.nodes)
+		if err == nil {
 			err = errors.Join(r.holdFault(ctx, x), heal())
 		}
 	} else {
@@ -177,7 +179,8 @@ func (r *run) checkExpiry(ctx context.Context, n *cluster.Node, name string) err
 		return callNode(ctx, n, name, probeTimeout, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
 			leases := pb.NewLeaseClient(conn)
 			if lease == nil {
-				if lease, err = leases.LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: orphanSeconds}); err != nil {
+				lease, err = leases.LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: orphanSeconds})
+				if err != nil {
 					return err
 				}
 			}

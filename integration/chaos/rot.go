@@ -29,7 +29,8 @@ func (r *run) rot(ctx context.Context, x *activeFault) (err error) {
 	r.exits.recordDamage(n)
 	x.onHealed = append(x.onHealed, r.load.DiskMayBeLost(n.ID))
 	x.detail, err = n.Disk.Rot(fileKinds[x.Variant], text)
-	if x.noEffect = errors.Is(err, disk.ErrNoFile); x.noEffect {
+	x.noEffect = errors.Is(err, disk.ErrNoFile)
+	if x.noEffect {
 		return nil
 	}
 	x.afterStep = func(ctx context.Context) error {

@@ -135,7 +135,8 @@ func (r *run) onClose(ctx context.Context, closed <-chan struct{}, f func()) {
 
 // setUp finds out what this machine can do, and prepares the cluster.
 func (r *run) setUp(ctx context.Context, isolation network.Isolation) (err error) {
-	if r.network, err = network.New(isolation, r.Seed); err != nil {
+	r.network, err = network.New(isolation, r.Seed)
+	if err != nil {
 		return err
 	}
 	if why := r.network.LeftOut(); why != "" {
@@ -171,7 +172,8 @@ func (r *run) setUp(ctx context.Context, isolation network.Isolation) (err error
 		cfg.Zones = zones
 	}
 	if r.has(schedule.DeadNameServer) {
-		if r.nameServers, err = nameserver.Install(r.network, work); err != nil {
+		r.nameServers, err = nameserver.Install(r.network, work)
+		if err != nil {
 			r.leaveOut(err.Error(), func(k schedule.Kind) bool { return k == schedule.DeadNameServer })
 		} else {
 			cfg.HostName = nameserver.Name

@@ -104,7 +104,8 @@ func (r *run) judgeMemory(n *cluster.Node, u cluster.Usage) {
 		return
 	}
 	r.sizes.observe(memorySize, int64(u.MemoryMiB*(1<<20)))
-	if r.board.Count(judgeMemory, 1); u.MemoryMiB > cluster.MemoryMiB*3/2 {
+	r.board.Count(judgeMemory, 1)
+	if u.MemoryMiB > cluster.MemoryMiB*3/2 {
 		r.board.Reject(judgeMemory, "node %d holds %.0f MiB with --memory %dMiB", n.ID, u.MemoryMiB, cluster.MemoryMiB)
 	}
 }

@@ -115,7 +115,8 @@ func (r *run) newMovingTenant(
 	}
 	t := &movingTenant{name: name, source: source, standby: standby, credentials: map[*cluster.Cluster]string{}}
 	for _, site := range []*cluster.Cluster{source, standby} {
-		if t.credentials[site], err = site.Credentials(ctx, name); err != nil {
+		t.credentials[site], err = site.Credentials(ctx, name)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -144,7 +145,8 @@ func (t *movingTenant) tryFollow(ctx context.Context, forward bool) error {
 	if err != nil {
 		return err
 	}
-	if t.from, t.forward = from, forward; forward {
+	t.from, t.forward = from, forward
+	if forward {
 		t.clients.MoveTo(loadNodes(t.standby))
 	}
 	return nil
@@ -244,10 +246,12 @@ func (r *run) compareKeys(ctx context.Context, t *movingTenant) (revision int64,
 	if err != nil {
 		return 0, fmt.Errorf("the standby: %w", err)
 	}
-	if revision = copied.Header.Revision; revision < source.Header.Revision {
+	revision = copied.Header.Revision
+	if revision < source.Header.Revision {
 		return 0, fmt.Errorf("the standby has revision %d of %d", revision, source.Header.Revision)
 	}
-	if source, err = all(t.source, &pb.RangeRequest{Revision: revision}); err != nil {
+	source, err = all(t.source, &pb.RangeRequest{Revision: revision})
+	if err != nil {
 		return 0, fmt.Errorf("the source, at the standby's revision %d: %w", revision, err)
 	}
 	if !slices.EqualFunc(source.Kvs, copied.Kvs, func(a, b *mvccpb.KeyValue) bool { return proto.Equal(a, b) }) {

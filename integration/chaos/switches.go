@@ -95,7 +95,8 @@ func (r *run) movePlanned(ctx context.Context, t *movingTenant, rng *rand.Rand) 
 	}
 	var result switchResult
 	err := r.eventually(ctx, judgeSwitches, "a planned switch of "+t.name, func(ctx context.Context) (err error) {
-		if result, err = r.trySwitch(ctx, t, flags...); err != nil {
+		result, err = r.trySwitch(ctx, t, flags...)
+		if err != nil {
 			return errors.Join(err, r.checkFailedSwitch(ctx, t))
 		}
 		return nil
@@ -117,7 +118,8 @@ func (r *run) trySwitch(ctx context.Context, t *movingTenant, flags ...string) (
 	}
 	out, err := t.standby.Output(ctx, t.standby.Members(), append([]string{"keyspace", "switch", t.name, "--yes"}, flags...)...)
 	if err == nil {
-		if err = json.Unmarshal([]byte(out), &result); err == nil && !result.Switched {
+		err = json.Unmarshal([]byte(out), &result)
+		if err == nil && !result.Switched {
 			r.board.Reject(judgeSwitches, "a switch of %s has the exit code 0, and says: %s", t.name, out)
 			err = errRejected
 		}
@@ -136,7 +138,8 @@ func (r *run) trySwitch(ctx context.Context, t *movingTenant, flags ...string) (
 func (r *run) checkFailedSwitch(ctx context.Context, t *movingTenant) error {
 	var refusal error
 	err := r.eventually(ctx, judgeSwitches, "after a failed switch, a side of "+t.name+" takes writes", func(ctx context.Context) error {
-		if refusal = r.tryWrite(ctx, t.source, t.name); refusal == nil {
+		refusal = r.tryWrite(ctx, t.source, t.name)
+		if refusal == nil {
 			return nil
 		}
 		link, err := r.linkOf(ctx, t)
@@ -190,8 +193,11 @@ func (r *run) loseSource(ctx context.Context, x *activeFault) error {
 	end := func() error { return cluster.Start(lost...) }
 	if x.Kind == schedule.SourceKilled {
 		cluster.Kill(lost...)
-	} else if end, err = r.network.Inject(network.Fault{Cut: true}, r.linksToOtherSite(r.cluster.Members())); err != nil {
-		return err
+	} else {
+		end, err = r.network.Inject(network.Fault{Cut: true}, r.linksToOtherSite(r.cluster.Members()))
+		if err != nil {
+			return err
+		}
 	}
 	var result switchResult
 	err = r.eventually(ctx, judgeSwitches, "a switch of "+t.name+" without its source", func(ctx context.Context) (err error) {

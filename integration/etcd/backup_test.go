@@ -55,7 +55,8 @@ func TestLossOfAllNodes(t *testing.T) {
 		t.Fatal("no write is back")
 	}
 	lost := acknowledged[len(acknowledged)-1].Sub(acknowledged[len(back.Kvs)-1])
-	if t.Logf("%d of %d writes are back; those of the last %v are lost", len(back.Kvs), len(acknowledged), lost); *fullBackup && lost > 10*time.Second {
+	t.Logf("%d of %d writes are back; those of the last %v are lost", len(back.Kvs), len(acknowledged), lost)
+	if *fullBackup && lost > 10*time.Second {
 		t.Error("that is over 10 s")
 	}
 }
@@ -96,14 +97,16 @@ func TestKeyspaceWithoutAMajorityComesBack(t *testing.T) {
 	}))
 	f.admin("snapshot", "save", "--partial", filepath.Join(dir, "partial"))
 	saved, err := rig.Flotilla.Run(t.Context(), "snapshot", "inspect", filepath.Join(dir, "partial"))
-	if must(t, err); strings.Contains(saved, `"k0"`) || !strings.Contains(saved, `"other"`) {
+	must(t, err)
+	if strings.Contains(saved, `"k0"`) || !strings.Contains(saved, `"other"`) {
 		t.Errorf("the partial file has %s", saved)
 	}
 	f.admin("keyspace", "export", "k0", filepath.Join(dir, "k0"), "--stale")
 	f.admin("keyspace", "restore", "k0", "--from", filepath.Join(dir, "k0"), "--yes")
 	f.putEverywhere(writers)
 	after, err := writers[0].kv.Range(testContext(t), &pb.RangeRequest{Key: []byte("key")})
-	if must(t, err); after.Kvs[0].Version <= before.Kvs[0].Version {
+	must(t, err)
+	if after.Kvs[0].Version <= before.Kvs[0].Version {
 		t.Errorf("the key was %v, and after one more put is %v", before.Kvs[0], after.Kvs[0])
 	}
 }

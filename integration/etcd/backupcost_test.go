@@ -35,7 +35,8 @@ func TestCostOfBackup(t *testing.T) {
 	}
 	f.admin("backup", "stop")
 	more := 100 * (perCommand[1]/perCommand[0] - 1)
-	if t.Logf("with the backup, a command takes %.1f %% more processor time", more); more > 15 {
+	t.Logf("with the backup, a command takes %.1f %% more processor time", more)
+	if more > 15 {
 		t.Error("that is over 15 %")
 	}
 }
@@ -76,7 +77,8 @@ func TestTimeOfRestoreAndCopy(t *testing.T) {
 	for _, args := range [][]string{{"keyspace", "copy", "k0", "twin"}, {"keyspace", "restore", "k0", "--yes"}} {
 		began := time.Now()
 		f.admin(args...)
-		if t.Logf("%s of 100 MiB in 102,400 keys: %v", args[1], time.Since(began)); time.Since(began) > 10*time.Second {
+		t.Logf("%s of 100 MiB in 102,400 keys: %v", args[1], time.Since(began))
+		if time.Since(began) > 10*time.Second {
 			t.Error("that is over 10 s")
 		}
 	}

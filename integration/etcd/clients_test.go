@@ -29,7 +29,8 @@ func put(t *testing.T, kv clientv3.KV, key, value string) {
 func wantValue(t *testing.T, kv clientv3.KV, key, want string, opts ...clientv3.OpOption) {
 	t.Helper()
 	got, err := kv.Get(testContext(t), key, opts...)
-	if must(t, err); len(got.Kvs) != 1 || string(got.Kvs[0].Value) != want {
+	must(t, err)
+	if len(got.Kvs) != 1 || string(got.Kvs[0].Value) != want {
 		t.Fatalf("%s holds %v, want %q", key, got.Kvs, want)
 	}
 }
@@ -147,7 +148,8 @@ func testLeasing(t *testing.T, a, b *clientv3.Client) {
 	_, err = writer.Delete(testContext(t), "cached/", clientv3.WithPrefix())
 	must(t, err)
 	got, err := reader.Get(testContext(t), "cached/2")
-	if must(t, err); len(got.Kvs) != 0 {
+	must(t, err)
+	if len(got.Kvs) != 0 {
 		t.Fatalf("a deleted key is still cached: %v", got.Kvs)
 	}
 }

@@ -116,7 +116,8 @@ func (p *passwordClient) comeBack(ctx context.Context) error {
 	for {
 		try, cancel := context.WithTimeout(ctx, 5*time.Second)
 		_, err := p.Put(try, p.key, "back")
-		if cancel(); err == nil {
+		cancel()
+		if err == nil {
 			break
 		}
 		if !testbed.Sleep(ctx, time.Second) {

@@ -43,7 +43,8 @@ func (s *side) exchange(t *testing.T, text string, answers int) (e exchange) {
 	}
 	_, _ = io.WriteString(conn, rawPost("/v3/kv/range", `{"key":"YQ=="}`)) // an error shows in the answer
 	r, err := http.ReadResponse(from, nil)
-	if e.Usable = err == nil && r.StatusCode == http.StatusOK; err == nil {
+	e.Usable = err == nil && r.StatusCode == http.StatusOK
+	if err == nil {
 		must(t, r.Body.Close())
 	}
 	return e

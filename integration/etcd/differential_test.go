@@ -178,7 +178,8 @@ func (g *randomRun) compareState(after any) {
 	all, err := compareBoth(g.pair, after, func(ctx context.Context, s *side) (*pb.RangeResponse, error) {
 		return pb.NewKVClient(s.conn).Range(ctx, &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}})
 	})
-	if must(g.t, err); g.differences > before {
+	must(g.t, err)
+	if g.differences > before {
 		g.t.Fatal("the stores differ after that request")
 	}
 	g.random.revision = all.Header.Revision

@@ -23,7 +23,8 @@ func transcript(t *testing.T, c *rig.Cluster, line string) string {
 	cmd := rig.Etcdctl.Command(testContext(t), etcdctlArgs(c, strings.Fields(args)...)...)
 	cmd.Stdin = strings.NewReader(input)
 	out, err := cmd.CombinedOutput()
-	if out = clientLog.ReplaceAll(out, nil); err != nil {
+	out = clientLog.ReplaceAll(out, nil)
+	if err != nil {
 		return fmt.Sprintf("%s%v", out, err)
 	}
 	return string(out)
@@ -36,7 +37,8 @@ func TestEtcdctlSameAsEtcd(t *testing.T) {
 	compare := func(fails bool, lines ...string) {
 		for _, line := range lines {
 			want := transcript(t, p.etcd.Cluster, line)
-			if p.wantSame(line, want, transcript(t, p.subject.Cluster, line)); strings.Contains(want, "exit status") != fails {
+			p.wantSame(line, want, transcript(t, p.subject.Cluster, line))
+			if strings.Contains(want, "exit status") != fails {
 				t.Errorf("%s at etcd: %s", line, want)
 			}
 		}

@@ -231,7 +231,10 @@ func TestGatewaySameAsEtcd(t *testing.T) {
 
 // checkDiscovery follows Patroni's first steps: the version chooses the paths, and the members' URLs replace the configured ones.
 func (p *pair) checkDiscovery() {
-	field := func(object any, name string) any { m, _ := object.(map[string]any); return m[name] }
+	field := func(object any, name string) any {
+		m, _ := object.(map[string]any)
+		return m[name]
+	}
 	p.wantSame("/version", field(p.fetch(p.etcd, "GET", "/version", "").Body, "etcdcluster"), field(p.fetch(p.subject, "GET", "/version", "").Body, "etcdcluster"))
 	members, _ := field(p.fetch(p.subject, "POST", "/v3/cluster/member/list", "{}").Body, "members").([]any)
 	if len(members) != 1 {

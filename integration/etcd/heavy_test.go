@@ -53,7 +53,10 @@ func TestHeavyTenant(t *testing.T) {
 	defer stop()
 	for _, name := range names {
 		client := connect(t, name, c.Endpoints()...)
-		must(t, rig.Eventually(watching, func(ctx context.Context) error { _, err := client.Put(ctx, "k", "v"); return err }))
+		must(t, rig.Eventually(watching, func(ctx context.Context) error {
+			_, err := client.Put(ctx, "k", "v")
+			return err
+		}))
 		watchers.Go(func() { runQuietTenant(watching, t, name, client) })
 	}
 	for _, m := range c.Members {
@@ -101,7 +104,8 @@ func runQuietTenant(ctx context.Context, t *testing.T, name string, client *clie
 		if err == nil {
 			_, err = client.Get(ctx, "k")
 		}
-		if longest = max(longest, time.Since(began)); err != nil && ctx.Err() == nil {
+		longest = max(longest, time.Since(began))
+		if err != nil && ctx.Err() == nil {
 			t.Errorf("%s, at %s: %v", name, began.Format(time.TimeOnly), err)
 			return
 		}
@@ -121,7 +125,8 @@ func watchMemory(ctx context.Context, t *testing.T, m *rig.Member) {
 		_, _ = fmt.Sscan(rest, &kib)
 		peak = max(peak, kib>>10)
 	}
-	if t.Logf("node %d had %d MiB at most", m.ID, peak); peak > nodeMiB {
+	t.Logf("node %d had %d MiB at most", m.ID, peak)
+	if peak > nodeMiB {
 		t.Errorf("node %d has exceeded its %d MiB", m.ID, nodeMiB)
 	}
 }
@@ -154,7 +159,8 @@ func fetch(ctx context.Context, method, url, body string) (code int, text []byte
 		return 0, nil, err
 	}
 	defer response.Body.Close()
-	if text, err = io.ReadAll(io.LimitReader(response.Body, 1<<10)); err == nil {
+	text, err = io.ReadAll(io.LimitReader(response.Body, 1<<10))
+	if err == nil {
 		_, err = io.Copy(io.Discard, response.Body)
 	}
 	return response.StatusCode, text, err
@@ -208,7 +214,10 @@ func (h *heavyTenant) fill(ctx context.Context) error {
 					ops = append(ops, clientv3.OpPut(fmt.Sprintf("small/%08d", k), "value"))
 				}
 			}
-			if err := rig.Eventually(ctx, func(ctx context.Context) error { _, err := h.client.Txn(ctx).Then(ops...).Commit(); return err }); err != nil {
+			if err := rig.Eventually(ctx, func(ctx context.Context) error {
+				_, err := h.client.Txn(ctx).Then(ops...).Commit()
+				return err
+			}); err != nil {
 				return fmt.Errorf("fill: %s", err.Error()) // not even a refusal is accepted
 			}
 		}
@@ -225,7 +234,10 @@ func (h *heavyTenant) reads() []heavyRead {
 	prefix, keysOnly := clientv3.WithPrefix(), clientv3.WithKeysOnly()
 	ask := func(name string, clients int, ops ...clientv3.Op) heavyRead {
 		return heavyRead{name, func(ctx context.Context) error {
-			return h.together(clients, func(int) error { _, err := h.client.Txn(ctx).Then(ops...).Commit(); return err })
+			return h.together(clients, func(int) error {
+				_, err := h.client.Txn(ctx).Then(ops...).Commit()
+				return err
+			})
 		}}
 	}
 	repeat := func(n int, op clientv3.Op) []clientv3.Op { return slices.Repeat([]clientv3.Op{op}, n) }
@@ -246,7 +258,10 @@ func (h *heavyTenant) reads() []heavyRead {
 			})
 		}},
 		{"hashes", func(ctx context.Context) error {
-			return h.together(3, func(i int) error { _, err := h.client.HashKV(ctx, h.cluster.Members[i].Addr, 0); return err })
+			return h.together(3, func(i int) error {
+				_, err := h.client.HashKV(ctx, h.cluster.Members[i].Addr, 0)
+				return err
+			})
 		}},
 	}
 }
@@ -285,7 +300,10 @@ func (h *heavyTenant) deleteAll(ctx context.Context) error {
 		clientv3.OpDelete("large/", clientv3.WithPrefix()), clientv3.OpDelete("small/", clientv3.WithPrefix()),
 		clientv3.OpPut("other", ""), clientv3.OpDelete("other"),
 	} {
-		if err := rig.Eventually(ctx, func(ctx context.Context) error { _, err := h.client.Do(ctx, op); return err }); err != nil {
+		if err := rig.Eventually(ctx, func(ctx context.Context) error {
+			_, err := h.client.Do(ctx, op)
+			return err
+		}); err != nil {
 			return fmt.Errorf("delete: %s", err.Error())
 		}
 	}

@@ -80,7 +80,8 @@ func (l *load) leader() (leader *rig.Member) {
 	must(l.t, rig.Eventually(l.t.Context(), func(ctx context.Context) error {
 		i := rand.N(len(l.conns))
 		st, err := pb.NewMaintenanceClient(l.conns[i]).Status(ctx, &pb.StatusRequest{}, failFast)
-		if leader = l.cluster.Members[i]; err == nil && st.Leader != st.Header.MemberId {
+		leader = l.cluster.Members[i]
+		if err == nil && st.Leader != st.Header.MemberId {
 			return errors.New("no node leads")
 		}
 		return err
@@ -106,7 +107,8 @@ func (l *load) forceSnapshot() {
 		r, err := web.Get("http://" + victim.HTTP + "/metrics")
 		must(l.t, err)
 		metrics, err := io.ReadAll(r.Body)
-		if must(l.t, errors.Join(err, r.Body.Close())); receivedSnapshot.Match(metrics) {
+		must(l.t, errors.Join(err, r.Body.Close()))
+		if receivedSnapshot.Match(metrics) {
 			return
 		}
 	}
@@ -120,7 +122,8 @@ func (l *load) settle() (final *pb.RangeResponse) {
 		if err != nil {
 			return err
 		}
-		if final = (*pb.RangeResponse)(all); l.logged.Load() != all.Header.Revision {
+		final = (*pb.RangeResponse)(all)
+		if l.logged.Load() != all.Header.Revision {
 			return fmt.Errorf("the watch of all keys is at revision %d, the store at %d", l.logged.Load(), all.Header.Revision)
 		}
 		hashes := map[string]bool{}

@@ -99,7 +99,8 @@ func (l *load) record(ctx context.Context, send func(context.Context, *pb.TxnReq
 	c := history.Op{Kind: kinds[rand.N(len(kinds))], Key: fmt.Sprint("key/", rand.N(6)), Value: fmt.Sprint("v", l.serial.Add(1)), IfValue: "none"}
 	var term uint64
 	l.locked(func() {
-		if term = l.term; l.values[c.Key] != "" {
+		term = l.term
+		if l.values[c.Key] != "" {
 			c.IfValue = l.values[c.Key]
 		}
 	})
@@ -112,7 +113,8 @@ func (l *load) record(ctx context.Context, send func(context.Context, *pb.TxnReq
 		if kvs := answer.Responses[0].GetResponseRange().GetKvs(); len(kvs) > 0 {
 			found = kvs[0]
 		}
-		if c.Found = string(found.GetValue()); answer.Header.RaftTerm < term {
+		c.Found = string(found.GetValue())
+		if answer.Header.RaftTerm < term {
 			l.t.Errorf("raft_term falls from %d: %v", term, answer.Header)
 		}
 	}
@@ -215,7 +217,8 @@ func (l *load) watch(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if w.Messages = append(w.Messages, m); m.Canceled {
+		w.Messages = append(w.Messages, m)
+		if m.Canceled {
 			break
 		}
 	}

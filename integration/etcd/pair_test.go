@@ -75,7 +75,8 @@ func (p *pair) wantSame(request, want, got any) {
 		return
 	}
 	p.t.Errorf("%sas %q at node %d: %T %.1500s\n(-etcd +subject) %.2500s", p.where, p.caller, p.subject.node.ID, request, fmt.Sprint(request), diff)
-	if p.differences++; p.differences == *maxDifferences {
+	p.differences++
+	if p.differences == *maxDifferences {
 		p.t.FailNow()
 	}
 }
@@ -124,12 +125,14 @@ func call[R proto.Message](p *pair, method string, request proto.Message) (R, er
 			return answer, err
 		}
 		defer func() { envelopes[s] = s.envelopeOf(stream) }()
-		if err = stream.SendMsg(request); errors.Is(err, io.EOF) { // the server has answered before it read all
+		err = stream.SendMsg(request)
+		if errors.Is(err, io.EOF) { // the server has answered before it read all
 			err = nil
 		}
 		for err == nil {
 			part := answer.ProtoReflect().New().Interface()
-			if err = stream.RecvMsg(part); errors.Is(err, io.EOF) {
+			err = stream.RecvMsg(part)
+			if errors.Is(err, io.EOF) {
 				return answer, nil
 			}
 			proto.Merge(answer, part)

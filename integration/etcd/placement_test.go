@@ -78,7 +78,8 @@ func (f *fleet) awaitStable(at *rig.Member, check func(protocol.GroupStatus) boo
 	must(f.t, rig.Eventually(f.t.Context(), func(ctx context.Context) (err error) {
 		before := last
 		testbed.Sleep(ctx, time.Second)
-		if last, err = groups(ctx, at); err != nil {
+		last, err = groups(ctx, at)
+		if err != nil {
 			return err
 		}
 		for _, name := range f.names {
@@ -156,11 +157,13 @@ func (f *fleet) keepWriting(writers []*writer, interval time.Duration) (stop fun
 				began := time.Now()
 				ctx, cancel := context.WithTimeout(context.Background(), rig.Timeout)
 				err := w.put(ctx)
-				if cancel(); err != nil {
+				cancel()
+				if err != nil {
 					w.failure = err
 				}
 				was := interrupted
-				if interrupted = err != nil || time.Since(began) > slowPut; interrupted && !was {
+				interrupted = err != nil || time.Since(began) > slowPut
+				if interrupted && !was {
 					w.interruptions++
 				}
 				w.puts++
@@ -192,7 +195,8 @@ func TestZonesAndADeadNode(t *testing.T) {
 		must(t, errors.Join(lost[0].Kill(), lost[1].Kill()))
 		f.putEverywhere(writers)
 		took := time.Since(began)
-		if t.Logf("without zone %c, all %d keyspaces took a write within %v", 'a'+zone, keyspaces, took); *fullPlacement && took > 5*time.Second {
+		t.Logf("without zone %c, all %d keyspaces took a write within %v", 'a'+zone, keyspaces, took)
+		if *fullPlacement && took > 5*time.Second {
 			t.Error("that is over 5 s")
 		}
 		disconnect()
@@ -210,7 +214,8 @@ func TestZonesAndADeadNode(t *testing.T) {
 	stop()
 	interrupted := 0
 	for _, w := range writers {
-		if interrupted += min(w.interruptions, 1); *fullPlacement && w.interruptions > 1 {
+		interrupted += min(w.interruptions, 1)
+		if *fullPlacement && w.interruptions > 1 {
 			t.Errorf("%s was upset %d times; the last error: %v", w.name, w.interruptions, w.failure)
 		}
 	}
@@ -236,7 +241,8 @@ func TestReplicationRisesAndFalls(t *testing.T) {
 	stop()
 	puts := 0
 	for _, w := range writers {
-		if puts += w.puts; w.failure != nil {
+		puts += w.puts
+		if w.failure != nil {
 			t.Errorf("%s: %v", w.name, w.failure)
 		}
 	}

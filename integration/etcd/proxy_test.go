@@ -39,7 +39,10 @@ func TestCallersOfGRPCProxyHaveTheirOwnRights(t *testing.T) {
 	defer func() { must(t, proxy.Kill()) }()
 
 	anonymous := connect(t, rig.Default, addr)
-	must(t, rig.Eventually(ctx, func(ctx context.Context) error { _, err := anonymous.Put(ctx, "private", "v"); return err }))
+	must(t, rig.Eventually(ctx, func(ctx context.Context) error {
+		_, err := anonymous.Put(ctx, "private", "v")
+		return err
+	}))
 	must(t, rig.AddUser(ctx, anonymous, "app", "word", "app/", clientv3.PermissionType(clientv3.PermReadWrite)))
 	must(t, rig.EnableAuth(ctx, anonymous, "secret"))
 	if _, err := anonymous.Get(ctx, "private"); !errors.Is(err, rpctypes.ErrUserEmpty) {

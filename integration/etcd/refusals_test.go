@@ -77,7 +77,8 @@ func (g *randomRun) compareRefusals(user string, why error) {
 	_, _ = compareBoth(g.pair, create, func(ctx context.Context, s *side) (r *pb.WatchResponse, _ error) {
 		w, err := openWatchStream(ctx, s.conn)
 		for i := 0; i < 2 && err == nil; i++ { // the stream outlasts a refusal
-			if r, err = w.control(ctx, create); err == nil {
+			r, err = w.control(ctx, create)
+			if err == nil {
 				r.Header = nil // a closed keyspace does not reveal its revision
 			}
 		}

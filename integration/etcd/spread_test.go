@@ -25,7 +25,8 @@ func TestBusyKeyspacesSpreadOut(t *testing.T) {
 	even, err := groups(testContext(t), f.Members[0])
 	must(t, err)
 	work, processor = f.spreadOver(*stableFor)
-	if t.Logf("from two minutes on they differ by %.0f %% in work, and %.0f %% in processor time", work, processor); work > 25 {
+	t.Logf("from two minutes on they differ by %.0f %% in work, and %.0f %% in processor time", work, processor)
+	if work > 25 {
 		t.Error("that is over 25 %")
 	}
 	last, err := groups(testContext(t), f.Members[0])

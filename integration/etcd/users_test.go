@@ -113,8 +113,11 @@ func (g *randomRun) stepAsRandomUser() {
 	}
 	if !u.enabled {
 		u.stepsOff++
-	} else if u.stepsOn++; g.caller != rootUser && r.revision == before+1 {
-		u.writes++
+	} else {
+		u.stepsOn++
+		if g.caller != rootUser && r.revision == before+1 {
+			u.writes++
+		}
 	}
 }
 
@@ -249,7 +252,8 @@ func (g *randomRun) changePassword(user string, hashed bool) {
 	if !compareAuthCall[*pb.AuthUserChangePasswordResponse](g, "UserChangePassword", "user/changepw", q) {
 		return
 	}
-	if g.users.passwords[user] = password; user == rootUser && g.users.enabled {
+	g.users.passwords[user] = password
+	if user == rootUser && g.users.enabled {
 		g.loginRoot()
 	}
 }

@@ -40,14 +40,16 @@ type watchStream struct {
 func openWatchStream(ctx context.Context, conn *grpc.ClientConn) (w *watchStream, err error) {
 	w = &watchStream{received: make(chan *pb.WatchResponse, 1<<16), events: map[int64]*pb.WatchResponse{}, firstBatch: map[int64]int{}}
 	ctx, w.close = context.WithCancel(ctx)
-	if w.stream, err = pb.NewWatchClient(conn).Watch(ctx); err != nil {
+	w.stream, err = pb.NewWatchClient(conn).Watch(ctx)
+	if err != nil {
 		return nil, err
 	}
 	go func() {
 		defer close(w.received)
 		for {
 			var r *pb.WatchResponse
-			if r, w.err = w.stream.Recv(); w.err != nil {
+			r, w.err = w.stream.Recv()
+			if w.err != nil {
 				return
 			}
 			w.received <- r
@@ -107,7 +109,8 @@ func (w *watchStream) progress(ctx context.Context, revision int64) (*pb.WatchRe
 // take returns and forgets the events of a watch. The first firstBatch of them came in the first message that the watch ever had.
 func (w *watchStream) take(id int64) (all *pb.WatchResponse, firstBatch int) {
 	all, firstBatch = &pb.WatchResponse{Events: w.events[id].GetEvents()}, w.firstBatch[id]
-	if delete(w.events, id); firstBatch > 0 {
+	delete(w.events, id)
+	if firstBatch > 0 {
 		w.firstBatch[id] = 0
 	}
 	return all, firstBatch

@@ -83,7 +83,8 @@ func ExploreInPlace(code InPlaceCode) (states int, violation *Violation) {
 
 func (s inPlaceState) successors(code *InPlaceCode) (all []inPlaceState) {
 	step := func(possible bool, change func(*inPlaceState)) {
-		if next := s; possible {
+		next := s
+		if possible {
 			change(&next)
 			all = append(all, next)
 		}
@@ -98,7 +99,8 @@ func (s inPlaceState) successors(code *InPlaceCode) (all []inPlaceState) {
 			s.had = max(s.had, log.size+1)
 		})
 		step(err == nil && plan.Source == id && s.leader == wire.NoNode && s.term < elections, func(s *inPlaceState) {
-			if s.term, s.leader = s.term+1, id; !code.BumpProposed {
+			s.term, s.leader = s.term+1, id
+			if !code.BumpProposed {
 				s.logs[n].add(Bump, s.term)
 			}
 		})
@@ -141,7 +143,8 @@ func (l *keyspaceLog) violation(code *InPlaceCode) string {
 	entries := slices.DeleteFunc(slices.Clone(l.entries[:l.size]), func(e LogEntry) bool { return e == NewVoters })
 	givenOut, bumped := int64(1+lostWrites), false
 	for i, revision := range code.Revisions(entries) {
-		switch bumped = bumped || entries[i] == Bump; {
+		bumped = bumped || entries[i] == Bump
+		switch {
 		case entries[i] != NewWrite:
 		case !bumped:
 			return "BumpFirst"

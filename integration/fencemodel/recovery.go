@@ -54,7 +54,8 @@ func (s recoveryState) successors(code *RecoveryCode) (all []recoveryState) {
 		next.survivors[n] = v
 		all = append(all, next)
 	}
-	if next := s; s.lost < lostEpochs {
+	next := s
+	if s.lost < lostEpochs {
 		next.lost++
 		all = append(all, next)
 	}
@@ -108,7 +109,8 @@ func (s recoveryState) violation() string {
 	}
 	for _, v := range s.survivors {
 		f := v.holder()
-		switch f.Apply(s.recovered); {
+		f.Apply(s.recovered)
+		switch {
 		case v.fence.Applied > s.kept && v.fence.Applied != s.recovered:
 			return "OneHistory"
 		case f.Admit(epoch.Stamp{Observed: s.lost}) == nil:

@@ -112,7 +112,8 @@ func (s *Sim) openClients() {
 			c.group = wire.GroupID((id-1)%s.plan.Groups + 1)
 		}
 		s.switchNode(c)
-		if c.session = (&session{}); id > s.plan.Groups && chance(s.rng, 400) {
+		c.session = (&session{})
+		if id > s.plan.Groups && chance(s.rng, 400) {
 			c.session = s.clients[id-s.plan.Groups].session
 		}
 		s.clients = append(s.clients, c)
@@ -382,7 +383,8 @@ func (s *Sim) answer(t *try) {
 	t.over = true
 	if t.done && t.err == nil {
 		c.op = nil
-		if s.succeed(t); c.op == nil {
+		s.succeed(t)
+		if c.op == nil {
 			s.scheduleNext(c)
 		}
 		return

@@ -63,7 +63,8 @@ func (h *host) stopCourier() {
 
 // within runs do after a random time of at most d, if the process still runs then.
 func (c *hostCourier) within(d time.Duration, do func()) {
-	if delay := between(c.s.rng, 0, d); !c.dead {
+	delay := between(c.s.rng, 0, d)
+	if !c.dead {
 		c.h.afterInEngine(delay, do)
 	}
 }

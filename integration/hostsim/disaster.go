@@ -58,7 +58,8 @@ func (h *host) isCutOffFrom(n wire.NodeID) bool {
 func (s *Sim) awaitDisaster() {
 	m, v := s.memberships[wire.MetadataGroup], s.newestCatalog()
 	tooEarly := s.keyspace != nil && s.keyspace.revisions.Now() < 20 && s.now < s.plan.Length/4
-	if meta, _ := v.FindGroup(wire.MetadataGroup); len(m.Voters) > 5 || !s.settled(v) || tooEarly {
+	meta, _ := v.FindGroup(wire.MetadataGroup)
+	if len(m.Voters) > 5 || !s.settled(v) || tooEarly {
 		if h, all := s.randomReadyMember(), ids(s.hosts); h != nil && len(meta.Voters) > 5 {
 			s.propose(h, catalog.PlaceGroup{Voters: all[:5], Learners: all[5:]}, func(catalog.Result, error) {})
 		}
@@ -121,7 +122,10 @@ func (h *host) survivor() *recovery.Survivor {
 	return &recovery.Survivor{
 		Engine: h.engine(), Log: h.disk, Fence: h.fence, Gone: h.shutOut,
 		View: func() *catalog.View { return &h.catalog }, Starting: func() bool { return false },
-		Store: func(gone []wire.NodeID) error { h.shutOut = gone; return nil },
+		Store: func(gone []wire.NodeID) error {
+			h.shutOut = gone
+			return nil
+		},
 		Connected: func() (peers []wire.NodeID) {
 			for _, l := range h.links {
 				if l.up {
@@ -161,7 +165,8 @@ func (s *Sim) callSurvivor(n wire.NodeID, do func(*host) error) {
 	}
 	h.afterInEngine(between(s.rng, 0, s.plan.Election), func() {
 		s.tracef("node %d answers the recovery: %v", n, do(h))
-		if victim := pick(s.rng, s.survivors()...); chance(s.rng, s.rate(250)) {
+		victim := pick(s.rng, s.survivors()...)
+		if chance(s.rng, s.rate(250)) {
 			victim.after(span(s.rng, s.plan.SyncMax, s.plan.Election/2), func() { s.crashAndRestart(victim) })
 		}
 	})
@@ -252,7 +257,8 @@ func (s *Sim) endDisaster() {
 	r := s.newestCatalog().Recovery()
 	for _, n := range s.disaster.gone {
 		h := s.hosts[n-1]
-		if s.switchOff(h); len(r.Forks) == 0 { // group 0 has kept its majority
+		s.switchOff(h)
+		if len(r.Forks) == 0 { // group 0 has kept its majority
 			continue
 		}
 		last := h.catalog.Groups[len(h.catalog.Groups)-1].ID

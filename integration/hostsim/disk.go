@@ -70,12 +70,14 @@ func (d *disk) FailNext(err error, outcome logstoretest.Fate) {
 // write commits batch to the store and the journal.
 func (d *disk) write(batch []wire.LogUpdate) (err error) {
 	if d.journal == nil {
-		if d.journal, err = newJournalled(d.h.s.plan.Seed, d.commits); err != nil {
+		d.journal, err = newJournalled(d.h.s.plan.Seed, d.commits)
+		if err != nil {
 			return err
 		}
 	}
 	d.journal.file.Full = d.full
-	switch err = d.Memory.Commit(batch); {
+	err = d.Memory.Commit(batch)
+	switch {
 	case err == nil:
 		d.h.s.failIf("journal", d.journal.commit(batch))
 	case errors.Is(err, errIO):

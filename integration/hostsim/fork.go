@@ -117,7 +117,8 @@ func (s *Sim) rebuildModels(g wire.GroupID, commands []recorded) {
 	for i := range commands {
 		s.recordCommand(g, &commands[i])
 	}
-	if s.stats = stats; s.isKeyspace(g) {
+	s.stats = stats
+	if s.isKeyspace(g) {
 		k.acknowledged = min(k.acknowledged, k.revisions.Now())
 	}
 }

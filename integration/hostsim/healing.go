@@ -71,7 +71,8 @@ func (s *Sim) beginRound() {
 	s.heal = healing{}
 	s.beginFaults()
 	for _, c := range s.clients {
-		if c.final = false; c.op == nil {
+		c.final = false
+		if c.op == nil {
 			s.scheduleNext(c)
 		}
 	}

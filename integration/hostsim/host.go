@@ -419,7 +419,8 @@ func (s *Sim) event(h *host, e multiraft.Event) {
 		s.failIf("readiness", s.checks.readiness.BecameReady(h.id, h.incarnation, e.Term, s.appliedTerm(h)))
 	case multiraft.GroupQuarantined:
 		s.stats.Quarantined++
-		switch s.traceAndHash("node %d: group %d is quarantined: %v", h.id, e.Group, e.Err); {
+		s.traceAndHash("node %d: group %d is quarantined: %v", h.id, e.Group, e.Err)
+		switch {
 		case errors.Is(e.Err, errMachine):
 			s.fail(h, 20*time.Second)
 		case h.snapDisk.PowerIsCut(): // what is damaged could not be set aside
@@ -479,7 +480,8 @@ func (s *Sim) leaderChanged(h *host, e *multiraft.LeaderChanged) {
 	if s.isKeyspace(e.Group) {
 		s.keyspace.elected[e.Term], s.keyspace.steady = s.now, 0
 	}
-	if s.led[e.Group]++; s.plan.FaultFree && s.led[e.Group] > 1 {
+	s.led[e.Group]++
+	if s.plan.FaultFree && s.led[e.Group] > 1 {
 		s.failIf("calm", fmt.Errorf("node %d takes over group %d in term %d with nothing wrong", h.id, e.Group, e.Term))
 	}
 	s.failIf("machines", s.checks.machines.Elected(h.id, e.Group, e.Term, func(i wire.Index) wire.Term {

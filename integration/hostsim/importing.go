@@ -123,7 +123,8 @@ func (im *importCall) answer(err error) {
 	case err == nil:
 		s.failIf("imports", s.checks.imports.Acknowledged(im.id))
 	default:
-		if s.stats.ImportsFailed++; !im.announced && im.reservedID != 0 { // else its outcome is unknown
+		s.stats.ImportsFailed++
+		if !im.announced && im.reservedID != 0 { // else its outcome is unknown
 			s.failIf("imports", s.checks.imports.Refused(im.reservedID))
 		}
 	}
@@ -135,7 +136,8 @@ func (im *importCall) answer(err error) {
 
 func (im *importCall) reserve() {
 	im.proposeUntilDone(catalog.BeginImport{Node: im.h.id, Token: im.token}, func(r catalog.Result, err error) {
-		if im.id, err = steward.ImportReserved(r, err); err != nil {
+		im.id, err = steward.ImportReserved(r, err)
+		if err != nil {
 			im.answer(err)
 			return
 		}
@@ -150,7 +152,8 @@ func (im *importCall) reserve() {
 func (im *importCall) assignSnapshot() {
 	s, h := im.s, im.h
 	var err error
-	if im.at, err = im.staged.Adopt(im.id); err != nil {
+	im.at, err = im.staged.Adopt(im.id)
+	if err != nil {
 		if !h.snapDisk.PowerIsCut() {
 			im.answer(err)
 		}
@@ -168,7 +171,8 @@ func (im *importCall) createLog() {
 func (im *importCall) create() {
 	s, h := im.s, im.h
 	s.callEngine(h, "create an imported group", func(done func(error)) { s.createGroup(h, im.id, im.at.Membership, done) }, func(err error) {
-		if made := h.status(im.id); err == nil {
+		made := h.status(im.id)
+		if err == nil {
 			err = made.Err
 		}
 		im.onSuccess(im.awaitLeadership)(err)

@@ -82,8 +82,10 @@ func (s *Sim) newExport() *export {
 	_, err = enc.Write(x.state)
 	s.failIf("imports", errors.Join(err, enc.Close()))
 	x.bytes = out.Bytes()
-	if x.damaged = chance(s.rng, s.plan.Damaged); x.damaged {
-		if at := s.rng.IntN(len(x.bytes)); chance(s.rng, 500) {
+	x.damaged = chance(s.rng, s.plan.Damaged)
+	if x.damaged {
+		at := s.rng.IntN(len(x.bytes))
+		if chance(s.rng, 500) {
 			x.bytes = x.bytes[:at]
 		} else {
 			x.bytes[at] ^= 1 << s.rng.IntN(8)

@@ -24,7 +24,8 @@ func (s *Sim) keyspaceRequest(c *client) {
 		if c.op != op {
 			return
 		}
-		if c.op, c.final = nil, op.final && err == nil; err != nil || chance(s.rng, 50) {
+		c.op, c.final = nil, op.final && err == nil
+		if err != nil || chance(s.rng, 50) {
 			s.switchNode(c)
 		}
 		s.scheduleNext(c)
@@ -120,7 +121,8 @@ func (s *Sim) drawTxn(op *operation) *check.Txn {
 	for _, key := range s.rng.Perm(s.plan.Keys + 2)[:pick(s.rng, 1, 1, 2, 3)] {
 		w := check.Write{Key: "k" + strconv.Itoa(key)}
 		if chance(s.rng, 800) {
-			if w.Value = string(s.value(op)); chance(s.rng, 300) {
+			w.Value = string(s.value(op))
+			if chance(s.rng, 300) {
 				w.Lease = s.recentLease(4)
 			}
 		}

@@ -136,7 +136,8 @@ func (h *host) newKeyspaceMachine() *machine {
 	must(err)
 	state := made.(*mvcc.Machine)
 	m := &machine{h: h, group: keyspaceGroup, state: state, at: state.Applied()}
-	if m.count = h.s.checks.machines.CountTo(keyspaceGroup, m.at); m.at < h.persisted[keyspaceGroup].at {
+	m.count = h.s.checks.machines.CountTo(keyspaceGroup, m.at)
+	if m.at < h.persisted[keyspaceGroup].at {
 		h.s.stats.Unflushed++
 	}
 	return m
@@ -195,7 +196,8 @@ func (s *Sim) expireLeases(h *host) {
 			if err != nil || r.Term != b.Term {
 				appliedIn = 0
 			}
-			if open--; open == 0 {
+			open--
+			if open == 0 {
 				n.queue.Done(b, appliedIn, s.now)
 			}
 		})

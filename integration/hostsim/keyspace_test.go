@@ -29,7 +29,8 @@ func TestKeyspaces(t *testing.T) {
 		if r.Err != nil {
 			t.Fatalf("seed %d: %v", seed, r.Err)
 		}
-		if sum = sum.Plus(r.Stats); testing.Short() {
+		sum = sum.Plus(r.Stats)
+		if testing.Short() {
 			break
 		}
 	}

@@ -128,7 +128,8 @@ func (s *Sim) peer(l *link, what wire.PeerEvent) {
 // detectCrash has the peers of a host that has crashed find its port closed, each at its own time. Some never do.
 func (s *Sim) detectCrash(h *host) {
 	for _, l := range h.links {
-		if conn := l.conn; l.up && l.cut == [2]bool{} && chance(s.rng, 600) {
+		conn := l.conn
+		if l.up && l.cut == [2]bool{} && chance(s.rng, 600) {
 			s.after(between(s.rng, 0, s.plan.Election/5), func() {
 				if l.conn == conn {
 					s.assumeDead(l, h)

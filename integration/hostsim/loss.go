@@ -102,7 +102,8 @@ func (s *Sim) lose() {
 		return
 	}
 	s.loss.victim = h
-	if s.loss.forced = active > 3 && chance(s.rng, 300) && !slices.ContainsFunc(s.hosts, s.announcing); s.loss.forced {
+	s.loss.forced = active > 3 && chance(s.rng, 300) && !slices.ContainsFunc(s.hosts, s.announcing)
+	if s.loss.forced {
 		s.traceAndHash("node %d is to be removed by force", h.id)
 		if chance(s.rng, 500) {
 			s.switchOff(h)
@@ -126,7 +127,8 @@ func (s *Sim) lose() {
 	for g := range s.plan.groups() {
 		s.checks.recreations.Lost(h.id, g)
 	}
-	if h.staleDir = nil; chance(s.rng, s.plan.StaleDirs) {
+	h.staleDir = nil
+	if chance(s.rng, s.plan.StaleDirs) {
 		h.staleDir = new(h.directory)
 	}
 	s.wipeAndJoin(h, between(s.rng, time.Millisecond, s.plan.DownMax))

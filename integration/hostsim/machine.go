@@ -188,7 +188,8 @@ func (m *metadata) advance(next catalog.View) {
 		s.checks.epochs.Leap(next.Epoch, next.EpochTerm)
 	}
 	moved := h.catalog.Topology.Version != next.Topology.Version
-	if h.catalog = next; moved {
+	h.catalog = next
+	if moved {
 		s.learnTopology(h)
 	}
 	if !h.lost() {

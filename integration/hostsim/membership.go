@@ -35,7 +35,8 @@ func (p *Plan) drawMembership() {
 	if chance(r, 700) {
 		p.LossInterval = between(r, 30*time.Second, 4*time.Minute)
 	}
-	if p.GroupInterval = fault(r, 20*time.Second, 3*time.Minute); p.GroupInterval > 0 {
+	p.GroupInterval = fault(r, 20*time.Second, 3*time.Minute)
+	if p.GroupInterval > 0 {
 		p.Spare = 1 + r.IntN(4)
 	}
 	p.StaleDirs = pick(r, 0, 300, 700)

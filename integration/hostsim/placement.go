@@ -78,9 +78,11 @@ func (s *Sim) changeSetting() {
 		zone = zoneName(s.rng.IntN(s.plan.Zones))
 	}
 	var c catalog.Change = catalog.SetZone{ID: pick(s.rng, s.hosts...).id, Zone: zone}
-	if was := m.catalog.Wishes(); chance(s.rng, 300) {
+	was := m.catalog.Wishes()
+	if chance(s.rng, 300) {
 		wishes := was
-		if wishes.LeaderZones = nil; zone != "" {
+		wishes.LeaderZones = nil
+		if zone != "" {
 			wishes.LeaderZones = []string{zone}
 		}
 		c = catalog.SetWishes{Was: was, Wishes: wishes}
@@ -112,7 +114,8 @@ func (s *Sim) reading(h *host) placement.Reading {
 	}
 	for _, st := range h.engine().Status() {
 		w := s.load.weights[st.ID]
-		if sizes[st.ID], freeBytes = w.Bytes, freeBytes-3*w.Bytes; h.leads(st.ID) {
+		sizes[st.ID], freeBytes = w.Bytes, freeBytes-3*w.Bytes
+		if h.leads(st.ID) {
 			work[st.ID] = w.Work
 		}
 	}
@@ -135,7 +138,8 @@ func (s *Sim) collectLoad(h *host) {
 		}
 	}
 	var tight []wire.NodeID
-	if own.Load, tight = h.steward.scales.Weigh(readings, complete); h.leads(wire.MetadataGroup) {
+	own.Load, tight = h.steward.scales.Weigh(readings, complete)
+	if h.leads(wire.MetadataGroup) {
 		own.Tight = tight
 	}
 	h.steward.balanced, h.steward.weighed = 0, own.Load != nil

@@ -135,7 +135,8 @@ func Draw(seed uint64) Plan {
 	}
 	p.Ordered, p.HalfOpen = chance(r, 600), chance(r, 300)
 	p.Length /= time.Duration(p.Rounds)
-	if p.FaultFree = chance(r, 40); !p.FaultFree {
+	p.FaultFree = chance(r, 40)
+	if !p.FaultFree {
 		p.drawFaults(r)
 	}
 	p.drawMembership()

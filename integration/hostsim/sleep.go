@@ -32,7 +32,8 @@ func (p *Plan) drawSleep(r *rand.Rand) {
 
 // watchSleepers runs at each tick of h. Once per election timeout, it checks that no replica sleeps on without support.
 func (s *Sim) watchSleepers(h *host) {
-	if h.sleep.ticks++; !h.up || h.sleep.ticks%int(s.plan.Election/s.plan.Heartbeat) != 0 {
+	h.sleep.ticks++
+	if !h.up || h.sleep.ticks%int(s.plan.Election/s.plan.Heartbeat) != 0 {
 		return
 	}
 	limit := unsupportedTimeouts + int(2*s.plan.LateMax/s.plan.Election)
@@ -47,8 +48,11 @@ func (s *Sim) watchSleepers(h *host) {
 		}
 		if !st.Asleep || s.supported(h, &st) {
 			h.sleep.unsupported[g] = 0
-		} else if h.sleep.unsupported[g]++; h.sleep.unsupported[g] > limit {
-			s.failIf("sleep", fmt.Errorf("node %d sleeps on in group %d, which node %d cannot lead in term %d\n%s", h.id, g, st.Leader, st.Term, s.report()))
+		} else {
+			h.sleep.unsupported[g]++
+			if h.sleep.unsupported[g] > limit {
+				s.failIf("sleep", fmt.Errorf("node %d sleeps on in group %d, which node %d cannot lead in term %d\n%s", h.id, g, st.Leader, st.Term, s.report()))
+			}
 		}
 	}
 }

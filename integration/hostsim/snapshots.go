@@ -214,7 +214,8 @@ func (s *Sim) snapshotEvent(h *host, e multiraft.Event) {
 	case multiraft.SnapshotSent:
 		s.traceAndHash("node %d has sent a snapshot of group %d at %d to node %d: %v", h.id, e.Group, e.Index, e.Peer, e.Err)
 	case multiraft.SnapshotInstalled:
-		if s.stats.Installed++; h.starting {
+		s.stats.Installed++
+		if h.starting {
 			s.stats.Finished++
 		}
 		s.traceAndHash("node %d has installed a snapshot of group %d at %d, at its start %t", h.id, e.Group, e.Snapshot.Index, h.starting)

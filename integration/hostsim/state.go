@@ -173,7 +173,8 @@ func (s *Sim) restored(h *host, g wire.GroupID, was, at wire.Index, raw []byte) 
 		s.failIf("snapshots", s.checks.snapshots.Restored(h.id, g, was, at, sum))
 	}
 	s.checks.imports.Restored(h.id, g, at)
-	if s.stats.Restored++; chance(s.rng, s.rate(s.plan.CrashBeforeInstall)) { // before the log has moved, or after
+	s.stats.Restored++
+	if chance(s.rng, s.rate(s.plan.CrashBeforeInstall)) { // before the log has moved, or after
 		h.afterInEngine(between(s.rng, 0, s.plan.SyncMax*2), func() { s.crashAndRestart(h) })
 	}
 }

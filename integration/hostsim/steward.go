@@ -160,7 +160,8 @@ func (s *Sim) placeAll(h *host, a steward.PlaceAll, done func(error)) {
 	open := 1
 	answered := func(_ catalog.Result, err error) {
 		failed = errors.Join(failed, err)
-		if open--; open == 0 {
+		open--
+		if open == 0 {
 			done(failed)
 		}
 	}
@@ -190,7 +191,8 @@ func (s *Sim) submit(h *host, what string, g wire.GroupID, command []byte, then 
 	current := s.sameHistory(g)
 	s.requestThen(h, what, func(done func(error)) *multiraft.Call {
 		return h.stepper.Propose(g, command, func(r multiraft.Result, err error) {
-			if result = r; err == nil && !h.forked(g) && current() {
+			result = r
+			if err == nil && !h.forked(g) && current() {
 				s.failIf("machines", s.checks.machines.Acknowledged(g, r.Index, check.Sum(command)))
 			}
 			done(err)
@@ -221,7 +223,8 @@ func (s *Sim) endReplica(h *host, g wire.GroupID, done func(error)) {
 		if err == nil && h.watchers[g] != nil {
 			s.stats.Ended++
 			s.traceAndHash("node %d has ended its replica of group %d", h.id, g)
-			if h.watchers[g], h.machines[g] = nil, nil; h.broken == g {
+			h.watchers[g], h.machines[g] = nil, nil
+			if h.broken == g {
 				h.broken = wire.MetadataGroup
 			}
 			s.checks.watchers.Ended(h.id, g)

@@ -132,7 +132,8 @@ func (e *streamEnd) Read(b []byte) (int, error) {
 		e.reader.stale = c.s.checks.fence.Reached(c.h.id, c.h.known, p.stamp, e == &e.t.receiver)
 	}
 	n := copy(b, p.bytes[p.read:])
-	if p.read += n; p.read == len(p.bytes) {
+	p.read += n
+	if p.read == len(p.bytes) {
 		e.inbox = e.inbox[1:]
 	}
 	return n, nil
@@ -145,7 +146,8 @@ func (e *streamEnd) Write(b []byte) (int, error) {
 		return 0, errStream
 	}
 	p := &packet{to: e.peer, bytes: slices.Clone(b), stamp: c.h.fence.Stamp()}
-	if e.writes++; e == &e.t.sender && e.writes > openingWrites {
+	e.writes++
+	if e == &e.t.sender && e.writes > openingWrites {
 		if err := c.await(s.plan.ChunkMax, func(done func(error)) { done(e.err) }); err != nil {
 			return 0, err
 		}
@@ -175,7 +177,8 @@ func (e *streamEnd) send(p *packet) {
 func (e *streamEnd) Close() error {
 	e.send(&packet{to: e.peer})
 	e.err = errStream
-	if l := e.t.link; e.peer.err != nil {
+	l := e.t.link
+	if e.peer.err != nil {
 		l.transfers = without(l.transfers, e.t)
 	}
 	return nil

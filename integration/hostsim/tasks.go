@@ -38,7 +38,8 @@ func (h *host) runIn(incarnation int, do func()) {
 	case h.paused():
 		h.afterInEngine(h.pausedTo-h.s.now, do)
 	default:
-		if do(); h.up { // otherwise do has ended the process
+		do()
+		if h.up { // otherwise do has ended the process
 			h.s.scheduleDueWork(h)
 		}
 	}

@@ -18,7 +18,10 @@ import (
 func TestMove(t *testing.T) {
 	const batch = 200
 	ctx, dir := t.Context(), testbed.TempDir(t, "", "flotilla-kubernetes-")
-	ran := func(_ string, err error) { t.Helper(); must(t, err) }
+	ran := func(_ string, err error) {
+		t.Helper()
+		must(t, err)
+	}
 	var objects []string
 	var first string
 	serve := func(storage ...string) *plane {

@@ -82,7 +82,8 @@ func (p *plane) expect(ctx context.Context, namespace, from string, events []str
 				if got := string(e.Type) + " " + object.Name; got != events[0] || version <= last {
 					return fmt.Errorf("%s: got %s at %d, want %s after %d", namespace, got, version, events[0], last)
 				}
-				if events = events[1:]; len(events) == 0 {
+				events = events[1:]
+				if len(events) == 0 {
 					return nil
 				}
 			}

@@ -19,7 +19,10 @@ import (
 // TestRewind follows "Undo a mistake" in docs/kubernetes.md. The API server keeps running, with its watch cache.
 func TestRewind(t *testing.T) {
 	ctx, c := t.Context(), startFlotilla(t)
-	ran := func(_ string, err error) { t.Helper(); must(t, err) }
+	ran := func(_ string, err error) {
+		t.Helper()
+		must(t, err)
+	}
 	ran(c.Admin(ctx, "keyspace", "create", "prod"))
 	ran(c.Admin(ctx, "backup", "configure", "--to", filepath.Join(testbed.TempDir(t, "", "flotilla-kubernetes-"), "bucket")))
 	p := startPlane(t, keyspaceFlags(t, c, "prod")...)

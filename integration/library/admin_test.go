@@ -27,7 +27,8 @@ func withBootstrapNode(t *testing.T, f func(t *testing.T, c *testCluster)) {
 	t.Helper()
 	simulated(t, 1, func(t *testing.T, c *testCluster) {
 		c.change = func(cfg *flotilla.Config) {
-			if cfg.InitialCluster = nil; cfg.NodeID == 1 {
+			cfg.InitialCluster = nil
+			if cfg.NodeID == 1 {
 				cfg.Bootstrap = true
 				return
 			}
@@ -187,7 +188,10 @@ func TestWatches(t *testing.T) {
 		id, err := c.hosts[2].Admin().CreateGroup(ctx, "", nil)
 		check(t, err)
 		add(t, c.hosts[1], id, 1)
-		eventually(t, "node 1 has seen it", func() bool { _, found := c.view(1).FindGroup(id); return found })
+		eventually(t, "node 1 has seen it", func() bool {
+			_, found := c.view(1).FindGroup(id)
+			return found
+		})
 		last := c.view(1).Topology.Version
 		for seen := uint64(0); seen < last; {
 			v := <-versions
@@ -225,7 +229,10 @@ func TestBehindNodeAdministersNothing(t *testing.T) {
 		for name, do := range map[string]func() error{
 			"add": func() error { return admin.AddNode(ctx, 9, "a:1") }, "remove": func() error { return admin.RemoveNode(ctx, 1, flotilla.Force) },
 			"drain": func() error { return admin.DrainNode(ctx, 1) }, "undrain": func() error { return admin.UndrainNode(ctx, 1) },
-			"move": func() error { return admin.MoveNode(ctx, 1, "a:1") }, "create": func() error { _, err := admin.CreateGroup(ctx, "", nil); return err },
+			"move": func() error { return admin.MoveNode(ctx, 1, "a:1") }, "create": func() error {
+				_, err := admin.CreateGroup(ctx, "", nil)
+				return err
+			},
 			"delete": func() error { return admin.DeleteGroup(ctx, 2) }, "place": func() error { return admin.PlaceGroup(ctx, 1, []flotilla.NodeID{1}, nil, 0) },
 			"transfer": func() error { return admin.TransferLeader(ctx, 1, 3) },
 		} {
@@ -353,7 +360,10 @@ func TestRepeatedCreationMakesNoMachine(t *testing.T) {
 		var made atomic.Int32
 		c.change = func(cfg *flotilla.Config) {
 			newMachine := cfg.NewMachine
-			cfg.NewMachine = func(id flotilla.GroupID) flotilla.StateMachine { made.Add(1); return newMachine(id) }
+			cfg.NewMachine = func(id flotilla.GroupID) flotilla.StateMachine {
+				made.Add(1)
+				return newMachine(id)
+			}
 		}
 		c.openAll()
 		made.Store(0)

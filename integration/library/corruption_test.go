@@ -211,7 +211,8 @@ func (c *testCluster) addToEachGroup(id flotilla.NodeID, want map[flotilla.Group
 			want[g]++
 			if flotilla.CodeOf(err) == flotilla.CodeUnknownOutcome { // the leader's disk was replaced
 				was := want[g]
-				if want[g] = sum(c.t, c.hosts[id], g); want[g] != was && want[g] != was-1 {
+				want[g] = sum(c.t, c.hosts[id], g)
+				if want[g] != was && want[g] != was-1 {
 					c.t.Fatalf("group %d holds %d after %d", g, want[g], was)
 				}
 				continue
@@ -236,7 +237,8 @@ func TestDamagedMetadataKeepsData(t *testing.T) {
 
 	// Only its snapshots are damaged, and the catalog has the whole state.
 	snaps, err := filepath.Glob(filepath.Join(c.dirOf(1), "snap", "0", "*.snap"))
-	if check(t, err); len(snaps) == 0 {
+	check(t, err)
+	if len(snaps) == 0 {
 		t.Fatal("no snapshot of group 0")
 	}
 	for _, name := range snaps {
@@ -411,7 +413,8 @@ func testCorruptSnapshots(t *testing.T, c *testCluster) {
 		_, err := c.probes[1].MakeSnapshot(t.Context(), 1)
 		check(t, err)
 		names, err := filepath.Glob(filepath.Join(c.dir, "node-1", "snap", "1", "*.snap"))
-		if check(t, err); len(names) == 0 {
+		check(t, err)
+		if len(names) == 0 {
 			t.Fatal("no snapshot of group 1")
 		}
 		return names

@@ -45,7 +45,10 @@ func TestProgramsOwnEtcdFiles(t *testing.T) {
 				check(t, err)
 				c.hosts[1] = h
 				n.Start(h)
-				defer func() { c.close(1); check(t, n.Close()) }()
+				defer func() {
+					c.close(1)
+					check(t, n.Close())
+				}()
 				c.awaitReady(1)
 				id, err := h.Admin().CreateKeyspace(t.Context(), "a")
 				check(t, err)

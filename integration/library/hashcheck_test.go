@@ -153,7 +153,8 @@ func withChecks(t *testing.T, n int, kind string, change func(*flotilla.Config),
 	simulated(t, n, func(t *testing.T, base *testCluster) {
 		c := &checkedCluster{base, machineKinds[kind], 1, map[flotilla.NodeID]*injectedFaults{}, map[flotilla.NodeID]*keyspaces.Node{}}
 		c.change = func(cfg *flotilla.Config) {
-			if cfg.CheckInterval = checkInterval; change != nil {
+			cfg.CheckInterval = checkInterval
+			if change != nil {
 				change(cfg)
 			}
 		}
@@ -473,7 +474,8 @@ func testChurn(t *testing.T, c *checkedCluster) {
 	var agreed, installed uint64
 	audit := func(id flotilla.NodeID) {
 		s := c.hosts[id].Stats()
-		if agreed, installed = agreed+s.Checks.Agreed, installed+s.Engine.SnapshotsInstalled; s.Checks.Outvoted+s.Checks.Disputed > 0 {
+		agreed, installed = agreed+s.Checks.Agreed, installed+s.Engine.SnapshotsInstalled
+		if s.Checks.Outvoted+s.Checks.Disputed > 0 {
 			t.Fatalf("node %d has found a difference: %+v", id, s.Checks)
 		}
 	}
@@ -490,7 +492,8 @@ func testChurn(t *testing.T, c *checkedCluster) {
 	for id := range c.hosts {
 		audit(id)
 	}
-	if c.wantFindings(nil, nil); agreed < 15 || installed == 0 {
+	c.wantFindings(nil, nil)
+	if agreed < 15 || installed == 0 {
 		t.Fatalf("only %d checks agreed, and %d snapshots were installed", agreed, installed)
 	}
 }

@@ -339,7 +339,8 @@ type countdown struct {
 }
 
 func (c *countdown) Err() error {
-	if c.left--; c.left < 0 {
+	c.left--
+	if c.left < 0 {
 		return context.Canceled
 	}
 	return nil
@@ -363,7 +364,8 @@ func TestOpenUndoesEachStep(t *testing.T) {
 		if !errors.Is(err, context.Canceled) {
 			t.Fatalf("open cut short at step %d: %v", steps, err)
 		}
-		if before.Check(t, 20*time.Second); t.Failed() { // QUIC's own goroutines end a moment after its Close
+		before.Check(t, 20*time.Second)
+		if t.Failed() { // QUIC's own goroutines end a moment after its Close
 			t.Fatalf("open cut short at step %d leaves goroutines", steps)
 		}
 	}

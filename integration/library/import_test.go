@@ -145,7 +145,8 @@ func testImportGroup(t *testing.T, c *testCluster) {
 	for n := range ids {
 		both.Go(func() {
 			var err error
-			if ids[n], err = c.hosts[flotilla.NodeID(n+1)].Admin().ImportGroup(t.Context(), "notes", bytes.NewReader(export)); err != nil {
+			ids[n], err = c.hosts[flotilla.NodeID(n+1)].Admin().ImportGroup(t.Context(), "notes", bytes.NewReader(export))
+			if err != nil {
 				t.Error(err)
 			}
 		})
@@ -319,7 +320,10 @@ func cutOffAt(t *testing.T, step string) {
 	if step == "named" {
 		armed = "reserved" // and its snapshot is made below
 	}
-	r := io.MultiReader(bytes.NewReader(export), readerFunc(func([]byte) (int, error) { here("staged"); return 0, io.EOF }))
+	r := io.MultiReader(bytes.NewReader(export), readerFunc(func([]byte) (int, error) {
+		here("staged")
+		return 0, io.EOF
+	}))
 	parked.Go(func() { _, _ = h.Admin().ImportGroup(context.Background(), "notes", r) })
 	if step == "announced" {
 		for v := range h.Topology(t.Context()) {

@@ -244,7 +244,10 @@ func TestImportKeyspaceState(t *testing.T) {
 // Commands beyond the default limit, and answers beyond a frame of the forward lane, pass a node without a replica.
 func TestKeyspaceElsewhere(t *testing.T) {
 	simulated(t, 2, func(t *testing.T, c *testCluster) {
-		c.change = func(cfg *flotilla.Config) { withKeyspaces(cfg); cfg.Replication = 1 }
+		c.change = func(cfg *flotilla.Config) {
+			withKeyspaces(cfg)
+			cfg.Replication = 1
+		}
 		c.openAll()
 		id := createKeyspace(t, c.hosts[1], "a")
 		entry, _ := c.hosts[1].View().FindGroup(id)
@@ -359,7 +362,10 @@ func TestKeyspaceDirGoesWithTheLogs(t *testing.T) {
 // A node that is down from a keyspace's deletion until its tombstone is garbage-collected still ends its replica, and no other.
 func TestGarbageCollectedKeyspaceEndsAtALateNode(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
-		c.change = func(cfg *flotilla.Config) { withKeyspaces(cfg); cfg.SnapshotThreshold = 64 << 10 }
+		c.change = func(cfg *flotilla.Config) {
+			withKeyspaces(cfg)
+			cfg.SnapshotThreshold = 64 << 10
+		}
 		c.openAll()
 		c.makeMetaLeader(1, 1, 2, 3)
 		stays, goes := createKeyspace(t, c.hosts[3], "stays"), createKeyspace(t, c.hosts[3], "goes")
@@ -368,13 +374,17 @@ func TestGarbageCollectedKeyspaceEndsAtALateNode(t *testing.T) {
 		meta := c.hosts[1].Group(0)
 		for id := goes + 1; !c.hosts[1].View().Swept(goes); id++ {
 			meta.ProposeAsync(t.Context(), catalog.CreateGroup{Voters: []flotilla.NodeID{3}}.Append(nil))
-			if p := meta.ProposeAsync(t.Context(), catalog.DeleteGroup{ID: id}.Append(nil)); id%2048 == 0 {
+			p := meta.ProposeAsync(t.Context(), catalog.DeleteGroup{ID: id}.Append(nil))
+			if id%2048 == 0 {
 				_, err := p.Result()
 				check(t, err)
 			}
 		}
 		h := c.open(3)
-		eventually(t, "the replica has ended", func() bool { _, here := h.Replica(goes); return !here })
+		eventually(t, "the replica has ended", func() bool {
+			_, here := h.Replica(goes)
+			return !here
+		})
 		if s, here := h.Replica(stays); !here || s.Members.Index != 0 {
 			t.Errorf("the other replica: %+v", s)
 		}
@@ -385,7 +395,8 @@ func TestGarbageCollectedKeyspaceEndsAtALateNode(t *testing.T) {
 func TestImportedKeyspaceAwaitsItsVoters(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.change = func(cfg *flotilla.Config) {
-			if withKeyspaces(cfg); cfg.NodeID != 1 {
+			withKeyspaces(cfg)
+			if cfg.NodeID != 1 {
 				cfg.Kinds[catalog.KeyspaceKind] = flotilla.Kind{New: func(flotilla.GroupID) flotilla.StateMachine { return nil }}
 			}
 		}
@@ -399,7 +410,8 @@ func TestImportedKeyspaceAwaitsItsVoters(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			id, err := c.hosts[1].Admin().ImportKeyspaceState(ctx, fmt.Sprint("k", i), strings.NewReader("old"))
 			cancel()
-			if last = id; id == 0 || err == nil {
+			last = id
+			if id == 0 || err == nil {
 				t.Fatalf("group %d, %v", id, err)
 			}
 		}

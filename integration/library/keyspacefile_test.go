@@ -80,7 +80,8 @@ func testKeyspaceFileIsRebuilt(t *testing.T, c *testCluster, corrupt func([]byte
 		b, err := os.ReadFile(file)
 		check(t, err)
 		check(t, os.Remove(file))
-		if b = corrupt(b); b != nil {
+		b = corrupt(b)
+		if b != nil {
 			check(t, os.WriteFile(file, b, 0o600))
 		}
 	}

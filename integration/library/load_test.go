@@ -59,19 +59,22 @@ func TestBusyGroupsSpreadOut(t *testing.T) {
 		sleepFor(t, 5*steward.WeighEvery)
 		even, busy := preferred(h), []flotilla.NodeID{}
 		for id, leader := range even {
-			if r, _ := h.Replica(id); first[id] == 1 {
+			r, _ := h.Replica(id)
+			if first[id] == 1 {
 				busy = append(busy, r.Leader)
 			} else if leader != first[id] || !r.Asleep {
 				t.Errorf("group %d has no load; it is led by node %d, not %d, and sleeps: %v", id, leader, first[id], r.Asleep)
 			}
 		}
-		if slices.Sort(busy); !slices.Equal(busy, []flotilla.NodeID{1, 2, 3}) {
+		slices.Sort(busy)
+		if !slices.Equal(busy, []flotilla.NodeID{1, 2, 3}) {
 			t.Errorf("the busy groups are led by %v", busy)
 		}
 
 		meta, _ := h.Replica(0)
 		check(t, h.Admin().TransferLeader(t.Context(), 0, meta.Leader%3+1))
-		if sleepFor(t, steward.WeighEvery); !maps.Equal(preferred(h), even) {
+		sleepFor(t, steward.WeighEvery)
+		if !maps.Equal(preferred(h), even) {
 			t.Errorf("the next leader of group 0 has turned %v into %v", even, preferred(h))
 		}
 	})

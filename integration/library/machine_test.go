@@ -113,8 +113,11 @@ func TestProgramWithoutAMachineKeepsTheData(t *testing.T) {
 		}
 		wantOut(start("other", right), "Config.Kinds")
 		for reason, k := range map[string]flotilla.Kind{
-			"boom":         {New: func(flotilla.GroupID) machine { panic("boom") }},
-			"Goexit":       {New: func(flotilla.GroupID) machine { runtime.Goexit(); return nil }},
+			"boom": {New: func(flotilla.GroupID) machine { panic("boom") }},
+			"Goexit": {New: func(flotilla.GroupID) machine {
+				runtime.Goexit()
+				return nil
+			}},
 			"returned nil": {New: func(flotilla.GroupID) machine { return nil }},
 			"no index":     {New: func(flotilla.GroupID) machine { return &panicsInApplied{} }},
 			"no saved":     {},

@@ -71,7 +71,8 @@ func TestSupersededDiskIsReplacedOnce(t *testing.T) {
 				eventually(t, "the disk is given up", func() bool { return registered() != old })
 				first := registered()
 				for range 30 {
-					if time.Sleep(200 * time.Millisecond); registered() != first {
+					time.Sleep(200 * time.Millisecond)
+					if registered() != first {
 						t.Fatal("the disk was replaced again")
 					}
 				}

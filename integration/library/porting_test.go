@@ -110,7 +110,8 @@ func TestLeftoverOfAnEarlierReplica(t *testing.T) {
 		c.open(3)
 		c.awaitReady(3)
 		sum(t, c.hosts[3], 1)
-		if c.close(3); own.sum != 5 {
+		c.close(3)
+		if own.sum != 5 {
 			t.Errorf("the sum is %d, want 5", own.sum)
 		}
 	})
@@ -148,7 +149,8 @@ func TestMachineOutlivesTheDataDirectory(t *testing.T) {
 				c.open(3)
 				if state != "its own" {
 					wantFault(t, c.hosts[3], 1, flotilla.ErrForeignState)
-					if c.close(3); own.sum != 999 {
+					c.close(3)
+					if own.sum != 999 {
 						t.Errorf("the refused state has become %d", own.sum)
 					}
 					return

@@ -228,7 +228,10 @@ func TestMoveIsNotUndone(t *testing.T) {
 		image := c.image(3)
 		c.addrs[3] = "127.0.10.33:7400"
 		check(t, c.hosts[1].Admin().MoveNode(t.Context(), 3, c.addrs[3]))
-		c.change = func(cfg *flotilla.Config) { *cfg = withoutFlags(*cfg); cfg.Version = "next" }
+		c.change = func(cfg *flotilla.Config) {
+			*cfg = withoutFlags(*cfg)
+			cfg.Version = "next"
+		}
 		wantMoved := func() {
 			t.Helper()
 			c.open(3)

@@ -95,7 +95,8 @@ func TestNodesThatWereShutOutAcknowledgeNothing(t *testing.T) {
 					c.sim.Cut(c.addrs[1], c.addrs[tc.unreachable])
 				}
 				time.AfterFunc(50*time.Millisecond, func() {
-					if c.sim.Heal(); tc.unreachable != 0 {
+					c.sim.Heal()
+					if tc.unreachable != 0 {
 						c.sim.Cut(c.addrs[1], c.addrs[tc.unreachable])
 					}
 				})
@@ -139,7 +140,8 @@ func TestNodesThatReturnWithoutARestartStop(t *testing.T) {
 				c.shutOutAtNode1(2, 3)
 				time.Sleep(3 * time.Second)
 				add(t, c.hosts[2], 1, 1) // they cannot know better
-				if c.sim.Heal(); paused {
+				c.sim.Heal()
+				if paused {
 					c.probes[2].Paused()
 					c.probes[3].Paused()
 				} else {
@@ -157,11 +159,13 @@ func TestMembersGoOnAfterAPause(t *testing.T) {
 		c.openAll()
 		c.kill(1)
 		time.Sleep(3 * time.Second)
-		if c.probes[2].Paused(); c.hosts[2].Serving() {
+		c.probes[2].Paused()
+		if c.hosts[2].Serving() {
 			t.Error("the node serves before it has asked")
 		}
 		time.Sleep(5 * time.Second)
-		if add(t, c.hosts[2], 1, 1); !c.hosts[2].Serving() {
+		add(t, c.hosts[2], 1, 1)
+		if !c.hosts[2].Serving() {
 			t.Error("the node does not serve again")
 		}
 	})
@@ -203,7 +207,8 @@ func TestAskingDelaysAStartOnlyForASilentPeer(t *testing.T) {
 		restart := func() time.Duration {
 			c.close(3)
 			began := time.Now()
-			if c.open(3); time.Since(began) > 0 {
+			c.open(3)
+			if time.Since(began) > 0 {
 				t.Errorf("Open has waited for %v", time.Since(began))
 			}
 			add(t, c.hosts[3], own, 1)

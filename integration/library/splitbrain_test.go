@@ -19,7 +19,8 @@ func withLostBootstrapNode(t *testing.T, name string, wait time.Duration, f func
 		simulated(t, 4, func(t *testing.T, c *testCluster) {
 			c.change = func(cfg *flotilla.Config) {
 				cfg.InitialCluster, cfg.FoundingWait, cfg.SnapshotThreshold = nil, wait, 64<<10
-				if cfg.Bootstrap = cfg.NodeID == 1; !cfg.Bootstrap {
+				cfg.Bootstrap = cfg.NodeID == 1
+				if !cfg.Bootstrap {
 					cfg.Join = []string{c.addrs[1]}
 				}
 			}
@@ -44,7 +45,10 @@ func TestSecondBootstrap(t *testing.T) {
 	for name, advertise := range map[string]string{"it never serves": "", "nor under another cluster id": "127.0.10.9:7400"} {
 		withLostBootstrapNode(t, name, 2*time.Second, func(t *testing.T, c *testCluster) {
 			change := c.change
-			c.change = func(cfg *flotilla.Config) { change(cfg); cfg.Advertise = advertise }
+			c.change = func(cfg *flotilla.Config) {
+				change(cfg)
+				cfg.Advertise = advertise
+			}
 			h := c.open(1)
 			select {
 			case <-h.Ready():

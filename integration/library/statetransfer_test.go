@@ -143,7 +143,8 @@ func TestLargeKeyspaceIsNotCopied(t *testing.T) {
 		})
 
 		_, err = k.hosts[1].Group(k.id).Snapshot(t.Context())
-		if check(t, err); len(k.snapshotFiles(1)) != 1 {
+		check(t, err)
+		if len(k.snapshotFiles(1)) != 1 {
 			t.Errorf("a snapshot that was asked for has left %v", k.snapshotFiles(1))
 		}
 	})

@@ -140,7 +140,8 @@ func TestTopologyOnlyRises(t *testing.T) {
 			if last != nil && v.Applied <= last.Applied {
 				t.Fatalf("the state at %d after that at %d", v.Applied, last.Applied)
 			}
-			if last = v; len(v.Topology.Nodes) == 3 {
+			last = v
+			if len(v.Topology.Nodes) == 3 {
 				return
 			}
 		}

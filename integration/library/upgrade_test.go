@@ -75,7 +75,8 @@ func TestOnlyTheOperatorFinalizesAnUpgrade(t *testing.T) {
 		c.wantLevel(level.Top)
 		c.runAs(level.Tenants, 3)
 		c.open(3)
-		if sleepFor(t, 3*time.Second); slices.Contains(c.hosts[1].Reached(), 3) {
+		sleepFor(t, 3*time.Second)
+		if slices.Contains(c.hosts[1].Reached(), 3) {
 			t.Error("an older node has connected")
 		}
 	})

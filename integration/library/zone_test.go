@@ -86,7 +86,8 @@ func TestReplicationChangesUnderLoad(t *testing.T) {
 		c.openAll()
 		admin := c.hosts[1].Admin()
 		settings, err := admin.Settings(t.Context())
-		if check(t, err); settings["replace-after"] != "15m" || settings["replication"] != "3" {
+		check(t, err)
+		if settings["replace-after"] != "15m" || settings["replication"] != "3" {
 			t.Errorf("a new cluster has %v", settings)
 		}
 		check(t, admin.Set(t.Context(), "replication", "3"))

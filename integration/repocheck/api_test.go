@@ -75,7 +75,8 @@ func exportedNames(f *ast.File) (names []string) {
 		case *ast.ValueSpec:
 			add("", n.Names...)
 		case *ast.TypeSpec:
-			if add("", n.Name); n.Name.IsExported() {
+			add("", n.Name)
+			if n.Name.IsExported() {
 				add(n.Name.Name+".", members(n.Type)...)
 			}
 		default:
@@ -96,7 +97,8 @@ func members(t ast.Expr) (names []*ast.Ident) {
 		list = t.Methods.List
 	}
 	for _, field := range list {
-		if names = append(names, field.Names...); len(field.Names) == 0 {
+		names = append(names, field.Names...)
+		if len(field.Names) == 0 {
 			names = append(names, typeName(field.Type))
 		}
 	}

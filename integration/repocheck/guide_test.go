@@ -34,14 +34,16 @@ func TestManualIsShort(t *testing.T) {
 			continue
 		}
 		text := read(t, page)
-		if manual += len(strings.Fields(text)); filepath.Dir(page) != "docs" {
+		manual += len(strings.Fields(text))
+		if filepath.Dir(page) != "docs" {
 			continue
 		}
 		if heading, ok := lookUpFrom[page]; ok {
 			text, _, _ = strings.Cut(text, "\n"+heading+"\n")
 		}
 		words := len(word.FindAllString(notRead.ReplaceAllString(text, ""), -1))
-		if guide += words; words > pageWords {
+		guide += words
+		if words > pageWords {
 			t.Errorf("%s has %d words to read, and may have %d: %s", page, words, pageWords, advice)
 		}
 	}

@@ -47,7 +47,8 @@ func TestManualQuotesRealCode(t *testing.T) {
 			check(t, err)
 			rest, found := string(source), false
 			for line := range strings.Lines(block[2]) {
-				if _, rest, found = strings.Cut(rest, strings.TrimLeft(line, "\t")); !found {
+				_, rest, found = strings.Cut(rest, strings.TrimLeft(line, "\t"))
+				if !found {
 					t.Errorf("%s quotes a line that %s does not have there: %s", page, block[1], line)
 					break
 				}

@@ -125,7 +125,8 @@ func TestMapsOfFilesAreComplete(t *testing.T) {
 		mapped := []string{doc.path}
 		for _, pattern := range mappedFile.FindAllString(section, -1) {
 			files, _ := fs.Glob(os.DirFS("."), path.Join(doc.pkg(), pattern))
-			if mapped = append(mapped, files...); len(files) == 0 {
+			mapped = append(mapped, files...)
+			if len(files) == 0 {
 				t.Errorf("%s names %s, which does not exist", doc.path, pattern)
 			}
 		}

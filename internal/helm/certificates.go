@@ -203,7 +203,8 @@ func inDirectory(given files, do func(dir string) error) (after files, err error
 	entries, err := os.ReadDir(dir)
 	after = files{}
 	for _, e := range entries {
-		if after[e.Name()], err = os.ReadFile(filepath.Join(dir, e.Name())); err != nil {
+		after[e.Name()], err = os.ReadFile(filepath.Join(dir, e.Name()))
+		if err != nil {
 			return nil, err
 		}
 	}

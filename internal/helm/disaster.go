@@ -69,10 +69,14 @@ func (r *Release) Recover(ctx context.Context, confirmed time.Time, run func(con
 		return err
 	}
 	q := Recovery{DryRun: confirmed.IsZero()}
-	if err := r.awaitEvidence(ctx, func() (err error) { q.Gone, err = r.findGone(ctx, list); return err }); err != nil {
+	if err := r.awaitEvidence(ctx, func() (err error) {
+		q.Gone, err = r.findGone(ctx, list)
+		return err
+	}); err != nil {
 		return err
 	}
-	if q.Client, err = r.clientConfig(ctx, list.Replicas); err != nil {
+	q.Client, err = r.clientConfig(ctx, list.Replicas)
+	if err != nil {
 		return err
 	}
 	if q.DryRun {
@@ -280,7 +284,10 @@ func (r *Release) renumber(ctx context.Context, list *roster, before []wire.Node
 func (r *Release) awaitEvidence(ctx context.Context, check func() error) (last error) {
 	waiting, cancel := context.WithTimeout(ctx, cmp.Or(r.evidenceTimeout, evidenceTimeout))
 	defer cancel()
-	_ = r.await(waiting, func() error { last = check(); return last })
+	_ = r.await(waiting, func() error {
+		last = check()
+		return last
+	})
 	return last
 }
 
@@ -349,7 +356,8 @@ func (r *Release) resumeBackup(ctx context.Context, pods int, b catalog.Backup) 
 		return err
 	}
 	b.Series, b.Life = 0, "" // they are the lost cluster's, whose objects must stay as they are
-	if err = nodes.ConfigureBackup(ctx, b); err == nil {
+	err = nodes.ConfigureBackup(ctx, b)
+	if err == nil {
 		r.Log.Info("started the backup again", "to", b.To)
 	}
 	return err

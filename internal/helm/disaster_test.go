@@ -71,7 +71,8 @@ func (w *disasterEnv) Survey(ctx context.Context) (client.Status, error) {
 	for i := range st.Nodes {
 		st.Nodes[i].Reached = st.Nodes[i].State == "up"
 	}
-	if st.Verdict = protocol.Healthy; w.outage {
+	st.Verdict = protocol.Healthy
+	if w.outage {
 		st.Findings = []protocol.Finding{{Level: protocol.LevelOutage, Text: "no leader in group 1"}}
 	}
 	return st, err
@@ -172,7 +173,8 @@ func (w *disasterEnv) restore(confirmed time.Time) error {
 func (w *disasterEnv) writeCatalog(id wire.NodeID, born bool) {
 	w.must(os.MkdirAll(filepath.Join(w.volume, nodeDir(id)), 0o700))
 	c, err := catalog.Open(catalogPath(w.volume, nodeDir(id)), catalog.Options{})
-	if w.must(err); born {
+	w.must(err)
+	if born {
 		ca := birth.AuthorityOf(w.identity(0).Current())
 		w.must(c.Bootstrap((&birth.Plan{Name: "flotilla", Authority: ca, Nodes: map[wire.NodeID]string{id: "a:1"}, Groups: 1, Replication: 1}).Of(id)))
 	}
@@ -235,7 +237,8 @@ func TestAnIncompleteRecoveryGoesOnWithTheSameNodes(t *testing.T) {
 	w.wantRestarted(1, 2)
 	w.finish(1, 102, 103)
 	w.failure = nil
-	if w.must(w.recover(confirmed)); len(w.recoveries) != 2 || !slices.Equal(w.recoveries[1], []wire.NodeID{2, 3}) {
+	w.must(w.recover(confirmed))
+	if len(w.recoveries) != 2 || !slices.Equal(w.recoveries[1], []wire.NodeID{2, 3}) {
 		t.Errorf("recovered without %v", w.recoveries)
 	}
 }
@@ -257,11 +260,13 @@ func TestARestoreMakesOneClusterHoweverOftenItIsRepeated(t *testing.T) {
 	if !slices.Equal(w.restores, []wire.NodeID{101, 201}) || !strings.Contains(w.file(0), "/data/node-201\n") {
 		t.Fatalf("restored %v; the first pod has:\n%s", w.restores, w.file(0))
 	}
-	if w.finish(201, 2, 3); !w.backup.Equal(catalog.Backup{To: "s3://b/p"}) {
+	w.finish(201, 2, 3)
+	if !w.backup.Equal(catalog.Backup{To: "s3://b/p"}) {
 		t.Errorf("the backup is %+v", w.backup)
 	}
 	w.backup = catalog.Backup{}
-	if w.upgrade(3); !w.backup.IsZero() {
+	w.upgrade(3)
+	if !w.backup.IsZero() {
 		t.Error("a later upgrade has started a backup that was stopped")
 	}
 }
@@ -295,7 +300,8 @@ func TestARestoreInANewKubernetesCluster(t *testing.T) {
 	w.members, w.RestoreClaim = nil, []byte(`{"accessModes":["ReadWriteOnce"]}`)
 	w.refuses(w.Prepare(t.Context(), 3), "f-ca is gone")
 	w.put("secrets/f-ca", ca)
-	if w.must(w.Prepare(t.Context(), 3)); strings.Contains(w.file(0), "initial-cluster") || w.object("persistentvolumeclaims/data-f-0") == nil {
+	w.must(w.Prepare(t.Context(), 3))
+	if strings.Contains(w.file(0), "initial-cluster") || w.object("persistentvolumeclaims/data-f-0") == nil {
 		t.Fatalf("want a claim, and a pod that founds nothing:\n%s", w.file(0))
 	}
 	w.refuses(w.restore(time.Now().Add(-2*time.Hour)), "more than an hour old") // the value is still in Git

@@ -86,11 +86,13 @@ func (w *testEnv) ServeHTTP(out http.ResponseWriter, r *http.Request) {
 	case r.Method == http.MethodPatch:
 		version := versionField(object)
 		object, _ = io.ReadAll(r.Body)
-		if object = bytes.Replace(object, []byte(","+version), nil, 1); bytes.Contains(object, []byte(`"resourceVersion"`)) {
+		object = bytes.Replace(object, []byte(","+version), nil, 1)
+		if bytes.Contains(object, []byte(`"resourceVersion"`)) {
 			out.WriteHeader(http.StatusConflict)
 			return
 		}
-		if w.put(key, object); w.applied != nil {
+		w.put(key, object)
+		if w.applied != nil {
 			w.applied(key, object)
 		}
 	case object == nil:
@@ -221,7 +223,8 @@ func (f *fakeNodes) Survey(context.Context) (client.Status, error) {
 }
 
 func (f *fakeNodes) RemoveNode(_ context.Context, id wire.NodeID) error {
-	if f.find(id).State = "removed"; f.slow {
+	f.find(id).State = "removed"
+	if f.slow {
 		f.find(id).State = "leaving"
 	}
 	return nil

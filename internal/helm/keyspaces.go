@@ -57,7 +57,8 @@ func (r *Release) provideKeyspaces(ctx context.Context, nodes Nodes, l *roster) 
 	for _, name := range r.Keyspaces {
 		switch actual, exists := state.Keyspaces[name]; {
 		case exists:
-			if existing = append(existing, name); actual.Suspended {
+			existing = append(existing, name)
+			if actual.Suspended {
 				faults = append(faults, fmt.Sprintf("keyspace %s is suspended: let its clients in with `flotilla keyspace resume %[1]s`", name))
 			}
 		case l.Keyspaces[name]:

@@ -15,7 +15,8 @@ func (w *testEnv) wantKeyspaces(want ...string) {
 	for _, k := range w.nodes.keyspaces {
 		got = append(got, k.Name)
 	}
-	if slices.Sort(got); !slices.Equal(got, want) {
+	slices.Sort(got)
+	if !slices.Equal(got, want) {
 		w.Fatalf("the keyspaces are %v, want %v", got, want)
 	}
 }
@@ -28,7 +29,10 @@ func TestALostKeyspaceIsNotMadeAnew(t *testing.T) {
 			w.must(w.API.Apply(w.Context(), configMapKind, "f-roster", nil,
 				map[string]any{"data": map[string]string{rosterKey: `{"founding":false,"replicas":1,"ids":[1]}`}}))
 		},
-		"after it was off the list": func(w *testEnv) { w.Keyspaces = nil; w.upgrade(1) },
+		"after it was off the list": func(w *testEnv) {
+			w.Keyspaces = nil
+			w.upgrade(1)
+		},
 		"known only to the backup": func(w *testEnv) {
 			w.put("secrets/f-keyspace-a", nil)
 			w.put("configmaps/f-roster", nil)

@@ -147,7 +147,8 @@ func (c *KubeClient) call(ctx context.Context, how verb, kind Kind, name string,
 		return nil, err
 	}
 	request.Header.Set("Authorization", "Bearer "+strings.TrimSpace(string(token)))
-	if request.URL.RawQuery = how.query; how.contentType != "" {
+	request.URL.RawQuery = how.query
+	if how.contentType != "" {
 		request.Header.Set("Content-Type", how.contentType)
 	}
 	response, err := c.transport.RoundTrip(request)

@@ -224,11 +224,13 @@ func (r *Release) resize(ctx context.Context, list *roster, replicas int) error 
 		}
 	}
 	return r.await(ctx, func() error {
-		if st, err = nodes.Status(ctx); err != nil {
+		st, err = nodes.Status(ctx)
+		if err != nil {
 			return err
 		}
 		list.updateFromStatus(st, r.address)
-		if _, leave = list.split(st, replicas); len(leave) > 0 {
+		_, leave = list.split(st, replicas)
+		if len(leave) > 0 {
 			return fmt.Errorf("node %d is %s, and has %d replicas left", leave[0].ID, leave[0].State, leave[0].Replicas)
 		}
 		return nil
@@ -363,7 +365,8 @@ func (r *Release) await(ctx context.Context, check func() error) error {
 func (r *Release) awaitOrRefuse(ctx context.Context, check func() error) error {
 	var last error
 	err := r.await(ctx, func() error {
-		if last = check(); errors.As(last, new(*RefusalError)) {
+		last = check()
+		if errors.As(last, new(*RefusalError)) {
 			return nil
 		}
 		return last

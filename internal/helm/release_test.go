@@ -22,7 +22,8 @@ func TestOnlyANewClusterIsBootstrapped(t *testing.T) {
 	w := newTestEnv(t)
 	const bootstraps = "initial-cluster: 1=f-0.f-peers.ns.svc.test:7400,2=f-1.f-peers.ns.svc.test:7400\n"
 	for range 2 { // Helm has given up the first time
-		if w.must(w.Prepare(t.Context(), 2)); !strings.HasSuffix(w.file(1), bootstraps) {
+		w.must(w.Prepare(t.Context(), 2))
+		if !strings.HasSuffix(w.file(1), bootstraps) {
 			t.Fatalf("a new pod has:\n%s", w.file(1))
 		}
 	}
@@ -94,7 +95,10 @@ func TestShrinkingRemovesNothingUnlessItIsSafe(t *testing.T) {
 // onWrite calls itself for each line of a log.
 type onWrite func(line string)
 
-func (f onWrite) Write(p []byte) (int, error) { f(string(p)); return len(p), nil }
+func (f onWrite) Write(p []byte) (int, error) {
+	f(string(p))
+	return len(p), nil
+}
 
 func TestACancelledRemovalIsUndone(t *testing.T) {
 	w := newTestEnv(t)
@@ -135,14 +139,21 @@ func TestCertificatesChangeOnlyForAReason(t *testing.T) {
 	changes := func(reason string, want bool, job func()) {
 		t.Helper()
 		before := w.secret("f-node-0")[certKey]
-		if job(); bytes.Equal(before, w.secret("f-node-0")[certKey]) == want {
+		job()
+		if bytes.Equal(before, w.secret("f-node-0")[certKey]) == want {
 			t.Errorf("%s: changed is %v", reason, !want)
 		}
 	}
 	changes("an upgrade", false, func() { w.upgrade(1) })
-	changes("new hosts", true, func() { w.Hosts = []string{"*.etcd.example.com", "192.0.2.1"}; w.upgrade(1) })
+	changes("new hosts", true, func() {
+		w.Hosts = []string{"*.etcd.example.com", "192.0.2.1"}
+		w.upgrade(1)
+	})
 	changes("the same hosts", false, func() { w.upgrade(1) })
-	changes("under half of the validity", true, func() { w.Validity = 49 * time.Hour; w.upgrade(1) })
+	changes("under half of the validity", true, func() {
+		w.Validity = 49 * time.Hour
+		w.upgrade(1)
+	})
 	changes("a renewal", true, func() { w.must(w.Renew(t.Context())) })
 	if !bytes.Equal(caData, w.object("secrets/f-ca")) {
 		t.Error("the CA has changed")
@@ -214,7 +225,8 @@ func TestAnInterruptedInstallationStillBootstraps(t *testing.T) {
 				}
 			}
 			_ = w.Prepare(ctx, 2) // the last answer may arrive or not
-			if w.must(w.Prepare(t.Context(), 2)); !strings.Contains(w.file(1), "initial-cluster") {
+			w.must(w.Prepare(t.Context(), 2))
+			if !strings.Contains(w.file(1), "initial-cluster") {
 				t.Errorf("pod 1 has:\n%s", w.file(1))
 			}
 		})
@@ -267,7 +279,8 @@ func TestOnlyTheValueFinalizesAnUpgrade(t *testing.T) {
 	w.nodes.level = level.Top - 1
 	for _, value := range []level.Level{0, level.Top - 1, level.Top} {
 		w.UpgradeLevel = value
-		if w.upgrade(3); w.nodes.level != max(value, level.Top-1) {
+		w.upgrade(3)
+		if w.nodes.level != max(value, level.Top-1) {
 			t.Errorf("with upgradeLevel %d, the cluster is at level %d", value, w.nodes.level)
 		}
 	}

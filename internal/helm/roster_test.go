@@ -60,7 +60,8 @@ func TestAJobThatHasWaitedKeepsWhatAnotherHasWritten(t *testing.T) {
 				t.Fatalf("got %v, want %v", err, c.want)
 			}
 			list, err := w.readRoster(t.Context())
-			if w.must(err); !list.Keyspaces["later"] || list.Founding || list.Disaster.Unfinished != "" {
+			w.must(err)
+			if !list.Keyspaces["later"] || list.Founding || list.Disaster.Unfinished != "" {
 				t.Errorf("the roster is %s", list.stored)
 			}
 		})

@@ -47,7 +47,8 @@ func (r *Release) finalize(ctx context.Context, pods int) error {
 		case u.Top != level.Top:
 			return fmt.Errorf("a pod still runs another image, which knows the levels up to %d", u.Top)
 		}
-		if u, err = ops.FinalizeUpgrade.Call(ctx, nodes, ops.None{}); err == nil {
+		u, err = ops.FinalizeUpgrade.Call(ctx, nodes, ops.None{})
+		if err == nil {
 			r.Log.Info("finalized the upgrade", "upgrade_level", u.Level)
 		}
 		return err

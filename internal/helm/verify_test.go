@@ -44,7 +44,8 @@ func TestRevokedCertificatesAreReplaced(t *testing.T) {
 	replaces := func(secret string, job func(context.Context) error) {
 		t.Helper()
 		before := w.secret(secret)[certKey]
-		if w.must(job(t.Context())); bytes.Equal(before, w.secret(secret)[certKey]) {
+		w.must(job(t.Context()))
+		if bytes.Equal(before, w.secret(secret)[certKey]) {
 			t.Fatalf("%s keeps its revoked certificate", secret)
 		}
 		w.must(w.Finish(t.Context()))

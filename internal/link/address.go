@@ -41,7 +41,8 @@ func (m *Manager) correctAddress(ctx context.Context, name string, s linkwire.So
 		}
 		note += ", and they could not be checked: " + unidentified.Error()
 	}
-	if _, err = addressService.call(ctx, m, id, s); err == nil && o.Quota > 0 {
+	_, err = addressService.call(ctx, m, id, s)
+	if err == nil && o.Quota > 0 {
 		err = m.host.Admin().SetKeyspaceQuota(ctx, name, o.Quota)
 	}
 	return flotilla.Imported{Group: id, Revision: revision, Notes: []string{note}}, true, err

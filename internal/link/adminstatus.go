@@ -61,7 +61,8 @@ func (a Admin) Figures() []protocol.KeyspaceStatus {
 	}
 	for i := range list {
 		k := &list[i]
-		if k.Link = led[k.Group]; k.Link == nil && k.Measured {
+		k.Link = led[k.Group]
+		if k.Link == nil && k.Measured {
 			if l, _ := a.Keyspaces.LocalLink(k.Group); l.State != linkwire.None {
 				k.Link = storedStatus(l)
 			}

@@ -147,7 +147,8 @@ func (a *attempt) raiseAlarm(ctx context.Context) error {
 // drain takes the final revision from a linearizable read, because etcd 3.4 answers an alarm without one. It also copies a
 // compaction that the source has made since the last poll.
 func (a *attempt) drain(ctx context.Context) (err error) {
-	if a.final, err = a.catchUp(ctx); err != nil {
+	a.final, err = a.catchUp(ctx)
+	if err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, lastCompactionTimeout)
@@ -250,7 +251,8 @@ type sourceUsers struct {
 }
 
 func (r *runner) readSourceUsers(ctx context.Context) (u sourceUsers, err error) {
-	if u.auth, err = r.source.Auth(ctx); err == nil && !u.auth.Known {
+	u.auth, err = r.source.Auth(ctx)
+	if err == nil && !u.auth.Known {
 		u.access, err = r.source.Access(ctx)
 	}
 	return u, err

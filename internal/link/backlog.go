@@ -121,7 +121,8 @@ type backlogReplay struct {
 // begin fails with errNeedsSnapshot if a compaction has taken away what the history could be checked by.
 func (b *backlogReplay) begin(head state.Head) (err error) {
 	b.copied, b.compacted = b.r.revision(), head.Compacted
-	if b.known, err = b.r.lastEvents(b.copied, head.Compacted); err != nil {
+	b.known, err = b.r.lastEvents(b.copied, head.Compacted)
+	if err != nil {
 		return err
 	}
 	if len(b.known) == 0 {

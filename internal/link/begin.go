@@ -49,7 +49,8 @@ func (m *Manager) Follow(ctx context.Context, name string, o Options) (flotilla.
 // follow is Follow. mayPassOn lets another node do the work if this one cannot reach the source.
 func (m *Manager) follow(ctx context.Context, name string, o Options, mayPassOn bool) (none flotilla.Imported, _ error) {
 	settings, err := o.settings()
-	if err = cmp.Or(catalog.CheckKeyspaceName(name), err); err != nil {
+	err = cmp.Or(catalog.CheckKeyspaceName(name), err)
+	if err != nil {
 		return none, &flotilla.Error{Code: flotilla.CodeBadRequest, Detail: err.Error()}
 	}
 	if slices.ContainsFunc(settings.Endpoints, func(url string) bool { return strings.Contains(url, source.KeyspacePath) }) {
@@ -118,7 +119,8 @@ func (o Options) settings() (s linkwire.Source, _ error) {
 	if err != nil {
 		return s, err
 	}
-	if s.Endpoints, err = source.ParseEndpoints(o.Endpoints, withTLS); err != nil {
+	s.Endpoints, err = source.ParseEndpoints(o.Endpoints, withTLS)
+	if err != nil {
 		return s, err
 	}
 	s.Credentials, s.Forward = o.Credentials, o.Forward
@@ -238,7 +240,8 @@ func (m *Manager) copyAnew(ctx context.Context, name string, id flotilla.GroupID
 func (r *runner) serveConfigure(ctx context.Context, wanted linkwire.Source) (peerrpc.None, error) {
 	r.setProblem(copyingSnapshot, nil) // the caller waits for the outcome of the next try
 	err := r.configure(ctx, func(s *linkwire.Source, n *leaderState) {
-		if *s = wanted; r.link().State == linkwire.Diverged {
+		*s = wanted
+		if r.link().State == linkwire.Diverged {
 			n.Discard, n.Restored = r.id, ""
 		}
 	})
@@ -266,7 +269,8 @@ func (m *Manager) awaitCopy(ctx context.Context, name string, old flotilla.Group
 			return none, err
 		case len(report.Troubles) > 0:
 			problem := report.Troubles[0]
-			if troubled = cmp.Or(troubled, time.Now()); time.Since(troubled) < maxSuccessorBackoff && m.handsOver(ctx, id, problem) {
+			troubled = cmp.Or(troubled, time.Now())
+			if time.Since(troubled) < maxSuccessorBackoff && m.handsOver(ctx, id, problem) {
 				continue
 			}
 			return none, &Problem{problem.Kind, fmt.Sprintf("at node %d: %s", report.Node, problem.Detail)}

@@ -132,7 +132,8 @@ func (r *runner) compare(ctx context.Context, o CompareOptions) (Comparison, err
 }
 
 func (c *comparer) compareFollowing(ctx context.Context, o CompareOptions) (err error) {
-	if c.result.Revision, err = c.catchUp(ctx); err != nil {
+	c.result.Revision, err = c.catchUp(ctx)
+	if err != nil {
 		return err
 	}
 	steps := []compareStep{c.compareKeys, c.compareLeases, c.compareUsers}
@@ -166,7 +167,8 @@ func (c *comparer) recordDifference(ctx context.Context, d *Difference) error {
 
 // compareStopped compares the keys at the last revision that was copied, and records nothing.
 func (c *comparer) compareStopped(ctx context.Context, o CompareOptions, l linkwire.Link) (err error) {
-	if c.result.Revision = l.Final; l.State == linkwire.Diverged {
+	c.result.Revision = l.Final
+	if l.State == linkwire.Diverged {
 		c.result.Revision = c.r.revision()
 	}
 	c.notef("the keyspace has %v, so leases, users and later revisions were not compared", l.State)

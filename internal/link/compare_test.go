@@ -33,7 +33,8 @@ func (w *testCluster) putNumbered(to etcdClient, n, each, odd int) {
 		if i == odd {
 			put.Key = []byte("k0499+")
 		}
-		if txn.Success = append(txn.Success, &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: put}}); len(txn.Success) == each {
+		txn.Success = append(txn.Success, &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: put}})
+		if len(txn.Success) == each {
 			w.ok(to.Txn(w.t.Context(), txn))
 			txn = &pb.TxnRequest{}
 		}

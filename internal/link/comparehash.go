@@ -20,7 +20,8 @@ func (c *comparer) compareHashes(ctx context.Context) (*Difference, error) {
 			}
 		}
 		if revision <= c.r.machine.Summary().Compacted {
-			if revision, err = c.catchUp(ctx); err != nil {
+			revision, err = c.catchUp(ctx)
+			if err != nil {
 				return nil, err
 			}
 		}
@@ -54,7 +55,8 @@ func (c *comparer) compareHashesAt(ctx context.Context, revision int64) (*Differ
 		return &Difference{Kind: "hash", Detail: fmt.Sprintf("the keys are equal, but the history up to revision %d has the hash %d in the keyspace, and %d at %s",
 			revision, ours.Hash, theirs.Hash, theirs.Member)}, nil
 	}
-	if c.result.Hashed, c.result.Hash = true, ours.Hash; revision != c.result.Revision {
+	c.result.Hashed, c.result.Hash = true, ours.Hash
+	if revision != c.result.Revision {
 		c.notef("the source was compacted meanwhile, so the hash is that of revision %d", revision)
 	}
 	if theirs.Leader && len(c.r.dialed.Endpoints) > 1 {

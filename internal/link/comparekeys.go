@@ -37,7 +37,8 @@ func (c *comparer) compareKeys(ctx context.Context) (*Difference, error) {
 			p.limit /= 2
 		case c.raced(err) && races < comparePageTries:
 			races++
-			if c.result.Revision, err = c.catchUp(ctx); err != nil {
+			c.result.Revision, err = c.catchUp(ctx)
+			if err != nil {
 				return nil, err
 			}
 		case d != nil || err != nil:
@@ -67,7 +68,8 @@ func (c *comparer) comparePage(ctx context.Context, p *keyPage) (*Difference, er
 	if err := c.r.callCopy(budget.WithCopy(ctx, reservation), mvccwire.OpRangeChunk, request, &ours); err != nil {
 		return nil, err
 	}
-	if p.next = nil; ours.More {
+	p.next = nil
+	if ours.More {
 		p.next = keyAfter(ours.Kvs)
 		request.RangeEnd = p.next
 	}
@@ -86,7 +88,8 @@ func (c *comparer) comparePage(ctx context.Context, p *keyPage) (*Difference, er
 	}
 	reservation.Count(2 * int64(proto.Size(theirs))) // encoded and decoded
 	d := firstDifference(ours.Kvs, theirs.Kvs)
-	if reservation.Close(); d != nil {
+	reservation.Close()
+	if d != nil {
 		d.Detail = fmt.Sprintf("at revision %d, %s", request.Revision, d.Detail)
 	}
 	return d, throttleSource(ctx, asked)

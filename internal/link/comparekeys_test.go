@@ -46,7 +46,8 @@ func TestCompareIgnoresADifferenceThatShowsOnce(t *testing.T) {
 	for _, second := range []error{nil, mvccwire.ErrCompacted} {
 		reads := 0
 		d, err := (&comparer{r: &runner{}}).confirmed(t.Context(), func(context.Context) (*Difference, error) {
-			if reads++; reads == 1 {
+			reads++
+			if reads == 1 {
 				return &Difference{Kind: "extra"}, nil
 			}
 			return nil, second

@@ -31,7 +31,8 @@ func coverageOf(members []source.Member, endpoints []string, answered map[uint64
 	}
 	var ids []byte
 	for _, m := range members {
-		if ids = binary.BigEndian.AppendUint64(ids, m.ID); !answered[m.ID] {
+		ids = binary.BigEndian.AppendUint64(ids, m.ID)
+		if !answered[m.ID] {
 			unnamed = append(unnamed, m)
 		}
 	}

@@ -68,7 +68,8 @@ func (w *sourceWatch) checkCurrent(ctx context.Context, s *session) {
 		}
 		_ = w.learnTenant(ctx, standing) // the next check tries again
 		w.recordMoved(checkingStanding, whyNoWrites(standing, before, w.link()), w.standingChecked)
-		if w.standingChecked = now; standing.Retired {
+		w.standingChecked = now
+		if standing.Retired {
 			w.seekSuccessor(ctx)
 		}
 	}
@@ -126,7 +127,8 @@ func (w *sourceWatch) recordMoved(work, reason string, lastChecked time.Time) {
 		w.setProblem(work, &Problem{Moved, reason})
 		return
 	}
-	if w.setProblem(work, nil); w.movedProblem() == nil {
+	w.setProblem(work, nil)
+	if w.movedProblem() == nil {
 		w.lag.endDoubt()
 	}
 }

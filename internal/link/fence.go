@@ -72,8 +72,11 @@ func (r *runner) reconcileFence(ctx context.Context) (err error) {
 	if l := r.link(); l.State == linkwire.Switched {
 		err = r.verifyFence(limited, l)
 		r.reportRaisedAgain()
-	} else if err = r.liftAborted(limited, l); err != nil {
-		err = &Problem{StillFenced, fmt.Sprintf("an aborted switch may have left the alarm CORRUPT at the source: %v", err)}
+	} else {
+		err = r.liftAborted(limited, l)
+		if err != nil {
+			err = &Problem{StillFenced, fmt.Sprintf("an aborted switch may have left the alarm CORRUPT at the source: %v", err)}
+		}
 	}
 	if ctx.Err() == nil {
 		r.setProblem("fence", err)

@@ -95,7 +95,8 @@ func (r *runner) describeUse(ctx context.Context, limits keyspaces.RequestLimits
 func (p *preflight) sourceLimits(ctx context.Context, floor int64) (bytes, ops int64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, sourceTimeout)
 	defer cancel()
-	if bytes, err = p.source.RequestBytes(ctx); err != nil {
+	bytes, err = p.source.RequestBytes(ctx)
+	if err != nil {
 		return 0, 0, err
 	}
 	if p.oldEtcd {

@@ -184,9 +184,17 @@ func (w *testCluster) whileStopped(do func(dir string) error) {
 
 func TestRestoredSourceLeavesTheCopyAlone(t *testing.T) {
 	for name, afterwards := range map[string]func(*testCluster){
-		"behind":    func(*testCluster) {},
-		"ahead":     func(s *testCluster) { s.put("k", "other"); s.put("k", "3"); s.put("k", "4") },
-		"compacted": func(s *testCluster) { s.put("x", "1"); s.put("x", "2"); s.compactSource(s.put("x", "3")) },
+		"behind": func(*testCluster) {},
+		"ahead": func(s *testCluster) {
+			s.put("k", "other")
+			s.put("k", "3")
+			s.put("k", "4")
+		},
+		"compacted": func(s *testCluster) {
+			s.put("x", "1")
+			s.put("x", "2")
+			s.compactSource(s.put("x", "3"))
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, 1, func(t *testing.T, w *testCluster) {

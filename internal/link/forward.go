@@ -79,7 +79,8 @@ func (r *runner) serveForward(ctx context.Context, q forwardRequest) (_ forwardR
 		return forwardReply{}, &flotilla.Error{Code: flotilla.CodeOverloaded, Detail: err.Error()}
 	}
 	if q.Node != 0 {
-		if q.Message, err = largeRequestService.Call(ctx, r.m.host, q.Node, q.Ticket); err != nil {
+		q.Message, err = largeRequestService.Call(ctx, r.m.host, q.Node, q.Ticket)
+		if err != nil {
 			return forwardReply{}, withoutEffect(err)
 		}
 	}
@@ -96,7 +97,8 @@ func (r *runner) serveForward(ctx context.Context, q forwardRequest) (_ forwardR
 	if q.Op == mvccwire.OpLeaseGrant && len(reply.Response) > 0 {
 		r.copyGrant(ctx, reply.Response)
 	}
-	if memory.Count(int64(len(reply.Response))); op.changesKeys && reply.Revision > 0 {
+	memory.Count(int64(len(reply.Response)))
+	if op.changesKeys && reply.Revision > 0 {
 		// The wait only saves the calling node from polling, so the reply stands whatever becomes of it.
 		limited, cancel := context.WithTimeout(ctx, tryTimeout)
 		defer cancel()
@@ -145,7 +147,10 @@ func (r *runner) sendWrite(ctx context.Context, q forwardRequest) (forwardReply,
 	defer r.writers.sending()()
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), writeTimeout)
 	defer cancel()
-	defer context.AfterFunc(r.ctx, func() { _ = syncutil.Sleep(ctx, drainTimeout); cancel() })()
+	defer context.AfterFunc(r.ctx, func() {
+		_ = syncutil.Sleep(ctx, drainTimeout)
+		cancel()
+	})()
 	before := r.revision()
 	result := r.source.Forward(ctx, forwardedOps[q.Op].method, q.Message)
 	made := result.Outcome == source.Done && madeRevision(q.Op, result.Response)

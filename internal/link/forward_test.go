@@ -66,7 +66,8 @@ func (c etcdClient) keepAliveOnce(ctx context.Context, lease int64) (ttl int64, 
 func (w *testCluster) wantHTTP(path, body, want string) {
 	w.t.Helper()
 	request, _ := http.NewRequestWithContext(w.t.Context(), http.MethodGet, w.URL(1)+path, strings.NewReader(body))
-	if request.Host = "copy.localhost"; body != "" {
+	request.Host = "copy.localhost"
+	if body != "" {
 		request.Method = http.MethodPost
 	}
 	response, err := w.HTTPClient(nil).Do(request)
@@ -87,7 +88,8 @@ func TestEveryNodeForwards(t *testing.T) {
 			direct := w.put("k", "direct")
 			w.ok(nil, watch.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("x")}}}))
 			created, err := watch.Recv()
-			if w.ok(created, err); created.Header.Revision != direct {
+			w.ok(created, err)
+			if created.Header.Revision != direct {
 				t.Fatalf("node %d: a new watch begins after revision %d, want %d", node, created.Header.Revision, direct)
 			}
 			if w.put("k", "direct") != w.readK(c, getK).ModRevision {
@@ -95,7 +97,8 @@ func TestEveryNodeForwards(t *testing.T) {
 			}
 			w.ok(c.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: lease, TTL: 30}))
 			put, err := c.Put(ctx, &pb.PutRequest{Key: putK.Key, Value: make([]byte, 70<<10), Lease: lease, PrevKv: true})
-			if w.ok(put, err); put.Header.ClusterId != created.Header.ClusterId || put.Header.MemberId != uint64(node) || string(put.PrevKv.Value) != "direct" {
+			w.ok(put, err)
+			if put.Header.ClusterId != created.Header.ClusterId || put.Header.MemberId != uint64(node) || string(put.PrevKv.Value) != "direct" {
 				t.Fatalf("node %d answers %v", node, put)
 			}
 			if w.readK(c, &pb.RangeRequest{Key: putK.Key, Serializable: true}).ModRevision != put.Header.Revision {
@@ -125,7 +128,10 @@ func TestRequestsOutlastAnAbortATransferAndTheSwitch(t *testing.T) {
 		var written atomic.Int64
 		var done atomic.Bool
 		var clients sync.WaitGroup
-		stop := func() { done.Store(true); clients.Wait() }
+		stop := func() {
+			done.Store(true)
+			clients.Wait()
+		}
 		defer stop()
 		for node := flotilla.NodeID(1); node <= 3; node++ {
 			c := w.client(node, "copy")
@@ -142,7 +148,10 @@ func TestRequestsOutlastAnAbortATransferAndTheSwitch(t *testing.T) {
 			})
 		}
 		ctx, abort := context.WithCancel(t.Context())
-		w.wantErrorWith("aborted", w.interrupt(ctx, crashpoint.SwitchFenced, func() { time.Sleep(time.Second); abort() }))
+		w.wantErrorWith("aborted", w.interrupt(ctx, crashpoint.SwitchFenced, func() {
+			time.Sleep(time.Second)
+			abort()
+		}))
 		time.Sleep(200 * time.Millisecond)
 		leader := w.Leader("copy")
 		w.ok(nil, w.Node(leader).Host.Group(w.id()).TransferLeader(t.Context(), leader%3+1))
@@ -226,8 +235,12 @@ func TestLockIsHeldOverTheSwitch(t *testing.T) {
 		w.wantHTTP("/v3/lock/lock", `{"name": "YQ==", "lease": 1}`, "YS8x")
 		w.readK(w.source, &pb.RangeRequest{Key: []byte("a/1")})
 		won := make(chan bool, 1)
-		go func() { w.wantHTTP("/v3/election/campaign", `{"name": "YQ==", "lease": 2}`, "YS8y"); won <- true }()
-		if w.wantSwitch(link.SwitchOptions{Quiet: 2 * time.Second}); len(won) > 0 {
+		go func() {
+			w.wantHTTP("/v3/election/campaign", `{"name": "YQ==", "lease": 2}`, "YS8y")
+			won <- true
+		}()
+		w.wantSwitch(link.SwitchOptions{Quiet: 2 * time.Second})
+		if len(won) > 0 {
 			t.Fatal("two clients hold the lock")
 		}
 		w.wantHTTP("/v3/lock/unlock", `{"key": "YS8x"}`, "revision")

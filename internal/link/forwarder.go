@@ -90,7 +90,8 @@ func (f *Forwarder) Send(ctx context.Context, command []byte) ([]byte, error) {
 	}
 	var reply forwardReply
 	if err := retryWhileBlocked(ctx, func() (err error) {
-		if err = f.check(ctx, q); err == nil {
+		err = f.check(ctx, q)
+		if err == nil {
 			reply, err = f.askLeader(ctx, q)
 		}
 		return err

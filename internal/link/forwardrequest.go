@@ -64,7 +64,8 @@ func readClientRequest(command []byte) (q clientRequest, err error) {
 	if (proto.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(message, decoded) != nil {
 		return q, mvccwire.ErrMalformed
 	}
-	if message, err = proto.Marshal(decoded); err != nil {
+	message, err = proto.Marshal(decoded)
+	if err != nil {
 		return q, mvccwire.ErrMalformed
 	}
 	if hasCaller {

@@ -55,7 +55,10 @@ func newTestClusterOf(t *testing.T, c *etcdtest.Cluster, nodes int) *testCluster
 		p := &proxy{listener: w.Listen()}
 		p.routeTo(w, flotilla.NodeID(i+1))
 		go p.serve()
-		t.Cleanup(func() { _ = p.listener.Close(); p.set(refuse) })
+		t.Cleanup(func() {
+			_ = p.listener.Close()
+			p.set(refuse)
+		})
 		w.proxies = append(w.proxies, p)
 	}
 	return w

@@ -49,7 +49,8 @@ func (r *runner) lastEvents(last, compacted int64) ([]mvcc.Event, error) {
 func (s *session) checkOverlap(ctx context.Context, watch *source.Watch, known []mvcc.Event) (events []*mvccpb.Event, err error) {
 	for _, ours := range known {
 		if len(events) == 0 {
-			if events, err = s.next(watch); err != nil {
+			events, err = s.next(watch)
+			if err != nil {
 				return nil, err
 			}
 		}
@@ -154,7 +155,8 @@ func (r *runner) checkLineage(ctx context.Context, read keyReader, revision, com
 			return err
 		}
 		end := []byte{0}
-		if more = ours.More; more {
+		more = ours.More
+		if more {
 			end = keyAfter(ours.Kvs)
 		}
 		page := &pb.RangeRequest{Key: from, RangeEnd: end, Limit: 4 * lineagePage, KeysOnly: true, Serializable: true, Revision: at}

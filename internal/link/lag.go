@@ -100,7 +100,8 @@ func (m *lagMeter) sinceContact(now time.Time) time.Duration {
 func (m *lagMeter) read(now time.Time, applied int64) (lag time.Duration, revision int64, confirmed bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.dropApplied(applied); len(m.pending) > 0 {
+	m.dropApplied(applied)
+	if len(m.pending) > 0 {
 		lag = now.Sub(m.pending[0].at)
 	} else if m.probesMissing(now) {
 		lag = now.Sub(m.latest.at)

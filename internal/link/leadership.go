@@ -97,7 +97,10 @@ func (r *runner) ownAccess(ctx context.Context, timeout time.Duration) access {
 			if i > 0 && syncutil.Sleep(ctx, stragglerWait) != nil {
 				return
 			}
-			switch err := guard.Catch(func() error { _, err := member.Revision(ctx); return err }); {
+			switch err := guard.Catch(func() error {
+				_, err := member.Revision(ctx)
+				return err
+			}); {
 			case err == nil:
 				got[i] = served
 				cancel()

@@ -49,7 +49,8 @@ func (r *runner) configure(ctx context.Context, edit func(*linkwire.Source, *lea
 	l := r.link()
 	state := leaderStateOf(l)
 	edit(&l.Source, &state)
-	if l.Options = nil; state != (leaderState{}) {
+	l.Options = nil
+	if state != (leaderState{}) {
 		l.Options = leaderStateCodec.Marshal(&state)
 	}
 	_, err := r.change(ctx, linkwire.Change{Step: linkwire.Configure, Source: l.Source})

@@ -131,7 +131,8 @@ func (r *runner) copyTTLs(ctx context.Context, member *source.Client, ours []lin
 			grants = append(grants, linkwire.Lease{ID: ids[i], TTL: l.Granted})
 		}
 	}
-	if slices.Sort(r.leases.realTTLs); len(grants) == 0 {
+	slices.Sort(r.leases.realTTLs)
+	if len(grants) == 0 {
 		return nil
 	}
 	return r.replayCommands(ctx, linkwire.Leases(grants, nil)...)

@@ -53,7 +53,8 @@ func (r *runner) awaitLift(ctx context.Context, aborted uint64) error {
 	own := make(chan error, 1)
 	go func() {
 		err := guard.Catch(func() error { return r.source.Lift(ctx, aborted) })
-		if own <- err; err == nil {
+		own <- err
+		if err == nil {
 			cancel()
 		}
 	}()
@@ -61,7 +62,8 @@ func (r *runner) awaitLift(ctx context.Context, aborted uint64) error {
 		return l.State != linkwire.None && l.Attempt != aborted && !slices.Contains(l.Unlifted, aborted)
 	})
 	cancel()
-	if err := <-own; !recorded {
+	err := <-own
+	if !recorded {
 		return err
 	}
 	return nil

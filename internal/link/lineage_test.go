@@ -35,7 +35,8 @@ func TestLineage(t *testing.T) {
 		} else {
 			err = l.present(c.ours, c.theirs)
 		}
-		if err = cmp.Or(err, l.result()); (err != nil) != c.restored {
+		err = cmp.Or(err, l.result())
+		if (err != nil) != c.restored {
 			t.Errorf("%s: %v", c.name, err)
 		}
 	}

@@ -35,7 +35,8 @@ func (s *session) poll(ctx context.Context, work string, mirror func(context.Con
 		}
 		began := time.Now()
 		err := s.r.m.node.Guard().Persist(s.r.id, work, func() error { return mirror(ctx, s.member) })
-		if failures++; err == nil {
+		failures++
+		if err == nil {
 			failures = 0
 			s.r.setProblem(work, nil)
 		} else if kind := problemFromError(err).Kind; ctx.Err() == nil && (failures > 1 || kind == Credentials || kind == QuotaFull) {
@@ -67,7 +68,8 @@ func (r *runner) mirrorCompaction(ctx context.Context, member *source.Client) er
 // compactTo compacts the copy at a revision, or as near to it as the copy has come.
 func (r *runner) compactTo(ctx context.Context, revision int64) error {
 	now := r.machine.Summary()
-	if revision = min(revision, now.Revision); revision <= now.Compacted {
+	revision = min(revision, now.Revision)
+	if revision <= now.Compacted {
 		return nil
 	}
 	return r.replayCommands(ctx, linkwire.Compact(revision))

@@ -64,7 +64,8 @@ func (r *runner) report() Report {
 	report := Report{Group: r.id, Name: r.name(), Node: r.m.host.NodeID(), Link: r.link(), Revision: r.revision(), Troubles: r.currentProblems()}
 	report.Copying, report.CopiedBytes = r.copying.active.Load() || report.Link.State == linkwire.Copying, r.copying.bytes.Load()
 	report.ComparedKeys, report.Warnings = r.comparing.keys.Load(), r.surveys.lastingWarnings()
-	if now := time.Now(); report.Link.Follows() {
+	now := time.Now()
+	if report.Link.Follows() {
 		report.Lag, report.SourceRevision, report.Confirmed = r.lag.read(now, report.Revision)
 		report.Contact = r.lag.sinceContact(now)
 	} else {

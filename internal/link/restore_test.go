@@ -125,7 +125,8 @@ func TestRecoveredStandbyGoesOnFollowing(t *testing.T) {
 			w.put("a", "1")
 			w.follow(link.Options{})
 			saved := w.saved("copy")
-			if w.put("a", "2"); nodes == 1 { // as if only the backup knew the keyspace
+			w.put("a", "2")
+			if nodes == 1 { // as if only the backup knew the keyspace
 				w.ok(nil, w.running().Host.Admin().DeleteKeyspace(t.Context(), "copy"))
 			} else {
 				time.Sleep(5 * time.Second) // until all nodes have a replica
@@ -175,7 +176,8 @@ func TestLostLinkIsAFindingUntilDismissed(t *testing.T) {
 		if got := w.missing(); !strings.Contains(got, "the link of keyspace copy") {
 			t.Errorf("missing is %q", got)
 		}
-		if w.ok(ops.Finish.Call(t.Context(), w.Client(), ops.FinishRequest{Keyspace: "copy"})); w.missing() != "" {
+		w.ok(ops.Finish.Call(t.Context(), w.Client(), ops.FinishRequest{Keyspace: "copy"}))
+		if w.missing() != "" {
 			t.Errorf("still missing is %q", w.missing())
 		}
 	})
@@ -188,7 +190,8 @@ func TestEachMissingPropertyCanBeDismissed(t *testing.T) {
 			t.Helper()
 			w.ok(ops.NoteMissing.Call(ctx, c, ops.MissingRequest{Keyspace: keyspace, Missing: []catalog.Missing{{Name: name}}}))
 			before := w.missing()
-			if w.ok(nil, command()); !strings.Contains(before, name) || w.missing() != "" {
+			w.ok(nil, command())
+			if !strings.Contains(before, name) || w.missing() != "" {
 				t.Errorf("%s: missing was %q, and is %q", name, before, w.missing())
 			}
 		}
@@ -227,7 +230,8 @@ func TestStandbyOfARestoredClusterGoesOnFollowing(t *testing.T) {
 
 		w.Cluster = source.Beside(etcdtest.Options{Host: func(cfg *flotilla.Config) {
 			r, err := flotilla.Restore(t.Context(), flotilla.RestoreConfig{Archive: path, Dir: cfg.Dir, NodeID: 1, Nodes: cfg.InitialCluster, TLS: cfg.TLS, BumpRevision: 1000})
-			if w.ok(r, err); !strings.Contains(r.Notes, "keyspace copy: the keyspace goes on following") || !strings.Contains(r.Notes, "no longer forwards") {
+			w.ok(r, err)
+			if !strings.Contains(r.Notes, "keyspace copy: the keyspace goes on following") || !strings.Contains(r.Notes, "no longer forwards") {
 				t.Errorf("the notes are %q", r.Notes)
 			}
 			cfg.InitialCluster = nil

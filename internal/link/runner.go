@@ -116,7 +116,10 @@ func (r *runner) run() {
 	var tasks sync.WaitGroup
 	for _, t := range r.tasks() {
 		tasks.Go(func() {
-			if r.m.node.Guard().Persist(r.id, t.name, func() error { t.run(r.ctx); return nil }) != nil {
+			if r.m.node.Guard().Persist(r.id, t.name, func() error {
+				t.run(r.ctx)
+				return nil
+			}) != nil {
 				r.cancel()
 			}
 		})
@@ -181,7 +184,8 @@ func (r *runner) awaitRevision(ctx context.Context, revision int64) error {
 // catchUp waits until the copy has all that the source had acknowledged before the call, and returns the source's revision.
 func (r *runner) catchUp(ctx context.Context) (revision int64, err error) {
 	err = r.withMember(ctx, func(ctx context.Context, member *source.Client) (err error) {
-		if revision, err = r.probe(ctx, member); err != nil {
+		revision, err = r.probe(ctx, member)
+		if err != nil {
 			return err
 		}
 		return r.awaitRevision(ctx, revision)

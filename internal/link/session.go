@@ -154,11 +154,13 @@ func (r *runner) awaitSession(ctx context.Context) (*session, error) {
 func (r *runner) withMember(ctx context.Context, do func(context.Context, *source.Client) error) (err error) {
 	for range len(r.dialed.Endpoints) + 2 {
 		var s *session
-		if s, err = r.awaitSession(ctx); err != nil {
+		s, err = r.awaitSession(ctx)
+		if err != nil {
 			return err
 		}
 		bound, cancel := mergeContexts(ctx, s.ctx)
-		if err = do(bound, s.member); err != nil && problemFromError(err).Kind == Unreachable {
+		err = do(bound, s.member)
+		if err != nil && problemFromError(err).Kind == Unreachable {
 			_ = syncutil.Sleep(bound, busyProbeInterval) // the session may be about to notice
 		}
 		cancel()

@@ -197,7 +197,8 @@ func (r *runner) replayCommand(ctx context.Context, command []byte) error {
 	ctx, cancel := context.WithTimeout(ctx, replayTimeout)
 	defer cancel()
 	// Forwarded writes have had their turn, and may fill the lane while they wait for this command.
-	if lane, weight := &r.tenant.Share.Writes, fair.Weight(len(command)); !r.link().Forward {
+	lane, weight := &r.tenant.Share.Writes, fair.Weight(len(command))
+	if !r.link().Forward {
 		if err := lane.Enter(ctx, weight); err != nil {
 			return err
 		}

@@ -54,7 +54,8 @@ func (r *runner) askUnpinned(ctx context.Context, url string) urlAnswer {
 		return a
 	}
 	defer client.Close()
-	if a.Standing, err = client.Standing(ctx); err == nil {
+	a.Standing, err = client.Standing(ctx)
+	if err == nil {
 		a.revision, _ = client.Revision(ctx)
 	}
 	return a

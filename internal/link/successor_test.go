@@ -77,7 +77,8 @@ func (w *testCluster) wantKept(kind link.Kind, value string) {
 	w.t.Helper()
 	id := w.id()
 	time.Sleep(15 * time.Second)
-	if w.awaitProblem(kind); w.id() != id || valueAt(w.copy) != value {
+	w.awaitProblem(kind)
+	if w.id() != id || valueAt(w.copy) != value {
 		w.t.Fatalf("group %d has become %d, with the value %q", id, w.id(), valueAt(w.copy))
 	}
 }
@@ -128,7 +129,8 @@ func (w *testCluster) bootstrapAgain() {
 	w.Kill(1)
 	w.ok(nil, os.RemoveAll(dir))
 	w.Restart(1)
-	if w.Create("default"); clusterID() != was {
+	w.Create("default")
+	if clusterID() != was {
 		w.t.Fatal("the test needs the same cluster id")
 	}
 	w.source = w.client(1, "default")
@@ -148,7 +150,10 @@ func TestStandbyCopiesItsSourceAgainAfterEachKindOfRestore(t *testing.T) {
 		var state bytes.Buffer
 		a.ok(state.ReadFrom(a.saved("default")))
 		for _, restoreSource := range []func(){
-			func() { a.Kill(1); a.rebuild(path, 1e9) },
+			func() {
+				a.Kill(1)
+				a.rebuild(path, 1e9)
+			},
 			func() { // a recovery in place
 				id, _ := a.running().Host.View().Keyspace("default")
 				a.ok(a.running().Host.Group(id).Propose(ctx, mvccwire.Recover(revisions.Fresh(0, time.Now()), time.Now().UnixMilli())))
@@ -339,8 +344,11 @@ func TestFencedKeyspaceBecomesTheStandbyOfItsSuccessor(t *testing.T) {
 				a.put("k", "stray")
 				b.setProxies(pass)
 				b.awaitProblem(link.Written)
-			} else if b.wantSwitch(despiteWriters); how == "finished" {
-				b.ok(nil, b.finish(link.FinishOptions{}))
+			} else {
+				b.wantSwitch(despiteWriters)
+				if how == "finished" {
+					b.ok(nil, b.finish(link.FinishOptions{}))
+				}
 			}
 			b.ok(b.copy.Put(ctx, &pb.PutRequest{Key: []byte("k"), Value: []byte("at b")}))
 			_, err := a.tryFollow("default", b.backTo("unrelated"))
@@ -457,7 +465,8 @@ func TestEveryPhaseOfAFailoverAndOfTheWayBackIsRestoredExactly(t *testing.T) {
 			}
 			var restored bytes.Buffer
 			a.ok(s.WriteTo(&restored))
-			if a.ok(nil, s.Close()); sha256.Sum256(restored.Bytes()) != m.sum {
+			a.ok(nil, s.Close())
+			if sha256.Sum256(restored.Bytes()) != m.sum {
 				t.Errorf("%s, %s: revision %d is not the state of that moment", m.phase, m.name, s.Revision)
 			}
 			if m.phase == "switching" || m.phase == "promoted" { // a linked state must also make a keyspace of its own

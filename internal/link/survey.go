@@ -107,7 +107,8 @@ func (r *runner) survey(ctx context.Context, nodes []flotilla.NodeID, q source.Q
 			continue
 		}
 		v := voterView{a.Node, a.Reply}
-		if s.views = append(s.views, v); q.UntilServed && v.access() == served {
+		s.views = append(s.views, v)
+		if q.UntilServed && v.access() == served {
 			defer time.AfterFunc(stragglerWait, cancel).Stop()
 		}
 	}

@@ -180,7 +180,8 @@ func (p *preflight) checkEqual(ctx context.Context) Check {
 
 func (p *preflight) checkUsers(ctx context.Context) Check {
 	var err error
-	if p.users, err = p.readSourceUsers(ctx); err == nil {
+	p.users, err = p.readSourceUsers(ctx)
+	if err == nil {
 		err = p.reconcileUsers(ctx)
 	}
 	if err != nil {
@@ -217,7 +218,8 @@ func (p *preflight) checkLag(ctx context.Context) Check {
 		if _, err := p.catchUp(ctx); err != nil {
 			return failed("%v", err)
 		}
-		if took = time.Since(began).Round(time.Millisecond); took <= maxSwitchLag {
+		took = time.Since(began).Round(time.Millisecond)
+		if took <= maxSwitchLag {
 			return passed("catching up takes %v", took)
 		}
 	}

@@ -72,7 +72,8 @@ func (r *runner) review(ctx context.Context, q source.Question) (surveyResult, [
 	warnings := s.voterWarnings()
 	if l := r.link(); l.Follows() {
 		c, unnamed := r.surveys.count(members, s)
-		if c = c.after(leaderStateOf(l).Coverage); c.Named > 0 {
+		c = c.after(leaderStateOf(l).Coverage)
+		if c.Named > 0 {
 			r.storeCoverage(ctx, c)
 		} else {
 			c, unnamed = r.knownCoverage(s), nil
@@ -103,7 +104,8 @@ func (l *surveyLog) steadyFor(members []source.Member, troubled bool) time.Durat
 	if troubled != l.troubled || members != nil && l.members != nil && !slices.EqualFunc(members, l.members, sameID) {
 		l.changed = time.Now()
 	}
-	if l.troubled = troubled; members != nil {
+	l.troubled = troubled
+	if members != nil {
 		l.members = members
 	}
 	return time.Since(l.changed)
@@ -205,7 +207,8 @@ func (l *surveyLog) record(warnings []warning) {
 	now, since := time.Now(), map[string]time.Time{}
 	l.lasting = nil
 	for _, w := range warnings {
-		if since[w.subject] = cmp.Or(l.since[w.subject], now); now.Sub(since[w.subject]) < w.after {
+		since[w.subject] = cmp.Or(l.since[w.subject], now)
+		if now.Sub(since[w.subject]) < w.after {
 			continue
 		}
 		if last := len(l.lasting) - 1; last >= 0 && l.lasting[last].Kind == w.Kind {

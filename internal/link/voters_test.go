@@ -78,7 +78,8 @@ func (w *testCluster) term() flotilla.Term { return w.running().Host.Group(w.id(
 func (w *testCluster) wantNoElectionFor(d time.Duration) {
 	w.t.Helper()
 	before := w.term()
-	if time.Sleep(d); w.term() != before {
+	time.Sleep(d)
+	if w.term() != before {
 		w.t.Fatalf("the term went from %d to %d", before, w.term())
 	}
 }
@@ -128,8 +129,12 @@ func TestSuccessorLiftsAndRaisesTheFence(t *testing.T) {
 	behindFirewall(t, link.Options{}, func(w *testCluster, f *nodeFirewall) {
 		leader := w.Leader("copy")
 		began := time.Now()
-		w.wantErrorWith("has left no fence", w.interrupt(w.t.Context(), crashpoint.SwitchFenced, func() { began = time.Now(); f.block(leader) }))
-		if w.wantWriter("source"); time.Since(began) > 7*time.Second {
+		w.wantErrorWith("has left no fence", w.interrupt(w.t.Context(), crashpoint.SwitchFenced, func() {
+			began = time.Now()
+			f.block(leader)
+		}))
+		w.wantWriter("source")
+		if time.Since(began) > 7*time.Second {
 			w.t.Errorf("the source was fenced for %v", time.Since(began))
 		}
 

@@ -136,7 +136,8 @@ func (m *Manager) awaitReplacement(ctx context.Context, name string, old, empty 
 	if view.PausesLink(empty) {
 		return flotilla.Imported{Group: empty, Notes: append(notes, "the keyspace is suspended: see `flotilla keyspace resume`")}, nil
 	}
-	if imported, err = m.awaitCopy(ctx, name, empty); err != nil {
+	imported, err = m.awaitCopy(ctx, name, empty)
+	if err != nil {
 		return imported, unfinishedCopy(name, err)
 	}
 	imported.Notes = append(imported.Notes, notes...)

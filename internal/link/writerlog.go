@@ -119,7 +119,8 @@ func (w *writerLog) addLocked(e *mvccpb.Event, now time.Time) {
 		w.deletes = append(w.deletes[len(w.deletes)/maxUnmatched:], s)
 		return
 	}
-	if w.puts = append(w.puts, s); len(w.puts) > maxUnmatched {
+	w.puts = append(w.puts, s)
+	if len(w.puts) > maxUnmatched {
 		w.displaced, w.puts = w.puts[0], w.puts[1:]
 	}
 }
@@ -156,7 +157,8 @@ func (w *writerLog) recordRenewal(lease, ttl int64, now time.Time) {
 	if w.renewals == nil {
 		w.renewals = map[int64]ownRenewal{}
 	}
-	if w.renewals[lease] = (ownRenewal{now, ttl}); len(w.renewals) >= w.sweepAt {
+	w.renewals[lease] = (ownRenewal{now, ttl})
+	if len(w.renewals) >= w.sweepAt {
 		maps.DeleteFunc(w.renewals, func(_ int64, r ownRenewal) bool { return now.Sub(r.at.Add(time.Minute)).Seconds() > float64(r.ttl) })
 		w.sweepAt = 2 * len(w.renewals)
 	}

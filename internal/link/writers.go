@@ -73,7 +73,8 @@ func (r *runner) observeWriters(ctx context.Context) {
 	var baseline int64
 	for baseline == 0 && r.link().Forward && r.link().Follows() {
 		var err error
-		if baseline, err = r.source.Revision(ctx); err != nil && syncutil.Sleep(ctx, time.Second) != nil {
+		baseline, err = r.source.Revision(ctx)
+		if err != nil && syncutil.Sleep(ctx, time.Second) != nil {
 			return
 		}
 	}
@@ -83,7 +84,8 @@ func (r *runner) observeWriters(ctx context.Context) {
 // renewOwn renews leases at the source, and records that no direct writer did.
 func (r *runner) renewOwn(ctx context.Context, ids ...int64) (ttls []int64, err error) {
 	defer r.writers.sending()()
-	if ttls, err = r.source.Renew(ctx, ids...); err != nil {
+	ttls, err = r.source.Renew(ctx, ids...)
+	if err != nil {
 		r.writers.recordUnknown(time.Now())
 		return nil, err
 	}
@@ -109,7 +111,8 @@ func (r *runner) directWriters(ctx context.Context, quiet time.Duration) (found 
 	if r.link().Forward && seen.since.After(from) {
 		from = seen.since
 	}
-	if found.Evidence, err = r.findEvidence(ctx, seen, from); found.Evidence != "" && seen.unknownAt.After(from) {
+	found.Evidence, err = r.findEvidence(ctx, seen, from)
+	if found.Evidence != "" && seen.unknownAt.After(from) {
 		found.Evidence += " (unless it was a forwarded request whose answer was lost)"
 	}
 	return found, err

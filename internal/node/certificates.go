@@ -66,7 +66,8 @@ func (n *Node) reloadEtcdCertificate() error {
 
 func (n *Node) reloadCertificateDir() (err error) {
 	if s := n.Etcd(); s != nil {
-		if err = s.ReloadCertificateDir(); err != nil {
+		err = s.ReloadCertificateDir()
+		if err != nil {
 			n.log.Error("--etcd-cert-dir not reloaded, the old certificates stay", "error", err)
 		}
 	}

@@ -58,7 +58,8 @@ func TestRefusedHandshakesAreAudited(t *testing.T) {
 	}
 	for {
 		text, err := os.ReadFile(filepath.Join(dir, "access.jsonl"))
-		if check(t, err); count(text, "native") == 2 && count(text, "http") == 1 {
+		check(t, err)
+		if count(text, "native") == 2 && count(text, "http") == 1 {
 			return
 		}
 		if syncutil.Sleep(ctx, 10*time.Millisecond) != nil {

@@ -120,7 +120,8 @@ func takeTable(all map[string]family, prefix string) string {
 	var table strings.Builder
 	table.WriteString("| metric | meaning |\n|---|---|\n")
 	for _, name := range slices.Sorted(maps.Keys(all)) {
-		if f := all[name]; strings.HasPrefix(name, prefix) {
+		f := all[name]
+		if strings.HasPrefix(name, prefix) {
 			fmt.Fprintf(&table, "| %s | %s |\n", f.title(name), f.help)
 			delete(all, name)
 		}

@@ -73,7 +73,8 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 		cfg.Host.Logger = recorder.Tee(cfg.Host.Logger)
 	}
 	n := &Node{recorder: recorder, log: cmp.Or(cfg.Host.Logger, slog.New(slog.DiscardHandler)), etcdCert: cfg.Etcd.Certificate, logStalled: cfg.LogStalled}
-	if n.checksOff = cfg.ChecksOff; len(n.checksOff) > 0 {
+	n.checksOff = cfg.ChecksOff
+	if len(n.checksOff) > 0 {
 		n.log.Warn("corruption checks are off, so damage may go unnoticed until no intact replica is left", "flags", n.checksOff)
 	}
 	if cfg.HTTPListener != nil {
@@ -104,7 +105,8 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 // open starts everything but the TCP ports.
 func (n *Node) open(ctx context.Context, cfg Config) (err error) {
 	if cfg.AuditDir != "" {
-		if n.audit, err = audit.Open(cfg.AuditDir, cfg.Audit); err != nil {
+		n.audit, err = audit.Open(cfg.AuditDir, cfg.Audit)
+		if err != nil {
 			return fmt.Errorf("--audit-log: %w", err)
 		}
 	}
@@ -112,7 +114,8 @@ func (n *Node) open(ctx context.Context, cfg Config) (err error) {
 		cfg.Host.NewMachine = func(flotilla.GroupID) flotilla.StateMachine { return kv.New() }
 		cfg.Host.Vet, cfg.Host.NoGoexit = kv.Vet, true
 	}
-	if n.Keyspaces, err = keyspaces.Open(&cfg.Host, mvcc.Options{Logger: n.log, Memory: cfg.Memory, FreeSpace: cfg.FreeSpace}); err != nil {
+	n.Keyspaces, err = keyspaces.Open(&cfg.Host, mvcc.Options{Logger: n.log, Memory: cfg.Memory, FreeSpace: cfg.FreeSpace})
+	if err != nil {
 		return err
 	}
 	registry := prometheus.NewRegistry()

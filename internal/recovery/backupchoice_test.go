@@ -11,7 +11,8 @@ import (
 func TestBackupStandsInForAReplicaThatCannotLead(t *testing.T) {
 	for shipped, want := range map[wire.Index]string{7: ops.FromBackup, 6: ops.FromNothing} {
 		p := groupPlan{GroupRecovery: ops.GroupRecovery{Keyspace: "a", Source: 1, Backup: ops.BackupCopy{Index: shipped}}, err: refusal("damaged"), coveredFrom: 7}
-		if p.choose(&catalog.View{}, false); p.From != want {
+		p.choose(&catalog.View{}, false)
+		if p.From != want {
 			t.Errorf("with a backup up to %d it comes from %s", shipped, p.From)
 		}
 	}
@@ -27,7 +28,8 @@ func TestBackupDoesNotReplaceABrokenReplicaThatMayHaveMore(t *testing.T) {
 				HasReplica: true, Top: keyspaceLevel, LastCommand: last, Report: Report{Node: 1, Last: last, Removed: ids{2, 3}, Fault: "it is not running"},
 			}})
 			p.Backup = ops.BackupCopy{Ahead: true, Group: 1, Index: 7}
-			if p.choose(v, false); p.From != want {
+			p.choose(v, false)
+			if p.From != want {
 				t.Errorf("%s with a log up to %d comes from %s, not from %s", p.Name(), last, p.From, want)
 			}
 		}
@@ -38,7 +40,8 @@ func TestASecondRecoveryKeepsTheWritesSinceTheFirst(t *testing.T) {
 	for revision, want := range map[int64]string{50: ops.FromBackup, 5e12: ops.FromSurvivor} {
 		earlier := ops.BackupCopy{Ahead: true, Earlier: true, Group: 1, Index: 100, Revision: 90}
 		p := groupPlan{GroupRecovery: ops.GroupRecovery{Group: 1, Keyspace: "a", Source: 1, Revision: revision, Backup: earlier}, coveredFrom: 60}
-		if p.choose(&catalog.View{}, false); p.From != want {
+		p.choose(&catalog.View{}, false)
+		if p.From != want {
 			t.Errorf("at revision %d it comes from %s, not from %s", revision, p.From, want)
 		}
 	}

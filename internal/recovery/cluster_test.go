@@ -229,7 +229,10 @@ func TestGroupIsRecoveredFromTheFurthestOfItsSurvivors(t *testing.T) {
 		c.Restart(behind)
 		c.Restart(ahead)
 		at := c.Node(behind)
-		eventually(t, "group 0 is recovered", func() bool { _, err := recovery.Run(ctx, at, ops.LostNodes{Nodes: gone}); return err == nil })
+		eventually(t, "group 0 is recovered", func() bool {
+			_, err := recovery.Run(ctx, at, ops.LostNodes{Nodes: gone})
+			return err == nil
+		})
 		plan, err := groupsAt(at).PlanOne(ctx, 1)
 		if err != nil || plan.Source != ahead || !slices.Equal(plan.Survivors, nodes{behind, ahead}) {
 			t.Fatalf("the plan is %+v, %v", plan, err)

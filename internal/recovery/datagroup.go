@@ -50,7 +50,8 @@ func (s *Survivor) reportGroups(ids []wire.GroupID) []ReplicaReport {
 		r := ReplicaReport{Report: node, Top: cmp.Or(s.Top, level.Top)}
 		status, runs := s.Engine.GroupStatus(id)
 		_, stored := s.Log.State(id)
-		if r.HasReplica = runs || stored; r.HasReplica {
+		r.HasReplica = runs || stored
+		if r.HasReplica {
 			s.describeReplica(&r.Report, id, &status)
 			r.Applied, r.Closed = status.Applied, errors.Is(status.Err, multiraft.ErrGroupClosed)
 			r.LastCommand = r.Report.Last
@@ -103,7 +104,8 @@ func NextGroup(g *catalog.Group, nodes []wire.NodeID, answers map[wire.NodeID]Re
 	var members wire.Membership // the newest that a replica acts on; after a crash, that can be older than the catalog's
 	for _, n := range nodes {
 		a, answered := answers[n]
-		if removed = union(removed, a.Report.Removed); !answered {
+		removed = union(removed, a.Report.Removed)
+		if !answered {
 			unanswered = append(unanswered, n)
 		} else if a.HasReplica && !slices.Contains(g.Lost, n) {
 			replicas, plan.Survivors = append(replicas, a.Report), append(plan.Survivors, n)

@@ -80,7 +80,8 @@ func (d Groups) Plan(ctx context.Context, q ops.LostGroups) (ops.GroupPlans, err
 			reply.Groups = append(reply.Groups, p.result())
 		}
 	}
-	if reply.Next = next; q.After != 0 {
+	reply.Next = next
+	if q.After != 0 {
 		reply.OnlyInBackup = nil
 	}
 	return reply, err
@@ -120,7 +121,8 @@ func (d Groups) plan(ctx context.Context, q ops.LostGroups) (plans []*groupPlan,
 		var unanswered []wire.NodeID
 		for _, n := range nodes {
 			a, answered := answers[n]
-			if top = min(top, a.Top); !answered {
+			top = min(top, a.Top)
+			if !answered {
 				unanswered = append(unanswered, n)
 			}
 		}

@@ -150,7 +150,10 @@ func TestWhichGroupsANodeRecovers(t *testing.T) {
 				}
 				return ops.BackupComparison{Copies: map[wire.GroupID]ops.BackupCopy{2: {Ahead: c.ahead}, 3: {Revision: shipped}}}, nil
 			}
-			d.PrepareBackup = func(context.Context, wire.GroupID, wire.Index) (bool, error) { newLives++; return true, nil }
+			d.PrepareBackup = func(context.Context, wire.GroupID, wire.Index) (bool, error) {
+				newLives++
+				return true, nil
+			}
 			if c.ownMachine {
 				d.CheckKV = func(context.Context, wire.GroupID) error { return errors.New("its own") }
 			}

@@ -42,7 +42,8 @@ func (d Groups) RecoverOne(ctx context.Context, id wire.GroupID) (ops.GroupRecov
 }
 
 func (d Groups) recover(ctx context.Context, q ops.LostGroups) ([]*groupPlan, ops.GroupPlans, error) {
-	if q.Groups, q.Gone = union(q.Groups), nil; len(q.Groups) > ops.MaxGroupsPerRequest {
+	q.Groups, q.Gone = union(q.Groups), nil
+	if len(q.Groups) > ops.MaxGroupsPerRequest {
 		return nil, ops.GroupPlans{}, &wire.Error{Code: wire.CodeBadRequest, Detail: fmt.Sprintf("name at most %d groups at once", ops.MaxGroupsPerRequest)}
 	}
 	if end, ok := ctx.Deadline(); ok {
@@ -91,7 +92,8 @@ func (d Groups) protectBackup(ctx context.Context, plans []*groupPlan, withoutBa
 				newLife, failed = d.PrepareBackup(ctx, p.Group, p.KeptUpTo)
 				prepared = newLife || failed != nil
 			}
-			if p.NewIncarnation = newLife; failed != nil {
+			p.NewIncarnation = newLife
+			if failed != nil {
 				p.err = failed
 			}
 		}

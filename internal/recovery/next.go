@@ -85,7 +85,8 @@ func nextRescue(gone []wire.NodeID, reports []Report) (step Step, _ error) {
 	if all.isRecovered(gone, survivors) {
 		return Step{Done: step.Done}, nil
 	}
-	if step.Done = false; len(step.ShutOutAt) == 0 {
+	step.Done = false
+	if len(step.ShutOutAt) == 0 {
 		step.Leader, step.Order.Survivors = mostUpToDate(reports).Node, survivors
 		step.Order.Command = catalog.Recover{Gone: gone, Observed: all.Observed, Unknown: all.Unknown, Applied: all.Applied}
 	}

@@ -25,7 +25,10 @@ func running(nodes ...wire.NodeID) (reports []Report) {
 }
 
 func TestRefusals(t *testing.T) {
-	first := func(reports []Report, edit func(*Report)) []Report { edit(&reports[0]); return reports }
+	first := func(reports []Report, edit func(*Report)) []Report {
+		edit(&reports[0])
+		return reports
+	}
 	for want, c := range map[string]struct {
 		gone    ids
 		reports []Report

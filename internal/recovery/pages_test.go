@@ -21,7 +21,8 @@ func TestEachPageOfAPlanFitsAReply(t *testing.T) {
 		_, err = ops.PlanGroups.EncodeReply(page)
 		testenv.Must(t, err)
 		for _, g := range page.Groups {
-			if seen++; g.Group != seen || g.From != ops.FromNothing || g.Problem == "" {
+			seen++
+			if g.Group != seen || g.From != ops.FromNothing || g.Problem == "" {
 				t.Fatalf("in place of group %d: %+v", seen, g)
 			}
 		}

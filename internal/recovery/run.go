@@ -125,7 +125,8 @@ func decide(ctx context.Context, at Node, q ops.LostNodes) (Step, []Report, erro
 		reports := collectReports(ctx, at, gone)
 		if all, _ := merge(reports); len(reports) > 0 && !all.Starting && ctx.Err() == nil {
 			var step Step
-			if step, refused = next(gone, reports); refused == nil || time.Since(since) >= refusalTimeout {
+			step, refused = next(gone, reports)
+			if refused == nil || time.Since(since) >= refusalTimeout {
 				return step, reports, refused
 			}
 		}
@@ -164,7 +165,8 @@ func gather[Request, Reply any](ctx context.Context, at Node, service peerrpc.Se
 				again = append(again, a.Node)
 			}
 		}
-		if nodes = again; len(nodes) == 0 || syncutil.Sleep(ctx, stepInterval) != nil {
+		nodes = again
+		if len(nodes) == 0 || syncutil.Sleep(ctx, stepInterval) != nil {
 			return replies
 		}
 	}

@@ -106,7 +106,8 @@ func (s *Survivor) describeReplica(r *Report, group wire.GroupID, status *multir
 	if errors.Is(err, wire.ErrCompacted) || errors.Is(err, wire.ErrUnavailable) {
 		err = nil // the log has just moved, and the next report has its end
 	}
-	if err = cmp.Or(status.Err, s.Engine.DiskErr(), err); err != nil {
+	err = cmp.Or(status.Err, s.Engine.DiskErr(), err)
+	if err != nil {
 		r.Fault = err.Error()
 	}
 }

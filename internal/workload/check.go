@@ -78,7 +78,8 @@ func (t *tenant) checkKeys(ctx context.Context, checked *atomic.Int64) error {
 // readAnywhere tries several connections, because the keys are most worth checking after a server was lost.
 func (t *tenant) readAnywhere(ctx context.Context, request *pb.RangeRequest) (r *pb.RangeResponse, err error) {
 	for range min(len(t.Conns), checkTries) {
-		if r, err = t.read(ctx, request); err == nil {
+		r, err = t.read(ctx, request)
+		if err == nil {
 			break
 		}
 	}

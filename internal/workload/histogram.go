@@ -45,7 +45,8 @@ func (h *histogram) latency() Latency {
 // atRank returns the duration that would have this index in a sorted list, rounded up to the end of its bucket.
 func (h *histogram) atRank(rank int64) time.Duration {
 	for i := range h.buckets {
-		if rank -= h.buckets[i].Load(); rank < 0 {
+		rank -= h.buckets[i].Load()
+		if rank < 0 {
 			shift := max(i>>stepBits-1, 0)
 			micros := time.Duration(i-shift<<stepBits+1)<<shift - 1
 			return min(micros*time.Microsecond, time.Duration(h.longest.Load()))

@@ -38,7 +38,8 @@ func (t *tenant) keepAlive(ctx context.Context, r *Request) (_ Kind, err error) 
 		}
 		return Grant, err
 	}
-	if err = t.renew(l.ids[l.turn%len(l.ids)]); err != nil {
+	err = t.renew(l.ids[l.turn%len(l.ids)])
+	if err != nil {
 		l.cancel()
 		l.stream = nil
 	}
@@ -54,7 +55,8 @@ func (t *tenant) renew(id int64) (err error) {
 	}
 	defer time.AfterFunc(t.load.cfg.Timeout, l.cancel).Stop() // the calls of a stream have no context of their own
 	if l.stream == nil {
-		if l.stream, err = pb.NewLeaseClient(t.Conns[0]).LeaseKeepAlive(streamCtx); err != nil {
+		l.stream, err = pb.NewLeaseClient(t.Conns[0]).LeaseKeepAlive(streamCtx)
+		if err != nil {
 			return err
 		}
 	}

@@ -50,7 +50,10 @@ func (s faultyStream) RecvMsg(answer any) error {
 
 // atNth edits the nth answer of one type, or all of them if n is 0.
 func atNth[A any](n int64, edit func(A)) func(any) error {
-	return failNth(n, func(a A) error { edit(a); return nil })
+	return failNth(n, func(a A) error {
+		edit(a)
+		return nil
+	})
 }
 
 func failNth[A any](n int64, edit func(A) error) func(any) error {
@@ -149,7 +152,10 @@ func TestRangesAndCustomRequests(t *testing.T) {
 		var calls [2]atomic.Int64
 		cfg := paced(5, workload.Get, workload.Custom)
 		cfg.Mix.Requests[0].Span = 3
-		cfg.Mix.Requests[1].Do = func(_ context.Context, tenant int) error { calls[tenant].Add(1); return nil }
+		cfg.Mix.Requests[1].Do = func(_ context.Context, tenant int) error {
+			calls[tenant].Add(1)
+			return nil
+		}
 		r, _, err := b.play(cfg, b.tenant(untouched), b.tenant(atNth(2, func(r *pb.RangeResponse) { r.Kvs = r.Kvs[1:] })))
 		if !strings.Contains(fmt.Sprint(err), "2 keys in place of 3") || r.Failed != 1 || calls[0].Load() != 5 || calls[1].Load() != 5 {
 			b.Errorf("%+v, %v", r, err)

@@ -129,7 +129,8 @@ func (m Mix) Validate() error {
 // pick returns the line in which x falls if the rates are laid end to end.
 func (m Mix) pick(x float64) *Request {
 	for i := range m.Requests {
-		if x -= m.Requests[i].Rate; x < 0 {
+		x -= m.Requests[i].Rate
+		if x < 0 {
 			return &m.Requests[i]
 		}
 	}

@@ -104,7 +104,8 @@ func (s *stream) run(ctx context.Context, allCreated func()) error {
 		}
 		s.receive(r)
 		if r.Created {
-			if created++; created == len(creations) {
+			created++
+			if created == len(creations) {
 				allCreated()
 			}
 		}

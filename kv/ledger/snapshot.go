@@ -81,7 +81,8 @@ func (l *Ledger) Restore(at flotilla.Index, state io.Reader) error {
 	if err != nil {
 		return err
 	}
-	if next.accounts, err = l.bringIn(next, bufio.NewReaderSize(state, bufferBytes)); err != nil {
+	next.accounts, err = l.bringIn(next, bufio.NewReaderSize(state, bufferBytes))
+	if err != nil {
 		gone := l.update(func(tx *bbolt.Tx) error { return tx.Bucket(l.name).DeleteBucket(next.bucket()) })
 		return fmt.Errorf("restore the ledger as of %d: %w", at, errors.Join(err, gone))
 	}

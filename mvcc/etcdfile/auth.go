@@ -17,7 +17,10 @@ const (
 // readAuthHead finds whether Auth is on. A database without users and roles gives a keyspace that never had any.
 func (d *database) readAuthHead() error {
 	auth, entries := state.Auth{Revision: 1}, 0
-	count := func(_, _ []byte) error { entries++; return nil }
+	count := func(_, _ []byte) error {
+		entries++
+		return nil
+	}
 	err := cmp.Or(d.each(userBucket, count), d.each(roleBucket, count), d.each(authBucket, func(key, value []byte) error {
 		if string(key) == enabledKey {
 			auth.Enabled = string(value) == "\x01"
@@ -35,7 +38,8 @@ func (d *database) readAuthHead() error {
 // copyAuth refuses a database whose users or roles do not fit. Leaving some out would lock their clients out.
 func (d *database) copyAuth(w *state.Writer) error {
 	admit := func(kind, name string, size, maxSize int64, fits bool) error {
-		if d.size += size; !fits {
+		d.size += size
+		if !fits {
 			return faultf("%s %.40q is too large: a keyspace allows %d bytes for it, and %d for its name", kind, name, maxSize, state.MaxName)
 		} else if d.size > state.MaxAuth {
 			return faultf("users and roles take more than the %d bytes that a keyspace allows: remove some at the source", state.MaxAuth)
@@ -44,7 +48,8 @@ func (d *database) copyAuth(w *state.Writer) error {
 	}
 	err := d.each(userBucket, func(_, value []byte) error {
 		u, err := state.ReadUser(value)
-		if err = cmp.Or(err, admit("user", u.Name, u.Size(), state.MaxUser, u.Fits())); err != nil {
+		err = cmp.Or(err, admit("user", u.Name, u.Size(), state.MaxUser, u.Fits()))
+		if err != nil {
 			return err
 		}
 		slices.Sort(u.Roles)
@@ -56,7 +61,8 @@ func (d *database) copyAuth(w *state.Writer) error {
 	}
 	return d.each(roleBucket, func(_, value []byte) error {
 		r, err := state.ReadRole(value)
-		if err = cmp.Or(err, admit("role", r.Name, r.Size(), state.MaxRole, r.Fits())); err != nil {
+		err = cmp.Or(err, admit("role", r.Name, r.Size(), state.MaxRole, r.Fits()))
+		if err != nil {
 			return err
 		}
 		return w.Role(r)

@@ -36,7 +36,8 @@ func withUsers() contents {
 func TestUsersAndRolesGoBothWays(t *testing.T) {
 	want := withUsers()
 	stream, summary, err := convert(t, summed(databaseOf(t, 4096, want)), 0)
-	if must(t, err); !summary.HasAuth || summary.Size == 0 || len(summary.Notes) > 0 {
+	must(t, err)
+	if !summary.HasAuth || summary.Size == 0 || len(summary.Notes) > 0 {
 		t.Errorf("%+v", summary)
 	}
 	db, err := FromState(t.Context(), bytes.NewReader(stream), t.TempDir())

@@ -57,7 +57,8 @@ func toState(ctx context.Context, w io.Writer, r io.Reader, dir string, quota in
 	if !c.hasChecksum {
 		d.notes = []string{"the file has no checksum; a copy of member/snap/db may lack the last writes unless etcd was stopped cleanly"}
 	}
-	if d.file, err = boltfile.OpenForeign(c, c.size, c.pageSize, maxLeaf); err == nil {
+	d.file, err = boltfile.OpenForeign(c, c.size, c.pageSize, maxLeaf)
+	if err == nil {
 		err = d.convert(w)
 	}
 	if damage, ok := errors.AsType[*boltfile.Damage](err); ok {
@@ -128,7 +129,8 @@ func (d *database) readHead() error {
 	for _, name := range []string{metaBucket, keyBucket} {
 		var found bool
 		var err error
-		if root, found, err = d.file.Bucket([]byte(name)); !found {
+		root, found, err = d.file.Bucket([]byte(name))
+		if !found {
 			return cmp.Or(err, faultf("the file is a bbolt database, but not etcd's: it has no bucket %q", name))
 		}
 	}
@@ -161,7 +163,10 @@ func (d *database) readMeta(key, value []byte) error {
 
 func (d *database) reportOmissions() error {
 	alarms := 0
-	err := d.each(alarmBucket, func(_, _ []byte) error { alarms++; return nil })
+	err := d.each(alarmBucket, func(_, _ []byte) error {
+		alarms++
+		return nil
+	})
 	if alarms > 0 {
 		d.notes = append(d.notes, fmt.Sprintf("etcd's alarms (%d) are left out: see etcdctl alarm list at the source", alarms))
 	}
@@ -211,14 +216,16 @@ func (d *database) copyRecords(w *state.Writer) error {
 			return nil
 		}
 		if d.tenant != nil { // a revision that lost records to other tenants is numbered from 0 again
-			if r.Sub = 0; r.Revision == last.Revision {
+			r.Sub = 0
+			if r.Revision == last.Revision {
 				r.Sub = last.Sub + 1
 			}
 			last = r
 		}
 		r.KV = value
 		d.largest.Add(r)
-		if d.size += int64(len(value)) + state.RecordOverhead; d.size > quota {
+		d.size += int64(len(value)) + state.RecordOverhead
+		if d.size > quota {
 			return nil
 		}
 		return w.Record(r)

@@ -26,7 +26,8 @@ func (a *readAhead) readAt(from io.ReaderAt, b []byte, off int64) (int, error) {
 		}
 		data := slices.Grow(a.data[:0], want)[:want]
 		n, err := from.ReadAt(data, off)
-		if a.offset, a.data = off, data[:n]; n < len(b) {
+		a.offset, a.data = off, data[:n]
+		if n < len(b) {
 			return copy(b, a.data), err
 		}
 	}

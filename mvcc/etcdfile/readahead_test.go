@@ -18,7 +18,8 @@ func TestReadingAheadChangesNoResult(t *testing.T) {
 		if wantN, wantErr := file.ReadAt(want, off); n != wantN || err != wantErr || !bytes.Equal(got, want) {
 			t.Fatalf("%d bytes at %d differ: read %d, %v; want %d, %v", size, off, n, err, wantN, wantErr)
 		}
-		if off += rng.Int64N(2 * int64(size)); rng.IntN(20) == 0 {
+		off += rng.Int64N(2 * int64(size))
+		if rng.IntN(20) == 0 {
 			off = rng.Int64N(file.Size())
 		}
 	}

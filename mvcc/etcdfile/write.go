@@ -138,7 +138,8 @@ func (b *builder) put(bucket string, key, value []byte) error {
 	if err := to.Put(key, value); err != nil {
 		return err
 	}
-	if b.pending += len(key) + len(value) + entryMemory; b.pending < stepBytes {
+	b.pending += len(key) + len(value) + entryMemory
+	if b.pending < stepBytes {
 		return nil
 	}
 	return b.next()

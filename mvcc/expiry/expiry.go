@@ -224,7 +224,8 @@ func (q *Queue) Lead(id wire.GroupID, term wire.Term, now time.Duration) {
 	if q.terms[id] == term {
 		return
 	}
-	if q.terms[id] = term; term == 0 {
+	q.terms[id] = term
+	if term == 0 {
 		delete(q.terms, id)
 	}
 	if g := q.groups[id]; g != nil {
@@ -334,7 +335,8 @@ func (g *group) get(lease int64) timedLease {
 func (g *group) set(l Lease, deadline time.Duration) {
 	next := timedLease{Lease: l, deadline: deadline}
 	if was, known := g.leases.Get(l.ID); known {
-		if g.deadlines.Delete(entry[int64]{was.deadline, l.ID}); was.Lease == l {
+		g.deadlines.Delete(entry[int64]{was.deadline, l.ID})
+		if was.Lease == l {
 			next.dueIn = was.dueIn
 		}
 	}

@@ -68,7 +68,8 @@ func TestAFailedExpiryIsRepeated(t *testing.T) {
 		q.Done(dueAt(t, q, now, l), appliedIn, now)
 		now += retryBackoff
 	}
-	if q.Lead(1, 0, now); len(q.groups)+len(q.terms)+q.byDeadline.Len() > 0 {
+	q.Lead(1, 0, now)
+	if len(q.groups)+len(q.terms)+q.byDeadline.Len() > 0 {
 		t.Errorf("an empty queue keeps %v and %v", q.groups, q.terms)
 	}
 }
@@ -119,12 +120,20 @@ func TestNoExtensionWhileAnExpiryMayArrive(t *testing.T) {
 		extends bool
 	}{
 		{"a proposal of unknown outcome", func() { q.Done(dueAt(t, q, time.Second, l), 0, time.Second) }, 1, false},
-		{"a suspension", func() { q.Lead(1, 0, 0); q.RenewAll(1, time.Second); q.Lead(1, 1, time.Second) }, 1, false},
-		{"a renewal through the log", func() { l.Stamp++; q.Renew(1, l, time.Second) }, 1, true},
+		{"a suspension", func() {
+			q.Lead(1, 0, 0)
+			q.RenewAll(1, time.Second)
+			q.Lead(1, 1, time.Second)
+		}, 1, false},
+		{"a renewal through the log", func() {
+			l.Stamp++
+			q.Renew(1, l, time.Second)
+		}, 1, true},
 		{"the next proposal", func() { dueAt(t, q, 2*time.Second, l) }, 1, false},
 		{"an election", func() { q.Lead(1, 2, time.Second) }, 2, true},
 	} {
-		if step.do(); q.Extend(1, 7, step.term, time.Second) != step.extends {
+		step.do()
+		if q.Extend(1, 7, step.term, time.Second) != step.extends {
 			t.Errorf("after %s: want %v", step.after, step.extends)
 		}
 	}

@@ -80,7 +80,8 @@ func (q *Queue) Usage(id wire.GroupID) (bytes, leases int64, overflows bool) {
 	if g == nil {
 		return 0, 0, false
 	}
-	if leases = int64(g.leases.Len()); g.overflow != nil {
+	leases = int64(g.leases.Len())
+	if g.overflow != nil {
 		bytes = int64(cap(g.overflow.checkpoints)) * checkpointBytes
 	}
 	return bytes + leases*leaseBytes, leases, g.overflow != nil
@@ -116,7 +117,8 @@ func (q *Queue) Search(b *Batch, page []Lease, now time.Duration) {
 			b.Leases = append(b.Leases, l)
 		}
 		o.from, o.passing = l.ID+1, l.ID < math.MaxInt64
-		if b.searched++; len(b.Leases) == MaxBatch {
+		b.searched++
+		if len(b.Leases) == MaxBatch {
 			break
 		}
 	}
@@ -135,13 +137,15 @@ func (o *overflow) beginSearch(b *Batch) {
 func (q *Queue) endSearch(b Batch, appliedIn wire.Term, now time.Duration) {
 	o := b.from.overflow
 	q.searchedUntil = max(q.searchedUntil, now-searchSlack) + time.Duration(b.searched)*searchPace
-	if o.notBefore = q.searchedUntil; appliedIn != b.Term {
+	o.notBefore = q.searchedUntil
+	if appliedIn != b.Term {
 		o.next = min(o.next, now)
 	}
 	if o.passing {
 		return
 	}
-	if o.notBefore = max(o.notBefore, now+passInterval); o.next == never {
+	o.notBefore = max(o.notBefore, now+passInterval)
+	if o.next == never {
 		b.from.overflow = nil
 	}
 }

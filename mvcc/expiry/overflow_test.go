@@ -37,7 +37,8 @@ func TestLeasesTakeNoMoreMemoryThanIsCounted(t *testing.T) {
 		q.Renew(wire.GroupID(i/each), Lease{ID: i, TTL: 3600, Stamp: uint64(i + 1)}, time.Duration(i))
 	}
 	check("after the grants")
-	if q.Renew(groups, Lease{ID: 1, TTL: 3600, Stamp: 1}, each*groups); q.TTL(groups, 1) == 0 {
+	q.Renew(groups, Lease{ID: 1, TTL: 3600, Stamp: 1}, each*groups)
+	if q.TTL(groups, 1) == 0 {
 		t.Error("the first lease of another group did not fit")
 	}
 	for i := range int64(groups * each) {
@@ -77,7 +78,8 @@ func (m *model) act() {
 		m.term, m.elected = m.term+1, m.now
 		m.q.Lead(1, m.term, m.now)
 		for id, l := range m.leases {
-			if m.deadlines[id] = max(m.deadlines[id], m.now+Grace); InMemory(l.TTL) {
+			m.deadlines[id] = max(m.deadlines[id], m.now+Grace)
+			if InMemory(l.TTL) {
 				m.deadlines[id] = fullTime(l, m.now)
 			}
 		}
@@ -91,7 +93,8 @@ func (m *model) keepAlive(id int64) {
 	if !found {
 		l = Lease{ID: id, TTL: 1 + m.Int64N(120)}
 	}
-	if m.deadlines[id] = fullTime(l, m.now); !m.q.Extend(1, id, m.term, m.now) {
+	m.deadlines[id] = fullTime(l, m.now)
+	if !m.q.Extend(1, id, m.term, m.now) {
 		m.stamp++
 		l.Stamp = m.stamp
 		m.leases[id] = l

@@ -194,7 +194,8 @@ func (r *rules) admitRole(role Role) error {
 }
 
 func (r *rules) admitAuth(size int64) error {
-	if r.authSize += size; r.head.Auth.Revision == 0 || r.lease != 0 || r.revision != 0 || r.authSize > MaxAuth {
+	r.authSize += size
+	if r.head.Auth.Revision == 0 || r.lease != 0 || r.revision != 0 || r.authSize > MaxAuth {
 		return invalid("users and roles are out of place or too large")
 	}
 	return nil

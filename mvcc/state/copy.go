@@ -56,7 +56,8 @@ func Copy(to io.Writer, from io.Reader, edit func(*Head) error, added ...Lease) 
 		return w.Lease(l)
 	}
 	record := func(c Record) error {
-		if addThrough(math.MaxInt64); c.Revision > h.Revision {
+		addThrough(math.MaxInt64)
+		if c.Revision > h.Revision {
 			return nil
 		}
 		return w.Record(c)

@@ -45,7 +45,10 @@ func TestACopyAtARevisionHasALeaseForEveryKey(t *testing.T) {
 	for revision, leases := range map[int64][]Lease{1: {kept}, 6: {{3, 60, 5}, kept, {7, 60, 6}}, 7: {{3, 60, 5}, kept}, 8: {kept}} {
 		lost, err := LostLeases(bytes.NewReader(now), revision, 60)
 		var got bytes.Buffer
-		err = errors.Join(err, Copy(&got, bytes.NewReader(now), func(h *Head) error { h.Revision = revision; return nil }, lost...))
+		err = errors.Join(err, Copy(&got, bytes.NewReader(now), func(h *Head) error {
+			h.Revision = revision
+			return nil
+		}, lost...))
 		if want := history(t, Head{Revision: revision, Stamp: uint64(3 + len(leases))}, leases...); err != nil || !slices.Equal(got.Bytes(), want) {
 			t.Errorf("at %d, with the lost leases %v: %v\n got %x\nwant %x", revision, lost, err, got.Bytes(), want)
 		}
@@ -55,7 +58,10 @@ func TestACopyAtARevisionHasALeaseForEveryKey(t *testing.T) {
 func TestCopyRefusesAStreamThatIsCut(t *testing.T) {
 	whole := history(t, Head{Revision: 8})
 	for n := range whole {
-		if err := Copy(io.Discard, bytes.NewReader(whole[:n]), func(h *Head) error { h.Revision = 2; return nil }); !errors.Is(err, ErrInvalid) {
+		if err := Copy(io.Discard, bytes.NewReader(whole[:n]), func(h *Head) error {
+			h.Revision = 2
+			return nil
+		}); !errors.Is(err, ErrInvalid) {
 			t.Fatalf("%d of %d bytes: %v", n, len(whole), err)
 		}
 	}

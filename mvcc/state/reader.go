@@ -34,7 +34,8 @@ func NewReader(from io.Reader) (*Reader, error) {
 	if kind != frameHead {
 		return nil, invalid("no head")
 	}
-	if r.rules.head, err = ReadHead(r.body); err != nil {
+	r.rules.head, err = ReadHead(r.body)
+	if err != nil {
 		return nil, err
 	}
 	if format != r.rules.head.magic() {
@@ -78,12 +79,14 @@ func (r *Reader) Visit(v Visitor) error {
 		switch kind {
 		case frameUser:
 			var u User
-			if u, err = ReadUser(r.body); err == nil {
+			u, err = ReadUser(r.body)
+			if err == nil {
 				err = pass(u, r.rules.admitUser(u), v.User)
 			}
 		case frameRole:
 			var role Role
-			if role, err = ReadRole(r.body); err == nil {
+			role, err = ReadRole(r.body)
+			if err == nil {
 				err = pass(role, r.rules.admitRole(role), v.Role)
 			}
 		case frameLease:
@@ -93,11 +96,13 @@ func (r *Reader) Visit(v Visitor) error {
 			c := Record{n[recordRevision], n[recordSub], n[recordDeleted] != 0, b[recordKV]}
 			err = pass(c, r.rules.admitRecord(c), v.Record)
 		case framePart:
-			if err = r.rules.admitPart(n[partIndex], b[partBody]); err == nil && r.part != nil {
+			err = r.rules.admitPart(n[partIndex], b[partBody])
+			if err == nil && r.part != nil {
 				err = r.part(n[partIndex], b[partBody])
 			}
 		case frameEnd:
-			if _, err = r.r.ReadByte(); err == io.EOF {
+			_, err = r.r.ReadByte()
+			if err == io.EOF {
 				return r.rules.admitEnd()
 			} else if err == nil {
 				err = invalid("bytes after its end")
@@ -120,7 +125,8 @@ func pass[T any](item T, invalidErr error, use func(T) error) error {
 }
 
 func (r *Reader) frame() (kind byte, err error) {
-	if kind, err = r.r.ReadByte(); err != nil {
+	kind, err = r.r.ReadByte()
+	if err != nil {
 		return 0, truncatedError(err)
 	}
 	n, err := binary.ReadUvarint(r.r)

@@ -134,7 +134,8 @@ func (e *Event) EncodedSize() int { return fieldSize(e.messageSize()) }
 func (e *Event) AppendEncoded(b []byte) []byte {
 	b = mvccwire.AppendLength(b, etcdfield.WatchResponseEvents, e.messageSize())
 	b = mvccwire.AppendBool(b, etcdfield.EventType, e.Deleted) // PUT is 0, DELETE is 1
-	if b = mvccwire.AppendBytes(b, etcdfield.EventKv, e.KV); len(e.Prev) > 0 {
+	b = mvccwire.AppendBytes(b, etcdfield.EventKv, e.KV)
+	if len(e.Prev) > 0 {
 		b = mvccwire.AppendBytes(b, etcdfield.EventPrevKv, e.Prev)
 	}
 	return b
@@ -163,7 +164,8 @@ func (s *Stream) Pass(x *Selection, events []Event) {
 	s.reserveExisting()
 	for _, w := range s.selected(x) {
 		w.busy, w.walks = w.busy || events == nil, false
-		if w.next++; w.next > s.hub.revision {
+		w.next++
+		if w.next > s.hub.revision {
 			w.moveTo(&s.hub.live)
 		}
 	}

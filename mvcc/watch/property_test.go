@@ -76,7 +76,8 @@ func (w *world) connect(c *client) {
 	}
 	c.stream, c.reading = w.hubs[w.IntN(2)].Open(1+w.IntN(1500), func() { c.woken = true }), nil
 	for _, x := range c.watches {
-		if x.created, x.ended = false, x.ended || x.canceling; !x.ended {
+		x.created, x.ended = false, x.ended || x.canceling
+		if !x.ended {
 			c.stream.Create(x.Request, Position{})
 		}
 	}
@@ -122,18 +123,21 @@ func (w *world) check(x *expected, r Response) {
 	case r.Created == x.created, x.ended && !r.Canceled:
 		w.Fatalf("%+v got %+v", x, r)
 	case r.Created:
-		if x.created = true; x.Start == 0 {
+		x.created = true
+		if x.Start == 0 {
 			x.Start = r.Revision + 1
 		}
 	case r.Canceled:
-		if x.ended = true; !x.canceling && r.Compacted <= x.Start {
+		x.ended = true
+		if !x.canceling && r.Compacted <= x.Start {
 			w.Fatalf("%+v is canceled without need: %+v", x, r)
 		}
 		w.seen[fmt.Sprint("canceled by compaction: ", r.Compacted > 0)]++
 	default:
 		var got []string
 		for e := range r.Events() {
-			if got = append(got, string(e.KV)); (len(e.Prev) > 0) != x.PrevKV && e.Revision > w.Compacted {
+			got = append(got, string(e.KV))
+			if (len(e.Prev) > 0) != x.PrevKV && e.Revision > w.Compacted {
 				w.Fatalf("%+v got the previous record %q", x, e.Prev)
 			}
 		}
@@ -196,12 +200,16 @@ func (w *world) advance(c *client) {
 	case c.reading != nil:
 		if c.leap == nil {
 			c.stream.CatchUp(*c.reading)
-		} else if c.stream.Leap(c.leap, *c.reading); w.IntN(4) == 0 {
-			c.stream.Walk(c.leap)
+		} else {
+			c.stream.Leap(c.leap, *c.reading)
+			if w.IntN(4) == 0 {
+				c.stream.Walk(c.leap)
+			}
 		}
 		c.reading, c.woken = nil, true
 	case behind:
-		if c.leap = c.stream.PlanLeap(); c.leap != nil && w.IntN(2) == 0 {
+		c.leap = c.stream.PlanLeap()
+		if c.leap != nil && w.IntN(2) == 0 {
 			c.reading = new(w.readFor(c.leap))
 		} else {
 			c.leap, c.reading = nil, new(w.read(from))

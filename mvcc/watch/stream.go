@@ -161,7 +161,8 @@ func (s *Stream) catchUp(b Batch, l *Leap) {
 			break
 		}
 		for i := range events {
-			if s.hub.matches = s.behind.root.appendMatches(s.hub.matches[:0], events[i].Key); len(s.hub.matches) > 0 {
+			s.hub.matches = s.behind.root.appendMatches(s.hub.matches[:0], events[i].Key)
+			if len(s.hub.matches) > 0 {
 				s.replay(&events[i], b, l)
 			}
 		}
@@ -174,7 +175,8 @@ func (s *Stream) catchUp(b Batch, l *Leap) {
 		if r := s.openResponse(w); r != nil {
 			r.Revision = through
 		}
-		if w.next = through + 1; w.next > s.hub.revision {
+		w.next = through + 1
+		if w.next > s.hub.revision {
 			w.moveTo(&s.hub.live)
 		}
 	}

@@ -185,7 +185,8 @@ func TestQueueStopsGrowingWithoutMemory(t *testing.T) {
 	if from, _ := s.Behind(); from != 3 || reserved > 21<<10 {
 		t.Errorf("the watch needs revision %d, and %d bytes were paid", from, reserved)
 	}
-	if s.CatchUp(put(3, 20<<10)); reserved < 40<<10 {
+	s.CatchUp(put(3, 20<<10))
+	if reserved < 40<<10 {
 		t.Errorf("%d bytes were paid after a catch-up", reserved)
 	}
 	expect(t, s, "0@3 3()")

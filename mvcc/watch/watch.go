@@ -23,7 +23,8 @@ func (r Request) Weight() int { return 1 + (len(r.Key)+len(r.End))>>10 }
 func (r Request) Memory() int64 { return max(1<<10, 512+int64(len(r.Key)+len(r.End))*5/4) }
 
 func (r Request) keys() (key string, end bound) {
-	if key = string(r.Key); key == "" {
+	key = string(r.Key)
+	if key == "" {
 		key = "\x00"
 	}
 	switch string(r.End) {
@@ -75,7 +76,8 @@ func (w *watch) moveTo(to *index) {
 		w.in.remove(w)
 		w.stream.hub.count(w, -1)
 	}
-	if w.in, w.walks = to, false; to != nil {
+	w.in, w.walks = to, false
+	if to != nil {
 		to.add(w)
 		w.stream.hub.count(w, 1)
 	}

@@ -55,7 +55,8 @@ func readAll(b []byte) (frames int) {
 		if err := epoch.NewHolder(0).Admit(s); err != nil {
 			continue
 		}
-		if msgs, err = wire.ReadMessages(&r, msgs); err != nil {
+		msgs, err = wire.ReadMessages(&r, msgs)
+		if err != nil {
 			return frames
 		}
 		if withNotice {

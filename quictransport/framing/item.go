@@ -65,7 +65,8 @@ func ReadItem(r *wire.Reader) Item {
 	}
 	switch it.Kind {
 	case ItemRequest, ItemReply:
-		if it.Body = r.Bytes(); len(it.Body) > MaxBody {
+		it.Body = r.Bytes()
+		if len(it.Body) > MaxBody {
 			r.Fail("forwarded body", wire.ErrLimit)
 		}
 	case ItemError:

@@ -154,7 +154,8 @@ func parsePreface(body []byte) (Preface, error) {
 		Index:       uint8(r.UintMax(0xff)),
 		Versions:    Versions{Min: r.Uint(), Max: r.Uint()},
 	}
-	if p.KeepsStarts = !r.Nil(); p.KeepsStarts {
+	p.KeepsStarts = !r.Nil()
+	if p.KeepsStarts {
 		p.Seen = wire.ReadStart(r)
 	}
 	if fields > minPrefaceFields {

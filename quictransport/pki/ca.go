@@ -64,7 +64,8 @@ func LoadCA(dir string) (*Authority, error) {
 		if !certifies(c, key) {
 			continue
 		}
-		if err = checkCA(c, filepath.Join(dir, CAFile)); err == nil {
+		err = checkCA(c, filepath.Join(dir, CAFile))
+		if err == nil {
 			return &Authority{Certificate: c, key: key}, nil
 		}
 	}

@@ -97,7 +97,8 @@ func newCredentials(want Name, chain []*x509.Certificate, key crypto.Signer, cas
 		c.pool.AddCert(ca)
 	}
 	usage := x509.ExtKeyUsageClientAuth // node and client certificates both have it
-	if c.paths, err = c.verifyChain(chain, usage); err != nil {
+	c.paths, err = c.verifyChain(chain, usage)
+	if err != nil {
 		e := chainError(err, o.cert)
 		if e.Fault == FaultUnknownCA {
 			e.Detail = fmt.Sprintf("its issuer is %q, which must be in %s or follow it in this file", leaf.Issuer, CAFile)

@@ -26,7 +26,8 @@ func ParseAuthorities(file []byte) (cas []*x509.Certificate, skipped []error, er
 		if _, damage := pemBlocks(file); damage != nil {
 			return nil, nil, damage
 		}
-		if certs, err = parseCertificates(file); err != nil {
+		certs, err = parseCertificates(file)
+		if err != nil {
 			return nil, nil, err
 		}
 	}

@@ -58,7 +58,8 @@ func TestOnlyAProxyHasNoCommonName(t *testing.T) {
 			if _, got, _ := RightsOf(c); got != rights || (c.Subject.CommonName == "") != proxy || describe(c).UnsafeForProxy {
 				t.Errorf("%s: issued as %s, with the subject %s", rights, got, c.Subject)
 			}
-			if c.Subject.CommonName = ""; describe(c).UnsafeForProxy == proxy {
+			c.Subject.CommonName = ""
+			if describe(c).UnsafeForProxy == proxy {
 				t.Errorf("%s without a common name: unsafe is %t", rights, proxy)
 			}
 		}

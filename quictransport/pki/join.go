@@ -62,11 +62,13 @@ func ParseJoinToken(text string) (*JoinToken, error) {
 	}
 	t := &JoinToken{}
 	var err error
-	if t.secret, err = base64.RawURLEncoding.Strict().DecodeString(secret); err != nil || len(t.secret) != secretBytes {
+	t.secret, err = base64.RawURLEncoding.Strict().DecodeString(secret)
+	if err != nil || len(t.secret) != secretBytes {
 		return nil, malformed
 	}
 	hash, err := hex.DecodeString(hashText)
-	if copy(t.caHash[:], hash); err != nil || len(hash) != len(t.caHash) || t.Text() != strings.TrimSpace(text) {
+	copy(t.caHash[:], hash)
+	if err != nil || len(hash) != len(t.caHash) || t.Text() != strings.TrimSpace(text) {
 		return nil, malformed
 	}
 	return t, nil

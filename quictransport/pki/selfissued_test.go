@@ -25,7 +25,8 @@ func TestRacingNodesEndUpWithOneCA(t *testing.T) {
 			testenv.NoError(t, err)
 		})
 	}
-	if nodes.Wait(); t.Failed() {
+	nodes.Wait()
+	if t.Failed() {
 		return
 	}
 	for i, ca := range seen {

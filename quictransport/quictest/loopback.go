@@ -22,7 +22,8 @@ func Loopback(t testing.TB) *net.UDPConn {
 	var err error
 	for range 100 {
 		var c *net.UDPConn
-		if c, err = net.ListenUDP("udp4", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1), Port: AnyPort()}); err == nil {
+		c, err = net.ListenUDP("udp4", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1), Port: AnyPort()})
+		if err == nil {
 			return c
 		}
 	}

@@ -80,7 +80,8 @@ func (a *activeSegment) close() error {
 func (a *activeSegment) checkMeta() (err error) {
 	var failed error
 	for page := range int64(2) {
-		if _, err = boltfile.ReadMeta(a.boltFile, page*boltfile.PageSize); err == nil {
+		_, err = boltfile.ReadMeta(a.boltFile, page*boltfile.PageSize)
+		if err == nil {
 			return nil
 		}
 		if !errors.Is(err, boltfile.ErrBadMeta) && !errors.Is(err, io.EOF) {
@@ -209,7 +210,8 @@ func (a *activeSegment) flush(x txExtras) error {
 	})
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.mu.err = err; err != nil {
+	a.mu.err = err
+	if err != nil {
 		return err
 	}
 	crashpoint.Here(crashpoint.JournalFed)
@@ -229,7 +231,8 @@ func (a *activeSegment) transact(fill func(*bolt.Tx) error) (size int64, err err
 	if err := a.checkMeta(); err != nil {
 		return 0, err
 	}
-	if tx, err = a.db.Begin(true); err != nil {
+	tx, err = a.db.Begin(true)
+	if err != nil {
 		return 0, err
 	}
 	if err := fill(tx); err != nil {
@@ -286,7 +289,8 @@ func (a *activeSegment) withBlobs(minSeq uint64, use func(get func(seq uint64) (
 func (a *activeSegment) view(key string, fn func(*bolt.Tx) error) (err error) {
 	var mapped uintptr
 	defer onPanic(func(v any) {
-		if err = a.failedRead(v, mapped); err == nil {
+		err = a.failedRead(v, mapped)
+		if err == nil {
 			err = &CorruptionError{File: a.path, Key: key, Detail: fmt.Sprintf("bbolt cannot read it: %v", v)}
 		}
 	})()

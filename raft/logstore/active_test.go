@@ -41,7 +41,8 @@ func appendOne(s *Store) error {
 // appendUpTo appends n entries or stops at an error. It lets the background finish after each.
 func appendUpTo(s *Store, n int) (done int, err error) {
 	for ; done < n; done++ {
-		if err = appendOne(s); err != nil {
+		err = appendOne(s)
+		if err != nil {
 			break
 		}
 		s.Quiesce()
@@ -231,7 +232,8 @@ func TestDrainOutlastsRefusal(t *testing.T) {
 	files.hook = (*bolt.Tx).Commit
 	_, err := appendUpTo(s, 2)
 	must(t, err)
-	if wantEntries(t, s, 4); s.Stats().Generations != 1 {
+	wantEntries(t, s, 4)
+	if s.Stats().Generations != 1 {
 		t.Errorf("%d editions", s.Stats().Generations)
 	}
 }

@@ -69,7 +69,8 @@ func BenchmarkEntries(b *testing.B) {
 			b.ResetTimer()
 			for b.Loop() {
 				var err error
-				if dst, err = s.Entries(1, dst[:0], 1, 33, 1<<20); err != nil || len(dst) != 32 {
+				dst, err = s.Entries(1, dst[:0], 1, 33, 1<<20)
+				if err != nil || len(dst) != 32 {
 					b.Fatal(len(dst), err)
 				}
 			}

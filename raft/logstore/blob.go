@@ -149,10 +149,12 @@ func decodePayload(b []byte, dst []wire.Entry) (record, error) {
 	u := &rec.update
 	u.Group = wire.GroupID(r.UintMax(wire.MaxNumber))
 	u.Create, u.Drop = p&hasCreate != 0, p&hasDrop != 0
-	if u.SetHardState = p&hasHardState != 0; u.SetHardState {
+	u.SetHardState = p&hasHardState != 0
+	if u.SetHardState {
 		u.HardState = wire.ReadHardState(r)
 	}
-	if u.SetMembership = p&hasMembership != 0; u.Create || u.SetMembership {
+	u.SetMembership = p&hasMembership != 0
+	if u.Create || u.SetMembership {
 		u.Membership = wire.ReadMembership(r)
 	}
 	if p&hasReset != 0 {

@@ -159,7 +159,8 @@ func (s *Store) commit(batch []wire.LogUpdate) error {
 		w.recs = append(w.recs, record{update: batch[i]})
 	}
 	if next != nil {
-		if err = s.write(next); err == nil {
+		err = s.write(next)
+		if err == nil {
 			s.switchTo(next)
 		} else {
 			next = nil

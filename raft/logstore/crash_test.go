@@ -83,11 +83,13 @@ func TestKill(t *testing.T) {
 			}
 			acked, err = strconv.Atoi(string(n))
 			must(t, err)
-			if more--; more == 0 {
+			more--
+			if more == 0 {
 				kill.Reset(time.Duration(rng.IntN(3000)) * time.Microsecond)
 			}
 		}
-		if err := cmd.Wait(); cmd.ProcessState.ExitCode() != -1 {
+		err = cmd.Wait()
+		if cmd.ProcessState.ExitCode() != -1 {
 			t.Fatalf("round %d: the child ended by itself: %v", round, err)
 		}
 	}
@@ -176,7 +178,8 @@ func TestFailedSyncBeforePowerCut(t *testing.T) {
 	}
 	s.Close()
 	files.SyncErr = nil
-	if s = openStore(t, o); s.Commits() != 2 {
+	s = openStore(t, o)
+	if s.Commits() != 2 {
 		t.Fatalf("the start finds %d commits", s.Commits())
 	}
 	testenv.NoError(t, recoversTo(t, filesAfterPowerCut(t, files, dir), 2, 2))

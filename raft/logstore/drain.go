@@ -68,7 +68,8 @@ func (s *Store) appendDrained(recs []record) []record {
 	for _, id := range m.groups {
 		if g := s.mu.groups[id]; g != nil {
 			var err error
-			if recs, err = s.moveGroup(recs, g, m.segment, &budget); err != nil {
+			recs, err = s.moveGroup(recs, g, m.segment, &budget)
+			if err != nil {
 				// Keep the file. A scrub or the next start reports the loss, and the next rotation retries the drain.
 				s.writer.drain = nil
 				return recs

@@ -73,7 +73,8 @@ func (f *ForgetfulFiles) resync(path string, off, n int64) error {
 
 func (f *ForgetfulFiles) syncData(file *os.File) error {
 	return f.watch(file.Name(), func() (err error) {
-		if err = f.SyncErr; err == nil {
+		err = f.SyncErr
+		if err == nil {
 			f.journals[filepath.Base(file.Name())], err = os.ReadFile(file.Name())
 		}
 		return err

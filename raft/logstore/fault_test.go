@@ -390,7 +390,8 @@ func TestFlushAfterFailedWrites(t *testing.T) {
 		mustCommit(t, s, appendEntry(1, i+1, 10)) // so small that bbolt need not ask /dev/full for its size
 		repair := failWrites(t, s.ActivePath())
 		err := s.TryFlush()
-		if repair(); !errors.Is(err, wire.ErrNoSpace) {
+		repair()
+		if !errors.Is(err, wire.ErrNoSpace) {
 			t.Fatal(err)
 		}
 	}

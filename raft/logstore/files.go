@@ -80,7 +80,8 @@ func (osFiles) resync(path string, off, n int64) error {
 		return err
 	}
 	page := make([]byte, n)
-	if _, err = f.ReadAt(page, off); err == nil {
+	_, err = f.ReadAt(page, off)
+	if err == nil {
 		_, err = f.WriteAt(page, off)
 	}
 	return errors.Join(err, f.Sync(), f.Close())

@@ -140,7 +140,8 @@ func (g *group) truncate(i wire.Index, counts spanCounts) {
 	g.cutSpans(i, g.last+1, counts)
 	k := sort.Search(len(g.runs), func(k int) bool { return g.runs[k].first >= i })
 	g.runs = g.runs[:k]
-	if g.last = i - 1; g.last < g.first {
+	g.last = i - 1
+	if g.last < g.first {
 		g.runs = nil
 	}
 }

@@ -73,7 +73,8 @@ func TestRemovalsOutOfOrder(t *testing.T) {
 		}})
 		must(t, err)
 		path := s.writer.segment.path
-		if err = s.Close(); err == nil && n%2 == 1 {
+		err = s.Close()
+		if err == nil && n%2 == 1 {
 			left[path], err = os.ReadFile(path)
 		}
 		must(t, err)

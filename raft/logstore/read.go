@@ -156,7 +156,8 @@ func (c *collector) collectSpan(sp *span, payload []byte) bool {
 	}
 	for i := max(c.lo, sp.first); i < min(c.hi, sp.end()); i++ {
 		e := entries[i-entries[0].Index]
-		if c.used += e.Size(); c.used > c.maxBytes && c.used != e.Size() {
+		c.used += e.Size()
+		if c.used > c.maxBytes && c.used != e.Size() {
 			break
 		}
 		c.entries = append(c.entries, e)

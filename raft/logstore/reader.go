@@ -23,7 +23,8 @@ func OpenReader(dir string, found func(Corrupted)) (*Reader, error) {
 	r := &Reader{}
 	r.store.opts = Options{Dir: dir}.withDefaults()
 	if _, err := os.Stat(filepath.Join(dir, lockName)); err == nil {
-		if r.store.lock, err = lockDir(dir, syscall.LOCK_SH, os.O_RDONLY, lockPoll); err != nil {
+		r.store.lock, err = lockDir(dir, syscall.LOCK_SH, os.O_RDONLY, lockPoll)
+		if err != nil {
 			return nil, err
 		}
 	}

@@ -30,10 +30,12 @@ func (s *Store) reclaim(livePerDead int64) (more bool) {
 		return false
 	}
 	if !w.reclaiming || w.drain == nil {
-		if w.reclaiming = s.worthReclaiming(livePerDead); !w.reclaiming {
+		w.reclaiming = s.worthReclaiming(livePerDead)
+		if !w.reclaiming {
 			return false
 		}
-		if s.chooseDrain(); w.drain == nil { // the oldest file is the active one
+		s.chooseDrain()
+		if w.drain == nil { // the oldest file is the active one
 			s.housekeeper.prepare(s)
 			s.housekeeper.rotateEarly = true
 			if s.housekeeper.collect(s) != nil {

@@ -75,7 +75,8 @@ func TestShrinkWaitsUntilMostIsDead(t *testing.T) {
 	s := openStore(t, logstore.Options{Dir: t.TempDir(), RotateBytes: 4 << 20})
 	mustCommit(t, s, newGroup(1), newGroup(2), newGroup(3))
 	mustCommit(t, s, appendEntry(1, 1, 400<<10), appendEntry(2, 1, 500<<10), appendEntry(3, 1, 100<<10))
-	if mustCommit(t, s, wire.LogUpdate{Group: 1, Drop: true}); s.Shrink() {
+	mustCommit(t, s, wire.LogUpdate{Group: 1, Drop: true})
+	if s.Shrink() {
 		t.Error("600 KiB are copied to free 400")
 	}
 	mustCommit(t, s, wire.LogUpdate{Group: 2, Drop: true})

@@ -61,7 +61,8 @@ func (r *replay) checkOrphanJournal(num uint32, path string) error {
 		return err
 	}
 	image, err := readJournal(f, num)
-	if err = errors.Join(err, f.Close()); err != nil {
+	err = errors.Join(err, f.Close())
+	if err != nil {
 		return err
 	}
 	if image.Newest() < max(r.next, 1) {

@@ -88,7 +88,8 @@ func TestOneFileRolledBack(t *testing.T) {
 				return
 			}
 			s := open(t, Options{Dir: dir})
-			if wantEntries(t, s, tc.entries); s.Commits() != uint64(tc.entries)+1 {
+			wantEntries(t, s, tc.entries)
+			if s.Commits() != uint64(tc.entries)+1 {
 				t.Errorf("%d commits", s.Commits())
 			}
 		})
@@ -106,7 +107,8 @@ func TestCorruptionInTheJournal(t *testing.T) {
 		must(t, err)
 		wantEntries(t, &r.store, 3)
 		must(t, r.Close())
-		if corruptEntry(t, dir, "3@1 "); countFindings(t, dir) == 0 {
+		corruptEntry(t, dir, "3@1 ")
+		if countFindings(t, dir) == 0 {
 			t.Error("Verify finds nothing")
 		}
 	})
@@ -154,7 +156,8 @@ func TestJournalsAreRemoved(t *testing.T) {
 // TestFormat1 opens a directory that version 0.1 wrote, with 12 entries of appendOne, and continues in it.
 func TestFormat1(t *testing.T) {
 	s := open(t, Options{Dir: copyOf(t, "testdata/format1"), RotateBytes: 1 << 20})
-	if wantEntries(t, s, 12); s.Commits() != 13 {
+	wantEntries(t, s, 12)
+	if s.Commits() != 13 {
 		t.Errorf("%d commits", s.Commits())
 	}
 	wantEntries(t, open(t, Options{Dir: killedAfter(t, s, 3)}), 15)

@@ -93,7 +93,8 @@ func (r *replay) replayBlobs(seg *segment, p *sealed, m *marker) error {
 		end.next = math.MaxUint64
 	}
 	root, ok, err := p.Bucket(bucketBlobs)
-	if err = r.tolerateDamage(err); err != nil {
+	err = r.tolerateDamage(err)
+	if err != nil {
 		return err
 	}
 	if ok {
@@ -153,7 +154,8 @@ func (r *replay) suspect(id wire.GroupID, damage *CorruptionError) {
 func (r *replay) readStateRecords(seg *segment, p *sealed) (stateValues, error) {
 	records := stateValues{}
 	root, ok, err := p.Bucket(bucketState)
-	if err = r.tolerateDamage(err); err != nil || !ok {
+	err = r.tolerateDamage(err)
+	if err != nil || !ok {
 		return records, err
 	}
 	w := boltfile.Walker{Own: blobKey, Use: func(k, v []byte, _ boltfile.Place) error {

@@ -48,16 +48,19 @@ func (h *housekeeper) prepare(s *Store) {
 func prepareSegment(o *Options, stats *counters, num uint32) (_ *segment, err error) {
 	path := filepath.Join(o.Dir, segmentName(num))
 	a := &activeSegment{num: num, path: path, files: o.files, stats: stats, txToken: make(chan struct{}, 1)}
-	if a.file, err = o.files.open(journalPath(path), os.O_RDWR|os.O_CREATE|os.O_EXCL); err != nil {
+	a.file, err = o.files.open(journalPath(path), os.O_RDWR|os.O_CREATE|os.O_EXCL)
+	if err != nil {
 		return nil, err
 	}
-	if a.journalWriter, err = journal.Create(journalFile{a.file, o.files, stats}, num, o.journalBytes()); err == nil {
+	a.journalWriter, err = journal.Create(journalFile{a.file, o.files, stats}, num, o.journalBytes())
+	if err == nil {
 		// This syncs the directory, and so the journal's name too.
 		a.db, err = createSegment(o.files, o.Dir, path, boltOptions(o.files, o.RotateBytes, o.LockTimeout))
 	}
 	if err == nil {
 		// Extend the file sparsely to its full size. Otherwise bbolt would grow it in steps, each with an extra sync.
-		if err = resize(o.files, path, o.RotateBytes+o.RotateBytes/2); err == nil {
+		err = resize(o.files, path, o.RotateBytes+o.RotateBytes/2)
+		if err == nil {
 			a.boltFile, err = o.files.open(path, os.O_RDONLY)
 		}
 		if err != nil {
@@ -182,7 +185,8 @@ func (s *Store) seal(seg *segment, a *activeSegment) {
 		return
 	}
 	if err == nil {
-		if err = p.locate(seg.base); err != nil {
+		err = p.locate(seg.base)
+		if err != nil {
 			err = errors.Join(err, p.Close())
 		}
 	}

@@ -79,7 +79,8 @@ func (s *Store) inspect(out *Scrubbed, pace func(n int) error) (lost []loss, rot
 			return nil, false, nil, fmt.Errorf("scrub log: %w", err)
 		}
 	}
-	if lost, rotateEarly = f.findLosses(r); len(lost) == 0 && !rotateEarly { // reporting damage must not wait for the comparison, or fail with it
+	lost, rotateEarly = f.findLosses(r)
+	if len(lost) == 0 && !rotateEarly { // reporting damage must not wait for the comparison, or fail with it
 		out.Refreshed, err = f.refresh(found, pace)
 	}
 	return lost, rotateEarly, found, err

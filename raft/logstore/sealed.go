@@ -39,7 +39,8 @@ func openSealed(fs fileSystem, path string) (*sealed, error) {
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("open log file: %w", err), s.Close())
 	}
-	if s.File, err = boltfile.Open(f, path); err != nil {
+	s.File, err = boltfile.Open(f, path)
+	if err != nil {
 		return nil, errors.Join(corruption(err), f.Close(), s.Close())
 	}
 	return s, nil

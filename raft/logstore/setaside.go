@@ -43,7 +43,8 @@ func (s *Store) removeDamagedLinks() {
 			paths = append(paths, filepath.Join(s.opts.Dir, name))
 		}
 	}
-	if err = errors.Join(err, s.removeAll(paths)); err != nil { // the next start does it
+	err = errors.Join(err, s.removeAll(paths))
+	if err != nil { // the next start does it
 		s.opts.Events(HousekeepingFailed{What: "remove what was set aside", Err: err})
 	}
 }

@@ -193,7 +193,8 @@ func (s *Store) load() error {
 		next: max(r.next, 1), last: last, counts: r.counts, oldestFirst: r.segments, shapes: map[wire.GroupID]Shape{},
 	}
 	s.commits.Store(s.writer.next - 1)
-	if s.writer.hasDamagedLinks = true; r.newlyQuarantined {
+	s.writer.hasDamagedLinks = true
+	if r.newlyQuarantined {
 		s.linkDamagedFiles(r.segments)
 	}
 	s.removeDamagedLinks()

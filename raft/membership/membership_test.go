@@ -174,7 +174,8 @@ func TestJointEndsWhereTheSetSays(t *testing.T) {
 			t.Fatalf("%v in another order: %v, %s", s, err, cmp.Diff(next, again))
 		}
 		if next.Joint() {
-			if next, err = membership.Next(next, 6, &wire.ChangeSet{}); err != nil {
+			next, err = membership.Next(next, 6, &wire.ChangeSet{})
+			if err != nil {
 				t.Fatal(err)
 			}
 		}

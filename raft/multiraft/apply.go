@@ -138,7 +138,8 @@ func (a *applier) run(g *group) {
 		case noSpace:
 			g.apply.deferred.jobs = append(g.apply.deferred.jobs, *job)
 		default:
-			if noSpace = a.handleError(g, a.addToBatch(g, job)); noSpace {
+			noSpace = a.handleError(g, a.addToBatch(g, job))
+			if noSpace {
 				g.apply.deferred.jobs = append(g.apply.deferred.jobs, *job)
 			} else if fault := g.fault.Load(); fault != nil {
 				job.refuse(fault)
@@ -173,7 +174,8 @@ func (a *applier) addToBatch(g *group, job *applyJob) error {
 		e := &job.entries[i]
 		before := len(a.commands)
 		var err error
-		if a.commands, err = AppendCommands(a.commands, e); err != nil {
+		a.commands, err = AppendCommands(a.commands, e)
+		if err != nil {
 			a.commands = a.commands[:before]
 			return err
 		}
@@ -222,7 +224,8 @@ func (a *applier) flush(g *group) error {
 	var results [][]byte
 	if len(a.commands) > 0 {
 		var err error
-		if results, err = a.apply(g); err != nil {
+		results, err = a.apply(g)
+		if err != nil {
 			return err
 		}
 		g.apply.lastCommand.Store(uint64(a.commands[len(a.commands)-1].Index))
@@ -231,7 +234,8 @@ func (a *applier) flush(g *group) error {
 	g.applied.Store(uint64(last.index))
 	a.deliverResults(g, results)
 	a.e.stats.commandsApplied.Add(uint64(len(a.commands)))
-	if notice := (appliedNotice{g: g, index: last.index, term: last.term}); a.canDeferNotice(g) {
+	notice := (appliedNotice{g: g, index: last.index, term: last.term})
+	if a.canDeferNotice(g) {
 		g.w.inbox.appliedNoWake(notice)
 	} else {
 		g.w.inbox.applied(notice)

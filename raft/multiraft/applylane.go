@@ -33,7 +33,8 @@ func (l *applyLane) push(g *group) {
 func (l *applyLane) pop() *group {
 	g := l.runnable[l.head]
 	l.runnable[l.head] = nil
-	if l.head++; l.len() == 0 {
+	l.head++
+	if l.len() == 0 {
 		l.runnable, l.head = l.runnable[:0], 0
 	}
 	l.taken++

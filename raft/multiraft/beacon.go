@@ -90,7 +90,8 @@ func (b *beacons) tick() {
 	b.mu.Lock()
 	out := b.out[:0]
 	for _, p := range b.peers {
-		if p.silentTicks++; p.silentTicks > b.e.cfg.electionTicks() {
+		p.silentTicks++
+		if p.silentTicks > b.e.cfg.electionTicks() {
 			b.setAlive(p, false)
 		} else if p.alive && p.silentTicks > freshBeaconTicks {
 			b.e.expectElection()
@@ -98,7 +99,8 @@ func (b *beacons) tick() {
 		out = b.appendBeacons(out, p)
 	}
 	b.mu.Unlock()
-	if b.out = out; !b.e.isResponsive() {
+	b.out = out
+	if !b.e.isResponsive() {
 		return
 	}
 	for len(out) > 0 {
@@ -163,7 +165,8 @@ func (b *beacons) handlePeerEvent(id wire.NodeID, up bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	p := b.peer(id)
-	if p.noBeacons = up; up && !p.alive {
+	p.noBeacons = up
+	if up && !p.alive {
 		b.forAllGroups((*worker).wakeIfReliesOn, id)
 	}
 }
@@ -173,7 +176,8 @@ func (b *beacons) setAlive(p *peer, alive bool) {
 	if p.alive == alive {
 		return
 	}
-	if p.alive = alive; !alive {
+	p.alive = alive
+	if !alive {
 		b.e.expectElection()
 		b.forAllGroups((*worker).peerLost, p.id)
 	}

@@ -26,7 +26,8 @@ type requiredTracker struct {
 // tickRequiredIndex moves the required index on, and publishes who is behind.
 func (g *group) tickRequiredIndex() {
 	d, applied := &g.required, g.snaps.applied
-	if g.sleep.requiredTicks++; int(g.sleep.requiredTicks) >= behindElections*g.e.cfg.electionTicks() {
+	g.sleep.requiredTicks++
+	if int(g.sleep.requiredTicks) >= behindElections*g.e.cfg.electionTicks() {
 		d.index, d.next, g.sleep.requiredTicks = max(d.index, d.next), applied, 0
 	}
 	if g.view.Load().role == raft.Leader {

@@ -68,7 +68,10 @@ func TestBehindInApplying(t *testing.T) {
 		c := startCluster(t, 3, 1)
 		leader := c.leader(1)
 		lagging := c.other(leader)
-		lagging.machines[1].onApply = func([]Command) error { time.Sleep(8 * time.Second); return nil }
+		lagging.machines[1].onApply = func([]Command) error {
+			time.Sleep(8 * time.Second)
+			return nil
+		}
 		for range 6 {
 			mustPropose(t, leader.engine, 1, "a")
 			time.Sleep(time.Second)
@@ -120,7 +123,10 @@ func TestBusyFollowsTheDisk(t *testing.T) {
 		c := startCluster(t, 1, 1)
 		n := c.leader(1)
 		busyAtEndOf := func(commit time.Duration) (busy bool) {
-			n.log.onCommit(func([]wire.LogUpdate) error { time.Sleep(commit); return nil })
+			n.log.onCommit(func([]wire.LogUpdate) error {
+				time.Sleep(commit)
+				return nil
+			})
 			var caller sync.WaitGroup
 			defer caller.Wait()
 			caller.Go(func() { mustPropose(t, n.engine, 1, "a") })
@@ -147,7 +153,10 @@ func TestLearnerOnSlowerDiskIsPromoted(t *testing.T) {
 			n.log.mu.groups[1].state.Membership = wire.Membership{Voters: []wire.NodeID{1}}
 		}
 		c.start(1, 2)
-		c.nodes[2].log.onCommit(func([]wire.LogUpdate) error { time.Sleep(20 * time.Millisecond); return nil })
+		c.nodes[2].log.onCommit(func([]wire.LogUpdate) error {
+			time.Sleep(20 * time.Millisecond)
+			return nil
+		})
 		e := c.leaderOf(1, 1).engine
 		mustPropose(t, e, 1, "a")
 		must(t, e.Change(timeoutCtx(time.Second), 1, wire.OneChange(wire.ChangeAddLearner, 2)))

@@ -89,7 +89,10 @@ func benchCluster(b *testing.B, groups int, commit time.Duration) *cluster {
 	}
 	if commit > 0 {
 		for _, n := range c.nodes {
-			n.log.onCommit(func([]wire.LogUpdate) error { <-timeoutCtx(commit).Done(); return nil })
+			n.log.onCommit(func([]wire.LogUpdate) error {
+				<-timeoutCtx(commit).Done()
+				return nil
+			})
 		}
 	}
 	return c

@@ -74,7 +74,8 @@ func (w *worker) proposeClosing(p *proposal) {
 	w.withActiveCore(g, func(core *raft.Core) {
 		g.keepAwake()
 		index, term, err := core.Propose(closingData)
-		if proposed = true; err != nil {
+		proposed = true
+		if err != nil {
 			p.finish(Result{}, g.toWireError(err))
 			return
 		}

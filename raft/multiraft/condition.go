@@ -85,7 +85,8 @@ func (e *Engine) lastCommand(id wire.GroupID, known, last wire.Index) wire.Index
 	var entries []wire.Entry
 	for n := 0; last > known && n < maxIdleTail; last, n = last-1, n+1 {
 		var err error
-		if entries, err = e.cfg.Log.Entries(id, entries[:0], last, last+1, 1); err != nil || entries[0].Kind == wire.EntryData {
+		entries, err = e.cfg.Log.Entries(id, entries[:0], last, last+1, 1)
+		if err != nil || entries[0].Kind == wire.EntryData {
 			break
 		}
 	}

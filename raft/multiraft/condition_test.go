@@ -15,10 +15,16 @@ import (
 func TestUnfitLeaderHandsOver(t *testing.T) {
 	for want, impair := range map[Condition]func(*node, <-chan struct{}){
 		Stuck: func(n *node, healed <-chan struct{}) {
-			n.machines[1].onApply = func([]Command) error { <-healed; return nil }
+			n.machines[1].onApply = func([]Command) error {
+				<-healed
+				return nil
+			}
 		},
 		Stalled: func(n *node, healed <-chan struct{}) {
-			n.log.onCommit(func([]wire.LogUpdate) error { <-healed; return nil })
+			n.log.onCommit(func([]wire.LogUpdate) error {
+				<-healed
+				return nil
+			})
 		},
 		Slow: func(n *node, healed <-chan struct{}) {
 			n.log.onCommit(func([]wire.LogUpdate) error {
@@ -40,7 +46,8 @@ func TestUnfitLeaderHandsOver(t *testing.T) {
 				for i := range 40 {
 					callers.Go(func() {
 						ctx := timeoutCtx(6 * time.Second)
-						if _, err := c.nodes[wire.NodeID(1+i%3)].engine.Propose(ctx, 1, nil); ctx.Err() != nil {
+						_, err := c.nodes[wire.NodeID(1+i%3)].engine.Propose(ctx, 1, nil)
+						if ctx.Err() != nil {
 							t.Errorf("proposal %d waited for its deadline: %v", i, err)
 						}
 					})
@@ -52,8 +59,10 @@ func TestUnfitLeaderHandsOver(t *testing.T) {
 				if s, _ := healthy.GroupStatus(1); s.Leader == impaired.id || impaired.engine.Condition(1) != want {
 					t.Errorf("node %d is %v, and node %d leads", impaired.id, impaired.engine.Condition(1), s.Leader)
 				}
-				if s, _ := healthy.GroupStatus(1); want != Stalled { // a stalled follower answers nothing
-					if s, _ = c.nodes[s.Leader].engine.GroupStatus(1); !slices.Equal(s.Unfit, []wire.NodeID{impaired.id}) {
+				s, _ := healthy.GroupStatus(1)
+				if want != Stalled { // a stalled follower answers nothing
+					s, _ = c.nodes[s.Leader].engine.GroupStatus(1)
+					if !slices.Equal(s.Unfit, []wire.NodeID{impaired.id}) {
 						t.Errorf("the leader takes %v for unfit, want node %d", s.Unfit, impaired.id)
 					}
 				}
@@ -69,7 +78,10 @@ func TestSlowDiskRecoversByFastWritesNotByIdleness(t *testing.T) {
 			c := startCluster(t, 3, wire.MetadataGroup, 1)
 			leader := c.leader(1)
 			impaired := c.other(leader)
-			impaired.log.onCommit(func([]wire.LogUpdate) error { time.Sleep(takes); return nil })
+			impaired.log.onCommit(func([]wire.LogUpdate) error {
+				time.Sleep(takes)
+				return nil
+			})
 			for range 200 {
 				_, _ = leader.engine.Propose(timeoutCtx(time.Second), 1, nil)
 				time.Sleep(100 * time.Millisecond)
@@ -81,7 +93,8 @@ func TestSlowDiskRecoversByFastWritesNotByIdleness(t *testing.T) {
 				time.Sleep(time.Second)
 			}
 			impaired.log.onCommit(func([]wire.LogUpdate) error { return nil })
-			if time.Sleep(15 * time.Second); impaired.engine.DiskSlow() {
+			time.Sleep(15 * time.Second)
+			if impaired.engine.DiskSlow() {
 				t.Error("the disk is fast again and still counts as slow")
 			}
 		})
@@ -245,7 +258,10 @@ func TestCommandThatIsSlowEverywhereGetsItsResult(t *testing.T) {
 		c.startAll()
 		leader := c.leader(1)
 		for _, n := range c.nodes {
-			n.machines[1].onApply = func([]Command) error { time.Sleep(8 * time.Second); return nil }
+			n.machines[1].onApply = func([]Command) error {
+				time.Sleep(8 * time.Second)
+				return nil
+			}
 		}
 		mustPropose(t, leader.engine, 1, "first")
 		time.Sleep(time.Second)

@@ -21,7 +21,10 @@ func TestHungDisk(t *testing.T) {
 		old := c.leader(1)
 		mustPropose(t, old.engine, 1, "before")
 		gate := make(chan struct{})
-		old.log.onCommit(func([]wire.LogUpdate) error { <-gate; return nil })
+		old.log.onCommit(func([]wire.LogUpdate) error {
+			<-gate
+			return nil
+		})
 		began := time.Now()
 		go func() { _, _ = old.engine.Propose(timeoutCtx(time.Minute), 1, []byte("meanwhile")) }()
 		for {
@@ -92,7 +95,8 @@ func TestFailedCommitHaltsTheNode(t *testing.T) {
 			wantCode(t, err, wire.CodeStorage)
 			_, err = old.engine.Query(timeoutCtx(time.Second), g, nil)
 			wantCode(t, err, wire.CodeStorage)
-			if _, err = old.engine.QueryStale(timeoutCtx(time.Second), g, nil); err != nil {
+			_, err = old.engine.QueryStale(timeoutCtx(time.Second), g, nil)
+			if err != nil {
 				t.Errorf("stale read of group %d: %v", g, err)
 			}
 			if n := c.leader(g); n.id == old.id {
@@ -244,7 +248,10 @@ func TestHungDiskBoundsWhatWaits(t *testing.T) {
 		}
 		gate := make(chan struct{})
 		n := c.nodes[3]
-		n.log.onCommit(func([]wire.LogUpdate) error { <-gate; return nil })
+		n.log.onCommit(func([]wire.LogUpdate) error {
+			<-gate
+			return nil
+		})
 		for range 4 {
 			for _, g := range groups {
 				mustPropose(t, c.leaderOf(g, 1, 2).engine, g, strings.Repeat("x", 1<<20))

@@ -12,7 +12,10 @@ import (
 // serveForward serves a request as the QUIC transport does.
 func serveForward(ctx context.Context, e *Engine, from wire.NodeID, request []byte) (reply []byte, err error) {
 	done := make(chan struct{})
-	cancel := e.StartForward(from, request, func(b []byte, failure error) { reply, err = b, failure; close(done) })
+	cancel := e.StartForward(from, request, func(b []byte, failure error) {
+		reply, err = b, failure
+		close(done)
+	})
 	if cancel == nil {
 		return e.HandleForward(ctx, from, request)
 	}
@@ -55,7 +58,10 @@ func TestForwardedProposalIsAnsweredOnceWhenCancelled(t *testing.T) {
 func TestStartForwardCallsNoVet(t *testing.T) {
 	c := newCluster(t, 1, 1)
 	c.config = func(cfg *Config) { cfg.NoGoexit = true }
-	c.validate = func([]byte) error { t.Error("Vet was called"); return nil }
+	c.validate = func([]byte) error {
+		t.Error("Vet was called")
+		return nil
+	}
 	encoded := (&forwardRequest{group: 1, op: opPropose, data: []byte("x")}).append(nil)
 	if c.prepare(1).engine.StartForward(2, encoded, func([]byte, error) {}) != nil {
 		t.Error("the request was not left to HandleForward")

@@ -61,7 +61,8 @@ func (l *logWriter) commitFromReserve() error {
 		u := &waiting.updates[i]
 		hasData[u.Group] = hasData[u.Group] || slices.ContainsFunc(u.Entries, func(e wire.Entry) bool { return len(e.Data) > 0 })
 		if len(u.Entries) > 0 && !blocked[u.Group] {
-			if blocked[u.Group] = true; l.mayUseReserve(u.Group) {
+			blocked[u.Group] = true
+			if l.mayUseReserve(u.Group) {
 				ahead = append(ahead, u.Group)
 			}
 		}
@@ -161,7 +162,8 @@ func (b *logBatch) mergeEmptyTurns() {
 // over if a follower is fit.
 func (w *worker) handleFullLog() {
 	saw := w.sawFull
-	if w.sawFull = w.e.full.Load(); saw || !w.sawFull {
+	w.sawFull = w.e.full.Load()
+	if saw || !w.sawFull {
 		return
 	}
 	for _, g := range w.groups {

@@ -223,7 +223,10 @@ func (e *Engine) newGroup(cfg GroupConfig) (*group, error) {
 		g.view.Store(&view{term: state.HardState.Term, members: g.core.Status().Membership})
 		g.snaps.wanted = g.lacksOwnCopy(&g.view.Load().members)
 		if m, ok := cfg.Machine.(FileMachine); ok {
-			guard.Run(func() error { m.Attach(g.beginRead); return nil }, &err)
+			guard.Run(func() error {
+				m.Attach(g.beginRead)
+				return nil
+			}, &err)
 		}
 	}
 	if err != nil {

@@ -219,7 +219,8 @@ func (e *Engine) keepEarly(m wire.Message) *group {
 func (e *Engine) deliverEarly(g *group) {
 	e.early.mu.Lock()
 	l, found := e.early.kept[g.id]
-	if delete(e.early.kept, g.id); len(e.early.kept) == 0 {
+	delete(e.early.kept, g.id)
+	if len(e.early.kept) == 0 {
 		e.early.kept = nil // an empty map keeps its memory
 	}
 	e.early.mu.Unlock()

@@ -194,7 +194,8 @@ func (b *inbox) swap(empty *inboxItems, awaited int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.mu.in, *empty = *empty, b.mu.in
-	if b.mu.proposalsHeld = empty.batches < awaited; b.mu.proposalsHeld {
+	b.mu.proposalsHeld = empty.batches < awaited
+	if b.mu.proposalsHeld {
 		b.mu.in.proposals, empty.proposals = empty.proposals, b.mu.in.proposals
 	}
 }

@@ -71,7 +71,8 @@ func (w *worker) bumpEpoch(g *group, term wire.Term) {
 // that does not arrive within two election timeouts, they fail with CodeUnknownOutcome. They fail at once if this replica could not
 // apply them anyway.
 func (g *group) tickDeposed() {
-	if g.deposedTicks++; int(g.deposedTicks) > 2*g.e.cfg.electionTicks() || !g.localCondition().Serves() {
+	g.deposedTicks++
+	if int(g.deposedTicks) > 2*g.e.cfg.electionTicks() || !g.localCondition().Serves() {
 		g.deposedTicks = 0
 		g.pending.drop(g.errorf(wire.CodeUnknownOutcome, "leadership was lost and no new leader has reported the outcome"))
 	}

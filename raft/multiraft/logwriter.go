@@ -203,7 +203,8 @@ func (l *logWriter) take() (more bool) {
 	defer l.mu.Unlock()
 	n := 0
 	for _, t := range l.mu.queue.turns {
-		if size += t.bytes; size > maxCommitBytes && len(l.writing.turns)+n > 0 {
+		size += t.bytes
+		if size > maxCommitBytes && len(l.writing.turns)+n > 0 {
 			more = true
 			break
 		}

@@ -75,7 +75,8 @@ func TestCostOfALoneRead(t *testing.T) {
 			return false
 		})
 		got, err := c.other(c.leader(1)).engine.Query(timeoutCtx(lingerTime/2), 1, nil)
-		if synctest.Wait(); err != nil || string(got) != "4" || messages.Load() != 2 {
+		synctest.Wait()
+		if err != nil || string(got) != "4" || messages.Load() != 2 {
 			t.Errorf("read %q after %d messages, want 4 after 2: %v", got, messages.Load(), err)
 		}
 	})

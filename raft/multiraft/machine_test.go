@@ -348,7 +348,10 @@ func TestSlowMachineDelaysNoOtherGroup(t *testing.T) {
 		leader := c.leader(1)
 		slow := c.other(leader)
 		gate := make(chan struct{})
-		slow.machines[1].onApply = func([]Command) error { <-gate; return nil }
+		slow.machines[1].onApply = func([]Command) error {
+			<-gate
+			return nil
+		}
 		big := make([]byte, 1<<20)
 		for i := range 30 {
 			_, err := leader.engine.Propose(timeoutCtx(time.Second), 1, append(big, byte(i)))

@@ -31,15 +31,27 @@ func (m *hookedMachine) Apply(batch []Command) ([][]byte, error) {
 	return results, nil
 }
 
-func (m *hookedMachine) Query([]byte) ([]byte, error) { m.hook("Query"); return m.buffer, nil }
+func (m *hookedMachine) Query([]byte) ([]byte, error) {
+	m.hook("Query")
+	return m.buffer, nil
+}
 
-func (m *hookedMachine) Close() error { m.hook("Close"); return nil }
+func (m *hookedMachine) Close() error {
+	m.hook("Close")
+	return nil
+}
 
 func (m *hookedMachine) Freeze() (Frozen, error) {
 	m.hook("Freeze")
 	return customFrozen{
-		write: func(io.Writer) (int64, error) { m.hook("WriteTo"); return 0, nil },
-		close: func() error { m.hook("Frozen.Close"); return nil },
+		write: func(io.Writer) (int64, error) {
+			m.hook("WriteTo")
+			return 0, nil
+		},
+		close: func() error {
+			m.hook("Frozen.Close")
+			return nil
+		},
 	}, nil
 }
 
@@ -99,8 +111,14 @@ func TestCallbackThatDoesNotReturn(t *testing.T) {
 					}
 					c := hookedNode(t, 2, hook)
 					usual := c.config
-					c.config = func(cfg *Config) { usual(cfg); cfg.NoGoexit = how == "inline" }
-					c.validate = func(command []byte) error { hook(wire.GroupID(command[0]), "Vet"); return nil }
+					c.config = func(cfg *Config) {
+						usual(cfg)
+						cfg.NoGoexit = how == "inline"
+					}
+					c.validate = func(command []byte) error {
+						hook(wire.GroupID(command[0]), "Vet")
+						return nil
+					}
 					e := c.startSingle()
 					err := exercise(e, 1)
 					switch method {
@@ -176,13 +194,19 @@ func TestSlicesOfCallersAreCopied(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1, 1)
 		buffer := []byte("mine")
-		c.validate = func([]byte) error { clear(buffer); return nil } // the earliest moment at which the engine has the command
+		c.validate = func([]byte) error {
+			clear(buffer)
+			return nil
+		} // the earliest moment at which the engine has the command
 		e := c.startSingle()
 		if r, err := e.Propose(timeoutCtx(time.Second), 1, buffer); string(r.Value) != "1:mine" {
 			t.Errorf("applied %q, %v", r.Value, err)
 		}
 		gate, seen := make(chan struct{}), make(chan string, 1)
-		c.nodes[1].machines[1].onQuery = func(request []byte) { <-gate; seen <- string(request) }
+		c.nodes[1].machines[1].onQuery = func(request []byte) {
+			<-gate
+			seen <- string(request)
+		}
 		copy(buffer, "mine")
 		_, _ = e.Query(timeoutCtx(time.Second), 1, buffer)
 		clear(buffer)
@@ -222,7 +246,10 @@ func TestGroupZeroNeedsNoSharedGoroutine(t *testing.T) {
 				}
 			})
 			usual := c.config
-			c.config = func(cfg *Config) { usual(cfg); cfg.MaxApplyWorkers = 3 }
+			c.config = func(cfg *Config) {
+				usual(cfg)
+				cfg.MaxApplyWorkers = 3
+			}
 			e := c.startSingle()
 			for _, g := range c.groups[1:] {
 				_ = exercise(e, g)
@@ -246,7 +273,10 @@ func TestStuckGroupLeavesCapacityForOthers(t *testing.T) {
 		e := c.startSingle()
 		gate := make(chan struct{})
 		defer close(gate)
-		c.nodes[1].machines[1].onApply = func([]Command) error { <-gate; return nil }
+		c.nodes[1].machines[1].onApply = func([]Command) error {
+			<-gate
+			return nil
+		}
 		_, _ = e.Propose(timeoutCtx(3*time.Second), 1, make([]byte, maxStuckBytes))
 		mustPropose(t, e, 2, "fits")
 		forwarded := forwardRequest{group: 1, op: opPropose}
@@ -326,7 +356,10 @@ func TestGoexitLosesNoQueuedRequest(t *testing.T) {
 		c.config = func(cfg *Config) { cfg.ApplyWorkers, cfg.MaxApplyWorkers = 1, 1 }
 		e := c.startSingle()
 		c.nodes[1].machines[2].onQuery = func([]byte) { time.Sleep(time.Second) }
-		c.nodes[1].machines[1].onApply = func([]Command) error { runtime.Goexit(); return nil }
+		c.nodes[1].machines[1].onApply = func([]Command) error {
+			runtime.Goexit()
+			return nil
+		}
 		c.nodes[1].machines[1].onQuery = func(request []byte) {
 			if wire.Code(request[0]) != 0 {
 				runtime.Goexit()

@@ -109,7 +109,8 @@ func (l *memLog) check(batch []wire.LogUpdate) error {
 		if g := l.mu.groups[u.Group]; !known && g != nil {
 			was = g.state.HardState
 		}
-		if h := u.HardState; u.SetHardState {
+		h := u.HardState
+		if u.SetHardState {
 			if h.Term < was.Term || h.Term == was.Term && was.Vote != wire.NoNode && h.Vote != was.Vote {
 				return fmt.Errorf("group %d: term and vote %d, %d after %d, %d", u.Group, h.Term, h.Vote, was.Term, was.Vote)
 			}
@@ -180,7 +181,8 @@ func (l *memLog) Entries(id wire.GroupID, dst []wire.Entry, lo, hi wire.Index, m
 	size := 0
 	for i := lo; i < hi; i++ {
 		e := entries[i-1]
-		if size += e.Size(); size > maxBytes && i > lo {
+		size += e.Size()
+		if size > maxBytes && i > lo {
 			break
 		}
 		dst = append(dst, e)

@@ -74,7 +74,8 @@ func TestRedundantHeartbeatsLinger(t *testing.T) {
 			}
 			return false
 		})
-		if read(10); heartbeats.Load() < 20 {
+		read(10)
+		if heartbeats.Load() < 20 {
 			t.Errorf("the first 10 reads took %d heartbeats, want both followers asked each time", heartbeats.Load())
 		}
 		read(2 * int(leader.cfg.Heartbeat/lingerTime))
@@ -134,7 +135,8 @@ func TestBurstOverQuietGroupsSharesSyncs(t *testing.T) {
 		}
 		callers.Wait()
 		syncs := int(e.Stats().Commits - before)
-		if t.Logf("%d syncs", syncs); syncs > len(groups)/4 {
+		t.Logf("%d syncs", syncs)
+		if syncs > len(groups)/4 {
 			t.Errorf("%d syncs for %d writes, want one for 4 at most", syncs, len(groups))
 		}
 	})
@@ -154,7 +156,8 @@ func TestLoneClientStartsNoBurst(t *testing.T) {
 		{[]wire.GroupID{2}, true},
 	} {
 		for _, id := range step.groups {
-			if g := (&group{id: id}); i%2 == 0 {
+			g := (&group{id: id})
+			if i%2 == 0 {
 				b.propose(&proposal{g: g})
 			} else {
 				b.read(&read{g: g})

@@ -176,7 +176,8 @@ func TestForwardOnce(t *testing.T) {
 		_, err := a.engine.ProposeAt(timeoutCtx(time.Second), b.id, 1, []byte("x"))
 		wantCode(t, err, wire.CodeNotLeader)
 		var w *wire.Error
-		if errors.As(err, &w); w.Leader != leader.id {
+		errors.As(err, &w)
+		if w.Leader != leader.id {
 			t.Errorf("names leader %d, want %d", w.Leader, leader.id)
 		}
 		mustPropose(t, a.engine, 1, "its sender follows the hint")

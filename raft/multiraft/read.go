@@ -42,7 +42,8 @@ func (r *read) release() {
 
 // recycle returns an answered read to the pool. If its caller cancelled, the engine may still hold it, so it is not reused.
 func (r *read) recycle() {
-	if e := r.g.e; !r.cancelled() {
+	e := r.g.e
+	if !r.cancelled() {
 		*r = read{caller: caller{done: r.done}}
 		e.reads.Put(r)
 	}
@@ -185,7 +186,8 @@ func (b *readTracker) tick(g *group, limit int) bool {
 		b.drop(g.errorf(wire.CodeNoLeader, "none for %v", time.Duration(b.leaderless)*g.e.cfg.Heartbeat))
 	}
 	for i := 0; i < len(b.rounds); i++ {
-		if b.rounds[i].age++; b.rounds[i].age > limit {
+		b.rounds[i].age++
+		if b.rounds[i].age > limit {
 			b.waiting = append(b.waiting, b.rounds[i].reads...)
 			b.rounds = append(b.rounds[:i], b.rounds[i+1:]...)
 			i--
@@ -248,7 +250,8 @@ func (r *read) waitOrFallBack(ctx context.Context) (out outcome, cancelErr *wire
 		case <-*r.g.e.nextTick.Load():
 			refusal := r.g.leaderFallback()
 			if why := r.g.diskErr(); why != nil && r.g.id == wire.MetadataGroup {
-				if stalled++; stalled > 2*r.g.e.cfg.electionTicks() {
+				stalled++
+				if stalled > 2*r.g.e.cfg.electionTicks() {
 					refusal = r.g.errorf(wire.CodeStorage, "on node %d %v: ask another node", r.g.e.cfg.Self, why)
 				}
 			}

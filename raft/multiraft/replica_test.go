@@ -75,7 +75,10 @@ func removeUnderLoad(t *testing.T, c *cluster, victim *node, round int) {
 		}()
 	}
 	for range 10 {
-		go func() { _, err := victim.engine.Query(timeoutCtx(10*time.Second), 1, nil); ends <- err }()
+		go func() {
+			_, err := victim.engine.Query(timeoutCtx(10*time.Second), 1, nil)
+			ends <- err
+		}()
 	}
 	w, err := victim.engine.Watch(1)
 	must(t, err)

@@ -49,7 +49,8 @@ func (e *Engine) do(ctx context.Context, r *request) (Result, error) {
 // begin starts r and does not wait for the group. If the caller's context has ended already, expired is its cause.
 func (r *request) begin(e *Engine, expired error) {
 	if r.g == nil {
-		if r.g, r.out.err = e.group(r.group); r.out.err != nil {
+		r.g, r.out.err = e.group(r.group)
+		if r.out.err != nil {
 			return
 		}
 	}

@@ -34,7 +34,10 @@ func TestRestartsInPlaceLoseAndRepeatNoCommand(t *testing.T) {
 			acked   sync.Map
 		)
 		for id, n := range c.nodes {
-			n.log.onCommit(func([]wire.LogUpdate) error { time.Sleep(3 * time.Millisecond); return nil }) // writes are in progress at a restart
+			n.log.onCommit(func([]wire.LogUpdate) error {
+				time.Sleep(3 * time.Millisecond)
+				return nil
+			}) // writes are in progress at a restart
 			writers.Go(func() {
 				for i := 0; !over.Load(); i++ {
 					data := fmt.Sprintf("%d/%d", id, i)
@@ -47,7 +50,8 @@ func TestRestartsInPlaceLoseAndRepeatNoCommand(t *testing.T) {
 		}
 		for round := range 8 {
 			n := c.leader(1)
-			if time.Sleep(300 * time.Millisecond); round%2 == 1 {
+			time.Sleep(300 * time.Millisecond)
+			if round%2 == 1 {
 				n = c.other(n)
 			}
 			n.reopen(t, nil)

@@ -65,7 +65,10 @@ func (e *Engine) drain(ctx context.Context) {
 // beginDrain has the workers hand over their leaderships. Each closes its channel drained when it has nothing left to wait for.
 func (e *Engine) beginDrain() {
 	for _, w := range e.workers {
-		w.inbox.enqueueTask(func(w *worker) { w.draining = true; w.handOver() })
+		w.inbox.enqueueTask(func(w *worker) {
+			w.draining = true
+			w.handOver()
+		})
 	}
 }
 

@@ -191,7 +191,10 @@ func TestCloseWithHungDisk(t *testing.T) {
 		n := c.leader(1)
 		gate := make(chan struct{})
 		defer close(gate)
-		n.log.onCommit(func([]wire.LogUpdate) error { <-gate; return nil })
+		n.log.onCommit(func([]wire.LogUpdate) error {
+			<-gate
+			return nil
+		})
 		lost := make(chan error, 1)
 		go func() {
 			_, err := n.engine.Propose(context.Background(), 1, []byte("x"))

@@ -92,7 +92,8 @@ func (w *worker) tickSleep(g *group) {
 	}
 	g.publishWake()
 	r.awakeFor = max(r.awakeFor-1, 0)
-	if r.observedTicks++; g.core.Asleep() {
+	r.observedTicks++
+	if g.core.Asleep() {
 		r.observedTicks = 0
 	}
 }
@@ -164,7 +165,8 @@ func (g *group) setAsleep(asleep bool) {
 		return
 	}
 	g.asleep.Store(asleep)
-	if e := g.e; asleep {
+	e := g.e
+	if asleep {
 		g.pending = pendingQueue{}
 		e.appliers.freeQueue(g)
 		e.awake.Delete(g)
@@ -181,7 +183,8 @@ func (g *group) setAsleep(asleep bool) {
 // freeBuffers frees the buffers that grew while many groups were awake, as after a start. It runs between turns, when they are
 // empty.
 func (w *worker) freeBuffers() {
-	if w.peakTicking = max(w.peakTicking, len(w.ticking)); w.peakTicking < freeBuffersFactor*(len(w.ticking)+1) {
+	w.peakTicking = max(w.peakTicking, len(w.ticking))
+	if w.peakTicking < freeBuffersFactor*(len(w.ticking)+1) {
 		return
 	}
 	w.peakTicking, w.inboxItems, w.batch, w.toApply = 0, inboxItems{}, logBatch{}, nil
@@ -235,7 +238,8 @@ func (w *worker) wakeIfReliesOn(g *group, n wire.NodeID) {
 	if !g.reliesOn(n) {
 		return
 	}
-	if g.sleep.observedTicks = 0; g.core.Asleep() {
+	g.sleep.observedTicks = 0
+	if g.core.Asleep() {
 		w.withActiveCore(g, (*raft.Core).Rouse)
 	}
 }
@@ -253,7 +257,8 @@ func (w *worker) peerLost(g *group, n wire.NodeID) {
 		return
 	}
 	defer w.quarantineOnPanic(g)
-	if g.core.PeerLost(n); !g.core.Asleep() {
+	g.core.PeerLost(n)
+	if !g.core.Asleep() {
 		w.activate(g)
 	}
 }

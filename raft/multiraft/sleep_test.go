@@ -94,7 +94,8 @@ func (d sleepCluster) restart(id wire.NodeID) {
 func (d sleepCluster) write(g wire.GroupID) {
 	d.t.Helper()
 	done := d.propose(d.c.nodes[1], g, "x")
-	if d.settle(); len(done) == 0 || (<-done).err != nil {
+	d.settle()
+	if len(done) == 0 || (<-done).err != nil {
 		d.t.Fatalf("the write to group %d has not succeeded", g)
 	}
 }
@@ -142,7 +143,8 @@ func TestMemoryOfASleepingReplica(t *testing.T) {
 	before := heap()
 	d := newSleepingCluster(t, *manyGroups)
 	each := (heap() - before) / (3 * *manyGroups)
-	if t.Logf("%d bytes a replica", each); each > 4<<10 {
+	t.Logf("%d bytes a replica", each)
+	if each > 4<<10 {
 		t.Error("more than 4 KiB")
 	}
 	runtime.KeepAlive(d)
@@ -195,7 +197,10 @@ func TestSleepersNoticeThatTheLeaderIsGone(t *testing.T) {
 		"quarantined": {quarantine, 40, 1},
 		"removed":     {func(d sleepCluster) { d.engine(1).removeGroup(1, func(error) {}) }, 40, 1},
 		"wake-up lost": {func(d sleepCluster) {
-			d.c.net.dropIf(func(_, _ wire.NodeID, m *wire.Message) bool { b, _ := m.Beacon(); return b.Wake != 0 })
+			d.c.net.dropIf(func(_, _ wire.NodeID, m *wire.Message) bool {
+				b, _ := m.Beacon()
+				return b.Wake != 0
+			})
 			quarantine(d)
 		}, 40, 1},
 		"halted, last word lost": {func(d sleepCluster) {
@@ -219,7 +224,8 @@ func TestSleepersNoticeThatTheLeaderIsGone(t *testing.T) {
 			d := newSleepingCluster(t, 4)
 			c.fault(d)
 			d.takenOverWithin(c.ticks, c.groups)
-			if d.advance(30); d.engine(1).Totals().Led != 4-c.groups {
+			d.advance(30)
+			if d.engine(1).Totals().Led != 4-c.groups {
 				t.Errorf("node 1 has %+v", d.engine(1).Totals())
 			}
 		})
@@ -365,7 +371,8 @@ func TestSleeperGrantsNoVote(t *testing.T) {
 
 func TestNodeWithoutBeaconsKeepsItsGroupsAwake(t *testing.T) {
 	d := newSleepCluster(t, 2, func(cfg *Config) { cfg.NoSleep = cfg.Self == 3 })
-	if d.advance(50); d.engine(1).Stats().Sleeps != 0 {
+	d.advance(50)
+	if d.engine(1).Stats().Sleeps != 0 {
 		t.Fatal("a group has slept")
 	}
 	d.c.net.isolate(3, true)
@@ -391,7 +398,8 @@ func TestNoSleepWithANodeThatIsBackWithoutBeacons(t *testing.T) {
 		}
 		return false
 	})
-	if d.advance(20); sleeps != 0 {
+	d.advance(20)
+	if sleeps != 0 {
 		t.Errorf("MsgSleep was sent %d times", sleeps)
 	}
 }

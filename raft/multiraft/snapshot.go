@@ -231,7 +231,8 @@ func (s *snapshots) tick(w *worker, g *group) {
 	if s.backoff > 0 {
 		s.backoff--
 	}
-	if s.quietTicks++; s.missed && int(s.quietTicks) > w.e.cfg.electionTicks() {
+	s.quietTicks++
+	if s.missed && int(s.quietTicks) > w.e.cfg.electionTicks() {
 		s.missed, s.wanted = false, true
 	}
 	if s.wanted {

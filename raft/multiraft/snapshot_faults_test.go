@@ -31,9 +31,15 @@ func installSlowly(t *testing.T, usedSlots int64, asyncInstall bool) {
 	c.startAll()
 	defer c.killAll()
 	_, behind := c.leaveBehind(t, 300)
-	behind.machines[1].onRestore = func(wire.Index) error { time.Sleep(time.Minute); return nil }
+	behind.machines[1].onRestore = func(wire.Index) error {
+		time.Sleep(time.Minute)
+		return nil
+	}
 	c.net.isolate(behind.id, false)
-	waitFor(t, "an install", func() bool { s, _ := behind.snaps.get(1); return s.s.Index > 200 })
+	waitFor(t, "an install", func() bool {
+		s, _ := behind.snaps.get(1)
+		return s.s.Index > 200
+	})
 	for _, n := range c.nodes {
 		n.engine.sends.Add(usedSlots)
 	}
@@ -146,7 +152,10 @@ func TestKillWhileALargeStateIsWritten(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 1, 1), 1<<20)
 		config := c.config
-		c.config = func(cfg *Config) { config(cfg); cfg.Snapshots = slowSnaps{c.nodes[1].snaps} }
+		c.config = func(cfg *Config) {
+			config(cfg)
+			cfg.Snapshots = slowSnaps{c.nodes[1].snaps}
+		}
 		custom := &customMachine{frozen: customFrozen{close: func() error { return nil }, write: func(w io.Writer) (int64, error) {
 			n, err := w.Write(make([]byte, 60<<20))
 			return int64(n), err
@@ -252,7 +261,10 @@ func TestNoCompactionByASnapshotThatIsGone(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 1, 1), 8000)
 		config := c.config
-		c.config = func(cfg *Config) { config(cfg); cfg.TailBytes = 8000 }
+		c.config = func(cfg *Config) {
+			config(cfg)
+			cfg.TailBytes = 8000
+		}
 		c.startAll()
 		n := c.nodes[1]
 		c.leader(1)
@@ -371,7 +383,10 @@ func TestGroupsComeAndGoWhileALargeStateIsWritten(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 1, 1, 2), 1<<20)
 		config := c.config
-		c.config = func(cfg *Config) { config(cfg); cfg.Snapshots = slowSnaps{c.nodes[1].snaps} }
+		c.config = func(cfg *Config) {
+			config(cfg)
+			cfg.Snapshots = slowSnaps{c.nodes[1].snaps}
+		}
 		machine := func(bytes int) StateMachine {
 			return &customMachine{frozen: customFrozen{close: func() error { return nil }, write: func(w io.Writer) (int64, error) {
 				n, err := w.Write(make([]byte, bytes))

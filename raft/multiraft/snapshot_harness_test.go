@@ -212,7 +212,8 @@ func (r *fakeCourier) transfer(ctx context.Context, m wire.Message, minIndex wir
 		}
 		moved()
 	}
-	if e = r.c.net.reachable(r.from, m.To); e == nil {
+	e = r.c.net.reachable(r.from, m.To)
+	if e == nil {
 		return &wire.Error{Code: wire.CodeUnreachable}
 	}
 	r.mu.Lock()

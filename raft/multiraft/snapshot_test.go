@@ -149,7 +149,8 @@ func TestStartWithoutSpaceForASnapshot(t *testing.T) {
 		c.killOnArrival(behind)
 		tries := 0
 		full := &recordingMachine{onRestore: func(wire.Index) error {
-			if tries++; tries == 1 {
+			tries++
+			if tries == 1 {
 				return wire.ErrNoSpace
 			}
 			return nil
@@ -171,7 +172,10 @@ func TestDamagedSnapshotAtTheStart(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 3, 1), 4000)
 		config := c.config
-		c.config = func(cfg *Config) { config(cfg); cfg.TailBytes = 16000 } // back to the one before
+		c.config = func(cfg *Config) {
+			config(cfg)
+			cfg.TailBytes = 16000
+		} // back to the one before
 		c.startAll()
 		last := proposeMany(t, c.leader(1).engine, 1, 200)
 		c.waitApplied(1, last.Index)
@@ -255,14 +259,18 @@ func TestMachineThatDoesNotRestore(t *testing.T) {
 				c, _, behind := newLagging(t)
 				tries := 0
 				behind.machines[1].onRestore = func(wire.Index) error {
-					if tries++; tries <= 2 {
+					tries++
+					if tries <= 2 {
 						return broken
 					}
 					return nil
 				}
 				c.net.isolate(behind.id, false)
 				if !errors.Is(broken, wire.ErrNoSpace) {
-					waitFor(t, "quarantine", func() bool { s, _ := behind.engine.GroupStatus(1); return s.Err != nil })
+					waitFor(t, "quarantine", func() bool {
+						s, _ := behind.engine.GroupStatus(1)
+						return s.Err != nil
+					})
 					if tries != 1 {
 						t.Errorf("tried %d times", tries)
 					}
@@ -402,7 +410,10 @@ func TestMissedSnapshotIsMadeUpFor(t *testing.T) {
 		n.snaps.slow = time.Second
 		c.startAll()
 		last := proposeMany(t, c.leader(1).engine, 1, 300)
-		waitFor(t, "a snapshot of all there is", func() bool { s, _, _ := n.snaps.Newest(1); return s.Index == last.Index })
+		waitFor(t, "a snapshot of all there is", func() bool {
+			s, _, _ := n.snaps.Newest(1)
+			return s.Index == last.Index
+		})
 		waitFor(t, "a short log", func() bool { return n.firstIndex(1) > last.Index-50 })
 	})
 }

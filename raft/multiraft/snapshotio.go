@@ -60,7 +60,8 @@ func (e *Engine) load(m Snapshotter, id wire.GroupID, s *wire.Snapshot, onChunk 
 		from.close()
 		undefined = guard.Aborted(err)
 		if err == nil {
-			if err = from.checkEnd(); err != nil {
+			err = from.checkEnd()
+			if err != nil {
 				undefined = true
 				err = errors.Join(err, e.recordRestore(m, id, RestoreNote{Index: s.Index, Term: s.Term, Partial: true}))
 			}
@@ -110,11 +111,13 @@ func (w *restoreReader) Read(p []byte) (n int, err error) {
 	}
 	w.call.pause()
 	defer w.call.resume()
-	if err = cmp.Or(w.e.stopReason(nil), w.onChunk(w.last)); err == nil {
+	err = cmp.Or(w.e.stopReason(nil), w.onChunk(w.last))
+	if err == nil {
 		n, err = w.from.Read(p)
 	}
 	w.last, w.bytes = n, w.bytes+int64(n)
-	if w.eof = err == io.EOF; !w.eof {
+	w.eof = err == io.EOF
+	if !w.eof {
 		w.err = err
 	}
 	return n, err
@@ -171,7 +174,8 @@ func (w *snapshotWriter) Write(p []byte) (n int, err error) {
 	w.call.pause()
 	defer w.call.resume()
 	for len(p) > 0 && w.err == nil {
-		if w.err = w.g.e.stopReason(w.g); w.err == nil {
+		w.err = w.g.e.stopReason(w.g)
+		if w.err == nil {
 			var written int
 			written, w.err = w.to.Write(p[:min(len(p), saveChunkBytes)])
 			n, p = n+written, p[written:]

@@ -169,7 +169,8 @@ func (e *Engine) freezeAndSave(g *group, req *freezeRequest, freeze func(*machin
 
 // endSave closes a frozen state, and tells the worker whether a snapshot was made of it.
 func (e *Engine) endSave(g *group, state wire.Snapshot, frozen Frozen, err error) {
-	if err = errors.Join(err, e.closeFrozen(g, frozen)); guard.Aborted(err) {
+	err = errors.Join(err, e.closeFrozen(g, frozen))
+	if guard.Aborted(err) {
 		g.quarantine(fmt.Errorf("write the state of group %d: %w", g.id, err))
 	}
 	g.w.inbox.enqueueTask(func(w *worker) { w.finishSave(g, state, err) })

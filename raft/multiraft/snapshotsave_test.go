@@ -33,7 +33,10 @@ func hangInFlush(t *testing.T) (*cluster, *Engine, *slowFreezer) {
 	c, m := withSnapshots(newCluster(t, 1, 1), 4000), &slowFreezer{hookedMachine: hookedMachine{hook: func(string) {}}, disk: make(chan error)}
 	c.machines = func(wire.NodeID, wire.GroupID) StateMachine { return m }
 	e := c.startSingle()
-	t.Cleanup(func() { close(m.disk); c.killAll() })
+	t.Cleanup(func() {
+		close(m.disk)
+		c.killAll()
+	})
 	proposeMany(t, e, 1, 100)
 	return c, e, m
 }

@@ -42,7 +42,10 @@ func TestTransferBeginsAsSoonAsTheFirstSnapshotIsMade(t *testing.T) {
 		time.Sleep(10 * time.Second) // of fake time, until no snapshot is being made
 		must(t, leader.snaps.Drop(1))
 		c.net.isolate(behind.id, false)
-		waitFor(t, "a new snapshot", func() bool { _, made := leader.snaps.get(1); return made })
+		waitFor(t, "a new snapshot", func() bool {
+			_, made := leader.snaps.get(1)
+			return made
+		})
 		time.Sleep(time.Millisecond) // lets all nodes become idle
 		if leader.courier.count() == 0 {
 			t.Error("the snapshot is there, but the follower waits until the core names it again")
@@ -53,8 +56,11 @@ func TestTransferBeginsAsSoonAsTheFirstSnapshotIsMade(t *testing.T) {
 // A postponed need may meet a new one for the same follower, or outlast its term. Neither may break the transfer.
 func TestOutdatedNeedBreaksNoTransfer(t *testing.T) {
 	for name, outdate := range map[string]func(raft.SnapshotNeed) []raft.SnapshotNeed{
-		"named again":        func(n raft.SnapshotNeed) []raft.SnapshotNeed { return []raft.SnapshotNeed{n, n} },
-		"of an earlier term": func(n raft.SnapshotNeed) []raft.SnapshotNeed { n.Term--; return []raft.SnapshotNeed{n} },
+		"named again": func(n raft.SnapshotNeed) []raft.SnapshotNeed { return []raft.SnapshotNeed{n, n} },
+		"of an earlier term": func(n raft.SnapshotNeed) []raft.SnapshotNeed {
+			n.Term--
+			return []raft.SnapshotNeed{n}
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T) {

@@ -140,7 +140,10 @@ func TestStepper(t *testing.T) {
 	}
 	leader.s.Tick()
 	c.settle()
-	c.nodes[1].s.Transfer(1, 3, func(err error) { reported["transfer"]++; callback("")(Result{}, err) }) // its no-op is entry 4
+	c.nodes[1].s.Transfer(1, 3, func(err error) {
+		reported["transfer"]++
+		callback("")(Result{}, err)
+	}) // its no-op is entry 4
 	c.settle()
 	for what, want := range map[string]int{"early": 1, "a": 1, "b": 1, "a b": 1, "transfer": 1, "": 2} {
 		if reported[what] != want {

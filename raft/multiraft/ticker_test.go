@@ -30,7 +30,8 @@ func TestNodesTickTogetherExceptAroundElections(t *testing.T) {
 				}
 				time.Sleep(10 * cfg.ElectionTimeout)
 				want(true, "while idle")
-				if c.net.isolate(cfg.Self, true); scenario == "goodbye" {
+				c.net.isolate(cfg.Self, true)
+				if scenario == "goodbye" {
 					a.HandlePeer(cfg.Self, wire.PeerGoodbye)
 					b.HandlePeer(cfg.Self, wire.PeerGoodbye)
 				} else {

@@ -88,7 +88,8 @@ func (g *group) completeTransfers(leader wire.NodeID) {
 // ageTransfers counts a tick, and fails all waiting transfers once one has waited for two election timeouts.
 func (g *group) ageTransfers() {
 	for _, t := range g.transfer {
-		if t.age++; t.age > 2*g.e.cfg.electionTicks() {
+		t.age++
+		if t.age > 2*g.e.cfg.electionTicks() {
 			g.endTransfers(g.errorf(wire.CodeNotApplied, "node %d did not take over in time", t.to))
 			return
 		}

@@ -239,7 +239,8 @@ func (w *worker) proposeEntry(g *group, props []*proposal) {
 		index, term, err = g.core.ProposeEmpty()
 	} else {
 		data := pack(props)
-		if index, term, err = g.core.Propose(data); err == nil {
+		index, term, err = g.core.Propose(data)
+		if err == nil {
 			g.countWork(len(props), len(data))
 		}
 	}

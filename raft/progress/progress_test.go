@@ -55,8 +55,11 @@ func TestEveryResetEmptiesTheWindow(t *testing.T) {
 		"refused":  func(f *progress.Follower) { f.Refused(6, 3) },
 		"lost":     func(f *progress.Follower) { f.Lost() },
 		"snapshot": func(f *progress.Follower) { f.NeedsSnapshot() },
-		"restored": func(f *progress.Follower) { f.NeedsSnapshot(); f.Restored(9) },
-		"acked":    func(f *progress.Follower) { f.Acked(7) },
+		"restored": func(f *progress.Follower) {
+			f.NeedsSnapshot()
+			f.Restored(9)
+		},
+		"acked": func(f *progress.Follower) { f.Acked(7) },
 	} {
 		f := progress.New(2, progress.Voter, 3, limits)
 		f.Sent(2, 0, 0)

@@ -120,7 +120,8 @@ func (c *Cluster) BeginInstall(t Transfer) (err error) {
 		c.Apply(n.id, len(n.toApply))
 	}
 	c.guard(n, func() {
-		if err = n.core.BeginInstall(t.Data.Snapshot); err != nil {
+		err = n.core.BeginInstall(t.Data.Snapshot)
+		if err != nil {
 			return
 		}
 		n.installing = &Snapshot{Snapshot: t.Data.Snapshot, machine: t.Data.machine, announced: t.Message.Term}

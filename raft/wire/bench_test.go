@@ -49,7 +49,8 @@ func BenchmarkReadMessages(b *testing.B) {
 			var dst []Message
 			var err error
 			for b.Loop() {
-				if dst, err = ReadMessages(NewReader(buf), dst); err != nil {
+				dst, err = ReadMessages(NewReader(buf), dst)
+				if err != nil {
 					b.Fatal(err)
 				}
 			}

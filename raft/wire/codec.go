@@ -157,7 +157,8 @@ func ReadChangeSet(r *Reader) ChangeSet {
 	off := r.off
 	r.Array(changeSetFields)
 	var s ChangeSet
-	if s.SetBase = !r.Nil(); s.SetBase {
+	s.SetBase = !r.Nil()
+	if s.SetBase {
 		s.Base = Index(r.UintMax(MaxNumber))
 	}
 	nodes := map[NodeID]bool{}

@@ -146,7 +146,8 @@ func TestMembershipsAreEqual(t *testing.T) {
 		"demoted": func(m *Membership) { m.Demoted = nil },
 	} {
 		m := jointMembership
-		if change(&m); m.Equal(&jointMembership) {
+		change(&m)
+		if m.Equal(&jointMembership) {
 			t.Errorf("other %s are the same", name)
 		}
 	}
@@ -261,8 +262,16 @@ func readWithLibrary(t testing.TB, b []byte) []Message {
 			t.Fatalf("library: %v", err)
 		}
 	}
-	array := func() int { n, err := d.DecodeArrayLen(); check(err); return n }
-	uint := func() uint64 { v, err := d.DecodeUint64(); check(err); return v }
+	array := func() int {
+		n, err := d.DecodeArrayLen()
+		check(err)
+		return n
+	}
+	uint := func() uint64 {
+		v, err := d.DecodeUint64()
+		check(err)
+		return v
+	}
 	var msgs []Message
 	for range array() {
 		array()
@@ -365,7 +374,8 @@ func TestSmallValuesRefused(t *testing.T) {
 		{"too many nodes", append(AppendArray(nil, MaxMembers+1), make([]byte, 999)...), func(r *Reader) { ReadNodes(r) }, ErrLimit},
 	} {
 		r := NewReader(c.in)
-		if c.read(r); !errors.Is(r.Err(), c.want) {
+		c.read(r)
+		if !errors.Is(r.Err(), c.want) {
 			t.Errorf("%s: got %v, want %v", c.name, r.Err(), c.want)
 		}
 	}

@@ -162,7 +162,8 @@ func FuzzReaderAgainstLibrary(f *testing.F) {
 	seeds(f, AppendString(nil, "abc"), AppendBytes(nil, []byte("abc")), AppendBool(nil, true))
 	f.Fuzz(func(t *testing.T, in []byte) {
 		r := NewReader(in)
-		if got := r.Uint(); r.Err() == nil {
+		got := r.Uint()
+		if r.Err() == nil {
 			want, err := msgpack.NewDecoder(bytes.NewReader(in)).DecodeUint64()
 			if err != nil || got != want {
 				t.Fatalf("% x: we read %d, the library %d, %v", in, got, want, err)

@@ -186,10 +186,14 @@ func TestLimitsOfReader(t *testing.T) {
 		{"negative fixint", []byte{0xff}, func(r *Reader) { r.Uint() }, ErrKind},
 		{"code that msgpack never uses", []byte{0xc1}, func(r *Reader) { r.Bytes() }, ErrKind},
 		{"half a number", []byte{0xcf, 1, 2}, func(r *Reader) { r.Uint() }, ErrShort},
-		{"trailing", []byte{1, 2}, func(r *Reader) { r.Uint(); _ = r.Done() }, ErrTrailing},
+		{"trailing", []byte{1, 2}, func(r *Reader) {
+			r.Uint()
+			_ = r.Done()
+		}, ErrTrailing},
 	} {
 		r := NewReader(c.in)
-		if c.read(r); !errors.Is(r.Err(), c.want) {
+		c.read(r)
+		if !errors.Is(r.Err(), c.want) {
 			t.Errorf("%s: got %v, want %v", c.name, r.Err(), c.want)
 		}
 	}

@@ -102,15 +102,20 @@ func TestABadDiskDelaysNobodyAndWhatIsLostIsCounted(t *testing.T) {
 		testenv.Bubble(t, func(t *testing.T) {
 			d, repaired, events := newDisk(), make(chan struct{}), 3*queueBytes/maxText
 			store := d.store
-			if d.setFault(fault); fault == errHung {
-				store = func(text []byte) error { <-repaired; return d.store(text) }
+			d.setFault(fault)
+			if fault == errHung {
+				store = func(text []byte) error {
+					<-repaired
+					return d.store(text)
+				}
 			}
 			l, began := start(store, store, store), time.Now()
 			for range events {
 				l.Write(Event{Kind: Admin, Target: strings.Repeat("x", 2*maxText)})
 			}
 			waited := time.Since(began)
-			if time.Sleep(2 * hungAfter); waited > 0 || !errors.Is(l.Err(), fault) {
+			time.Sleep(2 * hungAfter)
+			if waited > 0 || !errors.Is(l.Err(), fault) {
 				t.Errorf("%v: waited %v, and the log says %v", fault, waited, l.Err())
 			}
 			d.setFault(nil)

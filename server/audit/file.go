@@ -37,7 +37,8 @@ func (f file) append(lines []byte) (err error) {
 	if n, _ := out.ReadAt(last[:], max(info.Size()-1, 0)); n == 1 && last[0] != '\n' { // a crash has torn the last line
 		lines = append([]byte{'\n'}, lines...)
 	}
-	if _, err = out.Write(lines); err == nil && f.synced {
+	_, err = out.Write(lines)
+	if err == nil && f.synced {
 		err = out.Sync()
 	}
 	if err != nil {

@@ -113,7 +113,8 @@ func (s *stream) run(ctx context.Context) {
 		ending = ctx.Err() != nil
 		if len(batch) == 0 || ending {
 			withLosses := ending || time.Since(lossesReportedAt) >= time.Second
-			if batch = append(batch, s.take(withLosses)...); withLosses {
+			batch = append(batch, s.take(withLosses)...)
+			if withLosses {
 				lossesReportedAt = time.Now()
 			}
 		}
@@ -132,7 +133,8 @@ func (s *stream) run(ctx context.Context) {
 func (s *stream) take(withLosses bool) (lines []byte) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if lines, s.queue = s.queue, nil; !withLosses {
+	lines, s.queue = s.queue, nil
+	if !withLosses {
 		return lines
 	}
 	for from, count := range s.lost {

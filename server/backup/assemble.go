@@ -91,7 +91,8 @@ func (r *Reader) AssembleAt(ctx context.Context, at time.Time, path string, poli
 	}
 	a.result.Lacking = []string{}
 	for _, x := range a.remarks {
-		if a.result.Lacking = append(a.result.Lacking, x.text); x.fault != nil && err == nil {
+		a.result.Lacking = append(a.result.Lacking, x.text)
+		if x.fault != nil && err == nil {
 			err = fmt.Errorf("%w: %w", ErrPartial, x.fault)
 		}
 	}
@@ -169,7 +170,8 @@ func (a *assembly) dryRunAfter(ctx context.Context, id wire.GroupID) error {
 func (a *assembly) stateOf(ctx context.Context, id wire.GroupID) (s *State, err error) {
 	k := a.keyspaces[id]
 	err = reread(ctx, func() (err error) {
-		if s, err = a.replayWithFallback(ctx, k.history, k.chain, a.moment); !isTransient(err) {
+		s, err = a.replayWithFallback(ctx, k.history, k.chain, a.moment)
+		if !isTransient(err) {
 			return err
 		}
 		if err := a.relist(ctx, k.history); err != nil {
@@ -201,7 +203,8 @@ func (a *assembly) addKeyspace(ctx context.Context, id wire.GroupID, add func(io
 		return err
 	}
 	defer s.Close()
-	if a.result.Keyspaces++; s.Time.After(a.result.Newest) {
+	a.result.Keyspaces++
+	if s.Time.After(a.result.Newest) {
 		a.result.Newest = s.Time.UTC()
 	}
 	a.result.Avoided = append(a.result.Avoided, s.Avoided...)

@@ -115,7 +115,8 @@ func (s *Shipper) audit(ctx context.Context, t *target) error {
 		r.Seen = watermarks[g].Seen
 		list = append(list, r)
 	}
-	if slices.Sort(incomplete); s.audits.setIncomplete(incomplete) {
+	slices.Sort(incomplete)
+	if s.audits.setIncomplete(incomplete) {
 		s.log.Warn("the bucket has lost objects, which are uploaded again; earlier points in time may no longer be restorable", "of", abbreviateNames(incomplete))
 	}
 	for some := range slices.Chunk(list, perAudit) {
@@ -139,7 +140,8 @@ func (l *keyspaceHistory) compareWith(at position, t *target) auditResult {
 	}
 	bases := l.ofKind(kindBase)
 	// An older base will do, unless it may be for another key.
-	if r.Baseless = len(bases) == 0 || len(t.recipients) > 0 && !slices.ContainsFunc(bases, isLatest); len(bases) == 0 {
+	r.Baseless = len(bases) == 0 || len(t.recipients) > 0 && !slices.ContainsFunc(bases, isLatest)
+	if len(bases) == 0 {
 		return r
 	}
 	end, newest := bases[0].extent, bases[len(bases)-1].To
@@ -173,7 +175,8 @@ func (s *Shipper) serveAudit(_ context.Context, _ flotilla.NodeID, message audit
 		s.audits.wanted.Store(true)
 	}
 	for _, r := range message.Results {
-		if s.audits.record(r); r.asksForWork() && s.node.Store().Lookup(r.Group) != nil {
+		s.audits.record(r)
+		if r.asksForWork() && s.node.Store().Lookup(r.Group) != nil {
 			s.tracker.markOpen(r.Group, time.Now().UnixMilli())
 		}
 	}
@@ -211,7 +214,8 @@ func (s *Shipper) latestIndexes(ctx context.Context) map[flotilla.GroupID]flotil
 	votes := map[replicaProgress]int{}
 	for _, all := range progressService.Gather(ctx, s.host, s.host.Reached(), peerrpc.None{}) {
 		for _, r := range all.Of {
-			if votes[replicaProgress{Group: r.Group, Term: r.Term, Commit: r.Commit}]++; r.Leads {
+			votes[replicaProgress{Group: r.Group, Term: r.Term, Commit: r.Commit}]++
+			if r.Leads {
 				leaders = append(leaders, r)
 			}
 		}
@@ -244,7 +248,8 @@ func (s *Shipper) auditIfDue(a *auditSchedule, settings catalog.Backup, interval
 	}
 	a.checkMarker = periodicTask{time.Now(), shipments, true}
 	done := s.runWork(workAuditing, settings, s.audit) && len(s.audits.incompleteGroups()) == 0
-	if a.periodicTask, a.retryDelay = (periodicTask{time.Now(), shipments, done}), min(max(2*a.retryDelay, auditRetryDelay), sortInterval); done {
+	a.periodicTask, a.retryDelay = (periodicTask{time.Now(), shipments, done}), min(max(2*a.retryDelay, auditRetryDelay), sortInterval)
+	if done {
 		a.retryDelay = 0
 	}
 }

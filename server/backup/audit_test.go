@@ -128,7 +128,8 @@ func TestDeletedKeyspaceIsShippedToItsEnd(t *testing.T) {
 		c.wait(shipInterval)
 		c.expect("a", Moment{Time: before.time}, before)
 		c.expect("a", Moment{}, between)
-		if c.expect("b", Moment{}, last); c.complete("b").Before(last.time) {
+		c.expect("b", Moment{}, last)
+		if c.complete("b").Before(last.time) {
 			t.Errorf("complete up to %v, and deleted after %v", c.complete("b"), last.time)
 		}
 	})
@@ -140,7 +141,8 @@ func TestStoppedBackupIsCompleteOnlyUntilThen(t *testing.T) {
 		last := c.apply(g, put("k", "1", 0))
 		check(t, c.nodes[1].Configure(t.Context(), catalog.Backup{}))
 		stopped, unshipped := time.Now(), c.apply(g, put("k", "2", 0))
-		if c.expect("a", Moment{}, last); c.complete("a").After(stopped) {
+		c.expect("a", Moment{}, last)
+		if c.complete("a").After(stopped) {
 			t.Errorf("complete up to %v, and stopped at %v", c.complete("a"), stopped)
 		}
 		for range 2 {

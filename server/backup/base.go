@@ -67,7 +67,8 @@ func (s *Shipper) beginJob(g flotilla.GroupID, work string, timeout time.Duratio
 		j.mu.Lock()
 		defer j.mu.Unlock()
 		delete(j.running, g)
-		if delete(j.failed, g); err != nil {
+		delete(j.failed, g)
+		if err != nil {
 			j.failed[g] = time.Now()
 		}
 	})

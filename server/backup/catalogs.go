@@ -88,7 +88,8 @@ func (r *Reader) readCatalog(ctx context.Context, p piece) (c savedCatalog, err 
 func (r *Reader) lastCatalog(ctx context.Context, snapshots []piece) (c savedCatalog, faults []error, err error) {
 	err = errNoCatalog
 	for _, p := range slices.Backward(snapshots) {
-		if c, err = r.readCatalog(ctx, p); !isPieceError(err) || errors.Is(err, ErrKey) {
+		c, err = r.readCatalog(ctx, p)
+		if !isPieceError(err) || errors.Is(err, ErrKey) {
 			break
 		}
 		faults = append(faults, err)

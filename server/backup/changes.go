@@ -41,7 +41,8 @@ func encodeChanges(e *extent, commands []flotilla.Command, appliedPoints []appli
 		if _, timed := mvccwire.ReadTime(before.Data); !timed || c.time >= before.time-ordinarySkew {
 			c.time = max(c.time, before.time)
 		}
-		if content, before, e.Last = appendChange(content, c, before), c, c.time; i == 0 {
+		content, before, e.Last = appendChange(content, c, before), c, c.time
+		if i == 0 {
 			e.First = c.time
 		}
 	}

@@ -97,7 +97,8 @@ func (s *Shipper) compare(ctx context.Context, groups []remains) (*comparison, m
 	}
 	var copies map[wire.GroupID]ops.BackupCopy
 	err := s.readLives(ctx, c.view.Backup(), reachTimeout, func(ctx context.Context, t *target, lives map[wire.ClusterID]foundIncarnation) (err error) {
-		if err = s.listLives(ctx, t, c, lives, groups); err == nil {
+		err = s.listLives(ctx, t, c, lives, groups)
+		if err == nil {
 			copies, err = s.findCopies(ctx, c, groups)
 		}
 		return err
@@ -129,7 +130,8 @@ func (s *Shipper) readLives(
 			}
 			defer t.close()
 			lives, err := findIncarnations(ctx, t.bucket)
-			if silence.Stop(); err != nil {
+			silence.Stop()
+			if err != nil {
 				return err
 			}
 			if _, registered := lives[t.cluster]; !registered && len(earlierLives(lives, t.cluster)) == 0 {
@@ -178,7 +180,10 @@ func (s *Shipper) listLives(ctx context.Context, t *target, c *comparison, found
 			return err
 		}
 		c.lives = append(c.lives, l)
-		groups = slices.DeleteFunc(slices.Clone(groups), func(r remains) bool { _, has := l.endOf(c.view, r); return has })
+		groups = slices.DeleteFunc(slices.Clone(groups), func(r remains) bool {
+			_, has := l.endOf(c.view, r)
+			return has
+		})
 	}
 	c.view = s.host.View() // so that it knows every keyspace that the cluster itself has shipped meanwhile
 	return nil
@@ -186,7 +191,8 @@ func (s *Shipper) listLives(ctx context.Context, t *target, c *comparison, found
 
 // list finds the end of each of the groups, and of all others too unless that costs more and tells nothing.
 func (l *lifeEnds) list(ctx context.Context, view *catalog.View, groups []remains) (err error) {
-	if l.watermarks, _, err = readWatermarks(ctx, l.bucket, l.cluster); err != nil {
+	l.watermarks, _, err = readWatermarks(ctx, l.bucket, l.cluster)
+	if err != nil {
 		return err
 	}
 	visit := func(h *keyspaceHistory) error {
@@ -313,7 +319,8 @@ func (s *Shipper) findCopies(ctx context.Context, c *comparison, groups []remain
 			} else if !has && shipped == 0 {
 				continue
 			}
-			if found.Ahead = found.Doubt != "" || found.Group != r.group; found.Group == r.group {
+			found.Ahead = found.Doubt != "" || found.Group != r.group
+			if found.Group == r.group {
 				found.Index = max(found.Index, shipped)
 				claims = append(claims, &claim{remains: r, from: l.Reader, last: end.last, upTo: found.Index})
 			}

@@ -110,14 +110,16 @@ func TestBackupIsComparedWithTheSurvivor(t *testing.T) {
 
 		check(t, left.Settle(t.Context(), []string{lives[0].ID}))
 		c.wait(2 * shipInterval)
-		if ahead, _ = c.compared(left, idle, behind, deposed); !slices.Equal(ahead, want[:2]) || c.findings() != nil {
+		ahead, _ = c.compared(left, idle, behind, deposed)
+		if !slices.Equal(ahead, want[:2]) || c.findings() != nil {
 			t.Errorf("in a settled life the backup has more of %q, and the findings are %v", ahead, c.findings())
 		}
 
 		// The lost nodes start again, out of the survivor's reach.
 		each(gone, c.start)
 		c.wait(6 * shipInterval)
-		if c.incarnations(2); !strings.Contains(fmt.Sprint(c.nodes[gone[0]].Findings()), "recovered without this node") {
+		c.incarnations(2)
+		if !strings.Contains(fmt.Sprint(c.nodes[gone[0]].Findings()), "recovered without this node") {
 			t.Errorf("a lost node has the findings %v", c.nodes[gone[0]].Findings())
 		}
 	})

@@ -57,14 +57,16 @@ func (s *Shipper) open(b catalog.Backup) (t *target, err error) {
 		return nil, fmt.Errorf("%.64q is not the id of a backup history (see `flotilla backup lives`)", b.Life)
 	}
 	if len(b.Recipients) > 0 {
-		if t.recipients, err = age.ParseRecipients(strings.NewReader(strings.Join(b.Recipients, "\n"))); err != nil {
+		t.recipients, err = age.ParseRecipients(strings.NewReader(strings.Join(b.Recipients, "\n")))
+		if err != nil {
 			return nil, errors.New("an encryption key is not an age public key, which begins with age1") // it might be a private one
 		}
 		if _, err := age.Encrypt(io.Discard, t.recipients...); err != nil {
 			return nil, fmt.Errorf("the keys to encrypt to: %w", err)
 		}
 	}
-	if t.bucket, err = bucket.OpenWithNames(locationOf(b), &s.requests, s.host.Names().Bucket); err != nil {
+	t.bucket, err = bucket.OpenWithNames(locationOf(b), &s.requests, s.host.Names().Bucket)
+	if err != nil {
 		return nil, err
 	}
 	return t, nil
@@ -91,7 +93,8 @@ func (s *Shipper) Configure(ctx context.Context, b catalog.Backup) error {
 		return s.host.Admin().SetBackup(ctx, b)
 	}
 	b.KeepSeconds, b.EverySeconds = cmp.Or(b.KeepSeconds, int64(DefaultKeep.Seconds())), cmp.Or(b.EverySeconds, int64(DefaultEvery.Seconds()))
-	if b.Life = was.Life; backupLocationOf(b) != backupLocationOf(was) {
+	b.Life = was.Life
+	if backupLocationOf(b) != backupLocationOf(was) {
 		b.Life = ""
 	}
 	if b.Series == 0 && backupLocationOf(b) == backupLocationOf(was) && slices.Equal(b.Recipients, was.Recipients) {

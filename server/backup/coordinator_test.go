@@ -28,7 +28,8 @@ func (c *cluster) twoOfFive(b catalog.Backup) (g flotilla.GroupID, stay, gone []
 	c.configure(b)
 	r, _ := c.leader(g).host.Replica(g)
 	for id := range c.addrs {
-		if stay = r.Voters[:2]; !slices.Contains(stay, id) {
+		stay = r.Voters[:2]
+		if !slices.Contains(stay, id) {
 			gone = append(gone, id)
 		}
 	}
@@ -103,7 +104,8 @@ func TestBackupGoesOnWithoutGroup0(t *testing.T) {
 		each(stay, c.start)
 		past = append(past, c.writeAndExpect(g, "after a cold start"))
 		c.expectPartialArchive(stay[0], g)
-		if c.wait(2 * shipInterval); len(c.files("keyspaces/a/*/*changes*")) == 0 {
+		c.wait(2 * shipInterval)
+		if len(c.files("keyspaces/a/*/*changes*")) == 0 {
 			t.Error("no node sorts the packs")
 		}
 		c.recoverWithout(gone)
@@ -131,7 +133,8 @@ func TestRecoveryLeavesWhatItHasLostInTheBucket(t *testing.T) {
 			c.wait(3 * shipInterval)
 			unknown := c.apply(c.create("b"), put("k", "v", 0))
 			c.wait(2 * shipInterval)
-			if each(gone, c.kill); coldStart {
+			each(gone, c.kill)
+			if coldStart {
 				c.killAll()
 				each(stay, c.start)
 			}
@@ -188,10 +191,12 @@ func TestBackupFollowsAGroupThatIsRecoveredBehindIt(t *testing.T) {
 		check(t, err)
 		c.wait(4 * shipInterval)
 		incarnations := c.incarnations(2)
-		if c.source.Life = incarnations[0].ID; saved() != lost {
+		c.source.Life = incarnations[0].ID
+		if saved() != lost {
 			t.Errorf("the old life ends at %d, not at %d", saved(), lost)
 		}
-		if c.source.Life = incarnations[1].ID; saved() <= plan.KeptUpTo || saved() >= lost {
+		c.source.Life = incarnations[1].ID
+		if saved() <= plan.KeptUpTo || saved() >= lost {
 			t.Errorf("the new life ends at %d, not between %d and %d", saved(), plan.KeptUpTo, lost)
 		}
 	})
@@ -223,7 +228,8 @@ func TestNextNodeSortsIfTheActingCoordinatorDoesNot(t *testing.T) {
 			t.Fatal("it has sorted packs that are new")
 		}
 		check(t, os.Rename(packs[0], filepath.Join(c.source.URL, packKey(next.cluster(), 1, time.Now().Add(-2*sortInterval)))))
-		if next.sortIfOverdue(next.host.View().Backup()); len(c.files("packs/*")) > 0 {
+		next.sortIfOverdue(next.host.View().Backup())
+		if len(c.files("packs/*")) > 0 {
 			t.Error("it has left an old pack")
 		}
 	})

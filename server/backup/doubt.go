@@ -30,7 +30,8 @@ func (r *Reader) checkTimes(ctx context.Context, l *keyspaceHistory, c chain, s 
 		return nil
 	}
 	choices, complete := r.choicesAt(ctx, l, f, at)
-	if choices[s.index] = s.Revision; complete && len(choices) == 1 {
+	choices[s.index] = s.Revision
+	if complete && len(choices) == 1 {
 		return nil // whichever clock was wrong
 	}
 	var options []string
@@ -59,7 +60,8 @@ func (r *Reader) readAhead(ctx context.Context, c chain, index wire.Index, times
 			if first == 0 {
 				first = c.time
 			}
-			if times.addCommand(c); c.time > first+lookAhead {
+			times.addCommand(c)
+			if c.time > first+lookAhead {
 				return errStopReading
 			}
 			return nil

@@ -63,7 +63,8 @@ func (f *forged) ship(released bool, batches ...[]timedWrite) {
 			points = append(points, appliedPoint{e.To, e.Revision, stamp, stamp})
 		}
 		content := encodeChanges(&e, commands, points)
-		if before := (change{}); released {
+		before := (change{})
+		if released {
 			content = nil
 			for i, command := range commands {
 				c := change{command, max(points[i].last, before.time)}
@@ -163,7 +164,10 @@ func (f *forged) expectVerified(outOfOrder bool) {
 func (f *forged) copyPiece(p piece, e extent) {
 	check(f.t, f.reader().readPieces(f.t.Context(), []piece{p}, func(_ extent, content io.Reader) error {
 		return putObject(f.t.Context(), f.target.bucket, e.key(f.target.cluster), f.target.writer(), func(w *objectWriter) error {
-			return w.add(e, parentHash{}, func(to io.Writer) error { _, err := io.Copy(to, content); return err })
+			return w.add(e, parentHash{}, func(to io.Writer) error {
+				_, err := io.Copy(to, content)
+				return err
+			})
 		})
 	}))
 }
@@ -178,7 +182,10 @@ func TestBaseThatIsDatedTooEarlyIsNoEarlierState(t *testing.T) {
 		e := f.base.extent
 		e.To, e.Revision, e.First, e.Last = s.index, s.Revision, f.time(50).UnixMilli(), f.time(50).UnixMilli()
 		check(t, putObject(t.Context(), f.target.bucket, e.key(f.target.cluster), f.target.writer(), func(w *objectWriter) error {
-			return w.add(e, parentHash{}, func(to io.Writer) error { _, err := s.WriteTo(to); return err })
+			return w.add(e, parentHash{}, func(to io.Writer) error {
+				_, err := s.WriteTo(to)
+				return err
+			})
 		}))
 		f.expectMoments([]timedWrite{{100, 0}, {200, 0}}, []int{60, 150}, []int{1000})
 	})

@@ -46,7 +46,8 @@ func (r *Reader) replayWithFallback(ctx context.Context, l *keyspaceHistory, tar
 		if m.Time.IsZero() {
 			return s, nil
 		}
-		if err = r.checkTimes(ctx, l, c, s, times, m.Time); err != nil && !errors.Is(err, errClock) {
+		err = r.checkTimes(ctx, l, c, s, times, m.Time)
+		if err != nil && !errors.Is(err, errClock) {
 			return nil, errors.Join(err, s.Close())
 		}
 		return s, err

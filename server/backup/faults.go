@@ -60,7 +60,8 @@ func (r *Reader) classify(ctx context.Context, p piece, err error) error {
 	case errors.Is(err, ErrForeign) || errors.Is(err, ErrKey):
 		return f
 	}
-	if f.error = fmt.Errorf("read %s: %w", p.object.Key, err); errors.Is(err, errUndelivered) && r.bucketResponds(ctx) {
+	f.error = fmt.Errorf("read %s: %w", p.object.Key, err)
+	if errors.Is(err, errUndelivered) && r.bucketResponds(ctx) {
 		return f
 	}
 	return f.error

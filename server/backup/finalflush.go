@@ -66,7 +66,8 @@ func (fs *finalFlushes) set(g flotilla.GroupID, f *finalFlush) {
 	if old := fs.of[g]; old != nil {
 		fs.bytes -= old.bytes
 	}
-	if fs.of[g] = f; f == nil {
+	fs.of[g] = f
+	if f == nil {
 		delete(fs.of, g)
 	}
 	fs.any.Store(len(fs.of) > 0)
@@ -104,7 +105,8 @@ func (t keyspaceObserver) Commands(g flotilla.GroupID, batch []flotilla.Command)
 	}
 	f.full = true // if a panic loses this batch, no later one may follow
 	kept, _ := fs.copyLocked(f, batch)
-	if f.full = len(kept) == 0 || m == nil || batch[0].Index <= f.extent.To; !f.full {
+	f.full = len(kept) == 0 || m == nil || batch[0].Index <= f.extent.To
+	if !f.full {
 		f.commands, f.extent.To = append(f.commands, kept...), batch[len(batch)-1].Index
 		_, f.extent.Revision = m.Latest()
 	}
@@ -160,7 +162,8 @@ func (s *Shipper) serveFinalFlush(ctx context.Context, _ flotilla.NodeID, id flo
 	if err == nil && last >= latest && s.finalFlushes.addBacklog(f, at, backlog, last, revision) {
 		return none, nil
 	}
-	if s.finalFlushes.set(id, nil); !s.leads(id) {
+	s.finalFlushes.set(id, nil)
+	if !s.leads(id) {
 		return none, nil
 	}
 	return none, &wire.Error{Code: wire.CodeConflict, Group: id, Detail: "the backup lacks too many of its changes: " +
@@ -221,7 +224,8 @@ func (s *Shipper) shipFinalFlushes(ctx context.Context, t *target, list []finalF
 				return err
 			}
 		}
-		if s.finalFlushes.set(f.extent.Group, nil); f.until != 0 {
+		s.finalFlushes.set(f.extent.Group, nil)
+		if f.until != 0 {
 			watermarks.add(watermark{Group: f.extent.Group, To: f.extent.To, Until: f.until})
 		}
 	}

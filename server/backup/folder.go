@@ -95,7 +95,8 @@ func earlierLives(found map[wire.ClusterID]foundIncarnation, of wire.ClusterID) 
 }
 
 func (s *Shipper) moveTo(t *target, incarnation wire.ClusterID) {
-	if t.cluster, t.settings.Life = incarnation, incarnation.String(); incarnation == s.cluster() {
+	t.cluster, t.settings.Life = incarnation, incarnation.String()
+	if incarnation == s.cluster() {
 		t.settings.Life = ""
 	}
 }

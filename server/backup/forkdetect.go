@@ -74,7 +74,8 @@ func (s *Shipper) mergeHistoryState(state historyState) historyState {
 	h, b := s.lockForkDetector()
 	defer h.mu.Unlock()
 	if state.Series == b.Series {
-		if h.fork = cmp.Or(h.fork, state.Fork); state.Listed && h.listed.IsZero() {
+		h.fork = cmp.Or(h.fork, state.Fork)
+		if state.Listed && h.listed.IsZero() {
 			h.listed = time.Now()
 			for _, d := range state.Unverified {
 				if was, twice := h.unverified[d.Last.Group]; !twice || !isForeign(s.host.View(), was.Last) { // a group may have two names
@@ -140,7 +141,8 @@ func (s *Shipper) checkHistory(ctx context.Context, t *target) error {
 	}
 	if !known.Listed && known.Fork == "" {
 		s.fetchAllPositions(ctx, t)
-		if known = s.exchangeHistory(ctx, historyState{}); !known.Listed && known.Fork == "" {
+		known = s.exchangeHistory(ctx, historyState{})
+		if !known.Listed && known.Fork == "" {
 			state, err := s.listHistory(ctx, t)
 			if err != nil {
 				return err
@@ -156,7 +158,8 @@ func (s *Shipper) checkHistory(ctx context.Context, t *target) error {
 		// A peer may have shipped the piece after this node asked for the positions. If the leader's clock was ahead, its commands
 		// are then later than the piece, as those of another history would be.
 		s.fetchAllPositions(ctx, t)
-		if known.Fork = s.verifyPieces(ctx, t, known.Unverified); known.Fork == "" {
+		known.Fork = s.verifyPieces(ctx, t, known.Unverified)
+		if known.Fork == "" {
 			return nil
 		}
 	}

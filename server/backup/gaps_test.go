@@ -96,7 +96,8 @@ func TestGapIsLoggedOnce(t *testing.T) {
 		s.tracker.mu.Unlock()
 		c.apply(g, put("k", "1", 0))
 		c.wait(3 * shipInterval)
-		if synctest.Wait(); strings.Count(log.String(), "has lost commands") != 1 {
+		synctest.Wait()
+		if strings.Count(log.String(), "has lost commands") != 1 {
 			t.Errorf("the log: %s", &log)
 		}
 	})

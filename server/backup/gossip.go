@@ -74,7 +74,8 @@ func (s *Shipper) gossip(ctx context.Context, g gossip) {
 
 func (s *Shipper) serveGossip(_ context.Context, _ flotilla.NodeID, g gossip) (gossip, error) {
 	reply := gossip{Series: s.followSeries()}
-	if s.tracker.merge(g.Series, g.Positions); len(g.Positions) > 0 {
+	s.tracker.merge(g.Series, g.Positions)
+	if len(g.Positions) > 0 {
 		s.shipments.Add(1)
 	}
 	for _, id := range g.Wanted {

@@ -132,7 +132,8 @@ func (c *cluster) retry(try func(context.Context, *Shipper) error) {
 		for _, s := range c.nodes {
 			ctx, cancel := context.WithTimeout(c.t.Context(), 30*time.Second)
 			err = try(ctx, s)
-			if cancel(); err == nil {
+			cancel()
+			if err == nil {
 				return
 			}
 		}
@@ -197,7 +198,8 @@ func (c *cluster) apply(g flotilla.GroupID, command []byte) (m recordedState) {
 	c.retry(func(ctx context.Context, _ *Shipper) error {
 		s := c.leader(g) // asked again: if the leader has changed, the first node has forwarded the command, and may not have applied it yet
 		h, err := s.node.HashKeyspace(ctx, g)
-		if m.sum = h.Sum; err == nil {
+		m.sum = h.Sum
+		if err == nil {
 			_, m.revision = s.node.Store().Lookup(g).Latest()
 		}
 		return err

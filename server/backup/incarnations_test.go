@@ -24,7 +24,8 @@ import (
 func (c *cluster) replaceDisks(image string) {
 	for id := range c.addrs {
 		dir := filepath.Join(c.dir, fmt.Sprint(id))
-		if check(c.t, os.RemoveAll(dir)); image != "" {
+		check(c.t, os.RemoveAll(dir))
+		if image != "" {
 			check(c.t, os.CopyFS(dir, os.DirFS(filepath.Join(image, fmt.Sprint(id)))))
 		}
 	}
@@ -53,7 +54,8 @@ func TestRebootstrappedClusterKeepsThePreviousBackup(t *testing.T) {
 			past = append(past, c.apply(g, put("k", fmt.Sprint(incarnation), 0)))
 			c.wait(shipInterval)
 			c.source.Life = LatestLife
-			if c.expect("a", Moment{}, past[incarnation]); incarnation == 1 {
+			c.expect("a", Moment{}, past[incarnation])
+			if incarnation == 1 {
 				check(t, c.nodes[1].host.Admin().DeleteKeyspace(t.Context(), "a"))
 				c.wait(2 * time.Minute)
 			}
@@ -206,7 +208,8 @@ func TestStatusReportsMixedHistories(t *testing.T) {
 		content := encodeChanges(&e, []flotilla.Command{{Index: e.To, Term: 1, Data: put("k", "other", 0)}}, nil)
 		check(t, putObject(t.Context(), to.bucket, e.key(to.cluster), to.writer(), func(w *objectWriter) error { return w.addSmall(e, parentHash{}, content) }))
 		for _, want := range [][]string{{"backup_incomplete"}, nil} {
-			if check(t, s.audit(t.Context(), to)); !slices.Equal(c.findings(), want) {
+			check(t, s.audit(t.Context(), to))
+			if !slices.Equal(c.findings(), want) {
 				t.Errorf("the findings are %v, want %v", c.findings(), want)
 			}
 			check(t, to.bucket.Delete(t.Context(), []string{e.key(to.cluster)}))

@@ -35,7 +35,8 @@ func (p *plan) checkEnds() {
 		case err != nil:
 			p.addFault(id, fmt.Errorf("keyspace %s ends early: %w", c.base.Name, err))
 		case !at.IsZero():
-			if uncertain = append(uncertain, c.base.Name); until.Before(earliest) {
+			uncertain = append(uncertain, c.base.Name)
+			if until.Before(earliest) {
 				earliest = until
 			}
 		}

@@ -38,7 +38,8 @@ func (s *Shipper) Review(ctx context.Context, name string) (review ops.BackupRev
 	if err != nil {
 		return review, err
 	}
-	if review = c.review(); name == "" {
+	review = c.review()
+	if name == "" {
 		return review, nil
 	}
 	found, has := copies[id]
@@ -69,7 +70,8 @@ func (s *Shipper) Settle(ctx context.Context, lives []string) error {
 	}
 	defer t.close()
 	for _, life := range review.Lives() {
-		if id, _ := parseID(life); slices.Contains(lives, life) {
+		id, _ := parseID(life)
+		if slices.Contains(lives, life) {
 			if err := t.bucket.Put(ctx, settledKey(id), strings.NewReader(formatTime(time.Now().UnixMilli()))); err != nil {
 				return &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf("node %d cannot write to %s: %v", s.host.NodeID(), t.settings.To, err)}
 			}
@@ -108,7 +110,8 @@ func (s *Shipper) watchLeftBehind(view *catalog.View) {
 		for i := 0; known && i < len(was.Lives()); i++ {
 			id, _ := parseID(was.Lives()[i])
 			_, settled, err := uncheckedForks(ctx, t.bucket, id, nil)
-			if known = !settled; err != nil {
+			known = !settled
+			if err != nil {
 				return err
 			}
 		}

@@ -33,7 +33,8 @@ func TestAFollowerIsRestoredToARevisionInsideOneCommand(t *testing.T) {
 		c.wait(20 * time.Second)
 		var e linkwire.Encoder
 		for revision := int64(2); revision <= 10; revision++ {
-			if e.Event(mvccwire.KeyValue{Key: []byte("k"), CreateRevision: 2, ModRevision: revision, Version: revision - 1}, false); revision%5 == 0 {
+			e.Event(mvccwire.KeyValue{Key: []byte("k"), CreateRevision: 2, ModRevision: revision, Version: revision - 1}, false)
+			if revision%5 == 0 {
 				replica, _ := s.host.Replica(made.Group)
 				_, err := s.node.Replay(ctx, made.Group, replica.Term, e.Flush()...)
 				check(t, err)
@@ -76,7 +77,8 @@ func TestPromotionToALongRevisionIsNoSecondHistory(t *testing.T) {
 			written := c.apply(g, put("k", "after", 0))
 			c.wait(shipInterval)
 			c.expect(name, Moment{Time: promoted.time}, promoted)
-			if c.expect(name, Moment{}, written); written.revision != x.from+x.bump+1 {
+			c.expect(name, Moment{}, written)
+			if written.revision != x.from+x.bump+1 {
 				t.Errorf("%s is at revision %d", name, written.revision)
 			}
 		}
@@ -124,7 +126,8 @@ func TestBackupOfAFailoverByVersion04(t *testing.T) {
 		_, err := fmt.Sscanf(line, "%s %s %d %d %x", &name, &phase, &millis, &revision, &sum)
 		check(t, err)
 		want := recordedState{revision: revision, sum: [32]byte(sum)}
-		if c.expect(name, Moment{Time: time.UnixMilli(millis)}, want); phase == "latest" {
+		c.expect(name, Moment{Time: time.UnixMilli(millis)}, want)
+		if phase == "latest" {
 			c.expect(name, Moment{}, want)
 		}
 	}

@@ -84,7 +84,8 @@ func (s *Shipper) runMaintenance() {
 		if !s.ownsFolder() {
 			continue
 		}
-		if s.watchLeftBehind(view); !s.isReconciled(view) {
+		s.watchLeftBehind(view)
+		if !s.isReconciled(view) {
 			s.runWork(workAuditing, settings, func(ctx context.Context, t *target) error { return s.reconcile(ctx, t, view) })
 			continue
 		}
@@ -183,7 +184,8 @@ type batch struct {
 
 // sort sorts the first of packs, and returns the rest.
 func (b *batch) sort(ctx context.Context, t *target, dir string, packs []bucket.Object) (rest []bucket.Object, err error) {
-	if b.spool, err = os.CreateTemp(dir, "backup-spool-"); err != nil {
+	b.spool, err = os.CreateTemp(dir, "backup-spool-")
+	if err != nil {
 		return nil, err
 	}
 	defer b.spool.Close()

@@ -50,7 +50,8 @@ func TestStoppedBackupForgetsItsErrors(t *testing.T) {
 		c.wait(3 * shipInterval)
 		failing := c.nodes[1].workErrors.any()
 		check(t, c.nodes[1].Configure(t.Context(), catalog.Backup{}))
-		if c.wait(3 * shipInterval); !failing || c.nodes[1].workErrors.any() {
+		c.wait(3 * shipInterval)
+		if !failing || c.nodes[1].workErrors.any() {
 			t.Errorf("failing before the stop: %v, and after it: %v", failing, c.findings())
 		}
 	})

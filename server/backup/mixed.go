@@ -109,7 +109,8 @@ func (r *Reader) mayHaveBumped(ctx context.Context, l *keyspaceHistory, p, q pie
 		if found || err != nil { // a piece that cannot be read matters only to a replay that needs it
 			return true
 		}
-		if reached = c.From; reached < p.To && (p.Kind == kindBase || c.Revision < p.Revision) { // changes may name too low a revision
+		reached = c.From
+		if reached < p.To && (p.Kind == kindBase || c.Revision < p.Revision) { // changes may name too low a revision
 			return false
 		}
 	}

@@ -218,8 +218,11 @@ func readIndex(cluster wire.ClusterID, size int64, read func(offset, length int6
 	start, body := size-int64(trailerBytes)-length, tail[:len(tail)-trailerBytes]
 	if length <= int64(len(body)) {
 		body = body[int64(len(body))-length:]
-	} else if body, err = read(start, length); err != nil {
-		return nil, err
+	} else {
+		body, err = read(start, length)
+		if err != nil {
+			return nil, err
+		}
 	}
 	var x index
 	if sha256.Sum256(body) != [32]byte(trailer) || codec.Unmarshal(body, &x) != nil {
@@ -231,7 +234,8 @@ func readIndex(cluster wire.ClusterID, size int64, read func(offset, length int6
 	sections, offset := make([]locatedSection, len(x.Sections)), int64(0)
 	for i, s := range x.Sections {
 		sections[i] = locatedSection{s, offset}
-		if offset += min(s.Length, size); s.Length == 0 || offset > start {
+		offset += min(s.Length, size)
+		if s.Length == 0 || offset > start {
 			break
 		}
 	}
@@ -279,7 +283,8 @@ func decodeSection(s section, stored io.Reader, identities []age.Identity, use f
 	if errors.Is(err, context.Canceled) {
 		return err
 	}
-	if _, _ = io.Copy(io.Discard, summed); source.err != nil {
+	_, _ = io.Copy(io.Discard, summed)
+	if source.err != nil {
 		return source.err
 	}
 	if !bytes.Equal(sum.Sum(nil), s.Sum[:]) {
@@ -293,7 +298,8 @@ func decode(r io.Reader, encrypted bool, identities []age.Identity, use func(io.
 		if len(identities) == 0 {
 			return ErrKey
 		}
-		if r, err = age.Decrypt(r, identities...); errors.As(err, new(*age.NoIdentityMatchError)) {
+		r, err = age.Decrypt(r, identities...)
+		if errors.As(err, new(*age.NoIdentityMatchError)) {
 			return ErrKey
 		} else if err != nil {
 			return err

@@ -53,7 +53,8 @@ type dueKeyspace struct {
 // shipPack sends one pack with what the keyspaces led here have applied, and reports whether there is more.
 func (s *Shipper) shipPack(ctx context.Context, t *target, view *catalog.View) (more bool) {
 	p := &pack{objectWriter: t.writer(), bytesLeft: maxPackBytes}
-	if p.out = &p.bytes; s.workErrors.first(workShipping) != "" {
+	p.out = &p.bytes
+	if s.workErrors.first(workShipping) != "" {
 		p.bytesLeft = probeBytes
 	}
 	var failures, panics []error
@@ -73,7 +74,8 @@ func (s *Shipper) shipPack(ctx context.Context, t *target, view *catalog.View) (
 	if len(p.positions) > 0 {
 		bounded, cancel := context.WithTimeout(ctx, putTimeout)
 		defer cancel()
-		if err = p.close(); err == nil {
+		err = p.close()
+		if err == nil {
 			err = t.bucket.Put(bounded, packKey(t.cluster, s.host.NodeID(), time.Now()), &p.bytes)
 		}
 		if err == nil {
@@ -234,7 +236,8 @@ func (s *Shipper) baseOf(c mvcc.Capture, at position, restart bool) (extent, pos
 	if at.BaseAt > now {
 		at.BaseAt++
 	}
-	if at.BaseAt, at.SinceBase = max(now, at.BaseAt, s.audits.of(at.Group).BaseAt+1), 0; restart {
+	at.BaseAt, at.SinceBase = max(now, at.BaseAt, s.audits.of(at.Group).BaseAt+1), 0
+	if restart {
 		at.Index, at.Revision, at.Shipped = c.Index, c.Revision, now
 	}
 	return extent{Kind: kindBase, Group: at.Group, Name: at.Name, To: c.Index, Revision: c.Revision, First: first, Last: now}, at

@@ -140,14 +140,16 @@ func (s *pastSearch) find(ctx context.Context, b bucket.Bucket, lives []wire.Clu
 	var mu sync.Mutex
 	found := map[string]Written{}
 	for i, life := range lives {
-		if names = slices.DeleteFunc(slices.Clone(names), func(name string) bool { return found[name].Group != 0 }); len(names) == 0 {
+		names = slices.DeleteFunc(slices.Clone(names), func(name string) bool { return found[name].Group != 0 })
+		if len(names) == 0 {
 			break
 		}
 		r := readerOf(b, life)
 		var packed map[string]namesakes
 		if i > 0 || slices.ContainsFunc(names, recent) { // before the folders, so that a section which moves meanwhile is not missed
 			var err error
-			if packed, err = s.inPacks(ctx, r, lives, names); err != nil {
+			packed, err = s.inPacks(ctx, r, lives, names)
+			if err != nil {
 				return nil, err
 			}
 		}
@@ -239,7 +241,10 @@ func (r *Reader) LastWritten(ctx context.Context, name string) (_ Written, found
 // since its end. If the backup cannot be read, the result says why, and has the names that it may have. The only error is that of ctx.
 func (s *Shipper) Past(ctx context.Context, q ops.PastRequest) (ops.Pasts, error) {
 	view := s.host.View()
-	names := slices.DeleteFunc(slices.Clone(q.Keyspaces), func(name string) bool { _, exists := view.Keyspace(name); return exists })
+	names := slices.DeleteFunc(slices.Clone(q.Keyspaces), func(name string) bool {
+		_, exists := view.Keyspace(name)
+		return exists
+	})
 	if view.Backup().IsZero() || len(names) == 0 {
 		return ops.Pasts{}, nil
 	} else if q.Unread != "" {

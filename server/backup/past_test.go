@@ -66,7 +66,8 @@ func TestKeyspacesOfALostClusterAreKnownUntilTheRetentionHasPassed(t *testing.T)
 			c.wait(shipInterval)
 			lost, names := c.reader().Life(), []string{"a", "new"}
 			c.killAll()
-			if c.replaceDisks(""); otherID {
+			c.replaceDisks("")
+			if otherID {
 				c.ca = newCluster(t, 1).ca
 			}
 			c.startAll()

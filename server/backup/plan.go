@@ -118,10 +118,12 @@ func (p *plan) findCatalog(ctx context.Context, catalogs []piece) error {
 	for _, fault := range faults {
 		p.addFault(0, fmt.Errorf("keyspaces, trust and revocations are those of %s, because a later catalog cannot be used: %w", formatTime(newest.saved), fault))
 	}
-	if p.catalog, p.newest = newest, newest; err != nil || p.moment.Time.IsZero() || newest.saved <= p.moment.Time.UnixMilli() {
+	p.catalog, p.newest = newest, newest
+	if err != nil || p.moment.Time.IsZero() || newest.saved <= p.moment.Time.UnixMilli() {
 		return err
 	}
-	if p.catalog, faults, err = p.catalogAt(ctx, catalogs, p.moment.Time); err != nil {
+	p.catalog, faults, err = p.catalogAt(ctx, catalogs, p.moment.Time)
+	if err != nil {
 		return err
 	}
 	for _, fault := range faults {
@@ -270,7 +272,8 @@ func (p *plan) findSnapshot(ctx context.Context, id wire.GroupID, snapshots []pi
 		} else if err != nil {
 			return err
 		}
-		if p.snapshots[id] = s; until == 0 || i+1 < len(snapshots) {
+		p.snapshots[id] = s
+		if until == 0 || i+1 < len(snapshots) {
 			p.addWarning(id, "group %d, which is not a keyspace, is as it was at %s", id, formatTime(s.Last))
 		}
 		return nil

@@ -80,7 +80,8 @@ func (r *Reader) Purge(ctx context.Context, ids []wire.GroupID) (done Purged, _ 
 				if !slices.Contains(ids, p.Group) {
 					break
 				}
-				if done.Bytes += p.size(); p.packed != nil {
+				done.Bytes += p.size()
+				if p.packed != nil {
 					packs[p.object.Key] = p.object
 				} else {
 					keys = append(keys, p.object.Key)

@@ -78,7 +78,8 @@ func Open(ctx context.Context, s Source) (_ *Reader, err error) {
 		}
 		r.identities = append(r.identities, identities...)
 	}
-	if r.bucket, err = bucket.Open(s.Location, nil); err != nil {
+	r.bucket, err = bucket.Open(s.Location, nil)
+	if err != nil {
 		return nil, err
 	}
 	if err := r.findCluster(ctx, s); err != nil {
@@ -194,7 +195,8 @@ func (r *Reader) readPacks(ctx context.Context) ([]bucket.Object, error) {
 				onlyThisPack := errors.Is(err, errUndelivered) && r.bucketResponds(failing)
 				mu.Lock()
 				defer mu.Unlock()
-				switch r.packs[o.Key] = sections; {
+				r.packs[o.Key] = sections
+				switch {
 				case errors.Is(err, ErrDamaged) || errors.Is(err, ErrForeign):
 					r.unreadable[o.Key] = &ObjectError{o.Key, err}
 				case onlyThisPack:
@@ -241,14 +243,16 @@ func (r *Reader) open(ctx context.Context, p piece) (o openedPiece) {
 		if p.size() > maxFetched {
 			return o
 		}
-		if o.stored = r.spool.section(ctx, r.bucket, p.object, p.packed); o.stored == nil {
+		o.stored = r.spool.section(ctx, r.bucket, p.object, p.packed)
+		if o.stored == nil {
 			o.stored, o.err = r.fetch(ctx, p.object.Key, p.packed.offset, p.packed.Length)
 		}
 		return o
 	case p.size() > maxFetched || p.size() == 0:
 		o.sections, o.err = r.indexOf(ctx, p.object)
 	default:
-		if o.stored, o.err = r.fetch(ctx, p.object.Key, 0, p.size()); o.err == nil {
+		o.stored, o.err = r.fetch(ctx, p.object.Key, 0, p.size())
+		if o.err == nil {
 			o.sections, o.err = readIndex(r.cluster, p.size(), func(offset, length int64) ([]byte, error) { return o.stored[offset:][:length], nil })
 		}
 	}
@@ -274,7 +278,10 @@ func (r *Reader) readPieces(ctx context.Context, pieces []piece, use func(extent
 			if ahead[next] == nil {
 				ahead[next] = make(chan openedPiece, 1)
 				fetching.Go(func() {
-					if err := guard.Catch(func() error { ahead[next] <- r.open(ctx, pieces[next]); return nil }); err != nil {
+					if err := guard.Catch(func() error {
+						ahead[next] <- r.open(ctx, pieces[next])
+						return nil
+					}); err != nil {
 						ahead[next] <- openedPiece{err: err}
 					}
 				})
@@ -295,7 +302,8 @@ func (r *Reader) readPiece(ctx context.Context, p piece, o openedPiece, use func
 		return o.err
 	}
 	var stored io.Reader = bytes.NewReader(o.stored)
-	if first, last := o.sections[0], o.sections[len(o.sections)-1]; o.stored == nil {
+	first, last := o.sections[0], o.sections[len(o.sections)-1]
+	if o.stored == nil {
 		length := last.offset + last.Length - first.offset
 		body, err := r.bucket.Get(ctx, p.object.Key, first.offset, length)
 		if err != nil {

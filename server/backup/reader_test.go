@@ -109,7 +109,8 @@ func TestAssemble(t *testing.T) {
 		check(t, os.RemoveAll(c.files("keyspaces/lost")[0]))
 		path := filepath.Join(c.dir, "archive")
 		made, err := c.reader().Assemble(t.Context(), path, archive.Fresh, "test", nil)
-		if check(t, err); made.Keyspaces != 1 || len(made.Lacking) != 1 || !strings.Contains(made.Lacking[0], "lost") {
+		check(t, err)
+		if made.Keyspaces != 1 || len(made.Lacking) != 1 || !strings.Contains(made.Lacking[0], "lost") {
 			t.Errorf("%+v", made)
 		}
 		f, err := os.Open(path)
@@ -118,9 +119,11 @@ func TestAssemble(t *testing.T) {
 		saved, err := archive.NewReader(f)
 		for check(t, err); ; {
 			group, err := saved.Next()
-			if check(t, err); group.Group == g {
+			check(t, err)
+			if group.Group == g {
 				body, err := io.ReadAll(group)
-				if check(t, err); sha256.Sum256(body) != want.sum {
+				check(t, err)
+				if sha256.Sum256(body) != want.sum {
 					t.Error("the archive has another state")
 				}
 				return

@@ -55,7 +55,8 @@ func (s *Shipper) reconcile(ctx context.Context, t *target, view *catalog.View) 
 		s.mergeHistoryState(historyState{Series: t.settings.Series, Fork: fork})
 		return err
 	}
-	if err = t.bucket.Put(ctx, reconciledKey(t.cluster, r.Epoch), strings.NewReader(formatTime(time.Now().UnixMilli()))); err == nil {
+	err = t.bucket.Put(ctx, reconciledKey(t.cluster, r.Epoch), strings.NewReader(formatTime(time.Now().UnixMilli())))
+	if err == nil {
 		s.reconciled.Store(reconciliationOf(view))
 	}
 	return err
@@ -153,7 +154,8 @@ func (s *Shipper) PrepareRecovery(ctx context.Context, id wire.GroupID, keptUpTo
 		return false, refusal("the upgrade is not finalized")
 	}
 	// Once the catalog has the new incarnation, a bucket that is down must not hold up the recovery.
-	if err := s.beginIncarnation(ctx, *t, nextIncarnationID(t.cluster)); backupLocationOf(s.host.View().Backup()) == backupLocationOf(settings) {
+	err = s.beginIncarnation(ctx, *t, nextIncarnationID(t.cluster))
+	if backupLocationOf(s.host.View().Backup()) == backupLocationOf(settings) {
 		return false, refusal(cmp.Or(err, errors.New("its settings have just changed")))
 	}
 	return true, nil

@@ -67,7 +67,8 @@ func newLostCluster(c *cluster) *lostCluster {
 		for _, name := range names {
 			x.past[name] = append(x.past[name], c.apply(x.groups[name], put("k", fmt.Sprint(name, " secret ", i), 0)))
 		}
-		if c.wait(shipInterval); i == 1 {
+		c.wait(shipInterval)
+		if i == 1 {
 			c.configure(catalog.Backup{Series: 1})
 		}
 	}
@@ -296,9 +297,13 @@ func (x *lostCluster) tooLittleSpaceIsRefused() {
 		x.t.Errorf("without room for the archive: %v", err)
 	}
 	files := map[string]bool{}
-	r.freeSpace = func(dir string) (int64, error) { files[dir] = true; return 1 << 40, nil }
+	r.freeSpace = func(dir string) (int64, error) {
+		files[dir] = true
+		return 1 << 40, nil
+	}
 	check(x.t, r.Verify(x.t.Context(), "a", nil, func(v Verdict) { check(x.t, v.Err) }))
-	if delete(files, ""); len(files) < 4 { // the scratch space, its probe, and a store for each base
+	delete(files, "")
+	if len(files) < 4 { // the scratch space, its probe, and a store for each base
 		x.t.Errorf("verify lets one file grow through all bases: %v", files)
 	}
 	r.tempDir = filepath.Join(x.dir, "absent")
@@ -437,7 +442,8 @@ func (x *lostCluster) readerThrough(b *faultyBucket) *Reader {
 func (b *faultyBucket) Get(ctx context.Context, key string, offset, length int64) (io.ReadCloser, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.gets[key]++; b.respond == nil {
+	b.gets[key]++
+	if b.respond == nil {
 		return b.Bucket.Get(ctx, key, offset, length)
 	}
 	body, err := fetch(ctx, b.Bucket, key, offset, length)
@@ -466,8 +472,10 @@ func (b *faultyBucket) List(ctx context.Context, folder string) iter.Seq2[bucket
 	return func(yield func(bucket.Object, error) bool) {
 		n := 0
 		for o, err := range b.Bucket.List(ctx, folder) {
-			if n++; n == 5 && b.breaksListings {
-				if b.listings++; b.listings%2 == 1 {
+			n++
+			if n == 5 && b.breaksListings {
+				b.listings++
+				if b.listings%2 == 1 {
 					err = syscall.ECONNRESET
 				}
 			}

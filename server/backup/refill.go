@@ -68,7 +68,8 @@ func (a *audits) record(r auditResult) {
 	if a.failed == nil {
 		a.failed = map[flotilla.GroupID]time.Time{}
 	}
-	if delete(a.failed, r.Group); !r.isComplete() {
+	delete(a.failed, r.Group)
+	if !r.isComplete() {
 		a.failed[r.Group] = time.Now()
 	}
 }
@@ -159,7 +160,8 @@ func (s *Shipper) refill(p *pack, t *target, d dueKeyspace) error {
 			continue
 		}
 		e := extent{Kind: kindChanges, Group: at.Group, Name: at.Name, From: h.From, To: last, Revision: h.Before, First: h.Time, Last: h.Time}
-		if h.From = last; last == h.To {
+		h.From = last
+		if last == h.To {
 			e.Revision, r.Holes = h.After, r.Holes[1:]
 		}
 		content := encodeChanges(&e, commands, nil)
@@ -168,7 +170,8 @@ func (s *Shipper) refill(p *pack, t *target, d dueKeyspace) error {
 		}
 		p.bytesLeft, p.positions = p.bytesLeft-len(content), append(p.positions, at)
 	}
-	if r.Baseless = r.Baseless && at.BaseAt <= r.BaseAt; r.Baseless {
+	r.Baseless = r.Baseless && at.BaseAt <= r.BaseAt
+	if r.Baseless {
 		return s.addBase(p, t, d, at, false)
 	}
 	return nil

@@ -21,7 +21,8 @@ func (l *tracker) rekey(series uint64) {
 	defer l.mu.Unlock()
 	for g, p := range l.positions {
 		p.BaseAt = 0
-		if l.positions[g] = p; p.Name == "" {
+		l.positions[g] = p
+		if p.Name == "" {
 			delete(l.positions, g)
 		}
 	}

@@ -27,7 +27,8 @@ func TestKeepAlivesDoNotQueueForADistantLeader(t *testing.T) {
 				testenv.NoError(t, c.write(c.nodes[2], g, mvccwire.Request(mvccwire.OpLeaseRenew, mvccwire.AppendInt(nil, 1, 7))))
 			})
 		}
-		if renewing.Wait(); time.Since(began) > 2*time.Second {
+		renewing.Wait()
+		if time.Since(began) > 2*time.Second {
 			t.Errorf("they took %v, which is longer than the shortest lease", time.Since(began))
 		}
 		t.Log(time.Since(began))

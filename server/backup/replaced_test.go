@@ -101,7 +101,8 @@ func TestReplacedKeyspaceGoesAfterADay(t *testing.T) {
 		c.killAll() // a day with a node's timers would take long
 		c.wait(24*time.Hour - 2*time.Minute)
 		c.startAll()
-		if c.wait(90 * time.Second); isDeleted(c.nodes[1].host.View(), old) {
+		c.wait(90 * time.Second)
+		if isDeleted(c.nodes[1].host.View(), old) {
 			t.Error("it went early")
 		}
 		if warnsOfReplaced(c.nodes[1]) {
@@ -137,7 +138,8 @@ func TestWritesOfAMajorityThatMissesARestoreAreKept(t *testing.T) {
 		c.net.Heal()
 		c.wait(25 * time.Hour)
 		c.startAll()
-		if c.wait(90 * time.Second); isDeleted(c.nodes[near].host.View(), old) {
+		c.wait(90 * time.Second)
+		if isDeleted(c.nodes[near].host.View(), old) {
 			t.Fatal("the only keyspace with an acknowledged write has expired")
 		}
 		if copied, err := c.leader(old).node.CopyKeyspace(t.Context(), old, "rescued", 0); err != nil || copied.Revision != 2 {
@@ -150,7 +152,8 @@ func TestWritesOfAMajorityThatMissesARestoreAreKept(t *testing.T) {
 		}
 		s := c.nodes[near]
 		check(t, s.host.Admin().DeleteKeyspace(t.Context(), s.host.View().NameOf(old)))
-		if c.wait(time.Second); warnsOfReplaced(s) {
+		c.wait(time.Second)
+		if warnsOfReplaced(s) {
 			t.Error("status warns of a keyspace that was deleted")
 		}
 	})

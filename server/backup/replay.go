@@ -95,7 +95,8 @@ func (r *Reader) Restore(ctx context.Context, name string, m Moment) (s *State, 
 		if _, err := r.checkSpace(ctx, []chain{c}, m, ""); err != nil {
 			return err
 		}
-		if s, err = r.replayWithFallback(ctx, historyOf(histories, c), c, m); errors.Is(err, errClock) {
+		s, err = r.replayWithFallback(ctx, historyOf(histories, c), c, m)
+		if errors.Is(err, errClock) {
 			return errors.Join(err, s.Close())
 		} else if err != nil && s != nil {
 			return errors.Join(fmt.Errorf("%w; restore the last state before it with --revision %d", err, s.Revision), s.Close())
@@ -109,10 +110,12 @@ func (r *Reader) Restore(ctx context.Context, name string, m Moment) (s *State, 
 		if err := r.unreadableSince(c.end.Last); err != nil {
 			return errors.Join(fmt.Errorf("%w; it may have later changes, so restore what it has with --revision %d, or move it away", err, s.Revision), s.Close())
 		}
-		if s.Complete, err = watermarks.completeUntil(c); err != nil && (m.Time.IsZero() || m.Time.After(s.Complete)) {
+		s.Complete, err = watermarks.completeUntil(c)
+		if err != nil && (m.Time.IsZero() || m.Time.After(s.Complete)) {
 			return errors.Join(err, s.Close())
 		}
-		if s.Successor, err = r.lostSuccessor(ctx, histories); s.Successor != 0 && m.Time.IsZero() {
+		s.Successor, err = r.lostSuccessor(ctx, histories)
+		if s.Successor != 0 && m.Time.IsZero() {
 			err = fmt.Errorf("%w: it has no base snapshot of the keyspace that was last called %s; --revision %d gives the one before", ErrNoMoment, name, s.Revision)
 		}
 		if err != nil {
@@ -129,7 +132,8 @@ func (r *Reader) Restore(ctx context.Context, name string, m Moment) (s *State, 
 // replay follows a chain as far as m, and at least to minIndex. stopped says that it has met a command after m. times gets
 // the commands that it applies.
 func (r *Reader) replay(ctx context.Context, c chain, m Moment, minIndex wire.Index, times *timeline) (s *State, stopped bool, err error) {
-	if s, err = r.loadBase(ctx, c.base); err != nil {
+	s, err = r.loadBase(ctx, c.base)
+	if err != nil {
 		return nil, false, err
 	}
 	if m.Time.IsZero() {
@@ -144,7 +148,8 @@ func (r *Reader) replay(ctx context.Context, c chain, m Moment, minIndex wire.In
 			}
 			stop = s.Revision >= m.Revision
 		}
-		if stopped = stop && next.Index > minIndex; !stopped && !m.Time.IsZero() {
+		stopped = stop && next.Index > minIndex
+		if !stopped && !m.Time.IsZero() {
 			times.addCommand(next)
 		}
 		return !stopped, nil
@@ -170,7 +175,8 @@ func (r *Reader) loadBase(ctx context.Context, base piece) (*State, error) {
 	}
 	s := &State{Group: base.Group, Revision: base.Revision, Time: time.UnixMilli(base.Last), dir: dir, index: base.To}
 	var machine flotilla.StateMachine
-	if s.store, err = mvcc.Open(dir, mvcc.Options{NoSync: true, FreeSpace: r.free}); err == nil {
+	s.store, err = mvcc.Open(dir, mvcc.Options{NoSync: true, FreeSpace: r.free})
+	if err == nil {
 		machine, err = s.store.Machine(base.Group)
 	}
 	if err == nil {
@@ -208,7 +214,8 @@ func (r *Reader) advance(ctx context.Context, s *State, pieces []piece, wanted f
 				return err
 			}
 			s.batch, s.batchBytes, last = append(s.batch, c.Command), s.batchBytes+len(c.Data), c.Command
-			if s.index, s.term, s.Time = c.Index, c.Term, time.UnixMilli(c.time); len(s.batch) < maxBatch && s.batchBytes < maxBatchBytes {
+			s.index, s.term, s.Time = c.Index, c.Term, time.UnixMilli(c.time)
+			if len(s.batch) < maxBatch && s.batchBytes < maxBatchBytes {
 				return nil
 			}
 			return errors.Join(ctx.Err(), s.flush())
@@ -216,7 +223,8 @@ func (r *Reader) advance(ctx context.Context, s *State, pieces []piece, wanted f
 		if err != nil || e.To <= have {
 			return err
 		}
-		if s.index, s.parentHash = e.To, (parentHash{}); last.Index == e.To {
+		s.index, s.parentHash = e.To, (parentHash{})
+		if last.Index == e.To {
 			s.parentHash = parentHashOf(last)
 		}
 		return continuity.check()
@@ -241,7 +249,8 @@ func (s *State) flush() error {
 // sum returns the SHA-256 of the state.
 func (s *State) sum() (sum [32]byte, err error) {
 	h := sha256.New()
-	if err = s.flush(); err == nil {
+	err = s.flush()
+	if err == nil {
 		_, err = s.WriteTo(h)
 	}
 	return [32]byte(h.Sum(nil)), err

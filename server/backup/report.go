@@ -64,7 +64,8 @@ func (s *Shipper) laggingKeyspaces() (names []string, worst float64) {
 			if f.Shipped.IsZero() && f.Error == "" {
 				limit = firstLateAfter
 			}
-			if worst = max(worst, f.BehindSeconds); f.BehindSeconds >= limit.Seconds() {
+			worst = max(worst, f.BehindSeconds)
+			if f.BehindSeconds >= limit.Seconds() {
 				g, _ := s.host.View().FindGroup(id)
 				names = append(names, g.Name)
 			}
@@ -162,7 +163,8 @@ func (t *workErrors) record(work string, err error) {
 		if t.of == nil {
 			t.of = map[string]error{}
 		}
-		if t.of[work] = err; was == nil {
+		t.of[work] = err
+		if was == nil {
 			t.log.Warn("the backup fails", "at", work, "error", err)
 		}
 	}

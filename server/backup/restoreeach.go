@@ -42,7 +42,8 @@ func (r *Reader) findWanted(ctx context.Context, copies []ops.BackupCopy) ([]wan
 	for i, k := range copies {
 		w := &wanted[i]
 		w.histories = slices.DeleteFunc(slices.Clone(byName[k.Name]), func(l *keyspaceHistory) bool { return l.pieces[0].Group > k.Group })
-		switch w.chain, w.err = chooseChain(w.histories, Moment{}); {
+		w.chain, w.err = chooseChain(w.histories, Moment{})
+		switch {
 		case w.err != nil:
 		case w.chain.base.Group != k.Group:
 			w.err = fmt.Errorf("%w: the objects of group %d were uploaded, but are missing", ErrNoMoment, k.Group)
@@ -62,7 +63,8 @@ func (r *Reader) CheckCopies(ctx context.Context, copies []ops.BackupCopy) ([]er
 		if w.err == nil && !tried {
 			keyErr, tried = r.peek(ctx, w.chain.base, func(io.Reader) {}), true
 		}
-		if problems[i] = w.err; w.err == nil && errors.Is(keyErr, ErrKey) && len(r.identities) == 0 {
+		problems[i] = w.err
+		if w.err == nil && errors.Is(keyErr, ErrKey) && len(r.identities) == 0 {
 			problems[i] = ErrKey
 		}
 	}
@@ -88,7 +90,8 @@ func (r *Reader) RestoreCopies(ctx context.Context, copies []ops.BackupCopy, use
 				continue
 			}
 			weight := min(1+storedBytes(w.chain.until(Moment{}))/turnBytes, restoresAtOnce)
-			if problems[i] = cmp.Or(err, w.err); problems[i] == nil {
+			problems[i] = cmp.Or(err, w.err)
+			if problems[i] == nil {
 				problems[i] = turns.Acquire(ctx, weight)
 			}
 			if problems[i] == nil {

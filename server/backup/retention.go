@@ -16,7 +16,8 @@ const dayMillis = 24 * 60 * 60 * 1000
 // applyRetention deletes what no kept moment needs, and marks the groups that were deleted. It returns when the next object will be due if nothing
 // is shipped, or the zero time. view returns the present catalog.
 func applyRetention(ctx context.Context, t *target, view func() *catalog.View, now time.Time) (next time.Time, err error) {
-	if next, err = applyRetentionOnce(ctx, t, view, now); err != nil { // a full bucket accepts the marker objects only after the first deletions
+	next, err = applyRetentionOnce(ctx, t, view, now)
+	if err != nil { // a full bucket accepts the marker objects only after the first deletions
 		next, err = applyRetentionOnce(ctx, t, view, now)
 	}
 	return next, err
@@ -107,7 +108,8 @@ func (l *keyspaceHistory) expired(deleted bool, now, keep int64) (expired []piec
 		}
 	}
 	for _, p := range l.ofKind(kindEnded) {
-		if dueAt(p.Last + keep); deleted && p.Last+keep <= now {
+		dueAt(p.Last + keep)
+		if deleted && p.Last+keep <= now {
 			return slices.Concat(slices.DeleteFunc(slices.Clone(l.pieces), func(x piece) bool { return x.Kind == kindEnded }), l.ofKind(kindEnded)), 0
 		}
 	}
@@ -127,7 +129,8 @@ func (l *keyspaceHistory) expired(deleted bool, now, keep int64) (expired []piec
 	}
 	bases, needed := l.ofKind(kindBase), 0
 	for i := 1; i < len(bases); i++ {
-		if dueAt(bases[i].Last + keep); bases[i].Last+keep <= now && !l.isBackdated(bases[i], now) {
+		dueAt(bases[i].Last + keep)
+		if bases[i].Last+keep <= now && !l.isBackdated(bases[i], now) {
 			needed = i
 		}
 	}

@@ -67,7 +67,8 @@ func (d *download) Read(b []byte) (int, error) {
 	}
 	for failing := (outage{}); d.err == nil; {
 		n, err := d.try(b[:min(int64(len(b)), d.end-d.offset)])
-		if d.offset += int64(n); err != nil {
+		d.offset += int64(n)
+		if err != nil {
 			_ = d.Close() // it was only read
 		}
 		switch {
@@ -93,11 +94,13 @@ func (d *download) try(b []byte) (n int, err error) {
 	}
 	defer time.AfterFunc(stallTimeout, d.cancel).Stop()
 	if fresh {
-		if d.body, err = d.from.Get(ctx, d.key, d.offset, d.end-d.offset); err != nil {
+		d.body, err = d.from.Get(ctx, d.key, d.offset, d.end-d.offset)
+		if err != nil {
 			return 0, err
 		}
 	}
-	if n, err = d.body.Read(b); fresh && n == 0 && err == io.EOF {
+	n, err = d.body.Read(b)
+	if fresh && n == 0 && err == io.EOF {
 		err = fmt.Errorf("%w of the size that was listed", bucket.ErrMissing)
 	}
 	return n, err

@@ -23,7 +23,10 @@ const spoolReserve = 4
 // the catalog and the groups that are no keyspaces. A keyspace is read when it is opened. Closing the result closes r.
 func (r *Reader) Saved(ctx context.Context, at time.Time) (*saved.Cluster, error) {
 	var p *plan
-	if err := reread(ctx, func() (err error) { p, err = r.newPlan(ctx, at); return err }); err != nil {
+	if err := reread(ctx, func() (err error) {
+		p, err = r.newPlan(ctx, at)
+		return err
+	}); err != nil {
 		return nil, err
 	}
 	p.catalog.Groups[0].Backup = p.newest.Backup() // an earlier moment must not advise earlier keys, or none
@@ -34,7 +37,10 @@ func (r *Reader) Saved(ctx context.Context, at time.Time) (*saved.Cluster, error
 			Position: saved.Position{Index: state.Index, Term: state.Term, Committed: state.Index}, From: r.url,
 			Lacks: "changes after " + formatTime(p.catalog.saved),
 		}},
-		Close: sync.OnceFunc(func() { endSpool(); r.Close() }),
+		Close: sync.OnceFunc(func() {
+			endSpool()
+			r.Close()
+		}),
 	}
 	for g := range p.catalog.Live() {
 		if g.ID != wire.MetadataGroup {
@@ -42,7 +48,8 @@ func (r *Reader) Saved(ctx context.Context, at time.Time) (*saved.Cluster, error
 		}
 	}
 	for _, l := range p.later {
-		if e := l.pieces[0]; at.IsZero() && len(l.ofKind(kindEnded)) == 0 {
+		e := l.pieces[0]
+		if at.IsZero() && len(l.ofKind(kindEnded)) == 0 {
 			p.findKeyspace(e.Group, e.Name, []*keyspaceHistory{l}, p.watermarks[e.Group].To)
 			c.Groups[e.Group] = &saved.Group{From: r.url, NewName: e.Name}
 		}
@@ -89,7 +96,8 @@ func (p *plan) describeKeyspace(g *saved.Group, id wire.GroupID) {
 		g.Committed = max(g.Committed, c.afterGap.To)
 	}
 	if at := p.moment.Time; !at.IsZero() {
-		if g.Committed = 0; at.Before(until) {
+		g.Committed = 0
+		if at.Before(until) {
 			until = at
 		}
 	}
@@ -124,7 +132,10 @@ func (r *Reader) lastTerm(ctx context.Context, l *keyspaceHistory, end wire.Inde
 	}
 	for _, p := range slices.Backward(chains[i].changes) {
 		err := r.readPieces(ctx, []piece{p}, func(_ extent, content io.Reader) error {
-			return readChanges(content, func(c change) error { term = c.Term; return nil })
+			return readChanges(content, func(c change) error {
+				term = c.Term
+				return nil
+			})
 		})
 		if err != nil {
 			return 0
@@ -149,7 +160,10 @@ func (p *plan) describeSnapshot(ctx context.Context, g *saved.Group, snapshot pi
 	g.Lacks = fmt.Sprintf("all writes after %s: it was saved only every %s", formatTime(snapshot.Last), textutil.FormatDuration(every))
 	g.Open = func(ctx context.Context) (saved.State, error) {
 		return saved.State{Position: g.Position, Write: func(w io.Writer) error {
-			return read(ctx, func(d *snapshotstream.Decoder) error { _, err := io.Copy(w, d); return err })
+			return read(ctx, func(d *snapshotstream.Decoder) error {
+				_, err := io.Copy(w, d)
+				return err
+			})
 		}}, nil
 	}
 	return read(ctx, func(d *snapshotstream.Decoder) error { // the object's name has only an earlier index

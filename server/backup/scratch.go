@@ -58,7 +58,8 @@ func (r *Reader) checkSpace(ctx context.Context, chains []chain, m Moment, archi
 		return 0, fmt.Errorf("%w: %w", ErrScratch, err)
 	}
 	free, err := r.free(probe)
-	if err = errors.Join(err, os.Remove(probe)); err != nil {
+	err = errors.Join(err, os.Remove(probe))
+	if err != nil {
 		return 0, fmt.Errorf("%w: %w", ErrScratch, err)
 	}
 	var stored int64
@@ -73,7 +74,8 @@ func (r *Reader) checkSpace(ctx context.Context, chains []chain, m Moment, archi
 		pieces := c.until(m)
 		need := footprint{scratch: scratchReserve + usualRatio*storedBytes(pieces)}
 		if tight || free < ample(storedBytes(pieces)) {
-			if need, err = r.measure(ctx, c, m); err != nil {
+			need, err = r.measure(ctx, c, m)
+			if err != nil {
 				return 0, err
 			}
 		}
@@ -128,13 +130,20 @@ func (r *Reader) measure(ctx context.Context, c chain, m Moment) (footprint, err
 		if e.Kind == kindBase {
 			saved, err := state.NewReader(content)
 			if err == nil {
-				err = saved.Each(func(state.Lease) error { add(nil); return nil }, func(c state.Record) error { add(c.KV); return nil })
+				err = saved.Each(func(state.Lease) error {
+					add(nil)
+					return nil
+				}, func(c state.Record) error {
+					add(c.KV)
+					return nil
+				})
 			}
 			base = f.archive
 			return err
 		}
 		err := readChanges(content, func(c change) error {
-			if add(c.Data); len(c.Data) > 0 && mvccwire.Op(c.Data[0]) == mvccwire.OpCompact || linkwire.Compacts(c.Data) { // the changes so far may all be history
+			add(c.Data)
+			if len(c.Data) > 0 && mvccwire.Op(c.Data[0]) == mvccwire.OpCompact || linkwire.Compacts(c.Data) { // the changes so far may all be history
 				f.archive = base
 			}
 			return nil

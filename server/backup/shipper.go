@@ -325,7 +325,8 @@ func (s *Shipper) round(ctx context.Context) (more bool) {
 	s.findNew(view)
 	if s.target == nil {
 		t, err := s.open(view.Backup())
-		if s.workErrors.record(workShipping, err); err != nil {
+		s.workErrors.record(workShipping, err)
+		if err != nil {
 			return false
 		}
 		s.target = t
@@ -351,11 +352,13 @@ func (s *Shipper) round(ctx context.Context) (more bool) {
 func (s *Shipper) findNew(view *catalog.View) {
 	now, deleted := time.Now().UnixMilli(), false
 	for g := range view.ChangedSince(s.seen) {
-		if deleted = deleted || g.Deleted; g.Name != "" && g.Hosted(s.host.NodeID()) {
+		deleted = deleted || g.Deleted
+		if g.Name != "" && g.Hosted(s.host.NodeID()) {
 			s.tracker.markOpen(g.ID, cmp.Or(s.seenAt, now))
 		}
 	}
-	if s.seen, s.seenAt = view, now; deleted {
+	s.seen, s.seenAt = view, now
+	if deleted {
 		s.tracker.forget(func(id flotilla.GroupID) bool { return isDeleted(view, id) })
 		s.audits.forget(func(id flotilla.GroupID) bool { return isDeleted(view, id) })
 		maps.DeleteFunc(s.gaps, func(id flotilla.GroupID, _ flotilla.Index) bool { return isDeleted(view, id) })

@@ -138,7 +138,8 @@ func TestKeyspaceWithoutABaseIsBehind(t *testing.T) {
 			t.Errorf("before the first round: %+v", f)
 		}
 		c.setBucketUp(false)
-		if c.wait(time.Second); c.nodes[1].keyspaceStatus(g).BehindSeconds < 1 {
+		c.wait(time.Second)
+		if c.nodes[1].keyspaceStatus(g).BehindSeconds < 1 {
 			t.Errorf("a second later: %+v", c.nodes[1].keyspaceStatus(g))
 		}
 	})
@@ -166,14 +167,16 @@ func TestIdleBackupMakesNoRequest(t *testing.T) {
 		c.configure(catalog.Backup{KeepSeconds: 120})
 		c.wait(2 * time.Minute)
 		before := c.requests()
-		if c.wait(3 * time.Minute); c.requests() != before || len(c.files("packs/*")) != 0 {
+		c.wait(3 * time.Minute)
+		if c.requests() != before || len(c.files("packs/*")) != 0 {
 			t.Errorf("%d requests while idle, and the packs %v", c.requests()-before, c.files("packs/*"))
 		}
 		stored := func() []string { return append(c.files("packs/*"), c.files("keyspaces/a/*/*")...) }
 		was := stored()
 		c.killAll()
 		c.startAll()
-		if c.wait(3 * shipInterval); !slices.Equal(stored(), was) {
+		c.wait(3 * shipInterval)
+		if !slices.Equal(stored(), was) {
 			t.Errorf("a restart has made %v of %v", stored(), was)
 		}
 	})
@@ -204,7 +207,8 @@ func TestRetention(t *testing.T) {
 		var past []recordedState
 		for i := range 20 {
 			past = append(past, c.apply(g, put("k", fmt.Sprint(i), 0)))
-			if c.wait(9 * time.Second); i == 4 {
+			c.wait(9 * time.Second)
+			if i == 4 {
 				c.expect("gone", Moment{}, gone)
 			}
 		}

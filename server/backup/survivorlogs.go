@@ -45,10 +45,12 @@ func (s *Shipper) serveEntries(_ context.Context, _ flotilla.NodeID, q logEntrie
 		r, here := s.host.Replica(e.Group)
 		g := s.host.Group(e.Group)
 		var err error
-		if e.Last, e.LastTerm, err = g.LogEnd(); err != nil || !here {
+		e.Last, e.LastTerm, err = g.LogEnd()
+		if err != nil || !here {
 			continue
 		}
-		if e.Commit = max(r.Commit, r.Applied); e.Commit < e.Index && e.Index <= e.Last {
+		e.Commit = max(r.Commit, r.Applied)
+		if e.Commit < e.Index && e.Index <= e.Last {
 			_ = g.ReadLogTail(e.Index-1, func(batch []flotilla.Command) error { // an entry that cannot be read matches nothing
 				for _, c := range batch {
 					if c.Index == e.Index {

@@ -56,7 +56,8 @@ func (r *Reader) terms(ctx context.Context, catalogs []piece, name string, id wi
 	if err != nil {
 		return t, err
 	}
-	if t, err = r.lastTerms(ctx, catalogs, newest, name, id); err != nil {
+	t, err = r.lastTerms(ctx, catalogs, newest, name, id)
+	if err != nil {
 		return t, err
 	}
 	if n := len(histories); n > 0 && histories[n-1].pieces[0].Group != id {

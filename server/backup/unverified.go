@@ -94,7 +94,8 @@ func (s *Shipper) hasAllCommitted(ctx context.Context, e extent) bool {
 	g := s.host.Group(e.Group)
 	if e.Name == "" { // no query suits every machine, but an export is linearizable too
 		var export firstWrite
-		if _, _ = g.Export(ctx, &export); !export.written {
+		_, _ = g.Export(ctx, &export)
+		if !export.written {
 			return false
 		}
 	} else if _, err := g.Query(ctx, mvccwire.Request(mvccwire.OpSummary, nil)); err != nil {

@@ -60,7 +60,10 @@ type verification struct {
 func (x *verification) run(ctx context.Context) error {
 	var others []Verdict
 	// The catalog is read first, so that the listing has the keyspaces that it names.
-	if err := reread(ctx, func() (err error) { others, err = x.verifyGroups(ctx); return err }); err != nil {
+	if err := reread(ctx, func() (err error) {
+		others, err = x.verifyGroups(ctx)
+		return err
+	}); err != nil {
 		return err
 	}
 	watermarks, _, err := readWatermarks(ctx, x.bucket, x.cluster)
@@ -71,7 +74,8 @@ func (x *verification) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if others = slices.Concat(x.mixedOrTruncated(ctx, histories, watermarks), x.missing(histories), others); x.latest {
+	others = slices.Concat(x.mixedOrTruncated(ctx, histories, watermarks), x.missing(histories), others)
+	if x.latest {
 		histories = x.current(histories)
 	}
 	var chains []chain
@@ -248,7 +252,8 @@ func (r *Reader) relist(ctx context.Context, l *keyspaceHistory) error {
 
 func (r *Reader) verifyHistory(ctx context.Context, l *keyspaceHistory, live map[wire.GroupID]flotilla.StateHash) (results []Verdict) {
 	chains, spans := l.chains(), l.spans()
-	if _, err := chooseChain([]*keyspaceHistory{l}, Moment{}); len(chains) == 0 && len(l.ofKind(kindChanges)) > 0 {
+	_, err := chooseChain([]*keyspaceHistory{l}, Moment{})
+	if len(chains) == 0 && len(l.ofKind(kindChanges)) > 0 {
 		return []Verdict{{Span: Span{Name: l.pieces[0].Name, Group: l.pieces[0].Group}, Err: err}}
 	}
 	for i, c := range chains {
@@ -315,7 +320,8 @@ func (r *Reader) compare(ctx context.Context, s *State, p checkpoint, running [3
 		return err
 	}
 	if p.base == nil {
-		if v.Live = got == running; !v.Live && p.index <= end {
+		v.Live = got == running
+		if !v.Live && p.index <= end {
 			return fmt.Errorf("%w: of the backup and of the running keyspace, at revision %d", ErrDiffers, s.Revision)
 		}
 		return nil
@@ -337,7 +343,8 @@ func (r *Reader) compare(ctx context.Context, s *State, p checkpoint, running [3
 // any scratch space.
 func (r *Reader) rebase(ctx context.Context, s *State, base piece) error {
 	err := s.Close()
-	if s.store = nil; err != nil {
+	s.store = nil
+	if err != nil {
 		return err
 	}
 	fresh, err := r.loadBase(ctx, base)
@@ -360,7 +367,8 @@ func (l *keyspaceHistory) stages() (stages []chain) {
 				c.changes = append(c.changes, p)
 			}
 		}
-		if c.end.To = reached; i+1 < len(bases) {
+		c.end.To = reached
+		if i+1 < len(bases) {
 			c.end.To = min(reached, bases[i+1].To)
 		}
 		stages = append(stages, c)

@@ -66,7 +66,8 @@ func readWatermarks(ctx context.Context, b bucket.Bucket, c wire.ClusterID) (sum
 		if _, ours := packTime(o.Key); !ours {
 			continue
 		}
-		if keys = append(keys, o.Key); o.Size <= sha256.Size || o.Size > maxIndexBytes {
+		keys = append(keys, o.Key)
+		if o.Size <= sha256.Size || o.Size > maxIndexBytes {
 			continue
 		}
 		content, err := fetch(ctx, b, o.Key, 0, o.Size)

@@ -94,11 +94,13 @@ func (l *listener) assign(c *conn, p limitScope) (err error) {
 		return fmt.Errorf("keyspace %s is at its limit of %d connections", p.keyspace, limits.KeyspaceConnections)
 	}
 	id, _ := l.view().Keyspace(p.keyspace) // group 0 if the connection is not for one keyspace
-	if p.memory, err = l.reserveMemory(c, id); err != nil {
+	p.memory, err = l.reserveMemory(c, id)
+	if err != nil {
 		return err
 	}
 	l.unassign(c)
-	if l.admitted[c] = p; p.sharesLimit {
+	l.admitted[c] = p
+	if p.sharesLimit {
 		l.restricted[p.keyspace]++
 	}
 	return nil
@@ -141,7 +143,8 @@ func (l *listener) unassign(c *conn) {
 		delete(l.admitted, c)
 		p.memory.Close()
 		if p.sharesLimit {
-			if l.restricted[p.keyspace]--; l.restricted[p.keyspace] == 0 {
+			l.restricted[p.keyspace]--
+			if l.restricted[p.keyspace] == 0 {
 				delete(l.restricted, p.keyspace)
 			}
 		}

@@ -24,13 +24,17 @@ func TestAllocationsPerRequest(t *testing.T) {
 	}{
 		{"put", 180, func() { mustValue(c.Put(ctx, put)) }},
 		{"range", 181, func() { mustValue(c.Range(ctx, get)) }},
-		{"keep-alive", 78, func() { mustValue(0, stream.Send(renewal)); mustValue(stream.Recv()) }},
+		{"keep-alive", 78, func() {
+			mustValue(0, stream.Send(renewal))
+			mustValue(stream.Recv())
+		}},
 	} {
 		minimum := testing.AllocsPerRun(200, request.make)
 		for try := 0; try < 50 && minimum > request.maxAllocs; try++ { // on a starved machine, the node's own work adds to a round
 			minimum = min(minimum, testing.AllocsPerRun(20, request.make))
 		}
-		if t.Logf("%s: %.0f", request.name, minimum); minimum > request.maxAllocs {
+		t.Logf("%s: %.0f", request.name, minimum)
+		if minimum > request.maxAllocs {
 			t.Errorf("a %s takes %.0f allocations, want at most %.0f", request.name, minimum, request.maxAllocs)
 		}
 	}

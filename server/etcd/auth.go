@@ -144,7 +144,8 @@ func (c *call) hashNewUser(request []byte) (_ []byte, err error) {
 	}
 	hashed := &pb.AuthUserAddRequest{Name: r.Name, Options: r.Options}
 	if !r.Options.GetNoPassword() {
-		if hashed.HashedPassword, err = c.hash(r.Password); err != nil {
+		hashed.HashedPassword, err = c.hash(r.Password)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -164,7 +165,8 @@ func (c *call) hashNewPassword(request []byte) (_ []byte, err error) {
 		}
 	}
 	if r.Password != "" && r.HashedPassword == "" {
-		if hashed.HashedPassword, err = c.hash(r.Password); err != nil {
+		hashed.HashedPassword, err = c.hash(r.Password)
+		if err != nil {
 			return nil, err
 		}
 	}

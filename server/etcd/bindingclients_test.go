@@ -123,7 +123,8 @@ func (l *clientConn) logIn(name string) error {
 	}
 	var response pb.AuthenticateResponse
 	err := l.call(loginMethod, "", &pb.AuthenticateRequest{Name: name, Password: passwordOf("app")}, &response)
-	if l.token = response.Token; strings.Contains(fmt.Sprint(err), "authentication is not enabled") {
+	l.token = response.Token
+	if strings.Contains(fmt.Sprint(err), "authentication is not enabled") {
 		return nil
 	}
 	return err

@@ -138,7 +138,8 @@ func (caller *httpCaller) login(body io.Reader) (any, error) {
 // page would then keep the keyspace awake and be one of its busiest clients.
 func (caller *httpCaller) diagnosis() (_ any, err error) {
 	c := &call{ctx: caller.ctx, server: caller.server, conn: caller.conn, token: caller.token}
-	if c.keyspace, err = c.choose(); err == nil && c.keyspace.name != caller.keyspace {
+	c.keyspace, err = c.choose()
+	if err == nil && c.keyspace.name != caller.keyspace {
 		err = errTwoKeyspaces
 	}
 	if err == nil && c.caller != nil {
@@ -164,7 +165,8 @@ func (caller *httpCaller) keys(query url.Values, revision int64) (browserPage, e
 	}
 	if answer.More && len(page.Keys) > 0 {
 		last := page.Keys[len(page.Keys)-1]
-		if page.Next = append(slices.Clip(last.Key), 0); last.KeyBytes > len(last.Key) {
+		page.Next = append(slices.Clip(last.Key), 0)
+		if last.KeyBytes > len(last.Key) {
 			page.Next = prefixEnd(last.Key) // the whole key would not fit a URL, so all that begin like it are passed over
 		}
 	}
@@ -178,14 +180,16 @@ func (caller *httpCaller) history(key []byte, revision int64) (browserPage, erro
 		var answer pb.RangeResponse
 		err := caller.askRange(&pb.RangeRequest{Key: key, Revision: page.Older}, &answer)
 		page.Revision, page.Older = cmp.Or(page.Revision, revision, answer.GetHeader().GetRevision()), 0
-		if page.Compacted = errors.Is(err, rpctypes.ErrGRPCCompacted); page.Compacted {
+		page.Compacted = errors.Is(err, rpctypes.ErrGRPCCompacted)
+		if page.Compacted {
 			return page, nil
 		}
 		if err != nil || len(answer.Kvs) == 0 {
 			return page, err
 		}
 		kv := answer.Kvs[0]
-		if page.Keys = append(page.Keys, browsedKeyOf(kv)); kv.Version <= 1 {
+		page.Keys = append(page.Keys, browsedKeyOf(kv))
+		if kv.Version <= 1 {
 			break
 		}
 		page.Older = kv.ModRevision - 1
@@ -196,7 +200,8 @@ func (caller *httpCaller) history(key []byte, revision int64) (browserPage, erro
 // askRange reads linearizably. A standby refuses that, as does a fenced keyspace for keys with a lease. They show what they have.
 func (caller *httpCaller) askRange(request *pb.RangeRequest, answer *pb.RangeResponse) error {
 	err := caller.invoke(pb.KV_Range_FullMethodName, request, answer)
-	if request.Serializable = errors.Is(err, statusOf(mvccwire.ErrFollowing)) || errors.Is(err, statusOf(mvccwire.ErrCorrupt)); request.Serializable {
+	request.Serializable = errors.Is(err, statusOf(mvccwire.ErrFollowing)) || errors.Is(err, statusOf(mvccwire.ErrCorrupt))
+	if request.Serializable {
 		return caller.invoke(pb.KV_Range_FullMethodName, request, answer)
 	}
 	return err

@@ -163,11 +163,13 @@ func (c *call) serve(m *method) (err error) {
 		c.conn.callsBegun.Add(1)
 		defer c.conn.callsEnded.Add(1)
 	}
-	if c.readOnly = c.conn.rights.ReadOnly; c.readOnly && m.writes && !(c.conn.isStandby() && standbyMayCall(m)) {
+	c.readOnly = c.conn.rights.ReadOnly
+	if c.readOnly && m.writes && !(c.conn.isStandby() && standbyMayCall(m)) {
 		return rpctypes.ErrGRPCPermissionDenied
 	}
 	if !m.nodeLevel {
-		switch c.keyspace, err = c.choose(); {
+		c.keyspace, err = c.choose()
+		switch {
 		case err == nil, m.beforeLogin && asksForLogin(err):
 			c.loginError = err
 		case m.ofNode != nil && c.asksAboutNode(err):
@@ -197,7 +199,8 @@ func (c *call) serve(m *method) (err error) {
 	}
 	c.needsSlot = m.needsSlot
 	if m.isLongLived() {
-		if err = c.serveLongLived(m); guard.Aborted(err) { // clients open their streams again at once, and may meet the same bug
+		err = c.serveLongLived(m)
+		if guard.Aborted(err) { // clients open their streams again at once, and may meet the same bug
 			_ = syncutil.Sleep(c.conn.ctx, c.server.cfg.ElectionTimeout/2)
 		}
 		return statusOf(err)

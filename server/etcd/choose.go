@@ -44,7 +44,8 @@ func (c *call) choose() (*keyspace, error) {
 	c.requestedKeyspace = k.name
 	verified := false
 	if t.proof != "" {
-		if verified, err = c.checkToken(k, t, presented.digest); err != nil {
+		verified, err = c.checkToken(k, t, presented.digest)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -135,7 +136,8 @@ func (c *call) keyspaceFor(login string) (_ *keyspace, err error) {
 		}
 		c.recordWrongHost()
 	} else if s.rights.Scope != pki.ScopeMetrics { // a call that is refused anyway must not cause a lookup in group 0
-		if s.host, err = c.namedByHost(); err == nil && s.foreign && s.host != "" && login == "" {
+		s.host, err = c.namedByHost()
+		if err == nil && s.foreign && s.host != "" && login == "" {
 			err = c.confirmHost(s.host)
 		}
 		if err != nil {

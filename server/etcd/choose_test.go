@@ -84,7 +84,8 @@ func TestReadOnlyCertificateChangesNothing(t *testing.T) {
 		} {
 			path, body, _ := strings.Cut(request, " ")
 			response := mustValue(client.Do(mustValue(httpRequest(c, "POST /v3/"+path, body))))
-			if text := mustValue(io.ReadAll(response.Body)); response.Body.Close() != nil || response.StatusCode != want {
+			text := mustValue(io.ReadAll(response.Body))
+			if response.Body.Close() != nil || response.StatusCode != want {
 				t.Errorf("%s: %s %s", request, response.Status, text)
 			}
 		}

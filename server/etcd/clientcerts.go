@@ -87,7 +87,8 @@ func (l *listener) overdueCertificates() (earliest []diagnose.Certificate, count
 		if !c.Overdue {
 			continue
 		}
-		if count++; !listed[c.Keyspace] {
+		count++
+		if !listed[c.Keyspace] {
 			earliest, listed[c.Keyspace] = append(earliest, c), true
 		}
 	}

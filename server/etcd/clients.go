@@ -104,7 +104,8 @@ func (t *countingTransport) recordMessage(size int) {
 
 // recordProgress counts a part of such a call, with the bytes that it has sent since the last part.
 func (t *countingTransport) recordProgress(counts diagnose.Counts) {
-	if counts.SentBytes = t.sent.Swap(0); counts != (diagnose.Counts{}) {
+	counts.SentBytes = t.sent.Swap(0)
+	if counts != (diagnose.Counts{}) {
 		r := diagnose.Request{Counts: counts, Ended: time.Now()}
 		t.describe(&r)
 		t.call.keyspace.clients.Count(&r)
@@ -150,7 +151,8 @@ func (s *Server) recordAfter(d *download, k *keyspace, r diagnose.Request, timin
 		defer s.guard.Recover(k.id, panicLabelRequest, nil)
 		now := time.Now()
 		timing[diagnose.Sending] += now.Sub(r.Ended)
-		if r.Ended = now; timing.Total() >= s.cfg.SlowRequest {
+		r.Ended = now
+		if timing.Total() >= s.cfg.SlowRequest {
 			s.recordSlow(k, &r, &timing, "")
 		}
 	})

@@ -38,7 +38,8 @@ func (c *call) membersBeforeLogin(request *pb.MemberListRequest) (encoded, error
 		return nil, c.loginNeeded()
 	}
 	var err error
-	if c.hostKeyspace, err = c.namedByHost(); err != nil { // with a token, choose keeps the name only if that keyspace exists
+	c.hostKeyspace, err = c.namedByHost()
+	if err != nil { // with a token, choose keeps the name only if that keyspace exists
 		return nil, err
 	}
 	response := &pb.MemberListResponse{Header: &pb.ResponseHeader{MemberId: uint64(c.server.host.NodeID())}, Members: c.members()}

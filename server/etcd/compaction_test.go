@@ -65,7 +65,8 @@ func TestCompactionSurvivesCrashes(t *testing.T) {
 		wantError(t, c.Node(1).Host.Admin().Set(t.Context(), "compaction", "20s"), nil)
 		makeHistory(t, c, "default")
 		for crashes := range 4 {
-			if time.Sleep(8 * time.Second); crashes < 2 {
+			time.Sleep(8 * time.Second)
+			if crashes < 2 {
 				wantCompacted(t, c, "default", 0)
 			}
 			c.Kill(1)
@@ -86,13 +87,15 @@ func TestNodesCompareFlagsAndHandOnTheAgesOfRevisions(t *testing.T) {
 			})
 		}
 		c.Node(2).Keyspaces.AutoCompact(keyspaces.Retention{Age: time.Hour})
-		if time.Sleep(16 * time.Second); !warns() {
+		time.Sleep(16 * time.Second)
+		if !warns() {
 			t.Error("no warning of flags that differ")
 		}
 		wantError(t, c.Node(2).Host.Admin().Set(t.Context(), "compaction", "30s"), nil)
 		makeHistory(t, c, "default")
 		written := time.Now()
-		if time.Sleep(12 * time.Second); warns() {
+		time.Sleep(12 * time.Second)
+		if warns() {
 			t.Error("a warning of flags that do not apply")
 		}
 		for id := flotilla.NodeID(1); id <= 3; id++ { // each comes back without ages, as a new replica does

@@ -117,14 +117,16 @@ func (c *Config) complete() error {
 		&l.KeyspaceRequests: d.KeyspaceRequests, &l.KeyspaceStreams: d.KeyspaceStreams, &l.KeyspaceBytes: d.KeyspaceBytes,
 		&l.KeyspaceWatches: d.KeyspaceWatches, &l.KeyspaceWrites: d.KeyspaceWrites, &l.Calls: d.Calls, &l.Bytes: d.Bytes,
 	} {
-		if *limit = cmp.Or(*limit, standard); *limit < 0 {
+		*limit = cmp.Or(*limit, standard)
+		if *limit < 0 {
 			return errors.New("etcd: a limit is negative")
 		}
 	}
 	if upperBound := min(MaxRequestBytes, l.KeyspaceBytes, l.Bytes/2); l.RequestBytes > upperBound {
 		return fmt.Errorf("etcd: RequestBytes is %d, but MaxRequestBytes, KeyspaceBytes and Bytes allow %d", l.RequestBytes, upperBound)
 	}
-	if c.Plain = c.Plain || c.UnsafePlain; c.Plain && (c.Certificate != nil || c.CertificateDir != "") {
+	c.Plain = c.Plain || c.UnsafePlain
+	if c.Plain && (c.Certificate != nil || c.CertificateDir != "") {
 		return errors.New("etcd: a Certificate needs TLS")
 	}
 	l.fitFiles(runtimeutil.OpenFiles())

@@ -80,7 +80,8 @@ func TestSmallAnswersCauseFewPings(t *testing.T) {
 	}
 	mustValue(kv.Put(ctx, &pb.PutRequest{Key: get.Key, Value: make([]byte, 1<<20)}))
 	for i := 0; seen.widenings.Load() == 0; i++ {
-		if mustValue(kv.Range(ctx, get)); i == reads {
+		mustValue(kv.Range(ctx, get))
+		if i == reads {
 			t.Fatal("large answers do not make the client widen its windows")
 		}
 	}

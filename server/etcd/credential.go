@@ -117,13 +117,15 @@ func (l *listener) configFor(hello *tls.ClientHelloInfo, c *conn) (*tls.Config, 
 // CA has issued with a flotilla name is never foreign, so trust in that CA or its parent widens no role.
 func (c *conn) identify(state tls.ConnectionState, node *x509.Certificate, verifyOwn func(tls.ConnectionState) error) error {
 	chain := state.PeerCertificates
-	if c.leaf = chain[0]; len(chain) > maxChain {
+	c.leaf = chain[0]
+	if len(chain) > maxChain {
 		c.refusal = errLongChain
 		return nil
 	}
 	name, rights, err := pki.RightsOf(chain[0])
 	if err == nil {
-		if err = verifyOwn(state); err == nil {
+		err = verifyOwn(state)
+		if err == nil {
 			c.credential.kind, c.rights = ownCertificate, rights
 			return nil
 		}

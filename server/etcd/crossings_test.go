@@ -230,14 +230,16 @@ func (w *crossing) prefix() string {
 // note adds details to the history of the present step.
 func (w *crossing) note(format string, args ...any) {
 	last := &w.history[len(w.history)-1]
-	if *last = strings.TrimSpace(*last + " " + fmt.Sprintf(format, args...)); *crossingLog {
+	*last = strings.TrimSpace(*last + " " + fmt.Sprintf(format, args...))
+	if *crossingLog {
 		w.t.Logf("STEP %d: %s", len(w.history)-1, *last)
 	}
 }
 
 // must ends the seed if err is not nil, and says how to repeat it.
 func (w *crossing) must(err error) {
-	if w.t.Helper(); err == nil {
+	w.t.Helper()
+	if err == nil {
 		return
 	}
 	var steps strings.Builder

@@ -78,7 +78,8 @@ func (w *crossing) checkNodes() {
 
 // checkAdministration has the checks that need group 0.
 func (w *crossing) checkAdministration() {
-	if w.checkKV(); w.administrable() {
+	w.checkKV()
+	if w.administrable() {
 		w.checkProperties()
 		w.checkClients()
 		w.checkOneRead()
@@ -172,7 +173,8 @@ func (w *crossing) put(id flotilla.NodeID, k *tenant) error {
 	}
 	key := w.nextKey()
 	r, err := pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: []byte(key), Value: []byte(key), Lease: writeLease})
-	if k.writes[key] = r.GetHeader().GetRevision(); err == nil {
+	k.writes[key] = r.GetHeader().GetRevision()
+	if err == nil {
 		if r.Header.Revision <= k.revision {
 			w.failf("a put to %s gets revision %d at node %d, and a client has seen %d", k.name, r.Header.Revision, id, k.revision)
 		}
@@ -294,7 +296,8 @@ func (w *crossing) observe() seenCatalog {
 	}
 	seen.values[propertyOf{"", property.Revocations}] = fmt.Sprint(filtered(view.Revocations(), revokes)) // the clients check the rest
 	for _, k := range filtered(w.tenants, (*tenant).exists) {
-		if seen.groups[k.name] = k.group; w.hasQuorum(k.group) {
+		seen.groups[k.name] = k.group
+		if w.hasQuorum(k.group) {
 			seen.states[k.group] = w.stored(k.group)
 		}
 		group, _ := view.FindGroup(k.group)
@@ -358,7 +361,8 @@ func (w *crossing) checkBackup() (mayPass error) {
 	if err := w.noteLinks(); err != nil {
 		return err
 	}
-	if view := w.view(); w.administrable() {
+	view := w.view()
+	if w.administrable() {
 		w.backup, w.life = view.Backup(), cmp.Or(view.Backup().Life, view.Identity.ClusterID.String())
 	}
 	due := filtered(w.tenants, func(k *tenant) bool { return k.exists() && (w.hasQuorum(k.group) || k.heldIn == w.life) })
@@ -395,7 +399,8 @@ func (w *crossing) catalogValues(v *catalog.View) (all []any) {
 	delete(cluster, levelProperty) // a change of that alone is not saved, and a restore raises it
 	for _, k := range w.tenants {
 		id, _ := v.Keyspace(k.name)
-		if g, _ := v.FindGroup(id); id != 0 {
+		g, _ := v.FindGroup(id)
+		if id != 0 {
 			all = append(all, id, carry.TenantValues(g, state.Head{}))
 		}
 	}

@@ -67,7 +67,8 @@ func (w *crossing) declare(*tenant) {
 	}
 	w.note("except %v", wanted.Except)
 	plan, err := ops.PlanStandby.Call(w.ctx(), w.operator(), wanted)
-	if w.must(err); plan.Failure != "" {
+	w.must(err)
+	if plan.Failure != "" {
 		w.failf("the source cannot be read: %s", plan.Failure)
 	}
 	w.must(errOf(ops.SetStandby.Call(w.ctx(), w.operator(), plan.Declared)))
@@ -130,7 +131,8 @@ func (w *crossing) noteDeclared(k *tenant) {
 		return
 	}
 	twin := w.twin(k)
-	if k.bond = tenantDeleted; twin.exists() {
+	k.bond = tenantDeleted
+	if twin.exists() {
 		k.bond, twin.bond = sameTenant, reversed
 	}
 	k.group, k.content, k.revision, k.forgotten, k.saved = group, &content{follows: true, writes: map[string]int64{}}, 0, false, nil

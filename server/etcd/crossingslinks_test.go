@@ -89,7 +89,8 @@ var linkSteps = []crossingStep{
 		request := ops.CompareRequest{Keyspace: k.name, Hash: oneOf(w, false, true)}
 		w.note("%s --hash=%t", k.name, request.Hash)
 		c, err := ops.Compare.Call(w.ctx(), w.operator(), request)
-		if w.must(err); !c.Equal {
+		w.must(err)
+		if !c.Equal {
 			w.failf("the standby differs from its source: %+v", c)
 		}
 	}},
@@ -166,15 +167,18 @@ func (w *crossing) switchOver(k *tenant, sourceLost bool) {
 	expected := w.expectSwitch(k, request)
 	if oneOf(w, false, true) {
 		plan, err := ops.PlanSwitch.Call(w.ctx(), w.operator(), request)
-		if err = errors.Join(err, plan.Failure()); plan.Switched || expected.mustPass && err != nil || expected.mustFail && err == nil {
+		err = errors.Join(err, plan.Failure())
+		if plan.Switched || expected.mustPass && err != nil || expected.mustFail && err == nil {
 			w.failf("the dry run gives %+v (%v), want %+v", plan, err, expected)
 		}
 	}
 	result, err := ops.Switch.Call(w.ctx(), w.operator(), request)
-	if err = errors.Join(err, result.Failure()); err != nil {
+	err = errors.Join(err, result.Failure())
+	if err != nil {
 		err = fmt.Errorf("%w: %+v", err, result.Checks)
 	}
-	if w.awaitCatalog(); w.noteSwitch(k, expected, err) != (err == nil) {
+	w.awaitCatalog()
+	if w.noteSwitch(k, expected, err) != (err == nil) {
 		w.failf("the switch returns %v, and %s has switched: %t", err, k.name, k.switched)
 	}
 }
@@ -209,7 +213,8 @@ func (w *crossing) expectSwitch(k *tenant, q ops.SwitchRequest) expectedSwitch {
 func (w *crossing) noteSwitch(k *tenant, e expectedSwitch, refusal error) (switched bool) {
 	w.eventually(crossingHeartbeat, func() error { return w.noteCopy(k) })
 	got, twin := w.stored(k.group), w.twin(k)
-	if switched = !got.link.Follows(); switched && e.mustFail || !switched && e.mustPass {
+	switched = !got.link.Follows()
+	if switched && e.mustFail || !switched && e.mustPass {
 		w.failf("%s has switched: %t, want %+v (%v)", k.name, switched, e, refusal)
 	}
 	if !switched {
@@ -223,7 +228,8 @@ func (w *crossing) noteSwitch(k *tenant, e expectedSwitch, refusal error) (switc
 	if k.bond == sameTenant { // the tenant's clients come here with the revisions that they saw at the source
 		k.revision = max(k.revision, twin.revision)
 	}
-	if k.changed = k.revision; e.sourceLost && e.inherited {
+	k.changed = k.revision
+	if e.sourceLost && e.inherited {
 		k.bond = unknownBond
 	}
 	return true
@@ -240,7 +246,8 @@ func (w *crossing) noteReplaced(k *tenant, recognizable bool) {
 // carryLink gives the content c, with which a restore has replaced k, the link and the fence that must have stayed.
 func (w *crossing) carryLink(k *tenant, c *content) {
 	c.follows, c.forwards, c.switched, c.fence = false, false, k.switched, max(min(c.fence, fencePossible), k.fence)
-	if w.noteReplaced(k, k.exists()); k.exists() && !w.works(k) { // no replica may have answered
+	w.noteReplaced(k, k.exists())
+	if k.exists() && !w.works(k) { // no replica may have answered
 		c.fence = min(c.fence, fencePossible)
 		w.ask(k, property.Link, property.Alarms)
 	}
@@ -251,10 +258,12 @@ func (w *crossing) carryLink(k *tenant, c *content) {
 
 // accountLink is account for the link and the fence of a keyspace that a recovery has brought back. was is the model before.
 func (w *crossing) accountLink(k *tenant, was content, keepsFence, clusterRestored bool) {
-	if w.noteReplaced(k, true); k.follows != was.follows {
+	w.noteReplaced(k, true)
+	if k.follows != was.follows {
 		k.bond = unknownBond
 	}
-	if k.fence = was.fence; !keepsFence && was.fence != unfenced {
+	k.fence = was.fence
+	if !keepsFence && was.fence != unfenced {
 		k.fence = fencePossible
 		w.asked[propertyOf{k.name, property.Alarms}] = true
 	}

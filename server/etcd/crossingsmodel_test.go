@@ -122,7 +122,8 @@ func readStored(write func(io.Writer) error) (s storedState, err error) {
 		return s, err
 	}
 	s.head, s.keys = r.Head(), map[string]int64{}
-	if s.link, err = linkwire.Read([]byte(s.head.Link)); err != nil {
+	s.link, err = linkwire.Read([]byte(s.head.Link))
+	if err != nil {
 		return s, err
 	}
 	lease := func(l state.Lease) error {
@@ -131,8 +132,14 @@ func readStored(write func(io.Writer) error) (s storedState, err error) {
 		}
 		return nil
 	}
-	user := func(u state.User) error { s.users += string(u.Append(nil)); return nil }
-	role := func(r state.Role) error { s.users += string(r.Append(nil)); return nil }
+	user := func(u state.User) error {
+		s.users += string(u.Append(nil))
+		return nil
+	}
+	role := func(r state.Role) error {
+		s.users += string(r.Append(nil))
+		return nil
+	}
 	err = r.Visit(state.Visitor{Lease: lease, User: user, Role: role, Record: func(record state.Record) error {
 		var kv mvccpb.KeyValue
 		err := proto.Unmarshal(record.KV, &kv)
@@ -253,7 +260,8 @@ func newCrossing(t *testing.T, seed uint64, sites int, rightsOnly bool) *crossin
 	run := &crossingRun{t: t, seed: seed, random: rand.New(rand.NewPCG(seed, 0)), rightsOnly: rightsOnly, credentials: t.TempDir()}
 	w := run.newSite("")
 	nodes := oneOf(w, 3, 3, 3, 5)
-	if w.program = oneOf(w, level.Top, level.Top, level.Top, level.Tenants); rightsOnly {
+	w.program = oneOf(w, level.Top, level.Top, level.Top, level.Tenants)
+	if rightsOnly {
 		nodes, w.program = 2, []level.Level{level.Top, level.Tenants}[seed%2]
 	} else if sites == 2 {
 		nodes, w.program = 3, max(w.program, ops.Follow.Level)
@@ -261,7 +269,8 @@ func newCrossing(t *testing.T, seed uint64, sites int, rightsOnly bool) *crossin
 	begins := fmt.Sprintf("%d nodes of level %d", nodes, w.program)
 	w.history, w.knowsTenants = []string{begins}, w.program >= level.Version05
 	w.adopt(etcdtest.Simulate(programContext{t, w}, w.options(nodes, nil)))
-	if w.wan.connect = w.cluster.DialTCP; sites == 2 {
+	w.wan.connect = w.cluster.DialTCP
+	if sites == 2 {
 		w.reachLevel()
 		w.addSite()
 		w.other.reachLevel()
@@ -312,7 +321,8 @@ func (r *crossingRun) newSite(name string) *crossing {
 func (w *crossing) options(nodes int, edit func(*flotilla.Config)) etcdtest.Options {
 	o := etcdtest.Options{Nodes: nodes, TLS: true, Server: func(c *etcd.Config) { c.Passwords = true }, DialSource: w.wan.dial, Replaces: w.cluster}
 	o.Host = func(c *flotilla.Config) {
-		if c.Heartbeat, c.ElectionTimeout = crossingHeartbeat, crossingElection; w.rightsOnly {
+		c.Heartbeat, c.ElectionTimeout = crossingHeartbeat, crossingElection
+		if w.rightsOnly {
 			c.Replication = 1
 		}
 		if *crossingLog {
@@ -361,7 +371,8 @@ func (w *crossing) started(id flotilla.NodeID) {
 
 func (w *crossing) closeWays(id flotilla.NodeID) {
 	ways := w.ways[id]
-	if delete(w.ways, id); ways.operator != nil {
+	delete(w.ways, id)
+	if ways.operator != nil {
 		_ = ways.operator.Close()
 	}
 	for _, conn := range ways.owners {

@@ -70,8 +70,10 @@ func (w *crossing) survivors() remains {
 	}
 	for g := range view.Live() {
 		_, replica := w.furthest(g.ID)
-		if r.applied[g.ID] = int64(replica.Applied); g.Kind == catalog.KeyspaceKind {
-			if r.applied[g.ID] = 0; w.machine(g.ID) != nil {
+		r.applied[g.ID] = int64(replica.Applied)
+		if g.Kind == catalog.KeyspaceKind {
+			r.applied[g.ID] = 0
+			if w.machine(g.ID) != nil {
 				_, r.applied[g.ID] = w.machine(g.ID).Latest()
 			}
 		}
@@ -176,19 +178,22 @@ func (w *crossing) restoreCluster(fromDirectories bool) {
 	for _, id := range w.in(up) {
 		request.From = append(request.From, w.cluster.Node(id).Dir)
 	}
-	if request.Backup.Life = ""; !fromDirectories {
+	request.Backup.Life = ""
+	if !fromDirectories {
 		request.From, request.Backup.Life, left = []string{w.bucket}, w.life, remains{readsBucket: true}
 		for _, c := range filtered(w.catalogs, func(c seenCatalog) bool { return c.savedIn == w.life }) {
 			left.catalog = c.index
 		}
 	}
-	if w.lose(w.in(up, cutOff)); w.partitioned() {
+	w.lose(w.in(up, cutOff))
+	if w.partitioned() {
 		w.endPartition()
 	}
 	w.dropNativeClient()
 	said, restored := announcement{keyspaces: map[string]bool{}, kv: true, all: true}, false
 	w.adopt(w.cluster.Beside(w.options(1, func(c *flotilla.Config) {
-		if c.InitialCluster, c.Groups = nil, 0; restored {
+		c.InitialCluster, c.Groups = nil, 0
+		if restored {
 			return
 		}
 		restored = true
@@ -200,7 +205,8 @@ func (w *crossing) restoreCluster(fromDirectories bool) {
 		}
 		said.notes = append(result.Notes, result.Restored.Notes)
 	})))
-	if w.shutOut = nil; said.says("the upgrade level rises") {
+	w.shutOut = nil
+	if said.says("the upgrade level rises") {
 		w.ask(nil, levelProperty)
 	}
 	if said.says("not carried over: the " + property.Backup) {
@@ -261,7 +267,8 @@ func (w *crossing) account(left remains, kv flotilla.GroupID, said announcement)
 		if changed {
 			w.adoptTerms(k, was, left.readsBucket && last.savedIn == w.life)
 		}
-		if k.saved = nil; k.heldIn != w.life || !left.readsBucket || said.all {
+		k.saved = nil
+		if k.heldIn != w.life || !left.readsBucket || said.all {
 			k.heldIn = ""
 		}
 	}
@@ -300,11 +307,13 @@ func (w *crossing) accountKeyspace(k *tenant, left remains, known bool, said ann
 	default: // nothing is left of it, or the catalog has gone back to before it got its name or was deleted
 		w.asked[propertyOf{k.name, ""}] = true
 		w.noteReplaced(k, false)
-		if *k = (tenant{name: k.name, group: group, content: &content{writes: map[string]int64{}}, terms: k.terms, revision: k.revision}); back || k.exists() && !named {
+		*k = (tenant{name: k.name, group: group, content: &content{writes: map[string]int64{}}, terms: k.terms, revision: k.revision})
+		if back || k.exists() && !named {
 			w.awaitQuorum(k.name, group)
 			k.content = w.stored(group).content()
 		}
-		if w.contents[group] = k.content; !k.exists() {
+		w.contents[group] = k.content
+		if !k.exists() {
 			k.terms = terms{}
 			delete(w.contents, 0)
 		}
@@ -340,7 +349,8 @@ func (w *crossing) accountWrites(k *tenant, group flotilla.GroupID, floor int64)
 			w.asked[propertyOf{k.name, name}] = true
 		}
 	}
-	if now.writes = got.keys; now.follows {
+	now.writes = got.keys
+	if now.follows {
 		now.writes = k.writes
 	}
 	if floor < now.labelled {
@@ -364,7 +374,8 @@ func (w *crossing) adoptTerms(k *tenant, was tenant, saved bool) {
 
 // termsOf returns what the catalog has for a keyspace, or nothing for the group 0 of a free name.
 func (w *crossing) termsOf(group flotilla.GroupID) (t terms) {
-	if g, _ := w.view().FindGroup(group); group != 0 {
+	g, _ := w.view().FindGroup(group)
+	if group != 0 {
 		t.open, t.suspended = g.Access.Open, g.Access.Suspended
 		for ca := range w.cas {
 			t.trusts[ca] = slices.Contains(g.Access.Authorities, catalog.Authority(w.cas[ca].Certificate.Raw))
@@ -380,7 +391,8 @@ func (w *crossing) adoptRevocations(saved bool) {
 	for _, c := range filtered(w.clients, func(c *modelClient) bool { return c.certificate() != nil }) {
 		was := c.revoked || c.nameRevoked
 		c.revoked = isRevoked(view, c.certificate())
-		if c.nameRevoked = !c.revoked && certauth.CheckRevoked(view, c.certificate()) != nil; saved && was && !c.revoked && !c.nameRevoked {
+		c.nameRevoked = !c.revoked && certauth.CheckRevoked(view, c.certificate()) != nil
+		if saved && was && !c.revoked && !c.nameRevoked {
 			w.failf("the backup had the revocation of a client of %s with %s, and the recovery has lost it", c.keyspace, c.credential)
 		}
 	}
@@ -422,7 +434,8 @@ func (w *crossing) startGoneNodes(*tenant) {
 		for _, name := range tenantNames {
 			conn := w.cluster.Dial(id, name)
 			_, err := pb.NewKVClient(conn).Put(w.within(2*crossingElection), &pb.PutRequest{Key: []byte("lost")})
-			if _ = conn.Close(); err == nil {
+			_ = conn.Close()
+			if err == nil {
 				w.failf("node %d was shut out, and acknowledges a write to %s", id, name)
 			}
 		}

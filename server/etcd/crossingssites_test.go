@@ -146,7 +146,8 @@ func (n *wan) isCut() bool {
 func (n *wan) setCut(cut bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.cut = cut; cut {
+	n.cut = cut
+	if cut {
 		for _, conn := range n.conns {
 			_ = conn.Close()
 		}

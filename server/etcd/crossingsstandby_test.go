@@ -22,10 +22,12 @@ import (
 // pass while its replicas apply their logs.
 func (w *crossing) noteLinks() (mayPass error) {
 	for _, k := range w.tenants {
-		if w.noteDeclared(k); !k.exists() {
+		w.noteDeclared(k)
+		if !k.exists() {
 			continue
 		}
-		if w.noteFence(k); k.follows {
+		w.noteFence(k)
+		if k.follows {
 			mayPass = errors.Join(mayPass, w.noteCopy(k))
 		} else if k.switched && (k.bond == reversed || k.bond == unknownBond) && w.hasQuorum(k.group) {
 			k.switched = w.stored(k.group).content().switched

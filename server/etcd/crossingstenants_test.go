@@ -101,7 +101,8 @@ func deletion(name string, op *ops.Op, call func(*client.Client, context.Context
 	return crossingStep{name, rows(op), onTenant(1, applies), func(w *crossing, k *tenant) {
 		saved, known := k.terms, w.backupRuns() && w.catalogs[len(w.catalogs)-1].savedIn == w.life
 		w.must(call(w.operator(), w.ctx(), k.name))
-		if w.deleted(k); strings.Contains(name, "--revoke") {
+		w.deleted(k)
+		if strings.Contains(name, "--revoke") {
 			w.noteRevoked(k, true)
 		} else if known {
 			k.saved = &saved
@@ -146,7 +147,8 @@ func (w *crossing) named(k *tenant, group flotilla.GroupID, c *content) {
 		c.writes = map[string]int64{}
 	}
 	k.group, k.content, k.forgotten, k.saved, w.contents[group] = group, c, false, nil, c
-	if w.awaitCatalog(); c.quota == 0 || w.rightsOnly {
+	w.awaitCatalog()
+	if c.quota == 0 || w.rightsOnly {
 		w.setQuota(k)
 	}
 }
@@ -172,7 +174,8 @@ func (w *crossing) restoreFile(k *tenant) {
 	w.note("of %s to", from.name)
 	made, err := w.importer().RestoreKeyspace(w.ctx(), k.name, file, client.RestoreOptions{State: !exported, Replace: true})
 	if k.follows {
-		if w.note("%s", k.name); w.unlessRefused(err, protocol.ClassPrecondition) {
+		w.note("%s", k.name)
+		if w.unlessRefused(err, protocol.ClassPrecondition) {
 			w.failf("a restore has replaced the standby %s", k.name)
 		}
 		return
@@ -215,7 +218,8 @@ func (w *crossing) restoreMoment(k *tenant, was *content, moment backup.Moment) 
 		DataOnly: k.saved == nil, Timeout: crossingPatience, Data: func() io.Reader { return &file },
 		Confirm: func(bool) error { return nil }, ConfirmAccess: func(backup.Terms) error { return nil },
 	})
-	if w.must(err); k.saved != nil {
+	w.must(err)
+	if k.saved != nil {
 		k.terms, w.asked[propertyOf{k.name, ""}] = *k.saved, true
 	}
 	w.restored(k, done.Imported.Group, got.content())
@@ -286,7 +290,8 @@ func (w *crossing) trust(k *tenant, ca int, move bool) {
 	if warned := strings.Contains(strings.Join(plan.Warnings, "\n"), "were bound to "+home+", and then read and write "+k.name); warned != (moves && home != "") {
 		w.failf("the clients of %q move: %t, but trust says %q", home, moves, plan.Warnings)
 	}
-	if k.trusts[ca] = true; move {
+	k.trusts[ca] = true
+	if move {
 		w.must(errOf(ops.MoveClients.Call(w.ctx(), w.operator(), request)))
 		w.interrupt(func(c *modelClient) bool { return c.credential == ofTrustedCA })
 	} else {
@@ -302,7 +307,8 @@ func (w *crossing) setHome(ca int, name string) {
 	w.homes[ca] = name
 	for _, c := range w.clients {
 		if c.namesNone && c.ca == ca {
-			if c.keyspace = name; c.login != "" { // a token names its keyspace, so such a client moves at its next login
+			c.keyspace = name
+			if c.login != "" { // a token names its keyspace, so such a client moves at its next login
 				c.disconnect()
 			}
 		}
@@ -390,7 +396,8 @@ func (w *crossing) configureBackup(*tenant) {
 		c.heldFrom = 0
 	}
 	settings := catalog.Backup{To: w.bucket, EverySeconds: oneOf[int64](w, 0, 10), Series: oneOf[uint64](w, 0, 1)}
-	if w.note("with every=%d series=%d", settings.EverySeconds, settings.Series); w.recipient != "" {
+	w.note("with every=%d series=%d", settings.EverySeconds, settings.Series)
+	if w.recipient != "" {
 		settings.Recipients = []string{w.recipient}
 	}
 	w.must(w.operator().ConfigureBackup(w.ctx(), settings))

@@ -168,7 +168,8 @@ func (t *jsonTransport) read() (text json.RawMessage, err error) {
 		err = t.decoder.Decode(&text)
 		return text, err
 	}
-	if text, err = io.ReadAll(&t.body); err == nil && len(bytes.TrimSpace(text)) == 0 {
+	text, err = io.ReadAll(&t.body)
+	if err == nil && len(bytes.TrimSpace(text)) == 0 {
 		return nil, io.EOF
 	}
 	return text, err

@@ -120,7 +120,8 @@ type messageReader interface {
 func (t *grpcTransport) recv(admit admitFunc) (message []byte, err error) {
 	r, ok := grpc.ServerTransportStreamFromContext(t.stream.Context()).(messageReader)
 	if !ok {
-		if err = t.stream.RecvMsg(&message); err != nil {
+		err = t.stream.RecvMsg(&message)
+		if err != nil {
 			return nil, err
 		}
 		return message, admit(len(message), requestCopies*int64(len(message)))
@@ -215,7 +216,10 @@ func (t *grpcTransport) track(part []byte, released func()) mem.Buffer {
 		part = append(make([]byte, 0, minPooled), part...)
 	}
 	stop := context.AfterFunc(t.conn.ctx, released)
-	pool := &onFree{freed: func() { stop(); released() }}
+	pool := &onFree{freed: func() {
+		stop()
+		released()
+	}}
 	runtime.AddCleanup(pool, func(freed func()) { freed() }, pool.freed)
 	return mem.NewBuffer(&part, pool)
 }

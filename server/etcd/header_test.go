@@ -100,7 +100,10 @@ func TestANodeThatLagsNeverHidesAWriteFromItsWriter(t *testing.T) {
 
 		c.Kill(leader)
 		c.Kill(1 + 2 + 3 - leader - follower)
-		eventuallyEquals(t, nil, func() error { r, _ := c.Node(follower).Host.Replica(id); return equal(r.Leader, 0) })
+		eventuallyEquals(t, nil, func() error {
+			r, _ := c.Node(follower).Host.Replica(id)
+			return equal(r.Leader, 0)
+		})
 		if got := mustValue(pb.NewKVClient(c.Dial(follower, "default")).Range(ctx, read)); got.Count != 0 {
 			t.Errorf("another connection reads %v", got)
 		}

@@ -91,9 +91,11 @@ func (c *call) alarms(stale bool) (names []string, _ error) {
 func (s *Server) probe(r *http.Request, stale bool) (alarms []string, err error) {
 	c := s.httpCall(r)
 	c.needsLeader, c.isDiagnostic = !stale, true
-	if c.keyspace, err = c.choose(); err == nil {
+	c.keyspace, err = c.choose()
+	if err == nil {
 		c.caller = nil // as in etcd, a check of health needs no login
-		if alarms, err = c.alarms(stale); err == nil {
+		alarms, err = c.alarms(stale)
+		if err == nil {
 			err = c.linkHealth(stale)
 		}
 		return alarms, err
@@ -101,7 +103,8 @@ func (s *Server) probe(r *http.Request, stale bool) (alarms []string, err error)
 	scope, unknown := c.conn.rights.Scope, c.conn.isAnonymous() && asksForLogin(err)
 	noDefault := errors.Is(err, noSuchKeyspace(DefaultKeyspace)) || errors.Is(err, errSuspended(DefaultKeyspace))
 	if unknown || scope == pki.ScopeMetrics || scope == pki.ScopeCluster && noDefault {
-		if err = nil; !s.host.Serving() || unknown && !stale && !s.reachesMajority(r.Context()) {
+		err = nil
+		if !s.host.Serving() || unknown && !stale && !s.reachesMajority(r.Context()) {
 			err = rpctypes.ErrGRPCNoLeader
 		}
 	}

@@ -48,7 +48,8 @@ func (s *Server) admitHTTPCaller(ctx context.Context, r *http.Request, keyspace 
 	err := l.identifyHTTPCaller(c, r, peer.Addr().IsLoopback() && isDirect(r))
 	if err == nil {
 		l.mu.Lock()
-		if err = l.admit(c); err != nil {
+		err = l.admit(c)
+		if err != nil {
 			err = exhausted(err.Error())
 		}
 		l.mu.Unlock()

@@ -48,7 +48,8 @@ func (w wakeUps) addProfile(sign int64) {
 	n, _ = runtime.BlockProfile(records)
 	for _, r := range records[:n] {
 		if name := waiterIn(r.Stack()); name != "" {
-			if w[name] += sign * r.Count; w[name] == 0 {
+			w[name] += sign * r.Count
+			if w[name] == 0 {
 				delete(w, name)
 			}
 		}

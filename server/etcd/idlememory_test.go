@@ -46,7 +46,8 @@ func TestIdleWatchersStopNoPutAndAreReported(t *testing.T) {
 		defer leave()
 		for i := range 8 {
 			name, want, code := fmt.Sprint("w", i), "is full", "memory_full"
-			if c.Create(name); i == 0 {
+			c.Create(name)
+			if i == 0 {
 				want, code = "keyspace's share", "memory_share"
 			}
 			if got := watchUntilRefused(ctx, c.Dial(1, name)); !strings.Contains(got, want) {
@@ -105,7 +106,8 @@ func TestLeasesBeyondTheirMemoryAreKeptAndExpire(t *testing.T) {
 		stream := mustValue(c.LeaseKeepAlive(t.Context()))
 		wantError(t, stream.Send(&pb.LeaseKeepAliveRequest{ID: leases}), nil)
 		mustValue(stream.Recv())
-		if time.Sleep((ttl - 1) * time.Second); count() != 1 {
+		time.Sleep((ttl - 1) * time.Second)
+		if count() != 1 {
 			t.Fatalf("%d leases are left, want only the renewed one", count())
 		}
 		c.awaitKeys(0)

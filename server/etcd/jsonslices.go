@@ -72,7 +72,8 @@ func (o *jsonObject) field(rest *encoded) {
 	number, wireType, tagBytes := protowire.ConsumeTag(head)
 	value, valueBytes := protowire.ConsumeVarint(head[max(tagBytes, 0):])
 	if tagBytes < 0 || valueBytes < 0 {
-		if o.err = io.ErrUnexpectedEOF; rest.size() == 0 {
+		o.err = io.ErrUnexpectedEOF
+		if rest.size() == 0 {
 			*rest, o.err = nil, nil
 		}
 		return
@@ -84,7 +85,8 @@ func (o *jsonObject) field(rest *encoded) {
 	switch f := o.kind.Descriptor().Fields().ByNumber(number); {
 	case f == nil:
 	case f.Kind() == protoreflect.MessageKind:
-		if o.begin(f); o.err == nil {
+		o.begin(f)
+		if o.err == nil {
 			o.err = writeJSONOf(o.w, o.kindOf(f), content)
 		}
 	case f.Kind() == protoreflect.BytesKind && (value > 0 || f.IsList()):
@@ -109,14 +111,16 @@ func (o *jsonObject) begin(f protoreflect.FieldDescriptor) {
 		return
 	}
 	o.separate()
-	if o.print(`"` + string(f.Name()) + `":`); f.IsList() {
+	o.print(`"` + string(f.Name()) + `":`)
+	if f.IsList() {
 		o.list = f
 		o.print("[")
 	}
 }
 
 func (o *jsonObject) separate() {
-	if o.endList(); o.written {
+	o.endList()
+	if o.written {
 		o.print(",")
 	}
 	o.written = true
@@ -144,7 +148,8 @@ func (o *jsonObject) base64(content encoded) {
 // scalar translates a message that has only this field, and writes what is between its braces.
 func (o *jsonObject) scalar(field []byte) {
 	var text []byte
-	if text, o.err = translate(o.kind, field); len(text) > len("{}") {
+	text, o.err = translate(o.kind, field)
+	if len(text) > len("{}") {
 		o.separate()
 		o.print(string(text[1 : len(text)-1]))
 	}
@@ -164,7 +169,8 @@ func (e *encoded) cut(n int) (head encoded) {
 		first := (*e)[0]
 		taken := min(n, len(first))
 		head, n = append(head, first[:taken]), n-taken
-		if (*e)[0] = first[taken:]; taken == len(first) {
+		(*e)[0] = first[taken:]
+		if taken == len(first) {
 			*e = (*e)[1:]
 		}
 	}

@@ -124,7 +124,8 @@ func (c *call) leaseKeepAlive() error {
 		if err := c.send(r.response); err != nil {
 			return err
 		}
-		if k.unanswered.Add(-1); r.answered != nil {
+		k.unanswered.Add(-1)
+		if r.answered != nil {
 			close(r.answered)
 		} else {
 			k.queued.Split(renewalMemory).Close()
@@ -163,14 +164,18 @@ func (k *keepAlives) beginNext() error {
 	}
 	if k.countAsRequest(r) {
 		k.server.running.Go(func() {
-			if err := k.server.guard.Do(k.keyspace.id, panicLabelRequest, func() error { k.execute(r); return nil }); err != nil {
+			if err := k.server.guard.Do(k.keyspace.id, panicLabelRequest, func() error {
+				k.execute(r)
+				return nil
+			}); err != nil {
 				k.abort(err)
 			}
 		})
 		return nil
 	}
 	// Without free memory the stream slows down, because a refusal could cost the lease.
-	if k.execute(r); r.answered != nil {
+	k.execute(r)
+	if r.answered != nil {
 		select {
 		case <-r.answered:
 		case <-k.ctx.Done():

@@ -175,7 +175,8 @@ func TestLeasesGoOnUnderANewLeader(t *testing.T) {
 		grantedAt := time.Now()
 		survivors[0].grant(short, 2)
 		cluster.Kill(old)
-		if survivors[0].awaitTTL(short, -1); time.Since(grantedAt) < 2*time.Second {
+		survivors[0].awaitTTL(short, -1)
+		if time.Since(grantedAt) < 2*time.Second {
 			t.Errorf("a lease of 2s is gone after %v", time.Since(grantedAt))
 		}
 		for _, c := range survivors {

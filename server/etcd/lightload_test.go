@@ -54,7 +54,8 @@ func TestCostOfLonePuts(t *testing.T) {
 		}
 		d, a, s := count()
 		// Two appends, two acknowledgements and two commit notices do the work. The other datagrams are heartbeats and QUIC's own acknowledgements.
-		if t.Logf("per put: %.1f datagrams, %.1f append frames, %.1f syncs", d-sent, a-appends, s-syncs); d-sent > 10.5 || a-appends > 4.5 || s-syncs > 3.2 {
+		t.Logf("per put: %.1f datagrams, %.1f append frames, %.1f syncs", d-sent, a-appends, s-syncs)
+		if d-sent > 10.5 || a-appends > 4.5 || s-syncs > 3.2 {
 			t.Error("want at most 10.5, 4.5 and 3.2")
 		}
 
@@ -67,7 +68,8 @@ func TestCostOfLonePuts(t *testing.T) {
 			if i == 0 {
 				w.create(&pb.WatchCreateRequest{Key: []byte("k"), PrevKv: true, StartRevision: revision})
 			}
-			if w.expectRun(revision-1, revision); time.Since(answered) > 5*time.Millisecond {
+			w.expectRun(revision-1, revision)
+			if time.Since(answered) > 5*time.Millisecond {
 				t.Errorf("event %d came %v after the answer to its put", i, time.Since(answered))
 			}
 		}

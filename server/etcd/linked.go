@@ -44,7 +44,8 @@ func (c *call) forwarder() *link.Forwarder {
 	known := &c.keyspace.following.forwarder
 	f := known.Load()
 	if links := c.server.cfg.Links; f == nil && links != nil {
-		if f = links.Forwarder(c.keyspace.group); !known.CompareAndSwap(nil, f) {
+		f = links.Forwarder(c.keyspace.group)
+		if !known.CompareAndSwap(nil, f) {
 			return cmp.Or(known.Load(), f)
 		}
 	}
@@ -59,7 +60,8 @@ func (c *call) localOrForwarded(local func() ([]byte, error), linked func(*link.
 		if err != nil || len(answer) == 0 || mvccwire.Refusal(answer[0]) != mvccwire.ErrFollowing {
 			return answer, err
 		}
-		if f = c.forwarder(); f == nil {
+		f = c.forwarder()
+		if f == nil {
 			return answer, nil
 		}
 	}
@@ -207,7 +209,8 @@ func (w *watchCall) latestPosition() watch.Position {
 	failed := &w.keyspace.following.barrierFailed
 	if last := failed.Load(); link.Refusal(w.knownLink()) == nil && (last == nil || time.Since(*last) > barrierBackoff) {
 		var err error
-		if revision, err = w.passBarrier(barrierTimeout); err != nil && w.ctx.Err() == nil {
+		revision, err = w.passBarrier(barrierTimeout)
+		if err != nil && w.ctx.Err() == nil {
 			failed.Store(new(time.Now()))
 		}
 	}

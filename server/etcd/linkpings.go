@@ -43,10 +43,12 @@ func (c *linkPings) Write(p []byte) (int, error) {
 	if between && !c.holding && bytes.HasPrefix(p, linkPingAck) && time.Since(c.wroteAt) < longLink {
 		c.holding, c.since, kept = true, 0, len(linkPingAck)
 	}
-	if p = p[kept:]; len(p) == 0 {
+	p = p[kept:]
+	if len(p) == 0 {
 		return kept, nil
 	}
-	if c.since += len(p); between && c.holding && c.since > ackAfterBytes {
+	c.since += len(p)
+	if between && c.holding && c.since > ackAfterBytes {
 		c.holding = false
 		if _, err := c.Conn.Write(linkPingAck); err != nil {
 			return 0, err
@@ -76,7 +78,8 @@ func (f *framePosition) advance(p []byte) {
 	for len(p) > f.payloadLeft {
 		p, f.payloadLeft = p[f.payloadLeft:], 0
 		n := copy(f.header[f.headerBytes:], p)
-		if p, f.headerBytes = p[n:], f.headerBytes+n; f.headerBytes < frameHeaderBytes {
+		p, f.headerBytes = p[n:], f.headerBytes+n
+		if f.headerBytes < frameHeaderBytes {
 			return
 		}
 		h := &f.header

@@ -83,7 +83,8 @@ func onlyAnAcknowledgementChangesItsPlace(t *testing.T) {
 			default:
 				t.Fatalf("seed %d, unit %d: its %d bytes arrived as %d others", seed, i, len(unit), len(got))
 			}
-			if maxPending = max(maxPending, pending); pending < 0 || pending > 1 {
+			maxPending = max(maxPending, pending)
+			if pending < 0 || pending > 1 {
 				t.Fatalf("seed %d, unit %d: %d acknowledgements are owed", seed, i, pending)
 			}
 		}

@@ -102,7 +102,8 @@ func (l *listener) run() {
 		}
 		raw = tcpsock.Wrap(raw)
 		l.mu.Lock()
-		if l.handshaking = append(l.handshaking, raw); len(l.handshaking) > l.maxHandshakes {
+		l.handshaking = append(l.handshaking, raw)
+		if len(l.handshaking) > l.maxHandshakes {
 			_ = l.handshaking[0].Close()
 			l.handshaking = slices.Delete(l.handshaking, 0, 1)
 		}

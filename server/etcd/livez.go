@@ -36,8 +36,14 @@ func (s *Server) livez(w http.ResponseWriter, r *http.Request) {
 func (s *Server) readyz(w http.ResponseWriter, r *http.Request) {
 	stale := sync.OnceValues(func() ([]string, error) { return s.probe(r, true) })
 	serveChecks(w, r,
-		check{"linearizable_read", func() error { _, err := s.probe(r, false); return err }},
-		check{"serializable_read", func() error { _, err := stale(); return err }},
+		check{"linearizable_read", func() error {
+			_, err := s.probe(r, false)
+			return err
+		}},
+		check{"serializable_read", func() error {
+			_, err := stale()
+			return err
+		}},
 		check{"data_corruption", func() error {
 			alarms, err := stale()
 			if slices.Contains(alarms, pb.AlarmType_CORRUPT.String()) {

@@ -75,7 +75,8 @@ func (c *call) leaseOrNew(lease int64) (_ int64, err error) {
 // acquire writes a lock key and returns a revision at which that holds the lock. If the request fails in any way, withdraw deletes the key.
 // A repeated request keeps its position in the queue but writes the key again, which withdraw relies on.
 func (c *call) acquire(r campaignRequest) (lock lockKey, revision int64, err error) {
-	if lock.lease, err = c.leaseOrNew(r.lease); err != nil {
+	lock.lease, err = c.leaseOrNew(r.lease)
+	if err != nil {
 		return lock, 0, err
 	}
 	lock.name, lock.key, lock.request = r.name, fmt.Appendf(nil, "%s/%x", r.name, lock.lease), rand.Uint64()
@@ -112,7 +113,11 @@ func (c *call) detach() (_ *call, release func()) {
 		_ = syncutil.Sleep(ctx, c.server.cfg.ElectionTimeout)
 		cancel()
 	})
-	return detached, func() { stop(); cancel(); detached.releaseResponse() }
+	return detached, func() {
+		stop()
+		cancel()
+		detached.releaseResponse()
+	}
 }
 
 // lockError returns the error for a request whose key may have been written. "No leader" would promise that there is none, but

@@ -87,13 +87,15 @@ func TestLockPassesInOrder(t *testing.T) {
 		c.lock(abandoned, 5, 8)       // it is withdrawn, because both requests are cancelled
 		cancel()
 		c.expect("", c.postAsync(ctx, "lease/revoke", `{"ID": 4}`))
-		if c.awaitKeys(3); len(repeated)+len(last) > 0 {
+		c.awaitKeys(3)
+		if len(repeated)+len(last) > 0 {
 			t.Fatal("a waiter was answered while the lock is held")
 		}
 		c.expect("", c.postAsync(ctx, "lock/unlock", `{"key": "YS9mZg=="}`))
 		c.expect("mutex: session is expired", lost)
 		c.expect("", repeated)
-		if c.awaitKeys(2); len(last) > 0 {
+		c.awaitKeys(2)
+		if len(last) > 0 {
 			t.Fatal("two hold the lock")
 		}
 		c.expect("", c.postAsync(ctx, "kv/lease/revoke", `{"ID": 3}`))

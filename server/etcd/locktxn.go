@@ -81,11 +81,13 @@ func (c *call) watchUntil(r watch.Request, handle func(watch.Event) (done bool, 
 	defer feed.Do(func(*watch.Hub) { queue.stream.Close() })
 	handleAll := func(responses []watch.Response) (err error) {
 		for _, response := range responses {
-			if done = response.Canceled; done {
+			done = response.Canceled
+			if done {
 				return nil
 			}
 			for e := range response.Events() {
-				if done, err = handle(e); done || err != nil {
+				done, err = handle(e)
+				if done || err != nil {
 					return err
 				}
 			}

@@ -76,7 +76,8 @@ func (c *call) authenticate(message []byte) (_ encoded, err error) {
 		}
 		counted.login = user // only now, because people type passwords into the wrong field
 		c.recordUnsafeProxy(k)
-		if t, err = c.server.issue(k, user, state.Revision); err != nil {
+		t, err = c.server.issue(k, user, state.Revision)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -135,7 +136,8 @@ func (c *call) chooseByPassword(name, password string) (*keyspace, error) {
 	err = c.checkPassword(k, name, state.Credentials, password)
 	series := digestOf("scrape " + string(state.Hash)) // no token begins so
 	if err != nil || !k.tokens.use(series, time.Now()) {
-		if c.auditLogin(scrapeAction, k, user, state, err); err != nil {
+		c.auditLogin(scrapeAction, k, user, state, err)
+		if err != nil {
 			return nil, err
 		}
 		k.tokens.add(series, time.Now())
@@ -180,7 +182,8 @@ func (c *call) checkPassword(k *keyspace, name string, user mvccwire.Credentials
 	matches, err := c.server.verify(ctx, passwordRequest{k.id, c.conn.isAnonymous(), digest[:], hash, []byte(password)})
 	switch {
 	case err == nil && (!usable || !matches):
-		if c.requestedKeyspace = k.name; k.group != nil && !user.Enabled {
+		c.requestedKeyspace = k.name
+		if k.group != nil && !user.Enabled {
 			c.refusalCause = errNotOpen
 		}
 		return rpctypes.ErrGRPCAuthFailed
@@ -196,7 +199,8 @@ func (c *call) checkPassword(k *keyspace, name string, user mvccwire.Credentials
 // sees the token. Whether the login still counts, and what its user may do, the keyspace decides with each request.
 func (c *call) checkToken(k *keyspace, t token, digest tokenDigest) (verified bool, _ error) {
 	s := c.server
-	if c.tokenDigest = digest; k.tokens.use(digest, time.Now()) {
+	c.tokenDigest = digest
+	if k.tokens.use(digest, time.Now()) {
 		if k.tokens.dueForRecheck(digest, time.Now()) && c.loginHasEnded(k, t) {
 			k.tokens.forget(digest)
 			return false, nil

@@ -28,7 +28,8 @@ func BenchmarkAuth(b *testing.B) {
 				b.RunParallel(func(p *testing.PB) {
 					for i := 0; p.Next(); i++ {
 						var err error
-						if key := fmt.Sprint("app/", i%100); op == "put" {
+						key := fmt.Sprint("app/", i%100)
+						if op == "put" {
 							err = tryPut(ctx, conn, key, value)
 						} else {
 							_, err = valueAt(ctx, conn, key)

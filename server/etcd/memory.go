@@ -118,11 +118,13 @@ func (c *call) sendResponse(message encoded, unread gaugePair) error {
 // is tracked, and holds the memory for itself and for those before it. If the budget is exhausted for that, send waits until the
 // message is written, so that the memory which its caller holds covers it meanwhile.
 func (c *call) send(message encoded) error {
-	if c.untrackedBytes += message.size() + queuedMemory; c.untrackedBytes < maxUntrackedBytes || c.window == nil {
+	c.untrackedBytes += message.size() + queuedMemory
+	if c.untrackedBytes < maxUntrackedBytes || c.window == nil {
 		return c.transport.send(message, nil)
 	}
 	reservation, bytes := c.keyspace.tenant.Memory.Reservation(), c.untrackedBytes
-	if c.untrackedBytes = 0; reservation.TryTakeOptional(int64(bytes)) {
+	c.untrackedBytes = 0
+	if reservation.TryTakeOptional(int64(bytes)) {
 		return c.sendReserved(message, reservation, func() {})
 	}
 	return c.sendAndWait(message, reservation)

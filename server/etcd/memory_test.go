@@ -82,7 +82,8 @@ func TestWatchesCountInTheBudget(t *testing.T) {
 		create := &pb.WatchCreateRequest{Key: make([]byte, 1<<20)}
 		for n := 0; ; n++ {
 			wantError(t, stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}}), nil)
-			if r, err := stream.Recv(); n > 21 {
+			r, err := stream.Recv()
+			if n > 21 {
 				t.Fatalf("%d watches of 1 MiB were created", n)
 			} else if err != nil {
 				wantCode(t, err, codes.Unavailable, "--memory")
@@ -130,7 +131,8 @@ type stallingConn struct {
 
 func (c *stallingConn) Write(p []byte) (int, error) {
 	n, err := c.Conn.Write(p[:min(len(p), c.left)])
-	if c.left -= n; err == nil && n < len(p) {
+	c.left -= n
+	if err == nil && n < len(p) {
 		<-c.ctx.Done()
 		_ = c.Close() // the error below tells gRPC
 		err = c.ctx.Err()

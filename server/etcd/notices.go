@@ -66,7 +66,8 @@ func (c *call) recordWrongHost() {
 // recordLockout records whether a login with only a password must fail because k is closed and has Auth off. The client gets the
 // error of a wrong password, since an anonymous caller must not learn that the keyspace exists.
 func (c *call) recordLockout(k *keyspace, state authState) {
-	if n := (notice{kind: findings.PasswordsLockedOut, keyspace: k.name}); !state.Enabled && state.HasUsers && c.needsAuth(k) {
+	n := (notice{kind: findings.PasswordsLockedOut, keyspace: k.name})
+	if !state.Enabled && state.HasUsers && c.needsAuth(k) {
 		c.server.recordNotice(n)
 	} else if state.Enabled || c.conn.isAnonymous() {
 		c.server.notices.forget(n)
@@ -115,11 +116,13 @@ func (m *notices) add(n notice) (isNew bool) {
 		if old.kind != n.kind {
 			continue
 		}
-		if ofCode++; old.keyspace == n.keyspace {
+		ofCode++
+		if old.keyspace == n.keyspace {
 			ofKeyspace++
 		}
 	}
-	if isNew = ofCode < maxNotices && ofKeyspace < maxNoticesPerKeyspace; isNew {
+	isNew = ofCode < maxNotices && ofKeyspace < maxNoticesPerKeyspace
+	if isNew {
 		m.list = append(m.list, recentNotice{n, time.Now()})
 	}
 	return isNew

@@ -81,7 +81,8 @@ func (c *conn) disconnectIfClosed() {
 		if g, _ := view.FindGroup(u.keyspace); g.Deleted || g.Access.Open {
 			continue
 		}
-		if u.forgetEnded(); !u.loggedIn || len(u.calls) > 0 {
+		u.forgetEnded()
+		if !u.loggedIn || len(u.calls) > 0 {
 			c.disconnect()
 		}
 	}

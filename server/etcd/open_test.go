@@ -67,7 +67,8 @@ func TestCloseDisconnectsOnlyThoseWhoNeededTheKeyspaceOpen(t *testing.T) {
 		}
 		c.SetOpen("default", true)
 		ended := watch(app, dial())
-		if closeAndWrite(); errOf(ended.Recv()) == nil {
+		closeAndWrite()
+		if errOf(ended.Recv()) == nil {
 			t.Error("a token that has ended keeps a watch alive")
 		}
 	})

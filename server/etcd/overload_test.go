@@ -63,7 +63,8 @@ func TestNodesShareTheHashesOfConcurrentLogins(t *testing.T) {
 				}
 			}
 		}
-		if logInAll("a", 1, 2, 3); hashes.Load() >= 2*users { // a node that is still idle hashes for itself
+		logInAll("a", 1, 2, 3)
+		if hashes.Load() >= 2*users { // a node that is still idle hashes for itself
 			t.Errorf("three nodes computed %d hashes for %d users", hashes.Load(), users)
 		}
 		failing.Store(true) // node 3 stops responding while it checks a password
@@ -89,7 +90,8 @@ func TestATokenInUseWorksAtTheNextNode(t *testing.T) {
 		readAt := func(as context.Context, node flotilla.NodeID) (err error) {
 			conn := c.Dial(node, "default")
 			for range 30 {
-				if _, err = valueAt(as, conn, "app/k"); status.Code(err) != codes.Unavailable {
+				_, err = valueAt(as, conn, "app/k")
+				if status.Code(err) != codes.Unavailable {
 					break
 				}
 				time.Sleep(time.Second)

@@ -56,7 +56,10 @@ func TestAPanicFailsOnlyItsRequestOrFeed(t *testing.T) {
 		}
 		stream, feed := watchFrom(3), mustValue(n.Keyspaces.Feed(ctx, id))
 		defer feed.Release() // so the failed feed still has a user when the next one begins
-		fault := guard.Catch(func() error { feed.Do(func(*watch.Hub) { panic("planted") }); return nil })
+		fault := guard.Catch(func() error {
+			feed.Do(func(*watch.Hub) { panic("planted") })
+			return nil
+		})
 		wantCode(t, errOf(stream.Recv()), codes.Internal, "keyspace default: the watch feed panicked")
 		if held := n.Server.InFlight(); held != 0 {
 			t.Errorf("the failed calls still hold %d", held)
@@ -102,7 +105,8 @@ func TestAKeyspaceIsLeftClosed(t *testing.T) {
 		for range 100 * mvcc.TicksPerSecond { // the store removes files without a machine after a minute
 			c.Node(1).Keyspaces.Store().Tick()
 		}
-		if _ = syncutil.Sleep(ctx, 3*time.Second); !bytes.Equal(mustValue(os.ReadFile(path)), before) {
+		_ = syncutil.Sleep(ctx, 3*time.Second)
+		if !bytes.Equal(mustValue(os.ReadFile(path)), before) {
 			t.Error("the file has changed")
 		}
 

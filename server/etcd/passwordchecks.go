@@ -131,7 +131,8 @@ func (p *passwordChecks) join(user checkedUser, mac []byte, plan checkPlan) (*pa
 	latest := p.latest[user]
 	for _, check := range latest {
 		if check.open && hmac.Equal(check.mac, mac) && (check.expiry != nil || !check.remote || !plan.forPeer) {
-			if check.waiters++; check.expiry != nil {
+			check.waiters++
+			if check.expiry != nil {
 				check.expiry.Reset(verifiedTTL)
 			}
 			return check, nil
@@ -157,7 +158,8 @@ func (p *passwordChecks) join(user checkedUser, mac []byte, plan checkPlan) (*pa
 func (p *passwordChecks) leave(check *passwordCheck) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if check.waiters--; check.waiters == 0 && check.expiry == nil {
+	check.waiters--
+	if check.waiters == 0 && check.expiry == nil {
 		check.open = false
 		check.cancel()
 	}
@@ -197,9 +199,11 @@ func (p *passwordChecks) countVerified(id flotilla.GroupID) bool {
 
 // closeCheck ends the sharing of a check, and forgets a user who has only closed ones. p.mu is held.
 func (p *passwordChecks) closeCheck(user checkedUser, check *passwordCheck) {
-	if id := user.queue.keyspace; check.expiry != nil {
+	id := user.queue.keyspace
+	if check.expiry != nil {
 		check.expiry.Stop()
-		if p.verified[id].add(-1); p.verified[id].amount.Load() == 0 {
+		p.verified[id].add(-1)
+		if p.verified[id].amount.Load() == 0 {
 			delete(p.verified, id)
 		}
 	}

@@ -50,7 +50,8 @@ func TestAPasswordIsHashedOnce(t *testing.T) {
 		}
 		logins.Wait()
 		for range 3 {
-			if time.Sleep(verifiedTTL - time.Second); !c.try(1, "right", "right", time.Hour) || c.hashes.Load() != 2 {
+			time.Sleep(verifiedTTL - time.Second)
+			if !c.try(1, "right", "right", time.Hour) || c.hashes.Load() != 2 {
 				t.Errorf("%d hashes for two passwords", c.hashes.Load())
 			}
 		}

@@ -88,7 +88,8 @@ func (s *Server) callWhileAlive(ctx context.Context, node flotilla.NodeID, q pas
 		for syncutil.Sleep(ctx, s.cfg.ElectionTimeout) == nil {
 			probe, cancel := context.WithTimeout(ctx, 2*s.cfg.ElectionTimeout)
 			_, err := passwordService.Call(probe, s.host, node, passwordRequest{})
-			if cancel(); err != nil {
+			cancel()
+			if err != nil {
 				abort()
 			}
 		}

@@ -37,7 +37,8 @@ func TestAFloodOfRefusalsIsBoundedAndHidesNoOtherMachine(t *testing.T) {
 		if n := lines(func(int) (netip.Prefix, string) { return machine(1), "closed" }); n != 1 {
 			t.Errorf("one reason got %d lines in the next window", n)
 		}
-		if lines(func(i int) (netip.Prefix, string) { return machine(i), "closed" }); len(log.reasons) != maxRefusalLines {
+		lines(func(i int) (netip.Prefix, string) { return machine(i), "closed" })
+		if len(log.reasons) != maxRefusalLines {
 			t.Errorf("%d machines are remembered", len(log.reasons))
 		}
 	})

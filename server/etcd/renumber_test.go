@@ -22,7 +22,8 @@ func TestRevisionsStayShortAndLongOnesComeDown(t *testing.T) {
 		restore := func(saved []byte, o flotilla.RestoreOptions, long bool) int64 {
 			t.Helper()
 			restored := mustValue(admin.RestoreKeyspace(ctx, "a", bytes.NewReader(saved), o))
-			if id = restored.Group; (restored.Revision >= 1e14) != long || slices.Contains(restored.Notes, revisions.Warning) != long {
+			id = restored.Group
+			if (restored.Revision >= 1e14) != long || slices.Contains(restored.Notes, revisions.Warning) != long {
 				t.Fatalf("%+v gives %+v", o, restored)
 			}
 			return restored.Revision

@@ -36,7 +36,8 @@ var (
 func (k requestKind) classify(message []byte, r *diagnose.Request) {
 	var f footprint
 	f.add(k, message, 0)
-	switch r.Key, r.End = f.key, f.end; {
+	r.Key, r.End = f.key, f.end
+	switch {
 	case k == otherKind:
 		r.Other = 1
 	case f.writes:
@@ -56,7 +57,8 @@ type footprint struct {
 
 func (f *footprint) add(k requestKind, message []byte, depth int) {
 	const noField = 0
-	switch f.writes = f.writes || k == putKind || k == deleteKind; k {
+	f.writes = f.writes || k == putKind || k == deleteKind
+	switch k {
 	case rangeKind:
 		f.addRange(message, etcdfield.RangeRequestKey, etcdfield.RangeRequestRangeEnd)
 	case putKind:

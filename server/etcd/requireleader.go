@@ -42,7 +42,8 @@ func (s *Server) leaderContext(k *keyspace) context.Context {
 func (l *leaderCheck) leave() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.streams--; l.streams == 0 {
+	l.streams--
+	if l.streams == 0 {
 		l.end(nil)
 	}
 }

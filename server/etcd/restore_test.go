@@ -31,7 +31,10 @@ func savedState(t *testing.T, n *etcdtest.Node, id flotilla.GroupID) []byte {
 func wantValue(t *testing.T, conn *grpc.ClientConn, key, want string) {
 	t.Helper()
 	var got string
-	eventuallyEquals(t, nil, func() (err error) { got, err = valueAt(t.Context(), conn, key); return err })
+	eventuallyEquals(t, nil, func() (err error) {
+		got, err = valueAt(t.Context(), conn, key)
+		return err
+	})
 	wantError(t, equal(got, want), nil)
 }
 

@@ -123,7 +123,8 @@ func TestEveryNodeServesAKeyspaceAlike(t *testing.T) {
 				proto.Merge(got, mustValue(chunk, err).RangeResponse)
 				chunks++
 			}
-			if want.Header.MemberId = uint64(id); chunks < 2 || got.Count != 3 || !proto.Equal(got, want) {
+			want.Header.MemberId = uint64(id)
+			if chunks < 2 || got.Count != 3 || !proto.Equal(got, want) {
 				t.Errorf("node %d: %d chunks, %d keys, header %v; want %v", id, chunks, len(got.Kvs), got.Header, want.Header)
 			}
 			s := mustValue(pb.NewMaintenanceClient(conn).Status(ctx, &pb.StatusRequest{}))
@@ -141,7 +142,10 @@ func TestLeaderlessNodeTellsThoseWhoAsk(t *testing.T) {
 		eventuallyEquals(t, nil, func() error { return tryPut(ctx, conn, "k", "v") })
 		eventuallyEquals(t, nil, func() error { return errOf(pb.NewKVClient(conn).Range(ctx, everyKey())) })
 		var stream pb.Lease_LeaseKeepAliveClient
-		eventuallyEquals(t, nil, func() (err error) { stream, err = idleStream(ctx, conn); return err })
+		eventuallyEquals(t, nil, func() (err error) {
+			stream, err = idleStream(ctx, conn)
+			return err
+		})
 		c.Kill(2)
 		c.Kill(3)
 		wantError(t, errOf(stream.Recv()), rpctypes.ErrGRPCNoLeader)

@@ -82,7 +82,8 @@ func (q *workQueue) leave() { q.count(-1) }
 func (q *workQueue) count(n int) {
 	q.work.mu.Lock()
 	defer q.work.mu.Unlock()
-	if q.users += n; q.users == 0 {
+	q.users += n
+	if q.users == 0 {
 		delete(q.work.queues, q.name)
 	}
 }

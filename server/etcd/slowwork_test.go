@@ -35,7 +35,10 @@ func TestSlowWorkKeepsToItsShareAndServesEveryQueue(t *testing.T) {
 				flood.Go(func() {
 					defer q.leave()
 					for ctx.Err() == nil {
-						q.run(ctx, func() { time.Sleep(hash); busy.Add(int64(hash)) })
+						q.run(ctx, func() {
+							time.Sleep(hash)
+							busy.Add(int64(hash))
+						})
 					}
 				})
 			}
@@ -64,7 +67,8 @@ func TestSlowWorkLeavesAProcessorFree(t *testing.T) {
 			q, _ := w.join(queueName{keyspace: id})
 			both.Go(func() { q.run(t.Context(), func() { time.Sleep(time.Second) }) })
 		}
-		if both.Wait(); time.Since(began) != 2*time.Second {
+		both.Wait()
+		if time.Since(began) != 2*time.Second {
 			t.Errorf("two computations of a second took %v on two processors, want one after the other", time.Since(began))
 		}
 	})

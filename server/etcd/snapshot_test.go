@@ -36,7 +36,8 @@ func fetchSnapshot(ctx context.Context, from pb.MaintenanceClient) (file []byte,
 	stream, err := from.Snapshot(ctx, &pb.SnapshotRequest{})
 	for err == nil {
 		var r *pb.SnapshotResponse
-		if r, err = stream.Recv(); err == io.EOF {
+		r, err = stream.Recv()
+		if err == io.EOF {
 			return file, revision, nil
 		}
 		file, revision = append(file, r.GetBlob()...), r.GetHeader().GetRevision()

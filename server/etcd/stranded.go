@@ -48,7 +48,8 @@ func (s *Server) followEpoch() {
 	for was := (*epoch.BehindError)(nil); ticks.Sleep(s.ctx, s.cfg.ElectionTimeout) == nil; {
 		now := s.behind()
 		stuck := now != nil && was != nil && now.Applied == was.Applied && !s.awaitsGroup0()
-		if s.stuck.Store(stuck); stuck {
+		s.stuck.Store(stuck)
+		if stuck {
 			s.endStranded()
 		}
 		was = now

@@ -168,7 +168,8 @@ func isNodeOf(own *pki.Credentials, view *catalog.View, chain []*x509.Certificat
 	for _, between := range chain[1:] {
 		options.Intermediates.AddCert(between)
 	}
-	if _, err = chain[0].Verify(options); err != nil {
+	_, err = chain[0].Verify(options)
+	if err != nil {
 		options.CurrentTime = issued
 		_, err = chain[0].Verify(options)
 	}

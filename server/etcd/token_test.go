@@ -86,7 +86,8 @@ func TestATokenLastsWhileItIsUsed(t *testing.T) {
 		u.add(used, time.Now())
 		u.add(idle, time.Now())
 		learned := digestOf("heard")
-		if u.learn(tokenUse{Digest: learned[:]}); !u.isLive(learned) || u.use(learned, time.Now()) {
+		u.learn(tokenUse{Digest: learned[:]})
+		if !u.isLive(learned) || u.use(learned, time.Now()) {
 			t.Error("a use at another node must prolong a token, and must not prove it")
 		}
 		for i := range 2 * maxTokensInUse {
@@ -96,7 +97,8 @@ func TestATokenLastsWhileItIsUsed(t *testing.T) {
 			t.Errorf("%d tokens are kept", len(u.times))
 		}
 		for range 5 {
-			if time.Sleep(tokenTTL - time.Second); !u.use(used, time.Now()) {
+			time.Sleep(tokenTTL - time.Second)
+			if !u.use(used, time.Now()) {
 				t.Fatal("a token in use has ended")
 			}
 		}
@@ -127,13 +129,15 @@ func TestLearnedTokensLeaveCapacityForLocalOnes(t *testing.T) {
 			u.learn(tokenUse{Digest: d[:]})
 		}
 		for _, d := range []tokenDigest{digestOf("local"), {0}} {
-			if u.add(d, time.Now()); !u.use(d, time.Now()) {
+			u.add(d, time.Now())
+			if !u.use(d, time.Now()) {
 				t.Errorf("token %x did not fit", d)
 			}
 		}
 		time.Sleep(tokenTTL - time.Second)
 		u.add(tokenDigest{1}, time.Now())
-		if time.Sleep(time.Minute); !u.isLive(tokenDigest{1}) {
+		time.Sleep(time.Minute)
+		if !u.isLive(tokenDigest{1}) {
 			t.Error("a use at a full node has not prolonged a learned token")
 		}
 		time.Sleep(2 * tokenTTL)
@@ -152,7 +156,8 @@ func TestASecondTimeoutRefusesNoToken(t *testing.T) {
 		}{
 			{1, false, false}, {1, false, false}, {2, false, false}, {1, true, true}, {1, false, false}, {1, false, false}, {1, false, true},
 		} {
-			if time.Sleep(time.Minute); q.recordReply(step.node, step.answered) != step.settles {
+			time.Sleep(time.Minute)
+			if q.recordReply(step.node, step.answered) != step.settles {
 				t.Errorf("step %d: want %+v", i, step)
 			}
 		}

@@ -120,7 +120,10 @@ func (s *Server) fetchTokenUses() {
 	defer stop()
 	left := map[flotilla.NodeID][]flotilla.GroupID{} // has an entry for each node that has named its keyspaces
 	for ticks.Sleep(fetching, fetchInterval) == nil {
-		nodes := slices.DeleteFunc(s.peers(), func(id flotilla.NodeID) bool { _, named := left[id]; return named })
+		nodes := slices.DeleteFunc(s.peers(), func(id flotilla.NodeID) bool {
+			_, named := left[id]
+			return named
+		})
 		ctx, cancel := context.WithTimeout(fetching, s.cfg.ElectionTimeout)
 		for answer := range tokenGroupsService.Each(ctx, s.host, nodes, peerrpc.None{}) {
 			if answer.Err == nil || s.lacksService(answer.Node, answer.Err) {

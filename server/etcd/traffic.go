@@ -110,21 +110,26 @@ func (t *countingTransport) recv(admit admitFunc) ([]byte, error) {
 func (t *countingTransport) send(message encoded, released func()) error {
 	size := message.size()
 	t.meter.Sent(size)
-	if unrecorded := t.sent.Add(int64(size)); !t.method.blocks() {
+	unrecorded := t.sent.Add(int64(size))
+	if !t.method.blocks() {
 		t.call.stopwatch.Enter(diagnose.Sending)
 	} else if unrecorded >= streamBatch {
 		t.recordProgress(diagnose.Counts{})
 	}
 	if released != nil && !t.method.isLongLived() {
 		d, release := new(download), released
-		t.download, released = d, func() { release(); d.finish() }
+		t.download, released = d, func() {
+			release()
+			d.finish()
+		}
 	}
 	return t.transport.send(message, released)
 }
 
 // proposed counts the end of a write.
 func (t *traffic) proposed(err error) {
-	if t.proposing.Add(-1); err != nil {
+	t.proposing.Add(-1)
+	if err != nil {
 		t.failed.Add(1)
 	}
 }

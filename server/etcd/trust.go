@@ -90,7 +90,8 @@ func (x *trustIndex) next(view *catalog.View) *trustIndex {
 		for _, der := range g.Access.Authorities {
 			a := n.byDER[der]
 			if a == nil {
-				if a = x.byDER[der]; a == nil {
+				a = x.byDER[der]
+				if a == nil {
 					cert, err := x509.ParseCertificate([]byte(der))
 					if err != nil { // a node of another version could read it; here it lets nobody in
 						continue

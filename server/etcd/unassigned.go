@@ -61,7 +61,8 @@ func (u *unassignedCalls) release(from netip.Prefix) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	machine := u.of[from]
-	if machine.add(-1); machine.amount.Load() == 0 {
+	machine.add(-1)
+	if machine.amount.Load() == 0 {
 		delete(u.of, from)
 	}
 }

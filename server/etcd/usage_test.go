@@ -44,7 +44,10 @@ func TestStreamsAndConnectionsAreLimitedPerKeyspace(t *testing.T) {
 		wantError(t, tryPut(ctx, other, "k", "v"), nil)
 
 		wantError(t, greedy.Close(), nil)
-		eventuallyEquals(t, nil, func() error { second.ResetConnectBackoff(); return tryPut(ctx, second, "k", "v") })
+		eventuallyEquals(t, nil, func() error {
+			second.ResetConnectBackoff()
+			return tryPut(ctx, second, "k", "v")
+		})
 		eventuallyEquals(t, nil, func() error { return errOf(idleStream(ctx, second)) })
 	})
 }
@@ -148,7 +151,10 @@ func equal[T comparable](got, want T) error {
 // blockMachine stops a keyspace's machine at its next write. It closes blocked then, and continues after resume.
 func blockMachine(n *etcdtest.Node, id flotilla.GroupID) (blocked chan struct{}, resume func()) {
 	blocked, release := make(chan struct{}), make(chan struct{})
-	block := sync.OnceFunc(func() { close(blocked); <-release })
+	block := sync.OnceFunc(func() {
+		close(blocked)
+		<-release
+	})
 	n.Keyspaces.Store().Observe(mvcc.Observer{Advanced: func(g flotilla.GroupID, _ int64) {
 		if g == id {
 			block()
@@ -176,7 +182,10 @@ func TestWritesOfAKeyspaceWaitForASlot(t *testing.T) {
 		leave() // its write continues, and keeps the slot
 		wantCode(t, <-done, codes.Canceled, "")
 
-		commit := func() flotilla.Index { r, _ := c.Node(1).Host.Replica(id); return r.Commit }
+		commit := func() flotilla.Index {
+			r, _ := c.Node(1).Host.Replica(id)
+			return r.Commit
+		}
 		before := commit()
 		short, cancel := context.WithTimeout(ctx, 200*time.Millisecond)
 		defer cancel()
@@ -211,7 +220,10 @@ func TestWriteHoldsNoSlotWhileItWaitsForALeader(t *testing.T) {
 		c.Kill(2)
 		c.Kill(3)
 		id, _ := c.Node(1).Host.View().Keyspace("default")
-		eventuallyEquals(t, nil, func() error { r, _ := c.Node(1).Host.Replica(id); return equal(r.Leader, 0) })
+		eventuallyEquals(t, nil, func() error {
+			r, _ := c.Node(1).Host.Replica(id)
+			return equal(r.Leader, 0)
+		})
 		ctx := metadata.AppendToOutgoingContext(t.Context(), rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader)
 		// A late message of the dead nodes can still make a leader known. A put has an unknown outcome then, which is right too.
 		eventuallyEquals(t, rpctypes.ErrGRPCNoLeader, func() error { return tryPut(ctx, conn, "k", "v") })

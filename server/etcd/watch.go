@@ -300,7 +300,8 @@ func (w *watchCall) sendTimed(message [][]byte) error {
 
 // timed calls send. While that takes too long, the stream counts as stalled.
 func (w *watchCall) timed(send func() error) error {
-	if timeout := stallElections * w.server.cfg.ElectionTimeout; w.stall == nil {
+	timeout := stallElections * w.server.cfg.ElectionTimeout
+	if w.stall == nil {
 		w.stall = time.AfterFunc(timeout, w.countStalled)
 	} else {
 		w.stall.Reset(timeout)

@@ -37,7 +37,8 @@ func newWatchClient(t *testing.T, c *etcdtest.Cluster, node flotilla.NodeID) *wa
 	w.ctx, w.cancelStream = context.WithTimeout(t.Context(), 2*time.Minute)
 	t.Cleanup(w.cancelStream)
 	w.retry(func() (err error) {
-		if _, err = w.kv.Range(w.ctx, &pb.RangeRequest{Key: []byte("k")}); err == nil {
+		_, err = w.kv.Range(w.ctx, &pb.RangeRequest{Key: []byte("k")})
+		if err == nil {
 			w.stream, err = pb.NewWatchClient(conn).Watch(w.ctx)
 		}
 		return err
@@ -116,7 +117,8 @@ func (w *watchClient) next() *pb.WatchResponse {
 func (w *watchClient) expect(revision int64, want *pb.WatchResponse) {
 	w.Helper()
 	got := w.next()
-	if want.Header = got.Header; got.Header.Revision != revision || !proto.Equal(got, want) {
+	want.Header = got.Header
+	if got.Header.Revision != revision || !proto.Equal(got, want) {
 		w.Fatalf("got %v, want %v at revision %d", got, want, revision)
 	}
 }
@@ -237,7 +239,8 @@ func TestSlowWatchCatchesUpOrIsTold(t *testing.T) {
 			c.Node(1).Keyspaces.Store().Tick()
 		}
 		for r := slower.next(); !r.Canceled || r.CompactRevision != last; r = slower.next() {
-			if seen += int64(len(r.Events)); r.Header.Revision != seen || seen == last {
+			seen += int64(len(r.Events))
+			if r.Header.Revision != seen || seen == last {
 				t.Fatalf("%d revisions of %d came up to revision %d", seen, last, r.Header.Revision)
 			}
 		}

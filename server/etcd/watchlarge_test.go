@@ -33,7 +33,8 @@ func TestLargeRevisionReachesEachWatchOnce(t *testing.T) {
 			for !strings.Contains(got[0], "z") || !strings.Contains(got[1], "z") || got[2] == "" || got[3] == "" {
 				r := w.next()
 				for _, e := range r.Events {
-					if got[r.WatchId] += string(e.Kv.Key); len(e.PrevKv.GetValue()) >= len(value) {
+					got[r.WatchId] += string(e.Kv.Key)
+					if len(e.PrevKv.GetValue()) >= len(value) {
 						got[r.WatchId] += "p"
 					}
 				}

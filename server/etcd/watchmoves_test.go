@@ -129,7 +129,8 @@ func TestWatchAtANodeThatIsCutOff(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		var link lossySocket
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 3, Host: func(cfg *flotilla.Config) {
-			if cfg.SnapshotThreshold = 64 << 10; cfg.NodeID == 3 {
+			cfg.SnapshotThreshold = 64 << 10
+			if cfg.NodeID == 3 {
 				link.PacketConn, cfg.Conn = cfg.Conn, &link
 			}
 		}, Server: func(cfg *etcd.Config) { cfg.ElectionTimeout = 100 * time.Millisecond }})

@@ -51,7 +51,8 @@ func (q *meteredQueue) drain(use func([]watch.Response) error) (from int64, behi
 	if feedCtx := q.feed.Life(); feedCtx.Err() != nil {
 		return 0, false, context.Cause(feedCtx)
 	}
-	if err = use(responses); taken > 0 {
+	err = use(responses)
+	if taken > 0 {
 		q.reservation.Split(taken).Close()
 	}
 	return from, behind, err

@@ -58,13 +58,16 @@ func (s *webSocket) Read(p []byte) (n int, err error) {
 			return 0, io.EOF
 		}
 		if s.in == nil {
-			if _, s.in, err = s.conn.NextReader(); err != nil {
+			_, s.in, err = s.conn.NextReader()
+			if err != nil {
 				break
 			}
 		}
-		if n, err = s.in.Read(p); err == io.EOF {
+		n, err = s.in.Read(p)
+		if err == io.EOF {
 			s.in, err = nil, nil
-			if s.requested = !s.clientStreams; s.requested {
+			s.requested = !s.clientStreams
+			if s.requested {
 				_ = s.SetReadDeadline(time.Time{})
 				go s.awaitClose()
 			}
@@ -92,12 +95,14 @@ func (s *webSocket) Write(p []byte) (n int, err error) {
 		_ = s.conn.SetWriteDeadline(*deadline) // it only records the time
 	}
 	if s.out == nil {
-		if s.out, err = s.conn.NextWriter(websocket.TextMessage); err != nil {
+		s.out, err = s.conn.NextWriter(websocket.TextMessage)
+		if err != nil {
 			return 0, err
 		}
 	}
 	text, last := bytes.CutSuffix(p, []byte("\n"))
-	if _, err = s.out.Write(text); err == nil && last {
+	_, err = s.out.Write(text)
+	if err == nil && last {
 		err, s.out = s.out.Close(), nil
 	}
 	return len(p), err

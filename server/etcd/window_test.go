@@ -25,7 +25,10 @@ func TestWhatWaitsInGRPCCountsInTheBudget(t *testing.T) {
 		memory := c.Node(1).Keyspaces.Tenant(c.Create("default")).Memory
 		wantUsed := func(minimum, maximum int64) {
 			t.Helper()
-			eventuallyEquals(t, nil, func() error { used := memory.Used(); return equal(used, min(max(used, minimum), maximum)) })
+			eventuallyEquals(t, nil, func() error {
+				used := memory.Used()
+				return equal(used, min(max(used, minimum), maximum))
+			})
 		}
 		w := newWatchClient(t, c, 1)
 		w.create(&pb.WatchCreateRequest{Key: []byte("k")})
@@ -114,7 +117,10 @@ func TestQueueOfAnObserverCountsInTheBudget(t *testing.T) {
 		for range 2 { // the client reads no more, so one stays in gRPC, and the other waits for it
 			writer.put("a/1", strings.Repeat("v", value))
 		}
-		eventuallyEquals(t, nil, func() error { used := memory.Used(); return equal(used, min(max(used, 3*value), 3*value+200<<10)) })
+		eventuallyEquals(t, nil, func() error {
+			used := memory.Used()
+			return equal(used, min(max(used, 3*value), 3*value+200<<10))
+		})
 	})
 }
 

@@ -45,7 +45,8 @@ func startLossyLocks(t *testing.T) *lossyLocks {
 			c.writes <- bytes.Clone(command)
 			return flotilla.Result{}, &flotilla.Error{Code: flotilla.CodeUnknownOutcome}
 		}
-		if c.tries.Add(1); c.leaderless.Load() {
+		c.tries.Add(1)
+		if c.leaderless.Load() {
 			return flotilla.Result{}, &flotilla.Error{Code: flotilla.CodeUnknownOutcome}
 		}
 		return lossy.Keyspaces.Propose(ctx, g, command)

@@ -92,7 +92,8 @@ func callReplica[Q, R any](ctx context.Context, host *flotilla.Host, id flotilla
 	reply, err := service.Call(ctx, host, host.NodeID(), request)
 	switch flotilla.CodeOf(err) {
 	case flotilla.CodeUnknownGroup:
-		if reply, err = service.CallMember(ctx, host.Group(id), request); flotilla.CodeOf(err) == flotilla.CodeUnreachable {
+		reply, err = service.CallMember(ctx, host.Group(id), request)
+		if flotilla.CodeOf(err) == flotilla.CodeUnreachable {
 			err = &flotilla.Error{ // the transport's error knows no group
 				Code: flotilla.CodeUnreachable, Group: id,
 				Detail: "no reachable node can serve this keyspace: start its nodes, or if they are gone for good, use flotilla cluster recover",

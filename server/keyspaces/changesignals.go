@@ -74,7 +74,8 @@ func (n *Node) signalOutages() {
 func (n *Node) awaitChange(ctx context.Context, q historyRequest) {
 	if m := n.Store().Lookup(q.group); m != nil && m.Summary().Revision < q.from {
 		changed := n.changes.next(q.group)
-		if m, _ = n.servingMachine(q.group); m != nil && m.Summary().Revision < q.from {
+		m, _ = n.servingMachine(q.group)
+		if m != nil && m.Summary().Revision < q.from {
 			select {
 			case <-changed:
 			case <-ctx.Done():

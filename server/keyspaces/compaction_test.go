@@ -67,7 +67,8 @@ func TestNoRevisionIsCompactedEarlyOrMuchTooLate(t *testing.T) {
 				s.Revision, createdAt = s.Revision+1, append(createdAt, now)
 			case n < 35:
 				ages := tl.ages(now)
-				if tl = new(timeline); n < 33 {
+				tl = new(timeline)
+				if n < 33 {
 					tl.record(p, s.Revision, now)
 				}
 				tl.mergeOlder(ages, now)
@@ -76,7 +77,8 @@ func TestNoRevisionIsCompactedEarlyOrMuchTooLate(t *testing.T) {
 			}
 			tl.record(p, s.Revision, now)
 			if revision := tl.due(s, now); revision > 0 {
-				if s.Compacted = revision; now.Sub(createdAt[revision]) < p.Age {
+				s.Compacted = revision
+				if now.Sub(createdAt[revision]) < p.Age {
 					t.Fatalf("seed %d: history of %v is compacted under a retention of %v", seed, now.Sub(createdAt[revision]), p.Age)
 				}
 			}

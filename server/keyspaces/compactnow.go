@@ -23,7 +23,8 @@ func (n *Node) CompactNow(ctx context.Context, g *flotilla.Group, revision int64
 	if err != nil {
 		return ops.Compaction{}, err
 	}
-	if revision = cmp.Or(revision, before.Revision); revision > before.Revision {
+	revision = cmp.Or(revision, before.Revision)
+	if revision > before.Revision {
 		return ops.Compaction{}, &flotilla.Error{
 			Code: flotilla.CodeBadRequest, Detail: fmt.Sprintf("revision %d is in the future: the keyspace is at revision %d", revision, before.Revision),
 		}

@@ -57,7 +57,8 @@ func (n *Node) space(ctx context.Context, q diagnose.Query) ops.Space {
 		ctx, cancel := context.WithTimeout(ctx, countWaitTimeout+replicaTimeout)
 		defer cancel()
 		var withPrefixes spaceReply
-		if withPrefixes, err = spaceService.Call(ctx, n.host, totals.Node, spaceRequest{q.Group, true}); err == nil {
+		withPrefixes, err = spaceService.Call(ctx, n.host, totals.Node, spaceRequest{q.Group, true})
+		if err == nil {
 			return withPrefixes.Space
 		}
 	}
@@ -103,7 +104,8 @@ func (n *Node) serveSpace(ctx context.Context, _ flotilla.NodeID, q spaceRequest
 	space := ops.Space{Node: n.host.NodeID()}
 	if q.Prefixes {
 		var err error
-		if space.Prefixes, space.Pending, err = n.largestPrefixes(ctx, q.Group, m); err != nil {
+		space.Prefixes, space.Pending, err = n.largestPrefixes(ctx, q.Group, m)
+		if err != nil {
 			space.Problem = "the prefixes were not counted: " + err.Error()
 		}
 	}

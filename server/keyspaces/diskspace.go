@@ -114,7 +114,8 @@ func (r *diskSpace) admit(ctx context.Context, g flotilla.GroupID, nodes []floti
 		case <-running:
 		case <-ctx.Done():
 		}
-		if r.mu.Lock(); ctx.Err() != nil {
+		r.mu.Lock()
+		if ctx.Err() != nil {
 			return true // the proposal reports the timeout
 		}
 	}
@@ -191,7 +192,10 @@ func (r *diskSpace) measure() (smallest int64, sizes map[flotilla.GroupID]int64,
 	for _, g := range groups {
 		if m := r.node.store.Lookup(g); m != nil {
 			var f mvcc.Footprint
-			_ = r.node.guard.Persist(g, panicLabelDiskSpace, func() error { f = m.Footprint(); return nil })
+			_ = r.node.guard.Persist(g, panicLabelDiskSpace, func() error {
+				f = m.Footprint()
+				return nil
+			})
 			keyspaces, sizes[g], largest = append(keyspaces, f), f.Size, max(largest, f.Size)
 		}
 	}
@@ -223,10 +227,12 @@ func (r *diskSpace) volumes() ([]volume, error) {
 // write finds less.
 func (n *Node) ShortOfRoom() (sizes map[flotilla.GroupID]int64) {
 	r := &n.leases.diskSpace
-	if _, _ = r.volumes(); !r.low.Load() && !r.logLow.Load() && !r.incomingSnapshots.refusedRecently() {
+	_, _ = r.volumes()
+	if !r.low.Load() && !r.logLow.Load() && !r.incomingSnapshots.refusedRecently() {
 		return nil
 	}
-	if _, sizes, _ = r.measure(); !r.low.Load() {
+	_, sizes, _ = r.measure()
+	if !r.low.Load() {
 		return nil
 	}
 	return sizes

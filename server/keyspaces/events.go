@@ -69,7 +69,8 @@ func (n *Node) Events() map[string][]protocol.KeyspaceEvent {
 func (e *events) recordNameFreed(name string, now *catalog.View) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if e.deletedNames = append(e.deletedNames, name); len(e.deletedNames) > deletedNamesKept {
+	e.deletedNames = append(e.deletedNames, name)
+	if len(e.deletedNames) > deletedNamesKept {
 		if _, back := now.Keyspace(e.deletedNames[0]); !back {
 			delete(e.byName, e.deletedNames[0])
 		}

@@ -35,7 +35,8 @@ func TestExportsAreBoundedAndUnreadOnesEnd(t *testing.T) {
 			t.Fatalf("%d exports of one keyspace, %d of others", len(first), others)
 		}
 		for range 3 {
-			if time.Sleep(exportIdleTimeout / 2); f.use(first[0]) == nil {
+			time.Sleep(exportIdleTimeout / 2)
+			if f.use(first[0]) == nil {
 				t.Fatal("an export that is read was given up")
 			}
 		}

@@ -132,7 +132,10 @@ func (f *Feed) Life() context.Context { return f.ctx }
 func (f *Feed) Do(use func(*watch.Hub)) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if err := f.node.guard.Do(f.group, panicLabelFeed, func() error { use(f.hub); return nil }); err != nil {
+	if err := f.node.guard.Do(f.group, panicLabelFeed, func() error {
+		use(f.hub)
+		return nil
+	}); err != nil {
 		f.stop(err)
 		panic(err) // the caller cannot continue either, and has a guard of its own
 	}
@@ -152,7 +155,8 @@ func (f *Feed) follow(ctx context.Context, revision int64) (err error) {
 	for backlog := false; err == nil; {
 		large := false
 		err = f.withBatch(ctx, historyRequest{from: revision + 1}, backlog, read, func(b history) {
-			if large = b.large(); large {
+			large = b.large()
+			if large {
 				revision = b.From
 			} else {
 				f.Do(func(h *watch.Hub) {
@@ -190,7 +194,8 @@ func (f *Feed) CatchUpSending(ctx context.Context, s *watch.Stream, from int64, 
 	large := false
 	err := f.withBatch(ctx, historyRequest{from: from}, true, f.readShared, func(b history) {
 		f.Do(func(*watch.Hub) {
-			if large = b.large(); large {
+			large = b.large()
+			if large {
 				plan = s.PlanLeap() // the watches may want only a few of its events
 			} else {
 				s.CatchUp(b.Batch)
@@ -249,7 +254,8 @@ func (f *Feed) retry(ctx context.Context, revision int64, try func() (again bool
 		case guard.Aborted(err):
 			return err
 		case err != nil:
-			if failures++; failures == warnAfter {
+			failures++
+			if failures == warnAfter {
 				f.node.log.Warn("watches are stalled: no replica serves the keyspace's history", "group", f.group, "revision", revision, "error", err)
 			}
 			_ = syncutil.Sleep(ctx, delay)

@@ -68,7 +68,8 @@ func (w watchCluster) watch(node flotilla.NodeID) (stream pb.Watch_WatchClient, 
 	client, next := pb.NewWatchClient(w.Dial(node, etcd.DefaultKeyspace)), int64(2)
 	w.await("a watch", func() bool {
 		var err error
-		if stream, err = client.Watch(w.ctx); err == nil {
+		stream, err = client.Watch(w.ctx)
+		if err == nil {
 			create := &pb.WatchCreateRequest{Key: []byte("k"), StartRevision: next, ProgressNotify: true}
 			_ = stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}}) // Recv has the error
 			_, err = stream.Recv()
@@ -156,7 +157,10 @@ func TestIdleWatchLeavesTheFileClosed(t *testing.T) {
 		}
 		stream, expect := w.watch(1)
 		expect(revision)
-		w.await("the file to close", func() bool { w.advanceTicks(); return !open() })
+		w.await("the file to close", func() bool {
+			w.advanceTicks()
+			return !open()
+		})
 		w.check(stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}}}))
 		for range 3 {
 			if r, err := stream.Recv(); err != nil || open() {

@@ -114,13 +114,15 @@ func (n *Node) readForPeer(ctx context.Context, q historyRequest) (h history, re
 		maxBytes = maxResponse
 	}
 	reservation = memory.Reservation()
-	if q.maxBytes = min(maxBytes, historyBytes); q.maxBytes > minBatch && !reservation.TryTakeOptional(batchCopies*int64(q.maxBytes)) {
+	q.maxBytes = min(maxBytes, historyBytes)
+	if q.maxBytes > minBatch && !reservation.TryTakeOptional(batchCopies*int64(q.maxBytes)) {
 		q.maxBytes = minBatch
 	}
 	waitCtx, cancel := context.WithTimeout(ctx, replyTimeout)
 	defer cancel()
 	for {
-		if h, err = n.readHistory(ctx, q); err != nil || !h.large() || q.maxBytes == maxBytes {
+		h, err = n.readHistory(ctx, q)
+		if err != nil || !h.large() || q.maxBytes == maxBytes {
 			return h, reservation, err
 		}
 		if q.maxBytes < historyBytes {

@@ -69,7 +69,8 @@ func (s *historySource) read(ctx context.Context, q historyRequest) (history, er
 
 // poll is read at the other members.
 func (s *historySource) poll(ctx context.Context, q historyRequest) (history, error) {
-	if q.wait = s.node.polls.Add(1) <= maxPolls; q.wait {
+	q.wait = s.node.polls.Add(1) <= maxPolls
+	if q.wait {
 		defer s.node.polls.Add(-1)
 		return s.askMembers(ctx, q)
 	}
@@ -137,7 +138,8 @@ func (s *historySource) ask(ctx context.Context, member flotilla.NodeID, q histo
 	s.doublings.Store(0)
 	h, err := decodeHistory(q.from, reply)
 	syncutil.StoreMax(&s.term, uint64(h.term))
-	if h.NoPrev = q.noPrev; err != nil || h.skip == q.skip || h.Through < q.from {
+	h.NoPrev = q.noPrev
+	if err != nil || h.skip == q.skip || h.Through < q.from {
 		return h, err
 	}
 	// Version 0.2 cannot continue within a revision, and sends all of it. Counting finds the offset, unless a compaction has left gaps.

@@ -146,7 +146,8 @@ func (h history) encode() []byte {
 		if e.Deleted {
 			field = historyDelete
 		}
-		if b = mvccwire.AppendBytes(b, field, e.KV); len(e.Prev) > 0 {
+		b = mvccwire.AppendBytes(b, field, e.KV)
+		if len(e.Prev) > 0 {
 			b = mvccwire.AppendBytes(b, historyPrev, e.Prev)
 		}
 	}

@@ -100,7 +100,8 @@ func (n *Node) createWith(ctx context.Context, name string, share *fair.Share, p
 		buffered := bufio.NewWriterSize(share.Writer(ctx, to), pipeBufferBytes)
 		// The size is known only in the end, and the group is not made before the stream ends.
 		produceErr = n.guard.Do(guard.NoGroup, "an import", func() (err error) {
-			if summary, err = n.leases.diskSpace.withSpaceCheck(produce)(ctx, buffered); err == nil {
+			summary, err = n.leases.diskSpace.withSpaceCheck(produce)(ctx, buffered)
+			if err == nil {
 				err = buffered.Flush()
 			}
 			if err == nil && summary.HasAuth { // a node of 0.2 could not restore the state
@@ -139,7 +140,8 @@ func (n *Node) install(ctx context.Context, name string, replace bool, r io.Read
 	if replace {
 		return n.replace(ctx, name, r)
 	}
-	if imported.Group, err = n.Host().Admin().ImportKeyspaceState(ctx, name, r); imported.Group == 0 {
+	imported.Group, err = n.Host().Admin().ImportKeyspaceState(ctx, name, r)
+	if imported.Group == 0 {
 		return imported, err
 	}
 	if err != nil {

@@ -82,7 +82,8 @@ func (f *Feed) deliverLarge(ctx context.Context, s *watch.Stream, revision int64
 	defer kept.Close()
 	err := f.walk(selection).each(ctx, func(some []watch.Event, _ bool, _ *budget.Reservation) error {
 		n := memoryOf(some)
-		if size += n; size > historyBytes {
+		size += n
+		if size > historyBytes {
 			return errTooMany
 		}
 		kept.Count(int64(n))

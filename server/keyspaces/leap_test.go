@@ -70,7 +70,8 @@ func TestStreamsDoNotRepeatASearchThatHasFailed(t *testing.T) {
 		for i := range streams {
 			start := int64(2 + streams - i)
 			r, err := w.open(replica, &pb.WatchCreateRequest{RangeEnd: []byte{0}, StartRevision: start}).Recv()
-			if w.check(err); r.Events[0].Kv.ModRevision != start {
+			w.check(err)
+			if r.Events[0].Kv.ModRevision != start {
 				t.Errorf("the watch from revision %d begins with %v", start, r.Events[0])
 			}
 		}
@@ -89,7 +90,8 @@ func TestLargeRevisionIsReadAtMostOnceForWatchesOfOtherKeys(t *testing.T) {
 			w, replica, _ := startWithOneReplica(t)
 			var leaps, events atomic.Int64
 			w.Node(replica).Keyspaces.AfterSlices(func(s mvcc.Slice) {
-				if events.Add(int64(len(s.Events))); s.Leapt {
+				events.Add(int64(len(s.Events)))
+				if s.Leapt {
 					leaps.Add(1)
 				}
 			})
@@ -104,7 +106,8 @@ func TestLargeRevisionIsReadAtMostOnceForWatchesOfOtherKeys(t *testing.T) {
 			w.check(expectKeys(touched, keys-c.wanted, keys, 0))
 			for _, stream := range others {
 				r, err := stream.Recv()
-				if w.check(err); len(r.Events) != 1 || r.Events[0].Kv.ModRevision != revision {
+				w.check(err)
+				if len(r.Events) != 1 || r.Events[0].Kv.ModRevision != revision {
 					t.Fatalf("got %v, want the put at revision %d", r, revision)
 				}
 			}

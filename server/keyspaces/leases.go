@@ -302,7 +302,10 @@ func (l *leases) expireDue() {
 		l.node.tasks.Go(func() {
 			defer l.node.guard.Recover(b.Group, panicLabelLeases, nil)
 			var appliedIn flotilla.Term
-			_ = l.node.guard.Attempt(b.Group, panicLabelLeases, func() error { appliedIn = l.expire(&b); return nil })
+			_ = l.node.guard.Attempt(b.Group, panicLabelLeases, func() error {
+				appliedIn = l.expire(&b)
+				return nil
+			})
 			guard.Locked(&l.mu, func() {
 				l.expiring--
 				l.changeLocked(b.Group, func() { l.queue.Done(b, appliedIn, l.now()) })

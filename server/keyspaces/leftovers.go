@@ -22,7 +22,8 @@ func (n *Node) dropLeftovers() {
 		case !here && n.expectsReplica(id), here && (replica.Err != nil || replica.Leader == 0):
 			continue
 		case here:
-			if replacement, err = n.caughtUp(n.ctx, id); err != nil {
+			replacement, err = n.caughtUp(n.ctx, id)
+			if err != nil {
 				continue
 			}
 		}

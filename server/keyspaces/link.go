@@ -86,7 +86,8 @@ func (n *Node) Replay(ctx context.Context, g flotilla.GroupID, term flotilla.Ter
 			return revision, err
 		}
 		answer, err := mvccwire.ReadAnswer(encoded)
-		if revision = answer.Revision; err != nil {
+		revision = answer.Revision
+		if err != nil {
 			return revision, err
 		}
 	}
@@ -109,7 +110,8 @@ func (n *Node) AwaitRevision(ctx context.Context, g flotilla.GroupID, revision i
 		if m == nil {
 			return notServing(g)
 		}
-		if replays := m.Link().Replays(); m.Summary().Revision >= revision {
+		replays := m.Link().Replays()
+		if m.Summary().Revision >= revision {
 			return nil
 		} else if !replays {
 			return mvccwire.ErrLinkChanged

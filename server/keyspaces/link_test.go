@@ -21,7 +21,10 @@ import (
 // atEOF calls a function when a reader is first used up.
 type atEOF func()
 
-func (f atEOF) Read([]byte) (int, error) { f(); return 0, io.EOF }
+func (f atEOF) Read([]byte) (int, error) {
+	f()
+	return 0, io.EOF
+}
 
 func TestLifecycleOfALinkedKeyspace(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
@@ -30,12 +33,16 @@ func TestLifecycleOfALinkedKeyspace(t *testing.T) {
 		node := etcdtest.Simulate(t, etcdtest.Options{Nodes: 1, FreeSpace: func(string) (int64, error) { return free.Load(), nil }}).Node(1)
 		n, admin, ctx := node.Keyspaces, node.Host.Admin(), t.Context()
 		check := func(_ any, err error) {
-			if t.Helper(); err != nil {
+			t.Helper()
+			if err != nil {
 				t.Fatal(err)
 			}
 		}
 		runs := make(chan context.Context, 10)
-		n.RunLinks(func(ctx context.Context, _ flotilla.GroupID, _ flotilla.Term) { runs <- ctx; <-ctx.Done() })
+		n.RunLinks(func(ctx context.Context, _ flotilla.GroupID, _ flotilla.Term) {
+			runs <- ctx
+			<-ctx.Done()
+		})
 		var saved bytes.Buffer
 		check(admin.ExportKeyspace(ctx, "default", &saved))
 		snapshot := func() io.Reader { return bytes.NewReader(saved.Bytes()) }
@@ -81,7 +88,8 @@ func TestLifecycleOfALinkedKeyspace(t *testing.T) {
 		}
 		change(linkwire.Change{Step: linkwire.Finish, Attempt: 1})
 		for _, want := range []int64{1, 0} {
-			if time.Sleep(80 * time.Second); n.Store().Lookup(g).Summary().Leases != want || second.Err() == nil {
+			time.Sleep(80 * time.Second)
+			if n.Store().Lookup(g).Summary().Leases != want || second.Err() == nil {
 				t.Errorf("want %d leases, and the run ended: %+v, %v", want, n.Store().Lookup(g).Summary(), second.Err())
 			}
 		}

@@ -123,11 +123,13 @@ func (n *Node) replaceCopy(ctx context.Context, g flotilla.GroupID, snapshot io.
 	}
 	name, share := n.nameOf(g), n.Tenant(g).Share
 	next, produce := kept(old), n.withLimitNotes(n.etcdSnapshotProducer(share, snapshot, summary.Quota))
-	if edit(&next); snapshot == nil {
+	edit(&next)
+	if snapshot == nil {
 		next.State, produce = linkwire.Copying, emptyState(summary.Quota)
 	}
 	return n.createWith(ctx, name, share, withLink(produce, next, minRevision), func(ctx context.Context, r io.Reader) (imported flotilla.Imported, err error) {
-		if imported.Group, err = n.host.Admin().SucceedKeyspace(ctx, name, g, r, seal); err == nil {
+		imported.Group, err = n.host.Admin().SucceedKeyspace(ctx, name, g, r, seal)
+		if err == nil {
 			n.retireCopy(g, old.State)
 		}
 		return imported, err
@@ -184,8 +186,14 @@ func (n *Node) ReadSnapshot(ctx context.Context, g flotilla.GroupID, snapshot io
 	err = scanState(ctx, n.etcdSnapshotProducer(n.Tenant(g).Share, snapshot, math.MaxInt64), func(saved *state.Reader) error {
 		var listed, roles [][]byte
 		if err := saved.Visit(state.Visitor{
-			User:   func(u state.User) error { listed = append(listed, u.Append(nil)); return nil },
-			Role:   func(r state.Role) error { roles = append(roles, r.Append(nil)); return nil },
+			User: func(u state.User) error {
+				listed = append(listed, u.Append(nil))
+				return nil
+			},
+			Role: func(r state.Role) error {
+				roles = append(roles, r.Append(nil))
+				return nil
+			},
 			Record: func(r state.Record) error { return use(saved.Head(), r) },
 		}); err != nil && err != io.EOF {
 			return err

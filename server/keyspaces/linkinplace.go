@@ -35,7 +35,8 @@ func (n *Node) FollowInPlace(ctx context.Context, g flotilla.GroupID, quota int6
 		ctx, cancel := context.WithTimeout(n.ctx, swapTimeout)
 		defer cancel()
 		catalogsync.Unconfirmed(ctx, n.host, n.host.View())
-		if ctx, cancel = context.WithTimeout(n.ctx, decideTimeout); expires(ctx) {
+		ctx, cancel = context.WithTimeout(n.ctx, decideTimeout)
+		if expires(ctx) {
 			n.retire(ctx, g)
 		}
 		cancel()

@@ -39,7 +39,8 @@ func (n *Node) observeLinks() {
 func (n *Node) updateLink(g flotilla.GroupID) {
 	l, _ := n.LocalLink(g)
 	guard.Locked(&n.links.mu, func() {
-		if delete(n.links.linked, g); l.State != linkwire.None {
+		delete(n.links.linked, g)
+		if l.State != linkwire.None {
 			n.links.linked[g] = true
 		}
 	})

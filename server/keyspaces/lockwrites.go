@@ -157,7 +157,8 @@ func (l *writeLog) add(m *mvcc.Machine, w lockWrite) {
 		l.bytes += w.size()
 	}
 	l.reservation.Shrink(0)
-	if l.capacity = min(2*l.bytes, maxWriteLogBytes); l.capacity <= unmeteredBytes || l.reservation.TryTake(l.capacity-unmeteredBytes) != nil {
+	l.capacity = min(2*l.bytes, maxWriteLogBytes)
+	if l.capacity <= unmeteredBytes || l.reservation.TryTake(l.capacity-unmeteredBytes) != nil {
 		l.capacity = unmeteredBytes
 	}
 	for ; l.bytes > l.capacity/2; kept = kept[1:] {

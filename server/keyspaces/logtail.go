@@ -68,7 +68,8 @@ func (n *Node) writeWithTail(ctx context.Context, id flotilla.GroupID, live *mvc
 		return err
 	}
 	copied := scratch.Lookup(id)
-	if err := n.replayTail(ctx, id, live, copied); hasAppliedAll() { // the group has a leader after all, and may have compacted its log
+	err = n.replayTail(ctx, id, live, copied)
+	if hasAppliedAll() { // the group has a leader after all, and may have compacted its log
 		return live.WriteState(w)
 	} else if err != nil {
 		return err

@@ -29,7 +29,8 @@ func TestStaleExportHasTheTailOfTheLog(t *testing.T) {
 				_, err := c.Node(leader).Host.Group(id).Propose(t.Context(), command)
 				must(t, err)
 			}
-			if put("first-key"); snapshot {
+			put("first-key")
+			if snapshot {
 				time.Sleep(time.Second)
 				_, err := c.Node(survivor).Host.Group(id).Snapshot(t.Context())
 				must(t, err)

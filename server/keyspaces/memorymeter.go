@@ -59,7 +59,8 @@ func (m *memoryMeter) Stage(total int64) (available bool) {
 	}
 	m.changes.Shrink(total * changeCopies)
 	more := total*changeCopies - m.changes.Size()
-	if available = m.changes.Overdraw(more) == nil; !available {
+	available = m.changes.Overdraw(more) == nil
+	if !available {
 		m.changes.Count(more)
 	}
 	return available

@@ -39,7 +39,8 @@ func (n *Node) memoryReport() memoryReport {
 		if n.nameOf(g) == "" {
 			g = 0
 		}
-		if r.leaseBytes += bytes; overflow > 0 {
+		r.leaseBytes += bytes
+		if overflow > 0 {
 			r.overflow[g] += overflow
 		}
 		if used := account.Used(); used > 0 {

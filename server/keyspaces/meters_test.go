@@ -12,7 +12,8 @@ func TestMetersAverageTenSeconds(t *testing.T) {
 		ms := newMeters()
 		after := func(d time.Duration, want float64) {
 			t.Helper()
-			if time.Sleep(d); ms.rate(1) != want {
+			time.Sleep(d)
+			if ms.rate(1) != want {
 				t.Errorf("at %v: %v a second, want %v", time.Since(ms.createdAt), ms.rate(1), want)
 			}
 		}

@@ -109,7 +109,8 @@ func Open(cfg *flotilla.Config, o mvcc.Options) (*Node, error) {
 	n.log = o.Logger
 	n.guard = &guard.Guard{Log: n.log, Name: n.nameOf, IsSuspended: n.isSuspended}
 	o.Guard = n.guard
-	if n.freeSpace = o.FreeSpace; n.freeSpace == nil {
+	n.freeSpace = o.FreeSpace
+	if n.freeSpace == nil {
 		n.freeSpace = fileutil.FreeSpace
 	}
 	n.slice = (*mvcc.Machine).Slice
@@ -121,7 +122,8 @@ func Open(cfg *flotilla.Config, o mvcc.Options) (*Node, error) {
 			context.AfterFunc(unstarted, func() { n.host.ReportDamage(g, cause) })
 		}
 	}
-	if n.store, err = mvcc.Open(dir, o); err != nil {
+	n.store, err = mvcc.Open(dir, o)
+	if err != nil {
 		return nil, fmt.Errorf("keyspaces: %w", err)
 	}
 	n.ctx, n.cancel = context.WithCancel(context.Background())

@@ -38,7 +38,8 @@ func (n *Node) withTicker(interval time.Duration, do func(*ticks.Ticker)) {
 // majority would be left with a free disk for the log.
 func (n *Node) doHousekeeping(ticker *ticks.Ticker) {
 	began := time.Now()
-	if n.store.Tick(); time.Since(began) > slowHousekeeping {
+	n.store.Tick()
+	if time.Since(began) > slowHousekeeping {
 		ticker.Jitter(jitteredTicks, rand.Float64())
 	}
 }

@@ -62,7 +62,10 @@ func (l *leases) renewInMemory(ctx context.Context, g *flotilla.Group, command [
 	r := renewal{slices.Clone(command), make(chan []byte, 1), time.Now()} // the caller may leave first
 	delay, sending := l.renewals.add(g.ID(), r)
 	sendGuarded := func() {
-		if l.node.guard.Do(g.ID(), "renewing leases", func() error { l.sendRenewals(g); return nil }) != nil {
+		if l.node.guard.Do(g.ID(), "renewing leases", func() error {
+			l.sendRenewals(g)
+			return nil
+		}) != nil {
 			l.renewals.abandon(g.ID())
 		}
 	}
@@ -105,7 +108,8 @@ func (r *renewals) take(g flotilla.GroupID) []renewal {
 		waiting[0].answer <- nil
 	}
 	n := min(len(waiting), maxRenewals)
-	if r.waiting[g] = waiting[n:]; n == 0 {
+	r.waiting[g] = waiting[n:]
+	if n == 0 {
 		delete(r.waiting, g)
 	}
 	return waiting[:n]
@@ -199,10 +203,14 @@ func (l *leases) extend(ctx context.Context, g flotilla.GroupID, commands [][]by
 	defer cancel()
 	metered := machine{Machine: stored, tenant: l.node.Tenant(g)}
 	for i, command := range commands {
-		if query := mvccwire.Request(mvccwire.OpMayRenew, command[1:]); i == 0 {
+		query := mvccwire.Request(mvccwire.OpMayRenew, command[1:])
+		if i == 0 {
 			answers[i], err = l.node.host.Group(g).Query(ctx, query)
-		} else if err = ctx.Err(); err == nil {
-			answers[i], err = metered.QueryContext(ctx, query)
+		} else {
+			err = ctx.Err()
+			if err == nil {
+				answers[i], err = metered.QueryContext(ctx, query)
+			}
 		}
 		if err != nil {
 			return nil, err

@@ -27,13 +27,15 @@ type renewalBatcher struct {
 // delay records that g has a keep-alive, and returns how long that is to wait.
 func (c *renewalBatcher) delay(g flotilla.GroupID, now time.Time) time.Duration {
 	if window := now.Truncate(batchWindow); !window.Equal(c.window) {
-		if c.previous = c.present; window.Sub(c.window) != batchWindow {
+		c.previous = c.present
+		if window.Sub(c.window) != batchWindow {
 			c.previous = nil
 		}
 		c.window, c.present = window, make(map[flotilla.GroupID]bool, len(c.previous))
 	}
 	justRenewed := c.present[g] || c.previous[g]
-	if c.present[g] = true; justRenewed || len(c.previous) < minBatchKeyspaces {
+	c.present[g] = true
+	if justRenewed || len(c.previous) < minBatchKeyspaces {
 		return 0
 	}
 	return c.window.Add(batchWindow).Sub(now)

@@ -135,7 +135,8 @@ func (m renumbering) copy(w io.Writer, r io.Reader) error {
 	head.Compacted = head.Revision
 	out := state.NewWriter(w, head)
 	record := func(c state.Record) error {
-		if c.Revision = m.of(c.Revision); !c.Deleted {
+		c.Revision = m.of(c.Revision)
+		if !c.Deleted {
 			kv, _ := mvccwire.ReadKeyValue(c.KV) // the reader has checked it
 			kv.CreateRevision, kv.ModRevision = m.of(kv.CreateRevision), c.Revision
 			c.KV = kv.Append(nil)

@@ -60,7 +60,8 @@ func (n *Node) LowestRequestLimits(ctx context.Context) (RequestLimits, error) {
 	defer cancel()
 	var lowest *RequestLimits
 	for _, l := range limitsService.Gather(ctx, n.host, n.host.Reached(), peerrpc.None{}) {
-		if lowest = cmp.Or(lowest, l); l != nil {
+		lowest = cmp.Or(lowest, l)
+		if l != nil {
 			lowest.Bytes, lowest.TxnOps = min(lowest.Bytes, l.Bytes), min(lowest.TxnOps, l.TxnOps)
 		}
 	}
@@ -75,7 +76,10 @@ func (n *Node) LargestWrites(ctx context.Context, g flotilla.GroupID) (largest e
 		return largest, &flotilla.Error{Code: flotilla.CodeNotApplied, Group: g, Detail: "the replica has left this node"}
 	}
 	err := scanState(ctx, replicaProducer(n.Tenant(g).Share, m), func(saved *state.Reader) error {
-		return saved.Visit(state.Visitor{Record: func(r state.Record) error { largest.Add(r); return ctx.Err() }})
+		return saved.Visit(state.Visitor{Record: func(r state.Record) error {
+			largest.Add(r)
+			return ctx.Err()
+		}})
 	})
 	return largest, err
 }

@@ -126,7 +126,8 @@ func scanState(ctx context.Context, produce producer, scan func(*state.Reader) e
 // replace makes a keyspace of a state, gives it a name that may be taken, and waits until the nodes serve it under that name.
 func (n *Node) replace(ctx context.Context, name string, r io.Reader) (imported flotilla.Imported, err error) {
 	var oldName string
-	if imported.Group, oldName, err = n.host.Admin().ReplaceKeyspaceState(ctx, name, r); err != nil {
+	imported.Group, oldName, err = n.host.Admin().ReplaceKeyspaceState(ctx, name, r)
+	if err != nil {
 		return imported, err
 	}
 	n.log.Info("a keyspace was restored", "keyspace", name, "group", imported.Group, "replaced", oldName)

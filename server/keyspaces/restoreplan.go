@@ -43,7 +43,8 @@ func (n *Node) planRestore(ctx context.Context, name string, o flotilla.RestoreO
 		return p, nil
 	}
 	progress, head := n.askReplicas(ctx, id)
-	if p.liveRevision = progress.Revision; !o.State {
+	p.liveRevision = progress.Revision
+	if !o.State {
 		p.Quota = cmp.Or(o.Quota, progress.Quota)
 	}
 	if o.Recover { // the replicas that are left are older than the saved state
@@ -120,7 +121,8 @@ func (n *Node) followsAsKnown(ctx context.Context, id flotilla.GroupID, head *st
 // carryHead gives a saved head what the restore's path carries over. If the tenant loses its link by that, status says so before
 // the keyspace can take a write.
 func (n *Node) carryHead(ctx context.Context, p *restorePlan, h *state.Head, raise func(*state.Head) error) ([]string, error) {
-	if h.Quota = cmp.Or(p.Quota, h.Quota); p.live != nil && p.Quota != 0 {
+	h.Quota = cmp.Or(p.Quota, h.Quota)
+	if p.live != nil && p.Quota != 0 {
 		p.live.Quota = p.Quota // a change that was asked for needs no note
 	}
 	carried, err := carry.Head(p.path, h, p.live, raise)

@@ -38,7 +38,8 @@ func (c *compactor) flagsApply() bool {
 // compareFlags leaves out the nodes that are down, and those before version 0.4, which do not answer.
 func (c *compactor) compareFlags() {
 	var flags map[flotilla.NodeID]retention.Policy
-	if n := c.node; c.flagsApply() {
+	n := c.node
+	if c.flagsApply() {
 		ctx, cancel := context.WithTimeout(n.ctx, peerTimeout)
 		defer cancel()
 		flags = flagsService.Gather(ctx, n.host, n.host.Reached(), struct{}{})

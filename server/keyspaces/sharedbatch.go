@@ -81,9 +81,11 @@ func (f *Feed) fill(ctx context.Context, b *sharedBatch, reservation *budget.Res
 	defer close(b.read)
 	defer func() { f.keepBatch(b, kept) }()
 	defer f.node.guard.Recover(f.group, "reading the history", &b.err)
-	if b.err = f.catchUps.Acquire(ctx, 1); b.err == nil {
+	b.err = f.catchUps.Acquire(ctx, 1)
+	if b.err == nil {
 		defer f.catchUps.Release(1)
-		if b.history = f.shared.tailFor(b.key); !b.Empty() { // only now, because other reads have ended during the wait
+		b.history = f.shared.tailFor(b.key)
+		if !b.Empty() { // only now, because other reads have ended during the wait
 			return
 		}
 		q := b.key.historyRequest
@@ -138,7 +140,8 @@ func (all *sharedBatches) leapHasFailed(key batchKey) bool {
 func (all *sharedBatches) like(key batchKey) iter.Seq[*sharedBatch] {
 	return func(yield func(*sharedBatch) bool) {
 		for _, b := range all.kept[max(len(all.kept)-maxSearched, 0):] {
-			if key.from = b.From; key == b.key && !yield(b) {
+			key.from = b.From
+			if key == b.key && !yield(b) {
 				return
 			}
 		}

@@ -168,7 +168,8 @@ func TestWatchLeavesAReadThatHangsAtAnUnhealthyReplica(t *testing.T) {
 		hung := make(chan struct{})
 		w.Node(1).Keyspaces.BeforeSlices(func(mvcc.SliceQuery) {
 			hangs := false
-			if first.Do(func() { hangs = true }); hangs {
+			first.Do(func() { hangs = true })
+			if hangs {
 				close(hung)
 				<-t.Context().Done()
 			}
@@ -190,7 +191,8 @@ func TestSliceFromAnOldNodeRepeatsNothing(t *testing.T) {
 		w.fill(3, 1)
 		w.Node(leader).Keyspaces.ServeWholeRevisions()
 		events, err := w.Node(3-leader).Keyspaces.ReadAfter(w.ctx, w.group, 2, 2)
-		if w.check(err); len(events) != 1 || !bytes.Equal(events[0].Key, numbered(2)) {
+		w.check(err)
+		if len(events) != 1 || !bytes.Equal(events[0].Key, numbered(2)) {
 			t.Errorf("after two of three changes come %v", events)
 		}
 	})

@@ -50,7 +50,8 @@ func (w *sliceWalk) each(ctx context.Context, yield func(events []watch.Event, m
 		if !w.reserved {
 			reservation = w.feed.memory.Reservation()
 			defer reservation.Close()
-			if err = reservation.TakeOrOverdraw(ctx, w.stepBytes()); err != nil {
+			err = reservation.TakeOrOverdraw(ctx, w.stepBytes())
+			if err != nil {
 				return false, nil
 			}
 		}

@@ -102,7 +102,8 @@ func exportFurthest(ctx context.Context, via peerrpc.Caller, nodes []flotilla.No
 			if err == nil {
 				return handle, nil
 			}
-			if r.failures[node] = err; flotilla.CodeOf(err) == wire.CodeOverloaded { // as in Snapshot, a busy node is waited for
+			r.failures[node] = err
+			if flotilla.CodeOf(err) == wire.CodeOverloaded { // as in Snapshot, a busy node is waited for
 				since = time.Now()
 			}
 		}
@@ -132,7 +133,8 @@ func (r *survivorSearch) survey(ctx context.Context, nodes []flotilla.NodeID) {
 			}
 		}
 		cancel()
-		if nodes = again; len(nodes) == 0 || time.Since(since) > 2*queryTimeout || syncutil.Sleep(ctx, exportRetryDelay) != nil {
+		nodes = again
+		if len(nodes) == 0 || time.Since(since) > 2*queryTimeout || syncutil.Sleep(ctx, exportRetryDelay) != nil {
 			return
 		}
 	}

@@ -36,7 +36,8 @@ func TestEventsOfUnseenNamesAreForgotten(t *testing.T) {
 	for i := range 2 * deletedNamesKept {
 		e.record(fmt.Sprint("unseen-", i), "leader", "")
 	}
-	if e.forgetUnseen(view); len(e.byName) != 2 || e.of("live") == nil || e.of("deleted") == nil {
+	e.forgetUnseen(view)
+	if len(e.byName) != 2 || e.of("live") == nil || e.of("deleted") == nil {
 		t.Errorf("%d names have events, want the live and the deleted one", len(e.byName))
 	}
 }

@@ -207,7 +207,8 @@ func (m *merger) checkReplicas() {
 	groups, reasons := map[key][]wire.GroupID{}, map[key]string{}
 	for _, g := range m.view.Groups {
 		for _, r := range g.Replicas {
-			if k := (key{r.Node, r.State}); replicaFindings[r.State].kind != nil && !m.reportedLeftClosed(r) && !isCatchingUp(&g, r) {
+			k := (key{r.Node, r.State})
+			if replicaFindings[r.State].kind != nil && !m.reportedLeftClosed(r) && !isCatchingUp(&g, r) {
 				if groups[k] == nil {
 					order = append(order, k)
 				}
@@ -284,7 +285,8 @@ func (m *merger) checkMajorities(nameOf func(wire.GroupID) string) {
 func (m *merger) votersOutOfService(g *protocol.GroupStatus) (out, notFetching []wire.NodeID) {
 	for _, r := range g.Replicas {
 		if r.State == protocol.ReplicaOutOfService && slices.Contains(g.Voters, r.Node) && !hasFailed(m.reports[r.Node]) {
-			if out = append(out, r.Node); r.Reason != protocol.ReasonBorrowing {
+			out = append(out, r.Node)
+			if r.Reason != protocol.ReasonBorrowing {
 				notFetching = append(notFetching, r.Node)
 			}
 		}
@@ -304,7 +306,8 @@ func Names[ID ~uint64 | ~string](noun string, ids []ID) string {
 	bytesLeft := maxNameBytes
 	for _, id := range slices.Sorted(slices.Values(ids))[:min(len(ids), maxNames)] {
 		name := fmt.Sprint(id)
-		if bytesLeft -= len(name); bytesLeft < 0 {
+		bytesLeft -= len(name)
+		if bytesLeft < 0 {
 			break
 		}
 		names = append(names, name)

@@ -20,7 +20,8 @@ func TestOnlyAKeyspaceThatWillHaveAMajorityIsToldToWait(t *testing.T) {
 			w.group(at).Kind = catalog.KeyspaceKind
 		}
 		for at := wire.NodeID(1); at <= c.out; at++ {
-			if w.setUnhealthy(at, at, protocol.ReplicaOutOfService); at <= c.fetching {
+			w.setUnhealthy(at, at, protocol.ReplicaOutOfService)
+			if at <= c.fetching {
 				w.group(at).Replicas[0].Reason = protocol.ReasonBorrowing
 			}
 		}

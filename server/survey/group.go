@@ -68,7 +68,8 @@ func (m *merger) mergeGroup(g *protocol.GroupStatus) {
 	tally := voters.Count(g.Voters, about)
 	g.VotersDue = max(cmp.Or(g.VotersDue, own.VotersDue), len(g.WantedVoters))
 	g.Short = max(g.VotersDue-tally.Working, 0)
-	if g.State = stateOf(g, &t); !tally.HasQuorum() {
+	g.State = stateOf(g, &t)
+	if !tally.HasQuorum() {
 		g.Leader, g.State = wire.NoNode, protocol.GroupLeaderless // whatever a sleeping leader still believes
 	}
 }

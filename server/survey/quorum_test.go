@@ -80,7 +80,8 @@ func TestStatusNamesOneCommand(t *testing.T) {
 				advised = append(advised, m[1])
 			}
 		}
-		if advised = slices.Compact(advised); !slices.Equal(advised, []string{c.want}) || found[0].Code != c.code || !strings.Contains(found[0].Next, c.want) {
+		advised = slices.Compact(advised)
+		if !slices.Equal(advised, []string{c.want}) || found[0].Code != c.code || !strings.Contains(found[0].Next, c.want) {
 			t.Errorf("%s: status advises %q in %+v", name, advised, found)
 		}
 	}

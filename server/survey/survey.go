@@ -97,7 +97,8 @@ func (m *merger) mergeNode(n *protocol.NodeStatus) {
 	self := nodeIn(m.reports[n.ID], n.ID)
 	n.Report, n.Version = self.Report, cmp.Or(self.Version, n.Version)
 	n.HTTP = cmp.Or(self.HTTP, n.HTTP, nodeIn(m.own, n.ID).HTTP)
-	if n.Reached = m.up[n.ID]; n.Reached && n.State == "down" {
+	n.Reached = m.up[n.ID]
+	if n.Reached && n.State == "down" {
 		n.State = "up"
 	}
 }

@@ -30,7 +30,8 @@ func healthy(groups wire.GroupID) testCluster {
 			if gid == 0 {
 				g.Voters = all
 			}
-			if g.WantedVoters = g.Voters; slices.Contains(g.Voters, id) {
+			g.WantedVoters = g.Voters
+			if slices.Contains(g.Voters, id) {
 				g.Leader, g.Term, g.Commit, g.Applied = 1, 2, 9000, 9000
 			}
 			r.Groups = append(r.Groups, g)
@@ -87,24 +88,39 @@ func TestMerge(t *testing.T) {
 		"all is well":              {func(testCluster) {}, "healthy ok 1 0"},
 		"a follower is down":       {func(w testCluster) { w.stop(3) }, "degraded short 1 1 node_down group_short"},
 		"a dead leader is trusted": {func(w testCluster) { w.stop(1) }, "degraded electing 0 1 node_down group_electing"},
-		"a leader sleeps alone":    {func(w testCluster) { w.stop(2); w.stop(3) }, "unavailable leaderless 0 2 group_leaderless node_down group_short"},
-		"the leader stepped down":  {func(w testCluster) { w.group(1).Leader = 0 }, "degraded electing 0 0 group_electing"},
-		"a newer term has won":     {func(w testCluster) { w.group(2).Leader, w.group(2).Term = 2, 3 }, "healthy ok 2 0"},
-		"elections never end":      {func(w testCluster) { w.group(1).Leader, w.group(1).State = 0, "leaderless" }, "unavailable leaderless 0 0 group_leaderless"},
-		"a replica is far behind":  {func(w testCluster) { w.group(3).Applied = 1 }, "degraded lagging 1 0 replica_lagging"},
-		"a replica says it lags":   {func(w testCluster) { w.setUnhealthy(3, 3, "lagging") }, "degraded lagging 1 0 replica_lagging"},
-		"its leader says it lags":  {func(w testCluster) { w.group(3).Applied--; w.setUnhealthy(1, 3, "lagging") }, "degraded lagging 1 0 replica_lagging"},
+		"a leader sleeps alone": {func(w testCluster) {
+			w.stop(2)
+			w.stop(3)
+		}, "unavailable leaderless 0 2 group_leaderless node_down group_short"},
+		"the leader stepped down": {func(w testCluster) { w.group(1).Leader = 0 }, "degraded electing 0 0 group_electing"},
+		"a newer term has won":    {func(w testCluster) { w.group(2).Leader, w.group(2).Term = 2, 3 }, "healthy ok 2 0"},
+		"elections never end":     {func(w testCluster) { w.group(1).Leader, w.group(1).State = 0, "leaderless" }, "unavailable leaderless 0 0 group_leaderless"},
+		"a replica is far behind": {func(w testCluster) { w.group(3).Applied = 1 }, "degraded lagging 1 0 replica_lagging"},
+		"a replica says it lags":  {func(w testCluster) { w.setUnhealthy(3, 3, "lagging") }, "degraded lagging 1 0 replica_lagging"},
+		"its leader says it lags": {func(w testCluster) {
+			w.group(3).Applied--
+			w.setUnhealthy(1, 3, "lagging")
+		}, "degraded lagging 1 0 replica_lagging"},
 		"a new replica catches up": {func(w testCluster) { w.addLearner(4, []wire.NodeID{1, 2, 4}) }, "healthy lagging 1 0"},
 		"a read replica lags":      {func(w testCluster) { w.addLearner(4, []wire.NodeID{1, 2, 3}) }, "healthy lagging 1 0 replica_lagging"},
 		"a replica was lost":       {func(w testCluster) { w.group(3).Term = 0 }, "degraded short 1 1 group_short"},
 		"a replica is broken":      {func(w testCluster) { w.setUnhealthy(3, 3, "out_of_service") }, "degraded short 1 1 replica_out_of_service group_short"},
-		"an older node refuses":    {func(w testCluster) { w[3].Verdict = ""; w.setUnhealthy(1, 3, "out_of_service") }, "degraded short 1 1 replica_out_of_service group_short"},
-		"a refusal has passed":     {func(w testCluster) { w.setUnhealthy(1, 3, "out_of_service") }, "healthy ok 1 0"},
-		"the leader is stuck":      {func(w testCluster) { w.setUnhealthy(1, 1, "stuck") }, "unavailable stuck 1 0 group_stuck replica_stuck"},
-		"the leader is silent":     {func(w testCluster) { delete(w, 1) }, "degraded ok 1 0 node_silent"},
-		"one link is down":         {func(w testCluster) { w.cut(4, 5); w.cut(5, 4) }, "degraded ok 1 0 link_down"},
-		"an upgrade is under way":  {func(w testCluster) { w[2].Nodes[1].Version = "v3" }, "healthy ok 1 0 versions"},
-		"one catalog is old":       {func(w testCluster) { w[4].Groups[0].Applied--; w[4].Groups = w[4].Groups[:1] }, "healthy ok 1 0"},
+		"an older node refuses": {func(w testCluster) {
+			w[3].Verdict = ""
+			w.setUnhealthy(1, 3, "out_of_service")
+		}, "degraded short 1 1 replica_out_of_service group_short"},
+		"a refusal has passed": {func(w testCluster) { w.setUnhealthy(1, 3, "out_of_service") }, "healthy ok 1 0"},
+		"the leader is stuck":  {func(w testCluster) { w.setUnhealthy(1, 1, "stuck") }, "unavailable stuck 1 0 group_stuck replica_stuck"},
+		"the leader is silent": {func(w testCluster) { delete(w, 1) }, "degraded ok 1 0 node_silent"},
+		"one link is down": {func(w testCluster) {
+			w.cut(4, 5)
+			w.cut(5, 4)
+		}, "degraded ok 1 0 link_down"},
+		"an upgrade is under way": {func(w testCluster) { w[2].Nodes[1].Version = "v3" }, "healthy ok 1 0 versions"},
+		"one catalog is old": {func(w testCluster) {
+			w[4].Groups[0].Applied--
+			w[4].Groups = w[4].Groups[:1]
+		}, "healthy ok 1 0"},
 		"two voters have failed": {func(w testCluster) {
 			w[2].Findings = []protocol.Finding{{Level: protocol.LevelFault, Code: "node_failed"}}
 			w[3].Findings = w[2].Findings

@@ -230,7 +230,8 @@ type limitedWriter struct {
 }
 
 func (l *limitedWriter) Write(p []byte) (int, error) {
-	if l.capacity -= len(p); l.capacity < 0 {
+	l.capacity -= len(p)
+	if l.capacity < 0 {
 		return 0, l.err
 	}
 	return len(p), nil

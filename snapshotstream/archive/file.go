@@ -34,7 +34,8 @@ func Create(path string, m Manifest, policy Policy) (*File, error) {
 		return nil, err
 	}
 	f := &File{path: path, file: file, buffer: bufio.NewWriterSize(file, bufferBytes)}
-	if f.Writer, err = NewWriter(f.buffer, m); err != nil {
+	f.Writer, err = NewWriter(f.buffer, m)
+	if err != nil {
 		return nil, errors.Join(err, f.Abort())
 	}
 	return f, nil

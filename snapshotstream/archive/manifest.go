@@ -154,7 +154,8 @@ func parseGroup(b []byte, at uint64) (length uint64, err error) {
 	case binary.BigEndian.Uint32(b) != groupMagic:
 		return 0, corrupt("group", at, snapshotstream.ErrPlace)
 	}
-	if length = binary.BigEndian.Uint64(b[4:]); length > 2*snapshotstream.MaxBody {
+	length = binary.BigEndian.Uint64(b[4:])
+	if length > 2*snapshotstream.MaxBody {
 		return 0, corrupt("group", at+4, snapshotstream.ErrLength)
 	}
 	return length, nil

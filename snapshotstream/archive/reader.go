@@ -45,7 +45,8 @@ func NewReader(r io.Reader) (*Reader, error) {
 	seen := &hashingWriter{w: io.Discard, sum: sha256.New()}
 	x := &Reader{in: io.TeeReader(bufio.NewReaderSize(r, bufferBytes), seen), seen: seen}
 	var err error
-	if x.manifest, err = readHeader(x.in); err != nil {
+	x.manifest, err = readHeader(x.in)
+	if err != nil {
 		return nil, err
 	}
 	g, err := x.begin(wire.MetadataGroup)
@@ -120,10 +121,12 @@ func (x *Reader) begin(id wire.GroupID) (*Group, error) {
 		return nil, err
 	}
 	g := &Group{}
-	if g.body, err = snapshotstream.NewDecoder(io.LimitReader(x.in, int64(length))); err != nil {
+	g.body, err = snapshotstream.NewDecoder(io.LimitReader(x.in, int64(length)))
+	if err != nil {
 		return nil, fmt.Errorf("group %d: %w", id, err)
 	}
-	if g.Header = g.body.Header(); g.Group != id || uint64(g.FileSize()) != length {
+	g.Header = g.body.Header()
+	if g.Group != id || uint64(g.FileSize()) != length {
 		return nil, corrupt("group", at, snapshotstream.ErrPlace)
 	}
 	return g, nil

@@ -85,7 +85,10 @@ func TestNotWanted(t *testing.T) {
 		if err := a.deliver(2, 20, 1); wire.CodeOf(err) != wire.CodeInternal {
 			t.Error(err)
 		}
-		b.offer = func(ctx context.Context, _ wire.Message) error { <-ctx.Done(); return ctx.Err() }
+		b.offer = func(ctx context.Context, _ wire.Message) error {
+			<-ctx.Done()
+			return ctx.Err()
+		}
 		if err := a.deliver(2, 20, 1); wire.CodeOf(err) != wire.CodeInternal {
 			t.Errorf("an engine that does not answer: %v", err)
 		}
@@ -212,7 +215,10 @@ func TestTransfersAreShown(t *testing.T) {
 	bubble(t, func(c *Config) { c.Rate = 1 << 20 }, func(t *testing.T, _ *testNetwork, a, b *node) {
 		a.make(20, 4<<20)
 		x := a.send(2, 20, 1)
-		waitFor(t, "half of it", func() bool { now := b.Transfers(); return len(now) == 1 && now[0].Done > 2<<20 })
+		waitFor(t, "half of it", func() bool {
+			now := b.Transfers()
+			return len(now) == 1 && now[0].Done > 2<<20
+		})
 		out, in := a.Transfers(), b.Transfers()
 		if len(out) != 1 || out[0].Peer != 2 || out[0].Direction != Out || out[0].Before != 0 || out[0].Index != 20 || out[0].Total != 4<<20 || out[0].Done == 0 || out[0].Since.IsZero() {
 			t.Errorf("sender shows %+v", out)
@@ -243,7 +249,8 @@ func TestClose(t *testing.T) {
 			if receiver {
 				closing = b
 			}
-			if closing.Close(); time.Since(began) > 0 {
+			closing.Close()
+			if time.Since(began) > 0 {
 				t.Errorf("took %v", time.Since(began))
 			}
 			err := <-x.ended
@@ -292,7 +299,8 @@ func TestStalledPeers(t *testing.T) {
 			x := a.send(2, 20, 1)
 			synctest.Wait()
 			began := time.Now()
-			if a.Close(); time.Since(began) != 0 {
+			a.Close()
+			if time.Since(began) != 0 {
 				t.Errorf("closed after %v", time.Since(began))
 			}
 			if err := <-x.ended; !errors.Is(err, errClosed) {
@@ -322,7 +330,8 @@ func TestStalledPeers(t *testing.T) {
 					want = 0
 					b.Close()
 				}
-				if <-ended; time.Since(began) != want {
+				<-ended
+				if time.Since(began) != want {
 					t.Errorf("announced %v, closed %v: ended after %v", announced, closes, time.Since(began))
 				}
 			}

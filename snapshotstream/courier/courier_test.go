@@ -247,7 +247,8 @@ type cuttingStream struct {
 }
 
 func (c *cuttingStream) Write(p []byte) (int, error) {
-	if c.left -= len(p); c.left < 0 {
+	c.left -= len(p)
+	if c.left < 0 {
 		_ = c.Close()
 		return 0, net.ErrClosed
 	}
@@ -370,7 +371,8 @@ type stallingStream struct {
 }
 
 func (c *stallingStream) Write(p []byte) (int, error) {
-	if c.sent += len(p); c.sent > 100_000 {
+	c.sent += len(p)
+	if c.sent > 100_000 {
 		c.once.Do(func() { close(c.stuck) })
 		return len(p), nil // it never arrives
 	}

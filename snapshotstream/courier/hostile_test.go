@@ -94,7 +94,8 @@ func TestInstalls(t *testing.T) {
 			t.Errorf("announced last: %+v", last)
 		}
 		began := time.Now() // the machine is still installing
-		if b.Close(); time.Since(began) != 0 {
+		b.Close()
+		if time.Since(began) != 0 {
 			t.Errorf("closed after %v", time.Since(began))
 		}
 	})

@@ -102,7 +102,8 @@ func runChild(t *testing.T, dir string, before uint64, rng *rand.Rand) (durable 
 			t.Errorf("%d bytes were durable, it resumes at %d", before, n)
 		}
 		first, durable = false, n
-		if more--; more == 0 {
+		more--
+		if more == 0 {
 			kill.Reset(time.Duration(rng.IntN(6000)) * time.Microsecond)
 		}
 	}

@@ -198,7 +198,8 @@ type countingStream struct {
 }
 
 func (s *countingStream) Write(p []byte) (int, error) {
-	if s.left -= len(p); s.left < 0 && s.then != nil {
+	s.left -= len(p)
+	if s.left < 0 && s.then != nil {
 		s.then()
 		s.then = nil
 	}
@@ -260,7 +261,10 @@ func TestOverQUIC(t *testing.T) {
 			for range 20 {
 				sender := c.members[0]
 				sender.wrap = func(s Stream) Stream {
-					return &countingStream{Stream: s, left: 200 + rng.IntN(size/22), then: func() { cuts++; cut(c, sender, receiver) }}
+					return &countingStream{Stream: s, left: 200 + rng.IntN(size/22), then: func() {
+						cuts++
+						cut(c, sender, receiver)
+					}}
 				}
 				if err := sender.deliverWhenFree(receiver.id, 10); err == nil {
 					t.Fatal("it got there although it was cut")
@@ -282,8 +286,14 @@ func TestOverQUIC(t *testing.T) {
 // A node that stops waits for no peer that stalls, whichever of courier and transport goes first, and the peer learns that it stops.
 func TestCloseOverQUIC(t *testing.T) {
 	for name, stop := range map[string]func(m *member){
-		"courier first":   func(m *member) { m.Close(); _ = m.transport.Close(context.Background()) },
-		"transport first": func(m *member) { _ = m.transport.Close(context.Background()); m.Close() },
+		"courier first": func(m *member) {
+			m.Close()
+			_ = m.transport.Close(context.Background())
+		},
+		"transport first": func(m *member) {
+			_ = m.transport.Close(context.Background())
+			m.Close()
+		},
 	} {
 		for _, receives := range []bool{false, true} {
 			t.Run(name, func(t *testing.T) {

@@ -207,7 +207,8 @@ func (s *sending) run() error {
 		if err := s.window(a.window); err != nil {
 			return s.preferRefusal(err)
 		}
-		if a, err = s.readResponse(0); err != nil {
+		a, err = s.readResponse(0)
+		if err != nil {
 			return err
 		}
 		if a.outcome != outcomeContinue || a.offset != s.offset {

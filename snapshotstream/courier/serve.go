@@ -206,7 +206,8 @@ func (s *session) receive(store *snapshotstream.Store) (h snapshotstream.Header,
 	if err != nil {
 		return h, err
 	}
-	if h, err = snapshotstream.ParseHeader(b); err != nil {
+	h, err = snapshotstream.ParseHeader(b)
+	if err != nil {
 		return h, err
 	}
 	if s.cfg.Wants != nil {

@@ -142,7 +142,10 @@ func TestBrokenConnections(t *testing.T) {
 func traffic(t *testing.T, x *snapshotstream.Snapshot) (there, back int64) {
 	t.Helper()
 	count := func(n *int64) func(int64, []byte) error {
-		return func(_ int64, p []byte) error { *n += int64(len(p)); return nil }
+		return func(_ int64, p []byte) error {
+			*n += int64(len(p))
+			return nil
+		}
 	}
 	res := transfer(t.Context(), x, open(t, snapshottest.NewDisk()), sessionConfig{}, sessionConfig{}, count(&there), count(&back))
 	if res.send != nil || res.recv != nil {
@@ -242,7 +245,8 @@ func TestFramesCarryEpochs(t *testing.T) {
 	}, sessionConfig{
 		Stamp: func() epoch.Stamp { return epoch.Stamp{Observed: 7, Applied: 7} },
 		Admit: func(st epoch.Stamp) error {
-			if seen++; st != (epoch.Stamp{Observed: 9, Applied: epoch.Epoch(seen)}) {
+			seen++
+			if st != (epoch.Stamp{Observed: 9, Applied: epoch.Epoch(seen)}) {
 				return fmt.Errorf("frame %d with %+v", seen, st)
 			}
 			if seen == 100 {
@@ -396,7 +400,10 @@ func BenchmarkTransfer(b *testing.B) {
 func TestSessionBytesOfVersion1(t *testing.T) {
 	var there, back []byte
 	record := func(to *[]byte) func(int64, []byte) error {
-		return func(_ int64, p []byte) error { *to = append(*to, p...); return nil }
+		return func(_ int64, p []byte) error {
+			*to = append(*to, p...)
+			return nil
+		}
 	}
 	stamp := func() epoch.Stamp { return epoch.Stamp{Observed: 9, Applied: 7} }
 	s := open(t, snapshottest.NewDisk())

@@ -58,7 +58,8 @@ func run(o options, isolation network.Isolation) (err error) {
 	if err != nil {
 		return err
 	}
-	if o.out, err = filepath.Abs(o.out); err != nil {
+	o.out, err = filepath.Abs(o.out)
+	if err != nil {
 		return err
 	}
 	dir, err := os.MkdirTemp(o.out, "catalog-loss-")
@@ -87,7 +88,8 @@ func run(o options, isolation network.Isolation) (err error) {
 		_ = t.client.Close() // nothing is under way
 	}
 	s.stats.print(os.Stdout)
-	if err = errors.Join(err, s.stats.result(o), s.cluster.Close()); err != nil {
+	err = errors.Join(err, s.stats.result(o), s.cluster.Close())
+	if err != nil {
 		return err
 	}
 	return os.RemoveAll(dir)

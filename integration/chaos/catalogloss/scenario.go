@@ -50,7 +50,8 @@ func (s *scenario) retry(ctx context.Context, what string, try func(context.Cont
 	for end := time.Now().Add(s.wait); ; {
 		bounded, cancel := context.WithTimeout(ctx, tryTimeout)
 		err := try(bounded)
-		if cancel(); err == nil {
+		cancel()
+		if err == nil {
 			return nil
 		}
 		if time.Now().After(end) || errors.Is(err, cluster.ErrStaleExport) || !testbed.Sleep(ctx, pollInterval) {
@@ -116,7 +117,8 @@ func (s *scenario) startClients(ctx context.Context) (err error) {
 	for i := range s.keyspaces {
 		t := &tenant{name: tenantName(i), stats: &s.stats, events: map[int64]string{}}
 		at := []*cluster.Node{s.survivors[i%len(s.survivors)], s.survivors[(i+1)%len(s.survivors)]}
-		if t.client, err = s.cluster.Connect(at, t.name, "", ""); err != nil {
+		t.client, err = s.cluster.Connect(at, t.name, "", "")
+		if err != nil {
 			return err
 		}
 		s.tenants = append(s.tenants, t)
@@ -164,7 +166,8 @@ func (s *scenario) learnGroups(ctx context.Context) error {
 		}
 		s.withQuorum, s.withoutQuorum = nil, nil
 		for _, t := range s.tenants {
-			switch t.group = groups[t.name]; {
+			t.group = groups[t.name]
+			switch {
 			case t.group.Moving || len(t.group.Voters) != s.cluster.Replication:
 				return fmt.Errorf("%s has the voters %v, and wants %v", t.name, t.group.Voters, t.group.WantedVoters)
 			case cluster.HaveMajority(s.survivors, t.group):
@@ -197,7 +200,8 @@ func (s *scenario) outage(ctx context.Context) error {
 		s.expectUp(s.cluster.Without(append([]*cluster.Node{n}, s.gone...)...))
 		bounded, cancel := context.WithTimeout(ctx, s.wait)
 		err := n.Stop(bounded)
-		if cancel(); err != nil {
+		cancel()
+		if err != nil {
 			return err
 		}
 		if err := s.startSurvivors(ctx); err != nil {
@@ -264,7 +268,8 @@ func (s *scenario) export(ctx context.Context, tenants []*tenant) {
 		tries++
 		return s.cluster.Export(ctx, s.survivors, t.name, t.last().key)
 	})
-	if s.stats.fail(err); err == nil {
+	s.stats.fail(err)
+	if err == nil {
 		logf("%d keyspaces were exported in %d tries and %.1f s", len(tenants), tries, time.Since(began).Seconds())
 	}
 }
@@ -283,7 +288,8 @@ func (s *scenario) verifyBackup(ctx context.Context) error {
 func (s *scenario) audit(ctx context.Context, tenants []*tenant) {
 	err := s.retryForEach(ctx, tenants, "read back", func(ctx context.Context, t *tenant) error { return t.readBack(ctx, t.last().revision) })
 	err = errors.Join(err, s.verifyBackup(ctx))
-	if s.stats.fail(err); err == nil {
+	s.stats.fail(err)
+	if err == nil {
 		logf("%d keyspaces have every write, event and lease, and the backup is intact", len(tenants))
 	}
 }
@@ -312,13 +318,15 @@ func (s *scenario) recoverAll(ctx context.Context) error {
 	err := s.retry(ctx, "replace the dead voters", func(ctx context.Context) error {
 		groups, err := s.survivors[0].Groups(ctx)
 		for _, t := range s.tenants {
-			if t.group = groups[t.name]; err == nil && (t.group.Moving || len(cluster.Among(s.survivors, t.group.Voters)) != s.cluster.Replication) {
+			t.group = groups[t.name]
+			if err == nil && (t.group.Moving || len(cluster.Among(s.survivors, t.group.Voters)) != s.cluster.Replication) {
 				err = fmt.Errorf("%s has the voters %v, and wants %v", t.name, t.group.Voters, t.group.WantedVoters)
 			}
 		}
 		return err
 	})
-	if s.stats.fail(err); err == nil {
+	s.stats.fail(err)
+	if err == nil {
 		logf("%d keyspaces had all their voters again after %.1f s", len(s.tenants), time.Since(began).Seconds())
 		s.expectUp(s.survivors)
 	}

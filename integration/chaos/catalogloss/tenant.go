@@ -85,7 +85,8 @@ func (t *tenant) watch(ctx context.Context) {
 		recovered := t.recovering && response.CompactRevision > t.watched
 		t.recovering = false
 		t.mu.Unlock()
-		if from = response.CompactRevision; !recovered {
+		from = response.CompactRevision
+		if !recovered {
 			if ctx.Err() == nil {
 				t.stats.fail(fmt.Errorf("the watch of %s has ended: %v", t.name, response.Err()))
 			}
@@ -111,7 +112,8 @@ func (t *tenant) work(ctx context.Context, pace time.Duration) {
 		}
 		t.mu.Unlock()
 		key := fmt.Sprintf("write-%08d", n)
-		if pause = retryBackoff; t.request(ctx, key, t.renew) && t.request(ctx, key, t.put) && t.request(ctx, key, t.get) {
+		pause = retryBackoff
+		if t.request(ctx, key, t.renew) && t.request(ctx, key, t.put) && t.request(ctx, key, t.get) {
 			t.mu.Lock()
 			t.waiting, pause = time.Time{}, pace
 			t.mu.Unlock()
@@ -131,10 +133,12 @@ func (t *tenant) request(ctx context.Context, key string, send func(context.Cont
 	t.mu.Unlock()
 	if counts {
 		t.stats.update(func(p *phase) {
-			if p.requests++; err == nil {
+			p.requests++
+			if err == nil {
 				return
 			}
-			if p.failed++; p.failed == 1 {
+			p.failed++
+			if p.failed == 1 {
 				p.firstFailure = fmt.Errorf("%s at %s: %w", t.name, time.Now().Format(time.TimeOnly), err)
 			}
 		})
@@ -197,7 +201,8 @@ func (t *tenant) last() write {
 func (t *tenant) delays(now time.Time, shipped int64) (gap, lag, age time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.shipped = shipped; t.majority.IsZero() {
+	t.shipped = shipped
+	if t.majority.IsZero() {
 		return 0, 0, 0
 	}
 	ageAfter := func(revision int64) time.Duration {

@@ -75,7 +75,8 @@ func New(path string) (*Clock, error) {
 		return nil, fmt.Errorf("create a clock: %w", err)
 	}
 	c := &Clock{path: path}
-	if c.mu.mapping, err = unix.Mmap(int(file.Fd()), 0, size, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED); err != nil {
+	c.mu.mapping, err = unix.Mmap(int(file.Fd()), 0, size, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
+	if err != nil {
 		return nil, fmt.Errorf("map the clock %s: %w", path, err)
 	}
 	c.mu.shared = (*shared)(unsafe.Pointer(&c.mu.mapping[0]))

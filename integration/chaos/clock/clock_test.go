@@ -184,7 +184,10 @@ func TestMonotonicClockNeverGoesBack(t *testing.T) {
 	p := start(t, patched, c.Env())
 	ctx, stop := context.WithCancel(t.Context())
 	done := make(chan struct{})
-	defer func() { stop(); <-done }()
+	defer func() {
+		stop()
+		<-done
+	}()
 	go func() {
 		defer close(done)
 		for i := 0; ctx.Err() == nil; i++ {

@@ -37,7 +37,8 @@ func Overlay(ctx context.Context, dir string) (flag string, err error) {
 	if env.GOMODCACHE != "" && strings.HasPrefix(env.GOROOT, env.GOMODCACHE+string(filepath.Separator)) {
 		return "", fmt.Errorf("go allows no overlay on a toolchain that it has downloaded; install %s itself", env.GOVERSION)
 	}
-	if flag, err = writeOverlay(filepath.Join(env.GOROOT, "src", "runtime"), dir); err != nil {
+	flag, err = writeOverlay(filepath.Join(env.GOROOT, "src", "runtime"), dir)
+	if err != nil {
 		return "", fmt.Errorf("patch the clocks of %s: %w", env.GOVERSION, err)
 	}
 	return flag, nil
@@ -55,7 +56,8 @@ func writeOverlay(runtime, dir string) (flag string, err error) {
 		}
 		files[p.file] = strings.Replace(string(source), p.old, p.new, 1)
 	}
-	if dir, err = filepath.Abs(dir); err != nil {
+	dir, err = filepath.Abs(dir)
+	if err != nil {
 		return "", err
 	}
 	if err := os.MkdirAll(dir, 0o755); err != nil {

@@ -86,7 +86,8 @@ func New(ctx context.Context, cfg Config) (c *Cluster, err error) {
 	if c.IsEtcd() {
 		bed.Bin, bed.EtcdBin = "", c.Program.Path
 	}
-	if c.bed, err = testbed.New(ctx, bed); err != nil {
+	c.bed, err = testbed.New(ctx, bed)
+	if err != nil {
 		return nil, err
 	}
 	c.HTTP = &http.Client{Transport: bearer{c.bed.Token, &http.Transport{}}}
@@ -96,7 +97,8 @@ func New(ctx context.Context, cfg Config) (c *Cluster, err error) {
 			return nil, err
 		}
 		c.NativeTLS = source.DialNode(pki.ClientProtocol, wire.NoNode)
-		if c.EtcdTLS, err = rig.ClientTLS(c.bed.AdminCertificate(), ""); err != nil {
+		c.EtcdTLS, err = rig.ClientTLS(c.bed.AdminCertificate(), "")
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -123,17 +125,20 @@ func (c *Cluster) add(ctx context.Context, origin testbed.Origin, program *Progr
 	if err != nil {
 		return nil, err
 	}
-	if n.Clock, err = clock.New(c.bed.Path(fmt.Sprint("clock-", id))); err != nil {
+	n.Clock, err = clock.New(c.bed.Path(fmt.Sprint("clock-", id)))
+	if err != nil {
 		return nil, err
 	}
-	if n.Disk, err = c.Disk(c.bed.Path(fmt.Sprint("disk-", id)), c.Seed+uint64(id)<<32); err != nil {
+	n.Disk, err = c.Disk(c.bed.Path(fmt.Sprint("disk-", id)), c.Seed+uint64(id)<<32)
+	if err != nil {
 		return nil, errors.Join(fmt.Errorf("make the disk of node %d: %w", id, err), n.Clock.Close())
 	}
 	cfg := testbed.NodeConfig{Origin: origin, Place: place, Disk: n.Disk, Crashpoints: true, Exited: func(e testbed.Exit) { c.Exited(n, e) }}
 	if c.HostName != nil {
 		cfg.HostName = c.HostName(place.Addr())
 	}
-	if n.Node, err = c.bed.Add(ctx, cfg); err != nil {
+	n.Node, err = c.bed.Add(ctx, cfg)
+	if err != nil {
 		return nil, errors.Join(err, n.Disk.Close(), n.Clock.Close())
 	}
 	c.mu.Lock()

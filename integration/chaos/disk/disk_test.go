@@ -73,7 +73,8 @@ func TestASlowDiskDelaysWritesAndSyncs(t *testing.T) {
 	must(t, d.Slow(delay))
 	for _, script := range []string{"echo a >>f", "sync f"} {
 		began := time.Now()
-		if sh(t, d, script); time.Since(began) < delay {
+		sh(t, d, script)
+		if time.Since(began) < delay {
 			t.Errorf("%s took %v, want %v at least", script, time.Since(began), delay)
 		}
 	}
@@ -127,7 +128,8 @@ func TestAProcessCanBeKilledOnAHungDisk(t *testing.T) {
 			if await(t, ended) == nil {
 				t.Error("the call has succeeded")
 			}
-			if d.Heal(); sh(t, d, "cat f") != "a" {
+			d.Heal()
+			if sh(t, d, "cat f") != "a" {
 				t.Error("the call has had an effect")
 			}
 		})
@@ -145,7 +147,8 @@ func TestAHungDiskEndsWithItsMountOrItsServer(t *testing.T) {
 	var out strings.Builder
 	server := self("serve", t.TempDir())
 	server.Stdout, server.SysProcAttr.Unshareflags = &out, syscall.CLONE_NEWNS
-	if err := await(t, begin(t, server)); out.String() != "free\n" {
+	err := await(t, begin(t, server))
+	if out.String() != "free\n" {
 		t.Errorf("the server has ended with %v, and its child printed %q", err, out.String())
 	}
 }

@@ -111,7 +111,8 @@ func (g *gate) wait(call Calls, thread uint32, signalled <-chan struct{}) bool {
 		f, changed := g.now()
 		pause := time.Hour
 		if !f.hung {
-			if pause = f.delayOf(call) - time.Since(began); pause <= 0 {
+			pause = f.delayOf(call) - time.Since(began)
+			if pause <= 0 {
 				return true
 			}
 		}

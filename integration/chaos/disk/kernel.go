@@ -75,7 +75,8 @@ func (k *kernel) Lookup(cancel <-chan struct{}, h *fuse.InHeader, name string, o
 
 func (k *kernel) Forget(id, lookups uint64) {
 	k.on(nil, &fuse.InHeader{NodeId: id}, ungated, func(n *node) syscall.Errno {
-		if n.lookups -= min(lookups, n.lookups); n.lookups == 0 && id != rootID {
+		n.lookups -= min(lookups, n.lookups)
+		if n.lookups == 0 && id != rootID {
 			delete(k.volume.nodes, id)
 			k.volume.release(n)
 		}

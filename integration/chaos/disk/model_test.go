@@ -82,7 +82,8 @@ func TestAPowerCutTakesOnlyBytesThatWereNotSynced(t *testing.T) {
 		v.sync(v.root)
 		for round := range 10 {
 			for range rng.IntN(8) {
-				if m.step(&n.content, rng); !bytes.Equal(all(&n.content), m.now) {
+				m.step(&n.content, rng)
+				if !bytes.Equal(all(&n.content), m.now) {
 					t.Fatalf("seed %d, round %d: a read differs from what was written", seed, round)
 				}
 			}
@@ -132,7 +133,8 @@ func TestAFailedSyncLosesPagesUntilTheyAreWrittenAgain(t *testing.T) {
 		c.write([]byte{2}, number*pageSize)
 	}
 	c.sync()
-	if c.powerCut(seeded(1), 0, new(losses)); !bytes.Equal(all(&c), fresh) {
+	c.powerCut(seeded(1), 0, new(losses))
+	if !bytes.Equal(all(&c), fresh) {
 		t.Error("writing one byte of each cached page and syncing has not saved the pages")
 	}
 }
@@ -181,7 +183,8 @@ func play(t *testing.T, v *volume, script string) {
 func files(v *volume) map[string]string {
 	found := map[string]string{}
 	walk(v.root, "", func(p string, n *node) {
-		if found[p] = string(all(&n.content)); n.isDir() {
+		found[p] = string(all(&n.content))
+		if n.isDir() {
 			found[p] = "dir"
 		}
 	})
@@ -288,7 +291,8 @@ func TestDeletedFilesLeaveMemoryWithoutASync(t *testing.T) {
 	if len(v.pending) != maxChanges || v.used != 0 {
 		t.Errorf("%d changes wait and %d bytes are used, want %d and 0", len(v.pending), v.used, maxChanges)
 	}
-	if v.pending.add(change{at: time.Now().Add(2 * maxChangeAge)}); len(v.pending) != 1 {
+	v.pending.add(change{at: time.Now().Add(2 * maxChangeAge)})
+	if len(v.pending) != 1 {
 		t.Errorf("%d changes wait, want only the latest", len(v.pending))
 	}
 }

@@ -105,7 +105,10 @@ func (s *server) write(round int) (stop func()) {
 			}
 		})
 	}
-	return func() { cancel(); writers.Wait() }
+	return func() {
+		cancel()
+		writers.Wait()
+	}
 }
 
 func (s *server) readBack() {

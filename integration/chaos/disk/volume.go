@@ -294,7 +294,8 @@ func (v *volume) edit(path string, change func(rawFile, int64) error) (id uint64
 	defer v.mu.Unlock()
 	n := v.root
 	for name := range strings.SplitSeq(path, "/") {
-		if n = n.entries[name]; n == nil {
+		n = n.entries[name]
+		if n == nil {
 			return 0, fs.ErrNotExist
 		}
 	}

@@ -129,7 +129,8 @@ func (b *Board) reject(judge Name, text string, evidence ...evidenceFile) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	v := b.resultOf(judge)
-	if v.Rejected++; v.Rejected > keptViolations {
+	v.Rejected++
+	if v.Rejected > keptViolations {
 		return
 	}
 	f := Violation{Judge: judge, At: time.Now(), Text: text}
@@ -146,7 +147,8 @@ func (b *Board) reject(judge Name, text string, evidence ...evidenceFile) {
 		f.Files = append(f.Files, path)
 	}
 	v.Violations = append(v.Violations, f)
-	if b.mu.violations = append(b.mu.violations, f); len(b.mu.violations) == 1 {
+	b.mu.violations = append(b.mu.violations, f)
+	if len(b.mu.violations) == 1 {
 		close(b.failed)
 	}
 }

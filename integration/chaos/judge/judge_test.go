@@ -38,7 +38,10 @@ func TestWriteLog(t *testing.T) {
 		text  string
 		read  func(*WriteLog)
 	}{
-		{"", "", func(l *WriteLog) { l.ReadAll(later, items{"k": good}); l.Read(1, later, "k", good) }},
+		{"", "", func(l *WriteLog) {
+			l.ReadAll(later, items{"k": good})
+			l.Read(1, later, "k", good)
+		}},
 		{Fresh, "node 1", func(l *WriteLog) { l.Read(1, later, "k", history.Item{}) }},
 		{NothingLost, "acknowledged at revision 3", func(l *WriteLog) { l.ReadAll(later, nil) }},
 		{NothingLost, "nobody", func(l *WriteLog) { l.ReadAll(later, items{"k": good, "other": good}) }},
@@ -95,9 +98,21 @@ func TestRules(t *testing.T) {
 		{"number stays", "", "", floor(func(f *Monotonic) { f.BeginRequest(1)(5, 0) })},
 		{"number falls", Epoch, "was 5", floor(func(f *Monotonic) { f.BeginRequest(1)(4, 0) })},
 		{"write repeats a number", Epoch, "write", floor(func(f *Monotonic) { f.BeginRequest(1)(5, 1) })},
-		{"new disk", "", "", floor(func(f *Monotonic) { late := f.BeginRequest(1); f.Suspend()(); late(6, 0); f.BeginRequest(1)(1, 0) })},
-		{"disk may be lost", "", "", floor(func(f *Monotonic) { f.Suspend(); f.BeginRequest(1)(1, 0) })},
-		{"fall after a suspension", Epoch, "was 2", floor(func(f *Monotonic) { f.Suspend()(); f.BeginRequest(1)(2, 0); f.BeginRequest(1)(1, 0) })},
+		{"new disk", "", "", floor(func(f *Monotonic) {
+			late := f.BeginRequest(1)
+			f.Suspend()()
+			late(6, 0)
+			f.BeginRequest(1)(1, 0)
+		})},
+		{"disk may be lost", "", "", floor(func(f *Monotonic) {
+			f.Suspend()
+			f.BeginRequest(1)(1, 0)
+		})},
+		{"fall after a suspension", Epoch, "was 2", floor(func(f *Monotonic) {
+			f.Suspend()()
+			f.BeginRequest(1)(2, 0)
+			f.BeginRequest(1)(1, 0)
+		})},
 		{"real load", "", "", effort([3]int{20, 40, 40}, 100, Locks)},
 		{"idle workload", RealLoad, "workload w", effort([3]int{}, 0, Locks)},
 		{"mostly failures", RealLoad, "11 requests", effort([3]int{10, 40, 40}, 0, Locks)},

@@ -33,7 +33,8 @@ func (f *Monotonic) BeginRequest(node int) (onResponse func(number, rise int64))
 			return
 		}
 		f.highest = max(f.highest, number)
-		if f.board.Count(f.judge, 1); number < floor+rise {
+		f.board.Count(f.judge, 1)
+		if number < floor+rise {
 			kind := [...]string{"read", "write"}[rise]
 			f.board.Reject(f.judge, "%s was %d, and a later %s at node %d gave %d", f.what, floor, kind, node, number)
 		}

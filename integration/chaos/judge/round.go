@@ -62,7 +62,8 @@ func (b *Board) round(r Round, limit time.Duration) {
 		}
 	}
 	acknowledged, err := r.acknowledgedIn(written)
-	if b.Count(NothingLost, acknowledged); err != nil {
+	b.Count(NothingLost, acknowledged)
+	if err != nil {
 		reject(NothingLost, err)
 	}
 	reports := r.reports(written)
@@ -137,7 +138,8 @@ func (r Round) acknowledgedIn(written map[string]int64) (n int, err error) {
 			if o.Type != model.PutOperation {
 				continue
 			}
-			if n++; written[o.Put.Value.Value] != response.Revision {
+			n++
+			if written[o.Put.Value.Value] != response.Revision {
 				return n, fmt.Errorf("%s=%s is not at its acknowledged revision %d", o.Put.Key, o.Put.Value.Value, response.Revision)
 			}
 		}

@@ -66,7 +66,10 @@ type testRound struct {
 	clock   time.Duration
 }
 
-func (s *testRound) tick() time.Duration { s.clock++; return s.clock }
+func (s *testRound) tick() time.Duration {
+	s.clock++
+	return s.clock
+}
 
 func (s *testRound) read(revision, header int64, kvs ...*mvccpb.KeyValue) {
 	response := &clientv3.GetResponse{Header: at(header), Kvs: kvs, Count: int64(len(kvs))}
@@ -162,7 +165,8 @@ func TestRound(t *testing.T) {
 			s := goodRound()
 			c.corrupt(s)
 			b := s.judged(t, timeout)
-			if wantViolation(t, b, c.judge, c.text); c.text == "illegal" {
+			wantViolation(t, b, c.judge, c.text)
+			if c.text == "illegal" {
 				wantFiles(t, b, ".json", ".html")
 			} else if c.judge != "" {
 				wantFiles(t, b, ".json")

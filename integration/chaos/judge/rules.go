@@ -83,7 +83,8 @@ func (b *Board) LoadStats(e LoadStats) {
 			b.Reject(RealLoad, "%d requests of the workload %s succeeded, of %d that were due", n[history.OK], workload, e.Due[workload])
 		}
 	}
-	if b.Count(RealLoad, all); 5*ok < all {
+	b.Count(RealLoad, all)
+	if 5*ok < all {
 		b.Reject(RealLoad, "%d requests succeeded, of %d that were made", ok, all)
 	}
 	results := b.Results()

@@ -45,7 +45,8 @@ func (b *Board) NewWriteLog(group string) *WriteLog { return &WriteLog{board: b,
 func (l *WriteLog) Put(key, value string) (done func(o history.Outcome, revision int64)) {
 	record := l.writes.Put(key, value)
 	return func(o history.Outcome, revision int64) {
-		if record(o, revision); o == history.Refused {
+		record(o, revision)
+		if o == history.Refused {
 			l.board.Count(NothingRefused, 1)
 		}
 	}

@@ -70,7 +70,8 @@ func (p *pool[C]) to(ctx context.Context, n Node) (C, error) {
 		return conn, fmt.Errorf("%w: dial node %d: %w", errNotSent, n.ID, err)
 	}
 	p.mu.Lock()
-	if conn, ok = p.conns[n]; !ok {
+	conn, ok = p.conns[n]
+	if !ok {
 		conn, p.conns[n] = dialed, dialed
 	}
 	p.mu.Unlock()
@@ -131,7 +132,8 @@ func awaitReady(ctx context.Context, conn *grpc.ClientConn) error {
 		case connectivity.Ready:
 			return nil
 		case connectivity.Idle, connectivity.Connecting:
-			if conn.Connect(); !conn.WaitForStateChange(ctx, state) {
+			conn.Connect()
+			if !conn.WaitForStateChange(ctx, state) {
 				return fmt.Errorf("%w: %w", errNotSent, ctx.Err())
 			}
 		default:

@@ -45,7 +45,8 @@ func (l *Load) newKeyspace(name string, nodes func() []Node) *keyspace {
 
 // longLivedKeyspace returns a keyspace that lasts for the run, and creates it at the first call. On etcd, all names mean the same one.
 func (l *Load) longLivedKeyspace(ctx context.Context, name string) (*keyspace, error) {
-	if name = l.uniqueName(name); l.cfg.Etcd {
+	name = l.uniqueName(name)
+	if l.cfg.Etcd {
 		name = rig.Default
 	}
 	if i := slices.IndexFunc(l.keyspaces, func(k *keyspace) bool { return k.name == name }); i >= 0 {
@@ -183,7 +184,8 @@ func (k *keyspace) compareHashes() {
 		}
 		hashes := map[int]judge.Hash{}
 		for _, n := range nodes {
-			if hashes[n.ID], err = k.hash(ctx, n, revision); err != nil {
+			hashes[n.ID], err = k.hash(ctx, n, revision)
+			if err != nil {
 				return fmt.Errorf("node %d: %w", n.ID, err)
 			}
 			if hashes[n.ID].Compacted != hashes[nodes[0].ID].Compacted { // a last compaction may have landed in between

@@ -79,7 +79,8 @@ func (r *kvRound) call(n Node, c history.Op) (err error) {
 	// The timeout is long enough for the client to repeat a write in its session, under a new leader.
 	sample := Sample{Workload: KV, Group: "kv", Node: n.ID, Write: write}
 	c.Outcome, err = l.request(sample, refusalTimeout, func(ctx context.Context) error { return r.send(ctx, n, &c) })
-	if c.End = time.Since(r.began); c.Conflict {
+	c.End = time.Since(r.began)
+	if c.Conflict {
 		c.Outcome = history.Refused
 	}
 	r.mu.Lock()
@@ -97,7 +98,8 @@ func (r *kvRound) call(n Node, c history.Op) (err error) {
 func (r *kvRound) send(ctx context.Context, n Node, c *history.Op) (err error) {
 	via := r.load.native
 	if n != (Node{}) {
-		if via, err = r.load.pinned.to(ctx, n); err != nil {
+		via, err = r.load.pinned.to(ctx, n)
+		if err != nil {
 			return err
 		}
 	}
@@ -126,7 +128,8 @@ func (r *kvRound) verify() {
 	for _, key := range r.keys {
 		err := l.ctx.Err()
 		for pause := time.Duration(0); l.pace(l.ctx, pause); pause = retryDelay {
-			if err = r.call(Node{}, history.Op{Kind: history.Get, Key: key}); err == nil {
+			err = r.call(Node{}, history.Op{Kind: history.Get, Key: key})
+			if err == nil {
 				break
 			}
 		}

@@ -137,7 +137,8 @@ func (k *keyspace) renew(n Node, lease *judge.Lease) (gone bool) {
 		if err != nil {
 			return err
 		}
-		if gone = response.TTL <= 0; !gone {
+		gone = response.TTL <= 0
+		if !gone {
 			lease.Renewed = asked
 		}
 		return nil

@@ -80,7 +80,8 @@ func Start(ctx context.Context, cfg Config) (*Load, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, fmt.Errorf("start the load: %w", err)
 	}
-	if cfg.Rate = cmp.Or(cfg.Rate, defaultRate); len(cfg.Workloads) == 0 {
+	cfg.Rate = cmp.Or(cfg.Rate, defaultRate)
+	if len(cfg.Workloads) == 0 {
 		cfg.Workloads = cfg.possible()
 	}
 	l := &Load{cfg: cfg, board: judge.NewBoard(cfg.Dir)}
@@ -106,7 +107,8 @@ func (l *Load) start(ctx context.Context) (err error) {
 		for _, n := range l.cfg.Nodes() {
 			endpoints = append(endpoints, n.Native)
 		}
-		if l.native, err = client.Dial(ctx, client.Config{Endpoints: endpoints, TLS: l.cfg.NativeTLS}); err != nil {
+		l.native, err = client.Dial(ctx, client.Config{Endpoints: endpoints, TLS: l.cfg.NativeTLS})
+		if err != nil {
 			return err
 		}
 	}
@@ -174,7 +176,8 @@ func (l *Load) Close() {
 	for _, k := range l.keyspaces {
 		k.conns.close()
 	}
-	if l.pinned.close(); l.native != nil {
+	l.pinned.close()
+	if l.native != nil {
 		_ = l.native.Close() // of a socket that nothing uses any more
 	}
 }
@@ -219,7 +222,8 @@ func retry(ctx context.Context, timeout time.Duration, try func(context.Context)
 	for {
 		attempt, cancel := context.WithTimeout(ctx, timeout)
 		err := try(attempt)
-		if cancel(); err == nil || !testbed.Sleep(ctx, retryDelay) {
+		cancel()
+		if err == nil || !testbed.Sleep(ctx, retryDelay) {
 			return err
 		}
 	}

@@ -69,7 +69,8 @@ func finish(t *testing.T, l *Load) []judge.Result {
 func wantNoViolation(t *testing.T, results []judge.Result) {
 	t.Helper()
 	for _, v := range results {
-		if t.Logf("%s: %d checked", v.Judge, v.Checked); !v.OK() {
+		t.Logf("%s: %d checked", v.Judge, v.Checked)
+		if !v.OK() {
 			t.Errorf("%d rejected: %v", v.Rejected, v.Violations)
 		}
 	}
@@ -195,7 +196,8 @@ func TestSamples(t *testing.T) {
 	pause(t, outage, c.Members...)
 	seen.awaitSteadyWriters(t, 3)
 	gaps := seen.longestGaps()
-	if t.Logf("longest gaps: %v", gaps); len(gaps) != 3 {
+	t.Logf("longest gaps: %v", gaps)
+	if len(gaps) != 3 {
 		t.Errorf("%d groups have a steady writer, want two keyspaces and one of kv", len(gaps))
 	}
 	for group, gap := range gaps {
@@ -277,7 +279,8 @@ func (s lossyStream) RecvMsg(m any) error {
 		if err != nil || !ok || len(response.Events) == 0 || s.left.Add(-1) != 0 {
 			return err
 		}
-		if response.Events = response.Events[1:]; len(response.Events) > 0 {
+		response.Events = response.Events[1:]
+		if len(response.Events) > 0 {
 			return nil
 		}
 	}

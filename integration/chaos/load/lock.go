@@ -69,7 +69,8 @@ func (k *keyspace) holdLock(r *rand.Rand) {
 		return err
 	})
 	for i := 0; i < 2 && token != 0; i++ {
-		if k.writeFenced(l.anyNode(r), lockKey, token); !l.pace(l.running, jitter(r, lockPause)) {
+		k.writeFenced(l.anyNode(r), lockKey, token)
+		if !l.pace(l.running, jitter(r, lockPause)) {
 			return
 		}
 	}

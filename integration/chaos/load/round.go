@@ -164,7 +164,8 @@ func (r *round) readAll(ctx context.Context) (*pb.RangeResponse, error) {
 	for pause := time.Duration(0); r.load.pace(ctx, pause); pause = retryDelay {
 		a.node = nodeAfter(r.nodes(), a.node)
 		var all *pb.RangeResponse
-		if all, err = a.list(roundPrefix, 0, 0); err == nil {
+		all, err = a.list(roundPrefix, 0, 0)
+		if err == nil {
 			return all, nil
 		}
 	}

@@ -123,7 +123,8 @@ func (s *steady) write(n Node, i int) (key string, ok bool) {
 		revision, err = s.store.put(ctx, n, key, value)
 		return err
 	})
-	if ended(outcome, revision); outcome == history.OK {
+	ended(outcome, revision)
+	if outcome == history.OK {
 		onResponse(revision, 1)
 	}
 	return key, outcome == history.OK
@@ -139,7 +140,8 @@ func (s *steady) probeIfDue(key string) {
 	}
 	late := waited > steadyInterval+nextNodeAfter/2 // a hand-over makes no gap, but delays a write
 	due := late || s.mu.probesDue > 0 || now.Sub(s.mu.probed) >= probeInterval
-	if s.mu.acknowledged = now; due {
+	s.mu.acknowledged = now
+	if due {
 		s.mu.probed, s.mu.probesDue = now, max(0, s.mu.probesDue-1)
 	}
 	s.mu.Unlock()
@@ -169,7 +171,8 @@ func (s *steady) keepAuditing() {
 		_, err := l.request(Sample{Workload: s.workload, Group: s.group, Node: n.ID}, requestTimeout, func(ctx context.Context) error {
 			return s.audit(ctx, n)
 		})
-		if pause = auditInterval; err != nil {
+		pause = auditInterval
+		if err != nil {
 			pause = time.Second
 		}
 	}

@@ -167,7 +167,8 @@ func (a *actor) learn() {
 	defer a.round.mu.Unlock()
 	log := a.round.seen.Log
 	for _, e := range log[max(0, len(log)-4*len(roundKeys)):] {
-		if a.known[string(e.Kv.Key)] = e.Kv.ModRevision; e.Type == mvccpb.Event_DELETE {
+		a.known[string(e.Kv.Key)] = e.Kv.ModRevision
+		if e.Type == mvccpb.Event_DELETE {
 			delete(a.known, string(e.Kv.Key))
 		}
 	}

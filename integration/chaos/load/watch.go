@@ -49,7 +49,8 @@ func (a *actor) listAndWatch(ctx context.Context) {
 		if err != nil {
 			break
 		}
-		if w.Messages = append(w.Messages, m); m.Canceled {
+		w.Messages = append(w.Messages, m)
+		if m.Canceled {
 			break
 		}
 	}
@@ -91,7 +92,8 @@ func (r *round) logAt(ctx context.Context, n Node) {
 	stream, err := r.watch(ctx, n, check.Watch{Prefix: roundPrefix, Start: r.logged.Load() + 1})
 	for err == nil {
 		var m *pb.WatchResponse
-		if m, err = stream.Recv(); len(m.GetEvents()) > 0 {
+		m, err = stream.Recv()
+		if len(m.GetEvents()) > 0 {
 			silence.Reset(logSilence)
 			r.mu.Lock()
 			r.seen.Log = append(r.seen.Log, m.Events...)

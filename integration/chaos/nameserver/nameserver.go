@@ -61,7 +61,8 @@ func Install(n *network.Network, dir string) (servers Servers, err error) {
 		servers, settings = append(servers, s), settings+fmt.Sprintln("nameserver", place.Addr())
 	}
 	// The machine's nsswitch.conf may name a resolver that is reached by a Unix socket, outside the namespaces.
-	if err = bindMount(dir, "nsswitch.conf", "hosts: files dns\n"); err == nil || errors.Is(err, fs.ErrNotExist) {
+	err = bindMount(dir, "nsswitch.conf", "hosts: files dns\n")
+	if err == nil || errors.Is(err, fs.ErrNotExist) {
 		err = bindMount(dir, "resolv.conf", settings)
 	}
 	if err != nil {
@@ -92,7 +93,8 @@ func (servers Servers) Close() (err error) {
 }
 
 func (s *Server) listen(at netip.AddrPort) (err error) {
-	if s.conn, err = net.ListenUDP("udp4", net.UDPAddrFromAddrPort(at)); err == nil {
+	s.conn, err = net.ListenUDP("udp4", net.UDPAddrFromAddrPort(at))
+	if err == nil {
 		s.serving.Go(s.serve)
 	}
 	return err

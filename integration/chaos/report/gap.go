@@ -36,7 +36,8 @@ func (r Run) Gaps() []Gap {
 	gaps := r.Samples.gaps()
 	slices.SortFunc(gaps, func(a, b Gap) int { return cmp.Or(cmp.Compare(a.Start, b.Start), cmp.Compare(a.Group, b.Group)) })
 	for i, g := range gaps {
-		if gaps[i].Causes = r.faultsDuring(span{g.Start, g.End}); gaps[i].Causes == nil {
+		gaps[i].Causes = r.faultsDuring(span{g.Start, g.End})
+		if gaps[i].Causes == nil {
 			gaps[i].Causes = r.faultsDuring(span{g.Start - faultGrace, g.Start})
 		}
 	}

@@ -50,7 +50,8 @@ func (s *Samples) Add(op Op) {
 	defer s.mu.Unlock()
 	last := int(op.End / binWidth)
 	s.bins = grown(s.bins, last)
-	if b := &s.bins[last]; op.Failed {
+	b := &s.bins[last]
+	if op.Failed {
 		b.failed++
 	} else {
 		b.succeeded++
@@ -108,7 +109,8 @@ func class(latency time.Duration) int {
 func (b *bin) quantile(q float64) time.Duration {
 	left := int(math.Ceil(q * float64(b.succeeded)))
 	for i, n := range b.latencies {
-		if left -= int(n); n > 0 && left <= 0 {
+		left -= int(n)
+		if n > 0 && left <= 0 {
 			return time.Duration(float64(minLatency) * math.Exp2((float64(i)+0.5)/classesPerDoubling))
 		}
 	}

@@ -130,7 +130,8 @@ func (t *timeline) lane(name string, height float64) (top float64) {
 func (t *timeline) axis() {
 	var step time.Duration
 	for _, s := range []time.Duration{1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 21600, 86400} {
-		if step = s * time.Second; step*maxTicks >= t.window.to-t.window.from {
+		step = s * time.Second
+		if step*maxTicks >= t.window.to-t.window.from {
 			break
 		}
 	}

@@ -106,7 +106,8 @@ func (p *planner) add(s *Step, k Kind) bool {
 		f.Variant = t.variants[(int(p.Seed%1000)+p.turns[k])%len(t.variants)]
 	}
 	var ok bool
-	if f.Ranks, ok = p.ranks(s, f); !ok {
+	f.Ranks, ok = p.ranks(s, f)
+	if !ok {
 		return false
 	}
 	if len(s.Faults) > 0 || k == Switch && !p.Alone { // a switch is over so soon that it would otherwise miss the other faults

@@ -132,7 +132,8 @@ func (s Step) String() string {
 		if len(f.Ranks) > 0 {
 			part += fmt.Sprint(" ", f.Ranks)
 		}
-		if part += fmt.Sprint(" +", f.After); f.For > 0 {
+		part += fmt.Sprint(" +", f.After)
+		if f.For > 0 {
 			part += fmt.Sprint(" for ", f.For)
 		}
 		parts = append(parts, part)

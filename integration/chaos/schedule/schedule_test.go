@@ -105,7 +105,8 @@ func TestFaultsStayWithinThePromises(t *testing.T) {
 				if f.Kind.traits().class >= stops {
 					ended = append(ended, f.Ranks...)
 				}
-				if destroys = destroys || f.Kind.Destroys(); f.Kind.Destroys() && f.Variant != KeyspaceFile {
+				destroys = destroys || f.Kind.Destroys()
+				if f.Kind.Destroys() && f.Variant != KeyspaceFile {
 					lost = append(lost, f.Ranks...)
 				}
 			}

@@ -55,7 +55,8 @@ func (c *cluster) connectLoad(ctx context.Context) error {
 	var errs []error
 	connect := func(user string, endpoints ...string) *clientv3.Client {
 		client, err := c.connectAs(user, endpoints...)
-		if errs = append(errs, err); err == nil {
+		errs = append(errs, err)
+		if err == nil {
 			c.clients = append(c.clients, client)
 		}
 		return client

@@ -36,7 +36,8 @@ type deployment struct {
 func (h *deployment) start(ctx context.Context) (err error) {
 	began := time.Now()
 	h.cell.System = h.system.Name
-	if h.parent, err = syncs.NewParent(h.site.syncDelay); err != nil {
+	h.parent, err = syncs.NewParent(h.site.syncDelay)
+	if err != nil {
 		return err
 	}
 	if _, err := h.parent.Count(); err != nil {
@@ -101,7 +102,8 @@ func (h *deployment) prepareLoad(ctx context.Context, mix workload.Mix) (err err
 			t.Conns, h.conns = append(t.Conns, conn), append(h.conns, conn)
 		}
 	}
-	if h.load, err = workload.New(workload.Config{Mix: mix, Prefix: "/registry/", Paced: true, Timeout: 30 * time.Second}, tenants); err != nil {
+	h.load, err = workload.New(workload.Config{Mix: mix, Prefix: "/registry/", Paced: true, Timeout: 30 * time.Second}, tenants)
+	if err != nil {
 		return err
 	}
 	return h.load.Prepare(ctx)

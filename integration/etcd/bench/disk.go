@@ -57,7 +57,8 @@ func fillDisk(ctx context.Context, c *cluster) error {
 	}
 	var rate float64
 	peak, err := peakDuring(time.Second, c.keptMiB, func() (err error) {
-		if rate, err = c.putKeys(ctx, 0, keys); err != nil {
+		rate, err = c.putKeys(ctx, 0, keys)
+		if err != nil {
 			return err
 		}
 		_, err = c.awaitDiskIdle(ctx) // what the puts have caused may be written after them
@@ -102,7 +103,8 @@ func (c *cluster) putKeys(ctx context.Context, first, end int) (perSecond float6
 			}
 			attempt, cancel := context.WithTimeout(ctx, rig.Timeout)
 			_, err := c.pool.of(client).Put(attempt, key(i), value)
-			if cancel(); err != nil {
+			cancel()
+			if err != nil {
 				taken.Store(int64(end)) // stops the others
 				return fmt.Errorf("put key %d: %w", i, err)
 			}
@@ -128,7 +130,8 @@ func (c *cluster) awaitDiskIdle(ctx context.Context) (busy time.Duration, err er
 	before, err := c.usage()
 	for began := time.Now(); err == nil && time.Since(began) < busy+*quietFor && testbed.Sleep(ctx, 100*time.Millisecond); {
 		var now usage
-		if now, err = c.usage(); math.Abs(now.writtenMiB-before.writtenMiB) >= negligibleMiB {
+		now, err = c.usage()
+		if math.Abs(now.writtenMiB-before.writtenMiB) >= negligibleMiB {
 			before, busy = now, time.Since(began)
 		}
 		if busy > maxWait {

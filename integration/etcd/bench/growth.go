@@ -125,13 +125,15 @@ func (g *growing) measureAt(ctx context.Context, size int64) (sample, error) {
 	}
 	cycles := make(flushCycles, g.Nodes)
 	var err error
-	if s[grownSlowest], err = g.putUntil(ctx, func() (bool, error) {
+	s[grownSlowest], err = g.putUntil(ctx, func() (bool, error) {
 		err := cycles.observe(g)
 		return g.keys.Load() >= size+half && cycles.enough(), err
-	}); err != nil {
+	})
+	if err != nil {
 		return nil, err
 	}
-	if s[grownBytes], err = cycles.bytesPerPut(); err != nil {
+	s[grownBytes], err = cycles.bytesPerPut()
+	if err != nil {
 		return nil, err
 	}
 	s[grownRestart], err = g.timeRestart(ctx, cycles)

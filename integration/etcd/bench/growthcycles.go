@@ -36,7 +36,8 @@ func (cycles flushCycles) observe(g *growing) error {
 				return err
 			}
 			before := c.headers
-			if c.headers = now; before == nil || bytes.Equal(before, now) {
+			c.headers = now
+			if before == nil || bytes.Equal(before, now) {
 				continue
 			}
 		}
@@ -49,7 +50,8 @@ func (cycles flushCycles) observe(g *growing) error {
 			return err
 		}
 		end := flushEnd{g.keys.Load(), int64(io.WriteBytes) - io.CancelledWriteBytes}
-		if c.ends++; c.ends == 1 {
+		c.ends++
+		if c.ends == 1 {
 			c.first, c.last = end, end
 		}
 		c.last, c.longest = end, max(c.longest, end.keys-c.last.keys)

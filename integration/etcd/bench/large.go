@@ -38,7 +38,8 @@ func large(ctx context.Context) error {
 	}
 	return with(ctx, options(rig.Flotilla, "--memory", fmt.Sprint(*memoryMiB, "MiB")), func(ctx context.Context, c *cluster) (err error) {
 		k := &largeKeyspace{cluster: c}
-		if k.keys, err = c.prepareFill(ctx, *largeMiB); err != nil {
+		k.keys, err = c.prepareFill(ctx, *largeMiB)
+		if err != nil {
 			return err
 		}
 		for _, step := range []func(context.Context) error{k.fill, k.restart, k.replace, k.compact} {
@@ -180,7 +181,10 @@ func (k *largeKeyspace) compact(ctx context.Context) error {
 		return err
 	}
 	var busy time.Duration
-	if err := k.step("wait for the files", func() (err error) { busy, err = k.awaitDiskIdle(ctx); return err }); err != nil {
+	if err := k.step("wait for the files", func() (err error) {
+		busy, err = k.awaitDiskIdle(ctx)
+		return err
+	}); err != nil {
 		return err
 	}
 	fmt.Printf("the nodes wrote for %.1f s after the compaction\n", busy.Seconds())

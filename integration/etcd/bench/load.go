@@ -28,7 +28,8 @@ type load struct {
 
 // newLoad has each tenant send one kind of request, at a rate per second. A rate of zero means full speed.
 func newLoad(mix workload.Mix, r workload.Request, rate float64, clients int, tenants []workload.Tenant) *load {
-	if r.Rate = rate; rate == 0 {
+	r.Rate = rate
+	if rate == 0 {
 		r.Rate = 1
 	}
 	mix.Requests, mix.ValueBytes = []workload.Request{r}, *valueBytes

@@ -35,7 +35,8 @@ func (c *cluster) profileNode(i int, file string) (stop func() error) {
 	}
 	var conn net.Conn
 	err := place.Do(func() (err error) {
-		if conn, err = net.Dial("tcp", m.HTTP); err == nil {
+		conn, err = net.Dial("tcp", m.HTTP)
+		if err == nil {
 			_, err = fmt.Fprintf(conn, "GET /debug/pprof/profile?seconds=86400 HTTP/1.0\r\nHost: %s\r\n\r\n", m.HTTP)
 		}
 		return err

@@ -47,7 +47,8 @@ func replacement(ctx context.Context, c *cluster) error {
 		if err := c.loseDisk(ctx); err != nil {
 			return err
 		}
-		if seconds[i], err = c.awaitReplica(ctx, keys); err != nil {
+		seconds[i], err = c.awaitReplica(ctx, keys)
+		if err != nil {
 			return err
 		}
 	}

@@ -69,7 +69,8 @@ func (s *site) probe() error {
 	if err != nil {
 		return err
 	}
-	if s.syncTime, err = parent.Probe(*dir); err == nil {
+	s.syncTime, err = parent.Probe(*dir)
+	if err == nil {
 		s.roundTrip, err = roundTrip(s.places[0], s.places[1])
 	}
 	return errors.Join(err, parent.Close())
@@ -93,7 +94,8 @@ func roundTrip(a, b rig.Place) (time.Duration, error) {
 		for i, from := range ends {
 			to := ends[1-i]
 			_, err := from.WriteTo(datagram, to.LocalAddr())
-			if err = errors.Join(err, to.SetDeadline(began.Add(rig.Timeout))); err == nil {
+			err = errors.Join(err, to.SetDeadline(began.Add(rig.Timeout)))
+			if err == nil {
 				_, err = to.Read(datagram)
 			}
 			if err != nil {

@@ -148,7 +148,8 @@ func (n *nodeUse) poll(ctx context.Context) error {
 		nodeCores: u.cpuSeconds, nodeSyncs: syncs, nodeWritten: u.writtenMiB / 1024 * secondsInDay,
 		nodeMemory: u.anonymousMiB, nodeLog: log, nodeFiles: files, nodeDisk: disk, nodeOpen: float64(open),
 	}
-	if n.polls++; n.first == nil {
+	n.polls++
+	if n.first == nil {
 		n.began, n.first = n.at, n.last
 	}
 	for name, value := range n.last {

@@ -147,7 +147,8 @@ func (t *comparison) measure(ctx context.Context, l tableLoad) error {
 	defer cancel()
 	prepared := make([]round, len(t.systems))
 	if err := t.each(func(i int) (err error) {
-		if prepared[i], err = l.prepare(ctx, t.clusters[i]); err != nil {
+		prepared[i], err = l.prepare(ctx, t.clusters[i])
+		if err != nil {
 			return err
 		}
 		return t.clusters[i].awaitCPUIdle()

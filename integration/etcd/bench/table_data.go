@@ -32,7 +32,8 @@ func (d *dataset) open(ctx context.Context, s system) (*cluster, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err = c.connectLoad(ctx); err == nil && d.fill != nil {
+	err = c.connectLoad(ctx)
+	if err == nil && d.fill != nil {
 		err = d.fill(ctx, c)
 	}
 	return c, err
@@ -41,7 +42,8 @@ func (d *dataset) open(ctx context.Context, s system) (*cluster, error) {
 func (d *dataset) openStored(ctx context.Context, s system) (_ *cluster, err error) {
 	home := filepath.Join(*keepDir, s.name+"-"+d.stored)
 	if *keepDir == "" {
-		if home, err = newHome(); err != nil {
+		home, err = newHome()
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -76,7 +78,8 @@ func (d *dataset) store(ctx context.Context, s system, home, peersFile string) (
 	}
 	c := &cluster{Cluster: started, kept: true}
 	defer func() { err = errors.Join(err, c.close()) }()
-	if c.pool, err = c.connect(rig.Default, rig.Default, rig.Default); err != nil {
+	c.pool, err = c.connect(rig.Default, rig.Default, rig.Default)
+	if err != nil {
 		return err
 	}
 	if err := errors.Join(d.fill(ctx, c), c.Wait(ctx), c.awaitCPUIdle()); err != nil {

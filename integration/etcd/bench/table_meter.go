@@ -35,7 +35,8 @@ func (m *meter) run(ctx context.Context, r round) (err error) {
 		m.figures, m.ms = sample{}, nil
 		ctx, cancel := context.WithTimeout(ctx, 2*rig.Timeout+*duration+*saturateFor)
 		err = r(ctx, m)
-		if cancel(); !errors.Is(err, errLeaderMoved) {
+		cancel()
+		if !errors.Is(err, errLeaderMoved) {
 			break
 		}
 	}

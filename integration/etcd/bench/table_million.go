@@ -122,7 +122,8 @@ func listAsStream(ctx context.Context, client *clientv3.Client, first, n int) er
 	stream, err := pb.NewKVClient(client.ActiveConnection()).RangeStream(ctx, request, grpc.MaxCallRecvMsgSize(math.MaxInt32))
 	for err == nil {
 		var chunk *pb.RangeStreamResponse
-		if chunk, err = stream.Recv(); err == nil {
+		chunk, err = stream.Recv()
+		if err == nil {
 			kvs := chunk.GetRangeResponse().GetKvs()
 			err, first = checkPairs(kvs, first, len(kvs), *valueBytes), first+len(kvs)
 		}

@@ -166,7 +166,8 @@ func busyChanges() int { return sized(50_000) }
 
 // writeHistory changes other keys than the quiet ones, and returns the revisions before and after that.
 func (c *cluster) writeHistory(ctx context.Context) (before, after int64, err error) {
-	if before, err = touch(ctx, c.root, quietKey); err != nil {
+	before, err = touch(ctx, c.root, quietKey)
+	if err != nil {
 		return 0, 0, err
 	}
 	if err := fill(ctx, c.pool[0], busyChanges(), *valueBytes); err != nil {
@@ -253,7 +254,8 @@ func reconnect(ctx context.Context, m *meter) error {
 	}
 	clients := make(pool, sized(500))
 	err = m.repeat(len(clients), len(clients), func(_, i int) (err error) {
-		if clients[i], err = m.connectAs(loadUser, m.Members[i%m.Nodes].Addr); err != nil {
+		clients[i], err = m.connectAs(loadUser, m.Members[i%m.Nodes].Addr)
+		if err != nil {
 			return err
 		}
 		if err := list(ctx, clients[i], 0, 1); err != nil {

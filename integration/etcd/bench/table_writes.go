@@ -173,7 +173,8 @@ func compaction(ctx context.Context, m *meter) error {
 	compact := func() (int, error) {
 		began := time.Now()
 		err := m.compactAll(ctx)
-		if m.observe(time.Since(began)); err == nil && m.Server == rig.Flotilla {
+		m.observe(time.Since(began))
+		if err == nil && m.Server == rig.Flotilla {
 			err = sleepFor(sweepDelay)(ctx)
 		}
 		return versions, err

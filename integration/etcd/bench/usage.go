@@ -54,7 +54,8 @@ func (c *cluster) awaitCPUIdle() error {
 	for i := 0; i < 100 && err == nil; i++ {
 		time.Sleep(step)
 		var now usage
-		if now, err = c.usage(); now.cpuSeconds-before.cpuSeconds < idleCores*step.Seconds() {
+		now, err = c.usage()
+		if now.cpuSeconds-before.cpuSeconds < idleCores*step.Seconds() {
 			break
 		}
 		before = now

@@ -73,7 +73,8 @@ func (p *proxy) pass(_ any, client grpc.ServerStream) error {
 	}
 	for err == nil {
 		var answer emptypb.Empty
-		if err = etcd.RecvMsg(&answer); err == nil {
+		err = etcd.RecvMsg(&answer)
+		if err == nil {
 			err = client.SendMsg(&answer)
 		}
 	}
@@ -86,7 +87,10 @@ func (p *proxy) pass(_ any, client grpc.ServerStream) error {
 func (p *proxy) passEvents(etcd grpc.ClientStream, client grpc.ServerStream) error {
 	var open int64
 	p.streams.Add(1)
-	defer func() { p.streams.Add(-1); p.watches.Add(-open) }()
+	defer func() {
+		p.streams.Add(-1)
+		p.watches.Add(-open)
+	}()
 	for {
 		var r pb.WatchResponse
 		if err := etcd.RecvMsg(&r); err != nil {

@@ -28,7 +28,8 @@ func (l Log) CheckComplete(final *pb.RangeResponse) error {
 		if !follows(e, state[key]) {
 			return fmt.Errorf("event %v does not follow from %v", e, state[key])
 		}
-		if state[key] = e.Kv; e.Type == mvccpb.Event_DELETE {
+		state[key] = e.Kv
+		if e.Type == mvccpb.Event_DELETE {
 			delete(state, key)
 		}
 	}

@@ -93,7 +93,8 @@ func build(t *testing.T) suite {
 	s.flotilla, err = rig.Flotilla.Path()
 	must(t, err)
 	requireListedTests(t, strings.Fields(output(t, s.binary, "-test.list", ".")))
-	if s.tests = strings.Fields(output(t, s.binary, "-test.list", *only)); len(s.tests) == 0 {
+	s.tests = strings.Fields(output(t, s.binary, "-test.list", *only))
+	if len(s.tests) == 0 {
 		t.Fatalf("none of etcd's tests matches %q", *only)
 	}
 	return s

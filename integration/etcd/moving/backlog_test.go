@@ -58,7 +58,8 @@ func TestCatchingUpCostsOneSnapshot(t *testing.T) {
 					w.awaitCopy(want)
 				})
 				ratio := float64(spent) / float64(snapshots[1])
-				if t.Logf("%+v: catching up %v, a snapshot %v, ratio %.2f", outage, spent, snapshots[1], ratio); ratio > 2 {
+				t.Logf("%+v: catching up %v, a snapshot %v, ratio %.2f", outage, spent, snapshots[1], ratio)
+				if ratio > 2 {
 					t.Error("that is more than two snapshots")
 				}
 			}
@@ -124,7 +125,8 @@ func (s *site) cpuTimeOf(idle float64, work func()) time.Duration {
 // cpuTime adds up the scheduler's count for each thread, because that of the process has steps of 10 ms. Go's threads do not end.
 func (s *site) cpuTime() (sum time.Duration) {
 	files, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/schedstat", s.Members[0].Pid()))
-	if must(s.t, err); len(files) == 0 {
+	must(s.t, err)
+	if len(files) == 0 {
 		s.t.Fatal("the kernel shows no CPU time of etcd")
 	}
 	for _, file := range files {

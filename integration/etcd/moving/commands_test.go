@@ -42,7 +42,8 @@ func (s *site) run(args ...string) outcome {
 	})...)
 	var stdout, stderr strings.Builder
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr
-	if err := cmd.Run(); cmd.ProcessState == nil {
+	err := cmd.Run()
+	if cmd.ProcessState == nil {
 		return outcome{stderr: err.Error(), exit: -1}
 	}
 	return outcome{stdout.String(), stderr.String(), cmd.ProcessState.ExitCode()}

@@ -45,7 +45,8 @@ func (w *migration) requireSame(what string, list listing) {
 			if err != nil || want != nil && slices.Equal(got, want) {
 				return err
 			}
-			if want, err = list(ctx, source); err != nil {
+			want, err = list(ctx, source)
+			if err != nil {
 				return fmt.Errorf("at the source: %w", err)
 			}
 			return firstDifference(got, want)
@@ -109,7 +110,8 @@ func eventsOf(first, last int64) listing {
 			}
 			var reached int64
 			for _, e := range r.Events {
-				if reached = e.Kv.ModRevision; reached <= last {
+				reached = e.Kv.ModRevision
+				if reached <= last {
 					lines = append(lines, e.Type.String()+" "+describePair(e.Kv))
 				}
 			}

@@ -161,7 +161,8 @@ func (w *migration) followWithAllVoters(flags ...string) {
 func (w *migration) retrySwitch() (result switchResult) {
 	w.within(rig.Timeout, "a switch", func(context.Context) error {
 		var o outcome
-		if result, o = w.trySwitch("--ignore-writers"); o.exit != 0 {
+		result, o = w.trySwitch("--ignore-writers")
+		if o.exit != 0 {
 			w.t.Log(o)
 			return fmt.Errorf("%v", o)
 		}
@@ -185,7 +186,8 @@ func (w *migration) switchUntil(step crashpoint.Point) (leader *rig.Member, _ <-
 			_, o := w.trySwitch("--ignore-writers")
 			ended <- o
 		}()
-		if leader = w.awaitStop(ended); leader == nil {
+		leader = w.awaitStop(ended)
+		if leader == nil {
 			return fmt.Errorf("%v", <-ended)
 		}
 		return nil

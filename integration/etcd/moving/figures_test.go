@@ -102,7 +102,8 @@ func (w *migration) addStandby(keyspace string) error {
 
 func reportFigure(t *testing.T, what string, got, limit float64) {
 	t.Helper()
-	if t.Logf("%s: %.3f (limit %v)", what, got, limit); got > limit {
+	t.Logf("%s: %.3f (limit %v)", what, got, limit)
+	if got > limit {
 		t.Fail()
 	}
 }

@@ -48,7 +48,10 @@ func TestSwitchUnderForwardedLoad(t *testing.T) {
 					_, _ = rand.Read(value)
 					puts = append(puts, clientv3.OpPut(fmt.Sprint("bulk/", i, "/", j), string(value)))
 				}
-				w.within(rig.Timeout, "filling the source", func(ctx context.Context) error { _, err := filler.Txn(ctx).Then(puts...).Commit(); return err })
+				w.within(rig.Timeout, "filling the source", func(ctx context.Context) error {
+					_, err := filler.Txn(ctx).Then(puts...).Commit()
+					return err
+				})
 			}
 			w.follow("--forward")
 			switchUnderLoad(w, size(40, 1000))
@@ -79,7 +82,10 @@ func switchUnderLoad(w *migration, leases int) {
 	}
 	var clients, granting, watchers sync.WaitGroup
 	running, stop := context.WithCancel(t.Context())
-	defer func() { stop(); clients.Wait() }()
+	defer func() {
+		stop()
+		clients.Wait()
+	}()
 	for first := 0; first < leases; first += 10 {
 		granting.Add(1)
 		clients.Go(func() {
@@ -89,7 +95,10 @@ func switchUnderLoad(w *migration, leases int) {
 	granting.Wait()
 	l.base, l.began = w.source.revision(), time.Now()
 	watching, cancel := context.WithCancel(t.Context())
-	defer func() { cancel(); watchers.Wait() }()
+	defer func() {
+		cancel()
+		watchers.Wait()
+	}()
 	watches := make([]check.Watch, len(l.conns))
 	for i, conn := range l.conns {
 		watchers.Go(func() { l.report("watch", l.watch(watching, conn, &watches[i])) })
@@ -105,7 +114,8 @@ func switchUnderLoad(w *migration, leases int) {
 	clients.Wait()
 	w.target.put("end", "")
 	defer time.AfterFunc(rig.Timeout, cancel).Stop()
-	if watchers.Wait(); t.Failed() {
+	watchers.Wait()
+	if t.Failed() {
 		return
 	}
 	l.judge(watches)
@@ -226,7 +236,8 @@ func (l *forwardedLoad) watch(ctx context.Context, conn *grpc.ClientConn, into *
 	}})
 	for err == nil {
 		var r *pb.WatchResponse
-		if r, err = stream.Recv(); err != nil {
+		r, err = stream.Recv()
+		if err != nil {
 			break
 		}
 		into.Messages = append(into.Messages, r)

@@ -40,7 +40,8 @@ func TestMain(m *testing.M) {
 		}
 	}
 	var err error
-	if fabric, err = network.New(network.Isolate(), *seed); err != nil {
+	fabric, err = network.New(network.Isolate(), *seed)
+	if err != nil {
 		log.Fatal(err)
 	}
 	m.Run()

@@ -46,7 +46,8 @@ func (s *site) putMany(prefix string, n int) {
 func (w *migration) requireFinding(code string) {
 	w.t.Helper()
 	took := w.awaitFinding(code)
-	if w.t.Logf("%s was reported after %.1f s", code, took.Seconds()); *full && took > reportLimit {
+	w.t.Logf("%s was reported after %.1f s", code, took.Seconds())
+	if *full && took > reportLimit {
 		w.t.Errorf("the limit is %v", reportLimit)
 	}
 }

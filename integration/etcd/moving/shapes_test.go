@@ -57,7 +57,8 @@ func (s *randomWriter) draw() shape {
 }
 
 func (s *randomWriter) key() string {
-	if odd := []string{"\x00", "\x00\x00", "k/", "k/\x00", "k/\xc3\x28", "k/ü\n", "\xff", "\xff\xff"}; s.random.IntN(50) == 0 {
+	odd := []string{"\x00", "\x00\x00", "k/", "k/\x00", "k/\xc3\x28", "k/ü\n", "\xff", "\xff\xff"}
+	if s.random.IntN(50) == 0 {
 		return odd[s.random.IntN(len(odd))]
 	}
 	return numberedKey(s.random.IntN(2000))
@@ -157,7 +158,8 @@ func (s *randomWriter) rotateLease(ctx context.Context) error {
 	}
 	i := 1 + s.random.IntN(len(s.leases)-1)
 	old := s.leases[i]
-	if s.leases[i] = granted.ID; old != clientv3.NoLease {
+	s.leases[i] = granted.ID
+	if old != clientv3.NoLease {
 		_, err = s.client.Revoke(ctx, old)
 	}
 	return err

@@ -151,7 +151,8 @@ func (s *site) leader() (leader *rig.Member) {
 			}
 			latest, errs = max(latest, r.GetRaftTerm()), append(errs, err)
 		}
-		if leader = leaders[latest]; leader == nil {
+		leader = leaders[latest]
+		if leader == nil {
 			return errors.Join(errs...)
 		}
 		return nil

@@ -60,7 +60,8 @@ func (p *pair) addTenants(at *site, n int) {
 	for i := range n {
 		name := fmt.Sprint("team-", len(p.tenants)+i)
 		dir := filepath.Join(p.dir, name)
-		if file += "  - name: " + name + "\n    quota: 16MiB\n"; (len(p.tenants)+i)%5 == 1 {
+		file += "  - name: " + name + "\n    quota: 16MiB\n"
+		if (len(p.tenants)+i)%5 == 1 {
 			certificates[name] = p.ownCertificate(dir + ".crt")
 			file += "    trust: [{file: " + dir + ".crt}]\n"
 			continue
@@ -94,7 +95,8 @@ func (p *pair) ownCertificate(file string) tls.Certificate {
 	issue := func(template, parent *x509.Certificate, signer *ecdsa.PrivateKey) ([]byte, *ecdsa.PrivateKey) {
 		key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 		must(p.t, err)
-		if template.NotBefore, template.NotAfter = time.Now().Add(-time.Hour), time.Now().AddDate(1, 0, 0); signer == nil {
+		template.NotBefore, template.NotAfter = time.Now().Add(-time.Hour), time.Now().AddDate(1, 0, 0)
+		if signer == nil {
 			signer = key
 		}
 		der, err := x509.CreateCertificate(rand.Reader, template, parent, key.Public(), signer)
@@ -121,7 +123,8 @@ func (k *tenant) takeLock(ctx context.Context, at *site) error {
 func (k *tenant) keepWriting(ctx context.Context, p *pair) {
 	for i := 0; testbed.Sleep(ctx, time.Duration(max(*tenants, 10))*5*time.Millisecond); {
 		for _, s := range *p.endpoints.Load() {
-			if i++; k.put(ctx, s, fmt.Sprint("written/", i)) {
+			i++
+			if k.put(ctx, s, fmt.Sprint("written/", i)) {
 				break
 			}
 		}
@@ -164,7 +167,8 @@ func (k *tenant) stored(ctx context.Context, at *site) (revisions map[string]int
 	}
 	revisions = map[string]int64{}
 	for _, kv := range r.Kvs {
-		if revisions[string(kv.Key)] = kv.ModRevision; string(kv.Key) == "lock" && kv.Lease != 0 {
+		revisions[string(kv.Key)] = kv.ModRevision
+		if string(kv.Key) == "lock" && kv.Lease != 0 {
 			lease, err := pb.NewLeaseClient(k.conns[at]).LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: kv.Lease})
 			if err != nil {
 				return nil, false, err

@@ -46,7 +46,8 @@ func TestTwoSites(t *testing.T) {
 	p.endpoints.Store(&[]*site{b})
 	kept := p.failOver(b, "--source-lost")
 	outage := p.awaitWrites(b, lost).Sub(lost)
-	if t.Logf("all tenants took writes %v after the loss", outage.Round(time.Millisecond)); outage > maxFailover {
+	t.Logf("all tenants took writes %v after the loss", outage.Round(time.Millisecond))
+	if outage > maxFailover {
 		t.Errorf("that is more than %v", maxFailover)
 	}
 	p.addTenants(b, 1)
@@ -71,7 +72,8 @@ func TestTwoSites(t *testing.T) {
 	})
 	p.requireHealthy()
 	p.restoreMoments()
-	if t.Logf("the commands:\n%s", strings.Join(p.commands, "\n")); len(p.commands) > maxCommands {
+	t.Logf("the commands:\n%s", strings.Join(p.commands, "\n"))
+	if len(p.commands) > maxCommands {
 		t.Errorf("those are more than %d", maxCommands)
 	}
 }
@@ -106,7 +108,10 @@ func newPair(t *testing.T) *pair {
 	}
 	p.endpoints.Store(&[]*site{p.a})
 	ctx, cancel := context.WithCancel(t.Context())
-	p.clientsRun, p.stopClients = ctx, func() { cancel(); p.clients.Wait() }
+	p.clientsRun, p.stopClients = ctx, func() {
+		cancel()
+		p.clients.Wait()
+	}
 	t.Cleanup(p.stopClients)
 	return p
 }
@@ -161,7 +166,8 @@ func (p *pair) failOver(to *site, flags ...string) (final map[string]int64) {
 	p.operate(to, append([]string{"keyspace", "switch", "--all", "--yes"}, flags...)...).decode(p.t, &shown)
 	final, longest := map[string]int64{}, int64(0)
 	for _, k := range shown.Keyspaces {
-		if longest = max(longest, k.PauseMicros); k.Switched {
+		longest = max(longest, k.PauseMicros)
+		if k.Switched {
 			final[k.Name] = k.Final
 		}
 	}
@@ -238,7 +244,8 @@ func (p *pair) audit(at *site, lost func(*tenant, write) bool) {
 		}
 		for _, w := range k.written {
 			want := w.revision
-			if writes++; lost(k, w) {
+			writes++
+			if lost(k, w) {
 				want, missing = 0, missing+1
 			}
 			if revisions[w.key] != want {

@@ -113,7 +113,8 @@ func (w *migration) keepWriting() (stop func()) {
 				w.t.Fatalf("%s was acknowledged, and the keyspace lacks it", key)
 			}
 		}
-		if w.t.Logf("%d puts were acknowledged", len(keys)); len(keys) == 0 {
+		w.t.Logf("%d puts were acknowledged", len(keys))
+		if len(keys) == 0 {
 			w.t.Fail()
 		}
 	}

@@ -36,7 +36,10 @@ type writeLogEntry struct {
 func (w *migration) startWriteLog() *writeLog {
 	ctx, cancel := context.WithCancel(w.t.Context())
 	var clients sync.WaitGroup
-	l := &writeLog{w: w, prefix: fmt.Sprint("written/", time.Now().UnixNano(), "/"), stop: func() { cancel(); clients.Wait() }}
+	l := &writeLog{w: w, prefix: fmt.Sprint("written/", time.Now().UnixNano(), "/"), stop: func() {
+		cancel()
+		clients.Wait()
+	}}
 	w.t.Cleanup(l.stop)
 	for _, s := range []*site{w.source, w.target} {
 		for _, m := range s.Members {
@@ -53,7 +56,8 @@ func (l *writeLog) write(ctx context.Context, m *rig.Member, kv pb.KVClient) {
 		key, sent := fmt.Sprint(l.prefix, m.Addr, "/", i), time.Now()
 		limited, cancel := context.WithTimeout(ctx, 2*time.Second)
 		r, err := kv.Put(limited, &pb.PutRequest{Key: []byte(key)})
-		if cancel(); err == nil {
+		cancel()
+		if err == nil {
 			l.mu.Lock()
 			l.entries = append(l.entries, writeLogEntry{m, key, r.Header.Revision, sent, time.Now()})
 			l.mu.Unlock()

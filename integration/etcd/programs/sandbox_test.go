@@ -50,7 +50,10 @@ func inside() bool { return os.Getenv(homeVariable) != "" }
 
 // isolated runs body in a new sandbox.
 func isolated(t *testing.T, body func(*sandbox)) {
-	measured(t, func(w *sandbox) time.Duration { body(w); return 0 })
+	measured(t, func(w *sandbox) time.Duration {
+		body(w)
+		return 0
+	})
 }
 
 // measured runs body in a new sandbox and returns its result. It does so by running this test again in a process inside the sandbox.

@@ -18,7 +18,8 @@ func (c *Callers) Requested(what func() string) *int {
 func (c *Callers) Answered(key *int) error {
 	_, waits := c.waiting[key]
 	delete(c.waiting, key)
-	if *key++; *key > 1 || !waits {
+	*key++
+	if *key > 1 || !waits {
 		return fmt.Errorf("a caller is answered %d times, or after its process died", *key)
 	}
 	return nil

@@ -116,7 +116,10 @@ func machines(t *testing.T) {
 func durability(t *testing.T) {
 	type s = []step[Durability]
 	synced := func(term wire.Term, vote wire.NodeID, last wire.Index) step[Durability] {
-		return func(c *Durability) error { c.Synced(1, 1, wire.HardState{Term: term, Vote: vote}, last); return nil }
+		return func(c *Durability) error {
+			c.Synced(1, 1, wire.HardState{Term: term, Vote: vote}, last)
+			return nil
+		}
 	}
 	sent := func(m wire.Message) step[Durability] {
 		m.Group, m.From = 1, 1
@@ -175,9 +178,15 @@ func nodes(t *testing.T) {
 func callers(t *testing.T) {
 	type s = []step[Callers]
 	var key *int
-	asked := func(c *Callers) error { key = c.Requested(func() string { return "a put" }); return nil }
+	asked := func(c *Callers) error {
+		key = c.Requested(func() string { return "a put" })
+		return nil
+	}
 	answered := func(c *Callers) error { return c.Answered(key) }
-	died := func(c *Callers) error { c.Died(key); return nil }
+	died := func(c *Callers) error {
+		c.Died(key)
+		return nil
+	}
 	over := (*Callers).CheckAllAnswered
 	expectViolation(t, "answered twice", s{asked, answered, over}, s{asked, answered, answered}, "2 times")
 	expectViolation(t, "never answered", s{asked, died, over}, s{asked, over}, "never answered, one of them: a put")
@@ -211,9 +220,17 @@ func registers(t *testing.T) {
 	type s = []step[Registers]
 	k := []byte("k")
 	put := func(value string, at kv.Revision) step[Registers] {
-		return func(c *Registers) error { c.Put(k, []byte(value), at); return nil }
+		return func(c *Registers) error {
+			c.Put(k, []byte(value), at)
+			return nil
+		}
 	}
-	removed := func(at kv.Revision) step[Registers] { return func(c *Registers) error { c.Removed(k, at); return nil } }
+	removed := func(at kv.Revision) step[Registers] {
+		return func(c *Registers) error {
+			c.Removed(k, at)
+			return nil
+		}
+	}
 	wrote := func(floor, at kv.Revision) step[Registers] {
 		return func(c *Registers) error { return c.Wrote(k, floor, at) }
 	}
@@ -251,7 +268,10 @@ func members(t *testing.T) {
 			return nil
 		}
 	}
-	lost := func(c *Recreations) error { c.Lost(2, 1); return nil }
+	lost := func(c *Recreations) error {
+		c.Lost(2, 1)
+		return nil
+	}
 	made := func(c *Recreations) error { return c.Made(2, 1) }
 	expectViolation(t, "made again while it counts", r{effect(0, 1, 2, 3), made, lost, effect(5, 1, 3), effect(9, 1, 2, 3), made},
 		r{effect(0, 1, 2, 3), lost, effect(5, 1, 2, 3, 4), made}, "has lost one")
@@ -260,7 +280,10 @@ func members(t *testing.T) {
 
 	type d = []step[Tombstones]
 	served := func(n wire.NodeID) step[Tombstones] { return func(c *Tombstones) error { return c.Served(n, 1) } }
-	ended := func(c *Tombstones) error { c.Ended(2, 1); return nil }
+	ended := func(c *Tombstones) error {
+		c.Ended(2, 1)
+		return nil
+	}
 	expectViolation(t, "serves a tombstone", d{served(2), ended, served(3)}, d{ended, served(2)}, "node 2 serves group 1")
 }
 
@@ -355,7 +378,10 @@ func imports(t *testing.T) {
 		return func(c *Imports) error { return c.CheckMembers(2, 4, &wire.Membership{Voters: voters}) }
 	}
 	restored := func(n wire.NodeID, i wire.Index) step[Imports] {
-		return func(c *Imports) error { c.Restored(n, 4, i); return nil }
+		return func(c *Imports) error {
+			c.Restored(n, 4, i)
+			return nil
+		}
 	}
 	made := func(first wire.Index) step[Imports] { return func(c *Imports) error { return c.Made(4, first) } }
 	ended := func(working bool) step[Imports] { return func(c *Imports) error { return c.Ended(4, working) } }

@@ -113,7 +113,8 @@ func (c *Imports) Ended(g wire.GroupID, working bool) error {
 // Refused records that the caller was told that the import has definitely failed.
 func (c *Imports) Refused(g wire.GroupID) error {
 	i := at(&c.groups, g)
-	if i.refused = true; i.stage == importMade {
+	i.refused = true
+	if i.stage == importMade {
 		return fmt.Errorf("the import of group %d is reported as failed, but the group exists", g)
 	}
 	return nil

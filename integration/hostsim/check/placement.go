@@ -76,7 +76,8 @@ func countWithinZoneLimit(v *catalog.View, nodes []wire.NodeID, perZone int) (co
 	perZoneCount := map[string]int{}
 	for _, id := range nodes {
 		n, _ := v.Topology.Find(id)
-		if perZoneCount[n.Zone]++; n.Zone == "" || perZoneCount[n.Zone] <= perZone {
+		perZoneCount[n.Zone]++
+		if n.Zone == "" || perZoneCount[n.Zone] <= perZone {
 			count++
 		}
 	}

@@ -72,7 +72,8 @@ func (r *Revisions) commit(writes []Write) {
 	}
 	var made []Write
 	for _, w := range writes {
-		if w.Revision = r.Now() + 1; w.Value != "" || r.Of(w.Key) != 0 {
+		w.Revision = r.Now() + 1
+		if w.Value != "" || r.Of(w.Key) != 0 {
 			w.applyTo(r.keys)
 			made = append(made, w)
 		}
@@ -83,7 +84,8 @@ func (r *Revisions) commit(writes []Write) {
 }
 
 func (w Write) applyTo(keys map[string]Write) {
-	if keys[w.Key] = w; w.Value == "" {
+	keys[w.Key] = w
+	if w.Value == "" {
 		delete(keys, w.Key)
 	}
 }

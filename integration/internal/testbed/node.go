@@ -95,7 +95,8 @@ func (n *Node) StartWith(l Launch) error {
 		args = n.etcdArgs
 	}
 	cmd := Command(context.Background(), cmp.Or(l.Bin, n.config.Bin, c.EtcdBin, c.Bin), slices.Concat(args(), l.Flags, n.mu.flags)...)
-	if cmd.Env = append(cmd.Env, l.Env...); n.config.Crashpoints {
+	cmd.Env = append(cmd.Env, l.Env...)
+	if n.config.Crashpoints {
 		cmd.Env = append(cmd.Env, crashpoint.FileVariable+"="+n.crashFile())
 	}
 	return n.config.Place.Do(func() error {
@@ -174,7 +175,8 @@ func (n *Node) Stop(ctx context.Context) error {
 // Kill is kill -9. If the node had exited by itself, and neither Wait nor NodeConfig.Exited has reported it, that is an error.
 func (n *Node) Kill() error {
 	p, started := n.current(), n.Started()
-	if Kill(n); started && n.config.Exited == nil && p.exit.Code < signaled {
+	Kill(n)
+	if started && n.config.Exited == nil && p.exit.Code < signaled {
 		return fmt.Errorf("node %d had ended with code %d: see %s", n.ID, p.exit.Code, n.Log())
 	}
 	return nil

@@ -18,7 +18,8 @@ func ReservePort(network string) (addr string, held io.Closer, err error) {
 	for _, i := range rand.Perm(firstKernelPort - quictest.LastPort) {
 		addr = fmt.Sprintf("127.0.0.1:%d", quictest.LastPort+i)
 		var free io.Closer
-		if free, held, err = testenv.ListenBoth(addr); err != nil {
+		free, held, err = testenv.ListenBoth(addr)
+		if err != nil {
 			continue
 		}
 		if network == "tcp" {

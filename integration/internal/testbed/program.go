@@ -61,11 +61,13 @@ func buildFlotilla(tag string) (string, error) {
 func Build(pkg string, flags ...string) (path string, err error) {
 	const printPath = `/bin/sh -c 'echo "$0"'`
 	for range 2 { // the run that links may name a temporary file
-		if path, err = Output(exec.Command("go", slices.Concat([]string{"run"}, flags, []string{"-exec", printPath, pkg})...)); err != nil {
+		path, err = Output(exec.Command("go", slices.Concat([]string{"run"}, flags, []string{"-exec", printPath, pkg})...))
+		if err != nil {
 			return "", err
 		}
 		path = strings.TrimSpace(path)
-		if _, err = os.Stat(path); err == nil {
+		_, err = os.Stat(path)
+		if err == nil {
 			break
 		}
 	}

@@ -44,12 +44,16 @@ func startJudge(s *site, reject context.CancelCauseFunc) (j *judge, stop func())
 			break
 		}
 		watches.Go(func() {
-			if err := j.follow(ctx, next); ctx.Err() == nil {
+			err := j.follow(ctx, next)
+			if ctx.Err() == nil {
 				reject(fmt.Errorf("the watch of %s: %w", in, err))
 			}
 		})
 	}
-	return j, func() { cancel(); watches.Wait() }
+	return j, func() {
+		cancel()
+		watches.Wait()
+	}
 }
 
 // follow judges the events of one watch until one is wrong or the watch ends.

@@ -68,7 +68,10 @@ func (r *round) planObjects() (steps []step) {
 	case 0:
 		steps = insertAfter(r.random, start+1, steps, step{"restart the controller", r.restartController})
 	case 1:
-		steps = insertAfter(r.random, start+1, steps, step{"kill the controller, and start another", func() { r.killController(); r.startController() }})
+		steps = insertAfter(r.random, start+1, steps, step{"kill the controller, and start another", func() {
+			r.killController()
+			r.startController()
+		}})
 	}
 	return steps
 }

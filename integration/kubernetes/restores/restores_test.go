@@ -66,7 +66,8 @@ func TestRestores(t *testing.T) {
 			defer reject(nil)
 			r.t, r.ctx = t, ctx
 			defer func() {
-				if r.halt(); t.Failed() { // the site is not used again, so its logs stay
+				r.halt()
+				if t.Failed() { // the site is not used again, so its logs stay
 					r.explain()
 				} else {
 					idle <- r.site

@@ -151,7 +151,8 @@ func (s *site) saveObjects() {
 			secret := byPath[path]
 			c, err := k.clientIn(secret, "old")
 			s.must(err)
-			if k.clients = append(k.clients, c); secret.Data["ca.key"] != nil {
+			k.clients = append(k.clients, c)
+			if secret.Data["ca.key"] != nil {
 				ca, err := tls.X509KeyPair(secret.Data["ca.crt"], secret.Data["ca.key"])
 				s.must(err)
 				k.clients = append(k.clients, s.clientOfCA("a client that Kamaji has signed", ca))

@@ -172,11 +172,13 @@ func (s *site) call(ctx context.Context, c client, host string, f func(context.C
 	})
 	_ = rig.Eventually(ctx, func(ctx context.Context) error { // err has the result of the last try
 		var conn *grpc.ClientConn
-		if conn, err = grpc.NewClient("passthrough:///"+s.node.Addr, grpc.WithTransportCredentials(security), grpc.WithAuthority(host), grpc.WithNoProxy()); err != nil {
+		conn, err = grpc.NewClient("passthrough:///"+s.node.Addr, grpc.WithTransportCredentials(security), grpc.WithAuthority(host), grpc.WithNoProxy())
+		if err != nil {
 			return nil
 		}
 		defer conn.Close()
-		if err = f(ctx, pb.NewKVClient(conn)); status.Code(err) == codes.Unavailable {
+		err = f(ctx, pb.NewKVClient(conn))
+		if status.Code(err) == codes.Unavailable {
 			return err
 		}
 		return nil

@@ -76,7 +76,8 @@ func (j *job) start(sys system.System) (err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), j.limit())
 	defer cancel()
 	began := time.Now()
-	if j.cluster, err = sys.Start(ctx, j.Dir, j.Shapes[0].Groups); err != nil {
+	j.cluster, err = sys.Start(ctx, j.Dir, j.Shapes[0].Groups)
+	if err != nil {
 		return err
 	}
 	err = j.findLeaders(ctx)

@@ -45,7 +45,8 @@ type client struct {
 
 func (j *job) client(s shape, n int) *client {
 	c := &client{cluster: j.cluster, key: uint64(n), group: n % s.Busy, took: make([]float64, 0, max(2, keptLatencies/s.Clients))}
-	if c.node = j.leaders[c.group]; s.Kind == kindFollower {
+	c.node = j.leaders[c.group]
+	if s.Kind == kindFollower {
 		c.node = (c.node + 1) % system.Nodes
 	}
 	return c

@@ -155,7 +155,8 @@ func (j job) spawn(ctx context.Context, r *report) error {
 	if err != nil {
 		return err
 	}
-	if j.Dir, err = os.MkdirTemp(j.Dir, "peers-"); err != nil {
+	j.Dir, err = os.MkdirTemp(j.Dir, "peers-")
+	if err != nil {
 		return err
 	}
 	defer os.RemoveAll(j.Dir)

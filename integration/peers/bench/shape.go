@@ -50,7 +50,8 @@ func parseShapes(list string) (shapes []shape, err error) {
 			}
 			*fields[name] = n
 		}
-		if s.Busy = cmp.Or(s.Busy, s.Groups); s.Busy > s.Groups {
+		s.Busy = cmp.Or(s.Busy, s.Groups)
+		if s.Busy > s.Groups {
 			return nil, fmt.Errorf("shape %q: more busy groups than groups", text)
 		}
 		shapes = append(shapes, s)

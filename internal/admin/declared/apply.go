@@ -115,7 +115,10 @@ func (r *run) concurrently(ctx context.Context, steps []step) {
 			n++
 		}
 		own := steps[:n]
-		running.Go(func() error { r.inOrder(ctx, own); return nil })
+		running.Go(func() error {
+			r.inOrder(ctx, own)
+			return nil
+		})
 		steps = steps[n:]
 	}
 	_ = running.Wait() // the failures are in r
@@ -131,7 +134,8 @@ func (r *run) inOrder(ctx context.Context, steps []step) bool {
 		timed, cancel := context.WithTimeoutCause(ctx, timeout, protocol.NoAnswer(timeout))
 		err := guard.Catch(func() error { return r.carryOut(timed, s) }) // a node runs plans too
 		cancel()
-		if r.recordResult(s, err); err != nil {
+		r.recordResult(s, err)
+		if err != nil {
 			return false
 		}
 	}

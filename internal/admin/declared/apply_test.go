@@ -121,7 +121,8 @@ func TestARunThatIsInterruptedAtEachStepIsSafeAndEnds(t *testing.T) {
 		before, wasFirst := c.dump(), isHome("z")
 		c.apply(fmt.Sprintf(`keyspaces: [{name: kept, quota: 1Gi, trust: [{pem: %q, home: true}]}]`, pemOf(next)))
 		moved := isHome("kept")
-		if c.apply(before); !wasFirst || !moved || c.dump() != before {
+		c.apply(before)
+		if !wasFirst || !moved || c.dump() != before {
 			t.Errorf("the first in the file is the home: %v; home moves it: %v; the dump was\n%s\nand is\n%s", wasFirst, moved, before, c.dump())
 		}
 	})

@@ -46,7 +46,8 @@ func review(ctx context.Context, c ops.Sender, f *File) (*Plan, error) {
 	// These two only add warnings. If they fail, the others are still of use.
 	timed, cancel := context.WithTimeout(ctx, standbyTimeout)
 	defer cancel()
-	if _ = p.plan.addStandby(timed, c, f, p.described); f.origin == fromCreation {
+	_ = p.plan.addStandby(timed, c, f, p.described)
+	if f.origin == fromCreation {
 		_, _ = p.plan.CheckPast(ctx, c, *f)
 	}
 	return &p.plan, nil

@@ -46,7 +46,8 @@ func TestACommandGetsTheWarningsOfAFile(t *testing.T) {
 		} {
 			text := "keyspaces: [{" + entry + "}]"
 			got := c.review(text).Warnings()
-			if wantWarning(t, entry, got, want); !slices.Equal(got, c.plan(text).Warnings()) {
+			wantWarning(t, entry, got, want)
+			if !slices.Equal(got, c.plan(text).Warnings()) {
 				t.Errorf("%s: a file gets %q, and a command %q", entry, c.plan(text).Warnings(), got)
 			}
 		}

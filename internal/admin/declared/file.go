@@ -219,7 +219,8 @@ func (c *checker) settings(keyspace string, values map[string]string) (list []op
 
 // settingForNodes returns the value of a setting in a spelling that nodes of every version read.
 func settingForNodes(name, value string) string {
-	if value = strings.TrimSpace(value); name == "compaction" {
+	value = strings.TrimSpace(value)
+	if name == "compaction" {
 		return retention.WithoutUnit(value)
 	}
 	return value
@@ -239,9 +240,12 @@ func (c *checker) trust(k Keyspace) (list []ops.TrustedCA) {
 		for _, cert := range certs {
 			if i := indexOf(list, cert.Raw); i >= 0 {
 				list[i].Home = list[i].Home || entry.Home
-			} else if list = append(list, ops.TrustedCA{DER: cert.Raw, Home: entry.Home}); len(list) > catalog.MaxAuthorities {
-				c.refuse(at, "trust: a keyspace trusts %d CAs at most", catalog.MaxAuthorities)
-				return nil
+			} else {
+				list = append(list, ops.TrustedCA{DER: cert.Raw, Home: entry.Home})
+				if len(list) > catalog.MaxAuthorities {
+					c.refuse(at, "trust: a keyspace trusts %d CAs at most", catalog.MaxAuthorities)
+					return nil
+				}
 			}
 		}
 	}

@@ -122,7 +122,8 @@ func (l *loader) readFile(path string) {
 	} else {
 		text, err = textutil.ReadFile(path, MaxBytes)
 	}
-	if l.bytes += len(text); err != nil {
+	l.bytes += len(text)
+	if err != nil {
 		l.refusePath(path, err)
 	} else if l.bytes > MaxBytes {
 		l.refusePath(path, fmt.Errorf("with this one, the files have more than %s together: apply them in parts", textutil.FormatSize(MaxBytes)))

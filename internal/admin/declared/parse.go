@@ -66,8 +66,11 @@ func (p *parser) read(name, text, dir string) {
 	documents, err := yamlflags.Documents(name, text)
 	if err != nil {
 		p.mistakes = append(p.mistakes, err.Error())
-	} else if documents = slices.DeleteFunc(documents, isNull); len(documents) == 0 {
-		p.mistakes = append(p.mistakes, name+" is empty: to declare nothing, write `keyspaces: []`")
+	} else {
+		documents = slices.DeleteFunc(documents, isNull)
+		if len(documents) == 0 {
+			p.mistakes = append(p.mistakes, name+" is empty: to declare nothing, write `keyspaces: []`")
+		}
 	}
 	p.name, p.dir = name, dir
 	for _, d := range documents {
@@ -112,7 +115,8 @@ func (p *parser) refuse(n *yaml.Node, format string, args ...any) {
 		return
 	}
 	text := fmt.Sprintf("%v: ", p.placeOf(n)) + fmt.Sprintf(format, args...)
-	if p.expanded += len(text); !slices.Contains(p.mistakes[:min(len(p.mistakes), maxMistakes)], text) { // an alias repeats its anchor's mistake
+	p.expanded += len(text)
+	if !slices.Contains(p.mistakes[:min(len(p.mistakes), maxMistakes)], text) { // an alias repeats its anchor's mistake
 		p.mistakes = append(p.mistakes, text)
 	}
 }
@@ -152,7 +156,8 @@ func (p *parser) standby(entry field) {
 		p.refuse(entry.key, "standby is already declared in %s, and a cluster has one source", first)
 	}
 	s, before := new(Standby), len(p.mistakes)
-	if p.file.Standby, p.file.places[standbyField] = s, p.placeOf(entry.key); entry.value.Kind == yaml.ScalarNode {
+	p.file.Standby, p.file.places[standbyField] = s, p.placeOf(entry.key)
+	if entry.value.Kind == yaml.ScalarNode {
 		if entry.value.Value != "none" {
 			p.refuse(entry.key, "standby has the fields of, credentials, keyspaces and except, or is none to take the declaration away")
 		}
@@ -165,7 +170,8 @@ func (p *parser) standby(entry field) {
 		case "credentials":
 			s.Credentials = p.text(f)
 		case "keyspaces":
-			if s.Keyspaces = p.texts(f); len(s.Keyspaces) == 0 { // a template that has failed must not widen it to all
+			s.Keyspaces = p.texts(f)
+			if len(s.Keyspaces) == 0 { // a template that has failed must not widen it to all
 				p.refuse(f.key, "keyspaces is empty: remove the line to follow all, or write `standby: none`")
 			}
 		case "except":
@@ -199,16 +205,20 @@ func (p *parser) keyspace(n *yaml.Node) {
 	fields := p.fields(n, "a keyspace", 0)
 	if i := slices.IndexFunc(fields, func(f field) bool { return f.key.Value == "name" }); i < 0 {
 		p.refuse(n, "this keyspace has no name: begin it with `- name: NAME`")
-	} else if k.Name = p.text(fields[i]); k.Name != "" {
-		if err := catalog.CheckKeyspaceName(k.Name); err != nil {
-			p.refuse(fields[i].key, "%v", err)
-		} else if first := p.earlier(fieldRef{k.Name, "name"}); first != "" {
-			p.refuse(n, "keyspace %s is already declared in %s", k.Name, first)
-			return
+	} else {
+		k.Name = p.text(fields[i])
+		if k.Name != "" {
+			if err := catalog.CheckKeyspaceName(k.Name); err != nil {
+				p.refuse(fields[i].key, "%v", err)
+			} else if first := p.earlier(fieldRef{k.Name, "name"}); first != "" {
+				p.refuse(n, "keyspace %s is already declared in %s", k.Name, first)
+				return
+			}
 		}
 	}
 	for _, f := range fields {
-		switch p.file.places[fieldRef{k.Name, f.key.Value}] = p.placeOf(f.key); f.key.Value {
+		p.file.places[fieldRef{k.Name, f.key.Value}] = p.placeOf(f.key)
+		switch f.key.Value {
 		case "name":
 		case "quota":
 			k.Quota = p.text(f)
@@ -291,7 +301,8 @@ func (p *parser) certificatesOf(ca CA) ([]*x509.Certificate, error) {
 	}
 	defer f.Close()
 	raw, err := io.ReadAll(io.LimitReader(f, maxCAFile+1))
-	if p.expanded += len(raw); err != nil {
+	p.expanded += len(raw)
+	if err != nil {
 		return nil, err
 	}
 	if certs, err := x509.ParseCertificates(raw); err == nil && len(certs) > 0 {
@@ -321,7 +332,8 @@ func (p *parser) unknown(f field, settings map[string]string, known ...string) {
 // resolve follows an alias, and counts the node towards maxExpanded.
 func (p *parser) resolve(n *yaml.Node) *yaml.Node {
 	n = cmp.Or(n.Alias, n)
-	if p.expanded += nodeBytes + len(n.Value); !yamlflags.IsPlain(n) && n.Tag != "!!merge" {
+	p.expanded += nodeBytes + len(n.Value)
+	if !yamlflags.IsPlain(n) && n.Tag != "!!merge" {
 		p.refuse(n, "the tag %.40s is not supported", n.Tag)
 	}
 	return n
@@ -329,7 +341,8 @@ func (p *parser) resolve(n *yaml.Node) *yaml.Node {
 
 // fields returns the entries of a mapping, followed by the merged ones that it does not override.
 func (p *parser) fields(n *yaml.Node, what string, depth int) (all []field) {
-	switch n = p.resolve(n); {
+	n = p.resolve(n)
+	switch {
 	case isNull(n) || p.overLimit():
 		return nil
 	case strings.Contains(n.Value, ":\u00a0"):

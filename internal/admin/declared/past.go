@@ -65,7 +65,8 @@ func (p *Plan) CheckPast(ctx context.Context, c ops.Sender, f File) ([]ops.PastK
 	if len(refused) > 0 {
 		return nil, &HadDataError{refused}
 	}
-	if p.Replaced = pasts.Keyspaces; pasts.Unread != "" && f.origin == fromFile { // a command would not be refused anyway
+	p.Replaced = pasts.Keyspaces
+	if pasts.Unread != "" && f.origin == fromFile { // a command would not be refused anyway
 		p.Notices = append(p.Notices, "cluster: the backup was not searched for earlier keyspaces with the new names: "+pasts.Unread)
 	}
 	return pasts.Keyspaces, nil

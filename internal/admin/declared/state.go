@@ -76,7 +76,8 @@ func describe(ctx context.Context, c ops.Sender, q ops.Declaration) (all ops.Des
 		}
 		d.FreeGroups, d.FreeTrustBytes = max(d.FreeGroups, all.FreeGroups), max(d.FreeTrustBytes, all.FreeTrustBytes)
 		d.Keyspaces = append(all.Keyspaces, d.Keyspaces...)
-		if all, rest = d, rest[min(n, len(rest)):]; !d.More && len(rest) == 0 {
+		all, rest = d, rest[min(n, len(rest)):]
+		if !d.More && len(rest) == 0 {
 			return all, nil
 		}
 		q.After = all.Keyspaces[len(all.Keyspaces)-1].Name

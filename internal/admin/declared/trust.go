@@ -42,7 +42,8 @@ func (p *planner) findIssuers(q *ops.Declaration) {
 				p.issuers[id], parents[id] = &issuer{first: k.Name}, certauth.IssuerOf(cert)
 			}
 			use := p.issuers[id]
-			if use.shared = use.shared || use.first != k.Name; ca.Home && use.declared && use.first != k.Name {
+			use.shared = use.shared || use.first != k.Name
+			if ca.Home && use.declared && use.first != k.Name {
 				p.refuse(fieldRef{k.Name, "trust"}, "keyspace %s is already the home of %s, and a CA has only one", use.first, nameOf(cert))
 			} else if ca.Home {
 				use.first, use.declared = k.Name, true
@@ -90,7 +91,8 @@ func (p *planner) changeTrust(want []ops.TrustedCA, current *ops.DescribedKeyspa
 			continue
 		}
 		when := admitting
-		if kept++; kept > catalog.MaxAuthorities {
+		kept++
+		if kept > catalog.MaxAuthorities {
 			when = protecting
 		}
 		renewed := slices.ContainsFunc(want, func(ca ops.TrustedCA) bool { return certauth.IDOf(parsed(ca)) == certauth.IDOf(cert) })

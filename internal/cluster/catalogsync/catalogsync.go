@@ -119,7 +119,10 @@ func (r *Syncer) due() (due []wire.NodeID) {
 	peers, own := r.cfg.Peers(), r.replica()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	maps.DeleteFunc(r.lastReport, func(id wire.NodeID, _ lastReport) bool { _, connected := peers[id]; return !connected })
+	maps.DeleteFunc(r.lastReport, func(id wire.NodeID, _ lastReport) bool {
+		_, connected := peers[id]
+		return !connected
+	})
 	for id := range peers {
 		if own.Leader == wire.NoNode || r.lastReport[id].Applied < own.Applied {
 			due = append(due, id)

@@ -67,7 +67,8 @@ func TestOnlyANodeInSyncWithAPeerServesWithoutALeader(t *testing.T) {
 func TestAHealthyClusterMakesNoCalls(t *testing.T) {
 	r := newSyncer(engine{leader: 2})
 	for applied, want := range map[wire.Index]int{9: 1, 10: 0} {
-		if r.recordReply(2, report{Applied: applied}); len(r.due()) != want {
+		r.recordReply(2, report{Applied: applied})
+		if len(r.due()) != want {
 			t.Errorf("with a peer at %d, %v are called", applied, r.due())
 		}
 	}

@@ -31,5 +31,8 @@ func Unconfirmed(ctx context.Context, via peerrpc.Caller, view *catalog.View) []
 		}
 	}
 	replies := appliedService.Gather(ctx, via, nodes, view.Applied)
-	return slices.DeleteFunc(nodes, func(id wire.NodeID) bool { _, answered := replies[id]; return answered })
+	return slices.DeleteFunc(nodes, func(id wire.NodeID) bool {
+		_, answered := replies[id]
+		return answered
+	})
 }

@@ -76,7 +76,11 @@ func (f *testCluster) start(id wire.NodeID, subnet int) {
 	f.check(t.Start(handler{exchange}))
 	var running sync.WaitGroup
 	running.Go(func() { k.Run(ctx, exchange, t.Peers) })
-	f.nodes[id].peers, f.nodes[id].kill = t.Peers, func() { cancel(); running.Wait(); t.Kill() }
+	f.nodes[id].peers, f.nodes[id].kill = t.Peers, func() {
+		cancel()
+		running.Wait()
+		t.Kill()
+	}
 }
 
 // restart brings some nodes up in a subnet, and checks that all three find each other.

@@ -19,7 +19,8 @@ func pair(t testing.TB) (caller, server *Exchange) {
 	server.Handle("echo", func(_ context.Context, _ wire.NodeID, request []byte) ([]byte, error) { return request, nil })
 	refuse := false
 	return New(1, func(ctx context.Context, _ wire.NodeID, request []byte) ([]byte, error) {
-		if refuse = !refuse && len(server.parked.replies) > 0; refuse {
+		refuse = !refuse && len(server.parked.replies) > 0
+		if refuse {
 			return nil, &wire.Error{Code: wire.CodeStaleEpoch}
 		}
 		reply, err := server.Serve(ctx, 1, request)

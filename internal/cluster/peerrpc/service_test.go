@@ -48,7 +48,8 @@ func TestEachYieldsAnswersAsTheyArriveAndEndsTheRest(t *testing.T) {
 		began := time.Now()
 		var got []Answer[wire.GroupID]
 		for a := range addService.Each(t.Context(), caller, []wire.NodeID{3, 2, 1}, 10) {
-			if got = append(got, a); len(got) == 2 {
+			got = append(got, a)
+			if len(got) == 2 {
 				break
 			}
 		}

@@ -31,7 +31,8 @@ func (r *Roll) Note(id wire.NodeID) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if i := slices.Index(r.awaited, id); i >= 0 {
-		if r.awaited = slices.Delete(r.awaited, i, i+1); len(r.awaited) == 0 {
+		r.awaited = slices.Delete(r.awaited, i, i+1)
+		if len(r.awaited) == 0 {
 			close(r.complete)
 		}
 	}

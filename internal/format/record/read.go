@@ -99,7 +99,8 @@ func skip(r *wire.Reader, n int) {
 	var try wire.Reader
 	consumes := func(read func()) bool {
 		try = *r
-		if read(); try.Err() != nil {
+		read()
+		if try.Err() != nil {
 			return false
 		}
 		*r = try

@@ -78,7 +78,8 @@ func (e *encoded) writeStruct(dst []byte, s *shape, head []uint64) (_ []byte, ze
 	kept, end, zero := 0, len(dst), true
 	for i, f := range s.fields {
 		var fieldZero bool
-		if dst, fieldZero = e.write(dst, f); i < s.required || !fieldZero {
+		dst, fieldZero = e.write(dst, f)
+		if i < s.required || !fieldZero {
 			kept, end, zero = i+1, len(dst), zero && fieldZero
 		}
 	}
@@ -99,7 +100,8 @@ func (e *encoded) arrayLen() int {
 // content consumes a string, a binary or a nil, and returns its bytes.
 func (e *encoded) content() []byte {
 	n, err := e.decoder.DecodeBytesLen()
-	if must(err); n < 0 {
+	must(err)
+	if n < 0 {
 		return nil
 	}
 	return e.bytes.Next(n)

@@ -87,7 +87,8 @@ func (s *Site) Switch(ctx context.Context, o Options) error {
 	q.Rehearsed = true
 	for range switchRounds {
 		s.call(ctx, step{"switched", ops.Switch, maxSwitches, 0}, q, ready)
-		if ready = slices.DeleteFunc(ready, func(t *Tenant) bool { return t.Switched }); ctx.Err() != nil {
+		ready = slices.DeleteFunc(ready, func(t *Tenant) bool { return t.Switched })
+		if ctx.Err() != nil {
 			break
 		}
 	}

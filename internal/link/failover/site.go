@@ -94,7 +94,8 @@ func Find(ctx context.Context, c Cluster, choice Choice) (*Site, error) {
 	var plan ops.StandbyPlan
 	if len(choice.Following) == 0 {
 		var err error
-		if plan, err = readPlan(ctx, c, choice); err != nil {
+		plan, err = readPlan(ctx, c, choice)
+		if err != nil {
 			return nil, err
 		}
 		s.Source, s.Notes, s.declared = plan.Declared.Of, slices.Concat(plan.Problems, plan.Warnings), true
@@ -162,7 +163,8 @@ func readPlan(ctx context.Context, c Cluster, choice Choice) (ops.StandbyPlan, e
 func (s *Site) applyPlan(plan ops.StandbyPlan, choice Choice) {
 	byName := map[string]*Tenant{}
 	for _, t := range s.Tenants {
-		switch byName[t.Name] = t; {
+		byName[t.Name] = t
+		switch {
 		case t.Switched:
 		case !plan.Declared.Covers(t.Name):
 			t.Skipped = "the declaration does not cover it: switch it by its name"
@@ -246,12 +248,14 @@ func (s *Site) each(ctx context.Context, done string, tenants []*Tenant, limit i
 	running.SetLimit(limit)
 	for _, t := range tenants {
 		running.Go(func() error {
-			if t.Err = context.Cause(ctx); t.Err == nil && !t.absent {
+			t.Err = context.Cause(ctx)
+			if t.Err == nil && !t.absent {
 				t.Err = do(ctx, t)
 			}
 			mu.Lock()
 			defer mu.Unlock()
-			if n++; s.Progress != nil {
+			n++
+			if s.Progress != nil {
 				s.Progress(done, n, len(tenants))
 			}
 			return nil

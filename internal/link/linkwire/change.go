@@ -147,7 +147,8 @@ func (l *Link) promote(attempt uint64, revision int64) bool {
 	if l.State == Switched {
 		return l.Promoted && (l.Attempt == attempt || l.Attempt == 0)
 	}
-	if l.endAttempt(); l.State == Copying || l.Successor != 0 || slices.Contains(l.Unlifted, attempt) {
+	l.endAttempt()
+	if l.State == Copying || l.Successor != 0 || slices.Contains(l.Unlifted, attempt) {
 		return false
 	}
 	if l.Cause == CauseInherited { // this may be a test of the standby, and the source in production

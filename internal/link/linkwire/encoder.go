@@ -34,7 +34,8 @@ func (e *Encoder) Event(kv mvccwire.KeyValue, deleted bool) {
 	if p.Revision != 0 && p.Revision != kv.ModRevision {
 		e.endChunk()
 	}
-	if p.Revision = kv.ModRevision; deleted {
+	p.Revision = kv.ModRevision
+	if deleted {
 		p.Body = mvccwire.AppendBytes(p.Body, EventDelete, kv.Key)
 		p.Growth += keyCopies * int64(len(kv.Key)+entryBytes)
 	} else {

@@ -97,7 +97,8 @@ func (l Link) Inherit() Link {
 		return Link{}
 	}
 	next := Link{Source: l.Source, State: l.State, ClusterID: l.ClusterID, AuthRevision: l.AuthRevision, Since: l.Since, Cause: CauseInherited, Reason: l.Reason}
-	if next.Forward = false; l.State == Switching {
+	next.Forward = false
+	if l.State == Switching {
 		next.State = Diverged
 		next.Reason = "the cluster was restored from a snapshot in which this keyspace was switching, so it is not known which side has the latest writes"
 	}

@@ -39,7 +39,8 @@ func (r *authReader) auth(ctx context.Context) (a Auth, _ error) {
 	}
 	safe := minor > 5 || minor == 5 && time.Since(r.conn.authCache.enabled) < authStaysOn
 	if !safe {
-		if a.Enabled, err = r.isEnabled(ctx); err != nil {
+		a.Enabled, err = r.isEnabled(ctx)
+		if err != nil {
 			return a, err
 		}
 		safe = minor == 5 && a.Enabled
@@ -47,7 +48,8 @@ func (r *authReader) auth(ctx context.Context) (a Auth, _ error) {
 	if safe {
 		a, err = authStatus(ctx, r.logged)
 	}
-	if r.conn.authCache.enabled = (time.Time{}); a.Enabled {
+	r.conn.authCache.enabled = (time.Time{})
+	if a.Enabled {
 		r.conn.authCache.enabled = time.Now()
 	}
 	return a, err

@@ -49,7 +49,8 @@ func cachedAuthRead[T any](ctx context.Context, s *session, slot **T, read func(
 		return answer, err
 	}
 	r := &authReader{session: s}
-	if r.before, err = s.status(ctx); err != nil {
+	r.before, err = s.status(ctx)
+	if err != nil {
 		return answer, err
 	}
 	if r.before.RaftIndex != cache.index {
@@ -57,7 +58,8 @@ func cachedAuthRead[T any](ctx context.Context, s *session, slot **T, read func(
 	} else if *slot != nil {
 		return **slot, nil
 	}
-	if answer, err = read(r, ctx); err != nil {
+	answer, err = read(r, ctx)
+	if err != nil {
 		return answer, err
 	}
 	if after, err := s.status(ctx); err == nil && after.RaftIndex == cache.index+r.entries.Load() {

@@ -94,7 +94,8 @@ func (c *Client) Members() []*Client {
 // Pin returns the view of a member that has just answered a linearizable read, and the revision of that read.
 func (c *Client) Pin(ctx context.Context) (view *Client, revision int64, err error) {
 	err = c.do(ctx, func(s *session) (err error) {
-		if revision, err = s.revision(ctx); err == nil {
+		revision, err = s.revision(ctx)
+		if err == nil {
 			view = s.member.view()
 		}
 		return err

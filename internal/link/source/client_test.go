@@ -45,7 +45,8 @@ func TestCallsSkipAFaultyMember(t *testing.T) {
 			fault.cause(fakes[1])
 			fault.cause(fakes[2])
 			began = time.Now()
-			if wantError(t, errOf(c.Revision(t.Context())), fault.kind, "127.0.0.1"); time.Since(began) > 10*time.Second {
+			wantError(t, errOf(c.Revision(t.Context())), fault.kind, "127.0.0.1")
+			if time.Since(began) > 10*time.Second {
 				t.Errorf("the error took %v", time.Since(began))
 			}
 			if r := put(t.Context(), c, "k", 1); r.Outcome != source.NotSent || c.Fence(t.Context(), 1) == nil {
@@ -77,8 +78,12 @@ func TestForwardRepeatsOnlyWhatHadNoEffect(t *testing.T) {
 	} {
 		simulated(t, name, func(t *testing.T) {
 			fakes, c := fakeSource(t, 2, source.Config{Account: budget.New(2 << 20).Account()})
-			if fakes[0].on("Put", want.first); want.first == nil {
-				fakes[0].on("Put", func(s grpc.ServerStream) error { go fakes[0].server.Stop(); return hang(s) })
+			fakes[0].on("Put", want.first)
+			if want.first == nil {
+				fakes[0].on("Put", func(s grpc.ServerStream) error {
+					go fakes[0].server.Stop()
+					return hang(s)
+				})
 			}
 			r := put(t.Context(), c, "k", 1)
 			if sent := fakes[0].count("Put") + fakes[1].count("Put"); r.Outcome != want.outcome || sent != 1+want.repeats || r.Err == nil && r.Revision != 42 {
@@ -89,7 +94,10 @@ func TestForwardRepeatsOnlyWhatHadNoEffect(t *testing.T) {
 	simulated(t, "cancelled", func(t *testing.T) {
 		fakes, c := fakeSource(t, 1, source.Config{})
 		ctx, cancel := context.WithCancel(t.Context())
-		fakes[0].on("Put", func(s grpc.ServerStream) error { cancel(); return hang(s) })
+		fakes[0].on("Put", func(s grpc.ServerStream) error {
+			cancel()
+			return hang(s)
+		})
 		if r := put(ctx, c, "k", 1); r.Outcome != source.Unknown {
 			t.Errorf("got %+v", r)
 		}
@@ -143,11 +151,13 @@ func TestWatchDeliversWholeRevisionsWithinItsAccount(t *testing.T) {
 			if events, err := w.Next(); len(events) != 2 || account.Used() < 300<<10 {
 				t.Errorf("got %d events in %d bytes, %v", len(events), account.Used(), err)
 			}
-			if wantError(t, errOf(w.Next()), source.TooLarge, "memory"); account.Used() != 0 {
+			wantError(t, errOf(w.Next()), source.TooLarge, "memory")
+			if account.Used() != 0 {
 				t.Errorf("%d bytes are left", account.Used())
 			}
 			time.Sleep(10 * time.Minute)
-			if check(t, errOf(c.Revision(t.Context()))); fakes[0].count("MemberList") != 1 {
+			check(t, errOf(c.Revision(t.Context())))
+			if fakes[0].count("MemberList") != 1 {
 				t.Error("the idle connection was closed")
 			}
 		})

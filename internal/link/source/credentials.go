@@ -153,7 +153,8 @@ func findFiles(dir string) (f credentialFiles, _ error) {
 	f = credentialFiles{ca: first(caNames...), user: first(userNames...), password: first(passwordNames...), serverName: first(serverNames...)}
 	if i := slices.IndexFunc(pairNames, func(pair [2]string) bool { return first(pair[0]) != "" }); i >= 0 {
 		cert, key := pairNames[i][0], pairNames[i][1]
-		if f.cert, f.key = first(cert), first(key, strings.TrimSuffix(cert, ".pem")+".key"); f.key == "" {
+		f.cert, f.key = first(cert), first(key, strings.TrimSuffix(cert, ".pem")+".key")
+		if f.key == "" {
 			return f, fmt.Errorf("%s has %s, but not its key %s", dir, cert, key)
 		}
 	}
@@ -183,7 +184,8 @@ func readSecrets(dir string, old *secrets) (*secrets, error) {
 		}
 		fmt.Fprintf(sum, "%d:%s", len(data), data)
 	}
-	if s.digest = [sha256.Size]byte(sum.Sum(nil)); old != nil && old.digest == s.digest {
+	s.digest = [sha256.Size]byte(sum.Sum(nil))
+	if old != nil && old.digest == s.digest {
 		return old, nil
 	}
 	if err := s.readTLS(f); err != nil {
@@ -219,26 +221,31 @@ func (s *secrets) readTLS(f credentialFiles) (err error) {
 		}
 	}
 	if f.cert != "" {
-		if s.certificate, err = pki.LoadClientCertificate(f.cert, f.key); err != nil {
+		s.certificate, err = pki.LoadClientCertificate(f.cert, f.key)
+		if err != nil {
 			return err
 		}
 	}
 	name, err := readLine(f.serverName)
-	if s.serverName = strings.ToLower(unquote(name)); name != "" && !hostName.MatchString(s.serverName) {
+	s.serverName = strings.ToLower(unquote(name))
+	if name != "" && !hostName.MatchString(s.serverName) {
 		return fmt.Errorf("%s must hold a host name, without a scheme or a port", f.serverName)
 	}
 	return err
 }
 
 func (s *secrets) readLogin(f credentialFiles) (err error) {
-	if s.user, err = readLine(f.user); err != nil {
+	s.user, err = readLine(f.user)
+	if err != nil {
 		return err
 	}
-	if s.password, err = readLine(f.password); err != nil {
+	s.password, err = readLine(f.password)
+	if err != nil {
 		return err
 	}
 	secret := f.password
-	if s.user = unquote(s.user); secret == "" { // USER:PASSWORD, as etcdctl takes it
+	s.user = unquote(s.user)
+	if secret == "" { // USER:PASSWORD, as etcdctl takes it
 		secret = f.user
 		s.user, s.password, _ = strings.Cut(s.user, ":")
 	}
@@ -266,7 +273,8 @@ func readLine(path string) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("%s: %w", path, err)
 	}
-	if text = strings.Trim(text, "\n"); text == "" || strings.Contains(text, "\n") || strings.ToValidUTF8(text, "") != text {
+	text = strings.Trim(text, "\n")
+	if text == "" || strings.Contains(text, "\n") || strings.ToValidUTF8(text, "") != text {
 		return "", fmt.Errorf("%s must hold exactly one line of UTF-8 text", path)
 	}
 	return text, nil

@@ -79,7 +79,8 @@ func TestTokensAndPasswordsAreRenewedWithoutAFailedWrite(t *testing.T) {
 					}
 				})
 			}
-			if time.Sleep(3 * time.Second); fakes[0].count("Authenticate") != logins {
+			time.Sleep(3 * time.Second)
+			if fakes[0].count("Authenticate") != logins {
 				t.Errorf("%d logins, want %d", fakes[0].count("Authenticate"), logins)
 			}
 		}

@@ -83,7 +83,8 @@ func parseEndpoint(word, scheme string) (string, error) {
 	}
 	host := strings.ToLower(u.Hostname())
 	if ip, err := netip.ParseAddr(u.Hostname()); err == nil {
-		if host = ip.String(); ip.IsUnspecified() {
+		host = ip.String()
+		if ip.IsUnspecified() {
 			return refuse("is an address to listen on: give one at which the nodes reach the member")
 		}
 	} else if !hostName.MatchString(host) {

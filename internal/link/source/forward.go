@@ -49,7 +49,8 @@ func (c *Client) Forward(ctx context.Context, method string, request []byte) Res
 	var r Result
 	sent := false
 	r.Err = c.do(ctx, func(s *session) (err error) {
-		if err = s.confirm(ctx); err == nil {
+		err = s.confirm(ctx)
+		if err == nil {
 			r.Response, r.Revision, err = s.sendOnce(ctx, method, request)
 		}
 		sent = s.sent

@@ -18,7 +18,8 @@ type Lease struct{ ID, Granted, Remaining int64 }
 func (c *Client) Leases(ctx context.Context) (ids []int64, revision int64, err error) {
 	var list pb.LeaseLeasesResponse
 	err = c.do(ctx, func(s *session) (err error) {
-		if revision, err = s.revision(ctx); err != nil {
+		revision, err = s.revision(ctx)
+		if err != nil {
 			return err
 		}
 		return s.within(transferTimeout).call(ctx, pb.Lease_LeaseLeases_FullMethodName, &pb.LeaseLeasesRequest{}, &list)
@@ -41,7 +42,8 @@ func (c *Client) TimeToLive(ctx context.Context, ids ...int64) ([]Lease, error) 
 		err := c.do(ctx, func(s *session) error {
 			return s.call(ctx, pb.Lease_LeaseTimeToLive_FullMethodName, &pb.LeaseTimeToLiveRequest{ID: ids[i]}, &r)
 		})
-		if leases[i] = (Lease{ID: ids[i], Granted: r.GrantedTTL, Remaining: r.TTL}); errors.Is(err, rpctypes.ErrGRPCLeaseNotFound) {
+		leases[i] = (Lease{ID: ids[i], Granted: r.GrantedTTL, Remaining: r.TTL})
+		if errors.Is(err, rpctypes.ErrGRPCLeaseNotFound) {
 			return nil
 		}
 		return err

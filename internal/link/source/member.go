@@ -44,7 +44,8 @@ func (m *member) connect(ctx context.Context) (*connection, error) {
 		m.release(old)
 	}
 	if m.current == nil && !m.closed() {
-		if m.current, err = m.dial(ctx, secrets); err != nil {
+		m.current, err = m.dial(ctx, secrets)
+		if err != nil {
 			return nil, err
 		}
 		if !m.retain(m.current) {

@@ -126,7 +126,8 @@ func (p *Prober) Probe(ctx context.Context, cfg Config, q Question) (view View, 
 		one := probe{Prober: p, Question: q, known: known, secrets: s, anonymous: err != nil}
 		view.Answers = make([]Answer, len(c.members))
 		err = inParallel(ctx, len(c.members), func(ctx context.Context, i int) error {
-			if view.Answers[i] = one.askUntilSure(ctx, c.members[i]); q.UntilServed && view.Answers[i].Kind == "" {
+			view.Answers[i] = one.askUntilSure(ctx, c.members[i])
+			if q.UntilServed && view.Answers[i].Kind == "" {
 				cancel()
 			}
 			return nil
@@ -182,7 +183,10 @@ func (p *Prober) readSecrets(ctx context.Context, dir string, known *probedSourc
 	defer cancel()
 	select {
 	case read := <-p.reading.DoChan(dir, func() (s any, err error) {
-		err = guard.Catch(func() (err error) { s, err = readSecrets(dir, old); return err })
+		err = guard.Catch(func() (err error) {
+			s, err = readSecrets(dir, old)
+			return err
+		})
 		return s, err
 	}):
 		if read.Err != nil {
@@ -237,7 +241,8 @@ func (p probe) ask(ctx context.Context, m *member) Answer {
 	var id uint64
 	var members []Member
 	err := m.view().do(ctx, func(s *session) (err error) {
-		if _, err = s.revision(ctx); err == nil {
+		_, err = s.revision(ctx)
+		if err == nil {
 			id, members, _ = s.listMembers(ctx) // the read is what counts
 		}
 		return err
@@ -251,7 +256,8 @@ func (p probe) ask(ctx context.Context, m *member) Answer {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if read.at = time.Now(); read.secrets == nil || read.Kind != answer.Kind {
+	read.at = time.Now()
+	if read.secrets == nil || read.Kind != answer.Kind {
 		read.since = read.at
 	}
 	read.Kind, read.Detail, read.secrets = answer.Kind, answer.Detail, p.secrets

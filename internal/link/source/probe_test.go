@@ -23,7 +23,10 @@ var insisting = source.Question{Timeout: 6 * time.Second, ConnectedWithin: time.
 func TestLinksShareTheDialsOfADeadAddress(t *testing.T) {
 	for name, dial := range map[string]func(context.Context) error{
 		"refused": func(context.Context) error { return errors.New("refused") },
-		"dropped": func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() },
+		"dropped": func(ctx context.Context) error {
+			<-ctx.Done()
+			return ctx.Err()
+		},
 	} {
 		simulated(t, name, func(t *testing.T) {
 			var prober source.Prober
@@ -34,14 +37,18 @@ func TestLinksShareTheDialsOfADeadAddress(t *testing.T) {
 				probing.Go(func() {
 					view, err := prober.Probe(t.Context(), source.Config{
 						Endpoints: []string{"127.0.0.1:3000"}, ClusterID: id + 1,
-						Dial: func(ctx context.Context, _ string) (net.Conn, error) { dials.Add(1); return nil, dial(ctx) },
+						Dial: func(ctx context.Context, _ string) (net.Conn, error) {
+							dials.Add(1)
+							return nil, dial(ctx)
+						},
 					}, insisting)
 					if err != nil || view.Answers[0].Kind != source.Unreachable {
 						t.Errorf("got %+v, %v", view, err)
 					}
 				})
 			}
-			if probing.Wait(); dials.Load() > 15 || time.Since(began) != insisting.Timeout {
+			probing.Wait()
+			if dials.Load() > 15 || time.Since(began) != insisting.Timeout {
 				t.Errorf("%d dials in %v", dials.Load(), time.Since(began))
 			}
 		})
@@ -74,7 +81,8 @@ func TestProbeRemembersReadsButNotFilesOrConnections(t *testing.T) {
 				t.Fatalf("got %+v after %d reads", v, f.count("Range"))
 			}
 		}
-		if probe(writeFiles(t, dir, "server-name", "other"), routine); f.count("Range") != 2 {
+		probe(writeFiles(t, dir, "server-name", "other"), routine)
+		if f.count("Range") != 2 {
 			t.Error("new credentials were not tried")
 		}
 

@@ -39,12 +39,14 @@ type response interface {
 func (s *session) run(ctx context.Context, work func(*session) error) (err error) {
 	dialing, cancel := context.WithTimeout(ctx, s.timeout)
 	s.conn, err = s.member.connect(dialing)
-	if cancel(); err != nil {
+	cancel()
+	if err != nil {
 		return err
 	}
 	defer s.member.release(s.conn)
 	for range 2 {
-		if err = s.handshake(ctx); err == nil {
+		err = s.handshake(ctx)
+		if err == nil {
 			err = work(s)
 		}
 		if s.sent || !s.needsNewLogin(err) {
@@ -153,7 +155,8 @@ func (s *session) open(ctx context.Context, method string, kind grpc.StreamDesc,
 		s.member.release(s.conn)
 	})
 	defer st.limit(s.timeout).Stop()
-	if st.grpc, err = s.conn.grpc.NewStream(st.ctx, &kind, method); err != nil {
+	st.grpc, err = s.conn.grpc.NewStream(st.ctx, &kind, method)
+	if err != nil {
 		defer st.close()
 		return nil, s.wrapError(st.ctx, err)
 	}

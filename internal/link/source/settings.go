@@ -192,7 +192,8 @@ func (s *session) fetch(ctx context.Context, path string) (code int, page []byte
 		return 0, nil, errors.New("the response is not HTTP/1.1") // the error would quote the server
 	}
 	defer response.Body.Close()
-	if page, err = io.ReadAll(response.Body); limited.N == 0 {
+	page, err = io.ReadAll(response.Body)
+	if limited.N == 0 {
 		err = nil // the beginning has to do
 	}
 	return response.StatusCode, page, err

@@ -61,7 +61,8 @@ func (c *Client) Site(ctx context.Context, known []byte) (_ *ops.Site, worst err
 		if err == nil {
 			return site, nil
 		}
-		if s.markSuspect(); worst == nil || KindOf(worst) == Unreachable {
+		s.markSuspect()
+		if worst == nil || KindOf(worst) == Unreachable {
 			worst = err
 		}
 		if ended(ctx) {
@@ -75,7 +76,8 @@ func (c *Client) Site(ctx context.Context, known []byte) (_ *ops.Site, worst err
 func (s *session) site(ctx context.Context, known []byte) (_ *ops.Site, err error) {
 	dialing, cancel := context.WithTimeout(ctx, s.timeout)
 	s.conn, err = s.member.connect(dialing)
-	if cancel(); err != nil {
+	cancel()
+	if err != nil {
 		return nil, err
 	}
 	defer s.member.release(s.conn)
@@ -83,7 +85,8 @@ func (s *session) site(ctx context.Context, known []byte) (_ *ops.Site, err erro
 	defer cancel()
 	var encoded []byte
 	if err := s.conn.grpc.Invoke(ctx, ops.SiteMethod, known, &encoded); err != nil {
-		if err = s.wrapError(ctx, err); statusIn(err).Code() == codes.Unimplemented {
+		err = s.wrapError(ctx, err)
+		if statusIn(err).Code() == codes.Unimplemented {
 			err = s.member.errorf(Unsupported, "it is not the etcd port of flotilla 0.5 or later: follow an etcd with `flotilla keyspace follow`")
 		}
 		return nil, err

@@ -26,7 +26,10 @@ func fakeEtcd(t *testing.T, v etcdVersions) (*fake, *source.Client, *atomic.Uint
 	fakes, c := fakeSource(t, 1, source.Config{Credentials: writeFiles(t, t.TempDir(), "user", "root", "password", secret)})
 	f, index := fakes[0], new(atomic.Uint64)
 	logged := func(response any) handler {
-		return func(s grpc.ServerStream) error { index.Add(1); return s.SendMsg(response) }
+		return func(s grpc.ServerStream) error {
+			index.Add(1)
+			return s.SendMsg(response)
+		}
 	}
 	f.on("Authenticate", answer(&pb.AuthenticateResponse{Token: "token"}))
 	f.on("AuthStatus", logged(&pb.AuthStatusResponse{Enabled: v.authOn, AuthRevision: 5}))
@@ -119,7 +122,10 @@ func TestPollingTheUsersOfAnIdleEtcdWritesNothing(t *testing.T) {
 		poll("while idle again", 0)
 
 		index.Add(1)
-		f.on("AuthStatus", func(s grpc.ServerStream) error { index.Add(2); return s.SendMsg(&pb.AuthStatusResponse{}) })
+		f.on("AuthStatus", func(s grpc.ServerStream) error {
+			index.Add(2)
+			return s.SendMsg(&pb.AuthStatusResponse{})
+		})
 		check(t, errOf(c.Auth(t.Context())))
 		f.on("AuthStatus", answer(&pb.AuthStatusResponse{AuthRevision: 6}))
 		if auth, err := c.Auth(t.Context()); auth.Revision != 6 {

@@ -109,7 +109,8 @@ func (w *Watch) gather() (events []*mvccpb.Event, _ error) {
 		if err != nil {
 			return nil, err
 		}
-		if events = append(events, r.Events...); len(events) > 0 && !r.Fragment {
+		events = append(events, r.Events...)
+		if len(events) > 0 && !r.Fragment {
 			return events, nil
 		}
 	}

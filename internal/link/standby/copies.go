@@ -67,7 +67,8 @@ func (q *copyQueue) next(ctx context.Context) (name string) {
 func (q *copyQueue) finish(name string, err error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if delete(q.running, name); err == nil {
+	delete(q.running, name)
+	if err == nil {
 		delete(q.failures, name)
 		return
 	}
@@ -86,7 +87,8 @@ func (q *copyQueue) busy() bool {
 func (q *copyQueue) failed() (names []string, first error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if names = slices.Sorted(maps.Keys(q.failures)); len(names) > 0 {
+	names = slices.Sorted(maps.Keys(q.failures))
+	if len(names) > 0 {
 		first = q.failures[names[0]].err
 	}
 	return names, first

@@ -185,7 +185,8 @@ func (s *site) switchOver(q ops.SwitchRequest, names ...string) {
 	s.t.Helper()
 	for _, q.Keyspace = range names {
 		r, err := ops.Switch.Call(s.ctx(), s.admin, q)
-		if s.ok(r, err); !r.Switched {
+		s.ok(r, err)
+		if !r.Switched {
 			s.t.Fatalf("keyspace %s has not switched: %+v", q.Keyspace, r)
 		}
 	}

@@ -82,7 +82,8 @@ func (k *Keeper) watchDeclaration(ctx context.Context) {
 	defer func() { stop() }()
 	for view := range k.host.Topology(ctx) {
 		if d := withoutLife(view.Standby()); !d.Equal(current) {
-			if stop(); d.IsZero() {
+			stop()
+			if d.IsZero() {
 				current, stop = d, func() {}
 			} else {
 				current, stop = d, k.startKeeping(ctx, d)
@@ -108,7 +109,10 @@ func (k *Keeper) startKeeping(ctx context.Context, d catalog.Standby) (stop func
 			guard.Keep(ctx, "keeping the standby", func() { k.keep(ctx, d) })
 		})
 	})
-	return func() { cancel(); working.Wait() }
+	return func() {
+		cancel()
+		working.Wait()
+	}
 }
 
 // Findings says why the declaration is not true. Only the leader of group 0 has any.

@@ -49,7 +49,8 @@ func (k *Keeper) keep(ctx context.Context, d catalog.Standby) {
 	ctx, cancel := context.WithCancel(ctx) // a panic must end the workers too
 	defer cancel()
 	for interval := time.Duration(0); syncutil.Sleep(ctx, interval) == nil; {
-		if interval = pollInterval; l.pass(ctx) {
+		interval = pollInterval
+		if l.pass(ctx) {
 			interval = busyInterval
 		}
 	}
@@ -113,7 +114,8 @@ func (l *loop) pass(ctx context.Context) (busy bool) {
 	unstored := l.storeOrphans(ctx, c)
 	l.addIncomplete(c)
 	l.publishUnlessEnded(ctx, c.problems.findings()...)
-	if l.settled = (time.Time{}); err == nil && unstored == nil && len(changed) == 0 && len(c.follow) == 0 {
+	l.settled = (time.Time{})
+	if err == nil && unstored == nil && len(changed) == 0 && len(c.follow) == 0 {
 		l.settled = time.Now()
 	}
 	return err == nil && len(changed) > 0 || l.queue.busy()
@@ -172,7 +174,8 @@ func (l *loop) copyTerms(ctx context.Context, c *comparison, copies []pair) (cha
 	if terms.refusal != nil {
 		c.problems.add(failed("the clients of a CA would be refused here", terms.refusal), terms.untrusted...)
 	}
-	if changed = terms.changed(); len(changed) > 0 {
+	changed = terms.changed()
+	if len(changed) > 0 {
 		l.cfg.Logger.Info("the standby copies quota, settings or access from its source", "keyspaces", survey.Names("keyspace", changed))
 		err = terms.apply(ctx, l.local)
 	}

@@ -44,7 +44,8 @@ func (c *comparison) mirror(pairs []pair) certauth.Mirror {
 	for _, name := range slices.Sorted(maps.Keys(c.remote)) {
 		for _, ca := range parsed.of(c.remote[name]) {
 			if trusted[certauth.IDOf(ca)] || trusted[certauth.IssuerOf(ca)] { // a copy accepts the clients of this keyspace too
-				if relevant[certauth.IDOf(ca)] = true; !c.declared.Covers(name) && !slices.Contains(m.Reserved, name) {
+				relevant[certauth.IDOf(ca)] = true
+				if !c.declared.Covers(name) && !slices.Contains(m.Reserved, name) {
 					m.Reserved = append(m.Reserved, name)
 				}
 			}

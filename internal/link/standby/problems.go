@@ -111,7 +111,8 @@ func (p *problems) describe(c cause) (text, next string) {
 
 func (p *problems) findings() (list []protocol.Finding) {
 	for _, c := range p.causes {
-		if text, next := p.describe(c); c.kind != nil {
+		text, next := p.describe(c)
+		if c.kind != nil {
 			list = append(list, emit.Finding(c.kind, text, next))
 		}
 	}

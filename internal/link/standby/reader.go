@@ -52,7 +52,8 @@ func refresh(ctx context.Context, site **ops.Site, read func(ctx context.Context
 		known = (*site).Digest
 	}
 	next, err := read(ctx, known)
-	if changed = err == nil && (*site == nil || !slices.Equal(next.Digest, known)); changed {
+	changed = err == nil && (*site == nil || !slices.Equal(next.Digest, known))
+	if changed {
 		*site = next
 	}
 	return changed, err

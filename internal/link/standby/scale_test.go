@@ -31,7 +31,8 @@ func TestManyTenants(t *testing.T) {
 
 		a.stop()
 		b.awaitFinding("source_unreachable")
-		if settle(); len(b.findings()) != 1 {
+		settle()
+		if len(b.findings()) != 1 {
 			t.Errorf("one cause has the findings %q", b.findings())
 		}
 	})

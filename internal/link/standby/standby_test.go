@@ -41,7 +41,8 @@ func TestThereAndBack(t *testing.T) {
 
 		a.stop()
 		b.awaitFinding("source_unreachable")
-		if settle(); len(b.findings()) != 1 {
+		settle()
+		if len(b.findings()) != 1 {
 			t.Errorf("one cause has the findings %q", b.findings())
 		}
 		if p := b.show(ops.StandbyRequest{Cached: true}); len(p.Current) != 2 {
@@ -231,7 +232,8 @@ func TestTermsFollowTheSource(t *testing.T) {
 				t.Errorf("%s changes %v", text, p.Changes)
 			}
 		}
-		if settle(); b.view().Applied != applied {
+		settle()
+		if b.view().Applied != applied {
 			t.Errorf("an idle standby has made %d entries in group 0", b.view().Applied-applied)
 		}
 
@@ -252,7 +254,8 @@ func TestADeletionAtTheSourceOutlastsARestart(t *testing.T) {
 		a.ok(nil, a.admin.DeleteKeyspace(a.ctx(), "back"))
 		a.ok(nil, a.admin.DeleteKeyspace(a.ctx(), "gone"))
 		b.awaitFinding("standby_orphan", "back", "gone")
-		if settle(); len(b.findings()) != 1 {
+		settle()
+		if len(b.findings()) != 1 {
 			t.Errorf("one cause has the findings %q", b.findings())
 		}
 		a.fill("back")
@@ -274,7 +277,8 @@ func TestACopyOfAFencedKeyspaceTakesWrites(t *testing.T) {
 		b.awaitCopies("default")
 		b.switchOver(ops.SwitchRequest{IgnoreWriters: true}, "default")
 		made, err := a.admin.CopyKeyspace(a.ctx(), "default", "look", 0)
-		if a.ok(made, err); strings.Contains(fmt.Sprint(made.Notes), "fenced") {
+		a.ok(made, err)
+		if strings.Contains(fmt.Sprint(made.Notes), "fenced") {
 			t.Errorf("the notes are %q", made.Notes)
 		}
 		admin := a.certificate(pki.AllRights())
@@ -296,9 +300,13 @@ func TestARebuiltSourceDeletesAndLoosensNothing(t *testing.T) {
 		b.awaitCopies("paused", "prod")
 
 		a.stop()
-		rebuilt := newSite(t, 1, func(o etcdtest.Options) *etcdtest.Cluster { o.Replaces = a.Cluster; return a.Beside(o) })
+		rebuilt := newSite(t, 1, func(o etcdtest.Options) *etcdtest.Cluster {
+			o.Replaces = a.Cluster
+			return a.Beside(o)
+		})
 		b.awaitFinding("standby_orphan", "paused")
-		if settle(); b.view().Standby().Life == rebuilt.view().Life() {
+		settle()
+		if b.view().Standby().Life == rebuilt.view().Life() {
 			t.Error("the source is accepted before it has its keyspaces, whose access would then be copied unchecked")
 		}
 		rebuilt.apply("keyspaces: [{name: paused, open: true}]")
@@ -374,7 +382,8 @@ func TestTheNextLeaderGoesOn(t *testing.T) {
 
 		a.stop()
 		b.awaitFinding("source_unreachable")
-		if settle(); len(b.findings()) != 1 {
+		settle()
+		if len(b.findings()) != 1 {
 			t.Errorf("one cause has the findings %q", b.findings())
 		}
 	})

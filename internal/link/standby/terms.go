@@ -180,7 +180,10 @@ func (c *comparison) heldBack() (names []string) {
 
 // seesAllOriginals reports whether heldBack could judge every copy. It cannot while a rebuilt source has yet to restore a keyspace.
 func (c *comparison) seesAllOriginals() bool {
-	mayBeCopy := func(name string) bool { k := c.local[name]; return k != nil && (!k.Known || k.link.Follows()) }
+	mayBeCopy := func(name string) bool {
+		k := c.local[name]
+		return k != nil && (!k.Known || k.link.Follows())
+	}
 	return len(c.problems.names[missingThere]) == 0 && !slices.ContainsFunc(c.problems.names[unanswered], mayBeCopy)
 }
 

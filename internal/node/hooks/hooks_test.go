@@ -14,14 +14,41 @@ type released struct {
 	calls int
 }
 
-func (r *released) Identify(wire.ClusterID)                            { r.calls++ }
-func (r *released) Scrub(func(int) error) (_ int64, _ int, _ error)    { r.calls++; return }
-func (r *released) AdmitKeyspace(context.Context) error                { r.calls++; return nil }
-func (r *released) AdmitReplica(int64) error                           { r.calls++; return nil }
-func (r *released) ShortOfRoom() map[wire.GroupID]int64                { r.calls++; return nil }
-func (r *released) FullNodes() []wire.NodeID                           { r.calls++; return nil }
-func (r *released) Room() (_ int64, _ map[wire.GroupID]int64, _ error) { r.calls++; return }
-func (r *released) LogNeededAfter(wire.GroupID) (_ wire.Index, _ bool) { r.calls++; return }
+func (r *released) Identify(wire.ClusterID) { r.calls++ }
+func (r *released) Scrub(func(int) error) (_ int64, _ int, _ error) {
+	r.calls++
+	return
+}
+
+func (r *released) AdmitKeyspace(context.Context) error {
+	r.calls++
+	return nil
+}
+
+func (r *released) AdmitReplica(int64) error {
+	r.calls++
+	return nil
+}
+
+func (r *released) ShortOfRoom() map[wire.GroupID]int64 {
+	r.calls++
+	return nil
+}
+
+func (r *released) FullNodes() []wire.NodeID {
+	r.calls++
+	return nil
+}
+
+func (r *released) Room() (_ int64, _ map[wire.GroupID]int64, _ error) {
+	r.calls++
+	return
+}
+
+func (r *released) LogNeededAfter(wire.GroupID) (_ wire.Index, _ bool) {
+	r.calls++
+	return
+}
 
 func TestEveryReleasedMethodIsFound(t *testing.T) {
 	r := &released{}
@@ -37,7 +64,8 @@ func TestEveryReleasedMethodIsFound(t *testing.T) {
 		"LogNeededAfter": func() { s.LogNeededAfter(1) },
 	} {
 		r.calls = 0
-		if call(); r.calls != 1 {
+		call()
+		if r.calls != 1 {
 			t.Errorf("%s reached the program's value %d times", name, r.calls)
 		}
 	}

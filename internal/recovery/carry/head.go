@@ -32,7 +32,8 @@ type Outcome struct {
 func Peek(r io.Reader) (_ state.Head, whole io.Reader, _ error) {
 	var seen bytes.Buffer
 	saved, err := state.NewReader(io.TeeReader(r, &seen))
-	if whole = io.MultiReader(&seen, r); err != nil {
+	whole = io.MultiReader(&seen, r)
+	if err != nil {
 		return state.Head{}, whole, err
 	}
 	return saved.Head(), whole, nil

@@ -21,7 +21,8 @@ import (
 // leaves returns the fields of a struct. It goes down into the structs of the same package.
 func leaves(prefix string, t reflect.Type) (names []string) {
 	for _, f := range reflect.VisibleFields(t) {
-		if name := prefix + "." + f.Name; f.Type.Kind() == reflect.Struct && f.Type.PkgPath() == t.PkgPath() {
+		name := prefix + "." + f.Name
+		if f.Type.Kind() == reflect.Struct && f.Type.PkgPath() == t.PkgPath() {
 			names = append(names, leaves(name, f.Type)...)
 		} else {
 			names = append(names, name)
@@ -39,7 +40,8 @@ func TestEveryFieldHasARule(t *testing.T) {
 				t.Errorf("%s lacks a rule or a command, or is there twice", p.Name)
 			}
 			for _, name := range p.Fields {
-				if ruled[name] = true; slices.Contains(fields, name) {
+				ruled[name] = true
+				if slices.Contains(fields, name) {
 					t.Errorf("%s has two rules", name)
 				}
 				fields = append(fields, name)
@@ -122,7 +124,10 @@ func TestHeadsFollowTheRules(t *testing.T) {
 		if path != property.OverLive {
 			live = nil
 		}
-		o, err := carry.Head(path, &got, live, func(*state.Head) error { raised = true; return nil })
+		o, err := carry.Head(path, &got, live, func(*state.Head) error {
+			raised = true
+			return nil
+		})
 		wantRules(t, property.Tenant, path, []any{&got}, []any{saved}, []any{live})
 		follows := path == property.FromBackup || path == property.WholeCluster
 		notes := 1
@@ -203,7 +208,8 @@ func TestRestoredClusterMissesItsBackup(t *testing.T) {
 		t.Errorf("%+v", r)
 	}
 	old.Finalized = level.Numbered // which cannot store it
-	if _, v = plan.Of(1); v.Groups[0].Missing != nil {
+	_, v = plan.Of(1)
+	if v.Groups[0].Missing != nil {
 		t.Errorf("at level 4: %+v", v.Groups[0].Missing)
 	}
 }

@@ -35,8 +35,10 @@ func (s *sources) addNamedBackup(ctx context.Context, q *Request) error {
 
 func (s *sources) addBackup(ctx context.Context, q *Request, place string) (err error) {
 	source := q.Backup
-	if source.URL = place; !bucket.IsS3(place) {
-		if source.URL, err = filepath.Abs(place); err != nil {
+	source.URL = place
+	if !bucket.IsS3(place) {
+		source.URL, err = filepath.Abs(place)
+		if err != nil {
 			return err
 		}
 	}

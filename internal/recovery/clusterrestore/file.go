@@ -48,7 +48,8 @@ func openFile(ctx context.Context, path string) (*saved.Cluster, error) {
 		g.Open = func(ctx context.Context) (saved.State, error) { return a.open(ctx, h) }
 		c.Groups[h.Group], c.Epoch = g, max(c.Epoch, epoch.Epoch(h.Epoch))
 	}
-	if c.Partial = strings.HasSuffix(m.Program, saved.PartialSuffix); c.Partial {
+	c.Partial = strings.HasSuffix(m.Program, saved.PartialSuffix)
+	if c.Partial {
 		c.Notes = append(c.Notes, path+" was saved with --partial, and lacks the groups that had no leader")
 		for g := range c.Catalog.Live() {
 			if g.Until == 0 {
@@ -75,7 +76,10 @@ func (a *archiveFile) open(ctx context.Context, want snapshotstream.Header) (_ s
 	}
 	return saved.State{
 		Position: saved.Position{Index: g.Index, Term: g.Term, Committed: g.Index},
-		Write:    func(w io.Writer) error { _, err := io.Copy(w, g); return err },
+		Write: func(w io.Writer) error {
+			_, err := io.Copy(w, g)
+			return err
+		},
 	}, nil
 }
 

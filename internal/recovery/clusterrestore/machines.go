@@ -33,12 +33,14 @@ func (m *Machines) Next(id flotilla.GroupID, kind string) (_ flotilla.StateMachi
 	case "":
 		return kv.New(), nil
 	case mvccwire.Kind:
-		if m.dir, err = os.MkdirTemp(m.Parent, "flotilla-scratch-"); err != nil {
+		m.dir, err = os.MkdirTemp(m.Parent, "flotilla-scratch-")
+		if err != nil {
 			return nil, err
 		}
 		// A Store keeps a reserve for its node's log. Here that would refuse a save that fits.
 		unlimited := func(string) (int64, error) { return 1 << 60, nil }
-		if m.store, err = mvcc.Open(m.dir, mvcc.Options{NoSync: true, FreeSpace: unlimited}); err != nil {
+		m.store, err = mvcc.Open(m.dir, mvcc.Options{NoSync: true, FreeSpace: unlimited})
+		if err != nil {
 			return nil, err
 		}
 		return m.store.Machine(id)

@@ -113,7 +113,8 @@ func (p *plan) dropLeftOut() (err error) {
 	}
 	p.recordMissing(missing)
 	var state bytes.Buffer
-	if _, err = p.view.WriteState(&state); err == nil {
+	_, err = p.view.WriteState(&state)
+	if err == nil {
 		p.view, err = catalog.ReadState(p.position().Index, &state)
 	}
 	if err != nil {
@@ -184,7 +185,8 @@ func (c *choice) describe() (_ Group, listed bool) {
 	g.From, g.Lacks, g.Lost = best.From, cmp.Or(best.Fault, best.Lacks), best.Fault != "" || c.replaces
 	var committed wire.Index
 	for _, offer := range c.offers {
-		if committed = max(committed, offer.Committed); offer != best && offer.Open != nil && offer.Index > max(best.Index, offer.Committed) {
+		committed = max(committed, offer.Committed)
+		if offer != best && offer.Open != nil && offer.Index > max(best.Index, offer.Committed) {
 			g.Lacks = join(g.Lacks, fmt.Sprintf("the end of the log in %s, which is not known to be committed", offer.From))
 		}
 	}

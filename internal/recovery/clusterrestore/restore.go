@@ -119,10 +119,12 @@ func Run(ctx context.Context, q Request) (Result, error) {
 	}
 	q.Node.BumpRevision, q.Node.BumpTime = 0, time.Now()
 	restored, err := restore.RunFrom(q.Node, newStream(ctx, p, &q))
-	if r = p.result(); restored.Notes != "" {
+	r = p.result()
+	if restored.Notes != "" {
 		r.Notes = append(r.Notes, strings.Split(restored.Notes, "\n")...)
 	}
-	if r.Restored = restored; revisions.Long(restored.Revision) {
+	r.Restored = restored
+	if revisions.Long(restored.Revision) {
 		r.Notes = append(r.Notes, revisions.Warning)
 	}
 	return r, err

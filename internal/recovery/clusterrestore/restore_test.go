@@ -179,7 +179,8 @@ func TestEachKeyspaceComesFromItsNewestSource(t *testing.T) {
 		}
 
 		restored, r = c.restore(clusterrestore.Request{From: []string{before, c.dirs[cutOff]}})
-		if expect(t, restored, "unshipped", "new", revision); groupOf(r, "unshipped").From != c.dirs[cutOff] {
+		expect(t, restored, "unshipped", "new", revision)
+		if groupOf(r, "unshipped").From != c.dirs[cutOff] {
 			t.Errorf("with an older backup: %+v", r.Groups)
 		}
 	})
@@ -223,7 +224,8 @@ func TestDamageIsAvoidedOrNeedsConsent(t *testing.T) {
 
 		q.From = append(q.From, c.dirs[lagging])
 		restored, r := c.restore(q)
-		if expect(t, restored, "default", "v", 0); !groupOf(r, "default").Lost {
+		expect(t, restored, "default", "v", 0)
+		if !groupOf(r, "default").Lost {
 			t.Errorf("the older state from the directory counts as whole: %+v", r.Groups)
 		}
 		restored, _ = c.restore(clusterrestore.Request{From: []string{c.bucket, c.dirs[leader]}})
@@ -279,7 +281,8 @@ func TestKeyspaceThatNoCatalogHasComesBack(t *testing.T) {
 			}
 		}
 		restored, r := c.restore(clusterrestore.Request{From: []string{c.bucket}})
-		if expect(t, restored, "new", "v", 0); !strings.Contains(groupOf(r, "new").Lacks, "trust and settings") {
+		expect(t, restored, "new", "v", 0)
+		if !strings.Contains(groupOf(r, "new").Lacks, "trust and settings") {
 			t.Errorf("it is described as %+v", groupOf(r, "new"))
 		}
 	})
@@ -322,7 +325,8 @@ func TestEncryptedBackupNeedsItsKey(t *testing.T) {
 		q = clusterrestore.Request{From: []string{c.bucket}, Backup: backup.Source{IdentityFiles: []string{filepath.Join(t.TempDir(), "key")}}}
 		must(t, os.WriteFile(q.Backup.IdentityFiles[0], []byte(key.String()), 0o600))
 		restored, r := c.restore(q)
-		if expect(t, restored, "default", "secret", 0); !strings.Contains(r.BackupFlags, key.Recipient().String()) {
+		expect(t, restored, "default", "secret", 0)
+		if !strings.Contains(r.BackupFlags, key.Recipient().String()) {
 			t.Errorf("the backup is to go on with %q", r.BackupFlags)
 		}
 	})
@@ -339,7 +343,8 @@ func TestInterruptedRestoreLeavesNothing(t *testing.T) {
 					cancel()
 				}
 			}})
-			if cancel(); errors.Is(err, context.Canceled) != (stopAt < 2) {
+			cancel()
+			if errors.Is(err, context.Canceled) != (stopAt < 2) {
 				t.Errorf("stopped at group %d: %v", stopAt, err)
 			} else if err == nil {
 				ids[fmt.Sprint(r.Restored.Identity.ClusterID)] = true

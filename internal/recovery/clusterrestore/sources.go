@@ -40,7 +40,10 @@ func sortPlaces(from []string) (p places, _ error) {
 			p.backups = append(p.backups, place)
 			continue
 		}
-		has := func(name string) bool { _, err := os.Lstat(filepath.Join(place, name)); return err == nil }
+		has := func(name string) bool {
+			_, err := os.Lstat(filepath.Join(place, name))
+			return err == nil
+		}
 		switch info, err := os.Stat(place); {
 		case err != nil:
 			return p, usagef("cannot restore from %q: %v", place, err)
@@ -97,12 +100,18 @@ func openDirectories(ctx context.Context, dirs []string) (*saved.Cluster, error)
 		return nil, err
 	}
 	closeFiles := c.Close
-	c.Begin, c.Close = func(scratch string) { machines.Parent = scratch }, func() { machines.Discard(); closeFiles() }
+	c.Begin, c.Close = func(scratch string) { machines.Parent = scratch }, func() {
+		machines.Discard()
+		closeFiles()
+	}
 	for _, g := range c.Groups {
 		if open := g.Open; open != nil {
 			g.Open = func(ctx context.Context) (saved.State, error) {
 				state, err := open(ctx)
-				state.Close = func() error { machines.Discard(); return nil }
+				state.Close = func() error {
+					machines.Discard()
+					return nil
+				}
 				return state, err
 			}
 		}

@@ -94,7 +94,8 @@ func (s *stream) open(c *choice) (saved.State, error) {
 		} else if err != nil {
 			return state, err
 		}
-		if s.notes = append(s.notes, state.Notes...); state.Fault != "" {
+		s.notes = append(s.notes, state.Notes...)
+		if state.Fault != "" {
 			best.Position, best.Fault = state.Position, state.Fault
 		}
 		if c.best() == best {

@@ -75,8 +75,10 @@ func (b *Bucket) open(ctx context.Context, life string) (r *backup.Reader, _ err
 }
 
 func (b *Bucket) reader(ctx context.Context, life string) (r *backup.Reader, err error) {
-	if r = b.readers[life]; r == nil {
-		if r, err = b.open(ctx, life); err == nil {
+	r = b.readers[life]
+	if r == nil {
+		r, err = b.open(ctx, life)
+		if err == nil {
 			b.readers[life] = r
 		}
 	}
@@ -191,7 +193,8 @@ func (b *Bucket) Restore(ctx context.Context, groups []*ops.GroupRecovery) (note
 		})
 		saved.close()
 		for i, g := range some {
-			if g.Done = problems[i] == nil; !g.Done {
+			g.Done = problems[i] == nil
+			if !g.Done {
 				leaveUndecided(g, problems[i])
 			}
 			for _, note := range said[i] {
@@ -215,7 +218,8 @@ func (b *Bucket) restoreGroup(ctx context.Context, g *ops.GroupRecovery) {
 		q.FileKey, unread = r.GroupKey(ctx, g.Group)
 	}
 	restored, err := ops.RestoreGroup.Call(ctx, b.cluster, q)
-	if g.Done, g.Successor = err == nil, restored.Successor; err != nil && unread != nil {
+	g.Done, g.Successor = err == nil, restored.Successor
+	if err != nil && unread != nil {
 		leaveUndecided(g, unread)
 	} else if err != nil {
 		g.Problem = fmt.Sprintf("%s, but this has failed: %.400v; --without-backup goes on without it, and leaves it in the backup", g.Backup.Describe(), err)
@@ -272,7 +276,8 @@ func (t *savedTerms) Terms(ctx context.Context, name string, id wire.GroupID) (_
 		return backup.Terms{}, context.Cause(ctx)
 	}
 	if t.reader == nil {
-		if t.reader, err = t.open(); err != nil {
+		t.reader, err = t.open()
+		if err != nil {
 			return backup.Terms{}, err
 		}
 	}

@@ -116,7 +116,8 @@ func (c *lagging) expectKeyspaces(want ...string) {
 			names = append(names, g.Name)
 		}
 	}
-	if slices.Sort(names); !slices.Equal(names, want) {
+	slices.Sort(names)
+	if !slices.Equal(names, want) {
 		c.t.Errorf("the keyspaces are %q, not %q", names, want)
 	}
 }
@@ -165,7 +166,10 @@ func TestRecoveryTakesWhatOnlyTheBackupHas(t *testing.T) {
 		c.Trust("shop", etcdtest.NewAuthority(c.t, "old"))
 	}
 	simulateLagging(t, catalog.Backup{EverySeconds: 10}, before, func(t *testing.T, c *lagging) {
-		ctx, must := t.Context(), func(err error) { t.Helper(); testenv.Must(t, err) }
+		ctx, must := t.Context(), func(err error) {
+			t.Helper()
+			testenv.Must(t, err)
+		}
 		for _, name := range []string{"newcomer", "brief"} {
 			_, err := c.admin.CreateKeyspace(ctx, name)
 			must(err)
@@ -216,7 +220,8 @@ func TestRecoveryTakesWhatOnlyTheBackupHas(t *testing.T) {
 
 		// What the operator does afterwards stands.
 		must(errors.Join(c.admin.SetKeyspaceSuspended(ctx, "default", false), c.admin.DeleteKeyspace(ctx, "newcomer")))
-		if r, err = c.recover(ctx, disaster.BackupOptions{}, false); err != nil || r.Groups != nil || r.Notes != nil {
+		r, err = c.recover(ctx, disaster.BackupOptions{}, false)
+		if err != nil || r.Groups != nil || r.Notes != nil {
 			t.Errorf("the second run: %+v, %v", r, err)
 		}
 		c.expect("default", "early")
@@ -333,7 +338,8 @@ func TestInterruptedRestoresAreRepeated(t *testing.T) {
 		for limit := time.Millisecond; runs == 0 || err != nil; limit += 1 + limit/8 {
 			ctx, cancel := context.WithTimeout(t.Context(), limit)
 			_, err = c.recover(ctx, disaster.BackupOptions{}, false)
-			if cancel(); limit > time.Minute {
+			cancel()
+			if limit > time.Minute {
 				t.Fatal(err)
 			}
 			runs++

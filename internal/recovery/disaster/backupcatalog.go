@@ -46,7 +46,8 @@ func (b *Bucket) findLostChanges(ctx context.Context) (changes []lostChange, _ e
 	}
 	for i := 0; err == nil && i < len(review.LaterCatalogs); i++ {
 		var later *catalog.View
-		if later, err = b.savedCatalog(ctx, review.LaterCatalogs[i]); err == nil {
+		later, err = b.savedCatalog(ctx, review.LaterCatalogs[i])
+		if err == nil {
 			changes = slices.Concat(changes, b.lostRevocations(live, later), b.lostGroupChanges(live, later))
 		}
 	}
@@ -108,13 +109,16 @@ func (b *Bucket) lostGroupChanges(live, later *catalog.View) (changes []lostChan
 		same, _ := later.FindGroup(g.ID)
 		switch {
 		case g.ID == wire.MetadataGroup:
-			if saved, _ = later.FindGroup(g.ID); !saved.Wishes.Equal(g.Wishes) {
+			saved, _ = later.FindGroup(g.ID)
+			if !saved.Wishes.Equal(g.Wishes) {
 				name("a change of the cluster's settings")
 			}
-			if saved.Backup.Life, saved.Backup.Series = g.Backup.Life, g.Backup.Series; !saved.Backup.Equal(g.Backup) {
+			saved.Backup.Life, saved.Backup.Series = g.Backup.Life, g.Backup.Series
+			if !saved.Backup.Equal(g.Backup) {
 				name("a change of the backup's settings")
 			}
-			if saved.Standby.Life = g.Standby.Life; !saved.Standby.Equal(g.Standby) {
+			saved.Standby.Life = g.Standby.Life
+			if !saved.Standby.Equal(g.Standby) {
 				name("a change of the standby declaration")
 			}
 		case g.Name == "" || g.Until != 0:

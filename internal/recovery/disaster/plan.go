@@ -28,7 +28,8 @@ func (r *run) plan(ctx context.Context) (err error) {
 	r.Recovery, err = call(ctx, r, ops.PlanRecovery, r.lost)
 	if errors.Is(err, client.ErrUsage) { // either all nodes run version 0.4, or the same error comes again
 		r.lost.WithQuorum = false
-		if r.Recovery, err = call(ctx, r, ops.PlanRecovery, r.lost); err == nil {
+		r.Recovery, err = call(ctx, r, ops.PlanRecovery, r.lost)
+		if err == nil {
 			r.leaveGroups()
 		}
 		return err
@@ -63,7 +64,8 @@ func (r *run) planGroups(ctx context.Context) error {
 		}
 		groups = append(groups, page.Groups...)
 		for _, g := range page.OnlyInBackup {
-			if g.From = ops.FromBackup; r.request.WithoutBackup {
+			g.From = ops.FromBackup
+			if r.request.WithoutBackup {
 				r.note(fmt.Sprintf("only the backup knows %s, which stays there", g.Name()))
 			} else {
 				groups = append(groups, g)
@@ -73,7 +75,8 @@ func (r *run) planGroups(ctx context.Context) error {
 			r.BackupError = page.BackupError
 		}
 		r.needsLevel = r.needsLevel || page.Finalizes
-		if q.After = page.Next; page.Next == 0 {
+		q.After = page.Next
+		if page.Next == 0 {
 			break
 		}
 	}
@@ -92,7 +95,8 @@ func (r *run) planGroups(ctx context.Context) error {
 
 // planUndrain ends the drains of the survivors if groups have to be made anew, and no survivor takes replicas.
 func (r *run) planUndrain(ctx context.Context) error {
-	if r.drained = nil; len(r.from(ops.FromBackup))+len(r.from(ops.FromEmpty)) == 0 {
+	r.drained = nil
+	if len(r.from(ops.FromBackup))+len(r.from(ops.FromEmpty)) == 0 {
 		return nil
 	}
 	ctx, cancel := r.bounded(ctx)

@@ -116,7 +116,8 @@ func (r *run) recoverCatalog(ctx context.Context) error {
 		return err
 	}
 	done.Source, done.Finalizes, done.KeptQuorum = r.Source, r.Finalizes, r.KeptQuorum && done.KeptQuorum
-	if r.Recovery = done; !r.lost.WithQuorum {
+	r.Recovery = done
+	if !r.lost.WithQuorum {
 		r.leaveGroups()
 		return nil
 	}
@@ -156,7 +157,8 @@ func (r *run) recoverGroups(ctx context.Context) {
 	running.Go(func() {
 		for _, g := range emptied {
 			reply, err := call(ctx, r, ops.RecoverGroup, ops.LostGroup{Group: g.Group, AcceptEmpty: true})
-			if g.Done, g.Successor = err == nil, reply.Successor; err != nil {
+			g.Done, g.Successor = err == nil, reply.Successor
+			if err != nil {
 				g.Problem = err.Error()
 			}
 		}
@@ -170,7 +172,8 @@ func (r *run) recoverGroups(ctx context.Context) {
 		back[g.Group] = g.Done
 	}
 	before := len(r.WithoutQuorum)
-	if r.WithoutQuorum = slices.DeleteFunc(r.WithoutQuorum, func(g ops.GroupWithoutQuorum) bool { return back[g.ID] }); len(r.WithoutQuorum) == 0 {
+	r.WithoutQuorum = slices.DeleteFunc(r.WithoutQuorum, func(g ops.GroupWithoutQuorum) bool { return back[g.ID] })
+	if len(r.WithoutQuorum) == 0 {
 		r.WithoutQuorum = nil
 	}
 	r.Serving += uint64(before - len(r.WithoutQuorum))
@@ -199,7 +202,8 @@ func (r *run) rescue(ctx context.Context, groups []*ops.GroupRecovery) {
 		}
 		for _, now := range reply.Groups {
 			if g := waiting[now.Group]; g != nil {
-				if g.Done, g.Problem, g.NewIncarnation = now.Done, now.Problem, g.NewIncarnation || now.NewIncarnation; g.Done || g.Problem != "" {
+				g.Done, g.Problem, g.NewIncarnation = now.Done, now.Problem, g.NewIncarnation || now.NewIncarnation
+				if g.Done || g.Problem != "" {
 					delete(waiting, now.Group)
 					progress = time.Now()
 				}

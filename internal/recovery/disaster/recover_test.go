@@ -62,7 +62,8 @@ func (s *site) until(what string, try func(context.Context) error) {
 	for end := time.Now().Add(time.Minute); ; time.Sleep(200 * time.Millisecond) {
 		ctx, cancel := context.WithTimeout(s.ctx, 10*time.Second)
 		err := try(ctx)
-		if cancel(); err == nil {
+		cancel()
+		if err == nil {
 			return
 		} else if time.Now().After(end) {
 			s.t.Fatalf("%s: %v", what, err)
@@ -87,7 +88,8 @@ func (s *site) expectKey(at flotilla.NodeID, keyspace, key string) (revision int
 	kv := pb.NewKVClient(s.Dial(at, keyspace))
 	s.until("the key "+key+" of "+keyspace, func(ctx context.Context) error {
 		r, err := kv.Range(ctx, &pb.RangeRequest{Key: []byte(key), Serializable: true})
-		if revision = r.GetHeader().GetRevision(); err == nil && r.Count == 0 {
+		revision = r.GetHeader().GetRevision()
+		if err == nil && r.Count == 0 {
 			err = errors.New("it is missing")
 		}
 		return err
@@ -154,10 +156,22 @@ func TestOneCommandBringsEveryTenantBackAfterAColdStart(t *testing.T) {
 		q.Gone = q.Gone[1:]
 
 		admin = s.Client()
-		s.until("keyspace show", func(ctx context.Context) error { _, _, err := admin.ShowKeyspace(ctx, "default"); return err })
-		s.until("export --stale", func(ctx context.Context) error { _, err := admin.ExportRemains(ctx, "default", io.Discard); return err })
-		s.until("backup show", func(ctx context.Context) error { _, err := admin.BackupSettings(ctx); return err })
-		s.until("get --stale", func(ctx context.Context) error { _, err := admin.GetStale(ctx, []byte("kept")); return err })
+		s.until("keyspace show", func(ctx context.Context) error {
+			_, _, err := admin.ShowKeyspace(ctx, "default")
+			return err
+		})
+		s.until("export --stale", func(ctx context.Context) error {
+			_, err := admin.ExportRemains(ctx, "default", io.Discard)
+			return err
+		})
+		s.until("backup show", func(ctx context.Context) error {
+			_, err := admin.BackupSettings(ctx)
+			return err
+		})
+		s.until("get --stale", func(ctx context.Context) error {
+			_, err := admin.GetStale(ctx, []byte("kept"))
+			return err
+		})
 		s.expectKey(1, "default", "kept")
 		if s.Node(1).Host.Serving() {
 			t.Error("a node that reaches no leader asks for traffic")
@@ -249,7 +263,8 @@ func loseSomeOfFive(t *testing.T, s *site, gone []flotilla.NodeID, removed bool)
 	var kept []string
 	for name := range left {
 		g, _ := s.Node(1).Host.View().FindGroup(s.groupOf(name))
-		if left[name] = len(slices.DeleteFunc(slices.Clone(g.Members.Voters), func(n flotilla.NodeID) bool { return slices.Contains(gone, n) })); left[name] > 1 {
+		left[name] = len(slices.DeleteFunc(slices.Clone(g.Members.Voters), func(n flotilla.NodeID) bool { return slices.Contains(gone, n) }))
+		if left[name] > 1 {
 			kept = append(kept, name)
 		}
 	}
@@ -308,7 +323,10 @@ func (s *site) writeWithoutFailure(keyspaces []string) (stop func()) {
 			})
 		}
 	}
-	return func() { cancel(); writers.Wait() }
+	return func() {
+		cancel()
+		writers.Wait()
+	}
 }
 
 func TestAHalfUpgradedClusterGetsWhatItCanAndTheRestLater(t *testing.T) {
@@ -354,7 +372,8 @@ func TestEveryMomentRestoresAfterARecovery(t *testing.T) {
 		for revision, want := range map[int64]int64{0: last, before: before, first - 1: first - 1, first: first} {
 			state, err := reader.Restore(s.ctx, "default", backup.Moment{Revision: revision})
 			testenv.Must(t, err)
-			if testenv.Must(t, state.Close()); state.Revision != want {
+			testenv.Must(t, state.Close())
+			if state.Revision != want {
 				t.Errorf("--revision %d gives %d, want %d", revision, state.Revision, want)
 			}
 		}

@@ -77,7 +77,8 @@ func Keyspace(ctx context.Context, c Cluster, q Request) (r Result, err error) {
 		}
 		q.Options.Bump = max(q.Options.Bump, bump)
 	}
-	if err = a.prepare(ctx, &q); err == nil {
+	err = a.prepare(ctx, &q)
+	if err == nil {
 		a.announce(ctx)
 		r.Imported, err = c.RestoreKeyspace(ctx, q.Name, q.Data(), q.Options)
 	}
@@ -109,7 +110,10 @@ func (a *applier) prepare(ctx context.Context, q *Request) error {
 	if !q.Options.Replace {
 		return a.prepareCopy(ctx, q)
 	}
-	err := a.call(ctx, func(ctx context.Context) error { _, err := a.cluster.KeyspaceSettings(ctx, a.name); return err })
+	err := a.call(ctx, func(ctx context.Context) error {
+		_, err := a.cluster.KeyspaceSettings(ctx, a.name)
+		return err
+	})
 	if err == nil {
 		return q.Confirm(true)
 	} else if !errors.Is(err, client.ErrNotFound) {
@@ -129,7 +133,8 @@ func (a *applier) prepare(ctx context.Context, q *Request) error {
 	} else if err != nil {
 		return err
 	}
-	if a.terms = terms; terms.Access.Open || len(terms.Access.Authorities)+len(terms.Access.Issuers) > 0 {
+	a.terms = terms
+	if terms.Access.Open || len(terms.Access.Authorities)+len(terms.Access.Issuers) > 0 {
 		a.denied = q.ConfirmAccess(terms)
 	}
 	return a.revoke(ctx)

@@ -41,7 +41,8 @@ type fake struct {
 }
 
 func (f *fake) change(what string) error {
-	if f.changes = append(f.changes, what); what == f.refused {
+	f.changes = append(f.changes, what)
+	if what == f.refused {
 		return errors.New("refused")
 	}
 	return nil

@@ -75,7 +75,10 @@ func (a *applier) apply(ctx context.Context, what string, request func(context.C
 // no revoked certificate reaches the data in between.
 func (a *applier) revoke(ctx context.Context) error {
 	var present []catalog.Revocation
-	list := func(ctx context.Context) (err error) { present, err = a.cluster.Revocations(ctx); return err }
+	list := func(ctx context.Context) (err error) {
+		present, err = a.cluster.Revocations(ctx)
+		return err
+	}
 	if err := a.call(ctx, list); err != nil {
 		return err
 	}
@@ -110,7 +113,8 @@ func (a *applier) repeat(ctx context.Context, r catalog.Revocation) error {
 	if !errors.Is(err, client.ErrUsage) {
 		return err
 	}
-	if err = a.cluster.Revoke(ctx, r); err == nil {
+	err = a.cluster.Revoke(ctx, r)
+	if err == nil {
 		a.warnings = append(a.warnings, "the nodes are too old to keep the time of "+r.String()+", so it covers all its certificates so far: issue new ones")
 	}
 	return err
@@ -193,7 +197,8 @@ func controllersFirst(all []catalog.Authority) []catalog.Authority {
 func (a *applier) trustItem(der catalog.Authority) item {
 	it := item{property: property.Trust, what: fmt.Sprintf("trust in the CA %.8x", der.Fingerprint()), widens: true}
 	authority, err := x509.ParseCertificate([]byte(der))
-	if it.request = func(context.Context) error { return err }; err == nil {
+	it.request = func(context.Context) error { return err }
+	if err == nil {
 		it.what += fmt.Sprintf(", %q", authority.Subject.String())
 		it.ofResource = certauth.MadeByController(authority)
 		it.request = func(ctx context.Context) error { return a.trustAgain(ctx, authority) }
@@ -213,7 +218,8 @@ func (a *applier) announce(ctx context.Context) {
 			missing = catalog.WithMissing(missing, catalog.Missing{Name: it.property, Value: it.value})
 		}
 	}
-	if a.announced = missing; len(missing) > 0 {
+	a.announced = missing
+	if len(missing) > 0 {
 		a.unrecorded = a.record(ctx, missing)
 	}
 }
@@ -224,7 +230,10 @@ func (a *applier) record(ctx context.Context, missing []catalog.Missing) error {
 	for _, m := range a.announced {
 		q.Back = append(q.Back, m.Name)
 	}
-	return a.call(ctx, func(ctx context.Context) error { _, err := ops.NoteMissing.Call(ctx, a.cluster, q); return err })
+	return a.call(ctx, func(ctx context.Context) error {
+		_, err := ops.NoteMissing.Call(ctx, a.cluster, q)
+		return err
+	})
 }
 
 // withdraw takes back what announce has recorded, after the cluster has refused the data.
@@ -245,7 +254,8 @@ func (a *applier) finish(ctx context.Context) {
 		if a.apply(ctx, it.what, it.request) == nil {
 			continue
 		}
-		if failed[it.property] = true; it.property == property.Suspension {
+		failed[it.property] = true
+		if it.property == property.Suspension {
 			a.denied = errors.New("the keyspace should be suspended, and is not")
 		}
 	}
@@ -263,7 +273,10 @@ func (a *applier) finish(ctx context.Context) {
 // the keyspace for a stranger and report that.
 func (a *applier) restoreTenantID(ctx context.Context) {
 	if q := (ops.TenantRequest{Keyspace: a.name, Tenant: a.terms.Tenant}); q.Tenant != 0 {
-		_ = a.call(ctx, func(ctx context.Context) error { _, err := ops.SetTenant.Call(ctx, a.cluster, q); return err })
+		_ = a.call(ctx, func(ctx context.Context) error {
+			_, err := ops.SetTenant.Call(ctx, a.cluster, q)
+			return err
+		})
 	}
 }
 

@@ -79,7 +79,8 @@ func BumpAbove(history []Seen, saved int64) (bump int64) {
 func Above(history []Seen, saved int64, now time.Time) int64 {
 	highest := saved
 	for _, s := range slices.Backward(history) {
-		if highest = max(highest, s.Revision); FromClock(s.Revision) {
+		highest = max(highest, s.Revision)
+		if FromClock(s.Revision) {
 			break
 		}
 	}

@@ -60,7 +60,8 @@ func Run(f func() error, err *error) {
 		}
 		*err = &Abort{How: how, Stack: debug.Stack()}
 	}()
-	if *err = f(); *err != nil {
+	*err = f()
+	if *err != nil {
 		_ = (*err).Error() // a nil pointer returned as an error panics here, where that is caught
 	}
 	returned = true

@@ -9,8 +9,11 @@ import (
 
 func TestCall(t *testing.T) {
 	for name, f := range map[string]func() error{
-		"panic":       func() error { panic("boom") },
-		"Goexit":      func() error { runtime.Goexit(); return nil },
+		"panic": func() error { panic("boom") },
+		"Goexit": func() error {
+			runtime.Goexit()
+			return nil
+		},
 		"nil pointer": func() error { return (*fs.PathError)(nil) },
 	} {
 		if err := Call(f); !Aborted(err) {

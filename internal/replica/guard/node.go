@@ -68,7 +68,8 @@ type Record struct {
 // Catch has made, if the function returns one. work is a noun for messages, such as "the flush".
 func (g *Guard) Recover(id wire.GroupID, work string, err *error) {
 	if r := recover(); r != nil {
-		if f := g.report(id, work, faultOf(r)); err != nil {
+		f := g.report(id, work, faultOf(r))
+		if err != nil {
 			*err = f
 		}
 	} else if err != nil && *err != nil {
@@ -121,7 +122,10 @@ func (g *Guard) Attempt(id wire.GroupID, work string, f func() error) error {
 // Keep calls loop, and after each panic calls it again, until it returns or ctx ends. All keyspaces depend on such a loop, so the
 // backoff does not grow.
 func (g *Guard) Keep(ctx context.Context, work string, loop func()) {
-	for g.Do(NoGroup, work, func() error { loop(); return nil }) != nil && syncutil.Sleep(ctx, minBackoff) == nil {
+	for g.Do(NoGroup, work, func() error {
+		loop()
+		return nil
+	}) != nil && syncutil.Sleep(ctx, minBackoff) == nil {
 	}
 }
 
@@ -161,7 +165,8 @@ func (g *Guard) record(f *Fault) (count int, log bool) {
 	r := g.records[task{f.Group, f.Work}]
 	r.Fault, r.Last, r.Count, r.backoff = f, time.Now(), r.Count+1, min(max(2*r.backoff, minBackoff), maxBackoff)
 	r.failing = true
-	if log = time.Since(r.logged) >= logInterval; log {
+	log = time.Since(r.logged) >= logInterval
+	if log {
 		r.logged = r.Last
 	}
 	g.records[task{f.Group, f.Work}] = r

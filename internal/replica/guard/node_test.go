@@ -32,9 +32,18 @@ func TestWorkBacksOffAfterAPanic(t *testing.T) {
 		g := &guard.Guard{Log: slog.New(slog.NewTextHandler(&log, nil)), IsSuspended: func(id wire.GroupID) bool { return id == 2 }}
 		var tries [4]int
 		for range 500 {
-			_ = g.Attempt(1, "work", func() error { tries[1]++; panic("bug") })
-			_ = g.Attempt(2, "work", func() error { tries[2]++; panic("bug") })
-			_ = g.Attempt(3, "work", func() error { tries[3]++; return io.EOF })
+			_ = g.Attempt(1, "work", func() error {
+				tries[1]++
+				panic("bug")
+			})
+			_ = g.Attempt(2, "work", func() error {
+				tries[2]++
+				panic("bug")
+			})
+			_ = g.Attempt(3, "work", func() error {
+				tries[3]++
+				return io.EOF
+			})
 			_ = syncutil.Sleep(t.Context(), 100*time.Millisecond)
 		}
 		if lines := strings.Count(log.String(), "\n"); tries != [4]int{0, 6, 1, 500} || lines != 2 {

@@ -255,7 +255,8 @@ func (c *stateCopy) write(p []byte) {
 	if c == nil || c.err != nil {
 		return
 	}
-	if c.err = c.append(p); c.err != nil {
+	c.err = c.append(p)
+	if c.err != nil {
 		c.discard()
 	}
 }
@@ -271,14 +272,16 @@ func (c *stateCopy) append(p []byte) (err error) {
 		if err := c.evidence.makeDir(); err != nil {
 			return err
 		}
-		if c.file, err = os.OpenFile(c.path+unfinishedSuffix, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600); err != nil {
+		c.file, err = os.OpenFile(c.path+unfinishedSuffix, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+		if err != nil {
 			return err
 		}
 	}
 	if _, err := c.file.Write(p); err != nil {
 		return err
 	}
-	if c.unsynced += int64(len(p)); c.unsynced < syncBytes {
+	c.unsynced += int64(len(p))
+	if c.unsynced < syncBytes {
 		return nil
 	}
 	c.unsynced = 0
@@ -290,7 +293,8 @@ func (c *stateCopy) commit() error {
 	if c == nil {
 		return errors.New("it was not copied")
 	}
-	if c.write(nil); c.err != nil { // an empty state has had no write
+	c.write(nil)
+	if c.err != nil { // an empty state has had no write
 		return c.err
 	}
 	if err := c.file.Sync(); err != nil {

@@ -162,10 +162,12 @@ func Open(cfg Config) (*Checker, error) {
 		skipUntil: map[wire.GroupID]time.Time{}, laggards: map[wire.NodeID]bool{}, unconfirmed: map[wire.GroupID]suspicion{},
 	}
 	var err error
-	if c.checkLog, err = openCheckLog(cfg.Dir, cfg.Generation); err != nil {
+	c.checkLog, err = openCheckLog(cfg.Dir, cfg.Generation)
+	if err != nil {
 		cfg.Log.Warn("the saved results of earlier hash checks cannot be used: all groups are checked again", "error", err)
 	}
-	if c.evidence, err = openEvidence(cfg.Dir); err == nil {
+	c.evidence, err = openEvidence(cfg.Dir)
+	if err == nil {
 		service.Serve(cfg.Node, c.serve)
 	}
 	return c, err
@@ -208,7 +210,10 @@ func (c *Checker) pass(ctx context.Context) {
 	rand.Shuffle(len(led), func(i, j int) { led[i], led[j] = led[j], led[i] }) // so that a laggard is not left out of the same groups each time
 	for _, g := range led {
 		if _, skipUntil := c.skipUntil[g]; !skipUntil && ctx.Err() == nil {
-			_ = c.cfg.Guard.Attempt(g, comparison, func() error { c.check(ctx, g); return nil })
+			_ = c.cfg.Guard.Attempt(g, comparison, func() error {
+				c.check(ctx, g)
+				return nil
+			})
 		}
 	}
 }

@@ -197,7 +197,8 @@ func TestResultDoesNotHitALaterReplica(t *testing.T) {
 				if to.id != 3 || q.Step != at {
 					return true
 				}
-				if rounds++; rounds == 2 {
+				rounds++
+				if rounds == 2 {
 					time.Sleep(time.Millisecond) // the first round is concluded by then
 					w.locked(func() { to.replicas[1].outOfService, to.replicas[1] = true, &fakeReplica{state: "evil"} })
 				}
@@ -284,7 +285,8 @@ func TestSecondCaseIsOnlyReportedWhileTheFirstIsKept(t *testing.T) {
 			t.Fatalf("kept: %q, %v; out of service: %v, spared: %v, %+v", state, err, n.outOfService(), n.KeptInService(), n.Stats())
 		}
 		must(t, os.RemoveAll(n.evidence.dir))
-		if w.run(t, 90*time.Second); len(n.outOfService()) != 1 {
+		w.run(t, 90*time.Second)
+		if len(n.outOfService()) != 1 {
 			t.Error("the replica stays although the evidence is gone")
 		}
 	})
@@ -300,7 +302,8 @@ func TestVoteEndsWithItsReplica(t *testing.T) {
 			}
 			return true
 		}
-		if w.run(t, 90*time.Second); len(w.nodes[1].outOfService()) != 1 || len(w.nodes[3].outOfService()) > 0 {
+		w.run(t, 90*time.Second)
+		if len(w.nodes[1].outOfService()) != 1 || len(w.nodes[3].outOfService()) > 0 {
 			t.Errorf("out of service: %v on node 1, %v on node 3", w.nodes[1].outOfService(), w.nodes[3].outOfService())
 		}
 	})
@@ -317,7 +320,8 @@ func TestOnlyTheLeadersRequestsCount(t *testing.T) {
 					_, _ = n.handler(t.Context(), from, codec.Marshal(&request{Step: s, Group: 1, Votes: votes}, protocol))
 				}
 			}()
-			if w.run(t, 30*time.Second); len(n.outOfService()) != want {
+			w.run(t, 30*time.Second)
+			if len(n.outOfService()) != want {
 				t.Errorf("after two rounds of node %d, out of service: %v", from, n.outOfService())
 			}
 		})
@@ -344,17 +348,20 @@ func TestCheckLogIsUsedOnlyIntactAndInItsGeneration(t *testing.T) {
 	must(t, err)
 	n.set(want)
 	must(t, n.save(func(wire.GroupID) bool { return true }))
-	if n, err = openCheckLog(dir, 1); err != nil || n.of(4) != want {
+	n, err = openCheckLog(dir, 1)
+	if err != nil || n.of(4) != want {
 		t.Errorf("read %+v, %v", n.of(4), err)
 	}
-	if n, err = openCheckLog(dir, 2); err != nil || n.of(4) == want {
+	n, err = openCheckLog(dir, 2)
+	if err != nil || n.of(4) == want {
 		t.Errorf("another generation has read %+v, %v", n.of(4), err)
 	}
 	b, err := os.ReadFile(n.path)
 	must(t, err)
 	b[len(b)-2]++
 	must(t, os.WriteFile(n.path, b, 0o600))
-	if n, err = openCheckLog(dir, 1); err == nil || n.of(4) != (lastCheck{}) {
+	n, err = openCheckLog(dir, 1)
+	if err == nil || n.of(4) != (lastCheck{}) {
 		t.Errorf("a damaged file has given %+v, %v", n.of(4), err)
 	}
 }

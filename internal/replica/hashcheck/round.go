@@ -141,7 +141,8 @@ func (r *round) collect(ctx context.Context) (votes []vote) {
 				waits = true
 			default:
 				r.send(ctx, id, stepEnd) // frees its slot
-				if r.laggards[id] = answer.Status == working; r.laggards[id] {
+				r.laggards[id] = answer.Status == working
+				if r.laggards[id] {
 					r.cfg.Log.Warn("a node makes no progress with hashing, and is left out of this pass of checks", "node", id, "group", r.request.Group)
 				}
 				waits = true

@@ -230,7 +230,8 @@ func (c *Checker) conclude(s *session, sample Sample, votes []vote, state *state
 	}
 	earlier, suspected := c.suspicionOf(s.group)
 	c.mu.Lock()
-	if delete(c.unconfirmed, s.group); v != agreed {
+	delete(c.unconfirmed, s.group)
+	if v != agreed {
 		c.unconfirmed[s.group] = suspicion{sample, v == outvoted}
 	}
 	c.mu.Unlock()

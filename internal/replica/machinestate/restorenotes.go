@@ -51,7 +51,8 @@ func OpenRestoreNotes(dir string, generation wire.Generation, log Log, logger *s
 	} else if err != nil {
 		return nil, err
 	}
-	if f.notes, err = decode(b, generation); err != nil {
+	f.notes, err = decode(b, generation)
+	if err != nil {
 		logger.Warn("the record of restored snapshots cannot be used", "file", f.path, "error", err)
 	}
 	return f, nil

@@ -40,12 +40,14 @@ func TestQuietLogIsShrunk(t *testing.T) {
 			Dir: dir, Log: log, Snapshots: snapshots, SizesIfLowOnSpace: func() map[wire.GroupID]int64 { return nil },
 			Reverted: func() error { return nil }, Deleted: func(wire.GroupID) bool { return true },
 		}
-		if r.tidy(t.Context(), busyBytes); log.Stats().FileBytes < dead {
+		r.tidy(t.Context(), busyBytes)
+		if log.Stats().FileBytes < dead {
 			t.Error("a busy log is shrunk")
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), tidyInterval+time.Second)
 		defer cancel()
-		if r.Run(ctx); log.Stats().FileBytes > dead/4 {
+		r.Run(ctx)
+		if log.Stats().FileBytes > dead/4 {
 			t.Errorf("a log without entries has %d bytes", log.Stats().FileBytes)
 		}
 	})

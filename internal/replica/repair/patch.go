@@ -78,7 +78,8 @@ func (r *reopener) repairFile(ctx context.Context, id wire.GroupID, method func(
 	defer r.stateTransfers.endRepair(id)
 	job := repairapi.Job{Group: id, Least: max(first, 1) - 1, Since: entry.ReplicaSince(r.cfg.Self), Wait: func(bytes int) error {
 		announce()
-		if unpaced += bytes; unpaced < repairStep {
+		unpaced += bytes
+		if unpaced < repairStep {
 			return context.Cause(ctx)
 		}
 		bytes, unpaced = unpaced, 0

@@ -135,7 +135,8 @@ func (r *reopener) startDue(ctx context.Context) {
 		if r.running == maxReopening {
 			return
 		}
-		if record.failures++; !errors.Is(s.Err, syscall.EIO) && !errors.Is(s.Err, multiraft.ErrNoState) {
+		record.failures++
+		if !errors.Is(s.Err, syscall.EIO) && !errors.Is(s.Err, multiraft.ErrNoState) {
 			record.failures = 0
 		}
 		record.running = true
@@ -143,7 +144,10 @@ func (r *reopener) startDue(ctx context.Context) {
 		markDamaged := record.failures > maxFailedAttempts && r.cfg.Catalog.View().DecidesWithout(r.cfg.Catalog.Entry(id), r.cfg.Self, r.cfg.Peers.Connected)
 		r.attempts.Go(func() {
 			end := reopenResult{id: id}
-			end.panicked = r.cfg.Guard.Persist(id, "the repair", func() error { end = r.attempt(ctx, id, s.Err, markDamaged); return nil }) != nil
+			end.panicked = r.cfg.Guard.Persist(id, "the repair", func() error {
+				end = r.attempt(ctx, id, s.Err, markDamaged)
+				return nil
+			}) != nil
 			r.ended <- end
 		})
 	}
@@ -158,7 +162,8 @@ func (r *reopener) attempt(ctx context.Context, id wire.GroupID, why error, mark
 	newMachine := errors.Is(why, multiraft.ErrNoState)
 	if newMachine {
 		fetch, err := r.recoverState(ctx, id)
-		if markDamaged = markDamaged && err != nil && r.ledElsewhere(ctx, id); err != nil && !markDamaged {
+		markDamaged = markDamaged && err != nil && r.ledElsewhere(ctx, id)
+		if err != nil && !markDamaged {
 			next := adviceAfterFailedFetch(r.cfg.Replicas.DiskErr(), fetch.found || !r.stateTransfers.hasFetchFailed(id))
 			if ctx.Err() == nil {
 				r.cfg.Log.Warn("a replica has lost its state, and cannot get it back yet", "group", id, "error", err,
@@ -168,7 +173,8 @@ func (r *reopener) attempt(ctx context.Context, id wire.GroupID, why error, mark
 		}
 	} else {
 		var err error // the replica's own snapshot may be unreadable, or need space that its damaged file has
-		if patching, err = r.repairFile(ctx, id, repairapi.FileRepairer.Patch); err != nil && !multiraft.Passing(why) {
+		patching, err = r.repairFile(ctx, id, repairapi.FileRepairer.Patch)
+		if err != nil && !multiraft.Passing(why) {
 			return reopenResult{id: id, backoff: backoffFactor * patching}
 		}
 		newMachine, markDamaged = err != repairapi.ErrNoUsableFile, markDamaged && err != nil && r.ledElsewhere(ctx, id)
@@ -181,7 +187,8 @@ func (r *reopener) attempt(ctx context.Context, id wire.GroupID, why error, mark
 			} else {
 				c = r.cfg.Node.GroupConfig(id)
 			}
-			if c.Campaign = false; markDamaged {
+			c.Campaign = false
+			if markDamaged {
 				c.Fault = fmt.Errorf("%w: it cannot be repaired locally: %s", ErrDamaged, why) // without the cause, which would count as transient
 			}
 			return c

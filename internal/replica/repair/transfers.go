@@ -123,7 +123,8 @@ func (l *stateTransfers) fail(id wire.GroupID, attempt failedFetch, election tim
 		p.failures++
 		p.expected, p.presumedFrom = time.Since(p.lastProgress) < transferElections*election, time.Time{}
 		if attempt.took >= longFetchElections*election {
-			if p.longFailures++; p.longFailures > fetchesWithoutBackoff {
+			p.longFailures++
+			if p.longFailures > fetchesWithoutBackoff {
 				backoff = min(backoffFactor*attempt.took, maxFetchBackoff)
 			}
 		}

@@ -48,8 +48,11 @@ func newFixture(t *testing.T, dir string) *fixture {
 	s.Scrubber = New(Config{
 		Interval: time.Hour, Log: log, Snapshots: snaps, Busy: func() bool { return false },
 		Damaged: func(g wire.GroupID, _ error) { s.damaged = append(s.damaged, g) },
-		Remake:  func(_ context.Context, g wire.GroupID) error { s.remade = append(s.remade, g); return nil },
-		Events:  func(e Event) { s.events = append(s.events, e) },
+		Remake: func(_ context.Context, g wire.GroupID) error {
+			s.remade = append(s.remade, g)
+			return nil
+		},
+		Events: func(e Event) { s.events = append(s.events, e) },
 	})
 	return s
 }

@@ -65,7 +65,8 @@ func (l *largeFiles) next(f *ops.BundleFile, q ops.BundleRequest) {
 		return
 	}
 	cached.expiry.Reset(cachedFileTTL)
-	if f.Gzip = cached.compressed[q.Offset:]; len(f.Gzip) > partBytes {
+	f.Gzip = cached.compressed[q.Offset:]
+	if len(f.Gzip) > partBytes {
 		f.Gzip, f.Handle = f.Gzip[:partBytes], q.Handle
 	}
 }

@@ -14,11 +14,13 @@ func TestLargeFilesAreBoundedAndExpire(t *testing.T) {
 		var cached, refused, late ops.BundleFile
 		compressed := make([]byte, MaxCachedBytes/2+1)
 		l.first(&cached, compressed)
-		if l.first(&refused, compressed); cached.Handle == 0 || refused.Problem == "" {
+		l.first(&refused, compressed)
+		if cached.Handle == 0 || refused.Problem == "" {
 			t.Errorf("the first file has the handle %d, and the second the problem %q", cached.Handle, refused.Problem)
 		}
 		time.Sleep(2 * cachedFileTTL)
-		if l.next(&late, ops.BundleRequest{Handle: cached.Handle, Offset: partBytes}); late.Problem == "" || l.bytes != 0 {
+		l.next(&late, ops.BundleRequest{Handle: cached.Handle, Offset: partBytes})
+		if late.Problem == "" || l.bytes != 0 {
 			t.Errorf("%d bytes are still held", l.bytes)
 		}
 	})

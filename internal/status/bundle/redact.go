@@ -55,7 +55,8 @@ func RedactedJSON(v any) ([]byte, error) {
 		literal := rest[start : end+1]
 		if bytes.ContainsAny(literal, ` :\-`) { // most are names of fields
 			var text string
-			if err = json.Unmarshal(literal, &text); err == nil {
+			err = json.Unmarshal(literal, &text)
+			if err == nil {
 				literal, err = json.Marshal(Redact(text))
 			}
 		}

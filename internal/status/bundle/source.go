@@ -104,7 +104,8 @@ func (s *Source) answerLocally(ctx context.Context, q ops.BundleRequest) ops.Bun
 	}
 	select {
 	case result := <-shared.DoChan(q.File, func() (any, error) { return compress(write) }):
-		if s.large.first(&f, result.Val.([]byte)); result.Err != nil {
+		s.large.first(&f, result.Val.([]byte))
+		if result.Err != nil {
 			f.Problem = Redact(result.Err.Error())
 		}
 	case <-ctx.Done():
@@ -116,7 +117,10 @@ func (s *Source) answerLocally(ctx context.Context, q ops.BundleRequest) ops.Bun
 // compress compresses what write returns. It may return both a part of the file and an error.
 func compress(write func() ([]byte, error)) ([]byte, error) {
 	var content []byte
-	err := guard.Catch(func() (err error) { content, err = write(); return err })
+	err := guard.Catch(func() (err error) {
+		content, err = write()
+		return err
+	})
 	if len(content) == 0 {
 		return nil, err
 	}

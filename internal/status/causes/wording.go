@@ -38,8 +38,11 @@ func (f *folder) describe(d *draft) {
 	if d.fault != nil && d.fault.says.one != "" && len(d.nodes) > 0 {
 		d.Detail = d.quotedError()
 		d.Text = d.fault.says.about(nodeList(d.nodes), len(d.nodes))
-	} else if d.Text = f.shorten(d.Text); d.reports > 1 {
-		d.Text += fmt.Sprintf(" (and %d more like it)", d.reports-1)
+	} else {
+		d.Text = f.shorten(d.Text)
+		if d.reports > 1 {
+			d.Text += fmt.Sprintf(" (and %d more like it)", d.reports-1)
+		}
 	}
 	if d.fault != nil {
 		d.Text += f.effectOf(d)
@@ -100,12 +103,16 @@ func (f *folder) tenants(groups []*protocol.GroupStatus) (text string, count int
 	for _, g := range groups {
 		if !f.isKeyspace(g) {
 			others = append(others, g.ID.String())
-		} else if count++; f.nameOf(g.ID) != "" {
-			names = append(names, f.nameOf(g.ID))
+		} else {
+			count++
+			if f.nameOf(g.ID) != "" {
+				names = append(names, f.nameOf(g.ID))
+			}
 		}
 	}
 	slices.Sort(names)
-	switch text = list("keyspace", names, count); {
+	text = list("keyspace", names, count)
+	switch {
 	case count == 0:
 		return list("group", others, len(others)), len(others)
 	case len(others) == 0, f.hasAllKeyspaces(groups):

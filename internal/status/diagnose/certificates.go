@@ -60,7 +60,8 @@ func (c *Certificates) Closed(u Use) {
 	u.makePrintable()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.recordRenewal(&u); !expiresSoon(u.Ends) {
+	c.recordRenewal(&u)
+	if !expiresSoon(u.Ends) {
 		return
 	}
 	c.expire(u.Keyspace)
@@ -133,7 +134,8 @@ func (c *Certificates) recordRenewal(u *Use) {
 func (c *Certificates) expire(keyspace string) {
 	was := c.closed[keyspace]
 	left := slices.DeleteFunc(was, func(old *closedUse) bool { return time.Since(old.lastSeen) > closedRetention })
-	if c.count -= len(was) - len(left); len(left) == 0 {
+	c.count -= len(was) - len(left)
+	if len(left) == 0 {
 		delete(c.closed, keyspace)
 	} else {
 		c.closed[keyspace] = left

@@ -36,8 +36,11 @@ type majority struct {
 func (m *majority) vote(port uint16, load int64) {
 	if port == m.port {
 		m.lead += load
-	} else if m.lead -= load; m.lead <= 0 {
-		m.port, m.lead = port, -m.lead
+	} else {
+		m.lead -= load
+		if m.lead <= 0 {
+			m.port, m.lead = port, -m.lead
+		}
 	}
 }
 
@@ -111,7 +114,8 @@ func (c *client) beginMinute(slot int) {
 	c.counts[slot], c.port.lead = Counts{}, 0
 	for r := range c.ranges {
 		r.times[slot], r.keys[slot], r.port.lead = 0, 0, 0
-		if r.weight = readLoad(r.totals()); r.weight == 0 {
+		r.weight = readLoad(r.totals())
+		if r.weight == 0 {
 			*r = rangeCount{}
 		}
 	}

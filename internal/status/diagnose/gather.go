@@ -45,7 +45,8 @@ func Gather(ctx context.Context, via peerrpc.Caller, nodes []wire.NodeID, q Quer
 			all.Missing = append(all.Missing, node)
 		}
 	}
-	if all.trim(); !q.Keys {
+	all.trim()
+	if !q.Keys {
 		all.hideKeys()
 	}
 	return all

@@ -116,7 +116,8 @@ func (f *PrefixFinder) Add(key []byte, u Usage) {
 func (f *PrefixFinder) leave(length int) {
 	for f.path[len(f.path)-1].length > length {
 		n := f.path[len(f.path)-1]
-		if f.path = f.path[:len(f.path)-1]; f.path[len(f.path)-1].length < length {
+		f.path = f.path[:len(f.path)-1]
+		if f.path[len(f.path)-1].length < length {
 			f.path = append(f.path, prefixNode{length: length})
 		}
 		parent := &f.path[len(f.path)-1]
@@ -189,7 +190,8 @@ func (f *PrefixFinder) choose(parts []part, together int64) (chosen []part) {
 			break
 		}
 		together -= p.Bytes()
-		if p.parts = f.choose(p.parts, p.Bytes()); f.redundant(p) {
+		p.parts = f.choose(p.parts, p.Bytes())
+		if f.redundant(p) {
 			chosen = append(chosen, p.parts...)
 		} else {
 			chosen = append(chosen, p)

@@ -88,7 +88,8 @@ func (t *Table) writeLine(s SlowRequest, skipped int64) {
 			line = append(line, field[0], field[1])
 		}
 	}
-	if line = append(line, "keys_read", s.Keys, "sent_bytes", s.SentBytes); skipped > 0 {
+	line = append(line, "keys_read", s.Keys, "sent_bytes", s.SentBytes)
+	if skipped > 0 {
 		line = append(line, "not_logged", skipped)
 	}
 	cfg.Log.Warn("slow request", line...)

@@ -140,7 +140,8 @@ func (t *Table) dropExpired(now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if all := t.records; all != nil {
-		if t.advance(now); len(all.clients)+len(all.slow) == 0 && total(&all.others) == (Counts{}) {
+		t.advance(now)
+		if len(all.clients)+len(all.slow) == 0 && total(&all.others) == (Counts{}) {
 			t.drop()
 		}
 	}

@@ -50,7 +50,8 @@ func TestEachLimitIsAFindingFrom80Percent(t *testing.T) {
 			t.Fatalf("%s has no case", l.label)
 		}
 		v := &catalog.View{Groups: []catalog.Group{{}, {ID: 1, Name: "a"}}}
-		if c.fill(v, c.near-1); Findings(OfCluster(v, now)...) != nil {
+		c.fill(v, c.near-1)
+		if Findings(OfCluster(v, now)...) != nil {
 			t.Errorf("%s is a finding at %d", l.label, c.near-1)
 		}
 		c.fill(v, c.near)

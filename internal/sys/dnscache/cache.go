@@ -163,10 +163,12 @@ func contains(addrs []*net.UDPAddr, a *net.UDPAddr) bool {
 // startLookUp returns the look-up of name that is under way, or begins one. It outlives its caller, so a late answer serves the next dial.
 func (cache *Cache) startLookUp(local net.Addr, name string) (q *query) {
 	cache.edit(name, func(p *record) {
-		if q = p.query; q != nil {
+		q = p.query
+		if q != nil {
 			return
 		}
-		if q = (&query{done: make(chan struct{})}); cache.closed {
+		q = (&query{done: make(chan struct{})})
+		if cache.closed {
 			q.err = net.ErrClosed
 			close(q.done)
 			return

@@ -46,7 +46,8 @@ func Dial[C any](ctx context.Context, cache *Cache, local net.Addr, addr string,
 	})
 	c, err = raceKnown(early, addrs, fromDNS, dial, discard)
 	cancel()
-	if watching.Wait(); err == nil || answered(err) && !hasMoved() {
+	watching.Wait()
+	if err == nil || answered(err) && !hasMoved() {
 		return c, err
 	}
 	ended := q.wait(ctx, lookUpTimeout)
@@ -87,7 +88,8 @@ func Listen[L any](ctx context.Context, cache *Cache, network, addr string, list
 	q := cache.startLookUp(nil, addr)
 	if !q.wait(ctx, listenTimeout) || q.err != nil {
 		if last := cache.Entries(addr); len(last) > 0 && last[0].Reached != "" {
-			if l, err = listen(network, last[0].Reached); err == nil {
+			l, err = listen(network, last[0].Reached)
+			if err == nil {
 				return l, nil
 			}
 		}
@@ -99,7 +101,8 @@ func Listen[L any](ctx context.Context, cache *Cache, network, addr string, list
 	if q.err != nil || fromDNS == 0 {
 		return l, &net.OpError{Op: "listen", Net: network, Err: cmp.Or(q.err, errors.New("the name has no address"))}
 	}
-	if l, err = listen(network, addrs[0].String()); err == nil {
+	l, err = listen(network, addrs[0].String())
+	if err == nil {
 		cache.Reached(addr, addrs[0])
 	}
 	return l, err

@@ -31,7 +31,8 @@ func Resolve(ctx context.Context, local net.Addr, addr string) ([]*net.UDPAddr, 
 	ip, err := netip.ParseAddr(cmp.Or(host, "0.0.0.0"))
 	ips := []netip.Addr{ip}
 	if err != nil {
-		if ips, err = lookUp(ctx, family(local), host); err != nil {
+		ips, err = lookUp(ctx, family(local), host)
+		if err != nil {
 			return nil, err
 		}
 	}

@@ -28,7 +28,10 @@ func TestCachedReusesOnlyAFreshAnswerOfPlenty(t *testing.T) {
 	} {
 		testenv.Bubble(t, func(t *testing.T) {
 			asks := 0
-			ask := fileutil.CachedFreeSpace(func(string) (int64, error) { asks++; return c.free, c.err }, reserve)
+			ask := fileutil.CachedFreeSpace(func(string) (int64, error) {
+				asks++
+				return c.free, c.err
+			}, reserve)
 			_, _ = ask("a")
 			time.Sleep(c.pause)
 			if free, err := ask(c.dir); free != c.free || !errors.Is(err, c.err) || asks != c.asks {

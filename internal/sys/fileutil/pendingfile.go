@@ -34,7 +34,8 @@ func CreatePending(path string, replace bool) (*PendingFile, error) {
 	if err := os.Remove(f.tmp()); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("save to %s: %w", path, err)
 	}
-	if f.File, err = os.OpenFile(f.tmp(), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600); err != nil {
+	f.File, err = os.OpenFile(f.tmp(), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
 		return nil, fmt.Errorf("save to %s: %w", path, err)
 	}
 	return f, nil

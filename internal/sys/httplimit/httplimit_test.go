@@ -16,7 +16,11 @@ import (
 type pipes chan net.Conn
 
 func (p pipes) Addr() net.Addr { return &net.TCPAddr{} }
-func (p pipes) Close() error   { close(p); return nil }
+func (p pipes) Close() error {
+	close(p)
+	return nil
+}
+
 func (p pipes) Accept() (net.Conn, error) {
 	if c, ok := <-p; ok {
 		return c, nil

@@ -38,7 +38,8 @@ func RefreshFile(path string, size int64, exclude func() (release func()), wait 
 			differs, err = r.Refresh(at, n)
 			release()
 		}
-		if rewritten = rewritten || differs; err == nil {
+		rewritten = rewritten || differs
+		if err == nil {
 			err = wait(n)
 		}
 		if err != nil {

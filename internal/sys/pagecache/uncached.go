@@ -91,7 +91,8 @@ func (r *UncachedReader) checkSameFile(opened *os.File, err error) (*os.File, er
 	}
 	want, wantErr := r.file.Stat()
 	got, gotErr := opened.Stat()
-	if err = errors.Join(wantErr, gotErr); err == nil && !os.SameFile(want, got) {
+	err = errors.Join(wantErr, gotErr)
+	if err == nil && !os.SameFile(want, got) {
 		err = errReplaced
 	}
 	if err != nil {

@@ -22,7 +22,8 @@ func cgroups(root fs.FS, controller string) (dirs []string) {
 			continue
 		}
 		for dir := path.Clean("/" + fields[2]); ; dir = path.Dir(dir) {
-			if dirs = append(dirs, path.Join(mount, dir)); dir == "/" {
+			dirs = append(dirs, path.Join(mount, dir))
+			if dir == "/" {
 				break
 			}
 		}

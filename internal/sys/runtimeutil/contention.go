@@ -54,13 +54,15 @@ type sampler struct {
 func (s *sampler) join(on func() (off func())) (leave func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.recordings++; s.recordings == 1 {
+	s.recordings++
+	if s.recordings == 1 {
 		s.off = on()
 	}
 	return func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		if s.recordings--; s.recordings == 0 {
+		s.recordings--
+		if s.recordings == 0 {
 			s.off()
 		}
 	}

@@ -48,7 +48,8 @@ func TestCPUSaturation(t *testing.T) {
 		{own: 100 * ms, idle: -1}:                     false,
 		{own: 10 * ms, idle: 5000 * ms, throttled: 1}: true,
 	} {
-		if now.at = before.at.Add(100 * ms); saturated(before, now, 2) != want {
+		now.at = before.at.Add(100 * ms)
+		if saturated(before, now, 2) != want {
 			t.Errorf("%+v: want %t", now, want)
 		}
 	}

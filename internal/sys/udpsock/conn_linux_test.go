@@ -130,7 +130,10 @@ func TestCloseFreesThePortDespiteACallUnderWay(t *testing.T) {
 	raw, _ := c.SyscallConn()
 	closed := make(chan struct{})
 	_ = raw.Control(func(uintptr) { // a write holds the descriptor in the same way
-		go func() { _ = c.Close(); close(closed) }()
+		go func() {
+			_ = c.Close()
+			close(closed)
+		}()
 		select {
 		case <-closed:
 			listen(t, c.LocalAddr().String())

@@ -37,7 +37,8 @@ func (c *Conn) WriteMsgUDP(b, oob []byte, to *net.UDPAddr) (n, oobn int, err err
 		if t := c.writeDeadline.Load(); t != nil && !t.IsZero() && time.Until(*t) <= 0 {
 			return 0, 0, c.failure("write", to, os.ErrDeadlineExceeded)
 		}
-		switch err = c.socket.raw.Control(w.try); {
+		err = c.socket.raw.Control(w.try)
+		switch {
 		case err != nil, w.errno == unix.EAGAIN, w.errno == unix.EINTR:
 		case w.errno == 0:
 			return len(b), len(oob), nil

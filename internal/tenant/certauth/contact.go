@@ -68,7 +68,8 @@ func (c *Contact) Run(ctx context.Context) {
 		ctx = c.Relax(ctx)
 	}
 	timer := time.AfterFunc(limit, func() {
-		if c.overdue.Store(true); c.OnLoss != nil && c.Err() != nil {
+		c.overdue.Store(true)
+		if c.OnLoss != nil && c.Err() != nil {
 			c.OnLoss()
 		}
 	})
@@ -78,7 +79,8 @@ func (c *Contact) Run(ctx context.Context) {
 		probe, cancel := context.WithTimeout(ctx, min(limit/2, probeTimeout))
 		err := c.CatchUp(probe)
 		cancel()
-		if delay = min(retryBackoff, limit/probesPerLimit); err == nil {
+		delay = min(retryBackoff, limit/probesPerLimit)
+		if err == nil {
 			delay = limit / probesPerLimit
 			timer.Reset(limit - time.Since(began))
 			c.overdue.Store(false)

@@ -19,7 +19,8 @@ func RevocationOf(c *x509.Certificate) catalog.Revocation {
 	r := catalog.Revocation{Until: uint64(max(c.NotAfter.Unix(), 0)), Note: c.Subject.String()}
 	r.Kind, r.Name = identify(c)
 	if name, rights, err := pki.RightsOf(c); err == nil {
-		if r.Node, r.Note = name.Node, rights.String(); name.Role == pki.RoleNode {
+		r.Node, r.Note = name.Node, rights.String()
+		if name.Role == pki.RoleNode {
 			r.Note = "node " + name.Node.String()
 		}
 	}

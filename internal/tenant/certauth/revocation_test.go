@@ -130,7 +130,8 @@ func TestANodeWithoutUpdatesStopsWithinTheLimit(t *testing.T) {
 		after := func(d time.Duration, serves bool, lost int32) {
 			t.Helper()
 			time.Sleep(d)
-			if synctest.Wait(); (c.Err() == nil) != serves || losses.Load() != lost {
+			synctest.Wait()
+			if (c.Err() == nil) != serves || losses.Load() != lost {
 				t.Fatalf("after %v: %v, and %d losses", d, c.Err(), losses.Load())
 			}
 		}

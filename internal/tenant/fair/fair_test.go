@@ -45,7 +45,8 @@ func underWay(t *testing.T, saturated, neighbour bool) (average int64) {
 		}
 		average = done.Load() / 100
 		stop()
-		if clients.Wait(); busy.Writes.running != 0 || busy.Writes.waiting.Len() != 0 {
+		clients.Wait()
+		if busy.Writes.running != 0 || busy.Writes.waiting.Len() != 0 {
 			t.Errorf("%d still run, and %d wait", busy.Writes.running, busy.Writes.waiting.Len())
 		}
 	})

@@ -91,7 +91,8 @@ func (r *throttled) pass(p []byte) (int, error) {
 		r.worked += time.Since(r.returned)
 	}
 	if r.worked >= slice {
-		if r.share.Touch(); r.share.scheduler.Contended() {
+		r.share.Touch()
+		if r.share.scheduler.Contended() {
 			sleep(r.ctx, r.worked)
 		}
 		r.worked = 0

@@ -28,7 +28,8 @@ func TestAnOverloadedGateWorksForCallersWhoStay(t *testing.T) {
 						return
 					}
 					defer gate.Release(1)
-					if time.Sleep(work); ctx.Err() == nil {
+					time.Sleep(work)
+					if ctx.Err() == nil {
 						answered.Add(1)
 					}
 				})
@@ -60,7 +61,8 @@ func TestACallerWithAShortTimeoutDoesNotChangeTheOrder(t *testing.T) {
 		}
 		time.Sleep(time.Second + time.Millisecond)
 		gate.Release(1)
-		if callers.Wait(); !slices.Equal(order, []int{0, 2, 3}) {
+		callers.Wait()
+		if !slices.Equal(order, []int{0, 2, 3}) {
 			t.Errorf("served in the order %v", order)
 		}
 	})

@@ -32,7 +32,10 @@ func OfState(write func(io.Writer) error) (file int64, err error) {
 	var fault error
 	var reading sync.WaitGroup
 	reading.Go(func() {
-		fault = guard.Catch(func() error { file = measure(bufio.NewReaderSize(from, pipeBufferBytes)); return nil })
+		fault = guard.Catch(func() error {
+			file = measure(bufio.NewReaderSize(from, pipeBufferBytes))
+			return nil
+		})
 		_, _ = io.Copy(io.Discard, from) // so no write fails or blocks
 	})
 	buffered := bufio.NewWriterSize(to, pipeBufferBytes)
@@ -53,7 +56,8 @@ func measure(from io.Reader) (file int64) {
 		return nil
 	}, func(c state.Record) error {
 		kv, err := mvccwire.ReadKeyValue(c.KV)
-		switch file += int64(len(c.KV)) + Entry; {
+		file += int64(len(c.KV)) + Entry
+		switch {
 		case kv.Version != 1 && c.Revision > compacted: // an earlier record has its key
 			file += OfHistory(kv.Key)
 		case kv.Lease != 0:

@@ -52,7 +52,8 @@ func (l *Layout) add(file, ref []byte) {
 	for i := range int(binary.BigEndian.Uint16(file[at+1:])) {
 		entry := Span{offset(i), offset(i + 1)}
 		size, skip := binary.Uvarint(entry.Of(file))
-		if rest := entry.Of(file)[skip:]; leaf {
+		rest := entry.Of(file)[skip:]
+		if leaf {
 			l.Entries[string(rest[:size])] = entry
 		} else {
 			l.add(file, rest[size:])

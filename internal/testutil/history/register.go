@@ -93,14 +93,16 @@ func Check(ops []Op, timeout time.Duration) (r Result) {
 		resolved, err := resolve(byKey[key])
 		if err == nil {
 			var result porcupine.CheckResult
-			switch result, r.info = porcupine.CheckOperationsVerbose(registerModel, resolved, timeout); result {
+			result, r.info = porcupine.CheckOperationsVerbose(registerModel, resolved, timeout)
+			switch result {
 			case porcupine.Illegal:
 				err = fmt.Errorf("its %d operations are %w", len(resolved), ErrNotLinearizable)
 			case porcupine.Unknown:
 				err = fmt.Errorf("%w after %v", ErrUndecided, timeout)
 			}
 		}
-		if r.Ordered += len(resolved); err != nil {
+		r.Ordered += len(resolved)
+		if err != nil {
 			r.Err = fmt.Errorf("key %s: %w", key, err)
 			break
 		}

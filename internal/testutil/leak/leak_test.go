@@ -38,7 +38,10 @@ func TestJoinedGoroutinesAreGone(t *testing.T) {
 // error names it. Another goroutine that has ended meanwhile does not make up for it.
 func TestLeakIsFound(t *testing.T) {
 	old, ended := make(chan struct{}), make(chan struct{})
-	go func() { defer close(ended); <-old }()
+	go func() {
+		defer close(ended)
+		<-old
+	}()
 	before := Running()
 	release := make(chan struct{})
 	go leaky(release)

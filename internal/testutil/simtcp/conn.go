@@ -76,7 +76,8 @@ func (c *conn) Read(p []byte) (int, error) {
 		case len(s.segments) > 0 && reached(s.segments[0].arrives):
 			first := &s.segments[0]
 			n := copy(p, first.data)
-			if first.data = first.data[n:]; len(first.data) == 0 {
+			first.data = first.data[n:]
+			if len(first.data) == 0 {
 				s.segments = s.segments[1:]
 			}
 			return n, nil

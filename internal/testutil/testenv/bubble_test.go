@@ -21,7 +21,8 @@ func TestTimersOfABubbleMayFireTogether(t *testing.T) {
 				fired.Add(timers)
 			})
 		}
-		if firing.Wait(); fired.Load() != goroutines*timers {
+		firing.Wait()
+		if fired.Load() != goroutines*timers {
 			t.Errorf("%d timers have fired", fired.Load())
 		}
 	})

@@ -57,10 +57,12 @@ func checkFree(addr string) error {
 
 // ListenBoth binds addr for UDP and for TCP, or for neither.
 func ListenBoth(addr string) (udp, tcp io.Closer, err error) {
-	if udp, err = net.ListenPacket("udp", addr); err != nil {
+	udp, err = net.ListenPacket("udp", addr)
+	if err != nil {
 		return nil, nil, err
 	}
-	if tcp, err = net.Listen("tcp", addr); err != nil {
+	tcp, err = net.Listen("tcp", addr)
+	if err != nil {
 		return nil, nil, errors.Join(err, udp.Close())
 	}
 	return udp, tcp, nil

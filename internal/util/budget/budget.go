@@ -184,7 +184,8 @@ func (b *Budget) grant() {
 	b.waiting = slices.DeleteFunc(b.waiting, func(w *waiter) bool {
 		a := w.reservation.account
 		if w.reservation.open() {
-			if w.got = !(w.large && a.blocked) && w.reservation.fits(w.bytes); !w.got {
+			w.got = !(w.large && a.blocked) && w.reservation.fits(w.bytes)
+			if !w.got {
 				a.blocked = a.blocked || w.large
 				return false
 			}

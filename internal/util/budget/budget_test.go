@@ -27,7 +27,8 @@ func TestEachAccountLeavesMemoryForTheNext(t *testing.T) {
 	}
 	b = New(512 * mib)
 	lister := b.Account()
-	if fill(lister, mib); lister.Reservation().TryTake(Small) != nil {
+	fill(lister, mib)
+	if lister.Reservation().TryTake(Small) != nil {
 		t.Error("an account that is full of large holds gets no small one")
 	}
 	for range 20 {
@@ -52,11 +53,13 @@ func TestLargeReservationsWaitInOrder(t *testing.T) {
 			synctest.Wait()
 		}
 		reservations[0].Close()
-		if synctest.Wait(); len(got) != 0 {
+		synctest.Wait()
+		if len(got) != 0 {
 			t.Fatalf("a reservation of %d bytes has jumped the queue", <-got)
 		}
 		reservations[1].Close()
-		if synctest.Wait(); len(got) != 2 || b.Used() != 220*mib {
+		synctest.Wait()
+		if len(got) != 2 || b.Used() != 220*mib {
 			t.Fatalf("%d holds were granted, and %d bytes are used", len(got), b.Used())
 		}
 	})
@@ -74,7 +77,8 @@ func TestTakeFailsIfTooLargeCanceledOrClosed(t *testing.T) {
 		closing, refused := other.Reservation(), make(chan error)
 		go func() { refused <- other.Reservation().Take(ctx, a.MaxReservation()) }()
 		go func() { refused <- closing.Take(t.Context(), a.MaxReservation()) }()
-		if synctest.Wait(); !a.StarvesOthers() || other.StarvesOthers() {
+		synctest.Wait()
+		if !a.StarvesOthers() || other.StarvesOthers() {
 			t.Error("the wrong account is said to crowd the other")
 		}
 		leave()
@@ -123,10 +127,14 @@ func TestClosingDuringTheFirstTakeLeavesNothing(t *testing.T) {
 	a := New(64 * mib).Account()
 	for range 2000 {
 		r, done := a.Reservation(), make(chan struct{})
-		go func() { r.Close(); close(done) }()
+		go func() {
+			r.Close()
+			close(done)
+		}()
 		_ = r.TryTake(1)
 		r.Split(1).Close()
-		if <-done; r.TryTake(1) == nil || a.Used() != 0 {
+		<-done
+		if r.TryTake(1) == nil || a.Used() != 0 {
 			t.Fatalf("a closed hold has left %d bytes", a.Used())
 		}
 	}

@@ -43,7 +43,8 @@ func TestIdleClientsLeaveMemoryForRequests(t *testing.T) {
 		granted("a request beside connections", Work, 128<<10)
 		fillWith(Work)
 		granted("a call beside unread answers", Call, 80<<10)
-		if fillWith(Call); b.Used() > limit {
+		fillWith(Call)
+		if b.Used() > limit {
 			t.Errorf("%d bytes of %d are used", b.Used(), limit)
 		}
 	}
@@ -62,10 +63,12 @@ func TestAShortageNamesItsCauseAndEnds(t *testing.T) {
 		debt := first.Reservation()
 		debt.Count(b.Limit())
 		_ = fillFor(quiet, Call)
-		if debt.Close(); quiet.Shortage() != NodeFull {
+		debt.Close()
+		if quiet.Shortage() != NodeFull {
 			t.Error("a refused call is no shortage")
 		}
-		if time.Sleep(refusalTTL); quiet.Shortage() != NoShortage {
+		time.Sleep(refusalTTL)
+		if quiet.Shortage() != NoShortage {
 			t.Error("the shortage does not end")
 		}
 	})

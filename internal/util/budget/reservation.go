@@ -96,7 +96,8 @@ func (r *Reservation) TakeOrOverdraw(ctx context.Context, n int64) error {
 		timed, cancel := context.WithTimeout(ctx, overdrawInterval)
 		err := r.Take(timed, n)
 		timedOut := timed.Err() != nil && ctx.Err() == nil
-		if cancel(); err == nil || !timedOut {
+		cancel()
+		if err == nil || !timedOut {
 			return err
 		}
 	}
@@ -134,7 +135,8 @@ func (r *Reservation) Take(ctx context.Context, n int64) error {
 		return refusal
 	}
 	w := &waiter{reservation: r, bytes: n, large: !r.small(n), done: make(chan struct{})}
-	if b.waiting = append(b.waiting, w); w.large {
+	b.waiting = append(b.waiting, w)
+	if w.large {
 		r.account.queued++
 	}
 	began := time.Now()

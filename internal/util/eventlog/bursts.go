@@ -63,7 +63,8 @@ func (b *Bursts) begin(kind reflect.Type, sum func(more int)) *burst {
 	})
 	w.end = sync.OnceFunc(func() {
 		timer.Stop()
-		if delete(b.open, kind); w.more > 0 {
+		delete(b.open, kind)
+		if w.more > 0 {
 			sum(w.more)
 		}
 	})

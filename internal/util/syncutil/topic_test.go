@@ -21,7 +21,8 @@ func TestEveryListenerGetsEveryValueInOrder(t *testing.T) {
 			if missed != 0 {
 				t.Errorf("%s missed %d", name, missed)
 			}
-			if got = append(got, v); len(got) == 5 {
+			got = append(got, v)
+			if len(got) == 5 {
 				break
 			}
 		}
@@ -44,7 +45,8 @@ func TestSlowListenerLosesTheOldestAndLearnsIt(t *testing.T) {
 	lost := 0
 	for v, missed := range received {
 		lost += missed
-		if got = append(got, v); len(got) == 3 {
+		got = append(got, v)
+		if len(got) == 3 {
 			break
 		}
 	}

@@ -49,7 +49,8 @@ func (t *Ticker) Wait(ctx context.Context) error {
 func (t *Ticker) Advance() {
 	missed := max(time.Since(t.aligned)+t.early, 0).Truncate(t.period)
 	t.aligned = t.aligned.Add(missed + t.period)
-	if t.jitterTicks = max(t.jitterTicks-1, 0); t.jitterTicks == 0 {
+	t.jitterTicks = max(t.jitterTicks-1, 0)
+	if t.jitterTicks == 0 {
 		t.early = max(t.early-t.period/returnTicks, 0)
 	}
 	t.timer.Reset(time.Until(t.aligned) - t.early)

@@ -65,10 +65,12 @@ func TestSleepJustBeforeAnAlignedInstantStillSleeps(t *testing.T) {
 		testenv.Bubble(t, func(t *testing.T) {
 			time.Sleep(period - ms)
 			began := time.Now()
-			if _ = Sleep(t.Context(), period); time.Since(began) < period/2 {
+			_ = Sleep(t.Context(), period)
+			if time.Since(began) < period/2 {
 				t.Errorf("a sleep of %v took %v", period, time.Since(began))
 			}
-			if _ = Sleep(t.Context(), period); time.Since(began) != period+ms {
+			_ = Sleep(t.Context(), period)
+			if time.Since(began) != period+ms {
 				t.Errorf("the second sleep of %v ends after %v, not aligned", period, time.Since(began))
 			}
 		})

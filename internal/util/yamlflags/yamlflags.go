@@ -157,7 +157,8 @@ var commonMistakes = []struct {
 func explain(name, text string, err error) error {
 	number := 0
 	for line := range strings.SplitSeq(text, "\n") {
-		if number++; line == "" {
+		number++
+		if line == "" {
 			continue
 		} else if !utf8.ValidString(line) {
 			return fmt.Errorf("%s:%d: not UTF-8: save the file as UTF-8", name, number)
@@ -214,7 +215,8 @@ func (r *reader) document(body *yaml.Node) (line int, err error) {
 		}
 		seen[e.Key] = e.Line
 		e.Marked = value.Alias != nil || value.Anchor != "" || value.Style&(yaml.TaggedStyle|yaml.LiteralStyle|yaml.FoldedStyle) != 0
-		if e.Value, err = r.flatten(&e, value, 0); err != nil {
+		e.Value, err = r.flatten(&e, value, 0)
+		if err != nil {
 			return e.Line, fmt.Errorf("%s: %w", e.Key, err)
 		}
 		r.entries = append(r.entries, e)

@@ -85,7 +85,8 @@ func (p *Pool) forgetLocked(c *cache, r ref) {
 	p.cached.Add(-n.memory())
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if delete(c.nodes, r); len(c.nodes) == 0 {
+	delete(c.nodes, r)
+	if len(c.nodes) == 0 {
 		last := len(p.caches) - 1
 		p.caches[c.index] = p.caches[last]
 		p.caches[c.index].index = c.index

@@ -40,7 +40,8 @@ func TestAMergeLeavesItsNodesInTheCache(t *testing.T) {
 	v := fileWithKeys(t, p, 300)
 	defer v.File.Release()
 	before := p.cached.Load()
-	if v = withKeys(t, v, 300); p.cached.Load() != before {
+	v = withKeys(t, v, 300)
+	if p.cached.Load() != before {
 		t.Errorf("the same content has grown the cache from %d to %d bytes", before, p.cached.Load())
 	}
 	must(t, v.File.fd.Truncate(0))

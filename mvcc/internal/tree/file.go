@@ -95,7 +95,8 @@ func (p *Pool) Load(path string) (v Version, metadata []byte, err error) {
 	}
 	defer fd.Close()
 	f := &File{pool: p, path: path}
-	if f.end, err = fd.Seek(0, io.SeekEnd); err != nil {
+	f.end, err = fd.Seek(0, io.SeekEnd)
+	if err != nil {
 		return v, nil, err
 	}
 	f.kept = f.end
@@ -289,7 +290,8 @@ var errChecksum = errors.New("the checksum differs")
 func (f *File) fetch(r ref, buffer *window) (n node, err error) {
 	defer f.beginRead()()
 	for range 2 {
-		if n, err = buffer.read(f.fd, r); err == nil && checksum(n) == r.sum {
+		n, err = buffer.read(f.fd, r)
+		if err == nil && checksum(n) == r.sum {
 			return n, nil
 		}
 		buffer.empty()

@@ -24,7 +24,8 @@ const (
 func bitSyndromes(size, first int) map[uint32]int {
 	bits, effect := make(map[uint32]int, 8*first), uint32(1)
 	for bit := 8*size - 1; bit >= 0; bit-- {
-		if effect = effect>>1 ^ crc32.Castagnoli&-(effect&1); bit < 8*first {
+		effect = effect>>1 ^ crc32.Castagnoli&-(effect&1)
+		if bit < 8*first {
 			bits[effect] = bit
 		}
 	}
@@ -135,7 +136,8 @@ func (p *Pool) RepairHeaders(path string) (repaired bool, _ error) {
 	for _, offset := range []int64{0, headerBytes} {
 		if h, corrected, _ := readHeader(fd, offset); corrected {
 			_, err := fd.WriteAt(h, offset)
-			if err = errors.Join(err, p.Sync(fd)); err != nil {
+			err = errors.Join(err, p.Sync(fd))
+			if err != nil {
 				return false, err
 			}
 			repaired = true

@@ -59,7 +59,8 @@ func (m *memory) valueAt(item, watermark address) (value []byte, found bool) {
 	change := address(atomic.LoadUint32(m.word(item + itemNewest)))
 	for change >= watermark {
 		update := m.from(change)
-		if change = address(wordOf(update, updateJump)); change < watermark {
+		change = address(wordOf(update, updateJump))
+		if change < watermark {
 			change = address(wordOf(update, updatePrevious))
 		}
 	}

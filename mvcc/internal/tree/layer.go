@@ -23,7 +23,8 @@ type Undo struct{ item address }
 
 // Set stores a copy of key and value. A nil value hides the key in the layers below.
 func (l *Layer) Set(key, value []byte) Undo {
-	if l.Trim(); l.memory == nil {
+	l.Trim()
+	if l.memory == nil {
 		l.memory = newMemory()
 	}
 	item := l.memory.set(key, value)

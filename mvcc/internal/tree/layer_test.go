@@ -93,7 +93,8 @@ func (m model) change(l *Layer, rng *rand.Rand) {
 		key, value := m.someKey(rng), someValue(rng)
 		scratch := bytes.Clone(value)
 		undo = append(undo, l.Set([]byte(key), scratch))
-		if clear(scratch); !refused {
+		clear(scratch)
+		if !refused {
 			m[key] = value
 		}
 	}
@@ -151,7 +152,8 @@ func TestOldValueOfAHotKeyIsFewStepsAway(t *testing.T) {
 	// With the newer half of the chain cut, only a reader that jumps over it finds its value.
 	for change, n := newest, 0; change != item; n++ {
 		previous, jump := l.memory.word(change+updatePrevious), l.memory.word(change+updateJump)
-		if change = address(*previous); n > 1 && n < changes/2 {
+		change = address(*previous)
+		if n > 1 && n < changes/2 {
 			*previous, *jump = 0, 0
 		}
 	}
@@ -172,7 +174,8 @@ func TestLayerKnowsItsMemory(t *testing.T) {
 			for n := range c.changes {
 				layers[i].Set(fmt.Appendf(nil, "%08d", n*7919%10_000), value)
 			}
-			if dropped := layers[i]; i%2 == 1 {
+			dropped := layers[i]
+			if i%2 == 1 {
 				dropped.Set(nil, value)
 				layers[i].Trim()
 			}

@@ -49,7 +49,8 @@ func (v Version) Append(entries iter.Seq2[[]byte, []byte]) (Version, error) {
 			b.mergeRoot(v.root, []Entry{{key, value}})
 			b.leaf = nodeBytes
 		}
-		if begun = true; b.err != nil {
+		begun = true
+		if b.err != nil {
 			break
 		}
 	}
@@ -76,7 +77,8 @@ func (b *builder) mergeRoot(root ref, changes []Entry) {
 // result writes the rest, and returns the version that follows v.
 func (b *builder) result(v Version) (Version, error) {
 	root := b.finish()
-	if b.write(); b.err != nil {
+	b.write()
+	if b.err != nil {
 		_ = v.File.fd.Truncate(v.File.end) // only to free the disk space
 		v.File.pool.forgetAll(&v.File.cache)
 		return v, b.err
@@ -131,7 +133,8 @@ func (b *builder) merge(r ref, buffer *window, changes []Entry) {
 		return
 	}
 	var n node
-	if n, b.err = b.file.read(r, buffer); b.err != nil {
+	n, b.err = b.file.read(r, buffer)
+	if b.err != nil {
 		return
 	}
 	b.live -= int64(r.size)
@@ -181,7 +184,8 @@ func (b *builder) mergeLeaf(n node, changes []Entry) {
 		at, replaces := n.searchFrom(i, e.Key)
 		b.keep(n, i, at)
 		b.add(0, e)
-		if i = at; replaces {
+		i = at
+		if replaces {
 			i++
 		}
 	}

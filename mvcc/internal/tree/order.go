@@ -169,7 +169,8 @@ func (c *cursor) next() {
 		default:
 			return
 		}
-		if c.Key = m.key(item); c.to != nil && bytes.Compare(c.Key, c.to) >= 0 {
+		c.Key = m.key(item)
+		if c.to != nil && bytes.Compare(c.Key, c.to) >= 0 {
 			return
 		}
 		c.Value, c.valid = m.valueAt(item, c.layer.watermark)

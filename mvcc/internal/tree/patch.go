@@ -60,7 +60,8 @@ func (p *patcher) visit(at nodeRange) error {
 	}
 	if patch := p.patches[at.ref]; patch != nil {
 		p.repaired++
-		if p.bytes += len(patch); p.bytes >= maxPatchBytes {
+		p.bytes += len(patch)
+		if p.bytes >= maxPatchBytes {
 			if err := p.store(); err != nil {
 				return err
 			}
@@ -84,7 +85,8 @@ func (p *patcher) fetch(at ref) (n node, intact bool) {
 	if n, err := p.check.fetch(at, &p.check.leaves); err == nil {
 		return n, true
 	}
-	if n, intact = p.read(at, &p.leaves); intact {
+	n, intact = p.read(at, &p.leaves)
+	if intact {
 		p.patches[at] = bytes.Clone(n)
 	}
 	return n, intact

@@ -76,13 +76,15 @@ func (r *Reader) find(key []byte, how caching) []byte {
 		}
 		for n != nil && n.level() > 0 {
 			i, _ := n.search(key)
-			if r.parent = n; how == cacheIfAdmitted && n.level() == 1 {
+			r.parent = n
+			if how == cacheIfAdmitted && n.level() == 1 {
 				n = r.admittedLeaf(n.child(i), key)
 			} else {
 				n = r.child(n, i, buffer)
 			}
 		}
-		if *leaf = n; n == nil {
+		*leaf = n
+		if n == nil {
 			return nil
 		}
 	}
@@ -128,7 +130,8 @@ func (r *Reader) Scan(from, to []byte, yield func(key, value []byte) bool) {
 			if !emit(change.Key, change.Value) {
 				return false
 			}
-			if change, changed = layers.next(); c == 0 {
+			change, changed = layers.next()
+			if c == 0 {
 				return true
 			}
 		}

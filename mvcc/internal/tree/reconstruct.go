@@ -64,7 +64,8 @@ func (n node) plausible(bits []int, donated map[string][][]byte, payload func(En
 				value = value[len(value)-size:]
 			}
 			if !slices.ContainsFunc(donated[string(key)], func(v []byte) bool { return bytes.HasSuffix(v, value) }) {
-				if guessed++; inPayload || len(bits) > 1 && size == 0 {
+				guessed++
+				if inPayload || len(bits) > 1 && size == 0 {
 					return false
 				}
 			}
@@ -120,7 +121,8 @@ func newSlot(key, own []byte, donated [][]byte, payload func(Entry) int, prefer 
 	default:
 		all = [][]byte{majority(own, votes)}
 	}
-	if all = slices.Concat(all, votes, [][]byte{own}); len(donated) == 0 {
+	all = slices.Concat(all, votes, [][]byte{own})
+	if len(donated) == 0 {
 		all = append(all, nil) // the key itself may be damaged
 	}
 	if len(votes) == 1 && payload(Entry{key, own}) > 0 { // two damaged copies of a record have no majority
@@ -201,12 +203,14 @@ func (s *search) run() node {
 
 // vary tries other candidates in exactly n of slots.
 func (s *search) vary(slots []*slot, n int) bool {
-	if s.steps++; n == 0 {
+	s.steps++
+	if n == 0 {
 		return s.size == int(s.want.size) && s.matches()
 	}
 	for i := 0; i+n <= len(slots) && s.steps < maxSteps && s.trials < maxTrials; i++ {
 		for candidate := 1; candidate < len(slots[i].candidates); candidate++ {
-			if s.choose(slots[i], candidate); s.vary(slots[i+1:], n-1) {
+			s.choose(slots[i], candidate)
+			if s.vary(slots[i+1:], n-1) {
 				return true
 			}
 		}

@@ -53,7 +53,8 @@ func OpenSalvagers(fd *os.File) (all []*Salvager, err error) {
 	f := &File{path: fd.Name(), fd: fd}
 	for _, offset := range []int64{0, headerBytes} {
 		h, _, failed := readHeader(fd, offset)
-		if err = cmp.Or(err, failed); h == nil {
+		err = cmp.Or(err, failed)
+		if h == nil {
 			continue
 		} else if !hasMagic(h) {
 			return nil, errors.New(f.path + " has a format that this program does not read")
@@ -87,7 +88,8 @@ func (r *Salvager) Scan(from, to []byte, yield func(key, value []byte) bool) (re
 			resume = p.first
 			return false
 		}
-		if hidden = !intact; hidden {
+		hidden = !intact
+		if hidden {
 			if bytes.Compare(p.first, reached) > 0 {
 				reached = p.first
 			}
@@ -134,7 +136,8 @@ func (r *Salvager) eachLeaf(from, to []byte, buffer *window, visit func(p nodeRa
 		children := r.branches[p.ref]
 		if children == nil {
 			n, intact := r.read(p.ref, buffer)
-			if children = r.children(p, n, intact); children == nil {
+			children = r.children(p, n, intact)
+			if children == nil {
 				return visit(p, n, intact)
 			}
 		}
@@ -163,7 +166,8 @@ func (r *Salvager) read(at ref, buffer *window) (n node, intact bool) {
 	}
 	var err error
 	for range 2 {
-		if n, err = buffer.read(r.file.fd, at); err == nil && checksum(n) == at.sum {
+		n, err = buffer.read(r.file.fd, at)
+		if err == nil && checksum(n) == at.sum {
 			return n, true
 		}
 		buffer.empty()
@@ -179,13 +183,16 @@ func (r *Salvager) children(p nodeRange, n node, intact bool) (all []nodeRange) 
 	if p.level == 0 || n == nil || intact && n.level() == 0 {
 		return nil
 	}
-	if n = slices.Clone(n); !intact {
+	n = slices.Clone(n)
+	if !intact {
 		var found int
-		if all, found = r.provenChildren(p, n); found > 0 && len(all)-found <= 2*maxUncertainKeys {
+		all, found = r.provenChildren(p, n)
+		if found > 0 && len(all)-found <= 2*maxUncertainKeys {
 			r.correctEntries(p, n)
 			all, found = r.provenChildren(p, n)
 		}
-		if n = r.correctBranch(p, n, found); n != nil {
+		n = r.correctBranch(p, n, found)
+		if n != nil {
 			all, r.patches[p.ref] = nil, n
 		} else if found == 0 {
 			return nil
@@ -196,11 +203,13 @@ func (r *Salvager) children(p nodeRange, n node, intact bool) (all []nodeRange) 
 	}
 	end := p.end
 	for i, c := range slices.Backward(all) {
-		if all[i].end = end; c.first != nil {
+		all[i].end = end
+		if c.first != nil {
 			end = c.first
 		}
 	}
-	if r.branchBytes += int(p.size); r.branchBytes > maxBranchBytes {
+	r.branchBytes += int(p.size)
+	if r.branchBytes > maxBranchBytes {
 		clear(r.branches)
 		r.branchBytes = int(p.size)
 	}

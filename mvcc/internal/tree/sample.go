@@ -51,7 +51,8 @@ type sampler struct {
 
 // descend samples the entries under n, which stands for weight nodes.
 func (s *sampler) descend(n node, weight float64) {
-	if s.pause(); n == nil {
+	s.pause()
+	if n == nil {
 		return
 	}
 	if n.level() == 0 {

@@ -167,7 +167,8 @@ func (m *memory) enter(t *table) {
 	tables := *m.tables.Load()
 	rest := m.tablesFrom([]byte{t.name})
 	before := tables[:len(tables)-len(rest)]
-	if m.bytes += t.memory() + int64(unsafe.Sizeof(t)); len(rest) > 0 && rest[0].name == t.name {
+	m.bytes += t.memory() + int64(unsafe.Sizeof(t))
+	if len(rest) > 0 && rest[0].name == t.name {
 		m.bytes -= rest[0].memory() + int64(unsafe.Sizeof(t))
 		rest = rest[1:]
 	}

@@ -64,7 +64,8 @@ func TestTreeIsAnOrderedMap(t *testing.T) {
 		}
 		for i := range n {
 			k := key((at + i*step) % keys)
-			if m.Recent.Undo(m.Recent.Set([]byte(key(i)), []byte("taken back"))); deletes {
+			m.Recent.Undo(m.Recent.Set([]byte(key(i)), []byte("taken back")))
+			if deletes {
 				m.Recent.Set([]byte(k), nil)
 				delete(want, k)
 			} else {
@@ -101,7 +102,8 @@ func TestAppendedEntriesFollowTheOthers(t *testing.T) {
 			for range rng.IntN(3) * rng.IntN(1+rng.IntN(200)) {
 				key = fmt.Appendf(key[:0], "%06d%*s", len(want), rng.IntN(200), "")
 				value = fmt.Appendf(value[:0], "%*d", rng.IntN(300)+9000*(rng.IntN(20)/19), len(want))
-				if want[string(key)] = string(value); !yield(key, value) {
+				want[string(key)] = string(value)
+				if !yield(key, value) {
 					return
 				}
 			}

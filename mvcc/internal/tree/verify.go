@@ -18,7 +18,8 @@ func Inspect(path string) (Version, []byte, error) {
 	if err != nil {
 		return v, nil, err
 	}
-	if v.File.fd, err = os.Open(path); err != nil {
+	v.File.fd, err = os.Open(path)
+	if err != nil {
 		return Version{}, nil, err
 	}
 	pool.open.Add(1)
@@ -29,7 +30,8 @@ func Inspect(path string) (Version, []byte, error) {
 // CompareHeaders verifies that the disk has the headers that Inspect has got from the page cache.
 func (f *File) CompareHeaders() (err error) {
 	cached, stored := make([]byte, firstNode), make([]byte, firstNode)
-	if _, err = f.fd.ReadAt(cached, 0); err == nil {
+	_, err = f.fd.ReadAt(cached, 0)
+	if err == nil {
 		_, err = pagecache.NewUncachedReader(f.fd, f.path).ReadAt(stored, 0)
 	}
 	if err == nil && !bytes.Equal(cached, stored) {
@@ -67,7 +69,8 @@ func (c *check) node(at ref, from []byte, buffer *window) error {
 	if err != nil {
 		return err
 	}
-	if c.bytes += int64(len(n)); n.level() == 0 {
+	c.bytes += int64(len(n))
+	if n.level() == 0 {
 		c.leaf = true
 		return nil
 	}
@@ -92,16 +95,19 @@ func (c *check) node(at ref, from []byte, buffer *window) error {
 func (c *check) fetch(at ref, buffer *window) (node, error) {
 	end := c.file.beginRead()
 	n, err := buffer.read(c.disk, at)
-	if end(); err == nil && checksum(n) == at.sum {
+	end()
+	if err == nil && checksum(n) == at.sum {
 		return n, nil
 	}
 	if c.file.readOnly {
-		if n, err = new(window).read(c.disk, at); err == nil && checksum(n) == at.sum {
+		n, err = new(window).read(c.disk, at)
+		if err == nil && checksum(n) == at.sum {
 			return n, nil
 		}
 		return nil, c.file.readError(at, cmp.Or(err, errChecksum))
 	}
-	if n, err = c.file.fetch(at, new(window)); err != nil {
+	n, err = c.file.fetch(at, new(window))
+	if err != nil {
 		return nil, err
 	}
 	defer c.file.beginRead()()

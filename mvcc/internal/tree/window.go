@@ -54,7 +54,8 @@ func (w *window) switchTo(r ref) {
 func (w *window) read(fd io.ReaderAt, r ref) (node, error) {
 	size, ahead := int(r.size), maxReadAhead
 	if size <= 2*smallLeafBytes {
-		if ahead = smallReadAhead; len(w.data) > 0 && cap(w.data) <= 2*maxReadAhead && !w.leadsTo(r) {
+		ahead = smallReadAhead
+		if len(w.data) > 0 && cap(w.data) <= 2*maxReadAhead && !w.leadsTo(r) {
 			w.switchTo(r)
 		}
 	}
@@ -65,7 +66,8 @@ func (w *window) read(fd io.ReaderAt, r ref) (node, error) {
 		}
 		data := slices.Grow(w.data[:0], want)[:want]
 		n, err := fd.ReadAt(data, r.offset)
-		if w.offset, w.data = r.offset, data[:n]; n < size {
+		w.offset, w.data = r.offset, data[:n]
+		if n < size {
 			return nil, err
 		}
 	}

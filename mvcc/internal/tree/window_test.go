@@ -23,7 +23,8 @@ func TestWindowReadsAheadInTheLeavesOfSeveralMerges(t *testing.T) {
 	read := func(i int) {
 		r := ref{offset: int64(i%merges*leaves/merges+i/merges) * smallLeafBytes, size: smallLeafBytes}
 		n, err := w.read(f, r)
-		if must(t, err); !bytes.Equal(n, f.content[r.offset:][:r.size]) {
+		must(t, err)
+		if !bytes.Equal(n, f.content[r.offset:][:r.size]) {
 			t.Fatalf("leaf %d has other bytes than the file", i)
 		}
 	}

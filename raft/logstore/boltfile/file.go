@@ -100,7 +100,8 @@ func (p *File) load() (err error) {
 	var metas [2]Meta
 	var valid [2]bool
 	for i := range metas {
-		if metas[i], valid[i], err = p.readMeta(int64(i)); err != nil {
+		metas[i], valid[i], err = p.readMeta(int64(i))
+		if err != nil {
 			return err
 		}
 	}

@@ -29,7 +29,8 @@ func writeTestFile(t testing.TB, n int) string {
 			if i%3 != 0 {
 				return b.Put(key(i), value(i))
 			}
-			if b, err = b.CreateBucket(key(i)); err != nil {
+			b, err = b.CreateBucket(key(i))
+			if err != nil {
 				return err
 			}
 			return b.Put(own, value(i))

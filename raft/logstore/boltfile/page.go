@@ -116,7 +116,8 @@ func (pg *Page) element(i int) (element, error) {
 		pos, keyLen, e.n = int64(n.Uint32(b[4:])), int64(n.Uint32(b[8:])), int64(n.Uint32(b[12:]))
 		e.off = at + pos + keyLen
 	}
-	if e.key, err = pg.bytes(at+pos, keyLen); err != nil {
+	e.key, err = pg.bytes(at+pos, keyLen)
+	if err != nil {
 		return element{}, err
 	}
 	if e.off > pg.length || e.n > pg.length-e.off {
@@ -156,7 +157,8 @@ func (pg Page) lookup(key []byte) (Page, element, bool, error) {
 		case !pg.branch:
 			return pg, e, bytes.Equal(e.key, key), nil
 		}
-		if pg, err = pg.p.page(e.child, nil); err != nil {
+		pg, err = pg.p.page(e.child, nil)
+		if err != nil {
 			return Page{}, element{}, false, err
 		}
 	}
@@ -190,7 +192,8 @@ func (pg *Page) bucketRoot(e element) (Page, error) {
 		return pg.p.page(id, nil)
 	}
 	inline := Page{p: pg.p, id: pg.id, start: pg.start + e.off + bucketHeader, inline: true, buf: value[bucketHeader:]}
-	if inline.length = int64(len(inline.buf)); inline.length < pageHeader {
+	inline.length = int64(len(inline.buf))
+	if inline.length < pageHeader {
 		return Page{}, pg.p.corrupt(pageKey(pg.id), "inline bucket is too short")
 	}
 	return inline, inline.header()
@@ -222,7 +225,8 @@ func (pg Page) LastKey() ([]byte, error) {
 		if err != nil || !pg.branch {
 			return e.key, err
 		}
-		if pg, err = pg.p.page(e.child, nil); err != nil {
+		pg, err = pg.p.page(e.child, nil)
+		if err != nil {
 			return nil, err
 		}
 	}

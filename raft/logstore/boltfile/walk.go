@@ -62,7 +62,8 @@ func (w *Walker) walk(pg Page, depth int) error {
 func (w *Walker) leaf(pg Page) error {
 	if w.Use != nil {
 		var err error
-		if w.buf, err = pg.fill(w.buf); err != nil {
+		w.buf, err = pg.fill(w.buf)
+		if err != nil {
 			return err
 		}
 	}
@@ -90,7 +91,8 @@ func (w *Walker) visit(pg Page, i int) error {
 		return nil
 	}
 	if e.bucket {
-		if w.inner, err = leaf.fill(w.inner); err != nil {
+		w.inner, err = leaf.fill(w.inner)
+		if err != nil {
 			return err
 		}
 	}

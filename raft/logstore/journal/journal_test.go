@@ -32,7 +32,8 @@ type fixture struct {
 func newFixture(t testing.TB) *fixture {
 	r := &fixture{TB: t}
 	var err error
-	if r.Writer, err = journal.Create(&r.file, id, limit); err != nil {
+	r.Writer, err = journal.Create(&r.file, id, limit)
+	if err != nil {
 		t.Fatal(err)
 	}
 	return r
@@ -176,10 +177,19 @@ func TestCorruptionIsNoTornTail(t *testing.T) {
 		}
 		for at := 0; at < limit; at += sector {
 			for name, damage := range map[string]func([]byte) []byte{
-				"sector zeroed":   func(b []byte) []byte { clear(b[at:][:sector]); return b },
-				"block zeroed":    func(b []byte) []byte { clear(b[at:min(at+block, limit)]); return b },
-				"block misplaced": func(b []byte) []byte { copy(b[at:], image[5*block:][:block]); return b },
-				"file cut":        func(b []byte) []byte { return b[:at] },
+				"sector zeroed": func(b []byte) []byte {
+					clear(b[at:][:sector])
+					return b
+				},
+				"block zeroed": func(b []byte) []byte {
+					clear(b[at:min(at+block, limit)])
+					return b
+				},
+				"block misplaced": func(b []byte) []byte {
+					copy(b[at:], image[5*block:][:block])
+					return b
+				},
+				"file cut": func(b []byte) []byte { return b[:at] },
 			} {
 				if records, err := r.scan(damage(r.durable())); len(records) != 2 && err == nil {
 					t.Fatalf("%s at %d: %d records and no error", name, at, len(records))

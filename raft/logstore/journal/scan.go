@@ -36,7 +36,8 @@ func (m Image) Newest() uint64 {
 func (m Image) newest() (seq, record uint64) {
 	for off := int64(0); off < int64(len(m.Bytes)); off += SectorBytes {
 		if s, ok := m.trailer(off); ok {
-			if seq = max(seq, s.seq); s.length != traceLength {
+			seq = max(seq, s.seq)
+			if s.length != traceLength {
 				record = max(record, s.seq)
 			}
 		}

@@ -65,7 +65,8 @@ func (w *Writer) Append(seq uint64, data []byte) (Cursor, error) {
 	if err != nil {
 		return Cursor{}, err
 	}
-	if w.err = w.write(off, seq, data); w.err == nil {
+	w.err = w.write(off, seq, data)
+	if w.err == nil {
 		crashpoint.Here(crashpoint.JournalWritten)
 		w.err = w.file.Sync()
 	}
@@ -113,7 +114,8 @@ func (w *Writer) Release(next uint64) {
 func (w *Writer) allocate(n int64) (int64, error) {
 	head, oldest := w.cursor.End, w.size-BlockBytes
 	if len(w.live) > 0 {
-		if oldest = w.live[0].Off; oldest >= head {
+		oldest = w.live[0].Off
+		if oldest >= head {
 			if head+n > oldest {
 				return 0, ErrFull
 			}

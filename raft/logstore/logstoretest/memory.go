@@ -224,7 +224,8 @@ func (m *Memory) Entries(g wire.GroupID, dst []wire.Entry, lo, hi wire.Index, ma
 	used := 0
 	for i := lo; i < hi; i++ {
 		e := l.entries[i-l.state.First]
-		if used += e.Size(); used > maxBytes && i > lo {
+		used += e.Size()
+		if used > maxBytes && i > lo {
 			break
 		}
 		dst = append(dst, e)

@@ -11,7 +11,10 @@ import (
 func memoryHarness(*testing.T) *Harness {
 	m := NewMemory()
 	return &Harness{
-		Open:  func(testing.TB) Store { m = m.Crash(); return m },
+		Open: func(testing.TB) Store {
+			m = m.Crash()
+			return m
+		},
 		Crash: func(_ testing.TB, s Store) { m = s.(*Memory).Crash() },
 		Check: func(testing.TB) {},
 	}

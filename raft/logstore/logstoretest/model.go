@@ -165,7 +165,8 @@ func (m *Model) membership(index wire.Index) wire.Membership {
 	var ms wire.Membership
 	ms.Index = index
 	kinds := 3
-	if ms.Voters = []wire.NodeID{1}; m.rng.IntN(2) == 0 {
+	ms.Voters = []wire.NodeID{1}
+	if m.rng.IntN(2) == 0 {
 		kinds = 6 // a joint configuration
 	}
 	for id := wire.NodeID(2); id < 9; id++ {

@@ -66,7 +66,8 @@ func checkRestoreAtLaterIndex(t *checkRun) {
 	replica := t.restored(t.stateOf(m))
 	if t.Reopen != nil {
 		var at wire.Index
-		if replica, at = t.Reopen(t.TB, replica); at != t.last {
+		replica, at = t.Reopen(t.TB, replica)
+		if at != t.last {
 			t.Fatalf("reopened at %d after Restore was called with %d: store that index, and none that is part of the snapshot", at, t.last)
 		}
 	}
@@ -301,7 +302,8 @@ type limitedWriter struct{ capacity int }
 // Write implements io.Writer.
 func (c *limitedWriter) Write(b []byte) (int, error) {
 	n := min(len(b), c.capacity)
-	if c.capacity -= n; n < len(b) {
+	c.capacity -= n
+	if n < len(b) {
 		return n, errFull
 	}
 	return n, nil

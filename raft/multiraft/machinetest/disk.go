@@ -19,13 +19,15 @@ func checkReopen(t *checkRun) {
 		want := t.apply(replica, cmds)
 		got := t.apply(m, cmds)
 		state := t.stateOf(replica)
-		if m, at = t.Reopen(t.TB, m); at != t.last {
+		m, at = t.Reopen(t.TB, m)
+		if at != t.last {
 			t.Fatalf("reopened at %d after everything up to %d was applied", at, t.last)
 		}
 		t.must(sameResults(want, got), "reopened at %d", at)
 		t.wantState(m, state, "reopened at %d", at)
 		other := t.restored(state)
-		if other, at = t.Reopen(t.TB, other); at != t.last {
+		other, at = t.Reopen(t.TB, other)
+		if at != t.last {
 			t.Fatalf("reopened at %d after a state as of %d was restored", at, t.last)
 		}
 		t.wantState(other, state, "restored and reopened")

@@ -50,7 +50,8 @@ func (c *cells) Apply(batch []multiraft.Command) ([][]byte, error) {
 		if c.fault == "results of the batch" {
 			results[i] = []byte{byte(i)}
 		}
-		if c.set[k] = v; v == 0 {
+		c.set[k] = v
+		if v == 0 {
 			delete(c.set, k)
 		}
 		if c.fault == "durable in part" && i == len(batch)/2 {
@@ -152,7 +153,8 @@ func (c *cells) Restore(at wire.Index, state io.Reader) error {
 	if c.fault == "forgets on restore" {
 		maps.DeleteFunc(next, func(k, _ byte) bool { return k >= 250 })
 	}
-	if c.set = next; c.fault != "restored without a trace" {
+	c.set = next
+	if c.fault != "restored without a trace" {
 		c.save(at)
 	}
 	return nil

@@ -251,7 +251,8 @@ func entriesFromTheirs(list []*pb.Entry) []wire.Entry {
 		switch {
 		case e.GetType() == pb.EntryConfChangeV2:
 			cc := readTheirChange(e)
-			if w.Kind, w.Data = wire.EntryChange, cc.GetContext(); len(cc.GetChanges()) == 0 {
+			w.Kind, w.Data = wire.EntryChange, cc.GetContext()
+			if len(cc.GetChanges()) == 0 {
 				w.Data = wire.AppendChangeSet(nil, &wire.ChangeSet{})
 			}
 		case len(w.Data) == 0:

@@ -121,7 +121,8 @@ func (w *simulation) tick(p *pair) {
 	if !p.alive {
 		return
 	}
-	if p.waiting++; p.pending() && p.waiting > electionTicks/2 {
+	p.waiting++
+	if p.pending() && p.waiting > electionTicks/2 {
 		w.sync(p, all)
 	}
 	if !p.pending() {

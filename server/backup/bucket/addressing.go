@@ -52,7 +52,8 @@ func (a *addressing) do(call func() error) error {
 		return err
 	}
 	a.demanded.Store(true)
-	if err = call(); err != nil && minio.ToErrorResponse(err).Code == "" { // nothing answers there, so the next call asks the endpoint again
+	err = call()
+	if err != nil && minio.ToErrorResponse(err).Code == "" { // nothing answers there, so the next call asks the endpoint again
 		a.demanded.Store(false)
 	}
 	return err

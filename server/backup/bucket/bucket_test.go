@@ -91,8 +91,11 @@ func list(ctx context.Context, b bucket.Bucket, folder string) (keys []string, l
 	for o, err := range b.List(ctx, folder) {
 		if last != nil {
 			panic("the listing goes on after an error")
-		} else if last = err; err == nil {
-			keys = append(keys, o.Key)
+		} else {
+			last = err
+			if err == nil {
+				keys = append(keys, o.Key)
+			}
 		}
 	}
 	return keys, last

@@ -19,8 +19,10 @@ const (
 // trustedCAs returns the CAs that may sign a server's certificate: the system's, and those in the file that caBundleEnv names. It adds to
 // system. If the system has none, as in an image with nothing but the program, the public ones take their place.
 func trustedCAs(system *x509.CertPool) (pool *x509.CertPool, err error) {
-	if pool = system; pool == nil || pool.Equal(x509.NewCertPool()) {
-		if pool, err = publicCAs(); err != nil {
+	pool = system
+	if pool == nil || pool.Equal(x509.NewCertPool()) {
+		pool, err = publicCAs()
+		if err != nil {
 			return nil, err
 		}
 	}

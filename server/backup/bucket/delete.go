@@ -64,7 +64,8 @@ func (b *s3) deleteTogether(ctx context.Context, keys []string) error {
 			err = cmp.Or(err, r.Err)
 		}
 	}
-	if err = cmp.Or(err, ctx.Err()); err == nil && len(left) > 0 {
+	err = cmp.Or(err, ctx.Err())
+	if err == nil && len(left) > 0 {
 		return fmt.Errorf("S3 has not deleted %d of %d objects", len(left), len(keys))
 	}
 	return err

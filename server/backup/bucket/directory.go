@@ -71,7 +71,8 @@ func (d directory) mounted() error {
 		return err
 	}
 	defer f.Close()
-	if _, err = f.Readdirnames(1); err == io.EOF {
+	_, err = f.Readdirnames(1)
+	if err == io.EOF {
 		return fmt.Errorf("%s is empty: it has no backup, or its volume is not mounted", d.root)
 	}
 	return err
@@ -85,11 +86,13 @@ func (d directory) Put(ctx context.Context, key string, r io.Reader) error {
 	} else if err != nil {
 		return explainReadOnly(err)
 	}
-	if _, err = io.Copy(f, r); err == nil {
+	_, err = io.Copy(f, r)
+	if err == nil {
 		err = f.Sync()
 	}
 	path := d.path(key)
-	if err = errors.Join(err, f.Close(), ctx.Err()); err == nil {
+	err = errors.Join(err, f.Close(), ctx.Err())
+	if err == nil {
 		err = makeFolder(filepath.Dir(path))
 	}
 	if err == nil {

@@ -41,7 +41,8 @@ func openS3(l Location, requests *atomic.Int64, names *dnscache.Cache) (Bucket, 
 	if err := s3utils.CheckValidBucketName(name); err != nil {
 		return nil, fmt.Errorf("the name of the bucket: %w", err)
 	}
-	if prefix = strings.Trim(prefix, "/"); prefix != "" {
+	prefix = strings.Trim(prefix, "/")
+	if prefix != "" {
 		prefix += "/"
 	}
 	endpoint, err := url.Parse(cmp.Or(l.Endpoint, amazon))

@@ -176,7 +176,8 @@ func TestDeleteReadsEachResult(t *testing.T) {
 	s, b := start(t)
 	for code, want := range map[string]string{"AccessDenied": "AccessDenied", "InvalidArgument": "not deleted 1 of 2", "NoSuchKey": ""} {
 		s.Fail(s3test.Answer(200, "<DeleteResult><Deleted><Key>prefix/a</Key></Deleted><Error><Key>prefix/b</Key><Code>"+code+"</Code></Error></DeleteResult>"))
-		if err := b.Delete(t.Context(), []string{"a", "b"}); want == "" {
+		err := b.Delete(t.Context(), []string{"a", "b"})
+		if want == "" {
 			must(t, err)
 		} else {
 			wantError(t, code, err, want)

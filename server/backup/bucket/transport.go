@@ -48,7 +48,8 @@ func (t *transport) renew() error {
 	}
 	if t.secure {
 		system, _ := x509.SystemCertPool() // it is nil if the system's cannot be read
-		if next.TLSClientConfig.RootCAs, err = trustedCAs(cmp.Or(next.TLSClientConfig.RootCAs, system)); err != nil {
+		next.TLSClientConfig.RootCAs, err = trustedCAs(cmp.Or(next.TLSClientConfig.RootCAs, system))
+		if err != nil {
 			return err
 		}
 	}

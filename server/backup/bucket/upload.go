@@ -53,7 +53,8 @@ func (b *s3) Put(ctx context.Context, key string, r io.Reader) error {
 	if err != nil {
 		return explain(err)
 	}
-	if err = b.putParts(ctx, key, upload, part, r); err != nil {
+	err = b.putParts(ctx, key, upload, part, r)
+	if err != nil {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), b.abortTimeout)
 		defer cancel()
 		_ = core.AbortMultipartUpload(ctx, b.name, key, upload) // the first error says more
@@ -76,7 +77,8 @@ func (b *s3) putParts(ctx context.Context, key, upload string, part []byte, rest
 			return err
 		}
 		sent = append(sent, minio.CompletePart{PartNumber: number, ETag: result.ETag})
-		if part, err = io.ReadAll(io.LimitReader(rest, b.partBytes)); err != nil {
+		part, err = io.ReadAll(io.LimitReader(rest, b.partBytes))
+		if err != nil {
 			return err
 		}
 	}

@@ -330,7 +330,8 @@ func (c *Cluster) atAnyNode(try func(context.Context, *flotilla.Host) error) {
 	var err error
 	for ; ctx.Err() == nil; _ = syncutil.Sleep(ctx, 10*time.Millisecond) {
 		for _, n := range c.nodes {
-			if err = try(ctx, n.Host); err == nil {
+			err = try(ctx, n.Host)
+			if err == nil {
 				return
 			}
 		}
@@ -343,7 +344,8 @@ func (c *Cluster) Create(name string) (id flotilla.GroupID) {
 	c.t.Helper()
 	c.atAnyNode(func(ctx context.Context, h *flotilla.Host) (err error) {
 		var found bool
-		if id, found = h.View().Keyspace(name); !found {
+		id, found = h.View().Keyspace(name)
+		if !found {
 			id, err = h.Admin().CreateKeyspace(ctx, name)
 		}
 		return err

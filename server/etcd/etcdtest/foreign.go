@@ -43,7 +43,8 @@ func (a *Authority) Intermediate(name string) *Authority {
 		c.IsCA, c.BasicConstraintsValid, c.KeyUsage = true, true, x509.KeyUsageCertSign
 	})
 	below := &Authority{Certificate: cert.Leaf, t: a.t}
-	if below.key, _ = cert.PrivateKey.(*ecdsa.PrivateKey); a.Certificate != nil {
+	below.key, _ = cert.PrivateKey.(*ecdsa.PrivateKey)
+	if a.Certificate != nil {
 		below.chain = cert.Certificate
 	}
 	return below

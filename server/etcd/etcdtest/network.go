@@ -104,7 +104,10 @@ func (c *Cluster) DialTCP(ctx context.Context, addr string) (net.Conn, error) {
 func (c *Cluster) NativeConfig(id flotilla.NodeID, rights pki.Rights) client.Config {
 	if s, ok := c.network.(*simulated); ok && !s.poolsEmptied { // package client pools channels, which must neither enter nor leave a bubble
 		s.poolsEmptied = true
-		emptyPools := func() { runtime.GC(); runtime.GC() }
+		emptyPools := func() {
+			runtime.GC()
+			runtime.GC()
+		}
 		emptyPools()
 		c.t.Cleanup(emptyPools)
 	}

@@ -175,7 +175,8 @@ func (m *Meter) sample() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	now, was := m.Total(), m.sampled
-	if m.sampled, m.idle = now, m.idle+1; now != was {
+	m.sampled, m.idle = now, m.idle+1
+	if now != was {
 		m.idle = 0
 	}
 	if m.idle >= Steps {
@@ -240,7 +241,8 @@ func (s *Sampler) Run(ctx context.Context) {
 		if end.Equal(ended) { // the timer has fired a little before the clock got there
 			end = end.Add(stepTime)
 		}
-		if ended = end; syncutil.Sleep(ctx, time.Until(end)) != nil {
+		ended = end
+		if syncutil.Sleep(ctx, time.Until(end)) != nil {
 			return
 		}
 		for _, m := range s.take() {

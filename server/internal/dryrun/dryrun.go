@@ -53,7 +53,8 @@ func Describe(ctx context.Context, host *flotilla.Host, q ops.Declaration) (ops.
 	}
 	bytes := 0
 	for i, want := range q.Keyspaces {
-		if d.More = i == pageKeyspaces || bytes > pageBytes; d.More {
+		d.More = i == pageKeyspaces || bytes > pageBytes
+		if d.More {
 			break
 		}
 		k := r.describeKeyspace(want)
@@ -110,7 +111,8 @@ func (r *dryRun) describeKeyspace(want ops.DeclaredKeyspace) ops.DescribedKeyspa
 			}
 			err = r.admin.TryAuthority(ca)
 		}
-		if r.trusts = true; err != nil {
+		r.trusts = true
+		if err != nil {
 			k.TrustRefusal = reason(err)
 			break
 		}

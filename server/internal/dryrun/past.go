@@ -27,7 +27,8 @@ func Past(ctx context.Context, host *flotilla.Host, backup ops.BackupRecovery, q
 		return pasts, err
 	}
 	if backup != nil {
-		if pasts, err = backup.Past(ctx, q); err != nil {
+		pasts, err = backup.Past(ctx, q)
+		if err != nil {
 			return pasts, err
 		}
 	}

@@ -37,7 +37,8 @@ func tryCluster(v *catalog.View, wanted []ops.Setting) ([]ops.Trial, *catalog.Vi
 func tryExisting(now, after *catalog.View, g catalog.Group, wanted []ops.Setting) (trials []ops.Trial) {
 	own := slices.DeleteFunc(slices.Clone(wanted), func(s ops.Setting) bool { return retention.Inherits(s.Value) })
 	for _, t := range tryAll(now, &g, own) {
-		if t.Early = true; t.Refusal == "" {
+		t.Early = true
+		if t.Refusal == "" {
 			trials = append(trials, t)
 		}
 	}
@@ -57,8 +58,11 @@ func tryAll(v *catalog.View, g *catalog.Group, wanted []ops.Setting) (trials []o
 			}
 			if next, err := try(v, *g, s); err != nil {
 				refused, again = append(refused, ops.Trial{Setting: s, Refusal: reason(err)}), append(again, s)
-			} else if s.Value = steward.SettingsOf(v, &next)[s.Name]; s.Value != was {
-				*g, trials = next, append(trials, ops.Trial{Setting: s})
+			} else {
+				s.Value = steward.SettingsOf(v, &next)[s.Name]
+				if s.Value != was {
+					*g, trials = next, append(trials, ops.Trial{Setting: s})
+				}
 			}
 		}
 		if len(again) == len(wanted) {

@@ -46,7 +46,8 @@ func Site(ctx context.Context, host *flotilla.Host, port ops.Port, known []byte)
 		s.Tenants, figures = append(s.Tenants, t), binary.AppendVarint(figures, sizes[k.Group].Quota)
 	}
 	digest := sha256.Sum256(append(figures, s.Encode()...))
-	if s.Digest = digest[:]; bytes.Equal(s.Digest, known) {
+	s.Digest = digest[:]
+	if bytes.Equal(s.Digest, known) {
 		return &ops.Site{Digest: known}, nil
 	}
 

@@ -44,7 +44,8 @@ func measure(ctx context.Context, host *flotilla.Host, page []ops.DescribedKeysp
 	for i := range page {
 		k := &page[i]
 		s := sizes[k.Group]
-		if k.Quota, k.Size = s.Quota, s.Bytes; k.Group == 0 || s.Leads {
+		k.Quota, k.Size = s.Quota, s.Bytes
+		if k.Group == 0 || s.Leads {
 			continue
 		}
 		reading.Go(func() {
@@ -66,7 +67,8 @@ func gather(ctx context.Context, host *flotilla.Host, page []ops.DescribedKeyspa
 	var nodes []wire.NodeID
 	view, reached := host.View(), host.Reached()
 	for _, k := range page {
-		if g, _ := view.FindGroup(k.Group); k.Group != 0 {
+		g, _ := view.FindGroup(k.Group)
+		if k.Group != 0 {
 			ids, nodes = append(ids, k.Group), append(append(nodes, g.Voters...), g.Members.Members()...)
 		}
 	}

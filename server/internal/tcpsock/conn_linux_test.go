@@ -18,7 +18,8 @@ func pair(t *testing.T) (a, b net.Conn) {
 		t.Fatal(err)
 	}
 	defer l.Close()
-	if a, err = net.Dial("tcp", l.Addr().String()); err == nil {
+	a, err = net.Dial("tcp", l.Addr().String())
+	if err == nil {
 		b, err = l.Accept()
 	}
 	if err != nil {
@@ -39,7 +40,10 @@ func TestAWriteGoesOnWhereItsDeadlineStoppedIt(t *testing.T) {
 		t.Fatalf("wrote %d bytes that nobody reads: %v", n, err)
 	}
 	_ = a.SetWriteDeadline(time.Time{})
-	go func() { _, _ = a.Write(sent[n:]); _ = a.Close() }()
+	go func() {
+		_, _ = a.Write(sent[n:])
+		_ = a.Close()
+	}()
 	if got, err := io.ReadAll(b); err != nil || !bytes.Equal(got, sent) {
 		t.Errorf("%d bytes arrived, which are not the %d that were sent: %v", len(got), len(sent), err)
 	}
@@ -67,7 +71,10 @@ func TestErrorsAreThoseOfPackageNet(t *testing.T) {
 func TestMessagesAllocateNothing(t *testing.T) {
 	a, b := pair(t)
 	message := make([]byte, 1)
-	if n := testing.AllocsPerRun(100, func() { _, _ = a.Write(message); _, _ = b.Read(message) }); n != 0 {
+	if n := testing.AllocsPerRun(100, func() {
+		_, _ = a.Write(message)
+		_, _ = b.Read(message)
+	}); n != 0 {
 		t.Errorf("%.0f allocations", n)
 	}
 }

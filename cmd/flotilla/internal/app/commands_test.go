@@ -34,7 +34,10 @@ func TestHelpWordsAreData(t *testing.T) {
 		for _, data := range []string{"h", "help", "-- -h", "-- --help"} {
 			got := ""
 			err := runInstead("flotilla "+path+" "+data, func(string) cli.ActionFunc {
-				return func(c *cli.Context) error { got = c.Args().First(); return nil }
+				return func(c *cli.Context) error {
+					got = c.Args().First()
+					return nil
+				}
 			})
 			if err != nil || got != strings.TrimPrefix(data, "-- ") {
 				t.Errorf("%s %s: got %q, %v", path, data, got, err)
@@ -73,7 +76,10 @@ func TestExamples(t *testing.T) {
 			line := strings.ReplaceAll(redirection.ReplaceAllString(example, ""), "/etc/flotilla/", "../../../../deploy/")
 			ran := ""
 			err := runInstead(line, func(path string) cli.ActionFunc {
-				return cmdline.Action(func(context.Context, *cmdline.Settings) error { ran = path; return nil })
+				return cmdline.Action(func(context.Context, *cmdline.Settings) error {
+					ran = path
+					return nil
+				})
 			})
 			if err != nil || ran != path {
 				t.Errorf("%q ran %q instead of %q: %v", example, ran, path, err)

@@ -31,7 +31,10 @@ func (p probe) settings(flags ...string) (got *cmdline.Settings) {
 	p.Helper()
 	app := &cli.App{Name: "flotilla", Writer: io.Discard, ErrWriter: io.Discard, Commands: []*cli.Command{{
 		Name: "probe", ArgsUsage: p.command.ArgsUsage, Flags: p.command.Flags,
-		Action: cmdline.Action(func(_ context.Context, s *cmdline.Settings) error { got = s; return nil }),
+		Action: cmdline.Action(func(_ context.Context, s *cmdline.Settings) error {
+			got = s
+			return nil
+		}),
 	}}}
 	if _, err := cmdline.Run(p.Context(), app, slices.Concat([]string{"flotilla", "probe"}, strings.Fields(p.command.ArgsUsage), flags)); err != nil {
 		p.Fatalf("%q: %v", flags, err)

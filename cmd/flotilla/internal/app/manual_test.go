@@ -72,7 +72,8 @@ func commandLinesIn(page string, root *cli.Command) (lines []string) {
 
 func lookUpCommandLine(c *cli.Command, words []string) error {
 	for ; len(words) > 0 && len(c.Subcommands) > 0 && commandWord.MatchString(words[0]); words = words[1:] {
-		if c = c.Command(words[0]); c == nil {
+		c = c.Command(words[0])
+		if c == nil {
 			return fmt.Errorf("there is no command %s", words[0])
 		}
 	}

@@ -96,7 +96,8 @@ func backupConfigure(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 		EverySeconds: int64(s.Duration("every", backup.MinEvery, backup.MaxKeep).Seconds()),
 	}
 	for _, key := range s.Items(s.Find("encrypt-to")) {
-		if b.Recipients = append(b.Recipients, key); !strings.HasPrefix(key, "age1") { // a private key must not leave this machine
+		b.Recipients = append(b.Recipients, key)
+		if !strings.HasPrefix(key, "age1") { // a private key must not leave this machine
 			s.Refuse("--encrypt-to takes public keys of age, which begin with age1")
 		}
 	}
@@ -116,7 +117,8 @@ func backupConfigure(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 		_, before := os.Stat(b.To)
 		if err == nil {
 			l := shell.Loss{Question: "Change the backup?", Costs: backupCosts(was, b), Yes: yes}
-			if err = sh.ConfirmAndRun(c.BaseCtx, l, func() error { return c.ConfigureBackup(c.BaseCtx, b) }); errors.Is(err, client.ErrPrecondition) {
+			err = sh.ConfirmAndRun(c.BaseCtx, l, func() error { return c.ConfigureBackup(c.BaseCtx, b) })
+			if errors.Is(err, client.ErrPrecondition) {
 				err = exit.New(exit.Precondition, err, "fix that on every node, and repeat the command")
 			}
 		}
@@ -353,7 +355,8 @@ func backupVerify(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 		var failures []error
 		report := func(v backup.Verdict) {
 			line := verifiedSpan{Verdict: v, Intact: v.Err == nil}
-			if spans++; v.Err != nil {
+			spans++
+			if v.Err != nil {
 				failures, line.Error = append(failures, v.Err), v.Err.Error()
 			}
 			reached[v.Group] = v.ToRevision
@@ -427,7 +430,8 @@ func backupAssemble(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 			awaitShipping(c, "", at)
 		}
 		assembled, err := r.AssembleAt(c.BaseCtx, at, path, policy, sh.Version.Version, func(done, all int) { p.Waiting(fmt.Sprintf("%d of %d groups", done, all)) })
-		if p.End(); err != nil && !errors.Is(err, backup.ErrPartial) {
+		p.End()
+		if err != nil && !errors.Is(err, backup.ErrPartial) {
 			return exit.ClassifyFileError(err)
 		}
 		sh.PrintNotes(slices.Concat(assembled.Avoided, assembled.Lacking))
@@ -436,7 +440,8 @@ func backupAssemble(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 		if !at.IsZero() { // otherwise the restore would find the backup, and prefer its later state to the file's
 			message += " --without-backup"
 		}
-		if shown := sh.ShowDone(c.Mode, message, assembled); err == nil {
+		shown := sh.ShowDone(c.Mode, message, assembled)
+		if err == nil {
 			return shown
 		}
 		return exit.New(exit.Classify(classifyBackupError(err)).Code, err, path+" can be restored, and has all but what is named above")

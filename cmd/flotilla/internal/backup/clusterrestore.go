@@ -53,7 +53,8 @@ func ReadClusterSources(s *cmdline.Settings) clusterrestore.Request {
 	q := clusterrestore.Request{
 		From: s.Paths("from"), Backup: readSource(s), At: readAt(s), AcceptLoss: s.On("accept-loss"), WithoutBackup: s.On("without-backup"),
 	}
-	if shell.ReadRequired(s, "from"); len(q.From) == 1 && bucket.IsS3(q.From[0]) { // Paths splits only what is on this machine
+	shell.ReadRequired(s, "from")
+	if len(q.From) == 1 && bucket.IsS3(q.From[0]) { // Paths splits only what is on this machine
 		q.From = strings.Split(q.From[0], ",")
 	}
 	return q
@@ -84,7 +85,8 @@ func restoreCluster(
 	p.Waiting("reading what is left")
 	q.Progress = func(done, all int) { p.Waiting(fmt.Sprintf("%d of %d groups", done, all)) }
 	r, err := clusterrestore.Run(ctx, q)
-	switch p.End(); {
+	p.End()
+	switch {
 	case errors.Is(err, clusterrestore.ErrLoss):
 		_ = printClusterRestore(sh, mode, &r, nil) // the refusal matters more than a failed print
 		return r, exit.Named(exit.Refused, "possible_loss", fmt.Errorf("nothing was restored: %w", clusterrestore.ErrLoss),
@@ -197,14 +199,16 @@ func printClusterRestore(sh *shell.Shell, mode string, r *clusterrestore.Result,
 		Restored: next != nil, Cluster: r.Cluster, Backup: r.Backup, Life: r.Life, Groups: r.Groups,
 		Losses: append([]string{}, r.Losses...), Notes: append([]string{}, r.Notes...), Next: append([]step{}, next...),
 	}
-	if id := r.Restored.Identity; out.Restored {
+	id := r.Restored.Identity
+	if out.Restored {
 		out.Cluster, out.ClusterID = id.ClusterName, id.ClusterID.String()
 		lines = append(lines, fmt.Sprintf("restored %s as node %d of the new cluster %s (%s)", shell.Plural(r.Restored.Keyspaces, "keyspace"), id.NodeID, out.Cluster, out.ClusterID))
 	} else {
 		lines = append(lines, "nothing was written")
 	}
 	for i, x := range next {
-		if lines = append(lines, "", fmt.Sprintf("%d. %s", i+1, x.What)); len(x.Commands) > 0 {
+		lines = append(lines, "", fmt.Sprintf("%d. %s", i+1, x.What))
+		if len(x.Commands) > 0 {
 			lines = append(lines, "   "+strings.Join(x.Commands, "\n   "))
 		}
 	}

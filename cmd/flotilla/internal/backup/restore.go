@@ -52,7 +52,8 @@ const TimeLayout = "2006-01-02T15:04:05.000Z07:00"
 
 func readMoment(s *cmdline.Settings) (m backup.Moment) {
 	m.Revision = int64(s.Number("revision", 1, math.MaxInt64))
-	if m.Time = readAt(s); s.Given("at") && m.Revision != 0 {
+	m.Time = readAt(s)
+	if s.Given("at") && m.Revision != 0 {
 		s.Refuse("give --at or --revision, not both")
 	}
 	return m
@@ -125,7 +126,8 @@ func keyspaceRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 	}
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
 		x.Connection = c
-		if x.newest, x.laterWrites = c.BackupOf(x.name); fromFile {
+		x.newest, x.laterWrites = c.BackupOf(x.name)
+		if fromFile {
 			return exit.ClassifyFileError(x.fromFile(s.Text("from")))
 		}
 		// A life that a recovery has begun lacks the keyspaces that have had no quorum since.
@@ -170,7 +172,8 @@ func (x *restorer) fromBackup(r *backup.Reader, m backup.Moment, own bool) error
 	defer p.End()
 	var live protocol.KeyspaceStatus
 	wanted := cmp.Or(m.Time, time.Now())
-	if p.Waiting("reading the backup"); own {
+	p.Waiting("reading the backup")
+	if own {
 		for _, k := range runningKeyspaces(x.Connection) {
 			if k.Name == x.name && k.Backup != nil && m.Revision > 0 && m.Revision <= k.Backup.Revision {
 				wanted = time.Time{} // it is shipped
@@ -192,7 +195,8 @@ func (x *restorer) fromBackup(r *backup.Reader, m backup.Moment, own bool) error
 			return err
 		}
 	}
-	if p.End(); live.Group != 0 && state.Group != live.Group && state.Group != x.newest.Group {
+	p.End()
+	if live.Group != 0 && state.Group != live.Group && state.Group != x.newest.Group {
 		if err := x.checkPredecessor(state, live, m); err != nil {
 			return err
 		}
@@ -290,7 +294,8 @@ func (x *restorer) fromFile(path string) error {
 // send streams in to the cluster for a restore, once the user has confirmed what it replaces.
 func (x *restorer) send(in io.Reader, size int64, what string) (err error) {
 	if x.options.State {
-		if x.head, in, err = peekHead(in); err != nil {
+		x.head, in, err = peekHead(in)
+		if err != nil {
 			return err
 		}
 	}
@@ -312,7 +317,8 @@ func (x *restorer) send(in io.Reader, size int64, what string) (err error) {
 	if e, ok := errors.AsType[*keyspacerestore.RevokeError](err); ok {
 		err = exit.New(exit.Classify(e.Err).Code, e, "nothing was restored; --data-only restores it without revocations, trust and settings")
 	}
-	if sent.Progress.End(); err != nil {
+	sent.Progress.End()
+	if err != nil {
 		x.sh.PrintNotes(r.Notes)
 		return err
 	}

@@ -39,7 +39,8 @@ func snapshotSave(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 		var without []wire.GroupID
 		var names string
 		if partial {
-			if without, names = leaderless(c); len(without) > 0 {
+			without, names = leaderless(c)
+			if len(without) > 0 {
 				m.Program = m.Program[:min(len(m.Program), 50)] + saved.PartialSuffix
 			}
 		}
@@ -55,7 +56,8 @@ func snapshotSave(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 			return errors.Join(classifySaveError(c, err), f.Abort())
 		}
 		return sh.Done("saved to "+path, func() error {
-			if warnDashFile(sh, path); len(without) > 0 {
+			warnDashFile(sh, path)
+			if len(without) > 0 {
 				sh.PrintNotes([]string{"left out, for lack of a leader: " + names})
 			}
 			return printSummary(sh, c.Mode, path, archive.Summary{Manifest: m, Catalog: f.Catalog(), Groups: groups, Sum: f.Sum(), Bytes: f.Bytes()})
@@ -96,7 +98,8 @@ func leaderless(c connect.Connection) (ids []wire.GroupID, names string) {
 		if g.State != protocol.GroupLeaderless {
 			continue
 		}
-		if ids = append(ids, g.ID); keyspaces[g.ID] != "" {
+		ids = append(ids, g.ID)
+		if keyspaces[g.ID] != "" {
 			list = append(list, "keyspace "+keyspaces[g.ID])
 		} else if g.ID == wire.MetadataGroup {
 			list = append(list, "group 0 (any changes that the reachable nodes do not know)")

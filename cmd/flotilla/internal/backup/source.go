@@ -80,7 +80,8 @@ func readSource(s *cmdline.Settings) backup.Source {
 // openOwnBackup opens the backup that source names. Without a location, it is that of the cluster.
 func openOwnBackup(ctx context.Context, c connect.Connection, source backup.Source) (_ *backup.Reader, err error) {
 	if source.URL == "" {
-		if source, err = ownSource(ctx, c, source); err != nil {
+		source, err = ownSource(ctx, c, source)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -123,7 +124,8 @@ func withBackup(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, fn fu
 			return err
 		}
 		defer r.Close()
-		if opened = true; !isOwnBackup(c, r, source) {
+		opened = true
+		if !isOwnBackup(c, r, source) {
 			c.Client = nil
 		}
 		return classifyBackupError(fn(c, r))

@@ -46,7 +46,8 @@ func benchEtcd(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error 
 			} else if id.WantsTLS {
 				s.Refuse("%s has no TLS, so the certificates of --credentials would be ignored", url)
 			}
-			if t.endpoints = append(t.endpoints, e); b.findMetrics {
+			t.endpoints = append(t.endpoints, e)
+			if b.findMetrics {
 				t.metrics[e] = b.meter.add(url + "/metrics")
 				t.metrics[e].tls = id.TLS
 			}

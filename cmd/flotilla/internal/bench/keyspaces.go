@@ -38,12 +38,14 @@ func benchKeyspacesCommand(sh *shell.Shell) *cli.Command {
 func benchKeyspaces(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	names, count, quota := shell.ReadKeyspaceNames(s, len(s.Args)), int(s.Number("count", 1, 16_000)), shell.ReadQuota(s)
 	if len(names) > 0 {
-		if count = len(names); s.Given("count") || s.Given("quota") {
+		count = len(names)
+		if s.Given("count") || s.Given("quota") {
 			s.Refuse("--count and --quota are for temporary keyspaces: leave out either them or the names")
 		}
 	}
 	b := newLoadRun(sh, readLoadPlan(s, sh, count), "keyspace")
-	if b.temporary = len(names) == 0; b.temporary {
+	b.temporary = len(names) == 0
+	if b.temporary {
 		for i := range count {
 			names = append(names, "bench-"+b.run+"-"+strconv.Itoa(i+1))
 		}
@@ -135,7 +137,8 @@ func (b *loadRun) createKeyspaces(ctx context.Context, c connect.Connection, quo
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), b.Timeout)
 		defer cancel()
 		_, err := c.CreateKeyspace(ctx, t.name)
-		if t.needsCleanup = err == nil || errors.Is(err, client.ErrOutcomeUnknown); err == nil && quota != 0 {
+		t.needsCleanup = err == nil || errors.Is(err, client.ErrOutcomeUnknown)
+		if err == nil && quota != 0 {
 			err = c.SetKeyspaceQuota(ctx, t.name, quota)
 		}
 		return err

@@ -95,7 +95,8 @@ func (b *kvBench) prepare(c connect.Connection) ([][]byte, error) {
 				ctx, cancel := c.OperationContext()
 				r, err := c.Put(ctx, key, b.value)
 				cancel()
-				if errs[w] = err; err == nil && (b.groups == nil || slices.Contains(b.groups, uint64(r.Group))) {
+				errs[w] = err
+				if err == nil && (b.groups == nil || slices.Contains(b.groups, uint64(r.Group))) {
 					pool[i] = key
 				}
 			}

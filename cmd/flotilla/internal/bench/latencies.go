@@ -28,7 +28,8 @@ func (l *latencies) add(d time.Duration) {
 func (l *latencies) quantile(q float64) (d time.Duration) {
 	var seen uint64
 	for _, d = range slices.Sorted(maps.Keys(l.counts)) {
-		if seen += l.counts[d]; float64(seen) > q*float64(l.total) {
+		seen += l.counts[d]
+		if float64(seen) > q*float64(l.total) {
 			break
 		}
 	}

@@ -113,7 +113,8 @@ func (p *loadPlan) readMix(s *cmdline.Settings) {
 	if s.Given("watches") {
 		m.Watches = int(s.Number("watches", 0, 65536))
 	}
-	if p.Mix = m; m.Watches == 0 {
+	p.Mix = m
+	if m.Watches == 0 {
 		p.Mix = m.Without(workload.Progress)
 	}
 }

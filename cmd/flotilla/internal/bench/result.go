@@ -82,7 +82,8 @@ type benchCheck struct {
 
 func (c *benchCheck) run(ctx context.Context, load *workload.Load) error {
 	checked, err := load.Check(ctx)
-	if *c = (benchCheck{checkOK, checked.Keys, checked.Events}); errors.Is(err, workload.ErrWrong) {
+	*c = (benchCheck{checkOK, checked.Keys, checked.Events})
+	if errors.Is(err, workload.ErrWrong) {
 		c.Verdict = checkWrong
 	} else if err != nil {
 		c.Verdict = checkIncomplete
@@ -174,7 +175,8 @@ func (b *loadRun) text(r *loadResult) string {
 			lines[len(lines)-1] += fmt.Sprintf("; %.0fµs of CPU time per request", u.PerOp)
 		}
 	}
-	if addLine("bench", "%.3f cores", r.OwnCores); r.Lateness.Ops > 0 {
+	addLine("bench", "%.3f cores", r.OwnCores)
+	if r.Lateness.Ops > 0 {
 		lines[len(lines)-1] += fmt.Sprintf("; the latencies include its own scheduling delay: p50 %.2fms, p99 %.2fms", r.Lateness.P50, r.Lateness.P99)
 	}
 	addLine("check", "%s: %d keys, %d events", r.Check.Verdict, r.Check.Keys, r.Check.Events)

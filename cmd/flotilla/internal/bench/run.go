@@ -116,7 +116,8 @@ func (b *loadRun) measure(ctx context.Context) error {
 	for _, t := range b.tenants {
 		t.needsCleanup = true
 	}
-	if b.leavesHistory = !b.temporary; b.leavesHistory {
+	b.leavesHistory = !b.temporary
+	if b.leavesHistory {
 		b.sh.PrintNotes([]string{escape.Line(b.historyNotice())})
 	}
 	b.withProgress(func() string {

@@ -60,7 +60,8 @@ func (b *loadRun) probe(ctx context.Context, t *tenant, conn *grpc.ClientConn) e
 		return err
 	}
 	id := r.GetHeader().GetClusterId()
-	if t.clusterID = cmp.Or(t.clusterID, id); t.clusterID != id {
+	t.clusterID = cmp.Or(t.clusterID, id)
+	if t.clusterID != id {
 		return cmdline.Usagef("commas separate the members of one cluster, and spaces separate etcds")(
 			"the endpoints of %s belong to different clusters", t.name)
 	}
@@ -89,7 +90,8 @@ func (b *loadRun) connect(ctx context.Context, t *tenant) error {
 	if b.temporary {
 		return nil
 	}
-	if t.before = b.readUsage(ctx, t); b.maxGrowth > 0 {
+	t.before = b.readUsage(ctx, t)
+	if b.maxGrowth > 0 {
 		return nil
 	}
 	return b.readFreeQuota(ctx, t)

@@ -47,7 +47,8 @@ func TestBenchTakesNoMemberForTheWholeEtcd(t *testing.T) {
 		t.Errorf("%d bytes are free, %v; the fullest member has 10", etcd.free, err)
 	}
 	err := b.countMembers(t.Context(), etcd)
-	if b.addUnnamedMembers(); err != nil || len(b.meter.servers) != 2 {
+	b.addUnnamedMembers()
+	if err != nil || len(b.meter.servers) != 2 {
 		t.Errorf("%d members count as unread, %v; want 2", len(b.meter.servers), err)
 	}
 }

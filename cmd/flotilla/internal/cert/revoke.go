@@ -64,7 +64,8 @@ func ReadRevocations(args []string) (all []catalog.Revocation, _ error) {
 			if err := refuseDirectory(which); err != nil {
 				return nil, err
 			}
-			if r, err = revocationInFile(which); err != nil {
+			r, err = revocationInFile(which)
+			if err != nil {
 				return nil, cmdline.Usagef(hint)("%s: %v", which, err)
 			}
 		case kind == catalog.RevokedSerial: // as openssl prints it, too
@@ -144,7 +145,8 @@ func eachRevocation(c connect.Connection, sh *shell.Shell, args []string, all []
 	for i, r := range all {
 		ctx, cancel := c.OperationContext()
 		err := change(ctx, r)
-		if cancel(); err != nil {
+		cancel()
+		if err != nil {
 			return fmt.Errorf("%s: %w", r, err)
 		}
 		accessRemoved = revoked
@@ -181,7 +183,8 @@ func withLatestKeyspaces(all []catalog.Revocation) (shown []catalog.Revocation, 
 	keyspaces := 0
 	for _, r := range slices.SortedStableFunc(slices.Values(all), func(a, b catalog.Revocation) int { return cmp.Compare(b.At, a.At) }) {
 		if r.Kind == catalog.RevokedKeyspace {
-			if keyspaces++; keyspaces > shownKeyspaces {
+			keyspaces++
+			if keyspaces > shownKeyspaces {
 				continue
 			}
 		}
@@ -199,7 +202,8 @@ func certRevoked(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 		}
 		if sh.Terminal && !s.Given("output") {
 			var hidden int
-			if all, hidden = withLatestKeyspaces(all); hidden > 0 {
+			all, hidden = withLatestKeyspaces(all)
+			if hidden > 0 {
 				defer sh.PrintNotes([]string{fmt.Sprintf("earlier revocations of keyspaces are left out: add --output table to see %d more", hidden)})
 			}
 		}

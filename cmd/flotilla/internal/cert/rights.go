@@ -94,7 +94,8 @@ func readClientRights(s *cmdline.Settings) (rights pki.Rights, changes []string)
 	if old == nil {
 		return readRights(s, pki.AllRights()), nil
 	}
-	if rights = readRights(s, old.rights); rights != old.rights {
+	rights = readRights(s, old.rights)
+	if rights != old.rights {
 		change := fmt.Sprintf("the certificate's role changes from '%s' to '%s'", old.rights, rights)
 		changes = append(changes, change+"; the old certificate works until it ends or is revoked")
 		for _, flag := range []string{"role", "keyspace", "read-only"} {

@@ -68,7 +68,8 @@ func readDeclared(sh *shell.Shell, s *cmdline.Settings) (declared.File, error) {
 	if len(paths) == 0 || !s.FromEnvOrFile("filename") {
 		paths = append(s.Paths("filename"), paths...)
 	}
-	if usage := cmdline.Usagef("flotilla apply -f FILE; 'flotilla cluster dump' prints one to begin with"); len(paths) == 0 {
+	usage := cmdline.Usagef("flotilla apply -f FILE; 'flotilla cluster dump' prints one to begin with")
+	if len(paths) == 0 {
 		return declared.File{}, usage("no file is given")
 	} else if slices.Contains(paths, "") {
 		return declared.File{}, usage("the name of a file is empty")
@@ -103,7 +104,8 @@ func apply(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 			return err
 		}
 		result := newApplyResult(plan, len(file.Keyspaces), dryRun)
-		if result.terminal = sh.Terminal; dryRun {
+		result.terminal = sh.Terminal
+		if dryRun {
 			sh.Warn(result.Warnings)
 			return sh.Show(c.Mode, result.String(), result)
 		}
@@ -130,7 +132,8 @@ func applyPlan(c connect.Connection, sh *shell.Shell, plan *declared.Plan) error
 		return err
 	}
 	failures := slices.SortedStableFunc(slices.Values(joined.Unwrap()), func(a, b error) int { return connect.Severity(b) - connect.Severity(a) })
-	if err = errors.Join(connect.GroupFailures(failures)...); len(applied) == 0 {
+	err = errors.Join(connect.GroupFailures(failures)...)
+	if len(applied) == 0 {
 		return err
 	}
 	// Any other class would tell a script that nothing was changed.
@@ -266,7 +269,8 @@ func omitFollowers(c connect.Connection, sh *shell.Shell, file *declared.File, s
 		}
 	}
 	file.Keyspaces = slices.DeleteFunc(file.Keyspaces, func(k declared.Keyspace) bool { return slices.Contains(followers, k.Name) })
-	if followers = slices.DeleteFunc(followers, standby.Covers); len(followers) > 0 { // the declaration stands for the others
+	followers = slices.DeleteFunc(followers, standby.Covers)
+	if len(followers) > 0 { // the declaration stands for the others
 		sh.Warn([]string{"the file cannot name the source of a single keyspace, so it omits " + survey.Names("keyspace", followers)})
 	}
 	return err

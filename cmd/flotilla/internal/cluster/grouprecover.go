@@ -105,7 +105,8 @@ func recoverGroups(c connect.Connection, plans []ops.GroupRecovery) (err error) 
 		}
 		ctx, cancel := c.OperationContext()
 		plans[i], err = ops.RecoverGroup.Call(ctx, c, ops.LostGroup{Group: p.Group, AcceptEmpty: p.Source == wire.NoNode})
-		if cancel(); err != nil {
+		cancel()
+		if err != nil {
 			failed := exit.Classify(err) // its usual hint may say that nothing has changed
 			failed.Hint = "groups with lower numbers may be recovered already: see 'flotilla status', and repeat the command"
 			return failed

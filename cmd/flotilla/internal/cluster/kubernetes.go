@@ -106,7 +106,8 @@ func withRelease(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, job 
 	if err := s.Err(); err != nil {
 		return err
 	}
-	if r.API, err = helm.InPod(); errors.Is(err, helm.ErrNoPod) {
+	r.API, err = helm.InPod()
+	if errors.Is(err, helm.ErrNoPod) {
 		return cmdline.Usagef("install the Helm chart, which runs this command in its jobs")("%v", err)
 	} else if err != nil {
 		return err

@@ -15,7 +15,8 @@ func TestInAPodALostQuorumLeadsToTheChartsStep(t *testing.T) {
 		{Code: findings.GroupLeaderless.Code, Next: "follow the other findings"},
 		{Code: findings.BackupLeftBehind.Code, Next: byHand},
 	}
-	if adviseChart("", found); found[0].Next != byHand {
+	adviseChart("", found)
+	if found[0].Next != byHand {
 		t.Errorf("outside a pod: %s", found[0].Next)
 	}
 	adviseChart("db/main", found)

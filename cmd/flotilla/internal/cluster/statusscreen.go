@@ -54,7 +54,8 @@ func causeLines(all []causes.Cause, limit int) []string {
 	for i := 1; i < len(all); i++ {
 		later := len(all) - i - 1
 		next := fullCause(all[i])
-		if full = full && len(lines)+len(next)+later <= limit; !full {
+		full = full && len(lines)+len(next)+later <= limit
+		if !full {
 			next = wrap(all[i].Text, levelColumn(all[i].Level), "", 1)
 		}
 		if later > 0 && len(lines)+len(next) >= limit {
@@ -126,7 +127,8 @@ func shortNodeTable(nodes []client.NodeStatus, limit int) []string {
 	nodes = slices.DeleteFunc(slices.Clone(nodes), func(n client.NodeStatus) bool { return n.State == "removed" })
 	rows, more := limit-2, ""
 	if len(nodes) > rows {
-		if rows--; rows < 1 {
+		rows--
+		if rows < 1 {
 			return nil
 		}
 		ordinary := func(n client.NodeStatus) int { return map[bool]int{true: 1}[n.State == "up"] }
@@ -181,7 +183,8 @@ func backupRemark(st *client.Status) string {
 			led++
 		}
 		if k.Backup != nil {
-			if reported++; k.Backup.Shipped.IsZero() {
+			reported++
+			if k.Backup.Shipped.IsZero() {
 				unsaved++
 			}
 		}

@@ -168,7 +168,8 @@ func (v Invocation) separate(rest []string) (Invocation, error) {
 		case boolean:
 			value = strconv.FormatBool(on || !hasValue)
 		case !hasValue:
-			if i++; i == len(rest) {
+			i++
+			if i == len(rest) {
 				return v, Usagef("see: flotilla %s --help", v.path())("flag %s needs a value", arg)
 			}
 			value = rest[i]

@@ -78,8 +78,11 @@ func writeGroups[T any](p *helpPage, groups []filledGroup[T], rowOf func(T) help
 		if p.all || group.Detail == Described {
 			rows[0].heading = group.Title
 			described = append(described, rows...)
-		} else if p.abridged = true; group.Detail == Named {
-			named = append(named, helpRow{term: group.Title + ":", text: strings.Join(names, ", ")})
+		} else {
+			p.abridged = true
+			if group.Detail == Named {
+				named = append(named, helpRow{term: group.Title + ":", text: strings.Join(names, ", ")})
+			}
 		}
 	}
 	p.writeRows("  ", described)
@@ -99,7 +102,8 @@ func (p *helpPage) writeRows(indent string, rows []helpRow) {
 		} else if i == 0 {
 			p.WriteString("\n")
 		}
-		if term := indent + row.term; len(row.term) > width {
+		term := indent + row.term
+		if len(row.term) > width {
 			p.wrap(term+"\n"+margin, margin, row.text)
 		} else {
 			p.wrap(term+margin[len(term):], margin, row.text)

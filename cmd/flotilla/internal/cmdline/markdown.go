@@ -141,8 +141,11 @@ func (p *commandsPage) writeFlags(path string, items []flagItem) {
 		if !found {
 			p.describedAt[item] = "[" + path + "](" + markdownAnchor(path) + ")"
 			p.WriteString(item.text)
-		} else if names[link] = append(names[link], item.name); len(names[link]) == 1 {
-			links = append(links, link)
+		} else {
+			names[link] = append(names[link], item.name)
+			if len(names[link]) == 1 {
+				links = append(links, link)
+			}
 		}
 	}
 	for _, link := range links {

@@ -115,7 +115,8 @@ func resolve(c *cli.Context) (*Settings, error) {
 		path := valueOf(c, f, given, nil).Value
 		overridden := func(f cli.Flag) bool { return valueOf(c, f, given, nil).Origin != FromDefault }
 		var err error
-		if file, err = readConfigFile(path, c.Command.Flags, overridden); err != nil {
+		file, err = readConfigFile(path, c.Command.Flags, overridden)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -230,7 +231,8 @@ func (s *Settings) Default(name string) string {
 // Number returns a whole number within [lo, hi]. A blank value is the default, or else 0.
 func (s *Settings) Number(name string, lo, hi uint64) uint64 {
 	x := s.Find(name)
-	if x.Value = cmp.Or(x.Value, s.Default(name)); x.Value == "" {
+	x.Value = cmp.Or(x.Value, s.Default(name))
+	if x.Value == "" {
 		return 0
 	}
 	v, err := strconv.ParseUint(strings.TrimSpace(x.Value), 10, 64)

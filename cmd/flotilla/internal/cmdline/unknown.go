@@ -68,7 +68,8 @@ func flagsIn(args []string) (names []string) {
 		if arg == "--" {
 			break
 		}
-		if name, _, _ := cutFlag(arg); strings.HasPrefix(arg, "-") {
+		name, _, _ := cutFlag(arg)
+		if strings.HasPrefix(arg, "-") {
 			names = append(names, name)
 		}
 	}
@@ -104,7 +105,8 @@ func (v Invocation) unknownCommand(commands []*cli.Command, words []string) erro
 	var known, shown []string
 	for _, group := range commandGroups(v.app, v.path(), commands) {
 		for _, c := range group.items {
-			if known = append(known, c.Names()...); c.Name == "kv" {
+			known = append(known, c.Names()...)
+			if c.Name == "kv" {
 				known = append(known, strings.Split(names(c.Subcommands), ", ")...)
 			}
 			if group.Detail != OnRequest {

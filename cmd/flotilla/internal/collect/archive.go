@@ -85,7 +85,8 @@ func (a *archive) add(name string, read func() ([]byte, error)) {
 		content = indented.Bytes()
 	}
 	header := tar.Header{Name: Name(a.manifest.Time) + "/" + name, Mode: 0o600, Size: int64(len(content)), ModTime: a.manifest.Time}
-	if a.err = cmp.Or(a.err, a.tar.WriteHeader(&header)); a.err == nil {
+	a.err = cmp.Or(a.err, a.tar.WriteHeader(&header))
+	if a.err == nil {
 		_, a.err = a.tar.Write(content)
 	}
 	a.manifest.Files = append(a.manifest.Files, name)

@@ -106,7 +106,8 @@ func (c collector) connectAll(ctx context.Context, nodes []ops.BundleNode) (all 
 			}
 		})
 		asking.Go(func() {
-			if n.client, n.err = client.Direct(c.config(n.Address)); n.err == nil {
+			n.client, n.err = client.Direct(c.config(n.Address))
+			if n.err == nil {
 				n.index, n.err = c.ask(ctx, n.client, ops.BundleRequest{Node: n.ID})
 			}
 		})
@@ -141,7 +142,8 @@ func refusal(endpoints []*nodeConn) error {
 func (c collector) identify(endpoints []*nodeConn) (nodes []*nodeConn, remaining []ops.BundleNode) {
 	known := map[wire.NodeID]string{}
 	for _, n := range endpoints {
-		if n.ID = n.index.Node; n.status != nil {
+		n.ID = n.index.Node
+		if n.status != nil {
 			n.ID = n.status.Node
 			for _, m := range n.status.Nodes {
 				if m.State != catalog.NodeRemoved.String() {
@@ -206,7 +208,8 @@ func (c collector) node(ctx context.Context, n *nodeConn, peers []*nodeConn) {
 	}
 	if i := slices.IndexFunc(peers, func(p *nodeConn) bool { return p.err == nil }); err != nil && i >= 0 {
 		via = peers[i].client
-		if index, err = c.ask(ctx, via, ops.BundleRequest{Node: n.ID}); err != nil {
+		index, err = c.ask(ctx, via, ops.BundleRequest{Node: n.ID})
+		if err != nil {
 			err = fmt.Errorf("%w; through node %d: %w", n.err, peers[i].ID, err)
 		}
 	}
@@ -263,7 +266,8 @@ func (c collector) download(ctx context.Context, via ops.Sender, q ops.BundleReq
 			return nil, errors.New("the node sends parts without an end")
 		}
 		var err error
-		if f, err = c.ask(ctx, via, ops.BundleRequest{Node: q.Node, File: q.File, Handle: f.Handle, Offset: uint32(len(packed))}); err != nil {
+		f, err = c.ask(ctx, via, ops.BundleRequest{Node: q.Node, File: q.File, Handle: f.Handle, Offset: uint32(len(packed))})
+		if err != nil {
 			return nil, err
 		}
 		packed = slices.Concat(packed, f.Gzip)

@@ -53,7 +53,8 @@ type Connection struct {
 // WithClient connects, runs fn within the timeout, and closes.
 func WithClient(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, fn func(context.Context, Connection) error) error {
 	return WithEndpoints(ctx, sh, s, func(ctx context.Context, c Connection, cfg client.Config) (err error) {
-		if c.Client, err = client.Dial(ctx, cfg); err != nil {
+		c.Client, err = client.Dial(ctx, cfg)
+		if err != nil {
 			return err
 		}
 		defer func() { _ = c.Close() }() // a socket that does not close changes no outcome

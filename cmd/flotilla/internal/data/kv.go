@@ -66,7 +66,8 @@ func readValue(s *cmdline.Settings, sh *shell.Shell, limit int) []byte {
 	value := []byte(s.Args[1])
 	if s.Args[1] == "-" {
 		var err error
-		if value, err = io.ReadAll(io.LimitReader(sh.In, int64(limit)+1)); err != nil {
+		value, err = io.ReadAll(io.LimitReader(sh.In, int64(limit)+1))
+		if err != nil {
 			s.Refuse("read the value from stdin: %w", err)
 		}
 	}

@@ -130,7 +130,8 @@ func (k *Client) atAnyNode(ctx context.Context, call func(*Endpoint) error) erro
 		}
 		k.disconnect()
 		k.cursor = (k.cursor + 1) % len(k.nodes)
-		if k.failures++; k.failures%len(k.nodes) == 0 {
+		k.failures++
+		if k.failures%len(k.nodes) == 0 {
 			if allCertificatesRejected(reasons) {
 				break
 			}
@@ -143,7 +144,8 @@ func (k *Client) atAnyNode(ctx context.Context, call func(*Endpoint) error) erro
 // probe connects to n if need be, and makes a linearizable read there.
 func (k *Client) probe(ctx context.Context, n *Endpoint) (err error) {
 	if k.conn == nil {
-		if k.conn, err = n.Dial(); err != nil {
+		k.conn, err = n.Dial()
+		if err != nil {
 			return err
 		}
 	}

@@ -139,7 +139,8 @@ func (n *Nodes) LoadCertificates(dir, caFile, keyspace string) (err error) {
 		return cmdline.Usagef("give --tls-dir DIR with ca.crt, client.crt, client.key; for a port without TLS: --etcd-endpoints http://%s", n.ports[0].addr)(
 			"no certificate to show")
 	}
-	if n.Credentials, err = pki.LoadClient(dir, ""); err != nil {
+	n.Credentials, err = pki.LoadClient(dir, "")
+	if err != nil {
 		return err
 	}
 	// A node routes a keyspace's certificate to that keyspace whatever name is dialled, so it would not refuse another --keyspace.
@@ -154,7 +155,8 @@ func (n *Nodes) LoadCertificates(dir, caFile, keyspace string) (err error) {
 		return nil
 	}
 	pem, err := textutil.ReadFile(caFile, maxCABundleBytes)
-	if n.etcdCAs = x509.NewCertPool(); err == nil && !n.etcdCAs.AppendCertsFromPEM([]byte(pem)) {
+	n.etcdCAs = x509.NewCertPool()
+	if err == nil && !n.etcdCAs.AppendCertsFromPEM([]byte(pem)) {
 		err = errors.New("it holds no certificate in PEM")
 	}
 	if err != nil {

@@ -24,7 +24,8 @@ func keyspaceCopy(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 		p := sh.Progress()
 		p.Waiting("the cluster copies it")
 		copied, err := c.CopyKeyspace(c.BaseCtx, names[0], names[1], revision)
-		if p.End(); err != nil {
+		p.End()
+		if err != nil {
 			return err
 		}
 		sh.PrintNotes(copied.Notes)

@@ -45,9 +45,11 @@ func readNameOrAll(s *cmdline.Settings, withAll ...string) string {
 
 // withSite connects, finds the site that the flags choose, and runs fn with the progress on stderr.
 func withSite(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, choice failover.Choice, fn func(connect.Connection, *failover.Site) error) error {
-	if x := s.Find("following"); s.Given("following") {
+	x := s.Find("following")
+	if s.Given("following") {
 		var err error
-		if choice.Following, err = source.ParseEndpoints(s.Items(x), true); err != nil {
+		choice.Following, err = source.ParseEndpoints(s.Items(x), true)
+		if err != nil {
 			s.Invalid(x, "%v", err)
 		}
 	}
@@ -65,7 +67,8 @@ func withSite(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, choice 
 		}
 		p := sh.Progress()
 		site.Progress = func(done string, n, total int) {
-			if p.Working(fmt.Sprintf("%s: %d of %s", done, n, shell.Plural(total, "keyspace"))); n == total {
+			p.Working(fmt.Sprintf("%s: %d of %s", done, n, shell.Plural(total, "keyspace")))
+			if n == total {
 				p.End()
 			}
 		}
@@ -172,7 +175,8 @@ func printFailover(sh *shell.Shell, mode string, site *failover.Site, o failover
 func failoverText(site *failover.Site, o failover.Options, pending []*failover.Tenant, shown shownFailover) string {
 	switched, longestPause := 0, int64(0)
 	for _, t := range pending {
-		if longestPause = max(longestPause, t.PauseUS); t.Switched {
+		longestPause = max(longestPause, t.PauseUS)
+		if t.Switched {
 			switched++
 		}
 	}

@@ -187,7 +187,8 @@ func callLink[Request, Reply any](sh *shell.Shell, c connect.Connection, op ops.
 	stop()
 	showing.Wait()
 	if e, ok := errors.AsType[*client.Error](err); ok {
-		switch e.Key = name; {
+		e.Key = name
+		switch {
 		case e.Ambiguous():
 			e.Hint = "it may have taken effect: see 'flotilla keyspace show " + name + "', or run this command again, which is safe"
 		case e.Class == protocol.ClassPrecondition && !errors.Is(e, client.ErrNotFound):

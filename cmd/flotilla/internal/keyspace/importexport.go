@@ -40,7 +40,8 @@ func keyspaceImport(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 		}
 		var imported client.Imported
 		var err error
-		if in := shell.Interruptible(c.BaseCtx, in); prefix != "" {
+		in := shell.Interruptible(c.BaseCtx, in)
+		if prefix != "" {
 			imported, err = importPrefix(c, name, prefix, in, client.RestoreOptions{Quota: quota, Bump: bump}, sent)
 		} else if in := io.TeeReader(in, sent); bump > 0 {
 			imported, err = c.RestoreKeyspace(c.BaseCtx, name, in, client.RestoreOptions{Quota: quota, Bump: bump})
@@ -79,7 +80,8 @@ func keyspaceExport(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 				return revision, err
 			}
 			revision, err := c.ExportRemains(c.BaseCtx, name, io.MultiWriter(w, got))
-			if got.Progress.End(); err == nil {
+			got.Progress.End()
+			if err == nil {
 				sh.PrintNotes([]string{fmt.Sprintf("the file is possibly behind: writes after revision %d may have been acknowledged", revision)})
 				_, notes = c.BackupOf(name)
 				sh.PrintNotes(notes)

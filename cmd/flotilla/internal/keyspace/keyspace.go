@@ -114,7 +114,8 @@ func eachKeyspace(c connect.Connection, sh *shell.Shell, names []string, state s
 				accessRemoved = accessRemoved || result.takesAccessAway()
 				return sh.ShowDone(c.Mode, "keyspace "+result.Name+" is "+state, result)
 			}
-			if failures = append(failures, err); connect.Severity(err) == 0 {
+			failures = append(failures, err)
+			if connect.Severity(err) == 0 {
 				return nil
 			}
 			return err
@@ -162,7 +163,8 @@ func createAll(c connect.Connection, sh *shell.Shell, names []string, quota int6
 		earlier[k.Name] = k.Warning()
 	}
 	return eachKeyspace(c, sh, names, "made", func(ctx context.Context, r *result) (err error) {
-		if r.Group, r.Warning, err = c.CreateKeyspaceWithWarning(ctx, r.Name); err != nil {
+		r.Group, r.Warning, err = c.CreateKeyspaceWithWarning(ctx, r.Name)
+		if err != nil {
 			return err
 		}
 		if past := earlier[r.Name]; past != "" {

@@ -13,7 +13,8 @@ import (
 func TestLineIsWrittenBeforeWriteReturns(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		var out bytes.Buffer
-		if fmt.Fprint(New(&out, nil), "last words"); out.String() != "last words" {
+		fmt.Fprint(New(&out, nil), "last words")
+		if out.String() != "last words" {
 			t.Errorf("the reader has %q", &out)
 		}
 	})
@@ -30,7 +31,8 @@ func TestUnreadPipeBlocksNoWriter(t *testing.T) {
 		for i := range lines {
 			fmt.Fprintf(io.MultiWriter(w, &all), "%*d", size, i)
 		}
-		if w.Flush(); time.Since(began) > writeTimeout+flushTimeout || !w.Stalled() {
+		w.Flush()
+		if time.Since(began) > writeTimeout+flushTimeout || !w.Stalled() {
 			t.Errorf("writing took %v; stalled: %v", time.Since(began), w.Stalled())
 		}
 		go func() {

@@ -86,7 +86,8 @@ func (m *Manual) linkedBy(text string) (s *Section, atEnd bool) {
 	if heading := last[2] + strings.TrimSpace(last[3]); heading != "" {
 		link += "#" + anchor(heading)
 	}
-	if s = m.follow(link); s == nil && page != findings.Page {
+	s = m.follow(link)
+	if s == nil && page != findings.Page {
 		s = m.follow(page)
 	}
 	return s, strings.HasSuffix(text, last[0])
@@ -100,7 +101,8 @@ func (m *Manual) entries(fits func(*Section) bool) []*Section {
 // containsMessage reports whether line has the fixed parts of a quoted message, in their order.
 func containsMessage(line, message string) (found bool) {
 	for part := range strings.SplitSeq(message, "...") {
-		if _, line, found = strings.Cut(line, strings.TrimSpace(part)); !found {
+		_, line, found = strings.Cut(line, strings.TrimSpace(part))
+		if !found {
 			return false
 		}
 	}

@@ -98,7 +98,8 @@ func TestLinksWorkOnTheSite(t *testing.T) {
 		if _, seen := pages[at.Path]; !seen {
 			w := httptest.NewRecorder()
 			site.ServeHTTP(w, httptest.NewRequest(http.MethodGet, at.Path, nil))
-			if pages[at.Path] = w.Body.String(); w.Code == http.StatusMovedPermanently || w.Code == http.StatusFound {
+			pages[at.Path] = w.Body.String()
+			if w.Code == http.StatusMovedPermanently || w.Code == http.StatusFound {
 				follow(at, w.Header().Get("Location"))
 			} else if w.Code != http.StatusOK {
 				t.Errorf("%s: status %d", at, w.Code)

@@ -149,7 +149,8 @@ func (m *Manual) search(query string) []*Section {
 		having, forOperators := 1.0, false
 		for _, x := range m.index {
 			p := x.points(words, i)
-			if points[i] = append(points[i], p); p > 0 {
+			points[i] = append(points[i], p)
+			if p > 0 {
 				having++
 				forOperators = forOperators || !x.isInternal()
 			}
@@ -172,7 +173,8 @@ func (m *Manual) search(query string) []*Section {
 		if share < needed {
 			continue
 		}
-		if scores[x.Section] = sum * share * share * x.weight; x.comesLast(words) {
+		scores[x.Section] = sum * share * share * x.weight
+		if x.comesLast(words) {
 			last = append(last, x.Section)
 		} else {
 			first = append(first, x.Section)

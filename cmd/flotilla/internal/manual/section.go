@@ -80,7 +80,8 @@ func splitPage(page, source string) (list []*Section) {
 			fence = ""
 			continue
 		case fence != "":
-			if line = "    " + line; fence == "```text" && len(open) > 0 && trimmed != "" {
+			line = "    " + line
+			if fence == "```text" && len(open) > 0 && trimmed != "" {
 				s := open[len(open)-1]
 				s.messages = append(s.messages, trimmed)
 			}

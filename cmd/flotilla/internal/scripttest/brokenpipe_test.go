@@ -42,7 +42,8 @@ func TestNodeOutlivesItsLogReader(t *testing.T) {
 			cmd.Stderr = log
 		}
 		out, err := cmd.StdoutPipe()
-		if err = errors.Join(err, cmd.Start()); err != nil {
+		err = errors.Join(err, cmd.Start())
+		if err != nil {
 			t.Fatal(err)
 		}
 		for lines := bufio.NewScanner(out); lines.Scan(); {
@@ -50,7 +51,8 @@ func TestNodeOutlivesItsLogReader(t *testing.T) {
 				err = cmd.Process.Signal(syscall.SIGTERM)
 			}
 		}
-		if err = errors.Join(err, cmd.Wait()); err != nil {
+		err = errors.Join(err, cmd.Wait())
+		if err != nil {
 			t.Errorf("%s: %v", args, err)
 		}
 	}

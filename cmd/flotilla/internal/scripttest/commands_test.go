@@ -137,7 +137,8 @@ func cmdPoll(ts *testscript.TestScript, neg bool, args []string) {
 	ts.Check(err)
 	want := regexp.MustCompile("(?m)" + args[1])
 	for start := time.Now(); time.Since(start) < time.Minute; <-time.After(100*time.Millisecond + time.Since(start)/4) { // each try is a process
-		if err = ts.Exec(args[2], args[3:]...); err == nil && len(want.FindAllString(ts.ReadFile("stdout"), -1)) == count {
+		err = ts.Exec(args[2], args[3:]...)
+		if err == nil && len(want.FindAllString(ts.ReadFile("stdout"), -1)) == count {
 			return
 		}
 	}

@@ -61,7 +61,8 @@ func DevCommand(sh *shell.Shell) *cli.Command {
 			etcdHost := readUnsafeHost(s)
 			var level slog.Level
 			_ = level.UnmarshalText([]byte(s.OneOf("log-level", "debug", "info", "warn", "error")))
-			if d.log, _ = sh.QueuedLogger("text", level); level > slog.LevelInfo {
+			d.log, _ = sh.QueuedLogger("text", level)
+			if level > slog.LevelInfo {
 				d.log = slog.New(withoutBufferWarnings{d.log.Handler()})
 			}
 			if err := s.Err(); err != nil {
@@ -107,12 +108,14 @@ func (d *devCluster) run(ctx context.Context) (err error) {
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM, syscall.SIGHUP) // SIGHUP: the terminal is gone
 	defer signal.Stop(signals)
 	if d.dir == "" {
-		if d.dir, err = os.MkdirTemp("", "flotilla-dev-"); err != nil {
+		d.dir, err = os.MkdirTemp("", "flotilla-dev-")
+		if err != nil {
 			return err
 		}
 		defer func() { err = errors.Join(err, os.RemoveAll(d.dir)) }()
 	}
-	if d.tlsDir, err = filepath.Abs(cmp.Or(d.tlsDir, filepath.Join(d.dir, "tls"))); err != nil { // clients may run elsewhere
+	d.tlsDir, err = filepath.Abs(cmp.Or(d.tlsDir, filepath.Join(d.dir, "tls")))
+	if err != nil { // clients may run elsewhere
 		return err
 	}
 	defer func() { err = errors.Join(err, d.stop(signals)) }()
@@ -155,7 +158,8 @@ func (d *devCluster) run(ctx context.Context) (err error) {
 
 // start makes certificates and opens every node.
 func (d *devCluster) start(ctx context.Context) (err error) {
-	if d.ca, err = d.writeClientCertificate(); err != nil {
+	d.ca, err = d.writeClientCertificate()
+	if err != nil {
 		return err
 	}
 	for i := 1; i <= d.size; i++ {

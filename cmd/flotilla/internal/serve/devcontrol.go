@@ -91,7 +91,8 @@ func devControlAction(sh *shell.Shell, want string) func(context.Context, *cmdli
 		defer conn.Close()
 		var reply devReply
 		_ = conn.SetDeadline(time.Now().Add(timeout)) // it fails only on a closed connection
-		if err = json.NewEncoder(conn).Encode(devRequest{dev.Secret, id, want}); err == nil {
+		err = json.NewEncoder(conn).Encode(devRequest{dev.Secret, id, want})
+		if err == nil {
 			err = json.NewDecoder(io.LimitReader(conn, maxDevMessageBytes)).Decode(&reply)
 		}
 		switch {
@@ -172,8 +173,11 @@ func (d *devCluster) handleRequest(ctx context.Context, r devRequest) (state str
 		defer close(done)
 		if r.Want == devNodeKilled {
 			state, err = devNodeKilled, d.kill(r.Node)
-		} else if started, err = d.restart(ctx, r.Node); len(d.nodes) <= len(d.killed) {
-			state = devNodeWaiting
+		} else {
+			started, err = d.restart(ctx, r.Node)
+			if len(d.nodes) <= len(d.killed) {
+				state = devNodeWaiting
+			}
 		}
 	}
 	select {
@@ -223,7 +227,8 @@ func (d *devCluster) restart(ctx context.Context, id int) (*node.Node, error) {
 	if n != nil || err != nil {
 		return n, err
 	}
-	if n, err = d.startNode(ctx, id); err != nil {
+	n, err = d.startNode(ctx, id)
+	if err != nil {
 		return nil, fmt.Errorf("node %d: %w", id, err)
 	}
 	d.nodes, d.killed = append(d.nodes, n), slices.DeleteFunc(d.killed, func(other int) bool { return other == id })

@@ -70,7 +70,8 @@ var hostLike = regexp.MustCompile(`^\w[\w.-]{0,252}$`)
 // expose serves other machines, unless host is empty. The nodes advertise host, so it names no keyspace and leads to the default one,
 // also after a keyspace has got that name. Any other name must be that of a keyspace.
 func (e *devEtcd) expose(host string) {
-	if e.host = host; host != "" {
+	e.host = host
+	if host != "" {
 		e.fixed, e.onDemand = true, false
 	}
 }
@@ -78,7 +79,8 @@ func (e *devEtcd) expose(host string) {
 // options are those of node i. Its clients wait for beginEtcd, or until ctx ends.
 func (e *devEtcd) options(ctx context.Context, i int) etcdOptions {
 	addr, advertise := shell.Loopback(e.port+i-1), ""
-	if port := strconv.Itoa(e.port + i - 1); e.host != "" {
+	port := strconv.Itoa(e.port + i - 1)
+	if e.host != "" {
 		addr, advertise = ":"+port, net.JoinHostPort(e.host, port)
 	}
 	return etcdOptions{config: etcd.Config{Plain: true, UnsafePlain: e.host != ""}, advertise: advertise, listen: func() (net.Listener, error) {

@@ -189,7 +189,8 @@ func (d *devCluster) summary(s *liveScreen) string {
 			st.Node, state, leads, len(st.Groups), counters.Transport.Peers, counters.Log.Commits)
 	}
 	rate := 0.0
-	if now := time.Now(); !s.at.IsZero() {
+	now := time.Now()
+	if !s.at.IsZero() {
 		rate = float64(applied-min(s.applied, applied)) / now.Sub(s.at).Seconds()
 	}
 	s.applied, s.at = applied, time.Now()

@@ -151,10 +151,12 @@ func readOptions(s *cmdline.Settings) options {
 	if s.Text("snapshot-rate") != "auto" {
 		o.node.SnapshotRate = s.Bytes("snapshot-rate", 64<<10, 1<<40)
 	}
-	if o.node.ScrubInterval = s.Duration("scrub-interval", 0, 10_000*time.Hour); o.node.ScrubInterval == 0 {
+	o.node.ScrubInterval = s.Duration("scrub-interval", 0, 10_000*time.Hour)
+	if o.node.ScrubInterval == 0 {
 		o.node.ScrubInterval, o.checksOff = -1, append(o.checksOff, "--scrub-interval")
 	}
-	if o.node.CheckInterval = s.Duration("check-interval", 0, 10_000*time.Hour); o.node.CheckInterval == 0 {
+	o.node.CheckInterval = s.Duration("check-interval", 0, 10_000*time.Hour)
+	if o.node.CheckInterval == 0 {
 		o.checksOff = append(o.checksOff, "--check-interval")
 	}
 	if o.node.Dir == "" {
@@ -177,7 +179,8 @@ func readAccessOptions(s *cmdline.Settings, o *options) {
 		return
 	}
 	// A shorter time would shut clients out during an ordinary election.
-	if o.cutOffAfter = cmp.Or(s.Duration("cut-off-after", 0, 10_000*time.Hour), -1); o.cutOffAfter > 0 && o.cutOffAfter < 5*o.node.ElectionTimeout {
+	o.cutOffAfter = cmp.Or(s.Duration("cut-off-after", 0, 10_000*time.Hour), -1)
+	if o.cutOffAfter > 0 && o.cutOffAfter < 5*o.node.ElectionTimeout {
 		s.Invalid(x, "%v is less than five election timeouts of %v", o.cutOffAfter, o.node.ElectionTimeout)
 	}
 }
@@ -187,14 +190,16 @@ func readFirstStart(s *cmdline.Settings, c *flotilla.Config) {
 	if s.Given("cluster") {
 		c.Cluster = s.Text("cluster")
 	}
-	if n := s.Number("groups", 1, 10_000); s.Given("groups") && s.Text("groups") != "" {
+	n := s.Number("groups", 1, 10_000)
+	if s.Given("groups") && s.Text("groups") != "" {
 		c.Groups = int(n)
 	}
 	if n := s.Number("replication", 1, 9); s.Given("replication") && s.Text("replication") != "" {
 		c.Replication = int(n)
 	}
 	c.Join = s.Addresses("join")
-	if x := s.Find("bootstrap"); c.Bootstrap && len(c.InitialCluster) > 0 {
+	x := s.Find("bootstrap")
+	if c.Bootstrap && len(c.InitialCluster) > 0 {
 		s.Invalid(x, "give --initial-cluster or --bootstrap, not both")
 	}
 	if x := s.Find("join"); len(c.Join) > 0 && (c.Bootstrap || len(c.InitialCluster) > 0) {

@@ -138,8 +138,11 @@ func (q healthQuery) await(ctx context.Context, ask func(context.Context, health
 		if q.beforeStop { // the restart may be what repairs this node
 			if own, err := ask(ctx, healthQuery{timeout: q.timeout}); !own.isDown() {
 				failures = 0
-			} else if failures++; failures == maxStopFailures {
-				return own, err
+			} else {
+				failures++
+				if failures == maxStopFailures {
+					return own, err
+				}
 			}
 		}
 		if errors.Is(err, errWholeUnknown) || !time.Now().Before(end) || syncutil.Sleep(ctx, healthPollInterval) != nil {
@@ -160,7 +163,8 @@ func newHealthProbe(s *cmdline.Settings) (*healthProbe, error) {
 	if err := s.Err(); err != nil {
 		return nil, err
 	}
-	if _, port, _ := net.SplitHostPort(addr); shell.DialableHost(addr) == "" {
+	_, port, _ := net.SplitHostPort(addr)
+	if shell.DialableHost(addr) == "" {
 		addr = net.JoinHostPort("127.0.0.1", port) // Go listens on both families for either wildcard
 	}
 	token, err := shell.ReadHTTPToken(s.Text("http-token-file"))

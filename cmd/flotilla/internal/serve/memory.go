@@ -91,7 +91,8 @@ type idleDetector struct {
 // due takes one sample of the heap, and reports whether memory should be returned now. A collection costs in proportion to the live
 // heap, so it is worth it only once half the size of that heap has been allocated since the last one.
 func (w *idleDetector) due(allocated, live uint64) bool {
-	if w.quiet++; allocated-w.lastAllocated >= idleBytes {
+	w.quiet++
+	if allocated-w.lastAllocated >= idleBytes {
 		w.quiet = 0
 	}
 	w.lastAllocated = allocated

@@ -27,7 +27,8 @@ func startNode(ctx context.Context, o options, log *slog.Logger) (_ *node.Node, 
 	}
 	cfg.Host.Logger, cfg.Host.Version = log, o.version.Version
 	if o.etcd.certFile != "" {
-		if cfg.Etcd.Certificate, err = pki.OpenServerCertificate(o.etcd.certFile, o.etcd.keyFile); err != nil {
+		cfg.Etcd.Certificate, err = pki.OpenServerCertificate(o.etcd.certFile, o.etcd.keyFile)
+		if err != nil {
 			return nil, fmt.Errorf("--etcd-cert: %w", err)
 		}
 	}
@@ -44,11 +45,13 @@ func startNode(ctx context.Context, o options, log *slog.Logger) (_ *node.Node, 
 	if o.etcd.addr != "" {
 		o.etcd.listen = func() (net.Listener, error) { return names.ListenTCP(ctx, o.etcd.addr) }
 	}
-	if cfg.HTTPListener, err = names.ListenTCP(ctx, o.http.addr); err != nil {
+	cfg.HTTPListener, err = names.ListenTCP(ctx, o.http.addr)
+	if err != nil {
 		return nil, fmt.Errorf("listen for HTTP on %s: %w", o.http.addr, err)
 	}
 	if o.etcd.listen != nil {
-		if cfg.EtcdListener, err = o.etcd.listen(); err != nil {
+		cfg.EtcdListener, err = o.etcd.listen()
+		if err != nil {
 			return nil, errors.Join(fmt.Errorf("listen for etcd clients: %w", err), cfg.HTTPListener.Close())
 		}
 		cfg.Host.EtcdAddr = o.etcd.url(cfg.EtcdListener.Addr().String(), o.node)

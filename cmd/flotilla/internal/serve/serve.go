@@ -89,7 +89,8 @@ func run(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) (err error) 
 				if err := stopNode(n, o.drain, signals, log); err != nil {
 					return err
 				}
-				if n, err = startUnlessStopped(ctx, o, log); err != nil {
+				n, err = startUnlessStopped(ctx, o, log)
+				if err != nil {
 					return err
 				}
 				ready = n.Host.Ready()
@@ -147,7 +148,8 @@ func reload(s *cmdline.Settings, n *node.Node, level *slog.LevelVar, log *slog.L
 	if err == nil {
 		x := fresh.Find("log-level")
 		var l slog.Level
-		if err = l.UnmarshalText([]byte(x.Value)); err == nil {
+		err = l.UnmarshalText([]byte(x.Value))
+		if err == nil {
 			level.Set(min(l, level.Level())) // so that the next line is logged if either level allows it
 			log.Info("log level", "level", l, "from", x.Origin)
 			level.Set(l)

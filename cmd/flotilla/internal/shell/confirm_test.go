@@ -76,7 +76,10 @@ func TestConfirmAndRunAsksPeopleAndWarnsScripts(t *testing.T) {
 		var stderr bytes.Buffer
 		sh, ran := &Shell{In: strings.NewReader(c.answer), Err: &stderr, Interactive: c.answer != ""}, false
 		c.loss.Question = "really?"
-		err := sh.ConfirmAndRun(t.Context(), c.loss, func() error { ran = true; return c.failure })
+		err := sh.ConfirmAndRun(t.Context(), c.loss, func() error {
+			ran = true
+			return c.failure
+		})
 		if ran != c.runs || stderr.String() != c.stderr || (err == nil) != (c.runs && c.failure == nil) {
 			t.Errorf("%s: ran %t, said %q: %v", c.why, ran, &stderr, err)
 		}

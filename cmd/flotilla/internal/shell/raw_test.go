@@ -12,7 +12,8 @@ func TestRawOutputReachesATerminalUnchanged(t *testing.T) {
 	const value = "a\r\n\xff"
 	var got strings.Builder
 	sh := Shell{Out: escape.Writer{To: &got}, Terminal: true}
-	if fmt.Fprint(sh.Binary(), value); got.String() != value {
+	fmt.Fprint(sh.Binary(), value)
+	if got.String() != value {
 		t.Errorf("%q", got.String())
 	}
 }

@@ -24,7 +24,8 @@ func TestWiden(t *testing.T) {
 		if err := unix.Prctl(unix.PR_SET_TIMERSLACK, uintptr(tc.given), 0, 0, 0); err != nil {
 			t.Fatal(err)
 		}
-		if Widen(); current() != tc.want {
+		Widen()
+		if current() != tc.want {
 			t.Errorf("%+v: got %v", tc, current())
 		}
 	}

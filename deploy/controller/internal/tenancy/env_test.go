@@ -144,7 +144,8 @@ func (w *testEnv) restart() {
 	c.afterStep = func(s step) {
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		if w.steps = append(w.steps, s); len(w.steps) == w.killAt {
+		w.steps = append(w.steps, s)
+		if len(w.steps) == w.killAt {
 			w.kill()
 		}
 	}
@@ -206,7 +207,8 @@ func (w *testEnv) declare(name, spec string) {
 	k := w.resource(name)
 	k.Spec = v1alpha1.Spec{}
 	w.check(yaml.UnmarshalStrict([]byte("{"+spec+"}"), &k.Spec))
-	if k.Generation++; k.UID == "" {
+	k.Generation++
+	if k.UID == "" {
 		w.check(w.cfg.API.Create(w.Context(), k))
 	} else {
 		w.check(w.cfg.API.Update(w.Context(), k))

@@ -246,7 +246,8 @@ func TestLostQuorumEndsReady(t *testing.T) {
 	name := w.resource("a/r").Status.Keyspace
 	for ; ; time.Sleep(100 * time.Millisecond) { // until the new nodes are voters
 		_, g, err := w.admin().ShowKeyspace(t.Context(), name)
-		if w.check(err); len(g.Voters) == 3 && g.State == "ok" {
+		w.check(err)
+		if len(g.Voters) == 3 && g.State == "ok" {
 			break
 		}
 	}

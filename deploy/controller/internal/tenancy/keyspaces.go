@@ -198,7 +198,8 @@ func refuseMissing(keyspace string) error {
 func (p *reconciliation) declare(w want, c *claim) (k declared.Keyspace, err error) {
 	actual, exists := p.state.Keyspaces[w.keyspace]
 	k = declared.Keyspace{Name: w.keyspace, Quota: w.quota}
-	if k.Settings, err = p.settingsFor(c); err != nil {
+	k.Settings, err = p.settingsFor(c)
+	if err != nil {
 		return k, err
 	}
 	if !c.Adopted {
@@ -209,7 +210,8 @@ func (p *reconciliation) declare(w want, c *claim) (k declared.Keyspace, err err
 	}
 	quota := actual.Quota
 	if k.Quota != "" {
-		if quota, err = declared.ParseQuota(k.Quota); err != nil {
+		quota, err = declared.ParseQuota(k.Quota)
+		if err != nil {
 			return k, refuse(reasonInvalid, "quota %v", err)
 		}
 	}

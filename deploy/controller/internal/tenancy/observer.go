@@ -75,9 +75,12 @@ func (o *observer) poll(ctx context.Context, claimed []string) error {
 	if err == nil {
 		o.failures, next.reachable = 0, true
 		o.readAddresses(ctx, &next)
-	} else if o.failures++; o.readOutage(ctx, &next) || o.failures >= pollsUntilUnreachable {
-		next.reachable = false
-		o.close() // a new client starts from the endpoints again, and accepts a restored cluster
+	} else {
+		o.failures++
+		if o.readOutage(ctx, &next) || o.failures >= pollsUntilUnreachable {
+			next.reachable = false
+			o.close() // a new client starts from the endpoints again, and accepts a restored cluster
+		}
 	}
 	o.latest.Store(&next)
 	return errors.Join(filesErr, err)
@@ -157,7 +160,10 @@ func (o *observer) readCluster(ctx context.Context, claimed []string, into *obse
 		}
 		keyspaces[k.Name] = v
 	}
-	missing := slices.DeleteFunc(slices.Clone(claimed), func(name string) bool { _, exists := keyspaces[name]; return exists })
+	missing := slices.DeleteFunc(slices.Clone(claimed), func(name string) bool {
+		_, exists := keyspaces[name]
+		return exists
+	})
 	revoked, err := o.client.RevocationsInUse(ctx, missing...)
 	if err != nil {
 		return err

@@ -74,12 +74,14 @@ func parsePolicy(text string) (p policy, err error) {
 	if len(file.Default.Adopt)+len(file.Default.Trust) > 0 {
 		return p, errors.New("default: adopt and trust belong under one namespace, or any namespace could claim them")
 	}
-	if p.fallback, err = file.Default.over(namespaceLimits{keyspaces: defaultKeyspaces, storageBytes: defaultStorage}); err != nil {
+	p.fallback, err = file.Default.over(namespaceLimits{keyspaces: defaultKeyspaces, storageBytes: defaultStorage})
+	if err != nil {
 		return p, fmt.Errorf("default: %w", err)
 	}
 	p.namespaces = map[string]namespaceLimits{}
 	for namespace, entry := range file.Namespaces {
-		if p.namespaces[namespace], err = entry.over(p.fallback); err != nil {
+		p.namespaces[namespace], err = entry.over(p.fallback)
+		if err != nil {
 			return p, fmt.Errorf("namespace %s: %w", namespace, err)
 		}
 	}
@@ -97,14 +99,16 @@ func (e policyEntry) over(a namespaceLimits) (namespaceLimits, error) {
 		if err != nil || size.Sign() < 0 {
 			return a, fmt.Errorf("storage %q: want a size such as 64Gi", e.Storage)
 		}
-		if a.storageBytes = math.MaxInt64; size.CmpInt64(math.MaxInt64) < 0 { // a huge size stands for no limit
+		a.storageBytes = math.MaxInt64
+		if size.CmpInt64(math.MaxInt64) < 0 { // a huge size stands for no limit
 			a.storageBytes = size.Value()
 		}
 		a.quotaBytes = 0 // the inherited quota was chosen for other storage
 	}
 	if e.Quota != "" {
 		var err error
-		if a.quotaBytes, err = declared.ParseQuota(string(e.Quota)); err != nil {
+		a.quotaBytes, err = declared.ParseQuota(string(e.Quota))
+		if err != nil {
 			return a, fmt.Errorf("quota %w", err)
 		}
 	}

@@ -78,7 +78,8 @@ func (c *Controller) Reconcile(ctx context.Context, q reconcile.Request) (reconc
 	} else if err != nil {
 		return reconcile.Result{}, err
 	}
-	if p.record, err = c.records.read(ctx, q.NamespacedName); err != nil {
+	p.record, err = c.records.read(ctx, q.NamespacedName)
+	if err != nil {
 		if p.resource != nil { // Ready must not stay true while nothing is checked
 			err = errors.Join(err, p.report(ctx, err))
 		}
@@ -89,9 +90,12 @@ func (c *Controller) Reconcile(ctx context.Context, q reconcile.Request) (reconc
 	defer cancel()
 	if p.resource != nil && p.resource.DeletionTimestamp == nil {
 		err = p.health(ctx, p.ensureDeclared(work))
-	} else if err = p.finalize(work); err == nil || p.resource == nil {
-		c.gauges.forget(q.NamespacedName)
-		return reconcile.Result{}, err
+	} else {
+		err = p.finalize(work)
+		if err == nil || p.resource == nil {
+			c.gauges.forget(q.NamespacedName)
+			return reconcile.Result{}, err
+		}
 	}
 	if apierrors.IsConflict(err) { // another writer was first, which says nothing about the keyspace
 		return reconcile.Result{RequeueAfter: firstRetry}, nil

@@ -103,7 +103,8 @@ func (r *record) given() (all []*claim, main *claim) {
 		if c.Group == 0 {
 			continue
 		}
-		if all = append(all, c); c.Shard == "" && main == nil {
+		all = append(all, c)
+		if c.Shard == "" && main == nil {
 			main = c
 		}
 	}

@@ -220,7 +220,8 @@ func TestRestoresInSeededOrders(t *testing.T) {
 		}
 		run := func(steps []func()) {
 			for i, next := range random.Perm(len(steps)) {
-				if steps[next](); random.IntN(3) > 0 || i == len(steps)-1 { // otherwise the controller lags, or does not run
+				steps[next]()
+				if random.IntN(3) > 0 || i == len(steps)-1 { // otherwise the controller lags, or does not run
 					for _, name := range queue {
 						w.reconcile(name)
 					}

@@ -47,8 +47,10 @@ func (p *reconciliation) syncSecret(ctx context.Context, l layout) error {
 	var why string
 	if _, needed := l.keys[clientCert]; needed {
 		validity := min(cmp.Or(l.validity, p.Validity), maxValidity).Truncate(time.Second)
-		if client, why = p.checkCertificate(old, l, validity); client == nil {
-			if client, err = p.ca.issue(l.name, time.Now(), validity); err != nil {
+		client, why = p.checkCertificate(old, l, validity)
+		if client == nil {
+			client, err = p.ca.issue(l.name, time.Now(), validity)
+			if err != nil {
 				return err
 			}
 		}
@@ -60,7 +62,8 @@ func (p *reconciliation) syncSecret(ctx context.Context, l layout) error {
 			err = p.API.Create(ctx, s)
 		}
 		if err != nil {
-			if err = fmt.Errorf("write the Secret %s: %w", l.name, err); !p.stillWorks(old, l) {
+			err = fmt.Errorf("write the Secret %s: %w", l.name, err)
+			if !p.stillWorks(old, l) {
 				return lockedOutBy(reasonSecretUnusable, err)
 			}
 			return err

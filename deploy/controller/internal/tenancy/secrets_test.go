@@ -106,7 +106,10 @@ func TestPollNoticesWhatTheOperatorHasRevoked(t *testing.T) {
 			return w.admin().Revoke(ctx, catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: name})
 		},
 		"keyspace distrust": func() error { return w.admin().DistrustAuthorities(ctx, name) },
-		"delete and create": func() error { w.replace(name); return nil },
+		"delete and create": func() error {
+			w.replace(name)
+			return nil
+		},
 	} {
 		old := w.clientOf("a/r")
 		w.check(act())

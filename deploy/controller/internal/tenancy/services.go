@@ -58,7 +58,8 @@ func (p *reconciliation) deleteService(ctx context.Context, c *claim) error {
 	}
 	s, err := p.readService(ctx, c)
 	if err == nil && s.Annotations[resourceAnnotation] == p.record.Resource.String() {
-		if err = p.API.Delete(ctx, s); err == nil {
+		err = p.API.Delete(ctx, s)
+		if err == nil {
 			p.recordWrite(ctx, serviceDeleted, s.Name)
 		}
 	}

@@ -92,7 +92,8 @@ func readiness(outcome error) metav1.Condition {
 	}
 	c := metav1.Condition{Type: conditionReady, Status: metav1.ConditionUnknown, Reason: reasonRetrying, Message: printable(outcome.Error())}
 	if r, refused := errors.AsType[*refusal](outcome); refused {
-		if c.Reason = r.reason; r.reason != reasonUnreachable {
+		c.Reason = r.reason
+		if r.reason != reasonUnreachable {
 			c.Status = metav1.ConditionFalse
 		}
 	}

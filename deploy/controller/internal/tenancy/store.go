@@ -52,7 +52,8 @@ func (l *recordStore) load(ctx context.Context) error {
 			}
 			usages[r.Resource] = usageOf(r.Claims)
 		}
-		if next = page.Continue; next == "" {
+		next = page.Continue
+		if next == "" {
 			l.usages = usages
 		}
 	}

@@ -76,7 +76,8 @@ func (p *reconciliation) syncCA(ctx context.Context) (err error) {
 	claims := p.record.active()
 	revokedAt, replaced := p.record.RevokedAt, p.ca == nil && p.record.CA != ""
 	if p.ca == nil {
-		if revokedAt, err = p.readLastRevoked(ctx, p.record.Claims); err != nil { // one that is missed would replace the new CA too
+		revokedAt, err = p.readLastRevoked(ctx, p.record.Claims)
+		if err != nil { // one that is missed would replace the new CA too
 			return err
 		}
 		p.ca, err = newCA(claims[0].Keyspace, time.Now())
@@ -172,7 +173,8 @@ func (p *reconciliation) changeTrust(ctx context.Context, c *claim, obsolete fun
 	// Adding comes first, so that the clients of a renewed CA stay connected. If a limit refuses it, the removal must still happen.
 	var addErr error
 	if len(add) > 0 {
-		if addErr = p.observed.client.TrustAuthorities(ctx, c.Keyspace, add...); addErr == nil {
+		addErr = p.observed.client.TrustAuthorities(ctx, c.Keyspace, add...)
+		if addErr == nil {
 			p.recordWrite(ctx, trustChanged, c.Keyspace)
 		} else if !errors.Is(addErr, client.ErrUsage) {
 			return addErr

@@ -67,7 +67,8 @@ func (k *keyspace) WaitLeader(t testing.TB) (leader int) {
 			if err != nil {
 				return err
 			}
-			if named = append(named, status.Leader); status.Leader == status.Header.MemberId {
+			named = append(named, status.Leader)
+			if status.Leader == status.Header.MemberId {
 				leader = i
 			}
 		}

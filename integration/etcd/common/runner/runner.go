@@ -65,7 +65,8 @@ func (r *Runner) start(dir string) (err error) {
 	if r.closed {
 		o = rig.Options{Server: rig.Flotilla, Nodes: Nodes, Secure: true, Flags: []string{"--etcd-passwords"}}
 	}
-	if r.cluster, err = rig.Start(ctx, dir, o); err != nil {
+	r.cluster, err = rig.Start(ctx, dir, o)
+	if err != nil {
 		return err
 	}
 	source, err := pki.OpenClient(r.cluster.AdminCertificate(), clusterName)

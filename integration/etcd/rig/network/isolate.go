@@ -94,7 +94,8 @@ func runKeeper() (code int, err error) {
 	if err := startWithSignals(keeper); err != nil {
 		return 0, err
 	}
-	if _ = keeper.Wait(); keeper.ProcessState == nil {
+	_ = keeper.Wait()
+	if keeper.ProcessState == nil {
 		return exitBroken, nil
 	}
 	return exitCode(keeper.ProcessState.Sys().(syscall.WaitStatus)), nil

@@ -98,7 +98,8 @@ func TestNothingOutlivesAnIsolatedProgram(t *testing.T) {
 			if _, err := io.Copy(io.Discard, out); err != nil {
 				t.Fatalf("a process inside still holds the pipe: %v", err)
 			}
-			if _ = cmd.Wait(); cmd.ProcessState.ExitCode() != want {
+			_ = cmd.Wait()
+			if cmd.ProcessState.ExitCode() != want {
 				t.Errorf("ended with %v, want the code %d", cmd.ProcessState, want)
 			}
 		})

@@ -117,7 +117,8 @@ func wire(id int) string { return fmt.Sprintf("node%d", id) }
 
 // connect gives the node a namespace, and a wire to the router.
 func connect(node *Node, wire string) (err error) {
-	if node.namespace, err = newNamespace(); err != nil {
+	node.namespace, err = newNamespace()
+	if err != nil {
 		return err
 	}
 	err = ip(

@@ -176,12 +176,16 @@ func (b bench) begin(out, in net.Conn, size int) (arrived func(within time.Durat
 	sent, got, n := make([]byte, size), make([]byte, size), 0
 	_, _ = rand.NewChaCha8([32]byte{}).Read(sent)
 	written := make(chan error, 1)
-	go func() { _, err := out.Write(sent); written <- err }()
+	go func() {
+		_, err := out.Write(sent)
+		written <- err
+	}()
 	return func(within time.Duration) bool {
 		b.t.Helper()
 		must(b.t, in.SetReadDeadline(time.Now().Add(within)))
 		more, err := io.ReadFull(in, got[n:])
-		if n += more; errors.Is(err, os.ErrDeadlineExceeded) {
+		n += more
+		if errors.Is(err, os.ErrDeadlineExceeded) {
 			return false
 		}
 		must(b.t, errors.Join(err, <-written))

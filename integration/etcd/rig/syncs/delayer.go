@@ -48,10 +48,12 @@ type (
 // startDelayer acts on the calling thread.
 func startDelayer(delay time.Duration) (_ *delayer, err error) {
 	h := &delayer{held: make(chan heldSync, maxHeld)}
-	if h.listener, err = installFilter(); err != nil {
+	h.listener, err = installFilter()
+	if err != nil {
 		return nil, fmt.Errorf("delay syncs with a seccomp filter: %w", err)
 	}
-	if h.raw, err = h.listener.SyscallConn(); err == nil {
+	h.raw, err = h.listener.SyscallConn()
+	if err == nil {
 		h.alarm, err = alarm.New()
 	}
 	if err != nil {

@@ -36,7 +36,8 @@ func NewParent(delay time.Duration) (*Parent, error) {
 		}
 	}()
 	err := p.Do(func() (err error) {
-		if p.uncounted = p.count("fsync"); p.uncounted == nil {
+		p.uncounted = p.count("fsync")
+		if p.uncounted == nil {
 			p.uncounted = p.count("fdatasync")
 		}
 		if delay > 0 {

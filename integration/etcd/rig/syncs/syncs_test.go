@@ -41,7 +41,8 @@ func TestSyncsOfChildrenAreDelayedAndCounted(t *testing.T) {
 		t.Fatal(err)
 	}
 	n, err := p.Count()
-	if needKernel(t, err); n != 2 {
+	needKernel(t, err)
+	if n != 2 {
 		t.Errorf("counted %d syncs, want 2", n)
 	}
 }

@@ -40,7 +40,8 @@ func (f *File) WriteAt(b []byte, off int64) (int, error) {
 
 // Sync implements journal.File.
 func (f *File) Sync() error {
-	if f.Syncs++; f.SyncErr != nil {
+	f.Syncs++
+	if f.SyncErr != nil {
 		return f.SyncErr
 	}
 	data := f.data

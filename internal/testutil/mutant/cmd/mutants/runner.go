@@ -74,7 +74,8 @@ func (rn *runner) try(chosen []mutant.Mutant, quick bool) ([]row, error) {
 	}
 	rows := make([]row, len(chosen))
 	err := rn.each(len(chosen), func(i int) (err error) {
-		if rows[i], err = rn.tryMutant(chosen[i], named[i], quick); err == nil && !quick {
+		rows[i], err = rn.tryMutant(chosen[i], named[i], quick)
+		if err == nil && !quick {
 			fmt.Fprintf(os.Stderr, "%s: %s, %s\n", chosen[i].Name, rows[i].by(), proofs(&rows[i]))
 		}
 		return err

@@ -111,7 +111,8 @@ func (h *Host) watchExpiry() {
 		if !now.After(expiry.At) {
 			level, wait = slog.LevelWarn, min(wait, expiry.At.Sub(now)+time.Millisecond)
 		}
-		if warning := expiry.Warning(now); warning != "" && (warning != logged || now.Sub(loggedAt) >= expiryRepeat) {
+		warning := expiry.Warning(now)
+		if warning != "" && (warning != logged || now.Sub(loggedAt) >= expiryRepeat) {
 			logged, loggedAt = warning, now
 			h.log.Log(h.ctx, level, warning, "next", expiry.Next())
 		}

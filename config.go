@@ -262,10 +262,11 @@ func (c *Config) detach() error {
 	}
 	if serve, log := c.ClientConn, c.withDefaults().Logger; serve != nil {
 		c.ClientConn = func(conn *quic.Conn) {
-			if err := guard.Call(func() error {
+			err := guard.Call(func() error {
 				serve(conn)
 				return nil
-			}); err != nil {
+			})
+			if err != nil {
 				log.Error("ClientConn did not return: its connection is closed", "error", err)
 			}
 		}

@@ -37,10 +37,11 @@ func TestClientConnPanicIsContained(t *testing.T) {
 	var log bytes.Buffer
 	cfg := Config{Logger: slog.New(slog.NewTextHandler(&log, nil)), ClientConn: func(*quic.Conn) { panic("broken handler") }}
 	must(t, cfg.detach())
-	if err := guard.Call(func() error {
+	err := guard.Call(func() error {
 		cfg.ClientConn(nil)
 		return nil
-	}); err != nil {
+	})
+	if err != nil {
 		t.Errorf("the panic got out: %v", err)
 	}
 	if !bytes.Contains(log.Bytes(), []byte("broken handler")) {

@@ -50,10 +50,11 @@ func (h *Host) takeOwnership(id GroupID, m Durable, applied Index, shared bool) 
 	case shared: // its state was checked for the first group
 	case applied == 0 && reports:
 		var has bool
-		if err := h.callMachine(id, "HasState", func() error {
+		err := h.callMachine(id, "HasState", func() error {
 			has = reporter.HasState()
 			return nil
-		}); err != nil {
+		})
+		if err != nil {
 			return err
 		} else if has {
 			return h.refuseState(id, m, applied)
@@ -89,7 +90,8 @@ func (h *Host) refuseState(id GroupID, m Durable, applied Index) error {
 
 // neverApplied reports whether a replica's files prove that its machine was never given a command or a snapshot.
 func (h *Host) neverApplied(log *wire.GroupState) bool {
-	if _, has := h.snapshotFiles.Newest(log.Group); has || log.Err != nil || log.First > 1 || h.restores.Of(log.Group).Index != 0 {
+	_, has := h.snapshotFiles.Newest(log.Group)
+	if has || log.Err != nil || log.First > 1 || h.restores.Of(log.Group).Index != 0 {
 		return false
 	}
 	for next := Index(1); next <= log.Last; {

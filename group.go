@@ -83,7 +83,8 @@ func (g *Group) ProposeWait(ctx context.Context, data []byte) (Result, error) {
 }
 
 func (g *Group) proposeElsewhere(ctx context.Context, data []byte) (Result, error) {
-	if entry, found := peek.Group(g.host.catalog.View(), g.id); found && !entry.Deleted && len(data) > g.host.cfg.maxCommand(entry.Kind) {
+	entry, found := peek.Group(g.host.catalog.View(), g.id)
+	if found && !entry.Deleted && len(data) > g.host.cfg.maxCommand(entry.Kind) {
 		return Result{}, &Error{Code: CodeTooLarge, Group: g.id}
 	}
 	return tryOtherMembers(g, func(to NodeID) (Result, error) { return g.proposeAt(ctx, to, data) })
@@ -132,7 +133,8 @@ func (g *Group) Query(ctx context.Context, request []byte) ([]byte, error) {
 
 func (g *Group) query(ctx context.Context, request []byte) ([]byte, error) {
 	entry, _ := peek.Group(g.host.catalog.View(), g.id)
-	if s, here := g.host.engine.GroupStatus(g.id); here && s.Err == nil && s.Applied >= entry.SinceOf(g.host.identity.NodeID) {
+	s, here := g.host.engine.GroupStatus(g.id)
+	if here && s.Err == nil && s.Applied >= entry.SinceOf(g.host.identity.NodeID) {
 		defer g.recordLocalRead()
 		return g.host.engine.Query(ctx, g.id, request)
 	}

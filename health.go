@@ -76,7 +76,8 @@ func (h *Host) Health() Health {
 	limit := leaderlessElections * h.cfg.electionTicks()
 	view := h.catalog.View()
 	for _, s := range h.engine.Awake() {
-		if g, _ := view.FindGroup(s.ID); g.Hosted(h.identity.NodeID) && s.Err == nil && s.Leader == wire.NoNode && s.SteadyTicks > limit {
+		g, _ := view.FindGroup(s.ID)
+		if g.Hosted(h.identity.NodeID) && s.Err == nil && s.Leader == wire.NoNode && s.SteadyTicks > limit {
 			health.Leaderless = append(health.Leaderless, g.ID)
 		}
 	}

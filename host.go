@@ -376,9 +376,15 @@ func open(ctx context.Context, cfg Config) (*Host, error) {
 
 // expose gives this module's tests what the public API hides from them.
 func (h *Host) expose(p *probe.Node) {
-	p.Steward, p.MakeSnapshot, p.RestoreMetadata = stewardHost{h}, h.engine.MakeSnapshot, h.meta.Restore
-	p.ScrubPass, p.ResetKey, p.Quarantine, p.FetchFailed = h.scrub.Pass, h.resetKey, h.quarantine, h.repairer.FetchFailed
-	p.Paused, p.ProposeMeta = h.presence.Lapse, h.meta.ProposeMeta
+	p.Steward = stewardHost{h}
+	p.MakeSnapshot = h.engine.MakeSnapshot
+	p.RestoreMetadata = h.meta.Restore
+	p.ScrubPass = h.scrub.Pass
+	p.ResetKey = h.resetKey
+	p.Quarantine = h.quarantine
+	p.FetchFailed = h.repairer.FetchFailed
+	p.Paused = h.presence.Lapse
+	p.ProposeMeta = h.meta.ProposeMeta
 }
 
 func closeConn(c net.PacketConn) error {

@@ -49,7 +49,8 @@ func (h *Host) identify(ctx context.Context, view *catalog.View) error {
 		if err := h.bootstrapConfig().Check(view); err != nil {
 			return err
 		}
-		h.cfg.NodeID, h.cfg.Cluster = h.identity.NodeID, h.identity.ClusterName
+		h.cfg.NodeID = h.identity.NodeID
+		h.cfg.Cluster = h.identity.ClusterName
 	case !h.cfg.Bootstrap && len(h.cfg.InitialCluster) == 0 && len(h.cfg.Join) == 0:
 		return ErrNotBorn
 	case h.cfg.NodeID == wire.NoNode:
@@ -79,7 +80,8 @@ func (h *Host) bootstrapConfig() *birth.Given {
 // bootstrapOrJoin checks the directory at a restart, and joins or bootstraps a cluster at a first start. Bootstrap writes the logs, then the
 // catalog. A crash in between leaves untouched logs, which the next start replaces.
 func (h *Host) bootstrapOrJoin(ctx context.Context) error {
-	bootstrapConfig, ca := h.bootstrapConfig(), birth.AuthorityOf(h.tls.Current())
+	bootstrapConfig := h.bootstrapConfig()
+	ca := birth.AuthorityOf(h.tls.Current())
 	if h.identity.NodeID != wire.NoNode {
 		if err := birth.CheckLogs(h.store, h.identity.NodeID); err != nil {
 			return err
@@ -143,7 +145,8 @@ func (h *Host) neverConnected() (ids []NodeID) {
 
 // awaitInitialMembers lets Raft messages in once the generation of every listed node is on this disk.
 func (h *Host) awaitInitialMembers() {
-	poll, remind := time.NewTicker(h.cfg.Heartbeat/4), time.NewTicker(bootstrapReminder)
+	poll := time.NewTicker(h.cfg.Heartbeat / 4)
+	remind := time.NewTicker(bootstrapReminder)
 	defer poll.Stop()
 	defer remind.Stop()
 	for len(h.neverConnected()) > 0 || h.starts.Save() != nil {
@@ -220,7 +223,9 @@ func (h *Host) startOver(context.Context) error {
 	data := append(h.cfg.keyspaceDirs(), h.catalogPath(), h.logPath(), filepath.Join(h.cfg.Dir, "snap"), filepath.Join(h.cfg.Dir, "recv"))
 	self, members, err := birth.StartOver(h.cfg.Dir, data...)
 	if len(members) > 0 {
-		h.cfg.Join, h.cfg.InitialCluster, h.cfg.Bootstrap = append(h.cfg.Join, members...), nil, false
+		h.cfg.Join = append(h.cfg.Join, members...)
+		h.cfg.InitialCluster = nil
+		h.cfg.Bootstrap = false
 		h.cfg.Advertise = cmp.Or(h.cfg.Advertise, self)
 	}
 	return err

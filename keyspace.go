@@ -128,7 +128,8 @@ func (c *Config) keyspaceDirs() []string {
 // they may be the last copy.
 func (h *Host) checkNoKeyspaces() error {
 	for _, dir := range h.cfg.keyspaceDirs() {
-		if files, _ := os.ReadDir(dir); slices.ContainsFunc(files, func(f os.DirEntry) bool { return !f.IsDir() }) {
+		files, _ := os.ReadDir(dir)
+		if slices.ContainsFunc(files, func(f os.DirEntry) bool { return !f.IsDir() }) {
 			return &UnsafeError{What: dir + " holds keyspaces, but the catalog is gone", Next: "move that directory away, or start with an empty data directory"}
 		}
 	}

@@ -84,7 +84,8 @@ func (h *Host) barredLeaders(s GroupStatus) []NodeID {
 	}
 	allowed, self := stored.([]NodeID), h.identity.NodeID
 	barred := slices.DeleteFunc(slices.Clone(s.Voters), func(n NodeID) bool { return n == self || slices.Contains(allowed, n) })
-	if node, _ := h.View().Topology.Find(self); node.State == catalog.NodeDraining && len(barred) == len(s.Voters)-1 {
+	node, _ := h.View().Topology.Find(self)
+	if node.State == catalog.NodeDraining && len(barred) == len(s.Voters)-1 {
 		return nil
 	}
 	return barred

@@ -33,7 +33,8 @@ func (u *machineUsers) add(id GroupID, object any) (other GroupID, others int) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if u.objects == nil {
-		u.objects, u.groups = map[GroupID]any{}, map[any]map[GroupID]bool{}
+		u.objects = map[GroupID]any{}
+		u.groups = map[any]map[GroupID]bool{}
 	}
 	if u.groups[object] == nil {
 		u.groups[object] = map[GroupID]bool{}
@@ -93,7 +94,8 @@ func objectOf(v reflect.Value, depth int) any {
 		if v.IsNil() || v.Type().Elem().Size() == 0 {
 			return nil
 		}
-		if s := v.Elem(); s.Kind() == reflect.Struct && s.NumField() == 1 && s.Field(0).Kind() != reflect.Struct {
+		s := v.Elem()
+		if s.Kind() == reflect.Struct && s.NumField() == 1 && s.Field(0).Kind() != reflect.Struct {
 			if _, wraps := s.Field(0).Type().MethodByName("Apply"); wraps {
 				return objectOf(s.Field(0), depth-1)
 			}

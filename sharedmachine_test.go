@@ -30,7 +30,8 @@ func TestWhichMachinesAreOneObject(t *testing.T) {
 		"no state":            {&struct{}{}, &struct{}{}, false},
 		"constant values":     {fsm{N: 1}, fsm{N: 1}, false},
 	} {
-		a, b := objectOf(reflect.ValueOf(c.a), maxWrappers), objectOf(reflect.ValueOf(c.b), maxWrappers)
+		a := objectOf(reflect.ValueOf(c.a), maxWrappers)
+		b := objectOf(reflect.ValueOf(c.b), maxWrappers)
 		if same := a != nil && a == b; same != c.same {
 			t.Errorf("%s: taken for one object: %v", name, same)
 		}

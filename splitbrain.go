@@ -45,7 +45,8 @@ func (h *Host) beginAsking() {
 
 // finishAsking waits until each member has accepted or refused this node, but no longer than an election timeout.
 func (h *Host) finishAsking() {
-	if silent := h.answers.Wait(h.ctx, h.cfg.ElectionTimeout); len(silent) > 0 && h.ctx.Err() == nil && h.Err() == nil {
+	silent := h.answers.Wait(h.ctx, h.cfg.ElectionTimeout)
+	if len(silent) > 0 && h.ctx.Err() == nil && h.Err() == nil {
 		h.log.Info("some peers have not said whether this node is still a member: it goes on without their answer", "peers", silent)
 	}
 	h.checkRemovalReports()

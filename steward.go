@@ -153,7 +153,8 @@ func (h stewardHost) Remove(ctx context.Context, g GroupID) error {
 }
 
 func (h stewardHost) Change(ctx context.Context, g GroupID, set wire.ChangeSet) error {
-	if err := h.guard.Do(g, "a change of its members", func() error { return h.repairer.PrepareLastVoter(ctx, g, set) }); err != nil {
+	err := h.guard.Do(g, "a change of its members", func() error { return h.repairer.PrepareLastVoter(ctx, g, set) })
+	if err != nil {
 		return err
 	}
 	return h.engine.Change(ctx, g, set)

@@ -59,7 +59,8 @@ func (b *Birth) view() View {
 		Topology: Topology{Version: b.Topology.Version, Nodes: slices.Clone(b.Topology.Nodes)},
 	}
 	for i, g := range s.Groups {
-		s.Groups[i].Voters, s.Groups[i].Learners = slices.Clone(g.Voters), slices.Clone(g.Learners)
+		s.Groups[i].Voters = slices.Clone(g.Voters)
+		s.Groups[i].Learners = slices.Clone(g.Learners)
 		if !g.Deleted && len(g.Origin.Voters) == 0 {
 			s.Groups[i] = s.Groups[i].Founded()
 		}
@@ -207,7 +208,8 @@ func validRouting(s *View) error {
 		return fmt.Errorf("routing version %d", s.Routing.Version)
 	}
 	for shard, g := range s.Routing.Shards {
-		if i, found := s.searchGroup(g); !found || g == wire.MetadataGroup || s.Groups[i].Deleted || s.Groups[i].Name != "" {
+		i, found := s.searchGroup(g)
+		if !found || g == wire.MetadataGroup || s.Groups[i].Deleted || s.Groups[i].Name != "" {
 			return fmt.Errorf("routing: shard %d goes to group %d, which is no data group", shard, g)
 		}
 	}

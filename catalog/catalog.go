@@ -230,7 +230,8 @@ func (c *Catalog) checkSpace(u update) error {
 // ranOutOfSpace reports whether transaction id failed in a write for lack of space, before its meta page changed. Until then
 // bbolt touches only free pages, so the last commit is whole. A failed sync gives no such assurance.
 func (c *Catalog) ranOutOfSpace(id int, err error) bool {
-	if failed, ok := errors.AsType[*fs.PathError](err); !ok || failed.Op != "write" || !fileutil.IsDiskFull(err) {
+	failed, ok := errors.AsType[*fs.PathError](err)
+	if !ok || failed.Op != "write" || !fileutil.IsDiskFull(err) {
 		return false
 	}
 	last := id

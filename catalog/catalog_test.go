@@ -94,7 +94,8 @@ func TestBootstrapSurvivesRestart(t *testing.T) {
 		t.Error(diff)
 	}
 	id, ok := again.View().Identity, again.View().Born
-	if b := testBootstrap(); !ok || id != b.Identity || again.View().Routing != b.Routing || !cmp.Equal(again.View().Topology, b.Topology) {
+	b := testBootstrap()
+	if !ok || id != b.Identity || again.View().Routing != b.Routing || !cmp.Equal(again.View().Topology, b.Topology) {
 		t.Errorf("identity %+v, %v", id, ok)
 	}
 	if n, err := again.NextIncarnation(); n != 2 || err != nil { // It never starts again from 1
@@ -263,7 +264,8 @@ func TestFileMode(t *testing.T) {
 	if info.Mode().Perm() != 0o600 {
 		t.Errorf("mode %v", info.Mode())
 	}
-	if _, err := Open(filepath.Join(t.TempDir(), "no", "catalog.db"), Options{}); !errors.Is(err, os.ErrNotExist) {
+	_, err = Open(filepath.Join(t.TempDir(), "no", "catalog.db"), Options{})
+	if !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("without a directory: %v", err)
 	}
 }
@@ -369,7 +371,8 @@ func BenchmarkApplyEpochBump(b *testing.B) {
 	i := wire.Index(0)
 	for b.Loop() {
 		i++
-		if _, err := c.Apply(i, []Command{{Index: i, Term: wire.Term(i), Data: EpochBump{wire.Term(i)}.Append(nil)}}); err != nil {
+		_, err := c.Apply(i, []Command{{Index: i, Term: wire.Term(i), Data: EpochBump{wire.Term(i)}.Append(nil)}})
+		if err != nil {
 			b.Fatal(err)
 		}
 	}

@@ -145,7 +145,9 @@ func (c PlaceGroup) apply(s *pendingView, _ wire.Term) Result {
 	}
 	g := s.Groups[i]
 	same := slices.Equal(g.Voters, c.Voters) && slices.Equal(g.Learners, c.Learners) && g.Leader == c.Leader
-	g.Voters, g.Learners, g.Leader = c.Voters, c.Learners, c.Leader
+	g.Voters = c.Voters
+	g.Learners = c.Learners
+	g.Leader = c.Leader
 	if r, ok := s.placeable(&g); !ok {
 		return r
 	}
@@ -213,7 +215,8 @@ func (c AssignShards) apply(s *pendingView, _ wire.Term) Result {
 	}
 	next := s.Routing // an array: a copy
 	for _, assignment := range c.Claims {
-		if i, found := s.searchGroup(assignment.Group); !found || assignment.Group == wire.MetadataGroup || s.Groups[i].Deleted {
+		i, found := s.searchGroup(assignment.Group)
+		if !found || assignment.Group == wire.MetadataGroup || s.Groups[i].Deleted {
 			return Result{RefusedUnknown, uint64(assignment.Group)}
 		}
 		if g, _ := s.FindGroup(assignment.Group); g.Name != "" {

@@ -59,7 +59,9 @@ func (c RegisterNode) apply(s *pendingView, _ wire.Term) Result {
 		return Result{RefusedGeneration, uint64(n.Generation)}
 	}
 	was := n
-	n.Generation, n.Addr, n.HTTP = c.Generation, c.Addr, c.HTTP
+	n.Generation = c.Generation
+	n.Addr = c.Addr
+	n.HTTP = c.HTTP
 	n.parseVersion(c.Version)
 	if n.State == NodeListed { // a restart does not end a drain
 		n.State = NodeActive
@@ -136,7 +138,10 @@ func (c AdmitNode) apply(s *pendingView, _ wire.Term) Result {
 	if !found || n.State == NodeListed {
 		n.State = NodeActive
 	}
-	n.ID, n.Generation, n.Addr, n.HTTP = c.ID, c.Generation, c.Addr, c.HTTP
+	n.ID = c.ID
+	n.Generation = c.Generation
+	n.Addr = c.Addr
+	n.HTTP = c.HTTP
 	n.parseVersion(c.Version)
 	s.Topology.put(n)
 	s.forgetRemovedReplicas(c.ID)

@@ -106,7 +106,8 @@ func TestReportsRise(t *testing.T) {
 	joint.Members.Outgoing = nodes(1, 3)
 	wantResults(t, apply(t, c, 1, at(5, 1, 2), at(4, 1, 2, 3), at(5, 1), joint, at(7, 1), ReportMembers{ID: 99, Members: at(5, 1).Members}),
 		Result{Done, 5}, Result{Unchanged, 5}, Result{Unchanged, 5}, Result{RefusedInvalid, 20}, Result{Done, 7}, Result{RefusedUnknown, 99})
-	if g := group(t, c, 2); !cmp.Equal(g.Members, wire.Membership{Index: 7, Voters: nodes(1)}) || g.Hosted(2) || g.Settled() {
+	g := group(t, c, 2)
+	if !cmp.Equal(g.Members, wire.Membership{Index: 7, Voters: nodes(1)}) || g.Hosted(2) || g.Settled() {
 		t.Errorf("%+v", g)
 	}
 }
@@ -285,7 +286,8 @@ func TestSharedStateFitsItsLimit(t *testing.T) {
 	members := nodes(1000, 1001, 1002, 1003, 1004, 1005, 1006)
 	for id := range wire.GroupID(10_000) {
 		g := Group{ID: id, Kind: "registers", Voters: members, Leader: 1000}.Founded()
-		g.Members.Index, g.Since = 1<<40, []Since{{1004, 1 << 40}, {1005, 1 << 40}, {1006, 1 << 40}}
+		g.Members.Index = 1 << 40
+		g.Since = []Since{{1004, 1 << 40}, {1005, 1 << 40}, {1006, 1 << 40}}
 		s.Groups = append(s.Groups, g)
 	}
 	for id := wire.NodeID(1000); id < 1064; id++ {
@@ -337,7 +339,8 @@ func TestJoin(t *testing.T) {
 	joiner, _ := emptyCatalog(t)
 	id := Identity{ClusterID: wire.ClusterID{1, 2, 3}, ClusterName: "flotilla", NodeID: 9, Generation: 5}
 	must(t, joiner.Join(id, &shared))
-	if got, want := joiner.View(), c.View(); got.Digest() != want.Digest() || got.Applied != want.Applied || got.Epoch != 1 || got.Identity != id || got.Incarnation != 0 {
+	got, want := joiner.View(), c.View()
+	if got.Digest() != want.Digest() || got.Applied != want.Applied || got.Epoch != 1 || got.Identity != id || got.Incarnation != 0 {
 		t.Errorf("joined as %+v", got)
 	}
 	if err := joiner.Join(id, &shared); err == nil {

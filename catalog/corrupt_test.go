@@ -160,9 +160,10 @@ func TestRecordsOfDifferentTimes(t *testing.T) {
 		}
 	}
 	// A catalog without any record must not look like a new node.
-	if _, err := openImage(t, edit(t, file, func(b *bbolt.Bucket) {
+	_, err := openImage(t, edit(t, file, func(b *bbolt.Bucket) {
 		must(t, b.ForEach(func(k, _ []byte) error { return b.Delete(bytes.Clone(k)) }))
-	})); !isCorruption(err) {
+	}))
+	if !isCorruption(err) {
 		t.Errorf("emptied: %v", err)
 	}
 }
@@ -255,7 +256,8 @@ func TestFormat3Bytes(t *testing.T) {
 			t.Errorf("%s: got %q, want %q", key, got, want)
 		}
 	}
-	if got := frame("node", []byte("\x91\x02")); binary.BigEndian.Uint32(got) != checksum("node", []byte("\x91\x02")) || len(got) != 6 {
+	got := frame("node", []byte("\x91\x02"))
+	if binary.BigEndian.Uint32(got) != checksum("node", []byte("\x91\x02")) || len(got) != 6 {
 		t.Errorf("frame % x", got)
 	}
 }

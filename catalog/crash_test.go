@@ -181,7 +181,8 @@ func TestJoinKilledAtEveryWrite(t *testing.T) {
 			t.Errorf("killed at write %d: half a join: %+v", i, s)
 		}
 		must(t, c.Join(id, &later))
-		if got := c.View(); got.Digest() != later.Digest() || got.Applied != later.Applied || got.Identity != id {
+		got := c.View()
+		if got.Digest() != later.Digest() || got.Applied != later.Applied || got.Identity != id {
 			t.Errorf("killed at write %d and joined again: %+v", i, got)
 		}
 	}

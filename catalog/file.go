@@ -173,7 +173,8 @@ func checkLength(f *os.File) error {
 		if err != nil || i > 0 && m.PageSize != pageSize {
 			return &CorruptionError{Reason: fmt.Sprintf("meta page %d is damaged", i), Cause: err}
 		}
-		pageSize, needed = m.PageSize, max(needed, int64(m.Pages))
+		pageSize = m.PageSize
+		needed = max(needed, int64(m.Pages))
 	}
 	// Stat again: another process may have grown the file and then written a meta page.
 	info, err = f.Stat()

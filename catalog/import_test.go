@@ -43,7 +43,8 @@ func TestImports(t *testing.T) {
 		Result{RefusedUnknown, 3}, Result{Done, 7}, Result{RefusedUnknown, 3}, Result{Done, 8}, Result{RefusedUnknown, 4})
 	made, _ := c.View().FindGroup(3)
 	gone, _ := c.View().FindGroup(4)
-	if diff := cmp.Diff(Group{ID: 3, Kind: "queue", Voters: nodes(1)}.Founded(), made); diff != "" || !gone.Deleted || c.View().Imports != nil {
+	diff := cmp.Diff(Group{ID: 3, Kind: "queue", Voters: nodes(1)}.Founded(), made)
+	if diff != "" || !gone.Deleted || c.View().Imports != nil {
 		t.Errorf("%s %+v", diff, gone)
 	}
 	wantResults(t, apply(t, c, 1, CreateGroup{Voters: nodes(1)}), Result{Done, 6}) // 4 never comes back
@@ -90,7 +91,8 @@ func TestImportsAreBounded(t *testing.T) {
 	for len(s.Groups)+len(s.Imports) < maxGroups {
 		s.Groups = append(s.Groups, Group{ID: s.Groups[len(s.Groups)-1].ID + 1, Deleted: true})
 	}
-	if r := (CreateGroup{Voters: nodes(1)}).apply(&pendingView{View: &s}, 1); r != (Result{RefusedInvalid, maxGroups}) {
+	r := (CreateGroup{Voters: nodes(1)}).apply(&pendingView{View: &s}, 1)
+	if r != (Result{RefusedInvalid, maxGroups}) {
 		t.Errorf("%+v", r)
 	}
 	if r := (BeginImport{Node: 1, Token: 1 << 60}).apply(&pendingView{View: &s}, 1); !r.Outcome.Refused() {

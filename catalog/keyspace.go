@@ -100,7 +100,8 @@ func (s *pendingView) indexName(g *Group) {
 	}
 	i, _ := s.searchName(g.Name)
 	if g.Name != "" {
-		s.Names, s.UsesKeyspaces = slices.Insert(s.Names, i, Keyspace{g.Name, g.ID}), true
+		s.Names = slices.Insert(s.Names, i, Keyspace{g.Name, g.ID})
+		s.UsesKeyspaces = true
 	}
 	if len(s.Names) == 0 {
 		s.Names = nil

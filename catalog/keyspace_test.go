@@ -23,7 +23,8 @@ func TestCheckKeyspaceName(t *testing.T) {
 		"a": true, "0-a--b": true, strings.Repeat("x", 63): true,
 		"": false, "-a": false, "a-": false, "A": false, "a.b": false, "a_b": false, "ä": false, "\x1b[2J": false, strings.Repeat("x", 64): false,
 	} {
-		if err := CheckKeyspaceName(name); (err == nil) != valid || strings.Contains(fmt.Sprint(err), "\x1b") {
+		err := CheckKeyspaceName(name)
+		if (err == nil) != valid || strings.Contains(fmt.Sprint(err), "\x1b") {
 			t.Errorf("%q: %q", name, err)
 		}
 	}
@@ -60,7 +61,8 @@ func TestKeyspaces(t *testing.T) {
 	wantResults(t, apply(t, c, 1, AssignShards{Claims: []Claim{{0, 9, 3}}}), Result{RefusedInvalid, 3})
 	before := c.View()
 	apply(t, c, 1, DeleteGroup{ID: 3}, EndImport{ID: 4, Token: 2, Made: true}, keyspace("b"), begin("c", 4))
-	if diff := cmp.Diff([][]Keyspace{{{"b", 3}}, {{"a", 4}, {"b", 5}}}, [][]Keyspace{before.Keyspaces(), c.View().Keyspaces()}); diff != "" {
+	diff := cmp.Diff([][]Keyspace{{{"b", 3}}, {{"a", 4}, {"b", 5}}}, [][]Keyspace{before.Keyspaces(), c.View().Keyspaces()})
+	if diff != "" {
 		t.Error(diff)
 	}
 	if g, _ := c.View().FindGroup(4); !c.View().AwaitsVoters(&g) {
@@ -73,7 +75,8 @@ func TestKeyspaces(t *testing.T) {
 	}
 	stored, err = os.ReadFile("testdata/keyspaces.state")
 	must(t, err)
-	if v, err := ReadState(1, bytes.NewReader(stored)); err != nil || !slices.Equal(v.Names, c.View().Names) || v.Groups[4].Spreading {
+	v, err := ReadState(1, bytes.NewReader(stored))
+	if err != nil || !slices.Equal(v.Names, c.View().Names) || v.Groups[4].Spreading {
 		t.Errorf("the stored state without the mark of an import differs: %v", err)
 	}
 	twice := *c.View()
@@ -95,11 +98,13 @@ func TestTombstonesAreGarbageCollected(t *testing.T) {
 	for ; next < maxGroups+100; next++ {
 		churn = append(churn, keyspace("tenant"), DeleteGroup{ID: next})
 	}
-	if i := slices.IndexFunc(apply(t, c, 1, churn...), func(r Result) bool { return r.Outcome != Done }); i >= 0 {
+	i := slices.IndexFunc(apply(t, c, 1, churn...), func(r Result) bool { return r.Outcome != Done })
+	if i >= 0 {
 		t.Fatalf("%+v was not done", churn[i])
 	}
 	v := c.View()
-	if g, _ := v.FindGroup(4); !g.Deleted || v.Swept(3) || v.Swept(5) || len(v.Groups) > 200 || v.RoomForGroups() != before.RoomForGroups()+1 {
+	g, _ := v.FindGroup(4)
+	if !g.Deleted || v.Swept(3) || v.Swept(5) || len(v.Groups) > 200 || v.RoomForGroups() != before.RoomForGroups()+1 {
 		t.Errorf("group 4 is %+v, in %d rows with space for %d", g, len(v.Groups), v.RoomForGroups())
 	}
 	if !slices.ContainsFunc(slices.Collect(v.ChangedSince(before)), func(g *Group) bool { return g.ID == 4 && g.Deleted }) {
@@ -128,7 +133,8 @@ func TestTombstonesGoEarlyFromLevel5(t *testing.T) {
 			apply(t, c, 1, DeleteGroup{ID: id}, keyspace("tenant"), DeleteGroup{ID: id + 1}, keyspace("tenant"))
 		}
 		v := c.View()
-		if tombstones := len(v.Groups) - len(before.Groups); swept && tombstones > sweepEvery || !swept && tombstones != past {
+		tombstones := len(v.Groups) - len(before.Groups)
+		if swept && tombstones > sweepEvery || !swept && tombstones != past {
 			t.Errorf("level %d: %d tombstones after %d deletions", at, tombstones, past)
 		}
 		wantResults(t, apply(t, c, 1, CreateGroup{ID: first, Voters: nodes(1)}, keyspace("next")),

@@ -81,7 +81,8 @@ func (c SetMissing) apply(s *pendingView, _ wire.Term) Result {
 // forgetMissing removes the records of a keyspace that is deleted, so that a later one of that name starts without them.
 func (s *pendingView) forgetMissing(keyspace string) {
 	meta, _ := s.FindGroup(wire.MetadataGroup)
-	if kept := without(meta.Missing, func(m Missing) bool { return keyspace != "" && m.Keyspace == keyspace }); len(kept) < len(meta.Missing) {
+	kept := without(meta.Missing, func(m Missing) bool { return keyspace != "" && m.Keyspace == keyspace })
+	if len(kept) < len(meta.Missing) {
 		meta.Missing = kept
 		s.putGroup(meta)
 	}

@@ -10,8 +10,11 @@ import (
 
 func TestWhatIsMissingIsStoredUntilItIsBack(t *testing.T) {
 	c, path := bootstrapped(t)
-	backup, keysOfA, keysOfB := Missing{Name: property.Backup, Value: "/b"}, Missing{"a", property.Keys, ""}, Missing{"b", property.Keys, ""}
-	linkOfA, linkOfB := Missing{"a", property.Link, "url"}, Missing{"b", property.Link, "url"}
+	backup := Missing{Name: property.Backup, Value: "/b"}
+	keysOfA := Missing{"a", property.Keys, ""}
+	keysOfB := Missing{"b", property.Keys, ""}
+	linkOfA := Missing{"a", property.Link, "url"}
+	linkOfB := Missing{"b", property.Link, "url"}
 	set := SetMissing{Missing: []Missing{linkOfB, linkOfA, keysOfB, keysOfA, backup}}
 	wantOutcomes(t, apply(t, c, 1, set, RaiseLevel{To: level.Version05, Founders: nodes(1, 2, 3)}, set, set), RefusedInvalid, Done, Done, Unchanged)
 	want := func(missing ...Missing) {

@@ -21,7 +21,9 @@ type pendingView struct {
 // ownGroups makes the elements of s.Groups writable. The lists within them stay shared.
 func (s *pendingView) ownGroups() {
 	if !s.owned {
-		s.Groups, s.owned, s.table = slices.Clone(s.Groups), true, nil
+		s.Groups = slices.Clone(s.Groups)
+		s.owned = true
+		s.table = nil
 	}
 }
 

@@ -32,7 +32,8 @@ func TestWhetherAGroupKeepsItsQuorumWithoutANode(t *testing.T) {
 		v := View{Topology: Topology{Nodes: []Node{{ID: c.removed, State: NodeRemoved}}}}
 		g := Group{Members: wire.Membership{Voters: c.voters}, Lost: c.lost}
 		alive := func(n wire.NodeID) bool { return n != c.down }
-		wiped, departed := v.QuorumWithout(&g, 1, Wiped, alive), v.QuorumWithout(&g, 1, Departed, alive)
+		wiped := v.QuorumWithout(&g, 1, Wiped, alive)
+		departed := v.QuorumWithout(&g, 1, Departed, alive)
 		if wiped != c.wiped || departed != c.departed {
 			t.Errorf("%s: wiped %t, departed %t; want %t, %t", c.name, wiped, departed, c.wiped, c.departed)
 		}
@@ -59,7 +60,8 @@ func TestQuorumWithoutAnswersAsVersion03Does(t *testing.T) {
 				}
 			}
 			for how, want := range []bool{Wiped: 2*others > size, Departed: 2*others > size-1 || size == 1 && faults(1) == 0} {
-				if got := v.QuorumWithout(&g, 1, Absence(how), func(n wire.NodeID) bool { return faults(n)&down == 0 }); got != want {
+				got := v.QuorumWithout(&g, 1, Absence(how), func(n wire.NodeID) bool { return faults(n)&down == 0 })
+				if got != want {
 					t.Fatalf("%d voters with the faults %o, absence %d: %t", size, all, how, got)
 				}
 			}
@@ -70,7 +72,8 @@ func TestQuorumWithoutAnswersAsVersion03Does(t *testing.T) {
 func TestAJointConfigurationNeedsBothQuorums(t *testing.T) {
 	g := Group{Members: wire.Membership{Voters: []wire.NodeID{3, 4, 5}, Outgoing: []wire.NodeID{1, 2, 3}}}
 	for down, want := range map[wire.NodeID]bool{2: false, 4: true} {
-		if got := new(View).DecidesWithout(&g, 1, func(n wire.NodeID) bool { return n != down }); got != want {
+		got := new(View).DecidesWithout(&g, 1, func(n wire.NodeID) bool { return n != down })
+		if got != want {
 			t.Errorf("without nodes 1 and %d: %t", down, got)
 		}
 	}

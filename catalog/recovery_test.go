@@ -36,7 +36,8 @@ func TestRecover(t *testing.T) {
 	c := Recover{Applied: 8, Gone: []wire.NodeID{2, 3}, Observed: 50_000, Unknown: []wire.GroupID{1, 7}}
 	do(c)
 	do(c) // as after an interruption
-	if r := v.Recovery(); r.Index != 13 || r.Epoch != 50_001 || r.Forks[1].Epoch != r.Epoch || v.Level() != level.Numbered {
+	r := v.Recovery()
+	if r.Index != 13 || r.Epoch != 50_001 || r.Forks[1].Epoch != r.Epoch || v.Level() != level.Numbered {
 		t.Errorf("%+v at level %d", r, v.Level())
 	}
 	for _, id := range c.Gone {

@@ -36,7 +36,8 @@ func TestInitializeFromRestoredState(t *testing.T) {
 	if err := c.Refound(id, &without); err == nil {
 		t.Error("a cluster begins without an epoch")
 	}
-	if err := c.Refound(Identity{ClusterID: id.ClusterID, ClusterName: "again", NodeID: 4, Generation: 77}, state); err == nil {
+	err = c.Refound(Identity{ClusterID: id.ClusterID, ClusterName: "again", NodeID: 4, Generation: 77}, state)
+	if err == nil {
 		t.Error("a node begins that is not listed")
 	}
 	if c.View().Born {
@@ -49,7 +50,8 @@ func TestInitializeFromRestoredState(t *testing.T) {
 	want := c.View()
 	must(t, c.Close())
 	got := open(t, path, Options{}).View()
-	if diff := cmp.Diff(want, got); diff != "" || got.Identity != id || got.Incarnation != 0 || got.Digest() != state.Digest() || got.Applied != state.Applied {
+	diff := cmp.Diff(want, got)
+	if diff != "" || got.Identity != id || got.Incarnation != 0 || got.Digest() != state.Digest() || got.Applied != state.Applied {
 		t.Errorf("after a restart: %+v\n%s", got.Identity, diff)
 	}
 }

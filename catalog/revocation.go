@@ -72,7 +72,8 @@ func (s *View) Revocations() []Revocation {
 // FindRevocation returns the revocation of this kind and name.
 func (s *View) FindRevocation(kind, name string) (Revocation, bool) {
 	a := s.ClusterAccess()
-	if i, found := slices.BinarySearchFunc(a.Revoked, Revocation{Kind: kind, Name: name}, Revocation.Compare); found {
+	i, found := slices.BinarySearchFunc(a.Revoked, Revocation{Kind: kind, Name: name}, Revocation.Compare)
+	if found {
 		return a.Revoked[i], true
 	} else if kind != RevokedKeyspace {
 		return Revocation{}, false

@@ -10,7 +10,8 @@ import (
 
 func TestRevocationsAreKeptUntilTheirCertificatesEnd(t *testing.T) {
 	c, path := bootstrapped(t)
-	serial, tenant := Revocation{Kind: RevokedSerial, Name: "1f", At: 10, Until: 100, Note: "all"}, Revocation{Kind: RevokedKeyspace, Name: "a", At: 10, Until: 1e6}
+	serial := Revocation{Kind: RevokedSerial, Name: "1f", At: 10, Until: 100, Note: "all"}
+	tenant := Revocation{Kind: RevokedKeyspace, Name: "a", At: 10, Until: 1e6}
 	want := func(list ...Revocation) {
 		t.Helper()
 		wantRoundTrips(t, c, path)
@@ -84,7 +85,8 @@ func TestStoredRevocations(t *testing.T) {
 			t.Errorf("%q is read as %+v, %v, and written as %q", stored, got, err, written)
 		}
 	}
-	if got := string(codec.Marshal(&Access{Former: []string{"a"}})); got != "\x95\xc2\x90\xc2\x90\x91\xc4\x01a" {
+	got := string(codec.Marshal(&Access{Former: []string{"a"}}))
+	if got != "\x95\xc2\x90\xc2\x90\x91\xc4\x01a" {
 		t.Errorf("an access is written as %q", got)
 	}
 }

@@ -156,7 +156,9 @@ func packNames(list []Revocation) (t RevokedNames) {
 
 // encodePage writes each revocation as its difference from the one before.
 func encodePage(list []Revocation) string {
-	b, earliest, last := make([]byte, pageHeaderBytes, 16*len(list)+pageHeaderBytes), uint64(math.MaxUint64), Revocation{}
+	b := make([]byte, pageHeaderBytes, 16*len(list)+pageHeaderBytes)
+	earliest := uint64(math.MaxUint64)
+	last := Revocation{}
 	for _, r := range list {
 		shared := 0
 		for shared < min(len(last.Name), len(r.Name)) && last.Name[shared] == r.Name[shared] {

@@ -56,7 +56,8 @@ func TestFinalizingMakesRoomInAFullList(t *testing.T) {
 	refused := Result{RefusedInvalid, MaxRevocations}
 	wantResults(t, apply(t, c, 1, Revoke{leaked}, Revoke{tenant}), refused, refused) // as at a node of version 0.4
 	wantOutcomes(t, apply(t, c, 1, finalize, Revoke{leaked}, Revoke{tenant}), Done, Done, Done)
-	if v := c.View(); !slices.Equal(v.Revocations(), append(full, tenant, leaked)) || v.Usage(time.Unix(0, 0)).Revocations.Used != 1 {
+	v := c.View()
+	if !slices.Equal(v.Revocations(), append(full, tenant, leaked)) || v.Usage(time.Unix(0, 0)).Revocations.Used != 1 {
 		t.Errorf("%d revocations, which use %+v", len(v.Revocations()), v.Usage(time.Unix(0, 0)))
 	}
 
@@ -66,7 +67,8 @@ func TestFinalizingMakesRoomInAFullList(t *testing.T) {
 	if pages := after.TxStats.GetPageCount() - before.TxStats.GetPageCount(); pages > 8 {
 		t.Errorf("one more name has written %d pages of the file", pages)
 	}
-	if n := testing.AllocsPerRun(10, func() { c.View().FindRevocation(RevokedKeyspace, "tenant-09000") }); n > 0 {
+	n := testing.AllocsPerRun(10, func() { c.View().FindRevocation(RevokedKeyspace, "tenant-09000") })
+	if n > 0 {
 		t.Errorf("a lookup makes %v allocations", n)
 	}
 	wantRoundTrips(t, c, path)
@@ -105,7 +107,8 @@ func TestRevokedNamesBehaveAsTheList(t *testing.T) {
 	}
 	for i := range names {
 		got, found := c.View().FindRevocation(RevokedKeyspace, numbered(i))
-		if want, wanted := model.View().FindRevocation(RevokedKeyspace, numbered(i)); got != want || found != wanted {
+		want, wanted := model.View().FindRevocation(RevokedKeyspace, numbered(i))
+		if got != want || found != wanted {
 			t.Errorf("%+v, want %+v", got, want)
 		}
 	}
@@ -122,7 +125,8 @@ func TestRevokedNamesBehaveAsTheList(t *testing.T) {
 func TestBytesOfAPastTenant(t *testing.T) {
 	const n = namesPerPage / 2
 	longest := func(i int) string { return fmt.Sprintf("%x", sha256.Sum256([]byte{byte(i)}))[:maxName] }
-	if got := packNames(pastTenants(n, longest)).Bytes(); got > n*(maxName+10) || maxRevokedNamesBytes/(maxName+10) < 50_000 {
+	got := packNames(pastTenants(n, longest)).Bytes()
+	if got > n*(maxName+10) || maxRevokedNamesBytes/(maxName+10) < 50_000 {
 		t.Errorf("%d of the longest names take %d bytes", n, got)
 	}
 	if got := packNames(pastTenants(n, numbered)).Bytes(); got > n*8 {
@@ -133,7 +137,8 @@ func TestBytesOfAPastTenant(t *testing.T) {
 		r := &largest[i]
 		r.At, r.Until, r.Node, r.Origin, r.Note = uint64(i%2)*wire.MaxNumber, wire.MaxNumber, wire.MaxNodeID, ^uint64(i), strings.Repeat("n", MaxRevocationNote)
 	}
-	if pages := packNames(largest); len(pages[0]) > maxPageBytes || !slices.Equal(slices.Collect(pages.All()), largest) {
+	pages := packNames(largest)
+	if len(pages[0]) > maxPageBytes || !slices.Equal(slices.Collect(pages.All()), largest) {
 		t.Errorf("the largest page has %d bytes, or is read differently", len(pages[0]))
 	}
 }
@@ -153,7 +158,8 @@ const storedPage = "\x00\x00\x00\x00\x00\x00\x00\x09" + "\x80\x02ab\x0a\x09\x00\
 
 func TestStoredRevokedNames(t *testing.T) {
 	list := []Revocation{{RevokedKeyspace, "ab", 5, 9, 0, "", 0}, {RevokedKeyspace, "ac", 4, 9, 0, "", 0}, {RevokedKeyspace, "d", 4, 10, 3, "n", 7}}
-	if got := string(codec.Marshal(&Access{RevokedNames: packNames(list)})); got != "\x97\xc2\x90\xc2\x90\x90\x90\x91\xc4\x1e"+storedPage {
+	got := string(codec.Marshal(&Access{RevokedNames: packNames(list)}))
+	if got != "\x97\xc2\x90\xc2\x90\x90\x90\x91\xc4\x1e"+storedPage {
 		t.Errorf("they are written as %q", got)
 	}
 	for name, pages := range map[string]RevokedNames{
@@ -201,7 +207,8 @@ func TestPagesOfDifferentTimes(t *testing.T) {
 		"no seal":  func(tx *bbolt.Tx) error { return tx.Bucket(bucketName).Delete([]byte(keyPages)) },
 	}
 	for _, name := range slices.Sorted(maps.Keys(changes)) {
-		if _, err := openImage(t, edit(t, file, func(b *bbolt.Bucket) { must(t, changes[name](b.Tx())) })); !isCorruption(err) {
+		_, err := openImage(t, edit(t, file, func(b *bbolt.Bucket) { must(t, changes[name](b.Tx())) }))
+		if !isCorruption(err) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
@@ -209,7 +216,9 @@ func TestPagesOfDifferentTimes(t *testing.T) {
 
 // This measures the claim in the comment of MaxState, by one large row of each table.
 func TestFullTablesFitAJoiner(t *testing.T) {
-	name, text, members := strings.Repeat("n", maxName), strings.Repeat("t", 260), nodes(1001, 1002, 1003, 1004, 1005, 1006, 1007, 1008, 1009)
+	name := strings.Repeat("n", maxName)
+	text := strings.Repeat("t", 260)
+	members := nodes(1001, 1002, 1003, 1004, 1005, 1006, 1007, 1008, 1009)
 	g := Group{ID: 1 << 40, Kind: KeyspaceKind, Name: name, Voters: members, Learners: members, Leader: 1001, Tenant: 1 << 63}.Founded()
 	g.Since, g.Wishes.LeaderZones = slices.Repeat([]Since{{1001, 1 << 40}}, 18), slices.Repeat([]string{name}, MaxLeaderZones)
 	r := Revocation{RevokedForeign, name + "n", 1 << 33, 1 << 33, 0, name[:MaxRevocationNote], 1 << 63}

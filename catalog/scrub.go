@@ -75,7 +75,9 @@ func (c *Catalog) replaceFile() error {
 		return errors.Join(err, fresh.Close(), os.Remove(path))
 	}
 	_ = abandon(c.mu.file) // bbolt may have panicked in it, and nothing in it is needed
-	c.mu.db, c.mu.file, c.mu.stored = fresh.mu.db, fresh.mu.file, fresh.mu.stored
+	c.mu.db = fresh.mu.db
+	c.mu.file = fresh.mu.file
+	c.mu.stored = fresh.mu.stored
 	if err := fileutil.SyncDir(filepath.Dir(c.path)); err != nil {
 		c.mu.halted = fmt.Errorf("%w: %w", ErrFenced, err) // a power cut could bring back the old file, without later changes
 		return c.mu.halted

@@ -50,7 +50,8 @@ func TestScrubReplacesADamagedCatalog(t *testing.T) {
 	}
 	must(t, c.Close())
 	v := open(t, path, Options{}).View()
-	if want := c.View(); v.Incarnation != 2 || !bytes.Equal(stateRecords(v).seal(), stateRecords(want).seal()) {
+	want := c.View()
+	if v.Incarnation != 2 || !bytes.Equal(stateRecords(v).seal(), stateRecords(want).seal()) {
 		t.Errorf("after a restart: %+v, want %+v", v, want)
 	}
 }

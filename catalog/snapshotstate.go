@@ -74,7 +74,10 @@ func ReadState(at wire.Index, state io.Reader) (*View, error) {
 	if err := s.validateShared(); err != nil {
 		return nil, withPath(&CorruptionError{Reason: "it is invalid", Cause: err}, stateName)
 	}
-	s.Born, s.Identity, s.Incarnation, s.Applied = false, Identity{}, 0, at
+	s.Born = false
+	s.Identity = Identity{}
+	s.Incarnation = 0
+	s.Applied = at
 	return s, nil
 }
 
@@ -88,7 +91,9 @@ func readState(state io.Reader) (records, error) {
 	if len(b) > MaxState {
 		r.Fail("state of group 0", wire.ErrLimit)
 	}
-	n, all, last := r.ArrayLen(1+2*maxRecords), records{}, ""
+	n := r.ArrayLen(1 + 2*maxRecords)
+	all := records{}
+	last := ""
 	format := r.Uint()
 	for range (n - 1) / 2 {
 		key, body := r.String(maxText), r.Bytes()

@@ -69,7 +69,9 @@ func TestRestoreReplacesTheState(t *testing.T) {
 	}
 	must(t, c.Restore(50, bytes.NewReader(stateOf(t, source.View()))))
 	want := *source.View()
-	want.Identity, want.Incarnation, want.Applied = was.Identity, was.Incarnation, 50
+	want.Identity = was.Identity
+	want.Incarnation = was.Incarnation
+	want.Applied = 50
 	if diff := cmp.Diff(&want, c.View()); diff != "" || commits != 1 {
 		t.Errorf("%d commits of %s", commits, diff)
 	}
@@ -79,7 +81,8 @@ func TestRestoreReplacesTheState(t *testing.T) {
 		t.Errorf("after a restart: %s", diff)
 	}
 	further := []Change{EpochBump{5}, SpendToken{Hash: [32]byte{1}, Now: 11, Node: 9}, CreateGroup{Voters: nodes(1, 2)}, RegisterNode{ID: 3, Generation: 9, Addr: "x:1"}}
-	if diff := cmp.Diff(apply(t, source, 5, further...), apply(t, c, 5, further...)); diff != "" || source.View().Digest() != c.View().Digest() {
+	diff := cmp.Diff(apply(t, source, 5, further...), apply(t, c, 5, further...))
+	if diff != "" || source.View().Digest() != c.View().Digest() {
 		t.Errorf("goes on otherwise: %s", diff)
 	}
 	pure, err := was.Restored(50, bytes.NewReader(stateOf(t, &want)))
@@ -258,12 +261,14 @@ func TestRestoreRefuses(t *testing.T) {
 	}
 	wantRefused("a state that goes on", io.MultiReader(bytes.NewReader(state), strings.NewReader("x")))
 	lost := errors.New("the stream cannot be trusted")
-	if err := wantRefused("a stream that fails", io.MultiReader(bytes.NewReader(state), iotest.ErrReader(lost))); !errors.Is(err, lost) {
+	err := wantRefused("a stream that fails", io.MultiReader(bytes.NewReader(state), iotest.ErrReader(lost)))
+	if !errors.Is(err, lost) {
 		t.Errorf("got %v", err)
 	}
 	newer := bytes.Clone(state)
 	newer[1] = byte(newestFormat() + 1)
-	if err := wantRefused("a newer format", bytes.NewReader(newer)); !errors.Is(err, ErrNewerFormat) || !strings.Contains(err.Error(), stateName) {
+	err = wantRefused("a newer format", bytes.NewReader(newer))
+	if !errors.Is(err, ErrNewerFormat) || !strings.Contains(err.Error(), stateName) {
 		t.Errorf("got %v", err)
 	}
 	for name, change := range map[string]func(*View){
@@ -307,7 +312,8 @@ func TestStatesOfOldFormats(t *testing.T) {
 	if written := stateOf(t, source.View()); !bytes.Equal(two, written) {
 		t.Errorf("a state without imports is written otherwise than in format 2; a new form needs a new format\n%x", written)
 	}
-	if got, err := now.Restored(99, bytes.NewReader(two)); err != nil || got.Digest() != source.View().Digest() {
+	got, err := now.Restored(99, bytes.NewReader(two))
+	if err != nil || got.Digest() != source.View().Digest() {
 		t.Errorf("format 2: %v", err)
 	}
 }

@@ -62,7 +62,8 @@ func TestQuotaIsNoBrokenDisk(t *testing.T) {
 		now = fault
 		_, first := c.NextIncarnation()
 		now = nil
-		if _, again := c.NextIncarnation(); errors.Is(first, wire.ErrNoSpace) != recovers || (again == nil) != recovers {
+		_, again := c.NextIncarnation()
+		if errors.Is(first, wire.ErrNoSpace) != recovers || (again == nil) != recovers {
 			t.Errorf("%v: %v, then %v", fault, first, again)
 		}
 	}

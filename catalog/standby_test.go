@@ -9,9 +9,11 @@ import (
 func TestStandbyAndIssuersAreStoredFromLevel5(t *testing.T) {
 	c, path := bootstrapped(t)
 	first := Standby{Of: []string{"https://a:2379"}, Credentials: "/a", Keyspaces: []string{"prod-*"}, Except: []string{"prod-?"}, Life: 1 << 63}
-	declare, issuers := SetStandby{Standby: first}, SetIssuers{3, []Issuer{{"a", "one"}, {"a", "two"}}}
+	declare := SetStandby{Standby: first}
+	issuers := SetIssuers{3, []Issuer{{"a", "one"}, {"a", "two"}}}
 	wantOutcomes(t, apply(t, c, 1, declare, RaiseLevel{To: level.Version05, Founders: nodes(1, 2, 3)}, declare, declare), RefusedInvalid, Done, Done, Unchanged)
-	late, malformed := SetStandby{Standby: Standby{Of: []string{"b"}}}, SetStandby{first, Standby{Of: []string{"b"}, Except: []string{"["}}}
+	late := SetStandby{Standby: Standby{Of: []string{"b"}}}
+	malformed := SetStandby{first, Standby{Of: []string{"b"}, Except: []string{"["}}}
 	wantOutcomes(t, apply(t, c, 1, late, malformed), RefusedVersion, RefusedInvalid)
 	for name, want := range map[string]bool{"prod-eu": true, "prod-1": false, "staging": false} {
 		if got := c.View().Standby().Covers(name); got != want {
@@ -25,7 +27,8 @@ func TestStandbyAndIssuersAreStoredFromLevel5(t *testing.T) {
 		t.Errorf("the issuers are %v", got)
 	}
 
-	copied, own := Revocation{Kind: RevokedSerial, Name: "1f", Origin: 7}, Revocation{Kind: RevokedSerial, Name: "1f"}
+	copied := Revocation{Kind: RevokedSerial, Name: "1f", Origin: 7}
+	own := Revocation{Kind: RevokedSerial, Name: "1f"}
 	wantOutcomes(t, apply(t, c, 1, Revoke{copied}, Revoke{own}, Revoke{copied}), Done, Done, Unchanged)
 	apply(t, c, 1, Revoke{Revocation{Kind: RevokedSerial, Name: "2f", Origin: 1 << 63}})
 	wantRoundTrips(t, c, path)

@@ -68,7 +68,9 @@ func (c PrepareSwap) apply(s *pendingView, _ wire.Term) Result {
 
 // setAside returns g set aside under a temporary name.
 func (g Group) setAside(name string, until int64) Group {
-	g.Name, g.Access, g.Until = name, Access{Suspended: true}, until
+	g.Name = name
+	g.Access = Access{Suspended: true}
+	g.Until = until
 	return g
 }
 

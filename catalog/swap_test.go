@@ -28,7 +28,8 @@ func wantSetAside(t *testing.T, c *Catalog, id wire.GroupID, name string, until 
 func TestAccessAndSettingsFollowTheNameAtASwap(t *testing.T) {
 	c, path := withSuccessor(t)
 	wantSetAside(t, c, 4, "next", 100) // from its first moment, since its node may die at any time
-	wishes, swap := Wishes{ReadReplicas: 1, AuditWrites: true}, Swap{4, 3, "a", "was", 200}
+	wishes := Wishes{ReadReplicas: 1, AuditWrites: true}
+	swap := Swap{4, 3, "a", "was", 200}
 	wantOutcomes(t, apply(t, c, 1, SetWishes{ID: 3, Wishes: Wishes{ReadReplicas: 1}}, PrepareSwap{4, "a"}, PrepareSwap{4, "a"}), Done, Done, Unchanged)
 	if g := group(t, c, 4); g.Wishes.ReadReplicas != 1 {
 		t.Errorf("the successor has the wishes %+v", g.Wishes)
@@ -37,10 +38,12 @@ func TestAccessAndSettingsFollowTheNameAtASwap(t *testing.T) {
 	before := c.View()
 	wantOutcomes(t, apply(t, c, 1, swap, swap, PrepareSwap{4, "a"}), Done, Unchanged, Unchanged)
 	wantSetAside(t, c, 3, "was", 200)
-	if g := group(t, c, 4); g.Until != 0 || !g.Wishes.Equal(wishes) || !g.Access.Equal(Access{Open: true, Authorities: []Authority{"x"}, Suspended: true}) {
+	g := group(t, c, 4)
+	if g.Until != 0 || !g.Wishes.Equal(wishes) || !g.Access.Equal(Access{Open: true, Authorities: []Authority{"x"}, Suspended: true}) {
 		t.Errorf("the successor has become %+v", g)
 	}
-	if was, now := before.Keyspaces(), c.View().Keyspaces(); !slices.Equal(was, []Keyspace{{"a", 3}, {"next", 4}}) || !slices.Equal(now, []Keyspace{{"a", 4}, {"was", 3}}) {
+	was, now := before.Keyspaces(), c.View().Keyspaces()
+	if !slices.Equal(was, []Keyspace{{"a", 3}, {"next", 4}}) || !slices.Equal(now, []Keyspace{{"a", 4}, {"was", 3}}) {
 		t.Errorf("the names were %v and are %v", was, now)
 	}
 	wantRoundTrips(t, c, path)
@@ -67,7 +70,8 @@ func TestDiscardKeepsWhatHasTheRealName(t *testing.T) {
 	c, _ := withSuccessor(t)
 	wantOutcomes(t, apply(t, c, 1, Discard{3, "a"}, Swap{4, 3, "a", "was", 200}, Discard{4, "next"}, Discard{4, "a"}, Discard{3, "a"}, Discard{3, "was"}),
 		RefusedVersion, Done, RefusedVersion, RefusedVersion, RefusedVersion, Done)
-	if v := c.View(); !slices.Equal(v.Keyspaces(), []Keyspace{{"a", 4}}) || v.HadTenant("was") || v.HadTenant("a") {
+	v := c.View()
+	if !slices.Equal(v.Keyspaces(), []Keyspace{{"a", 4}}) || v.HadTenant("was") || v.HadTenant("a") {
 		t.Errorf("the keyspaces are %v, and the former ones %v", v.Keyspaces(), v.accessOf(0).Former)
 	}
 }

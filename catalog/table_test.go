@@ -52,7 +52,8 @@ func TestEveryFieldOfAGroupIsCompared(t *testing.T) {
 
 // Neither a failed change nor Inspect converts the file. TestFormat3Bytes pins the bytes that this test writes.
 func TestFormat3IsConverted(t *testing.T) {
-	old, path := testBootstrap().viewForTest(), filepath.Join(t.TempDir(), "catalog.db")
+	old := testBootstrap().viewForTest()
+	path := filepath.Join(t.TempDir(), "catalog.db")
 	db, err := bbolt.Open(path, 0o600, nil)
 	must(t, err)
 	must(t, db.Update(func(tx *bbolt.Tx) error { return stateRecords(&old).store(tx, nil) }))
@@ -67,7 +68,8 @@ func TestFormat3IsConverted(t *testing.T) {
 	}
 	c := open(t, path, Options{})
 	for _, format := range []uint64{3, 4} {
-		if v := c.View(); v.Format != format || v.Digest() != old.Digest() || v.Identity != old.Identity || v.Applied != old.Applied {
+		v := c.View()
+		if v.Format != format || v.Digest() != old.Digest() || v.Identity != old.Identity || v.Applied != old.Applied {
 			t.Fatalf("want format %d and the old state: %+v", format, v)
 		}
 		_, err = c.NextIncarnation()
@@ -91,7 +93,8 @@ func TestGroupsOfDifferentTimes(t *testing.T) {
 		"lost":     func(tx *bbolt.Tx) error { return tx.Bucket(tableBucket).Delete([]byte("group 0000000000000002")) },
 		"all lost": func(tx *bbolt.Tx) error { return tx.DeleteBucket(tableBucket) },
 	} {
-		if _, err := openImage(t, edit(t, file, func(b *bbolt.Bucket) { must(t, change(b.Tx())) })); !isCorruption(err) {
+		_, err := openImage(t, edit(t, file, func(b *bbolt.Bucket) { must(t, change(b.Tx())) }))
+		if !isCorruption(err) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

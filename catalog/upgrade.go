@@ -73,7 +73,8 @@ func (c Upgrade) apply(s *pendingView, _ wire.Term) Result {
 	if s.Upgraded {
 		return Result{Unchanged, 0}
 	}
-	if old := s.Doubtful(func(n Node) bool { return n.Upgraded || slices.Contains(c.Seen, n.ID) }); len(old) > 0 {
+	old := s.Doubtful(func(n Node) bool { return n.Upgraded || slices.Contains(c.Seen, n.ID) })
+	if len(old) > 0 {
 		return Result{RefusedVersion, uint64(old[0])}
 	}
 	s.Upgraded = true
@@ -100,7 +101,8 @@ func (c RaiseLevel) apply(s *pendingView, _ wire.Term) Result {
 	case c.To <= s.Level(), len(c.Founders) > 0 && s.AnyRegistered():
 		return Result{Unchanged, 0}
 	}
-	if old := s.Doubtful(func(n Node) bool { return n.Level() >= c.To || slices.Contains(c.Founders, n.ID) }); len(old) > 0 {
+	old := s.Doubtful(func(n Node) bool { return n.Level() >= c.To || slices.Contains(c.Founders, n.ID) })
+	if len(old) > 0 {
 		return Result{RefusedVersion, uint64(old[0])}
 	}
 	was := s.Level()

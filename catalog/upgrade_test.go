@@ -105,7 +105,8 @@ func wantRaiseLevelToReject(t *testing.T, older string) {
 	wantResults(t, apply(t, c, 1, raise, register(2, this)), Result{RefusedVersion, 2}, Result{Done, 5})
 	lateBootstrap := RaiseLevel{To: level.Top, Founders: nodes(1, 2, 3)}
 	wantResults(t, apply(t, c, 1, lateBootstrap, raise, raise, Upgrade{}), Result{Unchanged, 0}, Result{Done, 0}, Result{Unchanged, 0}, Result{Unchanged, 0})
-	joiner, refused := AdmitNode{ID: 9, Generation: 5, Addr: "a:9", Version: older}, Result{RefusedVersion, 5}
+	joiner := AdmitNode{ID: 9, Generation: 5, Addr: "a:9", Version: older}
+	refused := Result{RefusedVersion, 5}
 	wantResults(t, apply(t, c, 1, register(3, older), joiner, ReplaceNode{joiner}), refused, refused, refused)
 	if _, err := Encode(RaiseLevel{To: level.Top + 1}); err == nil {
 		t.Error("a rise to an unknown level can be read")

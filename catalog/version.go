@@ -50,7 +50,8 @@ func (n *Node) parseVersion(version string) {
 	n.Version, n.BornUpgraded = strings.CutSuffix(n.Version, bootstrappedSuffix)
 	if at := strings.LastIndex(n.Version, levelSuffix); at >= 0 {
 		digits := n.Version[at+len(levelSuffix):]
-		if top, err := strconv.ParseUint(digits, 10, 8); err == nil && digits[0] != '0' && Level(top) > level.Tenants {
+		top, err := strconv.ParseUint(digits, 10, 8)
+		if err == nil && digits[0] != '0' && Level(top) > level.Tenants {
 			n.Version, n.TopLevel = n.Version[:at], Level(top)
 		}
 	}

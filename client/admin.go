@@ -123,7 +123,8 @@ func operationOf(q *protocol.Request) *ops.Op {
 // change sends q by the rules of Administer, and expects a reply of the kind want.
 func (c *Client) change(ctx context.Context, q *protocol.Request, want protocol.Kind) (protocol.Reply, error) {
 	operation, p := operationOf(q), newBackoff()
-	op, reads := operation.Action, q.Kind == protocol.KindCommand && operation.Retry == ops.Read
+	op := operation.Action
+	reads := q.Kind == protocol.KindCommand && operation.Retry == ops.Read
 	var uncertain error // the error of the first try that may have been carried out
 	for {
 		peer := c.adminPeer(&q.Admin)
@@ -147,7 +148,8 @@ func (c *Client) change(ctx context.Context, q *protocol.Request, want protocol.
 			uncertain = err
 		}
 		end := c.awaitRetry(ctx, wire.MetadataGroup, &p, err)
-		if deadline, ok := ctx.Deadline(); ok && end == nil && uncertain == nil && time.Until(deadline) < minTryTime {
+		deadline, ok := ctx.Deadline()
+		if ok && end == nil && uncertain == nil && time.Until(deadline) < minTryTime {
 			<-ctx.Done()
 			end = wrapEnd(ctx, context.Cause(ctx), err)
 		}

@@ -61,7 +61,8 @@ func TestCancelledReadHasItsOwnError(t *testing.T) {
 		withFakeCluster(t, sentinel.Error(), 1, handler, func(s *fakeCluster) {
 			ctx, cancel := context.WithCancelCause(s.Context())
 			cancel(cause)
-			if _, err := s.dial(1).Get(ctx, []byte("k")); errors.Is(err, sentinel) || !errors.Is(err, ErrUnavailable) || !errors.Is(err, cause) {
+			_, err := s.dial(1).Get(ctx, []byte("k"))
+			if errors.Is(err, sentinel) || !errors.Is(err, ErrUnavailable) || !errors.Is(err, cause) {
 				s.Errorf("want ErrUnavailable with its cause, and not %q: %v", sentinel, err)
 			}
 		})

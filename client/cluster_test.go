@@ -31,7 +31,8 @@ func (s *fakeCluster) startMember(id wire.NodeID, version protocol.Version, clus
 func (s *fakeCluster) wantCluster(c *Client, want string) {
 	s.Helper()
 	for range 5 {
-		if it, err := c.Get(s.ctxWithTimeout(20*time.Second), []byte("k")); err != nil || string(it.Value) != want {
+		it, err := c.Get(s.ctxWithTimeout(20*time.Second), []byte("k"))
+		if err != nil || string(it.Value) != want {
 			s.Fatalf("read from %q, want %q: %v", it.Value, want, err)
 		}
 		time.Sleep(time.Second)
@@ -60,7 +61,8 @@ func TestOneClusterAtATime(t *testing.T) {
 			s.startMember(2, protocol.VersionMax, name, restores)
 			c := s.dial(1)
 			stop()
-			if it, err := c.Get(s.ctxWithTimeout(15*time.Second), []byte("k")); !errors.Is(err, ErrOtherCluster) || !errors.Is(err, ErrUnavailable) {
+			it, err := c.Get(s.ctxWithTimeout(15*time.Second), []byte("k"))
+			if !errors.Is(err, ErrOtherCluster) || !errors.Is(err, ErrUnavailable) {
 				s.Fatalf("read from %q: %v", it.Value, err)
 			}
 		})

@@ -12,7 +12,8 @@ func TestRefusedDialClosesItsSocket(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := Dial(t.Context(), Config{Endpoints: []string{"nonsense"}, Conn: socket}); !errors.Is(err, ErrUsage) {
+	_, err = Dial(t.Context(), Config{Endpoints: []string{"nonsense"}, Conn: socket})
+	if !errors.Is(err, ErrUsage) {
 		t.Errorf("dial: %v", err)
 	}
 	if err := socket.Close(); !errors.Is(err, net.ErrClosed) {

@@ -82,7 +82,11 @@ func (l *link) handshake(ctx context.Context) error {
 	if welcome.Version < protocol.VersionMin || welcome.Version > protocol.VersionMax {
 		return fmt.Errorf("the node speaks no version of %s that this client does", protocol.ALPN)
 	}
-	l.stream, l.frames, l.version, l.node, l.cluster = stream, frames, welcome.Version, welcome.Node, welcome.ClusterID
+	l.stream = stream
+	l.frames = frames
+	l.version = welcome.Version
+	l.node = welcome.Node
+	l.cluster = welcome.ClusterID
 	return stream.SetDeadline(time.Time{})
 }
 
@@ -129,7 +133,8 @@ func (c *conn) deliver(body []byte, reply *protocol.Reply) {
 		w.err = protocol.DecodeReply(bytes.Clone(body), &w.reply)
 	} else {
 		w.reply = *reply
-		w.reply.Items, w.reply.Value = nil, bytes.Clone(reply.Value)
+		w.reply.Items = nil
+		w.reply.Value = bytes.Clone(reply.Value)
 	}
 	w.done <- struct{}{} // from here on the caller owns w
 }

@@ -86,7 +86,8 @@ func TestExportFromANodeWithoutAReplica(t *testing.T) {
 			}
 			return r
 		}, func(s *fakeCluster) {
-			if err := s.dial(1).Export(s.ctxWithTimeout(time.Second), 2, func(io.Reader) error { return nil }); err != nil {
+			err := s.dial(1).Export(s.ctxWithTimeout(time.Second), 2, func(io.Reader) error { return nil })
+			if err != nil {
 				s.Error(err)
 			}
 		})

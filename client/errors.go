@@ -115,7 +115,9 @@ func noEffectError(op string, key []byte, err error) *Error {
 	case ofOtherCall(err):
 		e.Code = codeCanceled
 	case isAuth(err):
-		e.Code, e.Class, e.Hint = codeTLS, protocol.ClassAuth, "check the certificates: flotilla cert inspect FILE"
+		e.Code = codeTLS
+		e.Class = protocol.ClassAuth
+		e.Hint = "check the certificates: flotilla cert inspect FILE"
 		if t, _ := errors.AsType[*quic.TransportError](err); t.Remote {
 			e.Hint = "the node refused this client's certificate; " + e.Hint
 		}
@@ -124,7 +126,8 @@ func noEffectError(op string, key []byte, err error) *Error {
 	case errors.Is(err, context.Canceled):
 		e.Code = codeCanceled
 	case errors.Is(err, ErrOtherCluster):
-		e.Code, e.Hint = codeOtherCluster, "give only endpoints of one cluster; after a restore, stop every node of the old cluster; "+
+		e.Code = codeOtherCluster
+		e.Hint = "give only endpoints of one cluster; after a restore, stop every node of the old cluster; " +
 			"if several nodes were each restored alone, keep one, and let the others join it with empty data directories"
 	case errors.As(err, &w):
 		e.Problem = protocol.ProblemOf(w)
@@ -135,9 +138,11 @@ func noEffectError(op string, key []byte, err error) *Error {
 			e.Message = err.Error()
 		}
 	case isOverloaded(err):
-		e.Code, e.Hint = codeOverloaded, "share one client per process, or use other nodes; serials are shown by: flotilla cert inspect FILE"
+		e.Code = codeOverloaded
+		e.Hint = "share one client per process, or use other nodes; serials are shown by: flotilla cert inspect FILE"
 	default:
-		e.Code, e.Hint = codeTimeout, "check endpoints and cluster: flotilla status"
+		e.Code = codeTimeout
+		e.Hint = "check endpoints and cluster: flotilla status"
 	}
 	return e
 }
@@ -202,7 +207,8 @@ func isAuth(err error) bool {
 
 // asForbidden returns err as a typed refusal if a node closed the connection because of the certificate's role.
 func asForbidden(err error) error {
-	if app, ok := errors.AsType[*quic.ApplicationError](err); ok && app.ErrorCode == quic.ApplicationErrorCode(protocol.CloseForbidden) {
+	app, ok := errors.AsType[*quic.ApplicationError](err)
+	if ok && app.ErrorCode == quic.ApplicationErrorCode(protocol.CloseForbidden) {
 		return &wire.Error{Code: wire.CodeForbidden, Detail: app.ErrorMessage}
 	}
 	return err

@@ -78,7 +78,8 @@ func (c *Client) export(ctx context.Context, links exportLinks, g wire.GroupID, 
 // exporter chooses the node to ask for g's snapshot after a try that ended with last. Only the leader exports, so a hint is followed
 // even if no connection to that node is open.
 func (c *Client) exporter(g wire.GroupID, likely wire.NodeID, last error) *peer {
-	if refused, ok := errors.AsType[*wire.Error](last); ok && refused.Code == wire.CodeNotLeader && c.knowsAddr(refused.Leader) {
+	refused, ok := errors.AsType[*wire.Error](last)
+	if ok && refused.Code == wire.CodeNotLeader && c.knowsAddr(refused.Leader) {
 		return c.peerOf(refused.Leader)
 	}
 	if last == nil && c.routes.Load().leaders[g] == wire.NoNode {

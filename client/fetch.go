@@ -76,7 +76,8 @@ func (f *fetcher) prefetch(ctx context.Context, groups []catalog.Group) {
 		running.Go(func() {
 			var err error
 			for i := 0; i < len(groups) && err == nil; i++ {
-				if g := &groups[i]; !g.Deleted && g.ID != f.skipped && int(g.Leader%prefetchLeaders) == worker%prefetchLeaders && !started[i].Swap(true) {
+				g := &groups[i]
+				if !g.Deleted && g.ID != f.skipped && int(g.Leader%prefetchLeaders) == worker%prefetchLeaders && !started[i].Swap(true) {
 					err = f.c.export(ctx, f.workers[worker], g.ID, g.Leader, func(r io.Reader) error { return f.cache(g.ID, r) })
 				}
 			}

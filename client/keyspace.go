@@ -75,7 +75,8 @@ func aboutKeyspace(name string, e *Error) *Error {
 	if e.Ambiguous() {
 		e.Hint = listHint
 	} else if e.Code == codeTimeout && errors.Is(e.Err, errLost) {
-		e.Code, e.Hint = "unreachable", "this request changed nothing: try again"
+		e.Code = "unreachable"
+		e.Hint = "this request changed nothing: try again"
 	}
 	return e
 }
@@ -89,7 +90,8 @@ func keyspaceOutcome(op, name string, r *protocol.Reply) error {
 	case protocol.OutcomeNotFound:
 		p.Code, p.Message = codeNotFound, "no such keyspace"
 	case protocol.OutcomeConflict:
-		p.Code, p.Message = codeConflict, "a keyspace of this name exists"
+		p.Code = codeConflict
+		p.Message = "a keyspace of this name exists"
 	case protocol.OutcomeInvalid:
 		p = protocol.Problem{Code: codeBadFile, Class: protocol.ClassUsage, Message: r.Text, Hint: "nothing was imported; make the file with: etcdctl snapshot save"}
 	default:

@@ -57,7 +57,8 @@ func TestRefusalIsReportedWhenTheDeadlineCutsATryShort(t *testing.T) {
 	} {
 		withFakeCluster(t, fmt.Sprint(kind), 1, thenSilent(kind, refusal(wire.CodeNoLeader)), func(s *fakeCluster) {
 			err := call(s)
-			if e, ok := errors.AsType[*Error](err); !ok || e.Code != "no_leader" || !errors.Is(err, context.DeadlineExceeded) {
+			e, ok := errors.AsType[*Error](err)
+			if !ok || e.Code != "no_leader" || !errors.Is(err, context.DeadlineExceeded) {
 				s.Errorf("want no_leader and the deadline: %v", err)
 			}
 		})
@@ -92,7 +93,8 @@ func TestWritesThatWaitForASessionReportTheRefusal(t *testing.T) {
 		var writes sync.WaitGroup
 		for range 3 {
 			writes.Go(func() {
-				if _, err := c.Put(ctx, []byte("k"), nil); wire.CodeOf(err) != wire.CodeNoLeader || !errors.Is(err, ErrUnavailable) {
+				_, err := c.Put(ctx, []byte("k"), nil)
+				if wire.CodeOf(err) != wire.CodeNoLeader || !errors.Is(err, ErrUnavailable) {
 					s.Errorf("want no_leader: %v", err)
 				}
 			})
@@ -104,14 +106,16 @@ func TestWritesThatWaitForASessionReportTheRefusal(t *testing.T) {
 func TestRefusalOfAnEarlierOpeningIsNotRepeated(t *testing.T) {
 	withFakeCluster(t, "", 1, thenSilent(protocol.KindOpenSession, refusal(wire.CodeNoLeader)), func(s *fakeCluster) {
 		c := s.dial(1)
-		if _, err := c.Put(s.ctxWithTimeout(100*time.Millisecond), []byte("k"), nil); wire.CodeOf(err) != wire.CodeNoLeader {
+		_, err := c.Put(s.ctxWithTimeout(100*time.Millisecond), []byte("k"), nil)
+		if wire.CodeOf(err) != wire.CodeNoLeader {
 			s.Fatal(err)
 		}
 		ctx := s.ctxWithTimeout(100 * time.Millisecond)
 		var writes sync.WaitGroup
 		for range 2 {
 			writes.Go(func() {
-				if _, err := c.Put(ctx, []byte("k"), nil); wire.CodeOf(err) != 0 || !errors.Is(err, ErrUnavailable) {
+				_, err := c.Put(ctx, []byte("k"), nil)
+				if wire.CodeOf(err) != 0 || !errors.Is(err, ErrUnavailable) {
 					s.Errorf("want a timeout: %v", err)
 				}
 			})
@@ -125,7 +129,8 @@ func TestEarlierRefusalKeepsTheClassOfSilence(t *testing.T) {
 	for _, code := range []wire.Code{wire.CodeStaleEpoch, wire.CodeUnknownOutcome} {
 		withFakeCluster(t, code.String(), 1, thenSilent(protocol.KindGet, refusal(code)), func(s *fakeCluster) {
 			_, err := s.dial(1).Get(s.ctxWithTimeout(200*time.Millisecond), []byte("k"))
-			if e, ok := errors.AsType[*Error](err); !ok || e.Code != codeTimeout || e.Class != protocol.ClassUnavailable {
+			e, ok := errors.AsType[*Error](err)
+			if !ok || e.Code != codeTimeout || e.Class != protocol.ClassUnavailable {
 				s.Errorf("want a timeout: %v", err)
 			}
 		})

@@ -41,7 +41,8 @@ func (c *Client) Save(ctx context.Context, f *archive.File, progress func(Saving
 func (c *Client) SaveWithout(ctx context.Context, f *archive.File, ids []wire.GroupID, progress func(Saving)) ([]snapshotstream.Header, error) {
 	s := &saveRun{file: f, progress: progress, current: Saving{Of: 1}, without: ids}
 	emptied := wire.MetadataGroup
-	if routed := c.routes.Load().groups; len(routed) > 0 && !slices.ContainsFunc(routed, func(g wire.GroupID) bool { return !slices.Contains(ids, g) }) {
+	routed := c.routes.Load().groups
+	if len(routed) > 0 && !slices.ContainsFunc(routed, func(g wire.GroupID) bool { return !slices.Contains(ids, g) }) {
 		emptied = routed[0]
 		s.without = slices.DeleteFunc(slices.Clone(ids), func(g wire.GroupID) bool { return g == emptied })
 	}

@@ -16,7 +16,8 @@ func TestStatusOfPrefersANodeWithALeader(t *testing.T) {
 		want      wire.NodeID
 	}{{[]wire.NodeID{1, 2}, 2}, {[]wire.NodeID{2, 1}, 2}, {[]wire.NodeID{1}, 1}, {[]wire.NodeID{1, 3, 4, 5, 6, 7, 8}, 1}} {
 		withFakeCluster(t, fmt.Sprint(c.endpoints), 2, cutOff(wire.CodeNoLeader), func(s *fakeCluster) {
-			if st, err := StatusOf(s.ctxWithTimeout(2*time.Second), s.config(c.endpoints...)); err != nil || st.Node != c.want {
+			st, err := StatusOf(s.ctxWithTimeout(2*time.Second), s.config(c.endpoints...))
+			if err != nil || st.Node != c.want {
 				s.Errorf("node %d answered, want %d: %v", st.Node, c.want, err)
 			}
 		})

@@ -115,7 +115,8 @@ func TestAdministrationWaits(t *testing.T) {
 	if !errors.As(err, &behind) || *behind != (BehindError{Applied: 3, Observed: 6}) {
 		t.Fatalf("got %v", err)
 	}
-	if s := err.Error(); !strings.Contains(s, "3") || !strings.Contains(s, "6") || !strings.Contains(s, "retry") {
+	s := err.Error()
+	if !strings.Contains(s, "3") || !strings.Contains(s, "6") || !strings.Contains(s, "retry") {
 		t.Errorf("the error is %q", s)
 	}
 	h.Apply(6)

@@ -92,7 +92,8 @@ func TestSaveUnderLoadAndRestore(t *testing.T) {
 	stop()
 	load.Wait()
 	written, _, _ := during.Counts()
-	if acked, unknown, _ := before.Counts(); acked != 1000 || unknown != 0 || written == 0 || len(s.Groups) != 5 {
+	acked, unknown, _ := before.Counts()
+	if acked != 1000 || unknown != 0 || written == 0 || len(s.Groups) != 5 {
 		t.Fatalf("%d acknowledged before, %d unknown, %d meanwhile, %+v", acked, unknown, written, s)
 	}
 	old.Kill()

@@ -133,7 +133,8 @@ func (c *testCluster) settleSnapshots(t *testing.T, except int) {
 			n, err := c.Metric(id, "flotilla_snapshot_made_total")
 			must(t, err)
 			made += n
-			if staged, _ := filepath.Glob(filepath.Join(c.DataDir(id), "snap", "*", "*.tmp")); len(staged) > 0 {
+			staged, _ := filepath.Glob(filepath.Join(c.DataDir(id), "snap", "*", "*.tmp"))
+			if len(staged) > 0 {
 				unchangedSince = time.Now() // one is being written
 			}
 		}
@@ -201,7 +202,8 @@ func newSteadyLoad(ctx context.Context, stores []Store) *steadyLoad {
 				case <-tick.C:
 				}
 				began := time.Now()
-				if _, err := stores[w%len(stores)].Put(ctx, fmt.Sprintf("steady-%d-%d", w, i%100), value, nil); err == nil {
+				_, err := stores[w%len(stores)].Put(ctx, fmt.Sprintf("steady-%d-%d", w, i%100), value, nil)
+				if err == nil {
 					l.mu.Lock()
 					l.took = append(l.took, time.Since(began))
 					l.mu.Unlock()

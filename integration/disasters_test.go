@@ -142,7 +142,8 @@ func (d *disasters) writeAndBackUp(life int) {
 
 func (d *disasters) awaitBackup() {
 	d.t.Helper()
-	if out := d.admin("backup", "verify", "-o", "json"); strings.Count(out, `"live":true`) != len(disasterTenants) {
+	out := d.admin("backup", "verify", "-o", "json")
+	if strings.Count(out, `"live":true`) != len(disasterTenants) {
 		d.t.Fatalf("the backup does not reach the running keyspaces: %s", out)
 	}
 }

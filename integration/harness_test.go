@@ -113,7 +113,8 @@ func (c *testCluster) eventually(t *testing.T, what string, check func() error) 
 // poll is eventually with a given interval.
 func (c *testCluster) poll(t *testing.T, what string, interval time.Duration, check func() error) {
 	t.Helper()
-	if err := testbed.Retry(t.Context(), waitTimeout, interval, func(context.Context) error { return check() }); err != nil {
+	err := testbed.Retry(t.Context(), waitTimeout, interval, func(context.Context) error { return check() })
+	if err != nil {
 		t.Fatalf("%s: not within %v: %v", what, waitTimeout, err)
 	}
 }

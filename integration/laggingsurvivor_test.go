@@ -27,23 +27,27 @@ func TestCommandsForOneKeyspaceFindTheEarlierLife(t *testing.T) {
 	must(t, d.Start(1))
 
 	atSurvivor := func(args ...string) []string { return d.ClientArgs(d.Peers()[:1], waitTimeout, args...) }
-	if out, err := run(d.bin, atSurvivor("cluster", "recover", "--gone", "2,3", "--yes", "--from", d.Path("elsewhere"))...); err == nil {
+	out, err := run(d.bin, atSurvivor("cluster", "recover", "--gone", "2,3", "--yes", "--from", d.Path("elsewhere"))...)
+	if err == nil {
 		t.Fatalf("a recovery that cannot read the backup succeeds: %s", out)
 	}
 	d.eventually(t, "a new life", func() error {
-		if lives := d.offline("backup", "lives", "--from", d.bucket, "-o", "json"); strings.Count(lives, `"life"`) != 2 {
+		lives := d.offline("backup", "lives", "--from", d.bucket, "-o", "json")
+		if strings.Count(lives, `"life"`) != 2 {
 			return errors.New(lives)
 		}
 		return nil
 	})
 	for _, args := range [][]string{{"export", "a", d.Path("a.db"), "--stale"}, {"restore", "a", "--from", d.Path("a.db"), "--yes"}} {
-		if out := d.offline(atSurvivor(append([]string{"keyspace"}, append(args, "-o", "json")...)...)...); !strings.Contains(out, "has later writes") {
+		out := d.offline(atSurvivor(append([]string{"keyspace"}, append(args, "-o", "json")...)...)...)
+		if !strings.Contains(out, "has later writes") {
 			t.Errorf("keyspace %s says nothing of the backup: %s", args[0], out)
 		}
 	}
 	for _, name := range []string{"b", "newcomer"} {
 		out := d.offline(atSurvivor("keyspace", "restore", name, "--yes", "-o", "json")...)
-		if got := d.inKeyspace(name, "get", "key/late"); got != d.keys[name] || strings.Contains(out, "has later writes") {
+		got := d.inKeyspace(name, "get", "key/late")
+		if got != d.keys[name] || strings.Contains(out, "has later writes") {
 			t.Errorf("keyspace %s has %q after %s", name, got, out)
 		}
 	}

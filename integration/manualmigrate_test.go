@@ -24,7 +24,9 @@ func (r *pageRunner) migrate(blocks []block) {
 	r.startOldEtcd()
 	ctx, stop := context.WithCancel(r.t.Context())
 	defer stop()
-	client, began, written := r.oldEtcdClient(), make(chan struct{}), make(chan []string, 1)
+	client := r.oldEtcdClient()
+	began := make(chan struct{})
+	written := make(chan []string, 1)
 	go func() { written <- keepPutting(ctx, client, r.address(oldEtcdPorts+1), began) }()
 	select {
 	case <-began:
@@ -36,7 +38,8 @@ func (r *pageRunner) migrate(blocks []block) {
 	stop()
 
 	r.must("flotilla keyspace resume prod; flotilla cluster confirm") // a page may end with the way back
-	moved, acknowledged := strings.Fields(r.must("etcdctl get forgotten/ --prefix --keys-only")), <-written
+	moved := strings.Fields(r.must("etcdctl get forgotten/ --prefix --keys-only"))
+	acknowledged := <-written
 	lost := slices.DeleteFunc(slices.Clone(acknowledged), func(key string) bool { return slices.Contains(moved, key) })
 	if len(lost) > 0 {
 		r.t.Errorf("%d of %d acknowledged writes were left behind, the first being %s", len(lost), len(acknowledged), lost[0])
@@ -65,7 +68,8 @@ func (r *pageRunner) failOver(blocks []block) {
 	r.must(etcdctl, "10.0.0.1:2379", "put second at-site-b")
 	r.runBlocks(blocks[returns:])
 	r.must(etcdctl, "site-a:2379", "put third at-site-a")
-	if out := strings.Fields(r.must(etcdctl, "site-a:2379", "get '' --prefix --keys-only")); !slices.Equal(out, []string{"first", "second", "third"}) {
+	out := strings.Fields(r.must(etcdctl, "site-a:2379", "get '' --prefix --keys-only"))
+	if !slices.Equal(out, []string{"first", "second", "third"}) {
 		r.t.Errorf("site A has the keys %q", out)
 	}
 }

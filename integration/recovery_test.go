@@ -177,7 +177,8 @@ func (l *loss) awaitShipped(tenants []*witness) {
 		for _, span := range spans {
 			shipped[span.Name] = max(shipped[span.Name], span.ToRevision)
 		}
-		if i := slices.IndexFunc(tenants, func(w *witness) bool { return shipped[w.name] < w.last }); err == nil && i >= 0 {
+		i := slices.IndexFunc(tenants, func(w *witness) bool { return shipped[w.name] < w.last })
+		if err == nil && i >= 0 {
 			err = fmt.Errorf("it has revision %d of %s, want %d", shipped[tenants[i].name], tenants[i].name, tenants[i].last)
 		}
 		return err

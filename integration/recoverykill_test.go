@@ -56,7 +56,8 @@ func (l *loss) killCommandAt(point crashpoint.Point) {
 	command := testbed.Command(l.t.Context(), l.bin, l.recoverArgs()...)
 	command.Env = append(command.Env, crashpoint.Variable+"="+string(point))
 	_, err := testbed.Output(command)
-	if exit, ok := errors.AsType[*exec.ExitError](err); !ok || exit.Sys().(syscall.WaitStatus).Signal() != syscall.SIGKILL {
+	exit, ok := errors.AsType[*exec.ExitError](err)
+	if !ok || exit.Sys().(syscall.WaitStatus).Signal() != syscall.SIGKILL {
 		l.t.Fatalf("the command has not passed the point: %v", err)
 	}
 }

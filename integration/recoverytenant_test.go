@@ -242,7 +242,8 @@ func (w *witness) verifyLease(ctx context.Context) error {
 }
 
 func (w *witness) verifyRights(ctx context.Context) error {
-	if _, err := pb.NewKVClient(w.conn).Range(ctx, &pb.RangeRequest{Key: []byte("other")}); !errors.Is(err, rpctypes.ErrGRPCPermissionDenied) {
+	_, err := pb.NewKVClient(w.conn).Range(ctx, &pb.RangeRequest{Key: []byte("other")})
+	if !errors.Is(err, rpctypes.ErrGRPCPermissionDenied) {
 		return fmt.Errorf("a read beyond the user's role ends with %v", err)
 	}
 	return nil
@@ -255,7 +256,8 @@ func (w *witness) verifyHistory(ctx context.Context) error {
 	if w.lostAt != 0 {
 		revision, want = w.lostAt+1, rpctypes.ErrGRPCCompacted
 	}
-	if _, err := pb.NewKVClient(w.conn).Range(ctx, &pb.RangeRequest{Key: []byte("app/held"), Revision: revision}); !errors.Is(err, want) {
+	_, err := pb.NewKVClient(w.conn).Range(ctx, &pb.RangeRequest{Key: []byte("app/held"), Revision: revision})
+	if !errors.Is(err, want) {
 		return fmt.Errorf("a read of revision %d ends with %v, want %v", revision, err, want)
 	}
 	return nil

@@ -96,7 +96,8 @@ func (c *testCluster) snapshotPastCommit(t *testing.T, group uint64, write func(
 // lastSnapshot returns the index of the last snapshot that node id has logged as "made" or "installed", or 0.
 func (c *testCluster) lastSnapshot(t *testing.T, id int, group uint64, verb string) (index uint64) {
 	t.Helper()
-	log, prefix := c.readLog(t, id), fmt.Sprintf(`"raft: snapshot %s" group=%d snapshot.index=`, verb, group)
+	log := c.readLog(t, id)
+	prefix := fmt.Sprintf(`"raft: snapshot %s" group=%d snapshot.index=`, verb, group)
 	if at := strings.LastIndex(log, prefix); at >= 0 {
 		_, _ = fmt.Sscan(log[at+len(prefix):], &index) // fails only on a line that is still being written
 	}

@@ -41,7 +41,8 @@ func TestAuthBesideOlderNodes(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%s: %v", x[0], err)
 		}
-		if got, _ := bufio.NewReader(response.Body).ReadString('\n'); response.Body.Close() != nil || !strings.Contains(got, x[2]) {
+		got, _ := bufio.NewReader(response.Body).ReadString('\n')
+		if response.Body.Close() != nil || !strings.Contains(got, x[2]) {
 			t.Errorf("%s: got %.300s, want %s", x[0], got, x[2])
 		}
 	}

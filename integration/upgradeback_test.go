@@ -121,11 +121,13 @@ func (c *testCluster) useFeatures(t *testing.T, tenant *loggedInTenant, round in
 	t.Helper()
 	if round > 0 {
 		earlier := fmt.Sprint("round-", round-1)
-		if got := c.mustCommand(t, "keyspace", "get", earlier, "audit-writes", "-o", "json"); !strings.Contains(got, `"on"`) {
+		got := c.mustCommand(t, "keyspace", "get", earlier, "audit-writes", "-o", "json")
+		if !strings.Contains(got, `"on"`) {
 			t.Errorf("the setting of %s is %s", earlier, got)
 		}
 		if oldKnowsLevel4(t) {
-			if got := c.mustCommand(t, "keyspace", "get", earlier, "compaction", "-o", "json"); !strings.Contains(got, `"7h`) {
+			got := c.mustCommand(t, "keyspace", "get", earlier, "compaction", "-o", "json")
+			if !strings.Contains(got, `"7h`) {
 				t.Errorf("the compaction of %s is %s", earlier, got)
 			}
 		}
@@ -180,7 +182,8 @@ func (c *testCluster) finalizeForAnotherLife(t *testing.T) {
 	}
 	if !oldKnowsLevel4(t) {
 		must(t, os.CopyFS(c.Path("ancestor"), fstest.MapFS{markers[0].Name() + "/groups/0/snapshot-0-9-0-1-1": {}}))
-		if out, err := c.Command("backup", "configure", "--to", c.Path("ancestor")); err == nil || !strings.Contains(out+err.Error(), "before a restore") {
+		out, err := c.Command("backup", "configure", "--to", c.Path("ancestor"))
+		if err == nil || !strings.Contains(out+err.Error(), "before a restore") {
 			t.Fatalf("the place of an ancestor: %s, %v", out, err)
 		}
 	}

@@ -23,7 +23,8 @@ func TestUpgradeGate(t *testing.T) {
 	restart := func(id int, bin string, wantPassed bool) {
 		t.Helper()
 		c.stopAndIdentify(t, id)
-		if v, err := catalog.Inspect(filepath.Join(c.DataDir(id), "catalog.db"), waitTimeout); err != nil || v.Upgraded != wantPassed {
+		v, err := catalog.Inspect(filepath.Join(c.DataDir(id), "catalog.db"), waitTimeout)
+		if err != nil || v.Upgraded != wantPassed {
 			t.Fatalf("node %d has passed the gate: want %v, %v", id, wantPassed, err)
 		}
 		c.nodes[id-1].bin = bin

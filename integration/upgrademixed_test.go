@@ -61,7 +61,8 @@ func TestKeyspacesDuringUpgrade(t *testing.T) {
 		}
 	}
 	for _, k := range spaces {
-		if got := c.etcd(t, 1, k, "kv/range", fields{"key": []byte("first")}).Kvs; len(got) != 1 || string(got[0].Value) != k.name {
+		got := c.etcd(t, 1, k, "kv/range", fields{"key": []byte("first")}).Kvs
+		if len(got) != 1 || string(got[0].Value) != k.name {
 			t.Errorf("what the older version stored in %s reads %v", k.name, got)
 		}
 	}
@@ -77,7 +78,8 @@ type keyspace struct {
 func (c *testCluster) newKeyspace(t *testing.T, name string) keyspace {
 	t.Helper()
 	var made struct{ Group uint64 }
-	if out := c.mustCommand(t, "keyspace", "create", name, "-o", "json"); json.Unmarshal([]byte(out), &made) != nil || made.Group == 0 {
+	out := c.mustCommand(t, "keyspace", "create", name, "-o", "json")
+	if json.Unmarshal([]byte(out), &made) != nil || made.Group == 0 {
 		t.Fatalf("keyspace create printed %s", out)
 	}
 	k := keyspace{name: name, group: made.Group}
@@ -182,7 +184,8 @@ func (c *testCluster) deleteInMixedCluster(t *testing.T, upgraded int) {
 			remove(k.group, k.voters[place], "keyspace", "delete", k.name, "--yes")
 
 			var made struct{ ID uint64 }
-			if out := c.mustCommand(t, "group", "create", "--voters", "1,2,4", "-o", "json"); json.Unmarshal([]byte(out), &made) != nil {
+			out := c.mustCommand(t, "group", "create", "--voters", "1,2,4", "-o", "json")
+			if json.Unmarshal([]byte(out), &made) != nil {
 				t.Fatalf("group create printed %s", out)
 			}
 			remove(made.ID, []int{1, 2, 4}[place], "group", "delete", strconv.FormatUint(made.ID, 10))
@@ -195,7 +198,8 @@ func (c *testCluster) deleteInMixedCluster(t *testing.T, upgraded int) {
 			}
 			for _, group := range deleted {
 				for _, pattern := range []string{"keyspaces/%d.*", "snap/%d/*"} {
-					if left, _ := filepath.Glob(filepath.Join(c.DataDir(id), fmt.Sprintf(pattern, group))); len(left) > 0 {
+					left, _ := filepath.Glob(filepath.Join(c.DataDir(id), fmt.Sprintf(pattern, group)))
+					if len(left) > 0 {
 						return fmt.Errorf("%v is left", left)
 					}
 				}

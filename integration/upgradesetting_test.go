@@ -52,16 +52,19 @@ func TestNewSettingIsRefusedBesideOlderNodes(t *testing.T) {
 	atNode1 := func(want string, args ...string) {
 		t.Helper()
 		c.surveysAll(t, 1)
-		if _, err := run(novel, append(args, "--endpoints", c.nodes[0].Peer, "--tls-dir", c.AdminCertificate())...); !strings.Contains(fmt.Sprint(err), want) {
+		_, err := run(novel, append(args, "--endpoints", c.nodes[0].Peer, "--tls-dir", c.AdminCertificate())...)
+		if !strings.Contains(fmt.Sprint(err), want) {
 			t.Fatalf("got %v, want %q", err, want)
 		}
 	}
-	set, finalize := []string{"keyspace", "set", k.name, "novel", "on"}, []string{"cluster", "upgrade", "--finalize"}
+	set := []string{"keyspace", "set", k.name, "novel", "on"}
+	finalize := []string{"cluster", "upgrade", "--finalize"}
 	c.changeProgram(t, 1, novel)
 	c.lead(t, 0, 1)
 	atNode1("flotilla cluster upgrade --finalize", set...)
 	c.lead(t, k.group, 2) // so the proposer has to refuse
-	if _, err := callEtcd(t.Context(), c.nodes[0].etcd, k.name, "", "kv/deleterange", fields{"key": []byte("k")}); !strings.Contains(fmt.Sprint(err), "--finalize") {
+	_, err := callEtcd(t.Context(), c.nodes[0].etcd, k.name, "", "kv/deleterange", fields{"key": []byte("k")})
+	if !strings.Contains(fmt.Sprint(err), "--finalize") {
 		t.Fatalf("a new operation at the etcd port: %v", err)
 	}
 	atNode1("nodes [2 3]", finalize...)

@@ -132,7 +132,8 @@ func (n *loggedInTenant) verify(t *testing.T, writes *WriteLoad) {
 	for _, user := range n.users {
 		n.must(t, user, "lease/keepalive", fields{"ID": tenantLease})
 		n.must(t, user, "kv/range", fields{"key": []byte("app/")})
-		if _, err := n.call(t.Context(), user, "kv/range", fields{"key": []byte("other")}); !strings.Contains(fmt.Sprint(err), "permission denied") {
+		_, err := n.call(t.Context(), user, "kv/range", fields{"key": []byte("other")})
+		if !strings.Contains(fmt.Sprint(err), "permission denied") {
 			t.Errorf("%s reads beyond its role: %v", user, err)
 		}
 	}
@@ -141,7 +142,8 @@ func (n *loggedInTenant) verify(t *testing.T, writes *WriteLoad) {
 	}
 	for i := range n.mebibytes {
 		key, want := mebibyte(i)
-		if got := n.must(t, "app", "kv/range", fields{"key": key}).Kvs; len(got) != 1 || !bytes.Equal(got[0].Value, want) {
+		got := n.must(t, "app", "kv/range", fields{"key": key}).Kvs
+		if len(got) != 1 || !bytes.Equal(got[0].Value, want) {
 			t.Errorf("%s is lost or changed in %s", key, n.name)
 		}
 	}

@@ -206,7 +206,8 @@ func TestUndecodableCommandQuarantines(t *testing.T) {
 		"trailing": append(AppendCommand(nil, &good), 0), "short": AppendCommand(nil, &good)[:7],
 	} {
 		var de *wire.DecodeError
-		if _, err := New().Apply([]multiraft.Command{{Index: 7, Data: data}}); !errors.As(err, &de) || !strings.Contains(err.Error(), "index 7") {
+		_, err := New().Apply([]multiraft.Command{{Index: 7, Data: data}})
+		if !errors.As(err, &de) || !strings.Contains(err.Error(), "index 7") {
 			t.Errorf("%s: Apply returned %v", name, err)
 		}
 	}

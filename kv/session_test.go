@@ -46,7 +46,8 @@ func TestRepeatedSequenceAppliesOnce(t *testing.T) {
 	failed := put("a", "3")
 	failed.Require = AtRevision(99)
 	want := Result{Status: StatusConflict, Revision: 2}
-	if got := apply(t, m, in(failed, s, 3, 1), in(put("a", "4"), s, 4, 1), in(failed, s, 3, 1)); got[0] != want || got[2] != want {
+	got := apply(t, m, in(failed, s, 3, 1), in(put("a", "4"), s, 4, 1), in(failed, s, 3, 1))
+	if got[0] != want || got[2] != want {
 		t.Errorf("a refused command repeated: %+v", got)
 	}
 }

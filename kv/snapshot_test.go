@@ -199,11 +199,13 @@ func TestRestoreIsAllOrNothing(t *testing.T) {
 	refused("goes on later", io.MultiReader(bytes.NewReader(state), bytes.NewReader([]byte{0xc0})))
 	lost := errors.New("the stream cannot be trusted")
 	refused("ends in an error", io.MultiReader(bytes.NewReader(state), iotest.ErrReader(lost)))
-	if err := m.Restore(3, io.MultiReader(bytes.NewReader(state[:20]), iotest.ErrReader(lost))); !errors.Is(err, lost) {
+	err := m.Restore(3, io.MultiReader(bytes.NewReader(state[:20]), iotest.ErrReader(lost)))
+	if !errors.Is(err, lost) {
 		t.Errorf("the stream's own error is hidden: %v", err)
 	}
 	var bad *wire.DecodeError
-	if err := m.Restore(3, bytes.NewReader(state[:40])); !errors.As(err, &bad) || !errors.Is(err, wire.ErrShort) {
+	err = m.Restore(3, bytes.NewReader(state[:40]))
+	if !errors.As(err, &bad) || !errors.Is(err, wire.ErrShort) {
 		t.Errorf("cut off: %v", err)
 	}
 	for i := range state {
@@ -211,7 +213,8 @@ func TestRestoreIsAllOrNothing(t *testing.T) {
 			damaged := bytes.Clone(state)
 			damaged[i] ^= 1 << bit
 			victim := New()
-			if err := victim.Restore(3, bytes.NewReader(damaged)); err != nil && victim.Hash() != New().Hash() {
+			err := victim.Restore(3, bytes.NewReader(damaged))
+			if err != nil && victim.Hash() != New().Hash() {
 				t.Fatalf("bit %d of byte %d: refused (%v) and yet changed", bit, i, err)
 			}
 			apply(t, victim, in(put("z", "1"), 1, 12, 4), in(put("z", "1"), 2, 1<<40, 1<<39), Command{Op: OpOpen})

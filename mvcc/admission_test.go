@@ -53,10 +53,11 @@ func TestAListOfALargeFileIsCachedWhenItIsRepeated(t *testing.T) {
 	if reads, leaves := r.cost(list); reads > keys+5 || leaves > 5 {
 		t.Errorf("the first list has read %d nodes and cached %d leaves", reads, leaves)
 	}
-	if allocations := testing.AllocsPerRun(5, func() {
+	allocations := testing.AllocsPerRun(5, func() {
 		first += keys
 		list()
-	}); allocations > keys {
+	})
+	if allocations > keys {
 		t.Errorf("a first list of %d keys allocates %.0f times", keys, allocations)
 	}
 	for range 3 { // a few keys are forgotten before their next use

@@ -58,7 +58,8 @@ func (m *Machine) applyBatch(batch []flotilla.Command, meter Meter, large bool) 
 	before := d.Revision
 	d.meter, d.progress = meter, &m.progress
 	d.overflow.limit = d.data.Recent.Bytes + overfullShare*m.store.options.FlushBytes
-	d.overflow.base, d.overflow.minSpill = d.data.Recent.Bytes, m.store.options.FlushBytes/minSpillPart
+	d.overflow.base = d.data.Recent.Bytes
+	d.overflow.minSpill = m.store.options.FlushBytes / minSpillPart
 	if large {
 		d.overflow.to = m.store
 	}
@@ -114,7 +115,8 @@ func (d *draft) apply(c flotilla.Command) error {
 	if err == nil {
 		d.Revision = d.currentRevision()
 	} else {
-		d.head, d.leaseEvents = before, d.leaseEvents[:leaseEvents]
+		d.head = before
+		d.leaseEvents = d.leaseEvents[:leaseEvents]
 		if d.data.Err == nil {
 			d.data = tree.Reader{Map: d.beforeCommand()}
 		}
@@ -122,7 +124,9 @@ func (d *draft) apply(c flotilla.Command) error {
 			err = d.recordDivergence(reason, c.Data)
 		}
 	}
-	d.changes, d.undo, d.overflow.before = 0, d.undo[:0], nil
+	d.changes = 0
+	d.undo = d.undo[:0]
+	d.overflow.before = nil
 	d.updateAlarm(before.freeBytes(), err)
 	return err
 }

@@ -35,16 +35,19 @@ func parseAuth(message []byte) (r authRequest, err error) {
 	if after := f; after.Next() || after.Err != nil { // only the leader's time may follow, which Next skips
 		return r, mvccwire.ErrMalformed
 	}
-	r.call, r.name = mvccwire.AuthCall(f.Number), string(b[etcdfield.AnyAuthRequestName])
+	r.call = mvccwire.AuthCall(f.Number)
+	r.name = string(b[etcdfield.AnyAuthRequestName])
 	var password []byte
 	switch r.call {
 	case mvccwire.UserAdd:
 		var options [etcdfield.UserAddOptionsNoPassword + 1]int64
 		err = mvccwire.Decode(b[etcdfield.AuthUserAddRequestOptions], options[:], nil)
-		password, r.hash = b[etcdfield.AuthUserAddRequestPassword], b[etcdfield.AuthUserAddRequestHashedPassword]
+		password = b[etcdfield.AuthUserAddRequestPassword]
+		r.hash = b[etcdfield.AuthUserAddRequestHashedPassword]
 		r.noPassword = options[etcdfield.UserAddOptionsNoPassword] != 0
 	case mvccwire.UserChangePassword:
-		password, r.hash = b[etcdfield.AuthUserChangePasswordRequestPassword], b[etcdfield.AuthUserChangePasswordRequestHashedPassword]
+		password = b[etcdfield.AuthUserChangePasswordRequestPassword]
+		r.hash = b[etcdfield.AuthUserChangePasswordRequestHashedPassword]
 	case mvccwire.UserGrantRole:
 		r.role = string(b[etcdfield.AuthUserGrantRoleRequestRole])
 	case mvccwire.UserRevokeRole:
@@ -98,7 +101,8 @@ func (d *draft) serveAuth(message []byte) error {
 		return d.enableAuth()
 	case mvccwire.AuthDisable:
 		if d.Auth.Enabled {
-			d.Auth.Enabled, d.Auth.Revision = false, d.Auth.Revision+1
+			d.Auth.Enabled = false
+			d.Auth.Revision = d.Auth.Revision + 1
 		}
 		return nil
 	case mvccwire.UserAdd, mvccwire.UserDelete, mvccwire.UserChangePassword, mvccwire.UserGrantRole, mvccwire.UserRevokeRole:
@@ -244,7 +248,8 @@ func (d *draft) revokeFromAll(role string) error {
 		if !isMember || d.data.Err != nil {
 			return nil
 		}
-		u.Roles, from = slices.Delete(u.Roles, at, at+1), u.Name+"\x00"
+		u.Roles = slices.Delete(u.Roles, at, at+1)
+		from = u.Name + "\x00"
 		d.stage(int(u.Size()))
 		if err := d.setUser(u.Name, &u); err != nil {
 			return err

@@ -139,7 +139,8 @@ func TestTheAuthServiceAnswersAsEtcd(t *testing.T) {
 		{auth(&pb.AuthUserDeleteRequest{Name: "root"}), nil, 8},
 	} {
 		err := r.serve(c.request)
-		if got := response(t, r.query(auth(&pb.AuthStatusRequest{})), new(pb.AuthStatusResponse)); !sameError(err, c.want) || got.AuthRevision != c.revision {
+		got := response(t, r.query(auth(&pb.AuthStatusRequest{})), new(pb.AuthStatusResponse))
+		if !sameError(err, c.want) || got.AuthRevision != c.revision {
 			t.Fatalf("step %d: %v at Auth revision %d, want %v at %d", i, err, got.AuthRevision, c.want, c.revision)
 		}
 	}
@@ -164,11 +165,13 @@ func TestUsersAndRolesAreDescribedAsInEtcd(t *testing.T) {
 			{PermType: 1, Key: []byte("0")}, {Key: []byte("a"), RangeEnd: []byte("b")},
 		}}},
 	} {
-		if got := response(t, r.query(as(root, auth(c[0]))), c[1].ProtoReflect().New().Interface()); !proto.Equal(got, c[1]) {
+		got := response(t, r.query(as(root, auth(c[0]))), c[1].ProtoReflect().New().Interface())
+		if !proto.Equal(got, c[1]) {
 			t.Errorf("%T %v: %v, want %v", c[0], c[0], got, c[1])
 		}
 	}
-	if a, c := r.credentials("ann"), r.credentials("cert"); string(a.Hash) != "#ann" || a.NoPassword || !a.Enabled || c.Hash != nil || !c.NoPassword {
+	a, c := r.credentials("ann"), r.credentials("cert")
+	if string(a.Hash) != "#ann" || a.NoPassword || !a.Enabled || c.Hash != nil || !c.NoPassword {
 		t.Errorf("credentials: %+v and %+v", a, c)
 	}
 }
@@ -209,7 +212,8 @@ func TestWhatEachCallerMayDo(t *testing.T) {
 					want = mvccwire.ErrUserEmpty
 				}
 				before := r.state()
-				if err := r.serve(as(c, request)); err != want || err != nil && !bytes.Equal(before, r.state()) {
+				err := r.serve(as(c, request))
+				if err != want || err != nil && !bytes.Equal(before, r.state()) {
 					t.Errorf("%q as %q: %v, want %v and no change", request, c.User, err, want)
 				}
 			}
@@ -258,7 +262,8 @@ func TestBeforeTheFirstUserCommandsIgnoreTheCallerAndFormatsStay(t *testing.T) {
 	r.expect(nil, as(anonymous, put("a", 1)))
 	r.expect(mvccwire.ErrUserEmpty, as(anonymous, addUser("me")))
 	r.expect(mvccwire.ErrRootUserNotFound, enable)
-	if err := r.serve(as(anonymous, request(mvccwire.OpRange, everything(0)))); err != mvccwire.ErrUserEmpty || formats() != "1 false" {
+	err := r.serve(as(anonymous, request(mvccwire.OpRange, everything(0))))
+	if err != mvccwire.ErrUserEmpty || formats() != "1 false" {
 		t.Errorf("a query: %v; formats %s", err, formats())
 	}
 	r.apply(addRole("first"), auth(&pb.AuthRoleDeleteRequest{Role: "first"}))
@@ -325,7 +330,9 @@ func TestUsersAndRolesAreBounded(t *testing.T) {
 }
 
 func TestACheckThatNeedsTooManySeeksIsRefused(t *testing.T) {
-	r, commands, deletes := start(t, mvcc.Options{}).enableAuthForAnn(), [][]byte{}, []proto.Message{}
+	r := start(t, mvcc.Options{}).enableAuthForAnn()
+	commands := [][]byte{}
+	deletes := []proto.Message{}
 	for i := range 200 {
 		commands = append(commands, addRole(fmt.Sprint(i)), grantRole("ann", fmt.Sprint(i)))
 	}
@@ -338,7 +345,8 @@ func TestACheckThatNeedsTooManySeeksIsRefused(t *testing.T) {
 }
 
 func TestARoleOfManyUsersIsDeletedInBoundedMemory(t *testing.T) {
-	small, large := start(t, mvcc.Options{FlushBytes: 1 << 10}).enableAuthForAnn(), start(t, mvcc.Options{}).enableAuthForAnn()
+	small := start(t, mvcc.Options{FlushBytes: 1 << 10}).enableAuthForAnn()
+	large := start(t, mvcc.Options{}).enableAuthForAnn()
 	var commands [][]byte
 	for i := range 300 {
 		commands = append(commands, addUser(fmt.Sprint(i)), grantRole(fmt.Sprint(i), "app"))
@@ -378,7 +386,8 @@ func TestUsersCountInTheHashAndSurviveSalvageAndBump(t *testing.T) {
 	if !errors.Is(w.Close(), state.ErrInvalid) {
 		t.Error("a copy without the users passes")
 	}
-	if old := slices.Concat([]byte("FLKS\x01"), r.state()[5:]); !errors.Is(restored.Restore(9, bytes.NewReader(old)), state.ErrInvalid) {
+	old := slices.Concat([]byte("FLKS\x01"), r.state()[5:])
+	if !errors.Is(restored.Restore(9, bytes.NewReader(old)), state.ErrInvalid) {
 		t.Error("users in format 1 pass")
 	}
 }

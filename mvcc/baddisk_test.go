@@ -27,7 +27,8 @@ func TestOfflineVerifyReportsCorruptionAndLeavesIt(t *testing.T) {
 	must(t, r.Flush())
 	left := disk.Corrupt("a corrupted key")
 	before := left()
-	if err := (mvcc.File{Path: r.path(), Group: 1}).Verify(); !errors.Is(err, flotilla.ErrDamaged) || left() != before {
+	err := (mvcc.File{Path: r.path(), Group: 1}).Verify()
+	if !errors.Is(err, flotilla.ErrDamaged) || left() != before {
 		t.Errorf("%d of %d bits are still flipped: %v", left(), before, err)
 	}
 }

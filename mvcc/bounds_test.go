@@ -24,7 +24,8 @@ func TestShortCommandsWithLargeEffectsStayOutOfMemory(t *testing.T) {
 	const flushBytes = 16 << 10
 	all := &pb.DeleteRangeRequest{Key: []byte{0}, RangeEnd: []byte{0}}
 	touch := &pb.PutRequest{Key: []byte("large"), IgnoreValue: true}
-	reference, r := start(t, mvcc.Options{}), start(t, mvcc.Options{FlushBytes: flushBytes})
+	reference := start(t, mvcc.Options{})
+	r := start(t, mvcc.Options{FlushBytes: flushBytes})
 	reference.fill(5000, 1)
 	r.fill(5000, 1)
 	for i, batch := range [][][]byte{
@@ -54,7 +55,8 @@ func TestDroppedBatchLeavesNeitherChangesNorMemory(t *testing.T) {
 		return 1 << 40, nil
 	}})
 	r.apply(put("large", 100_000))
-	state, batch := r.state(), slices.Repeat([][]byte{txn(&pb.PutRequest{Key: []byte("large"), IgnoreValue: true})}, 50)
+	state := r.state()
+	batch := slices.Repeat([][]byte{txn(&pb.PutRequest{Key: []byte("large"), IgnoreValue: true})}, 50)
 	full = true
 	before := testenv.LiveHeap()
 	if _, err := r.try(batch...); !errors.Is(err, flotilla.ErrNoSpace) {

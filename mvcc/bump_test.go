@@ -34,7 +34,8 @@ func TestBumpKeepsKeysAndDropsHistory(t *testing.T) {
 	if left := keys(r).Kvs; len(left) != 1 || left[0].ModRevision != 1008 {
 		t.Errorf("after a revocation and a put: %v", left)
 	}
-	if err := state.Bump(io.Discard, bytes.NewReader(old.state()), math.MaxInt64); !errors.Is(err, state.ErrInvalid) {
+	err := state.Bump(io.Discard, bytes.NewReader(old.state()), math.MaxInt64)
+	if !errors.Is(err, state.ErrInvalid) {
 		t.Errorf("past the last revision: %v", err)
 	}
 }

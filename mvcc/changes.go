@@ -45,7 +45,9 @@ func (d *draft) oldestWatchable() int64 { return d.sweep.goal }
 // eachChange is eachRecord for a reader of the history from oldest on. It ends s before the revisions that a recovery or a promotion
 // has skipped, and reports those as compacted: a watcher may have seen them at the lost replicas, or at the source.
 func (d *draft) eachChange(s *Slice, from position, oldest, through int64, yield func(record) bool) {
-	whole, wanted := max(from.revision-boolToInt(from.sub == 0), oldest, 1), true // no revision up to whole is missing
+	// no revision up to whole is missing
+	whole := max(from.revision-boolToInt(from.sub == 0), oldest, 1)
+	wanted := true
 	d.eachRecord(from, through, func(r record) bool {
 		if r.revision > whole+1 && whole+1 < d.Compacted {
 			return false
@@ -70,7 +72,8 @@ func (m *Machine) wholeRevisions(from int64, maxBytes int, withPrev bool, oldest
 			}
 			if d.survives(r, oldest) {
 				e := d.peekEvent(r, r.decode(), withPrev && r.revision > oldest).cloneEvent()
-				s.Events, maxBytes = append(s.Events, e), max(maxBytes, 0)-len(e.KV)-len(e.Prev)
+				s.Events = append(s.Events, e)
+				maxBytes = max(maxBytes, 0) - len(e.KV) - len(e.Prev)
 			}
 			return true
 		})
@@ -122,7 +125,8 @@ func (m *Machine) Slice(q SliceQuery) (Slice, error) {
 				q.MaxBytes = min(q.MaxBytes, fallbackBytes)
 			}
 		}
-		bytesLeft, scan := q.MaxBytes, scanFactor*min(q.MaxBytes, math.MaxInt/scanFactor)
+		bytesLeft := q.MaxBytes
+		scan := scanFactor * min(q.MaxBytes, math.MaxInt/scanFactor)
 		add := func(r record) bool {
 			first := r.position == position{from, q.Skip}
 			scan -= len(r.pair) + int(recordOverhead)

@@ -77,7 +77,8 @@ func (m *Machine) sweepSlice(goal int64) (work int64, err error) {
 			removed.Set(key, nil)
 		}
 		// The deletions at goal stay for now, so the next sweep begins with them.
-		after, maxBytes := sweep{goal: goal, next: position{goal, 0}, removed: d.sweep.removed}, m.store.options.FlushBytes
+		after := sweep{goal: goal, next: position{goal, 0}, removed: d.sweep.removed}
+		maxBytes := m.store.options.FlushBytes
 		d.eachRecord(d.sweep.next, goal, func(r record) bool {
 			if removed.Bytes >= maxBytes || work+removed.Bytes >= sweepShare*maxBytes {
 				after.next, after.running = r.position, true

@@ -36,7 +36,8 @@ type milestones struct {
 }
 
 func (m *milestones) add(key []byte, left int64) {
-	m.keys, m.left = append(m.keys, key), append(m.left, left)
+	m.keys = append(m.keys, key)
+	m.left = append(m.left, left)
 }
 
 // next returns the position of the first milestone after key.

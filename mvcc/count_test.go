@@ -42,7 +42,8 @@ func countAll(revision int64) *pb.RangeRequest {
 func (r *replica) checkCount(q *pb.RangeRequest) {
 	r.t.Helper()
 	got := response(r.t, r.query(request(mvccwire.OpRange, q)), new(pb.RangeResponse)).Count
-	if want := response(r.t, r.query(txn(q)), new(pb.TxnResponse)).Responses[0].GetResponseRange().Count; got != want {
+	want := response(r.t, r.query(txn(q)), new(pb.TxnResponse)).Responses[0].GetResponseRange().Count
+	if got != want {
 		r.t.Fatalf("%v at revision %d: the count is %d, want %d", q, r.Summary().Revision, got, want)
 	}
 }
@@ -97,12 +98,14 @@ func TestCachedCountsAgreeWithAPlainCount(t *testing.T) {
 
 // The flushes are tiny, so the file has small leaves and is swept and rewritten often. The history has hashes of the long keys.
 func TestCachedCountsOfLongKeysHoldUnderConcurrentReaders(t *testing.T) {
-	r, random := start(t, mvcc.Options{FlushBytes: 4 << 10}), rand.New(rand.NewPCG(1, 1))
+	r := start(t, mvcc.Options{FlushBytes: 4 << 10})
+	random := rand.New(rand.NewPCG(1, 1))
 	r.store.LimitCachedCounts(4, 1<<20)
 	key := func(i int) []byte { return fmt.Appendf(nil, "%03d%s", i, strings.Repeat("x", i%2*200)) }
 	count := func(q *pb.RangeRequest) {
 		got, want := r.query(request(mvccwire.OpRange, q)), r.query(txn(q))
-		if _, err := mvccwire.ReadAnswer(want); err != mvccwire.ErrCompacted &&
+		_, err := mvccwire.ReadAnswer(want)
+		if err != mvccwire.ErrCompacted &&
 			response(t, got, new(pb.RangeResponse)).Count != response(t, want, new(pb.TxnResponse)).Responses[0].GetResponseRange().Count {
 			t.Errorf("%v: the counts differ", q)
 		}
@@ -126,7 +129,8 @@ func TestCachedCountsOfLongKeysHoldUnderConcurrentReaders(t *testing.T) {
 
 func TestCachedCountsDoNotTrustImportedVersions(t *testing.T) {
 	var b bytes.Buffer
-	w, random := state.NewWriter(&b, state.Head{Revision: 400, Compacted: -1}), rand.New(rand.NewPCG(1, 1))
+	w := state.NewWriter(&b, state.Head{Revision: 400, Compacted: -1})
+	random := rand.New(rand.NewPCG(1, 1))
 	for revision := int64(2); revision <= 400; revision++ {
 		kv := mvccwire.KeyValue{Key: fmt.Append(nil, random.IntN(100)), Version: random.Int64N(3)}
 		if kv.Version > 0 {
@@ -211,7 +215,8 @@ func TestAnInterruptedCountIsNotCached(t *testing.T) {
 	saved, stop := r.state(), errors.New("stop")
 	check := func(what string, want error, call func() error) {
 		t.Helper()
-		if _, err := r.rangeYielding(countAll(0), call); !errors.Is(err, want) || r.store.CachedCountBytes() != 0 {
+		_, err := r.rangeYielding(countAll(0), call)
+		if !errors.Is(err, want) || r.store.CachedCountBytes() != 0 {
 			t.Fatalf("%s: %v, and %d bytes of cached counts", what, err, r.store.CachedCountBytes())
 		}
 	}

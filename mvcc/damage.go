@@ -41,14 +41,17 @@ func (s *Store) hidePath(err error, sentinels ...error) error {
 // classify turns an error of a file into one that the node acts on, and that lets a reader try another replica. A lack of space
 // or descriptors has the call repeated. Anything else has the machine reopened. Errors that are not of a file pass unchanged.
 func (m *Machine) classify(err error) error {
-	code, sentinels := flotilla.CodeStorage, []error{flotilla.ErrReopen}
+	code := flotilla.CodeStorage
+	sentinels := []error{flotilla.ErrReopen}
 	switch {
 	case err == nil || errors.As(err, new(*fileError)):
 		return err
 	case fileutil.IsDiskFull(err) || errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE):
-		err, sentinels = fmt.Errorf("%w: %w", flotilla.ErrNoSpace, err), nil
+		err = fmt.Errorf("%w: %w", flotilla.ErrNoSpace, err)
+		sentinels = nil
 	case errors.Is(err, tree.ErrDamaged):
-		code, sentinels = flotilla.CodeQuarantined, append(sentinels, flotilla.ErrDamaged)
+		code = flotilla.CodeQuarantined
+		sentinels = append(sentinels, flotilla.ErrDamaged)
 	case !errors.As(err, new(syscall.Errno)) && !errors.As(err, new(*fs.PathError)):
 		return err
 	}

@@ -158,7 +158,8 @@ func (r record) decode() mvccwire.KeyValue {
 // eachRecord yields the records from a position through a revision, with those that the sweep has yet to remove.
 func (d *draft) eachRecord(from position, through int64, yield func(record) bool) {
 	var bounds [2][17]byte
-	first, end := recordKey(bounds[0][:0], from), recordKey(bounds[1][:0], position{through + 1, 0})
+	first := recordKey(bounds[0][:0], from)
+	end := recordKey(bounds[1][:0], position{through + 1, 0})
 	source := &tree.Reader{Map: tree.Map{Recent: d.data.Recent}} // if it has the first, it has all
 	if source.Get(first) == nil {
 		source = &d.data
@@ -249,7 +250,8 @@ func (d *draft) eachLeaseFrom(id int64, yield func(Lease) bool) {
 
 // eachAttached yields the keys of a lease in order, from first on. The draft must not change meanwhile.
 func (d *draft) eachAttached(id int64, first []byte, yield func(key []byte) bool) {
-	from, to := attachedKey(nil, id, first), []byte{tableAttached + 1}
+	from := attachedKey(nil, id, first)
+	to := []byte{tableAttached + 1}
 	if id < math.MaxInt64 {
 		to = attachedKey(nil, id+1, nil)
 	}

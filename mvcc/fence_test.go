@@ -23,7 +23,8 @@ func withLock(t *testing.T) *replica {
 
 func TestAFencedKeyspaceConfirmsNoLease(t *testing.T) {
 	r, lock, lease := withLock(t), []byte("lock"), &pb.LeaseKeepAliveRequest{ID: 1}
-	read, ttl := request(mvccwire.OpRange, &pb.RangeRequest{Key: lock}), request(mvccwire.OpLeaseInfo, lease)
+	read := request(mvccwire.OpRange, &pb.RangeRequest{Key: lock})
+	ttl := request(mvccwire.OpLeaseInfo, lease)
 	confirming := [][]byte{
 		request(mvccwire.OpLeaseRenew, lease), request(mvccwire.OpMayRenew, lease), ttl, read,
 		request(mvccwire.OpRange, &pb.RangeRequest{Key: lock, CountOnly: true}), request(mvccwire.OpRangeChunk, everything(0)), txn(everything(0)),
@@ -51,7 +52,8 @@ func TestAFencedKeyspaceConfirmsNoLease(t *testing.T) {
 // A replica of version 0.4 applies a keep-alive as if there were no fence, and may be in the same group.
 func TestARefusedKeepAliveLeavesTheStateOfAnAcknowledgedOne(t *testing.T) {
 	refused, acknowledged := withLock(t), withLock(t)
-	renew, fence := request(mvccwire.OpLeaseRenew, &pb.LeaseKeepAliveRequest{ID: 1}), corruptAlarm(pb.AlarmRequest_ACTIVATE, 7)
+	renew := request(mvccwire.OpLeaseRenew, &pb.LeaseKeepAliveRequest{ID: 1})
+	fence := corruptAlarm(pb.AlarmRequest_ACTIVATE, 7)
 	refused.apply(fence)
 	refused.expect(mvccwire.ErrCorrupt, renew)
 	acknowledged.apply(renew, fence)

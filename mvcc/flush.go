@@ -177,7 +177,8 @@ func (m *Machine) create() (tree.Version, error) {
 		m.store.dirMade.Store(false) // somebody may have removed it
 		return v, err
 	}
-	v.File.BeginRead, v.File.Advanced = m.beginRead, m.fileAdvanced
+	v.File.BeginRead = m.beginRead
+	v.File.Advanced = m.fileAdvanced
 	return v, nil
 }
 

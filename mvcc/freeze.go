@@ -62,7 +62,9 @@ func (m *Machine) FreezeBeside(resume func(progress *atomic.Uint64)) (flotilla.F
 func (m *Machine) beginStored() (*draft, error) {
 	d, err := m.begin()
 	if err == nil {
-		d.head, d.data.Map, d.counts = m.stored, tree.Map{Stored: d.data.Stored}, countSnapshot{}
+		d.head = m.stored
+		d.data.Map = tree.Map{Stored: d.data.Stored}
+		d.counts = countSnapshot{}
 	}
 	return d, err
 }

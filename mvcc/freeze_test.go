@@ -80,7 +80,9 @@ func TestAFreezeCommitsItsOwnStateWhateverFollows(t *testing.T) {
 
 func TestAFreezeResumesWhileAnotherFlushWaitsForTheDisk(t *testing.T) {
 	r := start(t, mvcc.Options{})
-	syncing, disk, ended := make(chan struct{}), make(chan struct{}), make(chan error)
+	syncing := make(chan struct{})
+	disk := make(chan struct{})
+	ended := make(chan error)
 	hang := sync.OnceFunc(func() {
 		close(syncing)
 		<-disk

@@ -57,7 +57,8 @@ func (m *Machine) applyLarge(batch []flotilla.Command, meter Meter) ([][]byte, e
 		_ = m.rewriteSlice() // a failure ends it too, and Tick begins another
 	}
 	if v := m.view.Load(); v.data.Stored.File == nil {
-		if err := m.withFile(func(*draft) error { return m.commit(tree.Version{}, tree.Layer{}, v.head, v.sweep) }); err != nil {
+		err := m.withFile(func(*draft) error { return m.commit(tree.Version{}, tree.Layer{}, v.head, v.sweep) })
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -107,9 +108,14 @@ func (d *draft) spillLayer() {
 	if err == nil {
 		err = stored.SyncAndVerify() // one large sync at the end would delay the syncs of the log
 	}
-	o.before, o.written = new(d.beforeCommand()), o.written+layer.Bytes
-	o.last, o.base, o.staged, o.mustSpill = layer.Bytes, 0, 0, false
-	d.data, d.undo = tree.Reader{Map: tree.Map{Stored: stored}, Err: err}, d.undo[:0]
+	o.before = new(d.beforeCommand())
+	o.written = o.written + layer.Bytes
+	o.last = layer.Bytes
+	o.base = 0
+	o.staged = 0
+	o.mustSpill = false
+	d.data = tree.Reader{Map: tree.Map{Stored: stored}, Err: err}
+	d.undo = d.undo[:0]
 }
 
 // beforeCommand returns the data without the current command's changes. The caller must replace d.data.

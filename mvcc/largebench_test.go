@@ -128,7 +128,9 @@ func BenchmarkSlowestBatch(b *testing.B) {
 				<-resumed
 			}
 			var slowest time.Duration
-			compacted, revision, batch := time.Now(), r.Summary().Revision, make([][]byte, 500)
+			compacted := time.Now()
+			revision := r.Summary().Revision
+			batch := make([][]byte, 500)
 			for n := 1; b.Loop(); n++ {
 				for i := range batch {
 					batch[i] = put(string(objectKey(rand.N(keys))), 256)

@@ -34,7 +34,8 @@ func (r *replica) resume(requests []watch.Request, maxBytes int, plan func(*watc
 		}
 		s, err := r.Slice(q)
 		must(r.t, err)
-		b, large := watch.Batch{From: q.From, Through: s.Through, Compacted: now.Compacted}, s.Rest > 0 || s.Need > 0
+		b := watch.Batch{From: q.From, Through: s.Through, Compacted: now.Compacted}
+		large := s.Rest > 0 || s.Need > 0
 		for _, e := range s.Events {
 			b.Events = append(b.Events, watch.Event(e))
 		}

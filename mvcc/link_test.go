@@ -37,7 +37,8 @@ func linkStep(step linkwire.Step, attempt uint64, revision int64) []byte {
 func TestWhatALinkedKeyspaceRefuses(t *testing.T) {
 	source := start(t, mvcc.Options{})
 	source.apply(put("a", 1), grant(1), grant(2))
-	read, stale := request(mvccwire.OpRange, everything(0)), request(mvccwire.OpRange, &pb.RangeRequest{Key: []byte("a"), Serializable: true})
+	read := request(mvccwire.OpRange, everything(0))
+	stale := request(mvccwire.OpRange, &pb.RangeRequest{Key: []byte("a"), Serializable: true})
 	lease := &pb.LeaseRevokeRequest{ID: 1}
 	for s, want := range map[linkwire.State][3]error{ // for the source's requests, stale reads, and reads that are ahead
 		linkwire.Copying:   {mvccwire.ErrCopying, mvccwire.ErrCopying, mvccwire.ErrCopying},
@@ -113,7 +114,8 @@ func TestPromotionBumpsOnceAndEndsEveryWatch(t *testing.T) {
 		r.expect(nil, linkStep(linkwire.Promote, 2, 0))
 		tail, err := r.Tail(5, 100, false)
 		must(t, err)
-		if s := r.Summary(); s.Revision != 1003 || s.Size != s.SizeInUse || tail.Compacted != 1003 || r.Link().Attempt != attempt {
+		s := r.Summary()
+		if s.Revision != 1003 || s.Size != s.SizeInUse || tail.Compacted != 1003 || r.Link().Attempt != attempt {
 			t.Errorf("%+v, %+v, %+v", s, tail, r.Link())
 		}
 		r.expect(nil, put("a", 3))
@@ -149,7 +151,9 @@ func TestMayWriteChecksRightsAsTheWriteDoes(t *testing.T) {
 			request(mvccwire.OpDeleteRange, &pb.DeleteRangeRequest{Key: []byte("a"), RangeEnd: []byte("c")}),
 			txn(&pb.TxnRequest{Failure: ops(&pb.PutRequest{Key: []byte("b")})}), request(mvccwire.OpLeaseRevoke, &pb.LeaseRevokeRequest{ID: 1}),
 		} {
-			if got, want := r.serve(linkwire.MayWrite(as(caller, command))), source.serve(as(caller, command)); got != want {
+			got := r.serve(linkwire.MayWrite(as(caller, command)))
+			want := source.serve(as(caller, command))
+			if got != want {
 				t.Errorf("%+v, %q: %v, want %v", caller, command, got, want)
 			}
 		}

@@ -63,7 +63,8 @@ func (m *Machine) readFile(own fileOwner, suspect error) (*view, error) {
 	if err != nil {
 		return nil, err
 	}
-	stored.File.BeginRead, stored.File.Advanced = m.beginRead, m.fileAdvanced
+	stored.File.BeginRead = m.beginRead
+	stored.File.Advanced = m.fileAdvanced
 	v := &view{data: tree.Map{Stored: stored}}
 	v.head, v.sweep, err = readMetadata(metadata)
 	if err != nil {

@@ -215,7 +215,10 @@ func (m *Machine) begin() (*draft, error) {
 		return nil, m.handleFileError(v.data.Stored.File, err)
 	}
 	d := drafts.Get().(*draft)
-	d.head, d.data.Map, d.sweep, d.counts = v.head, v.data, v.sweep, known
+	d.head = v.head
+	d.data.Map = v.data
+	d.sweep = v.sweep
+	d.counts = known
 	return d, nil
 }
 

@@ -63,7 +63,8 @@ func TestRewriteDoesNotGatherWhatItCopies(t *testing.T) {
 	runtime.ReadMemStats(&before)
 	r.tick(3)
 	runtime.ReadMemStats(&after)
-	if allocated := after.TotalAlloc - before.TotalAlloc; r.fileSize() > hasMuchGarbage/2 || allocated > keys*size/2 {
+	allocated := after.TotalAlloc - before.TotalAlloc
+	if r.fileSize() > hasMuchGarbage/2 || allocated > keys*size/2 {
 		t.Errorf("the file went from %d to %d bytes, which took %d bytes of memory", hasMuchGarbage, r.fileSize(), allocated)
 	}
 }

@@ -13,7 +13,9 @@ import (
 )
 
 func TestTheLeadersTimeChangesNoCommand(t *testing.T) {
-	plain, timed, d := start(t, mvcc.Options{}), start(t, mvcc.Options{}), requestGen{rand.New(rand.NewPCG(1, 2)), 10}
+	plain := start(t, mvcc.Options{})
+	timed := start(t, mvcc.Options{})
+	d := requestGen{rand.New(rand.NewPCG(1, 2)), 10}
 	for i := range 400 {
 		command := d.command()
 		if i%2 == 1 {
@@ -41,12 +43,14 @@ func TestMayRenewAnswersAsARenewalAndChangesNothing(t *testing.T) {
 		if !bytes.Equal(before, r.state()) {
 			t.Errorf("lease %d: the state has changed", lease)
 		}
-		if want := r.apply(request(mvccwire.OpLeaseRenew, &pb.LeaseKeepAliveRequest{ID: lease}))[0]; !bytes.Equal(got, want) {
+		want := r.apply(request(mvccwire.OpLeaseRenew, &pb.LeaseKeepAliveRequest{ID: lease}))[0]
+		if !bytes.Equal(got, want) {
 			t.Errorf("lease %d: got %x, want %x", lease, got, want)
 		}
 	}
 	r.apply(mvccwire.Retire(true))
-	if _, err := mvccwire.ReadAnswer(r.query(request(mvccwire.OpMayRenew, &pb.LeaseKeepAliveRequest{ID: 1}))); err != mvccwire.ErrRetired {
+	_, err := mvccwire.ReadAnswer(r.query(request(mvccwire.OpMayRenew, &pb.LeaseKeepAliveRequest{ID: 1})))
+	if err != mvccwire.ErrRetired {
 		t.Errorf("a retired keyspace answers %v", err)
 	}
 }

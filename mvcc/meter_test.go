@@ -63,7 +63,8 @@ func TestQueryAsksForAllItsMemoryAtOnce(t *testing.T) {
 	r.fill(2, 1<<20)
 	query := txn(slices.Repeat([]proto.Message{everything(0)}, 10)...)
 	short := &limit{bytes: 8 << 20}
-	if _, err := r.QueryMetered(query, short); !errors.Is(err, mvcc.ErrNoMemory) || short.refused < 20<<20 || short.refused > 23<<20 {
+	_, err := r.QueryMetered(query, short)
+	if !errors.Is(err, mvcc.ErrNoMemory) || short.refused < 20<<20 || short.refused > 23<<20 {
 		t.Fatalf("%v, having asked for %d bytes", err, short.refused)
 	}
 	answer, err := r.QueryMetered(query, &limit{bytes: short.refused})
@@ -76,7 +77,8 @@ func TestQueryAsksForAllItsMemoryAtOnce(t *testing.T) {
 func TestMeterEndsALongQueryAndLeavesTheMachineServing(t *testing.T) {
 	r := start(t, mvcc.Options{})
 	r.scatter(5000)
-	gone, query := errors.New("the caller has left"), request(mvccwire.OpRange, everything(0))
+	gone := errors.New("the caller has left")
+	query := request(mvccwire.OpRange, everything(0))
 	if _, err := r.QueryMetered(query, &limit{bytes: 1 << 30, stop: gone}); err != gone {
 		t.Fatalf("%v, want %v", err, gone)
 	}
@@ -91,7 +93,8 @@ func TestChangesAreCountedAndGoToTheFileWithoutMemory(t *testing.T) {
 	for i, c := range []struct{ memory, minStaged, maxStaged int64 }{
 		{1 << 30, 2 * flushBytes, 4 * flushBytes}, {0, flushBytes / 8, flushBytes / 2},
 	} {
-		r, meter := start(t, mvcc.Options{FlushBytes: flushBytes}), &limit{bytes: c.memory}
+		r := start(t, mvcc.Options{FlushBytes: flushBytes})
+		meter := &limit{bytes: c.memory}
 		r.scatter(10_000)
 		all := request(mvccwire.OpDeleteRange, &pb.DeleteRangeRequest{Key: []byte{0}, RangeEnd: []byte{0}})
 		results, err := r.ApplyMetered([]flotilla.Command{{Index: r.index + 1, Term: 1, Data: all}}, meter)

@@ -53,7 +53,8 @@ func (h *history) follow(t *testing.T, r *replica) {
 	before := (*h)[len(*h)-1]
 	pairs := maps.Clone(before)
 	for _, e := range c.Events {
-		if kv, _ := mvccwire.ReadKeyValue(e.KV); kv.ModRevision != int64(len(*h)) || kv.Version != 1 && string(e.Prev) != before[string(e.Key)] {
+		kv, _ := mvccwire.ReadKeyValue(e.KV)
+		if kv.ModRevision != int64(len(*h)) || kv.Version != 1 && string(e.Prev) != before[string(e.Key)] {
 			t.Fatalf("revision %d has the event %+v", len(*h), e)
 		}
 		pairs[string(e.Key)] = string(e.KV)
@@ -74,7 +75,8 @@ func (h history) check(t *testing.T, r *replica, revision int64) {
 		want = mvccwire.AppendBytes(want, etcdfield.RangeResponseKvs, []byte(h[revision][key]))
 	}
 	want = mvccwire.AppendInt(want, etcdfield.RangeResponseCount, int64(len(h[revision])))
-	if got := r.query(request(mvccwire.OpRange, everything(revision))); !bytes.Equal(got[mvccwire.AnswerHead:], want) {
+	got := r.query(request(mvccwire.OpRange, everything(revision)))
+	if !bytes.Equal(got[mvccwire.AnswerHead:], want) {
 		t.Fatalf("the pairs at %d are not those of the events", revision)
 	}
 	page := everything(revision)
@@ -173,7 +175,8 @@ func TestReadersSeeWholeTransactionsWhileFilesChange(t *testing.T) {
 				r.store.Tick()
 				answer := r.query(request(mvccwire.OpRange, everything(0)))
 				a, _ := mvccwire.ReadAnswer(answer)
-				if kvs := response(t, answer, &pb.RangeResponse{}).Kvs; kvs[0].ModRevision != a.Revision || kvs[1].ModRevision != a.Revision {
+				kvs := response(t, answer, &pb.RangeResponse{}).Kvs
+				if kvs[0].ModRevision != a.Revision || kvs[1].ModRevision != a.Revision {
 					t.Errorf("at %d: %v", a.Revision, kvs)
 				}
 				if _, err := r.Tail(a.Revision, 1, true); err != nil {
@@ -222,7 +225,8 @@ func FuzzMachine(f *testing.F) {
 		}
 		r.query(input)
 		_, refusal := mvccwire.ReadAnswer(r.apply(input)[0])
-		if _, err := mvcc.Check(input, mvcc.MaxTxnOps); refusal == nil && (err != nil || mvcc.Vet(input) != nil) {
+		_, err := mvcc.Check(input, mvcc.MaxTxnOps)
+		if refusal == nil && (err != nil || mvcc.Vet(input) != nil) {
 			t.Fatalf("applied what Check or Vet refuses: %v", err)
 		}
 		state, summary := r.state(), r.Summary()

@@ -38,7 +38,8 @@ func (h *head) readOrigin(b []byte) error {
 	var n [metadataGroup + 1]int64
 	var blobs [metadataCluster + 1][]byte
 	err := mvccwire.Decode(b, n[:], blobs[:])
-	h.authBytes, h.term = n[metadataAuthBytes], n[metadataTerm]
+	h.authBytes = n[metadataAuthBytes]
+	h.term = n[metadataTerm]
 	if blobs[metadataCluster] != nil {
 		h.owner = &fileOwner{group: wire.GroupID(n[metadataGroup])}
 		copy(h.owner.cluster[:], blobs[metadataCluster])

@@ -85,7 +85,9 @@ func (m *Machine) fileIsBusy() bool {
 // endRound does nothing to a nil pacer.
 func (p *pacer) endRound() {
 	if p != nil && !p.began.IsZero() {
-		p.recent, p.began, p.seen = max(p.seen.Sub(p.began), p.recent/2), time.Time{}, time.Time{}
+		p.recent = max(p.seen.Sub(p.began), p.recent/2)
+		p.began = time.Time{}
+		p.seen = time.Time{}
 	}
 }
 
@@ -108,7 +110,9 @@ func (m *Machine) pause(d time.Duration) {
 	_ = syncutil.Sleep(context.Background(), d) // a committed command is applied whoever has left
 	p.seen = time.Now()
 	if before.Sub(p.counted) > reportInterval {
-		p.counted, p.paused, p.reported = before, [chores]time.Duration{}, false
+		p.counted = before
+		p.paused = [chores]time.Duration{}
+		p.reported = false
 	}
 	p.paused[cause] += p.seen.Sub(before)
 	m.store.paused.Add(int64(p.seen.Sub(before)))

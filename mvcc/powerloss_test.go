@@ -115,7 +115,8 @@ func (k *disk) retry(f func() error) {
 func TestPowerLossAndFailedSyncsLeaveAnEarlierState(t *testing.T) {
 	for seed := range *seeds / 2 {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			reference, r := start(t, mvcc.Options{}), start(t, mvcc.Options{FlushBytes: 512 << (seed % 3)})
+			reference := start(t, mvcc.Options{})
+			r := start(t, mvcc.Options{FlushBytes: 512 << (seed % 3)})
 			k := &disk{requestGen: requestGen{Rand: rand.New(rand.NewPCG(seed, 1))}, t: t, r: r, after: start(t, mvcc.Options{}), states: [][]byte{reference.state()}}
 			r.store.ReplaceSyncs(k.syncFile, k.syncDir)
 			for range 30 {

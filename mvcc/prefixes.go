@@ -34,7 +34,8 @@ func (m *Machine) largestPrefixes(meter Meter, steps int64, samples int) (l diag
 		if err := d.requireScratch(min(prefixMemory, l.TotalBytes)); err != nil {
 			return err
 		}
-		if f := diagnose.NewPrefixFinder(l.TotalBytes); l.TotalBytes == 0 || d.keys <= steps && d.countPrefixes(f, steps) {
+		f := diagnose.NewPrefixFinder(l.TotalBytes)
+		if l.TotalBytes == 0 || d.keys <= steps && d.countPrefixes(f, steps) {
 			l.Rows = f.Rows()
 		} else {
 			l.Rows, l.Estimated = d.estimatePrefixes(samples), true
@@ -121,7 +122,8 @@ func (d *draft) sampleRecords(samples int) (sample []sampledRecord) {
 
 // estimatePrefixes scales a sample so that its live data and its history add up to the totals, which are known exactly.
 func (d *draft) estimatePrefixes(samples int) []diagnose.PrefixRow {
-	sample, sampled := d.sampleRecords(samples), map[bool]float64{}
+	sample := d.sampleRecords(samples)
+	sampled := map[bool]float64{}
 	for _, s := range sample {
 		sampled[s.live] += s.bytes
 	}

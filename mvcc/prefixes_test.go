@@ -16,7 +16,8 @@ import (
 )
 
 func TestPrefixesAddUpToTheSizeAndToWhatACompactionFrees(t *testing.T) {
-	r, random := start(t, mvcc.Options{FlushBytes: 4 << 10}), rand.New(rand.NewPCG(1, 2))
+	r := start(t, mvcc.Options{FlushBytes: 4 << 10})
+	random := rand.New(rand.NewPCG(1, 2))
 	for round := range 100 {
 		for range 12 {
 			key := fmt.Sprintf("%0*d", 1+random.IntN(2)*200, random.IntN(4)) // the history has only the hash of a long key

@@ -26,7 +26,9 @@ func (m *Machine) QueryConcurrent(request []byte) (response []byte, err error) {
 // meter. A nil meter allows everything.
 func (m *Machine) QueryMetered(request []byte, meter Meter) (response []byte, err error) {
 	err = m.read(func(d *draft) error {
-		d.meter, d.isQuery, d.lastReadable = meter, true, &m.lastReadable
+		d.meter = meter
+		d.isQuery = true
+		d.lastReadable = &m.lastReadable
 		op, message := split(request)
 		err := d.answerQuery(op, message)
 		if err == nil {

@@ -135,7 +135,9 @@ func (d *draft) addCandidate(r *rangeRequest, s *rangeStats, h hit) {
 	if r.keysOnly {
 		size = int64(len(d.keyPair(r, h)))
 	}
-	s.smallest, s.largest, s.keyBytes = min(s.smallest, size), max(s.largest, size), s.keyBytes+int64(len(h.key))
+	s.smallest = min(s.smallest, size)
+	s.largest = max(s.largest, size)
+	s.keyBytes = s.keyBytes + int64(len(h.key))
 	switch {
 	case s.more(r):
 	case r.keysOnly:

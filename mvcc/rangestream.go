@@ -68,7 +68,9 @@ func StreamRange(message []byte, query func(query []byte) ([]byte, error), send 
 		if r.revision <= 0 {
 			r.revision = first
 		}
-		count, r.key, r.limit = count+c.count, c.next, r.limit-c.count
+		count = count + c.count
+		r.key = c.next
+		r.limit = r.limit - c.count
 		if c.more && r.limit != 0 {
 			if err := send(mvccwire.Answer{Revision: first, Message: c.pairs}, false); err != nil {
 				return err
@@ -120,7 +122,8 @@ func queryChunk(r *rangeRequest, query func([]byte) ([]byte, error)) (c chunk, e
 	for f.Next() {
 		switch f.Number {
 		case etcdfield.RangeResponseKvs:
-			last, c.pairs = f.Bytes, a.Message[:len(a.Message)-len(f.Rest)]
+			last = f.Bytes
+			c.pairs = a.Message[:len(a.Message)-len(f.Rest)]
 		case etcdfield.RangeResponseMore:
 			c.more = f.Int != 0
 		case etcdfield.RangeResponseCount:

@@ -19,7 +19,8 @@ func TestARecoveryRaisesTheRevisionWhateverElseIsRefused(t *testing.T) {
 		for _, want := range []int64{1000, 1_000_001_000} { // an order that comes again names a revision that is past
 			r.expect(nil, mvccwire.Recover(1000, 0))
 			must(t, r.Restore(r.index, bytes.NewReader(r.state())))
-			if s := r.Summary(); s.Revision != want || s.Compacted != want || s.Keys != keys || s.Size != s.SizeInUse || s.AuthRevision != 0 {
+			s := r.Summary()
+			if s.Revision != want || s.Compacted != want || s.Keys != keys || s.Size != s.SizeInUse || s.AuthRevision != 0 {
 				t.Errorf("%s: %+v, want the revision %d", name, s, want)
 			}
 		}
@@ -76,7 +77,8 @@ func TestWhatARecoveryMakesOfEachLink(t *testing.T) {
 		r.expect(nil, mvccwire.Recover(1000, 5))
 		must(t, r.Restore(r.index, bytes.NewReader(r.state())))
 		// An attempt in Unlifted would have the leader lift the fence at the source.
-		if l := r.Link(); l.State != want.state || r.Summary().Revision != want.revision || l.Attempt != want.attempt || len(l.Unlifted) > 0 {
+		l := r.Link()
+		if l.State != want.state || r.Summary().Revision != want.revision || l.Attempt != want.attempt || len(l.Unlifted) > 0 {
 			t.Errorf("%v becomes %+v at revision %d, want %+v", before, l, r.Summary().Revision, want)
 		}
 	}

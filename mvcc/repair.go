@@ -62,7 +62,8 @@ type fragmentReply struct{ Fragments []fragment }
 func peerDonor(ask func([]byte) ([]byte, error)) donor {
 	return func(q fragmentQuery) []fragment {
 		var t fragmentReply
-		if reply, err := ask(fragmentCodec.Marshal(&q)); err != nil || fragmentCodec.Unmarshal(reply, &t) != nil {
+		reply, err := ask(fragmentCodec.Marshal(&q))
+		if err != nil || fragmentCodec.Unmarshal(reply, &t) != nil {
 			return nil
 		}
 		return t.Fragments
@@ -111,7 +112,8 @@ func (s storeRepairer) Patch(job repairapi.Job) error {
 		if _, err := s.pool.RepairHeaders(m.base.path); err != nil {
 			return err
 		}
-		if v, metadata, err := s.pool.Load(m.base.path); err != nil || !bytes.Equal(metadata, m.base.Metadata) {
+		v, metadata, err := s.pool.Load(m.base.path)
+		if err != nil || !bytes.Equal(metadata, m.base.Metadata) {
 			return cmp.Or(err, errors.New("it opens at another commit"))
 		} else if err := v.File.RefreshHeaders(); err != nil {
 			return err

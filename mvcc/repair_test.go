@@ -143,7 +143,8 @@ func TestReplicasRepairEachOther(t *testing.T) {
 			random := rand.New(rand.NewPCG(seed, 1))
 			c := newReplicaSet(t, random, int(seed%2)*100)
 			whole := c.corrupt(func(_ int, file []byte, l *disktest.Layout) { copy(file, l.Flip(file, random)) })
-			if err := c.repair(repairapi.FileRepairer.Patch, repairapi.FileRepairer.Stitch); err != nil && whole {
+			err := c.repair(repairapi.FileRepairer.Patch, repairapi.FileRepairer.Stitch)
+			if err != nil && whole {
 				t.Error(err)
 			}
 		})
@@ -271,7 +272,8 @@ func TestRescueNamesTheKeysThatAreGone(t *testing.T) {
 		t.Error("a later command of the log takes another branch than it did")
 	}
 	r.apply(loss.Finish...)
-	if got := response(t, r.query(request(mvccwire.OpRange, everything(0))), new(pb.RangeResponse)); got.Count != 99 {
+	got := response(t, r.query(request(mvccwire.OpRange, everything(0))), new(pb.RangeResponse))
+	if got.Count != 99 {
 		t.Errorf("%d keys are left, want all but k50, whose earlier value must not come back", got.Count)
 	}
 }
@@ -332,7 +334,8 @@ func FuzzTestify(f *testing.F) {
 		},
 	}}))
 	f.Fuzz(func(t *testing.T, q []byte) {
-		if _, err := r.store.Mender().Testify(1, 0, q); err != nil && flotilla.CodeOf(err) != flotilla.CodeBadRequest {
+		_, err := r.store.Mender().Testify(1, 0, q)
+		if err != nil && flotilla.CodeOf(err) != flotilla.CodeBadRequest {
 			t.Error(err)
 		}
 	})

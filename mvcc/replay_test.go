@@ -51,7 +51,8 @@ func (r *replica) grantedLeases() (granted []linkwire.Lease) {
 func (r *replica) expectCopyOf(source *replica) {
 	r.t.Helper()
 	hash := mvccwire.Request(mvccwire.OpHashKV, nil)
-	if got, want := r.Summary(), source.Summary(); got.Size != want.Size || !bytes.Equal(r.query(hash), source.query(hash)) ||
+	got, want := r.Summary(), source.Summary()
+	if got.Size != want.Size || !bytes.Equal(r.query(hash), source.query(hash)) ||
 		!slices.Equal(r.grantedLeases(), source.grantedLeases()) {
 		r.t.Fatalf("the copy has %+v, and the source %+v; or their hashes or leases differ", got, want)
 	}
@@ -59,7 +60,8 @@ func (r *replica) expectCopyOf(source *replica) {
 
 func TestReplayKeepsACopyEqual(t *testing.T) {
 	for seed := range uint64(4) {
-		source, d := start(t, mvcc.Options{}), requestGen{Rand: rand.New(rand.NewPCG(seed, 0))}
+		source := start(t, mvcc.Options{})
+		d := requestGen{Rand: rand.New(rand.NewPCG(seed, 0))}
 		r := source.follower()
 		var earlier [][]byte
 		for range 80 {
@@ -142,7 +144,8 @@ func TestAnEventThatDoesNotFitIsDivergence(t *testing.T) {
 		r.expect(mvccwire.ErrOutOfOrder, replayOf(bad))
 		r.expect(mvccwire.ErrDiverged, replayOf(replayed("a", 2, 2, 1), bad))
 		r.expect(mvccwire.ErrLinkChanged, linkStep(linkwire.Commit, 1, 1))
-		if l := r.Link(); !strings.Contains(l.Reason, fmt.Sprintf("revision 3 the key %q", bad.Key)) || len(l.Unlifted) != 1 || r.Summary().Size != 0 {
+		l := r.Link()
+		if !strings.Contains(l.Reason, fmt.Sprintf("revision 3 the key %q", bad.Key)) || len(l.Unlifted) != 1 || r.Summary().Size != 0 {
 			t.Errorf("%+v, %+v", l, r.Summary())
 		}
 	}
@@ -189,7 +192,8 @@ func TestReplacingUsersEndsOnlyTheLoginsOfChangedPasswords(t *testing.T) {
 		auth(&pb.AuthUserChangePasswordRequest{Name: "root", HashedPassword: hashed("new")}))
 	r.replayAll(slices.Concat(source.usersToReplay(), source.usersToReplay(), first))
 	for user, want := range map[string]error{"ann": nil, "root": mvccwire.ErrInvalidAuthToken, "bob": mvccwire.ErrInvalidAuthToken} {
-		if err := r.serve(linkwire.MayWrite(as(mvccwire.Caller{User: user, Login: login}, put("z", 1)))); err != want {
+		err := r.serve(linkwire.MayWrite(as(mvccwire.Caller{User: user, Login: login}, put("z", 1))))
+		if err != want {
 			t.Errorf("%s: %v, want %v", user, err, want)
 		}
 	}

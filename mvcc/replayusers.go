@@ -65,7 +65,8 @@ func (d *draft) replaceUsers(fields fieldSource) error {
 	next := max(d.Auth.Revision+1, s.revision)
 	for name, u := range s.users {
 		u.Since = next
-		if old, found := d.user(name); found && bytes.Equal(old.Hash, u.Hash) && old.NoPassword == u.NoPassword {
+		old, found := d.user(name)
+		if found && bytes.Equal(old.Hash, u.Hash) && old.NoPassword == u.NoPassword {
 			u.Since = old.Since
 		}
 		s.users[name] = u
@@ -82,7 +83,8 @@ func (d *draft) replaceUsers(fields fieldSource) error {
 		d.Auth.EnabledAt = d.Auth.Revision
 	}
 	l := *d.link
-	d.Auth.Enabled, l.AuthRevision = s.enabled, max(l.AuthRevision, s.revision)
+	d.Auth.Enabled = s.enabled
+	l.AuthRevision = max(l.AuthRevision, s.revision)
 	d.setLink(l)
 	return nil
 }

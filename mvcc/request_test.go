@@ -61,7 +61,8 @@ func TestRefusedCommandChangesNothing(t *testing.T) {
 			}
 		}
 	}
-	if got := response(t, r.query(request(mvccwire.OpRange, everything(0))), &pb.RangeResponse{}); got.Count != 66 {
+	got := response(t, r.query(request(mvccwire.OpRange, everything(0))), &pb.RangeResponse{})
+	if got.Count != 66 {
 		t.Fatalf("%d keys", got.Count)
 	}
 }
@@ -81,7 +82,8 @@ func TestRangeOptions(t *testing.T) {
 		"b 4 false":    {Limit: 1, MinModRevision: 5, MaxCreateRevision: 4},
 	} {
 		proto.Merge(q, everything(0))
-		got, keys := response(t, r.query(request(mvccwire.OpRange, q)), &pb.RangeResponse{}), []byte{}
+		got := response(t, r.query(request(mvccwire.OpRange, q)), &pb.RangeResponse{})
+		keys := []byte{}
 		for _, kv := range got.Kvs {
 			keys = append(keys, kv.Key...)
 		}

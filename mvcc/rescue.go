@@ -43,7 +43,11 @@ type lostKey struct {
 func (l lostKey) placeholder() state.Record {
 	kv := mvccwire.KeyValue{Key: l.key}
 	if l.exists() {
-		kv.Value, kv.CreateRevision, kv.ModRevision, kv.Version, kv.Lease = []byte(lostValue), l.created, l.revision, l.count, l.lease
+		kv.Value = []byte(lostValue)
+		kv.CreateRevision = l.created
+		kv.ModRevision = l.revision
+		kv.Version = l.count
+		kv.Lease = l.lease
 	}
 	return state.Record{Revision: l.revision, Sub: l.sub, Deleted: !l.exists(), KV: kv.Append(nil)}
 }

@@ -41,14 +41,18 @@ type responseBuilder struct {
 func (d *draft) length() int { return len(d.out) + d.skipped }
 
 func (d *draft) beginResponse(limit int) {
-	d.out, d.outLimit, d.skipped = append(d.out, make([]byte, mvccwire.AnswerHead)...), limit, 0
+	d.out = append(d.out, make([]byte, mvccwire.AnswerHead)...)
+	d.outLimit = limit
+	d.skipped = 0
 }
 
 // endResponse returns the response, and leaves the rest of its buffer to the next.
 func (d *draft) endResponse(err error) []byte {
 	response := slices.Clip(d.out)
 	if refusal, refused := err.(mvccwire.Refusal); refused {
-		response, d.out = make([]byte, mvccwire.AnswerHead), d.out[:0] // the buffer may be large, and must not be kept for this
+		// the buffer may be large, and must not be kept for this
+		response = make([]byte, mvccwire.AnswerHead)
+		d.out = d.out[:0]
 		response[0] = byte(refusal)
 	}
 	binary.BigEndian.PutUint64(response[1:], uint64(d.Revision))
@@ -67,7 +71,8 @@ func fieldBytes(size int64) int64 { return 1 + int64(bits.Len64(uint64(size)|1)+
 
 // addPair adds a stored pair, and addField anything else.
 func (e *encodedSize) addPair(size int64) {
-	e.bytes, e.counted = e.bytes+fieldBytes(size), e.counted+size+pairFraming
+	e.bytes = e.bytes + fieldBytes(size)
+	e.counted = e.counted + size + pairFraming
 }
 
 func (e *encodedSize) addField(size int) {

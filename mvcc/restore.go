@@ -98,9 +98,12 @@ func (l *loader) addRecord(c state.Record) error {
 	if err != nil {
 		return err
 	}
-	old, v := l.latest(kv.Key), version{position: position{c.Revision, c.Sub}}
+	old := l.latest(kv.Key)
+	v := version{position: position{c.Revision, c.Sub}}
 	if !c.Deleted {
-		v.count, v.created, v.lease = kv.Version, kv.CreateRevision, kv.Lease
+		v.count = kv.Version
+		v.created = kv.CreateRevision
+		v.lease = kv.Lease
 	}
 	r := l.index(kv.Key, old, v, c.KV)
 	if c.Revision <= l.Compacted {
@@ -137,7 +140,8 @@ func (l *loader) spill(limit int64) (err error) {
 }
 
 func (l *loader) writeRecords(limit int64) (err error) {
-	if size := l.records.Bytes(); size > limit || size > recordsStep && len(l.records.Entries) >= minStepRecords {
+	size := l.records.Bytes()
+	if size > limit || size > recordsStep && len(l.records.Entries) >= minStepRecords {
 		l.file, err = l.store.merge(l.file, l.records.Entries, size)
 		if err != nil {
 			return err

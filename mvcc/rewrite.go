@@ -77,7 +77,9 @@ func (m *Machine) finishRewrite(s sweep) error {
 
 // advance copies one slice. After the last, r.next is nil.
 func (r *rewrite) advance(s *Store, d *draft) (err error) {
-	from, first, left := &d.data, r.next, s.options.FlushBytes
+	from := &d.data
+	first := r.next
+	left := s.options.FlushBytes
 	if err := s.checkFreeSpace(min(left, max(0, from.Stored.Live-r.copy.Live))); err != nil {
 		return err
 	}

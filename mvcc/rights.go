@@ -65,7 +65,9 @@ func (d *draft) identify(op mvccwire.Op, message []byte) error {
 	case !d.Auth.Enabled:
 		return mvccwire.ErrInvalidAuthToken
 	}
-	user, isRoot, since := d.get(userKey(d.key[:0], c.User)), false, d.Auth.EnabledAt
+	user := d.get(userKey(d.key[:0], c.User))
+	isRoot := false
+	since := d.Auth.EnabledAt
 	for f := (mvccwire.Fields{Rest: user}); f.Next(); {
 		isRoot = isRoot || f.Number == state.UserRoleField && string(f.Bytes) == state.Root
 		if f.Number == state.UserSinceField {
@@ -76,7 +78,8 @@ func (d *draft) identify(op mvccwire.Op, message []byte) error {
 	if c.Login != 0 && (user == nil || c.Login < since || c.Login > d.Auth.Revision) {
 		return mvccwire.ErrInvalidAuthToken
 	}
-	d.caller, d.work = caller{limited: !isRoot, name: c.User, user: user}, 0
+	d.caller = caller{limited: !isRoot, name: c.User, user: user}
+	d.work = 0
 	return nil
 }
 
@@ -120,7 +123,8 @@ func (d *draft) allowedUntil(a access, key []byte) ([]byte, error) {
 	}
 	remembers := d.lastReadable != nil && a == reading
 	if remembers {
-		if r := d.lastReadable.Load(); r != nil && r.revision == d.Auth.Revision && r.user == d.caller.name && r.has(key) {
+		r := d.lastReadable.Load()
+		if r != nil && r.revision == d.Auth.Revision && r.user == d.caller.name && r.has(key) {
 			return r.end, nil
 		}
 	}
@@ -176,7 +180,8 @@ func (d *draft) permitLease(a access, id int64) (err error) {
 func (d *draft) permitPut(p *putRequest) error {
 	err := d.permit(writing, span{key: p.key})
 	if err == nil && p.lease != d.caller.lease {
-		err, d.caller.lease = d.permitLease(writing, p.lease), p.lease
+		err = d.permitLease(writing, p.lease)
+		d.caller.lease = p.lease
 	}
 	if err == nil && p.withPrev {
 		err = d.permit(reading, span{key: p.key})
@@ -273,7 +278,9 @@ func (d *draft) answerCredentials(message []byte) error {
 	err := mvccwire.Decode(message, nil, b[:])
 	c := d.credentials()
 	if u, found := d.user(string(b[ownfield.AskCredentialsUser])); found {
-		c.Found, c.Hash, c.NoPassword = true, u.Hash, u.NoPassword
+		c.Found = true
+		c.Hash = u.Hash
+		c.NoPassword = u.NoPassword
 	}
 	d.out = c.Append(d.out)
 	return err

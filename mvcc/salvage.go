@@ -178,7 +178,8 @@ func (r *salvagedCommit) coverage(from, to []byte, requester *head) (end, resume
 			return end, to, true
 		}
 		// Deletions at the compact revision add nothing to the size, so nobody would notice that they are missing.
-		if after := revisionKey(requester.Compacted + 1); requester.Compacted > 0 && bytes.Compare(from, after) < 0 {
+		after := revisionKey(requester.Compacted + 1)
+		if requester.Compacted > 0 && bytes.Compare(from, after) < 0 {
 			return minKey(end, revisionKey(requester.Compacted)), minKey(to, after), false
 		}
 		return end, to, false

@@ -78,7 +78,8 @@ func (s *Store) Leftovers() []flotilla.GroupID {
 		files, err := os.ReadDir(s.dir)
 		s.listed = err == nil || errors.Is(err, fs.ErrNotExist)
 		for _, f := range files {
-			if g, suffix, ours := parseName(f.Name()); ours && (suffix == damagedSuffix || suffix == damagedAgainSuffix) {
+			g, suffix, ours := parseName(f.Name())
+			if ours && (suffix == damagedSuffix || suffix == damagedAgainSuffix) {
 				s.leftovers[g] = true
 			}
 		}

@@ -76,7 +76,10 @@ func TestLongRangesAreRightInLittleMemory(t *testing.T) {
 	}{{want: all}, {pb.RangeRequest_KEY, pb.RangeRequest_DESCEND, backwards}, {pb.RangeRequest_MOD, pb.RangeRequest_ASCEND, byMod}} {
 		for _, n := range []int{1, 6000, keys} {
 			q, meter := everything(0), &limit{bytes: 16 << 20}
-			q.SortTarget, q.SortOrder, q.Limit, q.KeysOnly = c.target, c.order, int64(n), n == 6000
+			q.SortTarget = c.target
+			q.SortOrder = c.order
+			q.Limit = int64(n)
+			q.KeysOnly = n == 6000
 			answer, err := r.QueryMetered(request(mvccwire.OpRange, q), meter)
 			must(t, err)
 			got := readRange(t, answer)
@@ -105,7 +108,8 @@ func TestOutcomeOfACommandDoesNotDependOnMemory(t *testing.T) {
 		meter := &limit{bytes: 1 << 20}
 		results, err := poor.ApplyMetered([]flotilla.Command{{Index: poor.index, Term: 1, Data: command}}, meter)
 		must(t, err)
-		if _, err := mvccwire.ReadAnswer(results[0]); err != c.poor || meter.peak > meter.bytes || !bytes.Equal(rich.state(), poor.state()) {
+		_, err = mvccwire.ReadAnswer(results[0])
+		if err != c.poor || meter.peak > meter.bytes || !bytes.Equal(rich.state(), poor.state()) {
 			t.Errorf("%d lists: %v in %d bytes, want %v and equal states", c.lists, err, meter.peak, c.poor)
 		}
 	}
@@ -131,7 +135,8 @@ func TestDeletingAndCompactingFitsInTheFootprint(t *testing.T) {
 func TestRightsFollowTheModel(t *testing.T) {
 	outcomes := map[bool]int{}
 	for seed := range uint64(6) {
-		r, d := start(t, mvcc.Options{}).enableAuthForAnn(), requestGen{rand.New(rand.NewPCG(seed, 22)), 1}
+		r := start(t, mvcc.Options{}).enableAuthForAnn()
+		d := requestGen{rand.New(rand.NewPCG(seed, 22)), 1}
 		for step := range 500 {
 			r.apply(d.authCommand(), grant(d.lease()), request(mvccwire.OpPut, &pb.PutRequest{Key: d.key(), Lease: d.lease()}))
 			if d.one(40) {

@@ -110,7 +110,8 @@ func (d *draft) writeSegment(to io.Writer, from []byte, limit int) (next []byte,
 	if from != nil {
 		w = state.ContinueWriter(to, d.Head)
 	} else {
-		w, from = state.NewWriter(to, d.Head), []byte{tableLeases}
+		w = state.NewWriter(to, d.Head)
+		from = []byte{tableLeases}
 		err = d.writeAuth(w)
 	}
 	visit := func(key, value []byte) bool {

@@ -109,7 +109,10 @@ func (d *draft) sort(r *rangeRequest, hits []hit) {
 
 // valueCache returns a function that reads values. Those that it has no memory to keep are read again each time.
 func (d *draft) valueCache() func(position) []byte {
-	values, used, allowed, full := map[position][]byte{}, 0, 0, false
+	values := map[position][]byte{}
+	used := 0
+	allowed := 0
+	full := false
 	return func(p position) []byte {
 		value, known := values[p]
 		if known || d.data.Err != nil {

@@ -176,7 +176,11 @@ func (m *repairer) writeComplete(to io.Writer) error {
 
 // writeState writes what the files have of the state, without an end. It adds a placeholder for each of lost, which rise by position.
 func (m *repairer) writeState(w *state.Writer, lost []lostKey) error {
-	m.gaps, m.leases, m.parts, m.authBytes, m.recordBytes = nil, 0, 0, 0, 0
+	m.gaps = nil
+	m.leases = 0
+	m.parts = 0
+	m.authBytes = 0
+	m.recordBytes = 0
 	fillBelow := func(key []byte) (err error) {
 		for ; err == nil && len(lost) > 0 && bytes.Compare(recordKey(nil, lost[0].position), key) < 0; lost = lost[1:] {
 			err = w.Record(lost[0].placeholder())
@@ -225,7 +229,8 @@ func (m *repairer) missing() int64 {
 // isComplete reports whether writeState has found all. A gap may have hidden only obsolete records, or none. The size shows that,
 // except at the compact revision, whose deletions it does not count.
 func (m *repairer) isComplete() bool {
-	first, end := revisionKey(m.base.Compacted), revisionKey(m.base.Compacted+1)
+	first := revisionKey(m.base.Compacted)
+	end := revisionKey(m.base.Compacted + 1)
 	uncounted := func(gap span) bool { return bytes.Compare(gap.key, end) < 0 && bytes.Compare(gap.end, first) > 0 }
 	return m.missing() == 0 && m.leases == m.base.leases && m.parts == m.base.currentLink().Staged.Parts &&
 		(m.base.Compacted <= 0 || !slices.ContainsFunc(m.gaps, uncounted))

@@ -121,9 +121,11 @@ func Open(dir string, o Options) (*Store, error) {
 	}
 	s := &Store{dir: dir, options: o, batchResponses: maxBatchResponses, machines: map[flotilla.GroupID]*Machine{}}
 	s.helpers = int(min(int64(runtime.GOMAXPROCS(0)/helperProcessors), o.Memory/helperMemory))
-	s.leftovers, s.suspects = map[flotilla.GroupID]bool{}, map[flotilla.GroupID]error{}
+	s.leftovers = map[flotilla.GroupID]bool{}
+	s.suspects = map[flotilla.GroupID]error{}
 	s.pool.MaxOpen, s.pool.Sync = cmp.Or(o.MaxOpenFiles, min(runtimeutil.OpenFiles()/4, 4096)), (*os.File).Sync
-	s.incoherent, s.pool.ReadBack = map[flotilla.GroupID]bool{}, !o.NoSync
+	s.incoherent = map[flotilla.GroupID]bool{}
+	s.pool.ReadBack = !o.NoSync
 	s.pool.MaxCached = min(cacheBytes, memory/16)
 	s.pool.Hot = func(key []byte) bool { // every write reads these tables
 		return key[0] == tableKeys || key[0] == tableUsers || key[0] == tableIntervals
@@ -132,7 +134,8 @@ func Open(dir string, o Options) (*Store, error) {
 	s.pool.Scattered = func(key []byte) bool { return key[0] != tableRecords }
 	s.syncDir = fileutil.SyncDir
 	if o.NoSync {
-		s.pool.Sync, s.syncDir = func(*os.File) error { return nil }, func(string) error { return nil }
+		s.pool.Sync = func(*os.File) error { return nil }
+		s.syncDir = func(string) error { return nil }
 	}
 	s.counts = countCache{maxBytes: s.pool.MaxCached / countCacheShare, gap: milestoneKeys, lists: map[*countList]bool{}}
 	s.pool.MaxCached -= s.counts.maxBytes
@@ -230,7 +233,8 @@ func (s *Store) prune() {
 	}
 	files, _ := os.ReadDir(s.dir) // most nodes have no such directory
 	for _, f := range files {
-		if g, suffix, ours := parseName(f.Name()); !ours || suffix != "" && suffix != newSuffix || s.Lookup(g) != nil || s.leftovers[g] {
+		g, suffix, ours := parseName(f.Name())
+		if !ours || suffix != "" && suffix != newSuffix || s.Lookup(g) != nil || s.leftovers[g] {
 			continue
 		}
 		if err := removeFile(filepath.Join(s.dir, f.Name())); err != nil {

@@ -60,7 +60,8 @@ func TestCompactionFreesDiskSpace(t *testing.T) {
 	r.apply(request(mvccwire.OpDeleteRange, &pb.DeleteRangeRequest{Key: []byte{0}, RangeEnd: []byte{0}}), put("a", 1), compact(1003))
 	r.tick(2 * mvcc.TicksPerSecond)
 	strict, _ := r.Changes(1002, 1, true)
-	if tail, _ := r.Tail(1002, 1, true); strict.Compacted != 1003 || len(tail.Events) != 400 || tail.Events[0].Prev == nil {
+	tail, _ := r.Tail(1002, 1, true)
+	if strict.Compacted != 1003 || len(tail.Events) != 400 || tail.Events[0].Prev == nil {
 		t.Fatalf("two seconds after the compaction: Changes %+v, Tail has %d events", strict, len(tail.Events))
 	}
 	r.tick(3)
@@ -133,7 +134,8 @@ func TestDamageGivesNoWrongAnswer(t *testing.T) {
 			got, err := r.make(1).Query(all)
 			if errors.Is(err, flotilla.ErrDamaged) {
 				found++
-				if _, err := r.try(put("a", 1)); !errors.Is(err, flotilla.ErrDamaged) || r.make(1).index != 0 {
+				_, err := r.try(put("a", 1))
+				if !errors.Is(err, flotilla.ErrDamaged) || r.make(1).index != 0 {
 					t.Fatalf("byte %d: the damaged state is still in use: %v", at, err)
 				}
 			} else if err != nil || !bytes.Equal(got, want[r.index]) {
@@ -191,7 +193,9 @@ func TestStoredFormats(t *testing.T) {
 		must(t, err)
 		return b
 	}
-	replayed, restored, opened := start(t, mvcc.Options{}), start(t, mvcc.Options{}), start(t, mvcc.Options{})
+	replayed := start(t, mvcc.Options{})
+	restored := start(t, mvcc.Options{})
+	opened := start(t, mvcc.Options{})
 	for f := (mvccwire.Fields{Rest: read("commands")}); f.Next(); {
 		replayed.apply(f.Bytes)
 	}

@@ -121,7 +121,8 @@ func (t *txnRequest) addBranchCost(branch []any) {
 		}
 		t.traits = Traits{}
 	}
-	t.writes, t.cost = max(t.writes, writes), max(t.cost, cost)
+	t.writes = max(t.writes, writes)
+	t.cost = max(t.cost, cost)
 }
 
 func parseOp(message []byte, maxOps, depth int) (any, error) {
@@ -168,7 +169,9 @@ func parseCompare(message []byte) (c compare, err error) {
 		case f.Number == etcdfield.CompareRangeEnd:
 			c.end = f.Bytes
 		case f.Number <= etcdfield.CompareLease:
-			operand, c.number, c.value = int32(f.Number-firstOperand), f.Int, f.Bytes
+			operand = int32(f.Number - firstOperand)
+			c.number = f.Int
+			c.value = f.Bytes
 		}
 	}
 	if operand != c.target {

@@ -23,7 +23,8 @@ func TestClosedPortEndsTheConnection(t *testing.T) {
 			t.Errorf("the request ended with %v", err)
 		}
 		a.rec.waitPeer(t, 2, wire.PeerDown)
-		if took, reported := time.Since(began), a.rec.count(2, wire.PeerDied); took > 150*time.Millisecond || reported != 1 {
+		took, reported := time.Since(began), a.rec.count(2, wire.PeerDied)
+		if took > 150*time.Millisecond || reported != 1 {
 			t.Errorf("its death was reported %d times, after %v", reported, took)
 		}
 	})

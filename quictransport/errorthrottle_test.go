@@ -61,7 +61,9 @@ func TestRefusalsAreReportedOnce(t *testing.T) {
 		for i := range uint64(200) {
 			version(WireMax + 2 + i)
 		}
-		if got, limit := len(log.take()), maxReportedErrors+int(time.Since(start)/errorReportInterval); got > limit || got < maxReportedErrors-2 {
+		got := len(log.take())
+		limit := maxReportedErrors + int(time.Since(start)/errorReportInterval)
+		if got > limit || got < maxReportedErrors-2 {
 			t.Errorf("200 reasons that read differently were reported %d times, %d at most", got, limit)
 		}
 		qc := r.mustDial(a)

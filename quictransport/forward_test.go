@@ -110,7 +110,8 @@ func TestForwardOutcomes(t *testing.T) {
 		if _, err := a.Forward(over, 2, nil); wire.CodeOf(err) != wire.CodeTimeout {
 			t.Errorf("context over before: %v", err)
 		}
-		if _, err := a.Forward(t.Context(), 2, make([]byte, framing.MaxBody+1)); wire.CodeOf(err) != wire.CodeTooLarge {
+		_, err := a.Forward(t.Context(), 2, make([]byte, framing.MaxBody+1))
+		if wire.CodeOf(err) != wire.CodeTooLarge {
 			t.Errorf("too large: %v", err)
 		}
 		left := make(chan time.Duration, 1)
@@ -122,7 +123,8 @@ func TestForwardOutcomes(t *testing.T) {
 		})
 		short, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 		defer cancel()
-		if _, err := a.Forward(short, 2, nil); wire.CodeOf(err) != wire.CodeUnknownOutcome || !errors.Is(err, context.DeadlineExceeded) {
+		_, err = a.Forward(short, 2, nil)
+		if wire.CodeOf(err) != wire.CodeUnknownOutcome || !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("no reply in time: %v", err)
 		}
 		if d := <-left; d > 300*time.Millisecond || d < 200*time.Millisecond {

@@ -21,7 +21,8 @@ func FuzzJoinRequest(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		src := bytes.NewReader(b)
 		got, err := readSized(src, maxJoinRequest)
-		if whole := byteio.AppendFrame(nil, got); err == nil && (len(got) > maxJoinRequest || !bytes.Equal(whole, b[:len(b)-src.Len()])) {
+		whole := byteio.AppendFrame(nil, got)
+		if err == nil && (len(got) > maxJoinRequest || !bytes.Equal(whole, b[:len(b)-src.Len()])) {
 			t.Fatalf("%x was read from %x", got, b)
 		}
 	})

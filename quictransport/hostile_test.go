@@ -161,7 +161,8 @@ func TestPersistentlyStalePeer(t *testing.T) {
 // Callers without a valid certificate are refused on both protocols, and peers notice nothing.
 func TestUntrustedCallers(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
-		a, b := w.node(1, func(c *Config) { c.ClientConn = func(qc *quic.Conn) { <-qc.Context().Done() } }), w.node(2, nil)
+		a := w.node(1, func(c *Config) { c.ClientConn = func(qc *quic.Conn) { <-qc.Context().Done() } })
+		b := w.node(2, nil)
 		connectAll(t, a, b)
 		r := w.rawPeer(9)
 		foreign := *w
@@ -211,7 +212,8 @@ func TestUntrustedCallers(t *testing.T) {
 		if s := a.Stats(); s.Peers != 1 || s.Clients != 0 || s.Connected != 1 {
 			t.Fatalf("an untrusted caller got in: %+v", s)
 		}
-		if qc, err := r.dial(a, with(pki.ClientProtocol, func(c *tls.Config) { c.Certificates = []tls.Certificate{clientCred.Certificate} })); err != nil {
+		qc, err := r.dial(a, with(pki.ClientProtocol, func(c *tls.Config) { c.Certificates = []tls.Certificate{clientCred.Certificate} }))
+		if err != nil {
 			t.Fatalf("an honest client: %v", err)
 		} else {
 			waitFor(t, "the client", func() bool { return a.Stats().Clients == 1 })

@@ -21,7 +21,9 @@ import (
 func TestICMPRevealsPeerDeath(t *testing.T) {
 	w := realNetwork(t)
 	longTimeout := func(c *Config) { c.Limits.Silence = time.Hour }
-	a, b, c := w.node(1, longTimeout), w.node(2, longTimeout), w.node(3, longTimeout)
+	a := w.node(1, longTimeout)
+	b := w.node(2, longTimeout)
+	c := w.node(3, longTimeout)
 	connectAll(t, a, b, c)
 	b.Kill()
 	a.rec.wait(t, "the death of node 2", func() bool { return slices.Contains(a.rec.peerEvents, peerNotification{2, wire.PeerDied}) })

@@ -178,7 +178,8 @@ func TestTooManyJoinersAreRefused(t *testing.T) {
 		}
 		own := w.listen(8, simAddr(8))
 		defer own.Close()
-		if got, err := AskJoin(t.Context(), own, w.credentials(8).DialNode(pki.JoinProtocol, 1), a.addr, []byte("x")); err != nil || string(got) != "8:x" {
+		got, err := AskJoin(t.Context(), own, w.credentials(8).DialNode(pki.JoinProtocol, 1), a.addr, []byte("x"))
+		if err != nil || string(got) != "8:x" {
 			t.Errorf("a node meanwhile: %q, %v", got, err)
 		}
 		var twice []*quic.Conn // one node takes no more slots than it needs
@@ -196,7 +197,8 @@ func TestTooManyJoinersAreRefused(t *testing.T) {
 			if end := endOf(qc); end.Reason != ReasonSilence {
 				t.Errorf("silent: %v", end)
 			}
-			if took := time.Since(start); qc != twice[0] && took > anonymousJoinTimeout+time.Second || took > joinTimeout+time.Second {
+			took := time.Since(start)
+			if qc != twice[0] && took > anonymousJoinTimeout+time.Second || took > joinTimeout+time.Second {
 				t.Errorf("a silent one was held for %v", took)
 			}
 		}

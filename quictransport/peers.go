@@ -91,7 +91,8 @@ func (t *Transport) Peers() []PeerStatus {
 		s := PeerStatus{ID: id, Addr: p.addr, LastError: p.lastErr}
 		if p.conn != nil {
 			s.Connected = true
-			s.Incarnation, s.Generation = p.conn.hello.Incarnation, p.conn.hello.Generation
+			s.Incarnation = p.conn.hello.Incarnation
+			s.Generation = p.conn.hello.Generation
 		}
 		all = append(all, s)
 	}
@@ -112,7 +113,8 @@ func (t *Transport) NodeOfSerial(serial string) wire.NodeID {
 	}
 	t.mu.Unlock()
 	for id, c := range conns {
-		if certs := c.qc.ConnectionState().TLS.PeerCertificates; len(certs) > 0 && certs[0].SerialNumber.Text(16) == serial {
+		certs := c.qc.ConnectionState().TLS.PeerCertificates
+		if len(certs) > 0 && certs[0].SerialNumber.Text(16) == serial {
 			return id
 		}
 	}

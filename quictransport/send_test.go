@@ -233,7 +233,8 @@ func TestLargeBatch(t *testing.T) {
 		if s := a.Stats(); s.Append.SentFrames < 6 || s.Append.SentFrames > 20 {
 			t.Errorf("6 MB left in %d frames", s.Append.SentFrames)
 		}
-		if err := a.Send(2, wire.LaneAppend, appendOf(1, 2, 1, 1, make([]byte, framing.MaxFrame))); wire.CodeOf(err) != wire.CodeTooLarge {
+		err := a.Send(2, wire.LaneAppend, appendOf(1, 2, 1, 1, make([]byte, framing.MaxFrame)))
+		if wire.CodeOf(err) != wire.CodeTooLarge {
 			t.Errorf("an entry above a frame: %v", err)
 		}
 	})

@@ -80,7 +80,8 @@ func TestSnapshotStream(t *testing.T) {
 		}
 		must(t, errors.Join(s.Close(), s.Close()))
 		waitFor(t, "the counters", func() bool { return a.Stats().SnapshotsOut+b.Stats().SnapshotsIn == 0 })
-		if out, in := a.Stats().Snapshot, b.Stats().Snapshot; out != (LaneStats{SentFrames: 1, SentBytes: 5 << 20, ReceivedBytes: 17}) ||
+		out, in := a.Stats().Snapshot, b.Stats().Snapshot
+		if out != (LaneStats{SentFrames: 1, SentBytes: 5 << 20, ReceivedBytes: 17}) ||
 			in != (LaneStats{ReceivedFrames: 1, ReceivedBytes: 5 << 20, SentBytes: 17}) {
 			t.Errorf("counted %+v and %+v", out, in)
 		}
@@ -274,7 +275,8 @@ func TestReadersLearnOfShutdown(t *testing.T) {
 // Openings that are cancelled while all streams are taken leave nothing behind, and those that go on get a stream.
 func TestCancelledOpenings(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
-		a, b := w.node(1, nil), w.node(2, serves(func(_ context.Context, _ wire.NodeID, s *Stream) { _, _ = s.Read(make([]byte, 1)) }))
+		a := w.node(1, nil)
+		b := w.node(2, serves(func(_ context.Context, _ wire.NodeID, s *Stream) { _, _ = s.Read(make([]byte, 1)) }))
 		connectAll(t, a, b)
 		var storm sync.WaitGroup
 		var opened, given atomic.Int64
@@ -332,7 +334,8 @@ func TestStalledSnapshotsLeaveCredit(t *testing.T) {
 		for range maxSnapshotsOfPeer {
 			s := mustOpen(t, a, 2)
 			_ = s.SetDeadline(time.Now().Add(time.Second))
-			if n, err := s.Write(make([]byte, 2*streamWindow)); !errors.Is(err, os.ErrDeadlineExceeded) || n < streamWindow*9/10 {
+			n, err := s.Write(make([]byte, 2*streamWindow))
+			if !errors.Is(err, os.ErrDeadlineExceeded) || n < streamWindow*9/10 {
 				t.Fatalf("a stream took %d bytes: %v", n, err)
 			}
 		}

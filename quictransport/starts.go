@@ -54,7 +54,9 @@ func (c *conn) recordStart(commits uint64) {
 	}
 	s := wire.Start{Generation: c.hello.Generation}
 	if c.hello.KeepsStarts { // else the peer would not find this start in its record after an upgrade
-		s.Incarnation, s.Boot, s.Commits = c.hello.Incarnation, c.hello.Boot, commits
+		s.Incarnation = c.hello.Incarnation
+		s.Boot = c.hello.Boot
+		s.Commits = commits
 	}
 	c.t.cfg.Starts.Note(c.peer, s)
 }

@@ -57,7 +57,8 @@ func TestLinkThatHasHealedCarriesNoTailFrames(t *testing.T) {
 		lossy := framesSent()
 		w.sim.Heal()
 		after(2 * lossyPeriod)
-		if healed := framesSent(); healed > messages+1 || lossy < 2*messages || lossy > (1+tailFrames)*messages+1 {
+		healed := framesSent()
+		if healed > messages+1 || lossy < 2*messages || lossy > (1+tailFrames)*messages+1 {
 			t.Errorf("%d messages take %d frames under loss, and %d afterwards", messages, lossy, healed)
 		}
 	})

@@ -24,7 +24,8 @@ func BenchmarkReplicate(b *testing.B) {
 				c.Ready(rd)
 				token, last := rd.Token, c.log.last()
 				for n := wire.NodeID(2); n < 4; n++ {
-					if err := c.Step(wire.Message{Type: wire.MsgAppendReply, Group: testGroup, From: n, To: 1, Term: c.term, Index: last}); err != nil {
+					err := c.Step(wire.Message{Type: wire.MsgAppendReply, Group: testGroup, From: n, To: 1, Term: c.term, Index: last})
+					if err != nil {
 						b.Fatal(err)
 					}
 				}
@@ -65,7 +66,8 @@ func BenchmarkRead(b *testing.B) {
 			c.ReadIndex(i)
 		}
 		c.Ready(rd)
-		if err := c.Step(wire.Message{Type: wire.MsgHeartbeatReply, Group: testGroup, From: 2, To: 1, Term: c.term, Context: c.reads.round, Index: c.commit}); err != nil {
+		err := c.Step(wire.Message{Type: wire.MsgHeartbeatReply, Group: testGroup, From: 2, To: 1, Term: c.term, Context: c.reads.round, Index: c.commit})
+		if err != nil {
 			b.Fatal(err)
 		}
 		c.Ready(rd)
@@ -83,7 +85,8 @@ func BenchmarkTick(b *testing.B) {
 		c.Tick()
 		c.Ready(rd)
 		for n := wire.NodeID(2); n < 4; n++ {
-			if err := c.Step(wire.Message{Type: wire.MsgHeartbeatReply, Group: testGroup, From: n, To: 1, Term: c.term, Index: c.commit}); err != nil {
+			err := c.Step(wire.Message{Type: wire.MsgHeartbeatReply, Group: testGroup, From: n, To: 1, Term: c.term, Index: c.commit})
+			if err != nil {
 				b.Fatal(err)
 			}
 		}
@@ -110,7 +113,8 @@ func benchLeader(b *testing.B) *Core {
 	c.Campaign()
 	reply := func(t wire.MessageType, term wire.Term, i wire.Index) {
 		for n := wire.NodeID(2); n < 4; n++ {
-			if err := c.Step(wire.Message{Type: t, Group: testGroup, From: n, To: 1, Term: term, Index: i}); err != nil {
+			err := c.Step(wire.Message{Type: t, Group: testGroup, From: n, To: 1, Term: term, Index: i})
+			if err != nil {
 				b.Fatal(err)
 			}
 		}

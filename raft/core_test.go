@@ -56,7 +56,8 @@ func TestRestore(t *testing.T) {
 		Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}},
 	}, disk)
 	b.sync()
-	if s := b.core.Status(); s.Term != 4 || s.Vote != 3 || s.Commit != 4 || s.Last != 5 || s.Durable != 5 || s.Applied != 4 {
+	s := b.core.Status()
+	if s.Term != 4 || s.Vote != 3 || s.Commit != 4 || s.Last != 5 || s.Durable != 5 || s.Applied != 4 {
 		t.Fatalf("%+v", s)
 	}
 	if len(b.applied) != 1 || b.applied[0].Index != 4 {

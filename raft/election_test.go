@@ -339,7 +339,8 @@ func TestRebuiltReplicaDoesNotElectItself(t *testing.T) {
 // A learner holds no election, but must notice too that its leader is cut off. Otherwise its reads would wait for ever.
 func TestLearnerForgetsASilentLeader(t *testing.T) {
 	b := laggingFollower(t)
-	b.core.membership.Voters, b.core.membership.Learners = []wire.NodeID{1, 3}, []wire.NodeID{2}
+	b.core.membership.Voters = []wire.NodeID{1, 3}
+	b.core.membership.Learners = []wire.NodeID{2}
 	for range b.core.cfg.ElectionTicks - 1 {
 		b.core.Tick()
 	}

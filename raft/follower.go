@@ -77,7 +77,9 @@ func (c *Core) skipCommitted(m *wire.Message) error {
 		c.fail(err)
 		return c.err
 	}
-	m.Index, m.LogTerm, m.Entries = c.commit, term, m.Entries[skip:]
+	m.Index = c.commit
+	m.LogTerm = term
+	m.Entries = m.Entries[skip:]
 	return nil
 }
 
@@ -141,7 +143,10 @@ func (c *Core) rejectAppend(m wire.Message) {
 	}
 	reply := newMessage(m.From, wire.MsgAppendReply)
 	reply.SetRefused(true)
-	reply.Index, reply.Hint, reply.HintTerm, reply.Context = m.Index, hint, term, c.incarnation
+	reply.Index = m.Index
+	reply.Hint = hint
+	reply.HintTerm = term
+	reply.Context = c.incarnation
 	c.send(reply)
 }
 

@@ -133,7 +133,8 @@ func TestInstallEndsACandidacy(t *testing.T) {
 // in flight then makes nothing durable.
 func TestSecondSnapshotDuringInstall(t *testing.T) {
 	b := laggingFollower(t).step(snapshotMsg(6, 3)).beginInstall(snapshotAt(6, 3)).step(snapshotMsg(9, 4))
-	if err := b.core.BeginInstall(snapshotAt(9, 4)); !errors.Is(err, ErrInstalling) || b.core.WantsSnapshot(9) {
+	err := b.core.BeginInstall(snapshotAt(9, 4))
+	if !errors.Is(err, ErrInstalling) || b.core.WantsSnapshot(9) {
 		t.Fatalf("second one: %v", err)
 	}
 	b.core.Installed()
@@ -177,7 +178,8 @@ func TestLogGetsThereDuringInstall(t *testing.T) {
 	b.clear()
 	b.core.Installed()
 	b.sync()
-	if i := slices.IndexFunc(b.updates, func(u wire.LogUpdate) bool { return u.ResetTo != 0 }); i >= 0 || b.core.log.last() != 8 {
+	i := slices.IndexFunc(b.updates, func(u wire.LogUpdate) bool { return u.ResetTo != 0 })
+	if i >= 0 || b.core.log.last() != 8 {
 		t.Fatalf("log moved: %+v", b.updates)
 	}
 	if len(b.applied) != 2 || b.applied[0].Index != 7 || b.core.membership.Index != 5 {
@@ -239,7 +241,8 @@ func TestSnapshotTerms(t *testing.T) {
 	if !b.core.WantsSnapshot(6) {
 		t.Error("does not want what the leader announces")
 	}
-	if err := b.tryStep(wire.Message{Type: wire.MsgSnapshot, From: 1, Index: 6, LogTerm: 3}); !errors.Is(err, ErrTwoLeaders) {
+	err := b.tryStep(wire.Message{Type: wire.MsgSnapshot, From: 1, Index: 6, LogTerm: 3})
+	if !errors.Is(err, ErrTwoLeaders) {
 		t.Errorf("from somebody else in the same term: %v", err)
 	}
 	for name, bad := range map[string]wire.Message{
@@ -251,7 +254,8 @@ func TestSnapshotTerms(t *testing.T) {
 		}
 	}
 	c := newTestCore(t, 1, 2, 3).leadAndCommit()
-	if err := c.tryStep(wire.Message{Type: wire.MsgSnapshot, From: 2, Index: 6, LogTerm: 1}); !errors.Is(err, ErrTwoLeaders) {
+	err = c.tryStep(wire.Message{Type: wire.MsgSnapshot, From: 2, Index: 6, LogTerm: 1})
+	if !errors.Is(err, ErrTwoLeaders) {
 		t.Errorf("to the leader of the term: %v", err)
 	}
 }
@@ -299,7 +303,8 @@ func TestInstallWakes(t *testing.T) {
 // ends at the limit of numbers.
 func TestSnapshotAtTheLimit(t *testing.T) {
 	for _, i := range []wire.Index{wire.MaxNumber, wire.MaxNumber - 1} {
-		if b := laggingFollower(t); !errors.Is(b.tryStep(snapshotMsg(i, 3)), ErrMalformed) || b.core.WantsSnapshot(i) {
+		b := laggingFollower(t)
+		if !errors.Is(b.tryStep(snapshotMsg(i, 3)), ErrMalformed) || b.core.WantsSnapshot(i) {
 			t.Errorf("snapshot %d is wanted", i)
 		}
 	}

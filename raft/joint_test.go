@@ -189,7 +189,8 @@ func TestLeaderThatDoesNotStay(t *testing.T) {
 		b.sync().ackFrom(2).wantRole(Leader, 1, 1)
 		b.clear().ackFrom(2).wantRole(Leader, 1, 1) // 1 and 2 are a majority of the old voters, but only one of 2, 3, 4
 		b.ackFrom(4).wantRole(Follower, 1, wire.NoNode)
-		if m := b.core.Status().Membership; m.Joint() || m.IsVoter(1) || m.IsLearner(1) != (kind == wire.ChangeDemote) {
+		m := b.core.Status().Membership
+		if m.Joint() || m.IsVoter(1) || m.IsLearner(1) != (kind == wire.ChangeDemote) {
 			t.Fatalf("%+v", m)
 		}
 		notified := map[wire.NodeID]wire.Index{}
@@ -266,7 +267,8 @@ func TestRestartInTheMiddleOfAnExchange(t *testing.T) {
 					HardState: wire.HardState{Term: 1, Commit: commit}, Membership: steps[stored], Applied: applied,
 				}, disk)
 				b.core.Campaign()
-				if want := max(stored, applied); steps[want].Index < steps[commit].Index && b.core.role != Follower {
+				want := max(stored, applied)
+				if steps[want].Index < steps[commit].Index && b.core.role != Follower {
 					t.Errorf("commit %d, stored %d, applied %d: campaigns with %+v", commit, stored, applied, b.core.membership)
 				}
 				b.sync()

@@ -214,7 +214,8 @@ func (c *Core) sendHeartbeats() {
 	for i := range c.lead.followers {
 		f := &c.lead.followers[i]
 		m := newMessage(f.Node(), wire.MsgHeartbeat)
-		m.Commit, m.Context = min(f.Match(), c.commit), c.reads.round
+		m.Commit = min(f.Match(), c.commit)
+		m.Context = c.reads.round
 		c.send(m)
 	}
 }

@@ -207,7 +207,8 @@ func (l *raftLog) truncate(i wire.Index) error {
 		n := keep - l.tailOffset
 		l.tail = l.tail[:n:n]
 	}
-	l.durable, l.submitted = min(l.durable, keep), min(l.submitted, keep)
+	l.durable = min(l.durable, keep)
+	l.submitted = min(l.submitted, keep)
 	for k := range l.batches {
 		l.batches[k].last = min(l.batches[k].last, keep)
 	}
@@ -218,7 +219,10 @@ func (l *raftLog) truncate(i wire.Index) error {
 func (l *raftLog) reset(i wire.Index, t wire.Term) {
 	assert.That(i > l.snapshotIndex, "I18: the log goes back to an earlier snapshot")
 	l.tail, l.bytes, l.releasedBytes = nil, 0, 0
-	l.tailOffset, l.tailOffsetTerm, l.snapshotIndex, l.resetPending = i, t, i, true
+	l.tailOffset = i
+	l.tailOffsetTerm = t
+	l.snapshotIndex = i
+	l.resetPending = true
 	l.durable, l.submitted = 0, i
 	for k := range l.batches {
 		l.batches[k].last = 0

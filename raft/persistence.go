@@ -104,11 +104,14 @@ func (c *Core) takeUpdate(rd *Ready) {
 	rd.Token = t
 	rd.Update = wire.LogUpdate{Group: c.group, SetHardState: true, HardState: c.hardState(), Entries: entries}
 	if c.log.resetPending {
-		rd.Update.ResetTo, rd.Update.ResetTerm = c.log.snapshotIndex, c.log.tailOffsetTerm
+		rd.Update.ResetTo = c.log.snapshotIndex
+		rd.Update.ResetTerm = c.log.tailOffsetTerm
 	}
-	rd.Update.CompactTo, c.persist.compact = c.persist.compact, 0
+	rd.Update.CompactTo = c.persist.compact
+	c.persist.compact = 0
 	if c.persist.membership {
-		rd.Update.SetMembership, rd.Update.Membership = true, c.membership
+		rd.Update.SetMembership = true
+		rd.Update.Membership = c.membership
 		c.persist.membership = false
 	}
 	if c.persist.dirty {

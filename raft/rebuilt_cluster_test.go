@@ -137,7 +137,9 @@ func (w *exploredCluster) forgetLeader(n wire.NodeID) {
 // clone returns an independent copy of the cluster.
 func (w *exploredCluster) clone() *exploredCluster {
 	n := *w
-	n.nodes, n.delayed, n.leaders = map[wire.NodeID]*testCore{}, map[[2]wire.NodeID][]wire.Message{}, map[wire.Term]wire.NodeID{}
+	n.nodes = map[wire.NodeID]*testCore{}
+	n.delayed = map[[2]wire.NodeID][]wire.Message{}
+	n.leaders = map[wire.Term]wire.NodeID{}
 	n.committed = slices.Clone(w.committed)
 	for id, b := range w.nodes {
 		n.nodes[id] = b.clone()

@@ -36,7 +36,8 @@ func (c *Core) Rescue(survivors []wire.NodeID, first []byte) {
 	default:
 		c.setTermAndVote(c.term+rescueTermLeap, c.self)
 		c.setRole(Candidate, wire.NoNode)
-		c.rescue, c.votes.ownVoteToken = &rescue{survivors, first}, c.persist.issued+1
+		c.rescue = &rescue{survivors, first}
+		c.votes.ownVoteToken = c.persist.issued + 1
 		m := c.voteRequest(wire.MsgVote)
 		m.Context = transferContext
 		for _, m.To = range survivors {

@@ -48,7 +48,8 @@ func TestRescueAndASnapshotUnderWay(t *testing.T) {
 	if !installing.step(vote).drain().sync().sentOne(wire.MsgVoteReply, 3).Reject {
 		t.Error("a replica votes for a log that is shorter than the snapshot which it installs")
 	}
-	if err := laggingFollower(t).step(snapshotMsg(20, 3)).step(vote).core.BeginInstall(snapshotAt(20, 3)); !errors.Is(err, ErrNotAnnounced) {
+	err := laggingFollower(t).step(snapshotMsg(20, 3)).step(vote).core.BeginInstall(snapshotAt(20, 3))
+	if !errors.Is(err, ErrNotAnnounced) {
 		t.Errorf("an install after the vote: %v", err)
 	}
 }

@@ -126,7 +126,8 @@ func (c *Core) needSnapshot(n wire.NodeID) {
 // repeatSnapshotNeeds lists again the responsive followers that need a snapshot and have no transfer in progress.
 func (c *Core) repeatSnapshotNeeds() {
 	for i := range c.lead.followers {
-		if f := &c.lead.followers[i]; f.State() == progress.Snapshot && !c.isInactive(f) && !c.isSendingSnapshot(f) {
+		f := &c.lead.followers[i]
+		if f.State() == progress.Snapshot && !c.isInactive(f) && !c.isSendingSnapshot(f) {
 			c.needSnapshot(f.Node())
 		}
 	}

@@ -121,7 +121,8 @@ func TestOnlyTheFollowerEndsASnapshot(t *testing.T) {
 	b.core.ReportSnapshot(3, 1, SnapshotSent)
 	b.drain().propose("y")
 	b.sync().ackHeartbeatAt1(3)
-	if f := b.core.lead.follower(3); f.State() != progress.Snapshot || f.Match() != 1 || len(b.sent(wire.MsgAppend)) != 1 {
+	f := b.core.lead.follower(3)
+	if f.State() != progress.Snapshot || f.Match() != 1 || len(b.sent(wire.MsgAppend)) != 1 {
 		t.Fatalf("%s, match %d, sent %v", f.State(), f.Match(), b.sent(wire.MsgAppend))
 	}
 	b.clear().ack(3, 1) // late
@@ -238,7 +239,8 @@ func TestCompactionCarriesTheMembership(t *testing.T) {
 	b.sync().clear()
 	b.core.Compact(15, 0)
 	b.sync()
-	if n := len(b.updates); n != 1 || b.updates[0].CompactTo != 15 || !b.updates[0].SetMembership || !b.updates[0].Membership.Equal(&members) {
+	n := len(b.updates)
+	if n != 1 || b.updates[0].CompactTo != 15 || !b.updates[0].SetMembership || !b.updates[0].Membership.Equal(&members) {
 		t.Errorf("updates %+v", b.updates)
 	}
 }

@@ -35,7 +35,9 @@ func (h *history) classify(ctx context.Context, g *catalog.Group, nodes *catalog
 	reverted := slices.ContainsFunc(h.replicas, func(r *replica) bool { return r.dir.reverted })
 	switch {
 	case h.diskState != nil && len(h.diskState.loss.Notes) > 0:
-		out.Verdict, out.Damaged, out.LostKeys = Incomplete, true, h.diskState.loss.Keys
+		out.Verdict = Incomplete
+		out.Damaged = true
+		out.LostKeys = h.diskState.loss.Keys
 	case majority && !reverted && !h.cut && out.Index >= out.Committed:
 		out.Verdict = Complete
 	case out.Index == 0 && h.view == nil:

@@ -53,13 +53,15 @@ func (j *job) open(ctx context.Context) error {
 			return &flotilla.ConfigError{Text: path + " has never been part of a cluster: leave it out"}
 		}
 		d := &directory{path: path, view: view, snapshots: map[wire.GroupID][]snapshot{}}
-		j.dirs, j.report.Cluster = append(j.dirs, d), view.Identity.ClusterName
+		j.dirs = append(j.dirs, d)
+		j.report.Cluster = view.Identity.ClusterName
 		j.report.Nodes = append(j.report.Nodes, view.Identity.NodeID)
 		if first := j.dirs[0]; first.view.Identity.ClusterID != view.Identity.ClusterID {
 			return fmt.Errorf("%w: %s is of cluster %s, %s of cluster %s",
 				ErrMismatch, first.path, first.view.Identity.ClusterID, path, view.Identity.ClusterID)
 		}
-		if err := errors.Join(j.openFiles(d), j.listDiskStates(ctx, d, view.Identity.ClusterID), j.dropDiverged(d)); err != nil {
+		err = errors.Join(j.openFiles(d), j.listDiskStates(ctx, d, view.Identity.ClusterID), j.dropDiverged(d))
+		if err != nil {
 			return err
 		}
 	}

@@ -21,7 +21,8 @@ func TestSaveIsRefusedOnlyIfItDoesNotFit(t *testing.T) {
 		}
 		cfg.FreeSpace = func(string) (int64, error) { return free - used, nil }
 		cfg.Progress = func(salvage.Group) { begun = true }
-		if _, err := salvage.Save(t.Context(), cfg); begun != fits || (err == nil) != fits || fileutil.IsDiskFull(err) == fits {
+		_, err := salvage.Save(t.Context(), cfg)
+		if begun != fits || (err == nil) != fits || fileutil.IsDiskFull(err) == fits {
 			t.Errorf("with %d bytes free: begun %v, %v", free, begun, err)
 		}
 	}

@@ -46,7 +46,8 @@ func TestSaveLeavesOutTheStateOfADivergedReplica(t *testing.T) {
 }
 
 func TestSaveUsesTheFileOfAMachine(t *testing.T) {
-	corrupted, gap := dirSpec{node: 1, log: "1a 1rotten", corrupt: "rotten"}, dirSpec{node: 1, log: "1a 1b 1c 1d", commit: 3, compacted: 2}
+	corrupted := dirSpec{node: 1, log: "1a 1rotten", corrupt: "rotten"}
+	gap := dirSpec{node: 1, log: "1a 1b 1c 1d", commit: 3, compacted: 2}
 	foreign := diskState("XYZ", 1, nil)
 	foreign.Err = errors.New("of another cluster")
 	quarantined := diskState("XYZ", 1, nil)

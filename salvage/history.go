@@ -125,7 +125,8 @@ func (j *job) startAtSnapshot(ctx context.Context, h *history) {
 		if s.Header.Group == h.group {
 			h.committed = max(h.committed, s.Header.Index)
 		}
-		if err := retryRead(ctx, func() error { return s.read(func(io.Reader) error { return nil }) }); err != nil {
+		err := retryRead(ctx, func() error { return s.read(func(io.Reader) error { return nil }) })
+		if err != nil {
 			j.addNote("group %d: %s is not used: %v", h.group, s.Path, j.explain(err))
 			continue
 		}

@@ -18,7 +18,8 @@ const (
 // retryRead calls read again if the disk fails it. Unlike a wrong checksum, that says nothing about the stored bytes.
 func retryRead(ctx context.Context, read func() error) error {
 	for attempt := 1; ; attempt++ {
-		if err := read(); attempt == readAttempts || !errors.Is(err, syscall.EIO) || syncutil.Sleep(ctx, readBackoff) != nil {
+		err := read()
+		if attempt == readAttempts || !errors.Is(err, syscall.EIO) || syncutil.Sleep(ctx, readBackoff) != nil {
 			return err
 		}
 	}

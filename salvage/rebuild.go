@@ -104,7 +104,8 @@ func (j *job) writeState(ctx context.Context, w io.Writer, g *catalog.Group, h *
 			return fmt.Errorf("restore %s: %w", h.diskState.Path, err)
 		}
 	} else if s := h.snapshot; s != nil {
-		if err := s.read(func(body io.Reader) error { return restoreWhole(machine, s.Header.Index, body) }); err != nil {
+		err := s.read(func(body io.Reader) error { return restoreWhole(machine, s.Header.Index, body) })
+		if err != nil {
 			return fmt.Errorf("restore %s: %w", s.Path, err)
 		}
 	}

@@ -102,7 +102,8 @@ func (h *history) finish(machine flotilla.StateMachine) error {
 		return nil
 	}
 	for i, command := range h.diskState.loss.Finish {
-		if _, err := machine.Apply([]flotilla.Command{{Index: h.index + 1 + flotilla.Index(i), Term: h.term, Data: command}}); err != nil {
+		_, err := machine.Apply([]flotilla.Command{{Index: h.index + 1 + flotilla.Index(i), Term: h.term, Data: command}})
+		if err != nil {
 			return err
 		}
 	}

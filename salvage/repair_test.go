@@ -25,7 +25,8 @@ func repairable(state string) salvage.Kept {
 }
 
 func TestSaveRepairsDamagedFiles(t *testing.T) {
-	corrupted, gap := dirSpec{node: 1, log: "1a 1rotten", corrupt: "rotten"}, dirSpec{node: 1, log: "1a 1b 1c 1d", commit: 3, compacted: 2}
+	corrupted := dirSpec{node: 1, log: "1a 1rotten", corrupt: "rotten"}
+	gap := dirSpec{node: 1, log: "1a 1b 1c 1d", commit: 3, compacted: 2}
 	for name, tc := range map[string]struct {
 		disk  dirSpec
 		files []salvage.Kept
@@ -46,7 +47,8 @@ func TestSaveRepairsDamagedFiles(t *testing.T) {
 				t.Errorf("saved %q, want %q: %+v", got, tc.want, report)
 			}
 			g, named := report.Groups[1], strings.Contains(strings.Join(report.Notes, "\n"), `the key "k" is gone`)
-			if lossy := strings.Contains(tc.want, "?"); g.Damaged != lossy || named != lossy || lossy && g.Verdict != salvage.Incomplete {
+			lossy := strings.Contains(tc.want, "?")
+			if g.Damaged != lossy || named != lossy || lossy && g.Verdict != salvage.Incomplete {
 				t.Errorf("the report: %+v", report)
 			}
 		})

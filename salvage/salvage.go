@@ -169,7 +169,8 @@ func (j *job) traceGroups(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("group %d: %w", g.ID, err)
 		}
-		j.histories, j.report.Groups = append(j.histories, h), append(j.report.Groups, found)
+		j.histories = append(j.histories, h)
+		j.report.Groups = append(j.report.Groups, found)
 	}
 	return nil
 }

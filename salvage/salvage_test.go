@@ -113,7 +113,8 @@ func TestUnfitMachines(t *testing.T) {
 	for _, m := range []flotilla.StateMachine{&usedCommandLog{}, struct{ flotilla.StateMachine }{}, nil} {
 		cfg.NewMachine = func(flotilla.GroupID, string) (flotilla.StateMachine, error) { return m, nil }
 		_, err := salvage.Save(t.Context(), cfg)
-		if _, ok := errors.AsType[*flotilla.ConfigError](err); !ok || len(files(t, filepath.Dir(cfg.Archive))) > 0 {
+		_, ok := errors.AsType[*flotilla.ConfigError](err)
+		if !ok || len(files(t, filepath.Dir(cfg.Archive))) > 0 {
 			t.Errorf("%T: %v, want a ConfigError and no file", m, err)
 		}
 	}

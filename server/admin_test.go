@@ -77,7 +77,8 @@ func TestAdministrationRefused(t *testing.T) {
 func TestUnknownOperationIsRefused(t *testing.T) {
 	q := protocol.Request{Kind: protocol.KindAdmin, Admin: protocol.Admin{Op: 200}}
 	check(t, protocol.DecodeRequest(protocol.AppendRequest(nil, &q), &q))
-	if _, _, err := (node{host: &flotilla.Host{}}).Administer(t.Context(), q.Admin); wire.CodeOf(err) != wire.CodeBadRequest {
+	_, _, err := (node{host: &flotilla.Host{}}).Administer(t.Context(), q.Admin)
+	if wire.CodeOf(err) != wire.CodeBadRequest {
 		t.Errorf("got %v, want a bad request", err)
 	}
 }

@@ -45,7 +45,8 @@ func TestIdleClientsAreEvictedAndBusyOnesAreNamed(t *testing.T) {
 		}
 		time.Sleep(2 * idleAfter)
 		_, err := c.dialSimulated(t, 3)
-		if e, ok := errors.AsType[*client.Error](err); !ok || e.Code != "overloaded" || !strings.Contains(e.Message, "all 2 client connections") {
+		e, ok := errors.AsType[*client.Error](err)
+		if !ok || e.Code != "overloaded" || !strings.Contains(e.Message, "all 2 client connections") {
 			t.Errorf("with all connections busy: %v", err)
 		}
 	})

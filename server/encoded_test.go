@@ -23,7 +23,8 @@ func TestMachineReadsEveryAcceptedWrite(t *testing.T) {
 		want := kv.Command{
 			Op: ops[q.Kind], Session: q.Session, Sequence: q.Sequence, Acked: q.Acked, Require: q.Require, Key: q.Key, Value: q.Value,
 		}
-		if got, err := kv.DecodeCommand(kv.AppendEncodedWrite(nil, want.Op, q.Encoded)); err != nil || !reflect.DeepEqual(got, want) {
+		got, err := kv.DecodeCommand(kv.AppendEncodedWrite(nil, want.Op, q.Encoded))
+		if err != nil || !reflect.DeepEqual(got, want) {
 			t.Fatalf("request %x: the machine reads %+v (%v), want %+v", body, got, err, want)
 		}
 	}

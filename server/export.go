@@ -31,7 +31,8 @@ func (t *task) export() (protocol.Reply, *wire.Error) {
 	defer stop()
 	ctx := out.ctx
 	if t.group == ops.NewestReachableCatalog {
-		ctx, t.group = catalogsync.BestEffort(ctx), wire.MetadataGroup
+		ctx = catalogsync.BestEffort(ctx)
+		t.group = wire.MetadataGroup
 	}
 	err := c.server.host.Export(ctx, t.group, out)
 	if err == nil {

@@ -129,7 +129,8 @@ func TestExportBreaksOff(t *testing.T) {
 		},
 	} {
 		broken(how)
-		if got, err := fetchExport(t.Context(), cl, 1); err != nil || !bytes.Equal(got, state) || tries.Load() != 3 {
+		got, err := fetchExport(t.Context(), cl, 1)
+		if err != nil || !bytes.Equal(got, state) || tries.Load() != 3 {
 			t.Errorf("%s: %d bytes of %d after %d tries, %v", name, len(got), len(state), tries.Load(), err)
 		}
 	}
@@ -294,7 +295,8 @@ func TestSave(t *testing.T) {
 	r := must[*archive.Reader](t)(archive.NewReader(must[*os.File](t)(os.Open(path))))
 	for g, err := r.Next(); err != io.EOF; g, err = r.Next() {
 		check(t, err)
-		if state, err := io.ReadAll(g); err != nil || !bytes.Equal(state, states[g.Group]) || tries[g.Group] != 2 {
+		state, err := io.ReadAll(g)
+		if err != nil || !bytes.Equal(state, states[g.Group]) || tries[g.Group] != 2 {
 			t.Errorf("group %d: %d bytes of %d after %d tries, %v", g.Group, len(state), len(states[g.Group]), tries[g.Group], err)
 		}
 	}

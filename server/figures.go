@@ -26,7 +26,8 @@ const labelledKeyspaces = 100
 // forVersion returns a copy of st without the fields that a client of version v cannot decode.
 func forVersion(st protocol.Status, v protocol.Version) *protocol.Status {
 	if v < protocol.VersionKeyspaces {
-		st.Keyspaces, st.KeyspaceTotals = nil, protocol.KeyspaceTotals{}
+		st.Keyspaces = nil
+		st.KeyspaceTotals = protocol.KeyspaceTotals{}
 	}
 	if v < protocol.VersionCommands {
 		st.Keyspaces = slices.Clone(st.Keyspaces)
@@ -44,11 +45,14 @@ func forVersion(st protocol.Status, v protocol.Version) *protocol.Status {
 		}
 		st.Findings = slices.Clone(st.Findings)
 		for i := range st.Findings {
-			st.Findings[i].From, st.Findings[i].To = wire.NoNode, wire.NoNode
+			st.Findings[i].From = wire.NoNode
+			st.Findings[i].To = wire.NoNode
 		}
 		for i := range st.Keyspaces {
 			k := &st.Keyspaces[i]
-			k.Leases, k.Usage, k.Backup = 0, protocol.KeyspaceUsage{}, nil
+			k.Leases = 0
+			k.Usage = protocol.KeyspaceUsage{}
+			k.Backup = nil
 		}
 	}
 	return &st
@@ -106,7 +110,8 @@ func chooseKeyspaces(list []protocol.KeyspaceStatus, query url.Values) (_ []prot
 	case query.Has("keyspaces"):
 		list = survey.TroubledFirst(list, len(list))
 		// An exact match comes first, or team-1 could not be found among team-10 to team-199.
-		if i := slices.IndexFunc(list, func(k protocol.KeyspaceStatus) bool { return k.Name == query.Get("name") }); i > 0 {
+		i := slices.IndexFunc(list, func(k protocol.KeyspaceStatus) bool { return k.Name == query.Get("name") })
+		if i > 0 {
 			list = slices.Concat(list[i:i+1], list[:i], list[i+1:])
 		}
 	}
@@ -155,7 +160,9 @@ func (s *Server) showKeyspace(ctx context.Context, host *flotilla.Host, name str
 	st.Keyspaces = s.withSuspensions(st.Keyspaces)
 	k := &st.Keyspaces[0]
 	g, _ := host.View().FindGroup(k.Group)
-	k.Open, k.Authorities, st.Traffic = g.Access.Open, int64(len(g.Access.Authorities)), nil
+	k.Open = g.Access.Open
+	k.Authorities = int64(len(g.Access.Authorities))
+	st.Traffic = nil
 	return protocol.Reply{Kind: protocol.ReplyStatus, Status: &st}, nil
 }
 

@@ -104,7 +104,8 @@ func TestOlderClientsGetNoKeyspaces(t *testing.T) {
 	for version, want := range map[protocol.Version]int64{protocol.VersionSurvey: 0, protocol.VersionKeyspaces: 2} {
 		for _, kind := range []protocol.Kind{protocol.KindReport, protocol.KindSurvey} {
 			req := task{conn: &clientConn{server: s, version: version}, kind: kind}
-			if reply, err := req.execute(t.Context()); err != nil || reply.Status.KeyspaceTotals.Count != want {
+			reply, err := req.execute(t.Context())
+			if err != nil || reply.Status.KeyspaceTotals.Count != want {
 				t.Errorf("version %d, kind %d: %+v, %v", version, kind, reply.Status, err)
 			} else if want > 0 && reply.Status.Keyspaces[1].Backup != nil {
 				t.Errorf("version %d, kind %d: it cannot decode a backup", version, kind)
@@ -115,7 +116,8 @@ func TestOlderClientsGetNoKeyspaces(t *testing.T) {
 
 func TestOnlyNewClientsGetTheNodesOfALink(t *testing.T) {
 	st := protocol.Status{Findings: []protocol.Finding{{Code: "link_down", From: 2, To: 3}}}
-	if f := forVersion(st, protocol.VersionKeyspaces).Findings[0]; f != (protocol.Finding{Code: "link_down"}) {
+	f := forVersion(st, protocol.VersionKeyspaces).Findings[0]
+	if f != (protocol.Finding{Code: "link_down"}) {
 		t.Errorf("version 0.2 cannot decode %+v", f)
 	}
 	if f := forVersion(st, protocol.VersionAccess).Findings[0]; f.From != 2 || f.To != 3 {
@@ -126,7 +128,8 @@ func TestOnlyNewClientsGetTheNodesOfALink(t *testing.T) {
 func TestRefusedChangeOfNodesNamesKeyspaces(t *testing.T) {
 	view := &catalog.View{Groups: []catalog.Group{{ID: 0}, {ID: 1}, {ID: 7, Kind: catalog.KeyspaceKind, Name: "team-a"}}}
 	req := task{conn: &clientConn{server: &Server{view: func() *catalog.View { return view }}}, kind: protocol.KindAdmin}
-	if e := req.withKeyspaceName(&wire.Error{Code: wire.CodeUnsafe, Detail: "too few in groups 7: wait"}); e.Detail != "too few in groups 7 (team-a): wait" {
+	e := req.withKeyspaceName(&wire.Error{Code: wire.CodeUnsafe, Detail: "too few in groups 7: wait"})
+	if e.Detail != "too few in groups 7 (team-a): wait" {
 		t.Error(e)
 	}
 }

@@ -60,7 +60,8 @@ func TestAMissingVoteOnAFillingDiskPointsToTheDisk(t *testing.T) {
 		filling, short bool
 	}{{100 << 20, false, true}, {8 << 30, true, true}, {8 << 30, false, false}, {-1, false, false}} {
 		got := findingsOf(1, flotilla.Health{Rebuilding: []flotilla.GroupID{4}, Filling: c.filling}, c.free, pki.Expiry{At: now.AddDate(1, 0, 0)}, now)
-		if last := got[len(got)-1]; last.Code != "rebuilding" || strings.Contains(last.Next, "disk space") != c.short {
+		last := got[len(got)-1]
+		if last.Code != "rebuilding" || strings.Contains(last.Next, "disk space") != c.short {
 			t.Errorf("%+v: %+v", c, last)
 		}
 	}
@@ -73,7 +74,8 @@ func TestReplicasThatDifferAreFindings(t *testing.T) {
 	for _, f := range findingsOf(1, health, -1, pki.Expiry{At: now.AddDate(1, 0, 0)}, now) {
 		got = append(got, f.Level+" "+f.Code+" "+f.Text[strings.LastIndex(f.Text, "group"):])
 	}
-	if want := []string{"fault replicas_disagree group 4", "fault replica_outvoted group 6", "warning replica_diverged group 5"}; !slices.Equal(got, want) {
+	want := []string{"fault replicas_disagree group 4", "fault replica_outvoted group 6", "warning replica_diverged group 5"}
+	if !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }

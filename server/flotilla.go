@@ -58,7 +58,8 @@ func (n node) Query(ctx context.Context, g wire.GroupID, request []byte, c proto
 	}
 	if c == protocol.Stale {
 		// A stale read promises an answer from any replica in service, so one that replays without a leader gives it too.
-		if answer, err := n.host.Group(g).QuerySerializable(ctx, request); wire.CodeOf(err) != wire.CodeNoLeader {
+		answer, err := n.host.Group(g).QuerySerializable(ctx, request)
+		if wire.CodeOf(err) != wire.CodeNoLeader {
 			return answer, err
 		}
 		return n.host.Group(g).QueryStale(ctx, request)
@@ -105,13 +106,16 @@ func (n node) Status() *protocol.Status { return n.statusOf(n.host.Status()) }
 // statusOf returns from as clients see it, with the groups in the same order.
 func (n node) statusOf(from flotilla.Status) *protocol.Status {
 	s := &protocol.Status{Cluster: from.Cluster, ClusterID: from.ClusterID, Epoch: uint64(from.Epoch), Node: from.Node}
-	replicas, leads := map[wire.NodeID]int{}, map[wire.NodeID]int{}
+	replicas := map[wire.NodeID]int{}
+	leads := map[wire.NodeID]int{}
 	for _, g := range from.Groups {
 		to := protocol.GroupStatus{
 			ID: g.ID, Leader: g.Leader, Term: g.Term, Commit: g.Commit, Applied: g.Applied, Voters: g.Voters, Learners: g.Learners,
 		}
 		if entry, found := n.host.View().FindGroup(g.ID); found {
-			to.Kind, to.WantedVoters, to.WantedLearners = entry.Kind, entry.Voters, entry.Learners
+			to.Kind = entry.Kind
+			to.WantedVoters = entry.Voters
+			to.WantedLearners = entry.Learners
 			to.Preferred, to.Moving = entry.Leader, !entry.Settled()
 		}
 		for _, id := range slices.Concat(g.Voters, g.Learners) {
@@ -176,7 +180,8 @@ func (n node) Health() Health {
 		g, _ := n.host.View().FindGroup(id)
 		return g.Name != ""
 	}
-	health, replicas := n.host.Health(), n.host.AwakeReplicas()
+	health := n.host.Health()
+	replicas := n.host.AwakeReplicas()
 	h := healthOf(health, replicas, n.host.Totals(), n.host.TLS().Current().Expiry(), isKeyspace)
 	for i := range h.Checks {
 		c, nameOf := &h.Checks[i], n.host.View().NameOf

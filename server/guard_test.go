@@ -45,14 +45,16 @@ func TestForeignNamesAreRefused(t *testing.T) {
 		}
 	}
 	guarded := newHTTPNode(t, Config{LocalNames: true, Token: []byte("secret")})
-	if code, _, _ := guarded.do(t, http.MethodGet, "/v1/kv/k", "", "Authorization", "Bearer secret"); code != 404 {
+	code, _, _ := guarded.do(t, http.MethodGet, "/v1/kv/k", "", "Authorization", "Bearer secret")
+	if code != 404 {
 		t.Errorf("with the token: status %d", code)
 	}
 }
 
 // Each kind of caller against each kind of path of a listener off loopback that has no token.
 func TestClientCertificates(t *testing.T) {
-	ca, foreign := must[*pki.Authority](t)(pki.CreateCA("test")), must[*pki.Authority](t)(pki.CreateCA("test"))
+	ca := must[*pki.Authority](t)(pki.CreateCA("test"))
+	foreign := must[*pki.Authority](t)(pki.CreateCA("test"))
 	own := must[*pki.Bundle](t)(ca.IssueNode("test", 1, []string{"127.0.0.1"}, time.Hour))
 	show := func(b *pki.Bundle, err error) []tls.Certificate {
 		t.Helper()

@@ -58,7 +58,8 @@ func (s *Server) routes() http.Handler {
 	mux.HandleFunc("OPTIONS /livez", s.livez) // HAProxy checks with OPTIONS by default
 	mux.HandleFunc("OPTIONS /readyz", s.readyz)
 	mux.Handle("/", unrouted(mux))
-	keys, token := s.withErrors(s.kv), sha256.Sum256(s.cfg.Token)
+	keys := s.withErrors(s.kv)
+	token := sha256.Sum256(s.cfg.Token)
 	var first sync.Once
 	root := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		first.Do(func() { s.warnOfDefaultMux(r) })
@@ -99,7 +100,8 @@ func (s *Server) withErrors(serve func(http.ResponseWriter, *http.Request) *wire
 // unrouted answers the requests for which mux has no route. It distinguishes an unknown path from a wrong method.
 func unrouted(mux *http.ServeMux) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		if _, pattern := mux.Handler(&http.Request{Method: http.MethodGet, Host: r.Host, URL: r.URL}); pattern != "/" {
+		_, pattern := mux.Handler(&http.Request{Method: http.MethodGet, Host: r.Host, URL: r.URL})
+		if pattern != "/" {
 			otherMethod(w, r, "GET, HEAD, OPTIONS")
 			return
 		}

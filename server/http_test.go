@@ -170,12 +170,14 @@ func TestHTTPErrors(t *testing.T) {
 	} {
 		f = test.fault
 		status, body, header := w.do(t, "PUT", "/v1/kv/a", "x")
-		if p := problem(t, body); status != test.status || p.Code != test.code || test.retry != (header.Get("Retry-After") != "") {
+		p := problem(t, body)
+		if status != test.status || p.Code != test.code || test.retry != (header.Get("Retry-After") != "") {
 			t.Errorf("%d %s, want %d %s", status, body, test.status, test.code)
 		}
 	}
 	w.refusal.Store(&wire.Error{Code: wire.CodeStaleEpoch})
-	if status, body, _ := w.do(t, "PUT", "/v1/kv/a", "x"); status != 409 || problem(t, body).Code != "stale_epoch" {
+	status, body, _ := w.do(t, "PUT", "/v1/kv/a", "x")
+	if status != 409 || problem(t, body).Code != "stale_epoch" {
 		t.Errorf("stale epoch: %d %s", status, body)
 	}
 	before := w.b.proposals.Load()
@@ -280,7 +282,8 @@ func TestTokenGuardsEveryPath(t *testing.T) {
 			"none": nil, "wrong": {"Authorization", "Bearer wrong"}, "prefix": {"Authorization", "Bearer secre"}, "longer": {"Authorization", "Bearer secrets"},
 			"no scheme": {"Authorization", "secret"}, "basic": {"Authorization", "Basic secret"}, "empty": {"Authorization", "Bearer "},
 		} {
-			if status, body, h := w.do(t, p.method, p.path, "", header...); status != 401 || h.Get("WWW-Authenticate") == "" {
+			status, body, h := w.do(t, p.method, p.path, "", header...)
+			if status != 401 || h.Get("WWW-Authenticate") == "" {
 				t.Errorf("%s %s with token %s: %d %s", p.method, p.path, name, status, body)
 			}
 		}

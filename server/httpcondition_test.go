@@ -44,7 +44,8 @@ func TestHTTPConditions(t *testing.T) {
 		method, path, _ := strings.Cut(c.request, " ")
 		status, body, _ := w.do(t, method, kvPrefix+path, "x", c.header, strings.ReplaceAll(c.value, "TAG", tag))
 		_, _, after := w.do(t, "HEAD", kvPrefix+"a", "")
-		if written := after.Get("ETag") != tag; status != c.status || written != (status < 300 && method != "GET") {
+		written := after.Get("ETag") != tag
+		if status != c.status || written != (status < 300 && method != "GET") {
 			t.Errorf("%v: %d %s, written: %v", c, status, body, written)
 		}
 		tag = after.Get("ETag")
@@ -76,7 +77,8 @@ func TestHTTPMethods(t *testing.T) {
 		"POST /v1/kv/a": 405, "POST /v1/status": 405, "DELETE /v1/keys": 405, "POST /nothing": 404, "GET /v1/keys": 503,
 	} {
 		method, path, _ := strings.Cut(request, " ")
-		if status, body, h := w.do(t, method, path, "", "Authorization", "bearer  secret"); status != want || want == 405 && h.Get("Allow") == "" {
+		status, body, h := w.do(t, method, path, "", "Authorization", "bearer  secret")
+		if status != want || want == 405 && h.Get("Allow") == "" {
 			t.Errorf("%s: %d %s", request, status, body)
 		}
 	}

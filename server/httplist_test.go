@@ -29,7 +29,8 @@ func TestHTTPListsInPages(t *testing.T) {
 		for next := fmt.Sprintf("%s?prefix=p/&limit=%d", listPath, limit); next != "" && len(got) <= len(want); {
 			var page httpListing
 			_, body, _ := w.do(t, "GET", next, "")
-			if err := json.Unmarshal([]byte(body), &page); err != nil || len(page.Keys) == 0 || len(page.Keys) > min(limit, maxListedBytes/4000) {
+			err := json.Unmarshal([]byte(body), &page)
+			if err != nil || len(page.Keys) == 0 || len(page.Keys) > min(limit, maxListedBytes/4000) {
 				t.Fatalf("limit %d: %d keys in %.200s: %v", limit, len(page.Keys), body, err)
 			}
 			for _, k := range page.Keys {

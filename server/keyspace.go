@@ -82,7 +82,8 @@ func listKeyspaces(ctx context.Context, t *task) (protocol.Reply, *wire.Error) {
 	if err != nil {
 		return protocol.Reply{}, withCauseAsDetail(queryError(wire.MetadataGroup, err))
 	}
-	surveyed, figures := s.survey(), map[wire.GroupID]protocol.KeyspaceStatus{}
+	surveyed := s.survey()
+	figures := map[wire.GroupID]protocol.KeyspaceStatus{}
 	for _, k := range surveyed.Keyspaces {
 		figures[k.Group] = k
 	}
@@ -92,7 +93,8 @@ func listKeyspaces(ctx context.Context, t *task) (protocol.Reply, *wire.Error) {
 		row.Name, row.Group = k.Name, k.Group
 		g, _ := host.View().FindGroup(k.Group)
 		if v >= protocol.VersionAccess {
-			row.Open, row.Authorities = g.Access.Open, int64(len(g.Access.Authorities))
+			row.Open = g.Access.Open
+			row.Authorities = int64(len(g.Access.Authorities))
 		}
 		list.Keyspaces = append(list.Keyspaces, row)
 	}

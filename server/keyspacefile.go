@@ -64,7 +64,8 @@ func importing(op *ops.Op, do func(context.Context, *task, io.Reader) (flotilla.
 func (t *task) checkTakesReplicas() error {
 	host := t.host()
 	view := host.View()
-	if self, _ := view.Topology.Find(host.NodeID()); self.State != catalog.NodeDraining && self.State != catalog.NodeLeaving {
+	self, _ := view.Topology.Find(host.NodeID())
+	if self.State != catalog.NodeDraining && self.State != catalog.NodeLeaving {
 		return nil
 	}
 	why := fmt.Sprintf("node %d is drained, and takes no new replica", host.NodeID())

@@ -25,7 +25,8 @@ func (k *kvGroups) check(ctx context.Context, g *flotilla.Group) error {
 		return nil
 	}
 	answer, err := g.QueryStale(ctx, kv.AppendGet(nil, []byte{0}))
-	if e, typed := errors.AsType[*wire.Error](err); typed && (e.Retryable() || e.Code == wire.CodeUnknownGroup) {
+	e, typed := errors.AsType[*wire.Error](err)
+	if typed && (e.Retryable() || e.Code == wire.CodeUnknownGroup) {
 		return err
 	}
 	if err == nil {

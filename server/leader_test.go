@@ -54,7 +54,8 @@ func TestElectionsAreWaitedOut(t *testing.T) {
 	}
 	unknown.Store(true)
 	before := b.proposals.Load()
-	if status, _, _ := h.do(t, http.MethodPut, "/v1/kv/a", "x"); status != http.StatusServiceUnavailable || b.proposals.Load() != before+1 {
+	status, _, _ := h.do(t, http.MethodPut, "/v1/kv/a", "x")
+	if status != http.StatusServiceUnavailable || b.proposals.Load() != before+1 {
 		t.Errorf("unknown outcome: %d after %d tries", status, b.proposals.Load()-before)
 	}
 	if got := b.stats(t, 1).Revision; got != 5 {
@@ -68,7 +69,8 @@ func TestLeaderTimeoutEnds(t *testing.T) {
 	b.fault = func(wire.NodeID, wire.GroupID) fault { return faultNoLeader }
 	h := newHTTPNodeOver(t, &fakeHost{id: 1, b: b})
 	h.server.limits.leaderWait = 500 * time.Millisecond
-	if status, body, _ := h.do(t, http.MethodPut, "/v1/kv/a", "x"); status != http.StatusServiceUnavailable || problem(t, body).Code != "no_leader" {
+	status, body, _ := h.do(t, http.MethodPut, "/v1/kv/a", "x")
+	if status != http.StatusServiceUnavailable || problem(t, body).Code != "no_leader" {
 		t.Errorf("%d %s", status, body)
 	}
 	if b.proposals.Load() < 2 {

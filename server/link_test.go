@@ -48,7 +48,8 @@ func TestCommandsOfALink(t *testing.T) {
 		wantText(t, n.newEvents(), `"keyspace compare" keyspace="a" target="" failed`)
 
 		impatient := testenv.Context(t, time.Second)
-		if _, err := ops.Compare.Call(impatient, admin, compare); !errors.Is(err, client.ErrOutcomeUnknown) || <-links.ended == nil {
+		_, err := ops.Compare.Call(impatient, admin, compare)
+		if !errors.Is(err, client.ErrOutcomeUnknown) || <-links.ended == nil {
 			t.Errorf("an interrupted command must end at the node too: %v", err)
 		}
 
@@ -59,7 +60,8 @@ func TestCommandsOfALink(t *testing.T) {
 		if _, err := ops.Follow.Call(t.Context(), admin, follow); err == nil || len(links.ended) != 1 {
 			t.Errorf("a refused command ran %d times: %v", len(links.ended), err)
 		}
-		if events := n.newEvents(); strings.Contains(events, "hunter2") || !strings.Contains(events, `target="from etcd"`) {
+		events := n.newEvents()
+		if strings.Contains(events, "hunter2") || !strings.Contains(events, `target="from etcd"`) {
 			t.Errorf("audited: %s", events)
 		}
 		if err := admin.DeleteKeyspace(t.Context(), "a"); !errors.Is(err, client.ErrUsage) {

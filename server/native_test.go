@@ -40,7 +40,8 @@ func TestPutGetDeleteOverQUIC(t *testing.T) {
 	r, err := cl.Put(ctx, key(0), nil)
 	check(t, err)
 	var e *client.Error
-	if _, err := cl.PutIf(ctx, key(0), []byte("x"), r.Revision+1); !errors.Is(err, client.ErrPrecondition) || !errors.As(err, &e) || e.Revision != r.Revision || e.ExitCode() != 4 {
+	_, err = cl.PutIf(ctx, key(0), []byte("x"), r.Revision+1)
+	if !errors.Is(err, client.ErrPrecondition) || !errors.As(err, &e) || e.Revision != r.Revision || e.ExitCode() != 4 {
 		t.Errorf("precondition: %v", err)
 	}
 	if _, err := cl.PutIf(ctx, key(0), []byte("x"), r.Revision); err != nil {
@@ -55,7 +56,8 @@ func TestPutGetDeleteOverQUIC(t *testing.T) {
 	if _, err := cl.Delete(ctx, key(0)); err != nil {
 		t.Errorf("delete: %v", err)
 	}
-	if _, err := cl.Delete(ctx, key(0)); !errors.Is(err, client.ErrNotFound) || errors.Is(err, client.ErrPrecondition) {
+	_, err = cl.Delete(ctx, key(0))
+	if !errors.Is(err, client.ErrNotFound) || errors.Is(err, client.ErrPrecondition) {
 		t.Errorf("delete again: %v", err)
 	}
 	if _, err := cl.Get(ctx, key(0)); !errors.Is(err, client.ErrNotFound) {
@@ -124,7 +126,8 @@ func TestScanMergesGroupsInOrder(t *testing.T) {
 	if got := scan("", client.ScanOptions{}); len(got) != n+1 {
 		t.Errorf("everything: %d keys", len(got))
 	}
-	if got := scan("key-", client.ScanOptions{Limit: 3, After: key(10), Consistency: protocol.Stale}); !slices.Equal(got, []string{"key-0011", "key-0012", "key-0013"}) {
+	got := scan("key-", client.ScanOptions{Limit: 3, After: key(10), Consistency: protocol.Stale})
+	if !slices.Equal(got, []string{"key-0011", "key-0012", "key-0013"}) {
 		t.Errorf("limited: %v", got)
 	}
 	if got := scan("none", client.ScanOptions{}); len(got) != 0 {
@@ -351,7 +354,8 @@ func TestNotServedBeforeReady(t *testing.T) {
 	}
 	c.nodes[0].refusal.Store(&wire.Error{Code: wire.CodeStopped})
 	before := b.proposals.Load()
-	if err := putWithDeadline(t, d.cl, 50*time.Millisecond, client.ErrUnavailable); !errors.Is(err, client.ErrUnavailable) {
+	err := putWithDeadline(t, d.cl, 50*time.Millisecond, client.ErrUnavailable)
+	if !errors.Is(err, client.ErrUnavailable) {
 		t.Errorf("while draining: %v", err)
 	}
 	if b.proposals.Load() != before {
@@ -384,7 +388,8 @@ func TestForeignClientsAreRefused(t *testing.T) {
 		}
 	}
 	var e *client.Error
-	if _, err := client.Dial(ctx, client.Config{Endpoints: []string{"nonsense"}}); !errors.Is(err, client.ErrUsage) || !errors.As(err, &e) {
+	_, err := client.Dial(ctx, client.Config{Endpoints: []string{"nonsense"}})
+	if !errors.Is(err, client.ErrUsage) || !errors.As(err, &e) {
 		t.Errorf("bad config: %v", err)
 	}
 }
@@ -427,7 +432,8 @@ func TestNodeGoesAwayAndComesBack(t *testing.T) {
 	waitFor(50)
 	stop.Store(true)
 	wg.Wait()
-	if applied := uint64(b.stats(t, 1).Revision + b.stats(t, 2).Revision + b.stats(t, 3).Revision); applied != writes.Load() {
+	applied := uint64(b.stats(t, 1).Revision + b.stats(t, 2).Revision + b.stats(t, 3).Revision)
+	if applied != writes.Load() {
 		t.Errorf("%d writes were applied %d times", writes.Load(), applied)
 	}
 }
@@ -521,7 +527,8 @@ func TestGroupsWithoutKeys(t *testing.T) {
 			if reply.Err != nil {
 				code = reply.Err.Code
 			}
-			if asked := b.proposals.Load() + b.queries.Load() - before; code != want || (asked > 0) != (want == 0) {
+			asked := b.proposals.Load() + b.queries.Load() - before
+			if code != want || (asked > 0) != (want == 0) {
 				t.Errorf("kind %d in group %d: %v, and the group was asked %d times", kind, g, reply.Err, asked)
 			}
 		}

@@ -109,7 +109,8 @@ func TestANodeCatchesUpBeforeItRefusesALevel(t *testing.T) {
 			view.Upgraded, view.Finalized = true, c.cluster
 			return c.failure
 		}}}
-		if got := s.requireLevel(t.Context(), &ops.Op{Level: level.Numbered}); (got == nil) != (c.want == 0) || got != nil && got.Code != c.want {
+		got := s.requireLevel(t.Context(), &ops.Op{Level: level.Numbered})
+		if (got == nil) != (c.want == 0) || got != nil && got.Code != c.want {
 			t.Errorf("%+v: %v", c, got)
 		}
 	}

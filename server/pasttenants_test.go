@@ -31,7 +31,8 @@ func TestMorePastTenantsThanOneReplyHolds(t *testing.T) {
 
 		admin := n.dial(pki.AllRights())
 		orFatal(t, admin.Revoke(ctx, catalog.Revocation{Kind: catalog.RevokedSerial, Name: "1f"}))
-		got, want := must[[]catalog.Revocation](t)(admin.Revocations(ctx)), must[[]catalog.Revocation](t)(n.Host.Admin().Revocations(ctx))
+		got := must[[]catalog.Revocation](t)(admin.Revocations(ctx))
+		want := must[[]catalog.Revocation](t)(n.Host.Admin().Revocations(ctx))
 		if len(got) != 11_881 || !slices.Equal(got, want) {
 			t.Errorf("the client lists %d revocations, and the node %d", len(got), len(want))
 		}

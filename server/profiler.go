@@ -34,7 +34,8 @@ func serveProfile(w http.ResponseWriter, r *http.Request) {
 	case "block":
 		defer runtimeutil.SampleBlocks()()
 	}
-	if standard, pattern := http.DefaultServeMux.Handler(r); strings.HasPrefix(pattern, "GET "+profilerPrefix) && !delegated(r) {
+	standard, pattern := http.DefaultServeMux.Handler(r)
+	if strings.HasPrefix(pattern, "GET "+profilerPrefix) && !delegated(r) {
 		standard.ServeHTTP(w, delegate(r))
 		return
 	}

@@ -13,7 +13,8 @@ import (
 )
 
 func TestProfilerIsOnlyAtTheNodesHandler(t *testing.T) {
-	if _, pattern := http.DefaultServeMux.Handler(httptest.NewRequest("GET", "/debug/pprof/heap", nil)); pattern != "" {
+	_, pattern := http.DefaultServeMux.Handler(httptest.NewRequest("GET", "/debug/pprof/heap", nil))
+	if pattern != "" {
 		t.Errorf("importing this package adds %q to the default mux", pattern)
 	}
 	const gzip = "\x1f\x8b"

@@ -63,7 +63,8 @@ func TestReadiness(t *testing.T) {
 			}
 			return c.Err.Error()
 		}
-		leaders, progress := leadersKnown(c.replicas, c.asleep), ledProgress(c.replicas, 0, isKeyspace)
+		leaders := leadersKnown(c.replicas, c.asleep)
+		progress := ledProgress(c.replicas, 0, isKeyspace)
 		if text(leaders) != c.leaders || text(progress) != c.progress || leaders.Note != c.note {
 			t.Errorf("%s: leaders %+v, progress %+v", name, leaders, progress)
 		}
@@ -130,7 +131,8 @@ func TestRefusalNamesARevertedDirectory(t *testing.T) {
 	wasReady := make(chan struct{})
 	close(wasReady)
 	for otherwise, ready := range map[wire.Code]chan struct{}{wire.CodeNoLeader: nil, wire.CodeStopped: wasReady} {
-		if err := whyNotServing(nil, flotilla.ErrReverted, ready); wire.CodeOf(err) != wire.CodeStorage || !errors.Is(err, flotilla.ErrReverted) {
+		err := whyNotServing(nil, flotilla.ErrReverted, ready)
+		if wire.CodeOf(err) != wire.CodeStorage || !errors.Is(err, flotilla.ErrReverted) {
 			t.Errorf("reverted: %v", err)
 		}
 		if err := whyNotServing(nil, wire.ErrNoSpace, ready); wire.CodeOf(err) != otherwise {

@@ -296,7 +296,8 @@ func TestSurveysAreSharedAndFresh(t *testing.T) {
 	s.share(func() *protocol.Status {
 		for range 8 {
 			late.Go(func() {
-				if st := s.share(func() *protocol.Status { return &protocol.Status{Epoch: s.begun.Load()} }); st.Epoch != 2 {
+				st := s.share(func() *protocol.Status { return &protocol.Status{Epoch: s.begun.Load()} })
+				if st.Epoch != 2 {
 					t.Errorf("got survey %d", st.Epoch)
 				}
 			})

@@ -177,7 +177,8 @@ func TestOperationsAreServedAsReleased(t *testing.T) {
 			fmt.Fprintf(&got, "  reader: %s\n  admin: %s\n%s", reader.exchange(t, q, &file), admin.exchange(t, q, &file), n.newEvents())
 		}
 	})
-	if diff := cmp.Diff(string(must[[]byte](t)(os.ReadFile("testdata/released-operations.txt"))), got.String()); diff != "" {
+	diff := cmp.Diff(string(must[[]byte](t)(os.ReadFile("testdata/released-operations.txt"))), got.String())
+	if diff != "" {
 		t.Errorf("-released +now:\n%s", diff)
 	}
 }

@@ -33,8 +33,12 @@ const (
 
 // report implements reporter. It reads published state only, so it wakes no group.
 func (n node) report() *protocol.Status {
-	from, view, reached := n.host.Status(), n.host.View(), n.host.Reached()
-	health, disk, expiry := n.host.Health(), n.host.DiskUsage(), n.host.TLS().Current().Expiry()
+	from := n.host.Status()
+	view := n.host.View()
+	reached := n.host.Reached()
+	health := n.host.Health()
+	disk := n.host.DiskUsage()
+	expiry := n.host.TLS().Current().Expiry()
 	s := n.statusOf(from)
 	s.Findings = findingsOf(s.Node, health, disk.Free, expiry, time.Now())
 	s.Findings = slices.Concat(s.Findings, placementFindings(view, reached), flappingFindings(health.Flapping), n.added.findings(reached, time.Now()))

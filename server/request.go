@@ -56,10 +56,14 @@ func (c *clientConn) prepare(q *protocol.Request) (task, *wire.Error) {
 	case protocol.KindCloseSession:
 		t.payload = kv.AppendCommand(nil, &kv.Command{Op: kv.OpClose, Session: q.Session})
 	case protocol.KindKeyspace, protocol.KindCommand:
-		t.op, t.keyspace, t.payload = operationOf(q), q.Keyspace, slices.Clone(q.Value)
+		t.op = operationOf(q)
+		t.keyspace = q.Keyspace
+		t.payload = slices.Clone(q.Value)
 		return t, nil
 	case protocol.KindAdmin:
-		t.op, t.admin, t.group = operationOf(q), q.Admin, q.Admin.Group
+		t.op = operationOf(q)
+		t.admin = q.Admin
+		t.group = q.Admin.Group
 		return t, nil
 	case protocol.KindStatus, protocol.KindReport, protocol.KindSurvey, protocol.KindRoutes, protocol.KindExport:
 		return t, nil
@@ -147,10 +151,11 @@ func (t *task) executeGuarded(ctx context.Context) (reply protocol.Reply, refusa
 	if t.keyspace.Name != "" && s.view != nil {
 		group, _ = s.view().Keyspace(t.keyspace.Name)
 	}
-	if err := s.cfg.guard.Do(group, "a native request", func() error {
+	err := s.cfg.guard.Do(group, "a native request", func() error {
 		reply, refusal = t.execute(ctx)
 		return nil
-	}); err != nil {
+	})
+	if err != nil {
 		return reply, &wire.Error{Code: wire.CodeUnknownOutcome, Group: group, Detail: err.Error()}
 	}
 	return reply, refusal
@@ -170,7 +175,9 @@ func (t *task) execute(ctx context.Context) (protocol.Reply, *wire.Error) {
 		it, found, err := s.get(ctx, t.group, redirectsReturned, t.payload, t.consistency)
 		reply := protocol.Reply{Kind: protocol.ReplyValue, Outcome: protocol.OutcomeNotFound, Group: t.group}
 		if found {
-			reply.Outcome, reply.Revision, reply.Value = protocol.OutcomeOK, it.Revision, it.Value
+			reply.Outcome = protocol.OutcomeOK
+			reply.Revision = it.Revision
+			reply.Value = it.Value
 		}
 		return reply, err
 	case protocol.KindScan:

@@ -127,7 +127,8 @@ func showsData(r *http.Request) bool {
 // revocationOf reads the argument of OpRevoke or OpUnrevoke.
 func revocationOf(a protocol.Admin) (catalog.Revocation, error) {
 	encoded, err := base64.StdEncoding.DecodeString(a.Text)
-	if list, malformed := certauth.DecodeRevocations(encoded); err == nil && malformed == nil && len(list) == 1 {
+	list, malformed := certauth.DecodeRevocations(encoded)
+	if err == nil && malformed == nil && len(list) == 1 {
 		return list[0], nil
 	}
 	return catalog.Revocation{}, badRequest("the revocation cannot be read")
@@ -204,9 +205,11 @@ func (s *Server) accessFindings(self wire.NodeID) (list []protocol.Finding) {
 		}
 	}
 	if len(suspended) > 0 {
-		text, name := " are suspended, and refuse all clients", "NAME"
+		text := " are suspended, and refuse all clients"
+		name := "NAME"
 		if len(suspended) == 1 {
-			text, name = " is suspended, and refuses all clients", suspended[0]
+			text = " is suspended, and refuses all clients"
+			name = suspended[0]
 		}
 		list = append(list, emit.Finding(findings.KeyspaceSuspended, survey.Names("keyspace", suspended)+text,
 			"let the clients in again with `flotilla keyspace resume "+name+"`"))

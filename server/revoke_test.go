@@ -59,7 +59,9 @@ func TestAccessEndsAtTheNativePortAndAtHTTP(t *testing.T) {
 	f, ctx := newRealCluster(t, 1, 2), t.Context()
 	f.start(Config{CutOffAfter: 5 * time.Second}, 1, 2)
 	f.await(1, protocol.Healthy)
-	admin, leaked, brief := f.certClient(1, time.Hour), f.certClient(2, time.Hour), f.certClient(2, 6*time.Second)
+	admin := f.certClient(1, time.Hour)
+	leaked := f.certClient(2, time.Hour)
+	brief := f.certClient(2, 6*time.Second)
 	wantText(t, leaked.connected()+leaked.get("/version"), "connected200")
 	orFatal(t, admin.RevokeCertificate(ctx, leaked.cert))
 	until(t, leaked.connected)
@@ -72,7 +74,8 @@ func TestAccessEndsAtTheNativePortAndAtHTTP(t *testing.T) {
 	wantText(t, admin.RevokeCertificate(ctx, f.credentials(2, 1).Certificate.Leaf), "member remove 2")
 	peer := catalog.Revocation{Kind: catalog.RevokedSerial, Name: f.nodes[2].host.TLS().Current().Certificate.Leaf.SerialNumber.Text(16)}
 	wantText(t, f.nodes[1].host.Admin().Revoke(ctx, peer), "member remove 2")
-	if list, err := admin.Revocations(ctx); len(list) != 1 || list[0].Name != leaked.cert.SerialNumber.Text(16) {
+	list, err := admin.Revocations(ctx)
+	if len(list) != 1 || list[0].Name != leaked.cert.SerialNumber.Text(16) {
 		t.Errorf("revoked are %v, %v", list, err)
 	}
 

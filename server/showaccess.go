@@ -19,7 +19,8 @@ func showAccess(ctx context.Context, t *task, q ops.KeyspaceRequest) (ops.Access
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
 	if summary, err := dryrun.Summary(ctx, t.host().Group(id)); err == nil { // a keyspace without a quorum must still be restored or closed
-		e.AuthOn, e.AuthOff = summary.AuthEnabled, !summary.AuthEnabled
+		e.AuthOn = summary.AuthEnabled
+		e.AuthOff = !summary.AuthEnabled
 	}
 	return e, nil
 }

@@ -44,7 +44,8 @@ func TestOneViewFromAnyNode(t *testing.T) {
 	})
 	f.degrade()
 	f.await(5, protocol.Degraded, "the certificate of node 2 expires", "node 2 is out of service", "checksum mismatch", "too few working replicas")
-	if st := f.status(5, "?groups=1"); len(st.Groups) != 1 || st.Groups[0].State == protocol.GroupOK || st.Summary.Groups != 7 {
+	st := f.status(5, "?groups=1")
+	if len(st.Groups) != 1 || st.Groups[0].State == protocol.GroupOK || st.Summary.Groups != 7 {
 		t.Errorf("the worst of %d groups: %+v", st.Summary.Groups, st.Groups)
 	}
 	outsider := newRealCluster(t).credentials(5, 90)
@@ -92,13 +93,15 @@ func TestExportMemory(t *testing.T) {
 // TestForeignNodeAmongEndpoints: an endpoint of another cluster does not keep a client from waiting for those that are down, and from finding
 // them as they come up. If none comes up, the client returns that endpoint's refusal.
 func TestForeignNodeAmongEndpoints(t *testing.T) {
-	c, other := newCluster(t, newBackend(1), 1, defaultLimits()), newCluster(t, newBackend(1), 1, defaultLimits())
+	c := newCluster(t, newBackend(1), 1, defaultLimits())
+	other := newCluster(t, newBackend(1), 1, defaultLimits())
 	addr := c.nodes[0].addr
 	c.nodes[0].stop()
 	cfg := client.Config{TLS: clientTLS(t, c.ca, "test"), Endpoints: []string{addr, other.nodes[0].addr}}
 	short, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 	defer cancel()
-	if _, err := client.Dial(short, cfg); err == nil || short.Err() == nil || !errors.Is(err, client.ErrAuth) {
+	_, err := client.Dial(short, cfg)
+	if err == nil || short.Err() == nil || !errors.Is(err, client.ErrAuth) {
 		t.Errorf("gave up although one endpoint has not answered, or said nothing of the one that refused: %v", err)
 	}
 	c.start(t, 1, addr, defaultLimits())
@@ -129,7 +132,8 @@ func TestAMissingNodeIsNamedAndTakesNoTraffic(t *testing.T) {
 	eventuallyEquals("/readyz", "200 ok")
 	wantText(t, admin.get("/readyz?whole"), "503 not whole")
 	until(t, func() string {
-		if r := must[ops.Confirmation](t)(ops.Confirm.Call(t.Context(), admin, ops.None{})); len(r.Unconfirmed) != 1 || r.Unconfirmed[0] != 3 {
+		r := must[ops.Confirmation](t)(ops.Confirm.Call(t.Context(), admin, ops.None{}))
+		if len(r.Unconfirmed) != 1 || r.Unconfirmed[0] != 3 {
 			return "node 3 is not the one that is unconfirmed"
 		}
 		return ""
@@ -169,7 +173,8 @@ func TestClientFollowsMovedGroups(t *testing.T) {
 	more()
 	stop.Store(true)
 	wg.Wait()
-	if applied := uint64(b.stats(t, 1).Revision + b.stats(t, 2).Revision + b.stats(t, 3).Revision); applied != writes.Load() {
+	applied := uint64(b.stats(t, 1).Revision + b.stats(t, 2).Revision + b.stats(t, 3).Revision)
+	if applied != writes.Load() {
 		t.Errorf("%d writes were applied %d times", writes.Load(), applied)
 	}
 }

@@ -45,7 +45,8 @@ func TestThePageAndShowSayThatAKeyspaceIsSuspended(t *testing.T) {
 	native, err := client.Dial(ctx, client.Config{Endpoints: []string{n.Host.Addr()}, TLS: n.Host.TLS().DialNode(protocol.ALPN, 1)})
 	check(t, err)
 	defer native.Close()
-	if k, _, err := native.ShowKeyspace(ctx, "a"); err != nil || k.State != protocol.GroupSuspended || k.History == nil {
+	k, _, err := native.ShowKeyspace(ctx, "a")
+	if err != nil || k.State != protocol.GroupSuspended || k.History == nil {
 		t.Errorf("show has %+v, %v", k, err)
 	}
 	isSuspended := func(k protocol.KeyspaceStatus) bool { return k.Name == "a" && k.State == protocol.GroupSuspended }

@@ -130,7 +130,8 @@ func TestPowerCutWhileMaking(t *testing.T) {
 		for i, survives := range crashModes(7, 6) {
 			s, _, _ := checkRecovery(t, fmt.Sprintf("%s, survival %d", step, i), disk, survives)
 			got := indexes(s, 4)
-			isNew, isOld := slices.Equal(got, []wire.Index{12, 11}), slices.Equal(got, []wire.Index{11, 10})
+			isNew := slices.Equal(got, []wire.Index{12, 11})
+			isOld := slices.Equal(got, []wire.Index{11, 10})
 			if !isNew && (done || !isOld) {
 				t.Errorf("%s, survival %d: held %v", step, i, got)
 			}
@@ -326,7 +327,8 @@ func TestFailedSync(t *testing.T) {
 	if err := feedChunks(r, x, 1); !errors.Is(err, broken) {
 		t.Errorf("the disk broke: %v", err)
 	}
-	if err := errors.Join(r.Close(), checkStore(s, disk, 4, crashBody)); err != nil || len(disk.Paths()) != 0 {
+	err = errors.Join(r.Close(), checkStore(s, disk, 4, crashBody))
+	if err != nil || len(disk.Paths()) != 0 {
 		t.Errorf("%v: %v", disk.Paths(), err)
 	}
 	r, err = s.Accept(x.Header())

@@ -69,7 +69,8 @@ func (d *Decoder) next() error {
 		return err
 	}
 	d.sum.Write(record[ChunkLead:])
-	d.unread, d.offset = record[ChunkLead:], d.offset+uint64(n)
+	d.unread = record[ChunkLead:]
+	d.offset = d.offset + uint64(n)
 	return nil
 }
 

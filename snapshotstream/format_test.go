@@ -145,7 +145,8 @@ func TestChunksAreCheckedOneByOne(t *testing.T) {
 func TestEveryTruncationIsFound(t *testing.T) {
 	file, _ := encoded(t, stateAt(4, 20), MinChunk, bytesOf(5, MinChunk+10))
 	for n := range len(file) {
-		if _, err := Verify(bytes.NewReader(file[:n])); !errors.Is(err, ErrCorrupt) || !errors.Is(err, io.ErrUnexpectedEOF) {
+		_, err := Verify(bytes.NewReader(file[:n]))
+		if !errors.Is(err, ErrCorrupt) || !errors.Is(err, io.ErrUnexpectedEOF) {
 			t.Fatalf("cut to %d of %d bytes: %v", n, len(file), err)
 		}
 	}
@@ -197,7 +198,8 @@ func TestHostileHeaders(t *testing.T) {
 	unknown := bytes.Clone(file)
 	put32(4, 2)(unknown)
 	var version *VersionError
-	if _, err := Verify(bytes.NewReader(reseal(unknown, n))); !errors.As(err, &version) || version.Version != 2 || errors.Is(err, ErrCorrupt) {
+	_, err := Verify(bytes.NewReader(reseal(unknown, n)))
+	if !errors.As(err, &version) || version.Version != 2 || errors.Is(err, ErrCorrupt) {
 		t.Errorf("version 2: %v", err)
 	}
 	wide := Header{State: h.State, BodyLength: h.BodyLength, ChunkSize: h.ChunkSize, ID: h.ID}

@@ -73,7 +73,8 @@ func (r *Receiver) Chunk(record []byte) error {
 			crashpoint.Here(crashpoint.ReceiveChunk)
 			return nil
 		}
-		if err := r.s.checkSpace(r.header.FileSize()-r.header.at(r.written), r.header.BodyLength); err != nil {
+		err := r.s.checkSpace(r.header.FileSize()-r.header.at(r.written), r.header.BodyLength)
+		if err != nil {
 			return err
 		}
 		return r.advance(st)
@@ -154,7 +155,8 @@ func (r *Receiver) install(st *staging) error {
 	if err := r.s.makeGroupDir(r.g.id); err != nil {
 		return err
 	}
-	if err := publish(r.s.files, r.s.paths.staged(&r.header, partSuffix), r.s.paths.file(&r.header, snapSuffix)); err != nil {
+	err := publish(r.s.files, r.s.paths.staged(&r.header, partSuffix), r.s.paths.file(&r.header, snapSuffix))
+	if err != nil {
 		return err
 	}
 	crashpoint.Here(crashpoint.ReceiveHeld)
@@ -173,7 +175,8 @@ func (r *Receiver) fail(st *staging, bad error) error {
 		return bad
 	}
 	err := r.recordCorruption(bad) // a quarantine deletes the part
-	if at, ok := errors.AsType[*CorruptError](bad); ok && at.What == "chunk" && r.header.Boundary(at.Offset) && r.g.staged == st {
+	at, ok := errors.AsType[*CorruptError](bad)
+	if ok && at.What == "chunk" && r.header.Boundary(at.Offset) && r.g.staged == st {
 		r.written = at.Offset
 		return errors.Join(err, r.advance(st))
 	}

@@ -158,7 +158,8 @@ func TestTwoCorruptTransfersQuarantine(t *testing.T) {
 		}
 	}
 	var out *snapshotstream.QuarantinedError
-	if _, err := s.Accept(x.Header()); !errors.As(err, &out) || out.Header.ID != x.Header().ID || !errors.Is(err, snapshotstream.ErrCorrupt) {
+	_, err := s.Accept(x.Header())
+	if !errors.As(err, &out) || out.Header.ID != x.Header().ID || !errors.Is(err, snapshotstream.ErrCorrupt) {
 		t.Errorf("offered again: %v", err)
 	}
 	if paths := disk.Paths(); len(paths) != 0 {
@@ -211,7 +212,8 @@ func TestSuccessClearsTheCorruptionCount(t *testing.T) {
 		r, err := s.Accept(x.Header())
 		must(t, err)
 		var out *snapshotstream.QuarantinedError
-		if err := r.Chunk(flipped(t, x, r.Offset())); !errors.Is(err, snapshotstream.ErrCorrupt) || errors.As(err, &out) {
+		err = r.Chunk(flipped(t, x, r.Offset()))
+		if !errors.Is(err, snapshotstream.ErrCorrupt) || errors.As(err, &out) {
 			t.Errorf("a first strike: %v", err)
 		}
 		testenv.NoError(t, r.Close())

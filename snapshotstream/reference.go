@@ -181,7 +181,8 @@ func (f *virtualFile) ReadAt(p []byte, at int64) (n int, err error) {
 
 // from returns the file's bytes from a position to the end of the header, chunk or trailer there.
 func (f *virtualFile) from(at int64) ([]byte, error) {
-	size, chunks := int64(f.header.ChunkSize), at-int64(len(f.prefix))
+	size := int64(f.header.ChunkSize)
+	chunks := at - int64(len(f.prefix))
 	switch {
 	case chunks < 0:
 		return f.prefix[at:], nil
@@ -200,7 +201,8 @@ func (f *virtualFile) from(at int64) ([]byte, error) {
 }
 
 func (f *virtualFile) readChunk(offset uint64) error {
-	f.chunk, f.chunkAt = append(f.chunk[:0], make([]byte, ChunkLead)...), offset
+	f.chunk = append(f.chunk[:0], make([]byte, ChunkLead)...)
+	f.chunkAt = offset
 	for at, end := offset, offset+uint64(f.header.ChunkAt(offset)); at < end; {
 		if at < f.dataAt || at >= f.dataAt+uint64(len(f.data)) {
 			if err := f.readSegment(at); err != nil {
@@ -209,7 +211,8 @@ func (f *virtualFile) readChunk(offset uint64) error {
 		}
 		rest := f.data[at-f.dataAt:]
 		rest = rest[:min(uint64(len(rest)), end-at)]
-		f.chunk, at = append(f.chunk, rest...), at+uint64(len(rest))
+		f.chunk = append(f.chunk, rest...)
+		at = at + uint64(len(rest))
 	}
 	sealChunk(f.chunk, offset)
 	return nil

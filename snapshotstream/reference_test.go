@@ -82,7 +82,8 @@ func TestReferenceReadsAsTheCopyWould(t *testing.T) {
 		h := open[0].Header()
 		for _, i := range rng.Perm(int(h.BodyLength+DefaultChunk-1) / DefaultChunk) {
 			offset := uint64(i) * DefaultChunk
-			if chunk, err := open[0].Chunk(nil, offset); err != nil || !bytes.HasPrefix(want[h.at(offset):], chunk) {
+			chunk, err := open[0].Chunk(nil, offset)
+			if err != nil || !bytes.HasPrefix(want[h.at(offset):], chunk) {
 				t.Fatalf("seed %d: chunk %d differs: %v", seed, i, err)
 			}
 		}
@@ -127,7 +128,8 @@ func TestWhichReferencesAreOffered(t *testing.T) {
 
 	refer(5)
 	stop := errors.New("stop")
-	if _, err := s.store.OpenReferences(7, 5, 5, func(int) error { return stop }); !errors.Is(err, stop) || sources[5].holds != 0 {
+	_, err := s.store.OpenReferences(7, 5, 5, func(int) error { return stop })
+	if !errors.Is(err, stop) || sources[5].holds != 0 {
 		t.Errorf("a pass that is ended: %v, %d holds", err, sources[5].holds)
 	}
 	must(t, s.Drop(7))

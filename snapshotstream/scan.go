@@ -107,7 +107,8 @@ func (s *dirContents) scanReceived(files Files, paths layout) error {
 		return err
 	}
 	for _, name := range names {
-		path, suffix := filepath.Join(paths.received(), name), filepath.Ext(name)
+		path := filepath.Join(paths.received(), name)
+		suffix := filepath.Ext(name)
 		switch base := strings.TrimSuffix(name, suffix); {
 		case suffix == importSuffix:
 			s.temps = append(s.temps, path)

@@ -28,7 +28,8 @@ func TestScrub(t *testing.T) {
 		g := wire.GroupID(rng.IntN(3))
 		for _, id := range []wire.GroupID{0, 1, 2} {
 			for i := wire.Index(10); len(s.List(id)) < 2; i++ {
-				if _, err := tryMake(s, id, i, bodyOf(i, int(id)*3*chunk+int(i))); err != nil && !errors.Is(err, snapshotstream.ErrHeld) && !errors.Is(err, snapshotstream.ErrOvertaken) {
+				_, err := tryMake(s, id, i, bodyOf(i, int(id)*3*chunk+int(i)))
+				if err != nil && !errors.Is(err, snapshotstream.ErrHeld) && !errors.Is(err, snapshotstream.ErrOvertaken) {
 					t.Fatal(err)
 				}
 			}

@@ -53,10 +53,11 @@ func TestSaveAndLoad(t *testing.T) {
 		t.Fatalf("%+v %d %v", n, bytes, ok)
 	}
 	var got []byte
-	if err := s.Load(7, 5, func(r io.Reader) (err error) {
+	err := s.Load(7, 5, func(r io.Reader) (err error) {
 		got, err = io.ReadAll(r)
 		return err
-	}); err != nil || !bytes.Equal(got, state) {
+	})
+	if err != nil || !bytes.Equal(got, state) {
 		t.Fatalf("%d bytes, %v", len(got), err)
 	}
 	must(t, s.Drop(7))
@@ -78,10 +79,11 @@ func TestDamagedIsSetAside(t *testing.T) {
 	raw, _ := os.ReadFile(files[0])
 	raw[len(raw)/2] ^= 4
 	must(t, os.WriteFile(files[0], raw, 0o600))
-	if err := s.Load(7, 9, func(r io.Reader) error {
+	err = s.Load(7, 9, func(r io.Reader) error {
 		_, err := io.ReadAll(r)
 		return err
-	}); !errors.Is(err, ErrCorrupt) {
+	})
+	if !errors.Is(err, ErrCorrupt) {
 		t.Fatalf("loaded: %v", err)
 	}
 	if n, _, _ := s.Newest(7); n.Index != 5 {
@@ -126,7 +128,8 @@ func TestExport(t *testing.T) {
 	raw, err := os.ReadFile(files[0])
 	must(t, err)
 	var got bytes.Buffer
-	if h, err := s.Export(t.Context(), 7, 5, &got); err != nil || h.Index != 9 || !bytes.Equal(got.Bytes(), raw) {
+	h, err := s.Export(t.Context(), 7, 5, &got)
+	if err != nil || h.Index != 9 || !bytes.Equal(got.Bytes(), raw) {
 		t.Fatalf("%d bytes of %d at %d, %v", got.Len(), len(raw), h.Index, err)
 	}
 	if _, err := s.Export(t.Context(), 7, 10, io.Discard); !errors.Is(err, ErrNotHeld) {

@@ -114,7 +114,8 @@ func chunkIn(dst []byte, f io.ReaderAt, h *Header, offset uint64) ([]byte, error
 	n := ChunkLead + h.ChunkAt(offset)
 	start := len(dst)
 	dst = append(dst, make([]byte, n)...)
-	if err := readFull(io.NewSectionReader(f, h.at(offset), int64(n)), dst[start:], "chunk", offset); err != nil {
+	err := readFull(io.NewSectionReader(f, h.at(offset), int64(n)), dst[start:], "chunk", offset)
+	if err != nil {
 		return dst[:start], err
 	}
 	return dst, checkChunk(dst[start:], offset)

@@ -74,7 +74,8 @@ func (r *Receiver) start() (err error) {
 			return err
 		}
 	}
-	partPath, checkpointPath := r.s.paths.staged(&r.header, partSuffix), r.s.paths.staged(&r.header, checkpointSuffix)
+	partPath := r.s.paths.staged(&r.header, partSuffix)
+	checkpointPath := r.s.paths.staged(&r.header, checkpointSuffix)
 	if err := errors.Join(removeIfExists(r.s.files, checkpointPath), removeIfExists(r.s.files, partPath)); err != nil {
 		return err
 	}

@@ -261,7 +261,8 @@ func TestSecondSnapshotDuringInstall(t *testing.T) {
 		t.Errorf("the first one reads %d bytes: %v", len(head)+len(rest), err)
 	}
 	testenv.NoError(t, x.Close())
-	if err := checkStore(s, disk, 4, func(wire.Index) int { return 5 * chunk }); err != nil || len(s.List(4)) != 2 {
+	err = checkStore(s, disk, 4, func(wire.Index) int { return 5 * chunk })
+	if err != nil || len(s.List(4)) != 2 {
 		t.Errorf("then %v: %v", indexes(s, 4), err)
 	}
 }
@@ -336,7 +337,8 @@ func TestDamagedSnapshots(t *testing.T) {
 		} else if steps := restarted.Recovered(); len(steps) != 1 || steps[0].Kind != snapshotstream.StepSetAside || !errors.Is(steps[0].Err, snapshotstream.ErrCorrupt) {
 			t.Errorf("%s: the start did %v", name, steps)
 		}
-		if got := indexes(restarted, 4); !slices.Equal(got, []wire.Index{10}) || disk.Size(strings.TrimSuffix(path, "snap")+"snap.bad") < 0 {
+		got := indexes(restarted, 4)
+		if !slices.Equal(got, []wire.Index{10}) || disk.Size(strings.TrimSuffix(path, "snap")+"snap.bad") < 0 {
 			t.Errorf("%s: held %v, files %v", name, got, disk.Paths())
 		}
 		if _, err := receive(restarted, source(t, 4, 11, 5*chunk)); err != nil { // repaired from a peer
@@ -385,7 +387,8 @@ func TestAdmitRefusesATransfer(t *testing.T) {
 		Dir: "/", Files: disk, Free: disk.Free, Admit: func(snapshotstream.Header) error { return &fileutil.LowSpaceError{} },
 	})
 	must(t, err)
-	if _, err := s.Accept(source(t, 5, 12, chunk).Header()); !fileutil.IsDiskFull(err) || len(disk.Paths()) != 0 {
+	_, err = s.Accept(source(t, 5, 12, chunk).Header())
+	if !fileutil.IsDiskFull(err) || len(disk.Paths()) != 0 {
 		t.Errorf("%v, files %v", err, disk.Paths())
 	}
 }

@@ -42,7 +42,8 @@ func TestEveryNodeBootstrapsAlike(t *testing.T) {
 		t.Fatal("the same node bootstrapped twice has the same generation")
 	}
 	must(t, errors.Join(a.Validate(), b.Validate()))
-	a.Identity.Generation, a.Identity.NodeID = b.Identity.Generation, b.Identity.NodeID
+	a.Identity.Generation = b.Identity.Generation
+	a.Identity.NodeID = b.Identity.NodeID
 	if diff := cmp.Diff(a, b); diff != "" {
 		t.Fatalf("nodes 1 and 10 differ:\n%s", diff)
 	}
@@ -86,12 +87,15 @@ func TestClusterID(t *testing.T) {
 func TestPlacement(t *testing.T) {
 	for _, tc := range []struct{ nodes, groups, replication int }{{1, 4, 3}, {3, 4, 3}, {5, 10, 3}, {7, 64, 3}, {64, 1000, 5}} {
 		p := planOf(t)
-		p.Nodes, p.Groups, p.Replication = map[wire.NodeID]string{}, tc.groups, tc.replication
+		p.Nodes = map[wire.NodeID]string{}
+		p.Groups = tc.groups
+		p.Replication = tc.replication
 		for id := range tc.nodes {
 			p.Nodes[wire.NodeID(id+1)] = "a"
 		}
 		groups := p.Of(1).Groups
-		if meta := groups[0]; len(meta.Voters) != min(5, tc.nodes) || len(meta.Voters)+len(meta.Learners) != tc.nodes {
+		meta := groups[0]
+		if len(meta.Voters) != min(5, tc.nodes) || len(meta.Voters)+len(meta.Learners) != tc.nodes {
 			t.Errorf("%+v: group 0 is %+v", tc, meta)
 		}
 		load := make([]int, tc.nodes)

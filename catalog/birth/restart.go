@@ -65,7 +65,8 @@ func (g *Given) CheckList(view *catalog.View, ca *x509.Certificate, logs Logs) e
 	setting := "initial-cluster"
 	if g.Bootstrap {
 		self, _ := view.Topology.Find(view.Identity.NodeID)
-		setting, plan.Nodes = "bootstrap", map[wire.NodeID]string{self.ID: self.Addr}
+		setting = "bootstrap"
+		plan.Nodes = map[wire.NodeID]string{self.ID: self.Addr}
 	}
 	if len(plan.Nodes) == 0 || plan.ClusterID() == view.Identity.ClusterID {
 		return nil

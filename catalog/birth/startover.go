@@ -34,7 +34,8 @@ func MarkSuperseded(dir string, view *catalog.View) error {
 		}
 	}
 	lines = append(lines, fmt.Sprintf(markedNode, view.Identity.NodeID, view.Identity.ClusterName))
-	if err := fileutil.WriteAtomic(filepath.Join(dir, markerFile), []byte(strings.Join(lines, "\n")+"\n")); err != nil {
+	err := fileutil.WriteAtomic(filepath.Join(dir, markerFile), []byte(strings.Join(lines, "\n")+"\n"))
+	if err != nil {
 		return fmt.Errorf("mark %s superseded: %w", dir, err)
 	}
 	return nil

@@ -16,7 +16,8 @@ var must = testenv.Must
 // with an empty one, is left alone.
 func TestStartOver(t *testing.T) {
 	dir := t.TempDir()
-	catalogPath, logPath := filepath.Join(dir, "catalog.db"), filepath.Join(dir, "log")
+	catalogPath := filepath.Join(dir, "catalog.db")
+	logPath := filepath.Join(dir, "log")
 	fill := func() {
 		t.Helper()
 		must(t, os.MkdirAll(filepath.Join(logPath, "deep"), 0o700))
@@ -28,7 +29,8 @@ func TestStartOver(t *testing.T) {
 		return errCatalog == nil && errLog == nil
 	}
 	fill()
-	if self, members, err := StartOver(dir, catalogPath, logPath); self != "" || members != nil || err != nil || !there() {
+	self, members, err := StartOver(dir, catalogPath, logPath)
+	if self != "" || members != nil || err != nil || !there() {
 		t.Fatalf("not marked: %q %v %v", self, members, err)
 	}
 	view := &catalog.View{Identity: catalog.Identity{NodeID: 2}, Topology: catalog.Topology{Nodes: []catalog.Node{
@@ -61,7 +63,8 @@ func TestVolumeIsEmptiedAndStays(t *testing.T) {
 		must(t, os.MkdirAll(filepath.Join(volume, name), 0o700))
 	}
 	must(t, removeContents(volume))
-	if left, _ := filepath.Glob(filepath.Join(volume, "*", "*")); len(left) != 1 || filepath.Base(left[0]) != "#12" {
+	left, _ := filepath.Glob(filepath.Join(volume, "*", "*"))
+	if len(left) != 1 || filepath.Base(left[0]) != "#12" {
 		t.Errorf("left: %v", left)
 	}
 }

@@ -158,7 +158,8 @@ func (w *simCluster) event() {
 func (w *simCluster) corruptReplica(n wire.NodeID) {
 	for _, id := range w.ids() {
 		t := w.groups[id]
-		if g, _ := w.now().FindGroup(id); !g.Deleted && id != wire.MetadataGroup && t.replicas[n] && !t.broken[n] && w.intactWithout(t, n) {
+		g, _ := w.now().FindGroup(id)
+		if !g.Deleted && id != wire.MetadataGroup && t.replicas[n] && !t.broken[n] && w.intactWithout(t, n) {
 			w.trace("group %d: damaged at %d", id, n)
 			t.broken[n] = true
 			w.counts["damaged"]++

@@ -32,7 +32,8 @@ func (p *planner) planLeaders() {
 		if to == nil || g.leader == to.id {
 			continue
 		}
-		if now := p.nodeTable.find(g.leader); now != nil && now.eligible && slices.Contains(g.voters, g.leader) {
+		now := p.nodeTable.find(g.leader)
+		if now != nil && now.eligible && slices.Contains(g.voters, g.leader) {
 			better := p.leaderPenalty(g, now) != p.leaderPenalty(g, to) || now.leadsMore(to) && p.keepsBalance(leaderWork, g, now, to)
 			if !better || moved == p.limits.leaders {
 				continue

@@ -105,7 +105,9 @@ func (r rounds) medianWeight(bytes int64) Weight {
 // complete says that every node that is up has answered. Otherwise all work is forgotten, because the groups of a silent node would look
 // idle, and it would be given more.
 func (s *Scales) Weigh(readings map[wire.NodeID]Reading, complete bool) (load *Load, lowOnSpace []wire.NodeID) {
-	groups, disks, recent := map[wire.GroupID]Weight{}, map[wire.NodeID]Disk{}, map[wire.GroupID]rounds{}
+	groups := map[wire.GroupID]Weight{}
+	disks := map[wire.NodeID]Disk{}
+	recent := map[wire.GroupID]rounds{}
 	for id, r := range s.recent {
 		var older rounds
 		copy(older[1:], r[:])

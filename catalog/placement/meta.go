@@ -17,7 +17,8 @@ func (p *planner) planMeta() {
 	voters := filter(g.voters, p.nodeTable.eligible)
 	g.want = p.metaSize(voters)
 	shrinks := len(voters) > g.want && slices.ContainsFunc(voters, func(n wire.NodeID) bool { return p.nodeTable.find(n).absent })
-	if _, to := p.findReplacement(g, voters); !g.moving || len(voters) < len(g.voters) || to != nil || shrinks {
+	_, to := p.findReplacement(g, voters)
+	if !g.moving || len(voters) < len(g.voters) || to != nil || shrinks {
 		voters = p.chooseVoters(g)
 	}
 	// A joiner becomes a learner at once, because it has no catalog until then. A leaving node stays a learner while it is busy.

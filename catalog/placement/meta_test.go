@@ -29,7 +29,8 @@ func TestGroupZeroIsSizedByLiveNodes(t *testing.T) {
 		if !slices.Equal(meta.Voters, before) {
 			t.Errorf("%s: a restart changes the voters to %v", c.why, meta.Voters)
 		}
-		if copies := converge(t, v, placement.Conditions{Down: c.absent, Absent: c.absent}); !slices.Equal(meta.Voters, c.want) || copies > 0 {
+		copies := converge(t, v, placement.Conditions{Down: c.absent, Absent: c.absent})
+		if !slices.Equal(meta.Voters, c.want) || copies > 0 {
 			t.Errorf("%s: the voters are %v after %d copies, want %v", c.why, meta.Voters, copies, c.want)
 		}
 		converge(t, v, placement.Conditions{Down: c.absent})

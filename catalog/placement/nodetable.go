@@ -90,7 +90,8 @@ func (r nodeTable) setShifts(shifts []Shift) {
 	for _, shift := range shifts {
 		if s := r.find(shift.Node); s != nil && s.state != catalog.NodeRemoved {
 			s.shift, shifted = shift, append(shifted, s)
-			sum.Replicas, sum.Leads = sum.Replicas+shift.Replicas, sum.Leads+shift.Leads
+			sum.Replicas = sum.Replicas + shift.Replicas
+			sum.Leads = sum.Leads + shift.Leads
 		}
 	}
 	for _, s := range shifted {

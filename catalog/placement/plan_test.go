@@ -192,7 +192,8 @@ func TestGroupsOnRemovedNodesGetNoLeader(t *testing.T) {
 	for i := range 30 {
 		v.Groups = append(v.Groups, group(wire.GroupID(i+1), 3, ids{1, 3}))
 	}
-	if got := placeCommands(placement.Plan(v)); len(got) != 7 || slices.ContainsFunc(got, func(p catalog.PlaceGroup) bool { return slices.Contains(p.Voters, 3) }) {
+	got := placeCommands(placement.Plan(v))
+	if len(got) != 7 || slices.ContainsFunc(got, func(p catalog.PlaceGroup) bool { return slices.Contains(p.Voters, 3) }) {
 		t.Errorf("planned %+v", got)
 	}
 }
@@ -228,7 +229,8 @@ func TestBulkMovesAreFew(t *testing.T) {
 	for i := range 10_000 {
 		c := chooser.Next("")
 		v.Groups = append(v.Groups, group(wire.GroupID(i+1), c.Leader, c.Voters))
-		if unled := group(wire.GroupID(i+1), 0, c.Voters); placement.Large(v) && placement.FirstLeader(v, &unled) != c.Leader {
+		unled := group(wire.GroupID(i+1), 0, c.Voters)
+		if placement.Large(v) && placement.FirstLeader(v, &unled) != c.Leader {
 			t.Fatalf("group %d is first led by another node than %d", unled.ID, c.Leader)
 		}
 	}

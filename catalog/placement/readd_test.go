@@ -42,7 +42,8 @@ func TestAddedAgainBeforeItWasDestroyed(t *testing.T) {
 		t.Errorf("with its replica here node 3 tells %+v", confirmed)
 	}
 	confirmed := placement.Ended(now, 3, []wire.GroupID{0})
-	if want := (catalog.ReplicaEnded{ID: 1, Node: 3, Generation: 3, Index: 10}); len(confirmed) != 1 || confirmed[0] != want {
+	want := (catalog.ReplicaEnded{ID: 1, Node: 3, Generation: 3, Index: 10})
+	if len(confirmed) != 1 || confirmed[0] != want {
 		t.Fatalf("without it node 3 tells %+v, want %+v", confirmed, want)
 	}
 	later, _, err := now.After(3, []catalog.Command{{Index: 3, Term: 1, Data: confirmed[0].Append(nil)}})

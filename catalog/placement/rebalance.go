@@ -109,7 +109,8 @@ func (r *Relief) Shifts(now *catalog.View) (shifts []Shift) {
 		}
 	}
 	for _, s := range nodeLoads {
-		if shift := (Shift{s.id, s.shift.Replicas + s.replicas, s.shift.Leads + s.leads}); shift != (Shift{Node: s.id}) {
+		shift := (Shift{s.id, s.shift.Replicas + s.replicas, s.shift.Leads + s.leads})
+		if shift != (Shift{Node: s.id}) {
 			shifts = append(shifts, shift)
 		}
 	}
@@ -234,7 +235,8 @@ func (p *planner) bestLoadMove(m measure, from, to *nodeLoad) (best *plannedGrou
 	left := gap
 	for _, g := range p.votingOn(from.id) {
 		weight := m.of(g.Weight)
-		if after := max(gap-2*weight, 2*weight-gap); g.Busy && 100*weight <= maxGapPercent*gap && after < left && p.mayMoveForLoad(m, g, from, to) {
+		after := max(gap-2*weight, 2*weight-gap)
+		if g.Busy && 100*weight <= maxGapPercent*gap && after < left && p.mayMoveForLoad(m, g, from, to) {
 			best, left = g, after
 		}
 	}
@@ -260,7 +262,8 @@ func (p *planner) keepsBalance(m measure, g *plannedGroup, from, to *nodeLoad) b
 		return true
 	}
 	for i := range p.nodeTable {
-		if s := &p.nodeTable[i]; s != from && s != to && s.eligible && !s.down && (m.uneven(high, s.load[m]) || m.uneven(s.load[m], low)) {
+		s := &p.nodeTable[i]
+		if s != from && s != to && s.eligible && !s.down && (m.uneven(high, s.load[m]) || m.uneven(s.load[m], low)) {
 			return false
 		}
 	}

@@ -94,7 +94,9 @@ func (m *loadSim) count(work int64) int64 {
 // rounds does what the leader of group 0 does in that many rounds of readings, and returns in how many of them something moved.
 func (m *loadSim) rounds(count int) (moving int) {
 	for range count {
-		before, c, readings := slices.Clone(m.v.Groups), &m.conditions, map[wire.NodeID]placement.Reading{}
+		before := slices.Clone(m.v.Groups)
+		c := &m.conditions
+		readings := map[wire.NodeID]placement.Reading{}
 		for _, n := range m.v.Topology.Nodes {
 			if n.State != catalog.NodeRemoved && !slices.Contains(c.Down, n.ID) {
 				readings[n.ID] = m.reading(n.ID)
@@ -112,7 +114,8 @@ func (m *loadSim) rounds(count int) (moving int) {
 		}
 		still := true
 		for i, g := range m.v.Groups {
-			if was := before[i]; g.Leader != was.Leader || !slices.Equal(g.Voters, was.Voters) || !slices.Equal(g.Learners, was.Learners) {
+			was := before[i]
+			if g.Leader != was.Leader || !slices.Equal(g.Voters, was.Voters) || !slices.Equal(g.Learners, was.Learners) {
 				m.moved[g.ID]++
 				still = false
 			}
@@ -151,7 +154,8 @@ func TestBusyGroupsSpreadAndConverge(t *testing.T) {
 			t.Errorf("%s: a burst has moved %v", zones, m.moved)
 		}
 		m.rounds(8)
-		if work := m.sum(m.work); 100*slices.Max(work) > 125*slices.Min(work) && len(zones) < 9 || slices.Max(work) > 11*6000 && len(zones) == 9 {
+		work := m.sum(m.work)
+		if 100*slices.Max(work) > 125*slices.Min(work) && len(zones) < 9 || slices.Max(work) > 11*6000 && len(zones) == 9 {
 			t.Errorf("%s: the nodes have the work %v", zones, work)
 		}
 		if again := m.rounds(360); again > 0 {
@@ -328,7 +332,8 @@ func TestAFillingDiskShedsReadReplicas(t *testing.T) {
 
 func TestNewGroupsAvoidAFillingDisk(t *testing.T) {
 	for zones, want := range map[string]ids{"----": {2, 3, 4}, "abbc": {1, 2, 4}} {
-		if voters := (placement.Conditions{Tight: ids{1}}).NewChooser(zonedCluster(3, zones, 0)).Next("").Voters; !slices.Equal(voters, want) {
+		voters := (placement.Conditions{Tight: ids{1}}).NewChooser(zonedCluster(3, zones, 0)).Next("").Voters
+		if !slices.Equal(voters, want) {
 			t.Errorf("%s: a new group is on %v", zones, voters)
 		}
 	}
@@ -340,7 +345,8 @@ func TestANewNodeGetsItsShareOfBusyGroups(t *testing.T) {
 	m.rounds(10)
 	m.v.Topology.Nodes = append(m.v.Topology.Nodes, catalog.Node{ID: 4, Addr: "n:1", Generation: 1, State: catalog.NodeActive})
 	m.rounds(30)
-	if work, count := m.sum(m.work), votesOn(m.v, 4); 100*slices.Max(work) > 125*slices.Min(work) || count < 40 {
+	work, count := m.sum(m.work), votesOn(m.v, 4)
+	if 100*slices.Max(work) > 125*slices.Min(work) || count < 40 {
 		t.Errorf("the nodes have the work %v, and the new one has %d replicas", work, count)
 	}
 }

@@ -80,7 +80,8 @@ func maxInOneZone(v *catalog.View, voters ids) (highest int) {
 func bestSpread(v *catalog.View, voters int) int {
 	best := voters
 	for set := range 1 << len(v.Topology.Nodes) {
-		if chosen := filter(eligible(v), func(n wire.NodeID) bool { return set>>(n-1)&1 == 1 }); len(chosen) == voters {
+		chosen := filter(eligible(v), func(n wire.NodeID) bool { return set>>(n-1)&1 == 1 })
+		if len(chosen) == voters {
 			best = min(best, maxInOneZone(v, chosen))
 		}
 	}
@@ -129,7 +130,8 @@ func TestRandomZonesAndSettings(t *testing.T) {
 		before := slices.Clone(v.Groups)
 		converge(t, v, c)
 		for g := range v.Live() {
-			if fresh := filter(c.Down, func(n wire.NodeID) bool { return g.Wants(n) && !before[g.ID].Wants(n) }); len(fresh) > 0 {
+			fresh := filter(c.Down, func(n wire.NodeID) bool { return g.Wants(n) && !before[g.ID].Wants(n) })
+			if len(fresh) > 0 {
 				t.Fatalf("seed %d: group %d moved to %v, which are down", seed, g.ID, fresh)
 			}
 		}
@@ -176,7 +178,8 @@ func TestNoZoneHasAMajority(t *testing.T) {
 	}
 	v := zonedCluster(3, "aabb", 4)
 	converge(t, v, placement.Conditions{})
-	if risks := slices.Sorted(maps.Keys((placement.Conditions{}).Unmet(v).AtRisk)); !slices.Equal(risks, []string{"a", "b"}) {
+	risks := slices.Sorted(maps.Keys((placement.Conditions{}).Unmet(v).AtRisk))
+	if !slices.Equal(risks, []string{"a", "b"}) {
 		t.Errorf("with two zones, at risk are %v", risks)
 	}
 }
@@ -199,13 +202,15 @@ func TestWhichDeadNodesAreReplaced(t *testing.T) {
 		v.Groups[0].Wishes.Maintenance = c.maintenance
 		converge(t, v, placement.Conditions{})
 		for i := range v.Groups[1:] { // a group without a majority cannot move
-			if g := &v.Groups[1+i]; !(placement.Conditions{Down: c.down}).Decides(g.Voters) && len(c.replaced) > 0 {
+			g := &v.Groups[1+i]
+			if !(placement.Conditions{Down: c.down}).Decides(g.Voters) && len(c.replaced) > 0 {
 				*g = catalog.Group{ID: g.ID, Deleted: true}
 			}
 		}
 		copies := converge(t, v, placement.Conditions{Down: c.down, Overdue: c.overdue})
 		// Group 0 keeps a dead voter among three.
-		if replaced := filter(c.down, func(n wire.NodeID) bool { return votesOn(v, n) <= 1 }); !slices.Equal(replaced, c.replaced) || len(replaced) == 0 && copies > 0 {
+		replaced := filter(c.down, func(n wire.NodeID) bool { return votesOn(v, n) <= 1 })
+		if !slices.Equal(replaced, c.replaced) || len(replaced) == 0 && copies > 0 {
 			t.Errorf("%s: %v were replaced by %d copies, want %v", c.why, replaced, copies, c.replaced)
 		}
 		converge(t, v, placement.Conditions{})
@@ -225,7 +230,8 @@ func TestEarlierLossesDoNotDecideOnTheNext(t *testing.T) {
 		converge(t, v, placement.Conditions{})
 		converge(t, v, placement.Conditions{Down: ids{c.first}, Overdue: ids{c.first}})
 		both := ids{min(c.first, c.second), max(c.first, c.second)}
-		if copies := converge(t, v, placement.Conditions{Down: both, Overdue: both}); (copies > 0) != c.replaced {
+		copies := converge(t, v, placement.Conditions{Down: both, Overdue: both})
+		if (copies > 0) != c.replaced {
 			t.Errorf("%s: the loss of node %d after node %d causes %d copies", c.zones, c.second, c.first, copies)
 		}
 	}
@@ -235,7 +241,9 @@ func TestMovesToANodeThatIsDownBlockNoOthers(t *testing.T) {
 	v := zonedCluster(3, "--------", 40)
 	v.Topology.Nodes = append(v.Topology.Nodes, catalog.Node{ID: 9, Addr: "n:1", Generation: 1, State: catalog.NodeActive})
 	for _, c := range placeCommands(placement.Plan(v)) { // they begin, and never end
-		v.Groups[c.ID].Voters, v.Groups[c.ID].Learners, v.Groups[c.ID].Leader = c.Voters, c.Learners, c.Leader
+		v.Groups[c.ID].Voters = c.Voters
+		v.Groups[c.ID].Learners = c.Learners
+		v.Groups[c.ID].Leader = c.Leader
 	}
 	converge(t, v, placement.Conditions{Down: ids{8, 9}, Overdue: ids{8}})
 	if votesOn(v, 8) > 0 {
@@ -260,7 +268,8 @@ func TestMostEndangeredGroupsMoveFirst(t *testing.T) {
 		v.Groups[1+i] = group(wire.GroupID(1+i), 3, ids{1, 3, 4, 5, 6})
 	}
 	plan := placeCommands(placement.Conditions{Down: ids{1, 2}, Overdue: ids{1}}.Plan(v))
-	if i := slices.IndexFunc(plan, func(c catalog.PlaceGroup) bool { return c.ID != wire.MetadataGroup }); plan[i].ID != last.ID {
+	i := slices.IndexFunc(plan, func(c catalog.PlaceGroup) bool { return c.ID != wire.MetadataGroup })
+	if plan[i].ID != last.ID {
 		t.Errorf("group %d moves before the one that has two voters down", plan[i].ID)
 	}
 }
@@ -291,7 +300,8 @@ func BenchmarkPlanWithZones(b *testing.B) {
 	for i := range zones {
 		zones[i] = "abbccccc"[i%8]
 	}
-	fresh, settled := zonedCluster(3, string(zones), 10_000), zonedCluster(3, string(zones), 10_000)
+	fresh := zonedCluster(3, string(zones), 10_000)
+	settled := zonedCluster(3, string(zones), 10_000)
 	converge(b, settled, placement.Conditions{})
 	for name, plan := range map[string]func(){
 		"crowded": func() { placement.PlanBulk(fresh, placement.BulkIfLarge) },

@@ -177,7 +177,8 @@ func (d *directory) publish() error {
 	if err := errors.Join(fileutil.SyncDir(d.building), fileutil.SyncDir(d.path)); err != nil {
 		return err
 	}
-	if err := os.Rename(filepath.Join(d.building, catalogName), filepath.Join(d.path, catalogName)); err != nil {
+	err := os.Rename(filepath.Join(d.building, catalogName), filepath.Join(d.path, catalogName))
+	if err != nil {
 		return err
 	}
 	d.published = true

@@ -36,7 +36,8 @@ func (m *builder) writeKeyspace(to io.Writer, from saved.Snapshot, origin wire.M
 	r := &m.spaceNeeded
 	r.files += file
 	if len(origin.Voters) > 1 && snapshot.N > alwaysCopied {
-		r.reclaimable, r.largest = r.reclaimable+snapshot.N, max(r.largest, snapshot.N)
+		r.reclaimable = r.reclaimable + snapshot.N
+		r.largest = max(r.largest, snapshot.N)
 	}
 	return err
 }

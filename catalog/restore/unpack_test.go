@@ -198,7 +198,8 @@ func TestRestore(t *testing.T) {
 			if m.view.Identity.Generation == first.view.Identity.Generation && id > 1 {
 				t.Error("two directories of one generation")
 			}
-			if info, _ := os.Stat(s.archive); read != info.Size() || r.Bytes != uint64(read) || r.Groups != 4 || r.Here != len(m.logs) || r.Nodes != n {
+			info, _ := os.Stat(s.archive)
+			if read != info.Size() || r.Bytes != uint64(read) || r.Groups != 4 || r.Here != len(m.logs) || r.Nodes != n {
 				t.Errorf("%+v after %d of %d bytes", r, read, info.Size())
 			}
 			replicas = append(replicas, len(m.states))
@@ -222,7 +223,8 @@ func TestRestore(t *testing.T) {
 		}
 		cfg := s.config(t, 1)
 		cfg.Epoch = first.view.Epoch + 1
-		if r, err := Run(t.Context(), cfg); err != nil || r.Identity.ClusterID == first.view.Identity.ClusterID {
+		r, err := Run(t.Context(), cfg)
+		if err != nil || r.Identity.ClusterID == first.view.Identity.ClusterID {
 			t.Errorf("nodes that begin above different epochs are of one cluster: %v", err)
 		}
 	}
@@ -258,7 +260,8 @@ func checkNode(t *testing.T, m *dataDir, self wire.NodeID) {
 		if log.First != at+1 || log.Last != at || log.HardState != (wire.HardState{Term: 6, Commit: at}) || !log.Membership.Equal(&g.Origin) || log.Err != nil {
 			t.Errorf("node %d: log %+v of group at %d", self, log, at)
 		}
-		if h := m.heads[g.ID]; g.ID != wire.MetadataGroup && (h.Index != at || h.Term != 6 || !h.Membership.Equal(&g.Origin)) {
+		h := m.heads[g.ID]
+		if g.ID != wire.MetadataGroup && (h.Index != at || h.Term != 6 || !h.Membership.Equal(&g.Origin)) {
 			t.Errorf("node %d: snapshot %+v of group at %d", self, h, at)
 		}
 	}
@@ -333,7 +336,8 @@ func TestNotEmpty(t *testing.T) {
 	must(t, os.MkdirAll(filepath.Join(cfg.Dir, "tls"), 0o700))
 	_, err := Run(t.Context(), cfg)
 	must(t, err)
-	if names, _ := namesIn(cfg.Dir); !slices.Equal(names, []string{catalogName, "log", "recv", "snap", "tls"}) {
+	names, _ := namesIn(cfg.Dir)
+	if !slices.Equal(names, []string{catalogName, "log", "recv", "snap", "tls"}) {
 		t.Errorf("made: %v", names)
 	}
 	var e *NotEmptyError

@@ -37,7 +37,8 @@ func (a *Absences) Observe(v *catalog.View, alive func(wire.NodeID) bool, now ti
 		return c
 	}
 	if a.down == nil {
-		a.down, a.early = map[wire.NodeID]absence{}, map[wire.NodeID]earlyRestart{}
+		a.down = map[wire.NodeID]absence{}
+		a.early = map[wire.NodeID]earlyRestart{}
 	}
 	a.handleRestarts(v, alive, now)
 	after := v.ReplaceAfter()
@@ -81,7 +82,8 @@ func (a *Absences) handleRestarts(v *catalog.View, alive func(wire.NodeID) bool,
 			return node.Zone != "" && other.Zone == node.Zone
 		}
 		if slices.Contains(exempt, n) || slices.ContainsFunc(others, sameZone) {
-			together, a.early[n] = max(together, now.Sub(a.down[n].since)), earlyRestart{now, others}
+			together = max(together, now.Sub(a.down[n].since))
+			a.early[n] = earlyRestart{now, others}
 		}
 		delete(a.down, n)
 	}

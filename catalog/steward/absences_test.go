@@ -26,7 +26,8 @@ func TestFirstNodeBackDoesNotGetItsNeighboursReplicas(t *testing.T) {
 		t.Errorf("group 0 does not come first: %+v", c)
 	}
 	for _, second := range []int64{1000, 1099} {
-		if c := at(second, 3); len(c.Overdue) > 0 || len(c.Absent) != 1 || !slices.Equal(c.Early, []wire.NodeID{2}) {
+		c := at(second, 3)
+		if len(c.Overdue) > 0 || len(c.Absent) != 1 || !slices.Equal(c.Early, []wire.NodeID{2}) {
 			t.Errorf("node 2 is back since second 1000, and at %d: %+v", second, c)
 		}
 	}
@@ -76,7 +77,8 @@ func TestRestartedNodeRegainsItsLeaderships(t *testing.T) {
 		if step.connected[2] == 0 {
 			continue
 		}
-		if tasks := Decide(&o).Tasks; (len(tasks) > 0) != step.leads || (len(s.Flapping()) > 0) != step.flapping {
+		tasks := Decide(&o).Tasks
+		if (len(tasks) > 0) != step.leads || (len(s.Flapping()) > 0) != step.flapping {
 			t.Errorf("%s: tasks %+v, flapping %v", step.why, tasks, s.Flapping())
 		}
 	}

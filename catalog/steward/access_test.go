@@ -87,10 +87,13 @@ func TestTurnoverLeavesRoomForEmergencies(t *testing.T) {
 		testenv.Bubble(t, func(t *testing.T) {
 			s, m := newTestSteward(t)
 			s.cfg.Keyspaces = someKeyspaces{}
-			m.view.Upgraded, m.view.Finalized, m.view.Names = true, at, []catalog.Keyspace{{Name: "a", Group: 1}}
+			m.view.Upgraded = true
+			m.view.Finalized = at
+			m.view.Names = []catalog.Keyspace{{Name: "a", Group: 1}}
 			m.view.Groups[0].Access, m.view.Groups[1].Name = access, "a"
 			ctx, a := t.Context(), s.Admin()
-			if err := a.DeleteKeyspaceAndRevoke(ctx, "a", Force); !strings.Contains(fmt.Sprint(err), "kept for `flotilla cert revoke`") || m.count() != 0 {
+			err := a.DeleteKeyspaceAndRevoke(ctx, "a", Force)
+			if !strings.Contains(fmt.Sprint(err), "kept for `flotilla cert revoke`") || m.count() != 0 {
 				t.Errorf("level %d: the deletion has made %d proposals: %v", at, m.count(), err)
 			}
 			if err := a.ForgetKeyspaceName(ctx, "100000"); (err != nil) != (at == level.Numbered) {

@@ -281,7 +281,8 @@ func (a *Admin) decideCurrent(ctx context.Context, decide func(*catalog.View) (c
 	if behind != nil && err != nil && wire.CodeOf(err) != wire.CodeUnsafe {
 		return nil, &wire.Error{Code: wire.CodeOf(behind), Cause: behind, Detail: fmt.Sprintf("this node may be behind and cannot confirm its refusal (%v)", err)}
 	}
-	if unsafe, ok := errors.AsType[*wire.Error](err); ok && wire.CodeOf(behind) == wire.CodeNoLeader && unsafe.Cause != nil {
+	unsafe, ok := errors.AsType[*wire.Error](err)
+	if ok && wire.CodeOf(behind) == wire.CodeNoLeader && unsafe.Cause != nil {
 		unsafe.Cause = fmt.Errorf("%w; if most voters of group 0 are gone for good, use `flotilla cluster recover`", unsafe.Cause)
 	}
 	return change, err

@@ -100,7 +100,8 @@ func TestCallersWithoutATokenWriteNothing(t *testing.T) {
 		tok, err := pki.NewJoinToken(s.cfg.TLS.Current())
 		must(t, err)
 		start := time.Now()
-		if err := certifyAs(t, s, tok.Text()); wire.CodeOf(err) != wire.CodeUnsafe || time.Since(start) > 2*tokenWait {
+		err = certifyAs(t, s, tok.Text())
+		if wire.CodeOf(err) != wire.CodeUnsafe || time.Since(start) > 2*tokenWait {
 			t.Errorf("an unknown token, after %v: %v", time.Since(start), err)
 		}
 		if err := certifyNode(t, s, tok.Text(), 1); err != errNoToken {
@@ -108,7 +109,8 @@ func TestCallersWithoutATokenWriteNothing(t *testing.T) {
 		}
 		for _, node := range []wire.NodeID{wire.NoNode, 1, 7} {
 			q := admitRequest{Node: node, Generation: 5, Addr: "n:7", Version: "v1"}
-			if _, err := s.HandleJoin(t.Context(), wire.NoNode, q.append(nil)); wire.CodeOf(err) != wire.CodeBadRequest {
+			_, err := s.HandleJoin(t.Context(), wire.NoNode, q.append(nil))
+			if wire.CodeOf(err) != wire.CodeBadRequest {
 				t.Errorf("an anonymous caller joins as node %d: %v", node, err)
 			}
 		}
@@ -123,7 +125,8 @@ func TestCallersWithoutATokenWriteNothing(t *testing.T) {
 		})
 		defer late.Stop()
 		bad := certifyRequest{Node: 7, Secret: tok.Secret(), CSR: []byte("no request")}
-		if _, err := s.HandleJoin(t.Context(), wire.NoNode, bad.append(nil)); wire.CodeOf(err) != wire.CodeBadRequest {
+		_, err = s.HandleJoin(t.Context(), wire.NoNode, bad.append(nil))
+		if wire.CodeOf(err) != wire.CodeBadRequest {
 			t.Errorf("a request that is none: %v", err)
 		}
 		if err := certifyAs(t, s, tok.Text()); err != nil {
@@ -146,7 +149,8 @@ func TestAddressesOfJoiners(t *testing.T) {
 	} {
 		s, m := newTestSteward(t)
 		q := admitRequest{Node: 7, Generation: 5, Addr: addr, Version: "v1"}
-		if _, err := s.HandleJoin(t.Context(), 7, q.append(nil)); wire.CodeOf(err) != wire.CodeBadRequest || m.count() != 0 {
+		_, err := s.HandleJoin(t.Context(), 7, q.append(nil))
+		if wire.CodeOf(err) != wire.CodeBadRequest || m.count() != 0 {
 			t.Errorf("node 7 joins at %q: %v, %d proposals", addr, err, m.count())
 		}
 	}
@@ -193,7 +197,8 @@ func TestTokenNeedsTheKeyOfTheClustersCA(t *testing.T) {
 	must(t, err)
 	before := m.count()
 	s.cfg.Authority = func() (*pki.Authority, error) { return other, nil }
-	if _, err := admin.JoinToken(t.Context()); wire.CodeOf(err) != wire.CodeBadRequest || m.count() != before {
+	_, err = admin.JoinToken(t.Context())
+	if wire.CodeOf(err) != wire.CodeBadRequest || m.count() != before {
 		t.Errorf("a token for a CA that joiners will not know: %v", err)
 	}
 }

@@ -14,7 +14,8 @@ func TestAgendaFollowsChanges(t *testing.T) {
 	var replicas []Replica
 	for id := range wire.GroupID(groups + 1) {
 		g := catalog.Group{ID: id, Voters: []wire.NodeID{1, 2}, Leader: 1}.Founded()
-		view.Groups, replicas = append(view.Groups, g), append(replicas, Replica{Group: id, Leads: id > 0, Members: g.Members})
+		view.Groups = append(view.Groups, g)
+		replicas = append(replicas, Replica{Group: id, Leads: id > 0, Members: g.Members})
 	}
 	a, peerUp := NewAgenda(), true
 	take := func(when string, visits, tasks int, changed ...wire.GroupID) {

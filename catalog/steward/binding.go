@@ -24,7 +24,8 @@ func (a *Admin) MoveClients(ctx context.Context, name string, cas ...*x509.Certi
 		return err
 	}
 	for _, ca := range cas {
-		if err := a.bind(ctx, func(v *catalog.View) []catalog.Change { return certauth.Move(v, name, ca) }); err != nil {
+		err := a.bind(ctx, func(v *catalog.View) []catalog.Change { return certauth.Move(v, name, ca) })
+		if err != nil {
 			return err
 		}
 		if err := a.s.cfg.Meta.CatchUp(ctx); err != nil {
@@ -73,7 +74,8 @@ func (a *Admin) bind(ctx context.Context, plan func(*catalog.View) []catalog.Cha
 		if err != nil {
 			return err
 		}
-		if i := slices.IndexFunc(results, func(r catalog.Result) bool { return r.Outcome.Refused() }); i >= 0 {
+		i := slices.IndexFunc(results, func(r catalog.Result) bool { return r.Outcome.Refused() })
+		if i >= 0 {
 			return revocationRefusal(results[i])
 		}
 		changes = changes[n:]
@@ -90,7 +92,8 @@ func isRevocation(c catalog.Change) bool {
 // bindBeforeTrust stores the bindings of CAs that a keyspace is about to trust.
 func (a *Admin) bindBeforeTrust(ctx context.Context, name string, cas []*x509.Certificate) error {
 	for _, ca := range cas {
-		if err := a.bind(ctx, func(v *catalog.View) []catalog.Change { return certauth.BeforeTrust(v, name, ca) }); err != nil {
+		err := a.bind(ctx, func(v *catalog.View) []catalog.Change { return certauth.BeforeTrust(v, name, ca) })
+		if err != nil {
 			return err
 		}
 	}
@@ -131,7 +134,8 @@ func (a *Admin) beforeDelete(ctx context.Context, id wire.GroupID) error {
 func (a *Admin) hostOfKeyspace(name string) string {
 	hosts := a.s.cfg.TLS.Current().Certificate.Leaf.DNSNames
 	for _, host := range hosts {
-		if label, _, _ := strings.Cut(host, "."); strings.EqualFold(label, name) && host != "localhost" && !slices.Contains(hosts, "*."+host) {
+		label, _, _ := strings.Cut(host, ".")
+		if strings.EqualFold(label, name) && host != "localhost" && !slices.Contains(hosts, "*."+host) {
 			return host
 		}
 	}

@@ -111,7 +111,8 @@ func (b *sharedChooser) next(v *catalog.View, c placement.Conditions, kind strin
 func (s *Steward) newGroup(v *catalog.View, kind string) (catalog.CreateGroup, error) {
 	conditions := placement.Conditions{Down: placement.Down(v, s.alive()), Full: s.fullNodes(), Tight: s.loadState.current().Tight}
 	c := s.chooser.next(v, conditions, kind)
-	if meta, _ := v.FindGroup(wire.MetadataGroup); len(c.Voters) > 0 && !conditions.Decides(c.Voters) && conditions.Decides(meta.Members.Voters) {
+	meta, _ := v.FindGroup(wire.MetadataGroup)
+	if len(c.Voters) > 0 && !conditions.Decides(c.Voters) && conditions.Decides(meta.Members.Voters) {
 		return c, &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf(
 			"too few nodes are available for a quorum of %d voters: start nodes %v, or end a drain", len(c.Voters), conditions.Down)}
 	}

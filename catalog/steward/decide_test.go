@@ -49,7 +49,8 @@ func TestPlanStopsAtARefusal(t *testing.T) {
 		outcome      catalog.Outcome
 		stops, fails bool
 	}{{0, false, false}, {catalog.Done, false, false}, {catalog.RefusedVersion, true, false}, {catalog.RefusedInvalid, true, true}} {
-		if stops, err := task.Stops(catalog.Result{Outcome: c.outcome}, nil); stops != c.stops || (err != nil) != c.fails {
+		stops, err := task.Stops(catalog.Result{Outcome: c.outcome}, nil)
+		if stops != c.stops || (err != nil) != c.fails {
 			t.Errorf("%v: stops %t with %v", c.outcome, stops, err)
 		}
 	}

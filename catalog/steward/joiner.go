@@ -44,7 +44,8 @@ func (j *Joiner) join(ctx context.Context) (start Start, err error) {
 	request := q.append(nil)
 	err = j.try(ctx, func(addr string) error {
 		reply, err := j.Ask(ctx, addr, request)
-		if refused, ok := errors.AsType[*wire.Error](err); ok && j.Keyspaces && refused.Detail == errNeedsKeyspaces.Detail {
+		refused, ok := errors.AsType[*wire.Error](err)
+		if ok && j.Keyspaces && refused.Detail == errNeedsKeyspaces.Detail {
 			q.Keyspaces = true
 			reply, err = j.Ask(ctx, addr, q.append(nil))
 		}

@@ -70,7 +70,10 @@ func (w *loadState) change(do func()) {
 func (w *loadState) observe(o *Observation) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	o.Conditions.Tight, o.Conditions.Shifts, o.Conditions.Load, o.Weighed = w.Tight, w.Shifts, w.load, w.loadReported
+	o.Conditions.Tight = w.Tight
+	o.Conditions.Shifts = w.Shifts
+	o.Conditions.Load = w.load
+	o.Weighed = w.loadReported
 }
 
 // Filling reports whether this node's disk had too little space for the size of its replicas at the last reading.

@@ -45,7 +45,8 @@ func (p *probation) observe(connected map[wire.NodeID]wire.Incarnation, peerTime
 		incarnation, up := connected[n]
 		switch {
 		case !up:
-			c.up, c.mayBeLocal = false, c.mayBeLocal || len(connected) == 0
+			c.up = false
+			c.mayBeLocal = c.mayBeLocal || len(connected) == 0
 		case incarnation != c.incarnation || !c.up && !c.mayBeLocal:
 			*c = peerHistory{incarnation: incarnation, up: true, upSince: now, failures: c.failures + 1}
 		case !c.up:

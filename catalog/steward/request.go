@@ -75,7 +75,9 @@ func (q *certifyRequest) append(dst []byte) []byte {
 // readRequest reads an *admit, *replace or *certify.
 func readRequest(b []byte) (q any, err error) {
 	r := wire.NewReader(b)
-	fields, version, kind := r.ArrayLen(maxText), r.Uint(), r.Uint()
+	fields := r.ArrayLen(maxText)
+	version := r.Uint()
+	kind := r.Uint()
 	q = map[uint64]any{
 		kindAdmit: &admitRequest{}, kindAdmitWithKeyspaces: &admitRequest{Keyspaces: true}, kindReplace: &replaceRequest{}, kindCertify: &certifyRequest{},
 	}[kind]

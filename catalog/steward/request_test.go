@@ -66,7 +66,10 @@ func TestJoinRequestsRoundTrip(t *testing.T) {
 		ClusterID: wire.ClusterID{1}, Cluster: "alpha",
 		Base: Base{Index: 9, Term: 2, Members: wire.Membership{Index: 4, Voters: []wire.NodeID{1, 2}}}, View: someView(t),
 	}
-	want.View.Format, want.View.Born, want.View.Identity = 0, false, catalog.Identity{} // a joiner has its own
+	// a joiner has its own
+	want.View.Format = 0
+	want.View.Born = false
+	want.View.Identity = catalog.Identity{}
 	got, err := readAdmitReply(want.append(nil))
 	if diff := cmp.Diff(&want, got); err != nil || diff != "" {
 		t.Errorf("%v %s", err, diff)

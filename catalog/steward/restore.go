@@ -137,7 +137,8 @@ func (a *Admin) HashKeyspace(ctx context.Context, name string) (StateHash, error
 
 // SetBackup stores where the continuous backup goes, unchecked. Programs call Configure of package server/backup, which calls this.
 func (a *Admin) SetBackup(ctx context.Context, b catalog.Backup) error {
-	if err := a.decideAndPropose(ctx, func(*catalog.View) (catalog.Change, error) { return catalog.SetBackup{Backup: b}, nil }); err != nil {
+	err := a.decideAndPropose(ctx, func(*catalog.View) (catalog.Change, error) { return catalog.SetBackup{Backup: b}, nil })
+	if err != nil {
 		return err
 	}
 	return a.SettleMissing(ctx, "", property.Backup)

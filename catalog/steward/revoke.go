@@ -158,7 +158,8 @@ func (a *Admin) RevocationsInUse(ctx context.Context, deleted ...string) ([]cata
 		return nil, err
 	}
 	v := a.s.cfg.Meta.View()
-	list, names := slices.Clone(v.ClusterAccess().Revoked), slices.Clone(deleted)
+	list := slices.Clone(v.ClusterAccess().Revoked)
+	names := slices.Clone(deleted)
 	for _, k := range v.Keyspaces() {
 		names = append(names, k.Name)
 	}

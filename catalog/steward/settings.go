@@ -201,7 +201,8 @@ func setReadReplicas(v *catalog.View, g *catalog.Group, value string) error {
 	if err != nil || n > maxReadReplicas {
 		return badRequest("read-replicas %.40q: a number from 0 to %d", value, maxReadReplicas)
 	}
-	if need, nodes := n+v.ReplicationOf(g), uint64(len(eligibleNodes(v))); n > g.Wishes.ReadReplicas && need > nodes {
+	need, nodes := n+v.ReplicationOf(g), uint64(len(eligibleNodes(v)))
+	if n > g.Wishes.ReadReplicas && need > nodes {
 		return conflictError("with its voters, that needs %d nodes that take replicas, and there are %d: let more join first", need, nodes)
 	}
 	g.Wishes.ReadReplicas = n
@@ -305,7 +306,8 @@ func showCompaction(_ *catalog.View, g *catalog.Group) string {
 
 func setCompaction(_ *catalog.View, g *catalog.Group, value string) error {
 	if retention.Inherits(value) {
-		g.Wishes.HistorySeconds, g.Wishes.HistoryRevisions = 0, 0
+		g.Wishes.HistorySeconds = 0
+		g.Wishes.HistoryRevisions = 0
 		return nil
 	}
 	p, err := retention.Parse(value)

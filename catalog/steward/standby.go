@@ -15,7 +15,7 @@ import (
 
 // ChangeStandby replaces the cluster's declaration by what edit makes of it. edit may be called several times.
 func (a *Admin) ChangeStandby(ctx context.Context, edit func(catalog.Standby) catalog.Standby) error {
-	if err := a.decideAndPropose(ctx, func(v *catalog.View) (catalog.Change, error) {
+	err := a.decideAndPropose(ctx, func(v *catalog.View) (catalog.Change, error) {
 		next := edit(v.Standby())
 		if err := next.Check(); err != nil {
 			return nil, badRequest("standby: %v", err)
@@ -23,7 +23,8 @@ func (a *Admin) ChangeStandby(ctx context.Context, edit func(catalog.Standby) ca
 			return nil, nil
 		}
 		return catalog.SetStandby{Was: v.Standby(), Standby: next}, nil
-	}); err != nil {
+	})
+	if err != nil {
 		return err
 	}
 	return a.SettleMissing(ctx, "", property.Standby)
@@ -32,7 +33,8 @@ func (a *Admin) ChangeStandby(ctx context.Context, edit func(catalog.Standby) ca
 // SetIssuers says which other clusters' certificates for its name a keyspace accepts.
 func (a *Admin) SetIssuers(ctx context.Context, name string, issuers []catalog.Issuer) error {
 	for _, issuer := range issuers {
-		if _, err := x509.ParseCertificate([]byte(issuer.CA)); err != nil || pki.ValidateCluster(issuer.Cluster) != nil {
+		_, err := x509.ParseCertificate([]byte(issuer.CA))
+		if err != nil || pki.ValidateCluster(issuer.Cluster) != nil {
 			return badRequest("the issuer %.64q is not the name of a cluster with the certificate of a CA", issuer.Cluster)
 		}
 	}

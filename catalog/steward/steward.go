@@ -106,7 +106,8 @@ type Steward struct {
 // New returns a reconciler that does nothing before Run.
 func New(cfg Config) *Steward {
 	s := &Steward{cfg: cfg, queue: NewAgenda(), woken: make(chan struct{}, 1), stopped: make(chan struct{})}
-	s.mu.schedule, s.mu.imports = NewSchedule(), map[uint64]bool{}
+	s.mu.schedule = NewSchedule()
+	s.mu.imports = map[uint64]bool{}
 	s.precedence.groups = map[wire.GroupID]time.Time{}
 	s.mu.touched = map[wire.GroupID]bool{}
 	s.restorer, _ = cfg.EtcdFiles.(Restorer)
@@ -139,7 +140,8 @@ func (s *Steward) Run(ctx context.Context) {
 	defer interval.Stop()
 	for woken := true; ctx.Err() == nil; {
 		s.startDueTasks(ctx)
-		if v := s.queue.view; woken && placement.Large(v) && syncutil.Sleep(ctx, time.Duration(len(v.Groups))*batchDelayPerGroup) != nil {
+		v := s.queue.view
+		if woken && placement.Large(v) && syncutil.Sleep(ctx, time.Duration(len(v.Groups))*batchDelayPerGroup) != nil {
 			return
 		}
 		select {
@@ -214,7 +216,8 @@ func (s *Steward) observe() *Observation {
 		}
 	}
 	s.mu.Lock()
-	o.Importing, o.RunningImports = s.isImportRunning, len(s.mu.imports)
+	o.Importing = s.isImportRunning
+	o.RunningImports = len(s.mu.imports)
 	s.mu.Unlock()
 	return o
 }

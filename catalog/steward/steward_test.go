@@ -22,7 +22,8 @@ func TestStuckStepsAreReported(t *testing.T) {
 			return context.Cause(ctx)
 		}
 		s := New(Config{Replace: stuck, Events: func(e StepFailed) { reported = append(reported, e) }})
-		first, second := groupTask(1, "stick", ReplaceDisk{}), groupTask(2, "stick", ReplaceDisk{})
+		first := groupTask(1, "stick", ReplaceDisk{})
+		second := groupTask(2, "stick", ReplaceDisk{})
 		s.start(t.Context(), &first)
 		s.tasks.Wait()
 		if len(reported) != 1 || reported[0].Group != 1 || !errors.Is(reported[0].Err, context.DeadlineExceeded) {

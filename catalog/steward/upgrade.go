@@ -71,7 +71,8 @@ func (s *Steward) upgradeStatus(v *catalog.View) UpgradeStatus {
 		} else if advertised := s.advertisedLevel(n); row.Up && advertised < row.Level { // it was downgraded, and has yet to register that
 			row.Version, row.Level = "", advertised
 		}
-		u.Nodes, u.Top = append(u.Nodes, row), max(u.Top, row.Level)
+		u.Nodes = append(u.Nodes, row)
+		u.Top = max(u.Top, row.Level)
 	}
 	return u
 }

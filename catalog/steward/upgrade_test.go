@@ -21,7 +21,8 @@ func TestRequireUpgraded(t *testing.T) {
 	peers := map[wire.NodeID]wire.Generation{3: 5}
 	s.cfg.Peers = func() map[wire.NodeID]wire.Generation { return peers }
 	s.cfg.Upgraded = func(n catalog.Node) bool { return n.ID == 1 }
-	if err := s.RequireUpgraded(t.Context()); !strings.Contains(fmt.Sprint(err), "nodes [3 4]") || m.count() != 0 {
+	err := s.RequireUpgraded(t.Context())
+	if !strings.Contains(fmt.Sprint(err), "nodes [3 4]") || m.count() != 0 {
 		t.Errorf("%d proposals, %v", m.count(), err)
 	}
 	if err := s.Vet(catalog.Upgrade{}.Append(nil)); !strings.Contains(fmt.Sprint(err), "nodes [3]") {
@@ -29,12 +30,14 @@ func TestRequireUpgraded(t *testing.T) {
 	}
 	clear(peers)
 	m.view.Topology.Nodes[3].State = catalog.NodeRemoved
-	if err := errors.Join(s.RequireUpgraded(t.Context()), s.RequireUpgraded(t.Context())); err != nil || !m.View().Upgraded || m.count() != 1 {
+	err = errors.Join(s.RequireUpgraded(t.Context()), s.RequireUpgraded(t.Context()))
+	if err != nil || !m.View().Upgraded || m.count() != 1 {
 		t.Fatalf("%d proposals, %v", m.count(), err)
 	}
 	old := admitRequest{Node: 2, Generation: 6, Addr: "a:1", Version: "0.2"}
 	for _, request := range [][]byte{old.append(nil), (*replaceRequest)(&old).append(nil)} {
-		if _, err := s.HandleJoin(t.Context(), 2, request); !errors.Is(err, errNeedsUpgrade) || m.count() != 1 {
+		_, err := s.HandleJoin(t.Context(), 2, request)
+		if !errors.Is(err, errNeedsUpgrade) || m.count() != 1 {
 			t.Errorf("an older node is told: %v", err)
 		}
 	}
@@ -62,7 +65,8 @@ func TestOnlyACommandThatTakesEffectRaisesTheLevel(t *testing.T) {
 			t.Fatalf("%+v: %v, %v, after %d proposals", c, r.Outcome, err, m.count())
 		}
 	}
-	if err := s.RegisterZone(t.Context(), "a"); err != nil || m.View().Level() != level.Tenants || !strings.Contains(fmt.Sprint(causes), "SetZone") {
+	err := s.RegisterZone(t.Context(), "a")
+	if err != nil || m.View().Level() != level.Tenants || !strings.Contains(fmt.Sprint(causes), "SetZone") {
 		t.Errorf("%v, at level %d because of %q", err, m.View().Level(), causes)
 	}
 }
@@ -72,10 +76,12 @@ func TestNewSettingWaitsForTheOperator(t *testing.T) {
 	set := func() error {
 		return s.Admin().set(t.Context(), wire.MetadataGroup, map[string]setting{"novel": clusterSettings["balance"]}, "novel", "count")
 	}
-	if err := set(); wire.CodeOf(err) != wire.CodeConflict || !strings.Contains(fmt.Sprint(err), level.FinalizeCommand) || m.count() != 0 {
+	err := set()
+	if wire.CodeOf(err) != wire.CodeConflict || !strings.Contains(fmt.Sprint(err), level.FinalizeCommand) || m.count() != 0 {
 		t.Fatalf("%d proposals, %v", m.count(), err)
 	}
-	if err := errors.Join(s.Admin().FinalizeUpgrade(t.Context()), set()); err != nil || !m.View().Wishes().CountOnly {
+	err = errors.Join(s.Admin().FinalizeUpgrade(t.Context()), set())
+	if err != nil || !m.View().Wishes().CountOnly {
 		t.Errorf("after the upgrade: %v, %+v", err, m.View().Wishes())
 	}
 }
@@ -107,7 +113,8 @@ func TestOlderNodeDoesNotCallALaterUpgradeFinalized(t *testing.T) {
 	m.view.Upgraded, m.view.Finalized = true, level.Top
 	later := catalog.Node{ID: 2, Addr: "a:2", Generation: 5, State: catalog.NodeActive, Upgraded: true, TopLevel: level.Top + 1}
 	m.view.Topology.Nodes = append(m.view.Topology.Nodes, later)
-	if err := s.Admin().FinalizeUpgrade(t.Context()); !strings.Contains(fmt.Sprint(err), "upgrade or remove nodes [1]") {
+	err := s.Admin().FinalizeUpgrade(t.Context())
+	if !strings.Contains(fmt.Sprint(err), "upgrade or remove nodes [1]") {
 		t.Errorf("got %v", err)
 	}
 }

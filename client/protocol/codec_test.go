@@ -168,7 +168,8 @@ func TestProblems(t *testing.T) {
 		}
 	}
 	b, err := json.Marshal(Problem{Code: "conflict", Class: ClassPrecondition, Message: "m"})
-	if want := `{"code":"conflict","class":"precondition","message":"m","hint":""}`; err != nil || string(b) != want {
+	want := `{"code":"conflict","class":"precondition","message":"m","hint":""}`
+	if err != nil || string(b) != want {
 		t.Errorf("%s, %v", b, err)
 	}
 	if ClassOf(200) != ClassInternal || ProblemOf(&wire.Error{Code: 200}).Code != "internal" {

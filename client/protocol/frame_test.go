@@ -39,7 +39,8 @@ func TestFramesComeBackWhole(t *testing.T) {
 		}
 	}
 	for cut := 1; cut < 9; cut++ {
-		if _, err := NewFrameReader(bytes.NewReader(frame([]byte("hello"))[:cut])).Next(); err != io.ErrUnexpectedEOF {
+		_, err := NewFrameReader(bytes.NewReader(frame([]byte("hello"))[:cut])).Next()
+		if err != io.ErrUnexpectedEOF {
 			t.Errorf("cut at %d: %v", cut, err)
 		}
 	}
@@ -48,7 +49,8 @@ func TestFramesComeBackWhole(t *testing.T) {
 // A length out of bounds is refused. For one within bounds, memory is allocated only as the bytes arrive.
 func TestDeclaredLengthsAreNotTrusted(t *testing.T) {
 	for _, n := range []uint32{0, MaxFrameBytes + 1, 1 << 31, 1<<32 - 1} {
-		if _, err := NewFrameReader(bytes.NewReader(binary.BigEndian.AppendUint32(nil, n))).Next(); !errors.Is(err, ErrFrame) {
+		_, err := NewFrameReader(bytes.NewReader(binary.BigEndian.AppendUint32(nil, n))).Next()
+		if !errors.Is(err, ErrFrame) {
 			t.Errorf("length %d: %v", n, err)
 		}
 	}

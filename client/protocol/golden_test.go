@@ -27,11 +27,17 @@ func statusOfVersion(v Version) *Status {
 		s.Transfers = []TransferStatus{{1, 2, "out", 1 << 40, 7, 5, 9, 1500}, {}}
 	}
 	if v >= VersionSurvey {
-		s.Verdict, s.Summary, s.Findings = Degraded, Summary{5, 4, 20_000, 2, 1}, []Finding{{LevelFault, "disk", "full", "make room", 2, 0, 0}}
-		s.Traffic, s.AllTransfers = []Second{{1, 300, 70_000}, {}}, []NodeTransfer{{7, s.Transfers[0]}}
+		s.Verdict = Degraded
+		s.Summary = Summary{5, 4, 20_000, 2, 1}
+		s.Findings = []Finding{{LevelFault, "disk", "full", "make room", 2, 0, 0}}
+		s.Traffic = []Second{{1, 300, 70_000}, {}}
+		s.AllTransfers = []NodeTransfer{{7, s.Transfers[0]}}
 		n, g := &s.Nodes[0], &s.Groups[0]
 		n.HTTP, n.Reached, n.Report = "a:1", true, &NodeReport{time.Unix(1<<32, 0), 9, -1}
-		g.State, g.VotersDue, g.Short, g.Replicas = GroupShort, 3, 1, []ReplicaStatus{{2, ReplicaStuck, 8, 4, "why"}}
+		g.State = GroupShort
+		g.VotersDue = 3
+		g.Short = 1
+		g.Replicas = []ReplicaStatus{{2, ReplicaStuck, 8, 4, "why"}}
 	}
 	if v >= VersionKeyspaces {
 		s.KeyspaceTotals = KeyspaceTotals{1, 2, 0.3, 4, 5}

@@ -12,14 +12,17 @@ func TestStoredKeyspaceMessages(t *testing.T) {
 	} {
 		var got Request
 		err := DecodeRequest([]byte(stored), &got)
-		if written := AppendRequest(nil, &want); err != nil || !reflect.DeepEqual(got, want) || string(written) != stored {
+		written := AppendRequest(nil, &want)
+		if err != nil || !reflect.DeepEqual(got, want) || string(written) != stored {
 			t.Errorf("%q is read as %+v, %v, and written as %q", stored, got, err, written)
 		}
 	}
 	const stored = "\x97\x49\x01\x01\x03\x04\xa1n\xc3"
-	got, want := Reply{}, Reply{Kind: ReplyKeyspace, ID: 1, Outcome: OutcomeOK, Group: 3, Revision: 4, Text: "n", More: true}
+	got := Reply{}
+	want := Reply{Kind: ReplyKeyspace, ID: 1, Outcome: OutcomeOK, Group: 3, Revision: 4, Text: "n", More: true}
 	err := DecodeReply([]byte(stored), &got)
-	if written := AppendReply(nil, &want); err != nil || !reflect.DeepEqual(got, want) || string(written) != stored {
+	written := AppendReply(nil, &want)
+	if err != nil || !reflect.DeepEqual(got, want) || string(written) != stored {
 		t.Errorf("%q is read as %+v, %v, and written as %q", stored, got, err, written)
 	}
 }

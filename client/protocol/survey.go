@@ -162,7 +162,8 @@ func surveyOf(s *Status) *surveyRecord {
 // written by hand, because they hold states and times as numbers and continue structs that the status has begun.
 func appendSurvey(dst []byte, s *Status, replicas bool) []byte {
 	dst = codec.AppendFields(wire.AppendArray(dst, 7), surveyOf(s))
-	zoned, fields := slices.ContainsFunc(s.Nodes, func(n NodeStatus) bool { return n.Zone != "" }), 3
+	zoned := slices.ContainsFunc(s.Nodes, func(n NodeStatus) bool { return n.Zone != "" })
+	fields := 3
 	if zoned {
 		fields++
 	}

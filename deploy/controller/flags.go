@@ -83,7 +83,8 @@ func (o *options) parse(args []string) error {
 	if _, err := retention.Parse(o.Compaction); err != nil {
 		faults = append(faults, fmt.Errorf("--compaction %q: want a duration such as 1h, a number such as '10000 revisions', or off", o.Compaction))
 	}
-	if _, _, err := net.SplitHostPort(o.Address); o.Address != "" && (err != nil || strings.Contains(o.Address, "/")) {
+	_, _, err := net.SplitHostPort(o.Address)
+	if o.Address != "" && (err != nil || strings.Contains(o.Address, "/")) {
 		faults = append(faults, fmt.Errorf("--address %q: want HOST:PORT, without a scheme", o.Address))
 	}
 	return errors.Join(faults...)

@@ -109,7 +109,8 @@ func cacheOptions(o *options) cache.Options {
 	all := cache.Options{DefaultTransform: cache.TransformStripManagedFields()}
 	secrets := cache.ByObject{Label: labels.SelectorFromSet(o.Release.Labels())}
 	if len(o.Namespaces) > 0 {
-		all.DefaultNamespaces, secrets.Namespaces = map[string]cache.Config{}, map[string]cache.Config{o.Release.Namespace: {}}
+		all.DefaultNamespaces = map[string]cache.Config{}
+		secrets.Namespaces = map[string]cache.Config{o.Release.Namespace: {}}
 		for _, namespace := range o.Namespaces {
 			all.DefaultNamespaces[namespace], secrets.Namespaces[namespace] = cache.Config{}, cache.Config{}
 		}

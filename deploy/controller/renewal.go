@@ -34,7 +34,9 @@ func (r *renewal) addFlags(f *flag.FlagSet) {
 // open does nothing unless --renew-validity is given, and then neither do the other methods.
 func (r *renewal) open(o *options) (err error) {
 	if r.release.Validity > 0 {
-		r.release.Name, r.release.Domain, r.release.Cluster = o.Release.Name, o.Domain, o.cluster
+		r.release.Name = o.Release.Name
+		r.release.Domain = o.Domain
+		r.release.Cluster = o.cluster
 		r.release.Log = slog.New(logr.ToSlogHandler(log.Log))
 		r.release.Dial = func(ctx context.Context, c client.Config) (helm.Nodes, error) { return client.Dial(ctx, c) }
 		r.release.API, err = helm.InPod()

@@ -19,7 +19,8 @@ func main() {
 	dir, err := os.MkdirTemp("", "backup-")
 	must(err)
 	defer os.RemoveAll(dir)
-	caDir, file := filepath.Join(dir, "ca"), filepath.Join(dir, "night.snap")
+	caDir := filepath.Join(dir, "ca")
+	file := filepath.Join(dir, "night.snap")
 
 	old, err := server.Open(ctx, flotilla.Config{
 		NodeID: 1, Bootstrap: true, Listen: "127.0.0.1:0", Dir: filepath.Join(dir, "old"), CADir: caDir, NewMachine: counter.New,

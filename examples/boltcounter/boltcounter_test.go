@@ -102,7 +102,8 @@ func TestOldDataAndEveryCommandSurviveKills(t *testing.T) {
 			for client := range clients {
 				sending.Go(func() {
 					for i := range uint64(each) {
-						if _, err := Send(t.Context(), g, Increment{"visits", fmt.Sprint(client), round*each + i + 1}); err != nil {
+						_, err := Send(t.Context(), g, Increment{"visits", fmt.Sprint(client), round*each + i + 1})
+						if err != nil {
 							t.Error(err)
 						}
 					}

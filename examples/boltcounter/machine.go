@@ -54,7 +54,8 @@ func (s *Store) Machine(id flotilla.GroupID) (flotilla.StateMachine, error) {
 	m := &Machine{db: s.db, bucket: fmt.Appendf(nil, "group-%d", id)}
 	return m, s.db.View(func(tx *bbolt.Tx) error {
 		if b := tx.Bucket(m.bucket); b != nil {
-			m.applied, m.hasState = flotilla.Index(b.Sequence()), true
+			m.applied = flotilla.Index(b.Sequence())
+			m.hasState = true
 		}
 		return nil
 	})

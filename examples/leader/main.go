@@ -37,7 +37,8 @@ func main() {
 	must(err)
 	defer os.RemoveAll(dir)
 
-	nodes, ticked := startNodes(ctx, dir), make(chan flotilla.NodeID)
+	nodes := startNodes(ctx, dir)
+	ticked := make(chan flotilla.NodeID)
 	for _, node := range nodes {
 		defer node.Close(ctx)
 		go node.Group(1).WhileLeader(ctx, func(ctx context.Context) { tick(ctx, node, ticked) })
@@ -55,7 +56,8 @@ func main() {
 
 // startNodes opens three nodes on free ports.
 func startNodes(ctx context.Context, dir string) map[flotilla.NodeID]*flotilla.Host {
-	sockets, addrs := map[flotilla.NodeID]net.PacketConn{}, map[flotilla.NodeID]string{}
+	sockets := map[flotilla.NodeID]net.PacketConn{}
+	addrs := map[flotilla.NodeID]string{}
 	for id := flotilla.NodeID(1); id <= 3; id++ {
 		socket, err := net.ListenPacket("udp", "127.0.0.1:0")
 		must(err)

@@ -15,7 +15,8 @@ import (
 )
 
 func main() {
-	id, port := flag.Int("id", 1, "this node"), flag.Int("port", 8400, "node N uses this port plus N, for UDP and TCP")
+	id := flag.Int("id", 1, "this node")
+	port := flag.Int("port", 8400, "node N uses this port plus N, for UDP and TCP")
 	flag.Parse()
 	addr := func(id int) string { return fmt.Sprint("127.0.0.1:", *port+id) }
 	cfg := flotilla.Config{

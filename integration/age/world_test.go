@@ -77,7 +77,9 @@ func (w *warnings) Write(line []byte) (int, error) {
 func newWorld(t *testing.T) *world {
 	w := &world{t: t, bucket: filepath.Join(t.TempDir(), "bucket"), warnings: &warnings{t: t}, certificates: map[string]*tls.Config{}}
 	w.c = etcdtest.Simulate(t, etcdtest.Options{Nodes: nodes, TLS: true, Validity: validity, Memory: memory, Host: func(cfg *flotilla.Config) {
-		cfg.Heartbeat, cfg.ElectionTimeout, cfg.SnapshotThreshold = 500*time.Millisecond, 3*time.Second, snapshotThreshold
+		cfg.Heartbeat = 500 * time.Millisecond
+		cfg.ElectionTimeout = 3 * time.Second
+		cfg.SnapshotThreshold = snapshotThreshold
 		cfg.Logger = slog.New(slog.NewTextHandler(w.warnings, &slog.HandlerOptions{Level: slog.LevelWarn})).With("node", cfg.NodeID)
 	}})
 	for i := range stayers {
@@ -204,7 +206,8 @@ func (w *world) wantNoTraces() {
 	for _, id := range w.c.Running() {
 		n := w.c.Node(id)
 		view := n.Host.View()
-		if names, replicas := len(view.Keyspaces()), len(n.Host.Replicas()); names != stayers+1 || replicas != names+2 {
+		names, replicas := len(view.Keyspaces()), len(n.Host.Replicas())
+		if names != stayers+1 || replicas != names+2 {
 			w.t.Errorf("node %d knows %d keyspaces and has %d replicas, want those that stay, default, group 0 and that of kv", id, names, replicas)
 		}
 		w.walk(n.Dir, func(path string, _ fs.FileInfo) {
@@ -227,7 +230,8 @@ func (w *world) wantRestorable() {
 	for _, name := range []string{w.staying[0], tenantName(lately)} {
 		state, err := r.Restore(w.t.Context(), name, backup.Moment{})
 		must(w.t, err)
-		if _, err := r.Terms(w.t.Context(), name, state.Group); err != nil || state.Revision <= backup.EmptyRevision {
+		_, err = r.Terms(w.t.Context(), name, state.Group)
+		if err != nil || state.Revision <= backup.EmptyRevision {
 			w.t.Errorf("the backup has %s at revision %d: %v", name, state.Revision, err)
 		}
 		state.Close()

@@ -231,7 +231,8 @@ func (r *run) checkRestores(ctx context.Context, restores int) error {
 	if err := r.retryCommand(ctx, verify...); err != nil {
 		return err
 	}
-	byTime, rng := 0, rand.New(rand.NewPCG(r.Seed, uint64(r.recording.restores)))
+	byTime := 0
+	rng := rand.New(rand.NewPCG(r.Seed, uint64(r.recording.restores)))
 	restoring, ctx := errgroup.WithContext(ctx)
 	restoring.SetLimit(restoresAtOnce)
 	for i := 0; i < restores; {

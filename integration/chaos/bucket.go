@@ -47,10 +47,12 @@ func (r *run) loseObjects(ctx context.Context, x *activeFault) error {
 	if err := r.checkRestores(ctx, minRestores); err != nil {
 		return err
 	}
-	if err := r.retryCommand(ctx, "backup", "configure", "--to", r.bucketPath(), "--keep", shortRetention.String()); err != nil {
+	err := r.retryCommand(ctx, "backup", "configure", "--to", r.bucketPath(), "--keep", shortRetention.String())
+	if err != nil {
 		return err
 	}
-	past, objects := r.recording.since(time.Now().Add(-shortRetention/2)), r.listBucket()
+	past := r.recording.since(time.Now().Add(-shortRetention / 2))
+	objects := r.listBucket()
 	lost := objects
 	if x.Variant == schedule.SomeObjects {
 		x.rand.Shuffle(len(lost), func(i, j int) { lost[i], lost[j] = lost[j], lost[i] })
@@ -63,7 +65,8 @@ func (r *run) loseObjects(ctx context.Context, x *activeFault) error {
 			return err
 		}
 	}
-	x.detail, x.noEffect = fmt.Sprintf("%d of %d objects", len(lost), len(objects)), len(lost) == 0
+	x.detail = fmt.Sprintf("%d of %d objects", len(lost), len(objects))
+	x.noEffect = len(lost) == 0
 	x.rand.Shuffle(len(past), func(i, j int) { past[i], past[j] = past[j], past[i] })
 	x.afterStep = func(ctx context.Context) error {
 		if err := r.awaitRefill(ctx); err != nil {

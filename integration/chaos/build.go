@@ -50,7 +50,8 @@ func build(ctx context.Context, o options, dir string) error {
 
 func buildProgram(ctx context.Context, o options, dir string) error {
 	prebuilt := o.program
-	if patched := o.plant != "" || o.cover || o.has(schedule.ClockJump) || o.has(schedule.ClockDrift); !patched && o.subject != cluster.Etcd {
+	patched := o.plant != "" || o.cover || o.has(schedule.ClockJump) || o.has(schedule.ClockDrift)
+	if !patched && o.subject != cluster.Etcd {
 		prebuilt = cmp.Or(prebuilt, os.Getenv("CRASHPOINTS_BIN"))
 	}
 	if prebuilt != "" {
@@ -145,7 +146,8 @@ func buildRelease(ctx context.Context, source, commit string) (string, error) {
 	}
 	defer os.RemoveAll(tree)
 	archive := filepath.Join(tree, "source.tar")
-	if _, err := testbed.Output(exec.CommandContext(ctx, "git", "-C", source, "archive", "-o", archive, commit)); err != nil {
+	_, err = testbed.Output(exec.CommandContext(ctx, "git", "-C", source, "archive", "-o", archive, commit))
+	if err != nil {
 		return "", err
 	}
 	if _, err := testbed.Output(exec.CommandContext(ctx, "tar", "-xf", archive, "-C", tree)); err != nil {

@@ -28,7 +28,8 @@ func TestTheReportMarksAThresholdThatWasNotPassed(t *testing.T) {
 	var s sizes
 	s.observe(keyspaceSize, 276<<10)
 	s.observe(keyspaceSize, 1)
-	if line := s.lines()[keyspaceSize]; !strings.Contains(line, "276 KiB; above 32 KiB") || !strings.Contains(line, "NOT above 1.0 MiB") {
+	line := s.lines()[keyspaceSize]
+	if !strings.Contains(line, "276 KiB; above 32 KiB") || !strings.Contains(line, "NOT above 1.0 MiB") {
 		t.Error(line)
 	}
 }

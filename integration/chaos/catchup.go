@@ -52,7 +52,8 @@ func (r *run) catchUp(ctx context.Context, x *activeFault) error {
 		// The wait is short, because an idle writer would let any replica catch up.
 		return callNode(ctx, n, bulkName, 500*time.Millisecond, func(ctx context.Context, conn *grpc.ClientConn) error {
 			response, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: bulkKey(0), CountOnly: true, Serializable: true})
-			if last := slices.Max(r.bulk.written); err == nil && response.Header.Revision < last-nearRevisions {
+			last := slices.Max(r.bulk.written)
+			if err == nil && response.Header.Revision < last-nearRevisions {
 				err = fmt.Errorf("it has revision %d of %d", response.Header.Revision, last)
 			}
 			return err

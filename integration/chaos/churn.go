@@ -45,7 +45,8 @@ func (b *churnWriter) write(ctx context.Context, n *cluster.Node) error {
 		return err
 	}
 	defer conn.Close()
-	kv, value := pb.NewKVClient(conn), make([]byte, churnBytes)
+	kv := pb.NewKVClient(conn)
+	value := make([]byte, churnBytes)
 	put := func(i int) error {
 		ctx, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()

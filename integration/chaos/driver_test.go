@@ -98,7 +98,8 @@ func TestVictimsCostOnlyTheCatalogItsMajority(t *testing.T) {
 		{5, group(1, 2, 3), group(1, 2, 3), nil},
 		{4, group(1, 2, 3, 4, 5), group(1, 2, 3), nil},
 	} {
-		if got := cluster.IDs(victims(nodes, nodes[:c.killable], c.catalog, c.keyspace)); !slices.Equal(got, c.want) {
+		got := cluster.IDs(victims(nodes, nodes[:c.killable], c.catalog, c.keyspace))
+		if !slices.Equal(got, c.want) {
 			t.Errorf("group 0 at %v, a keyspace at %v, %d mortal nodes: %v, want %v", c.catalog.Voters, c.keyspace.Voters, c.killable, got, c.want)
 		}
 	}
@@ -114,7 +115,8 @@ func TestOnlyItsOwnFaultExplainsTheEndOfANode(t *testing.T) {
 	if _, ok := e.match(target, 2); ok {
 		t.Error("damage explains a panic")
 	}
-	if _, ok := e.match(target, exitCorrupt); !ok || e.takeRemedy(target) != wipeAndJoin || e.takeRemedy(target) != 0 {
+	_, ok := e.match(target, exitCorrupt)
+	if !ok || e.takeRemedy(target) != wipeAndJoin || e.takeRemedy(target) != 0 {
 		t.Error("the documented end does not lead to its remedy, once")
 	}
 	e.forget()

@@ -64,7 +64,8 @@ func (r *run) awaitHealing(ctx context.Context) error {
 
 // survey asks one of the nodes for the status, and rejects a divergence in it. The nodes take turns, and upgraded ones come first.
 func (r *run) survey(ctx context.Context, nodes []*cluster.Node) (*protocol.Status, error) {
-	if upgraded := slices.DeleteFunc(slices.Clone(nodes), func(n *cluster.Node) bool { return n.Version() != "" }); len(upgraded) > 0 {
+	upgraded := slices.DeleteFunc(slices.Clone(nodes), func(n *cluster.Node) bool { return n.Version() != "" })
+	if len(upgraded) > 0 {
 		nodes = upgraded
 	}
 	status, err := nodes[int(r.surveys.Add(1))%len(nodes)].Survey(ctx)
@@ -268,7 +269,8 @@ func (r *run) lastChecks(ctx context.Context) error {
 	for _, n := range r.allNodes() {
 		r.board.Count(judgeExits, 1)
 		r.board.Count(judgeFiles, 1)
-		if _, err := r.cluster.Run(ctx, "offline", "verify", "--data", n.Data); err != nil && ctx.Err() == nil {
+		_, err := r.cluster.Run(ctx, "offline", "verify", "--data", n.Data)
+		if err != nil && ctx.Err() == nil {
 			r.board.Reject(judgeFiles, "%v: %v", n, err)
 			return errRejected
 		}

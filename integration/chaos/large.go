@@ -64,7 +64,8 @@ func watchRevision(ctx context.Context, conn *grpc.ClientConn, watch *pb.WatchCr
 	if err != nil {
 		return nil, err
 	}
-	if err := stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: watch}}); err != nil {
+	err = stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: watch}})
+	if err != nil {
 		return nil, err
 	}
 	for {
@@ -89,7 +90,9 @@ const longKeyBytes = 1 << 10
 // writeManyKeys puts keys of half the keyspace's size, reads each, sorts them, and deletes all in one command.
 func (r *run) writeManyKeys(ctx context.Context) error {
 	keys := r.sizeMiB << 20 / 2 / longKeyBytes
-	first, end, counter := []byte("crowd/"), []byte("crowd0"), []byte("crowds")
+	first := []byte("crowd/")
+	end := []byte("crowd0")
+	counter := []byte("crowds")
 	// The deletion raises the counter's version, so that a try which arrives after it has no effect.
 	open := []*pb.Compare{{Key: counter, Target: pb.Compare_VERSION, TargetUnion: &pb.Compare_Version{Version: r.bulk.manyKeysRounds}}}
 	var puts, gets []*pb.RequestOp

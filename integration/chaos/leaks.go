@@ -75,7 +75,8 @@ func trend(samples []usageSample) (summary string, flat bool) {
 			slices.Sort(values)
 			return values[len(values)/2]
 		}
-		early, late := median(samples[quarter:2*quarter]), median(samples[len(samples)-quarter:])
+		early := median(samples[quarter : 2*quarter])
+		late := median(samples[len(samples)-quarter:])
 		if i > 0 {
 			summary += ", "
 		}

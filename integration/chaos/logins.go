@@ -90,7 +90,8 @@ func (r *run) enableAuth(ctx context.Context, name string) error {
 			return err
 		}
 		defer c.Close()
-		if _, err := c.UserAdd(ctx, loginUser, loginPassword); err != nil && !errors.Is(err, rpctypes.ErrUserAlreadyExist) {
+		_, err = c.UserAdd(ctx, loginUser, loginPassword)
+		if err != nil && !errors.Is(err, rpctypes.ErrUserAlreadyExist) {
 			return err
 		}
 		if _, err := c.UserGrantRole(ctx, loginUser, "root"); err != nil {

@@ -25,7 +25,8 @@ func (r *run) slowDisk(ctx context.Context, x *activeFault) error {
 
 // recordAffected records how many calls a fault of a disk has affected. One that affected none is marked noEffect.
 func (x *activeFault) recordAffected(calls int64, how string) {
-	x.detail, x.noEffect = fmt.Sprintf("%d calls %s", calls, how), calls == 0
+	x.detail = fmt.Sprintf("%d calls %s", calls, how)
+	x.noEffect = calls == 0
 }
 
 func (r *run) hangDisk(ctx context.Context, x *activeFault) error {
@@ -100,7 +101,8 @@ func (r *run) damage(ctx context.Context, x *activeFault) error {
 		} else if err != nil {
 			return err
 		}
-		damages, scrubs[n] = append(damages, fmt.Sprintf("node %d: %s", n.ID, description)), 1
+		damages = append(damages, fmt.Sprintf("node %d: %s", n.ID, description))
+		scrubs[n] = 1
 		r.exits.recordDamage(n)
 		x.onHealed = append(x.onHealed, r.load.DiskMayBeLost(n.ID)) // it may give up its directory
 		if running {
@@ -108,7 +110,8 @@ func (r *run) damage(ctx context.Context, x *activeFault) error {
 			scrubs[n] = passes + 2
 		}
 	}
-	x.detail, x.noEffect = strings.Join(damages, "; "), len(damages) == 0
+	x.detail = strings.Join(damages, "; ")
+	x.noEffect = len(damages) == 0
 	x.afterStep = func(ctx context.Context) error { return r.awaitScrubs(ctx, scrubs) }
 	return r.restartLater(ctx, x)
 }

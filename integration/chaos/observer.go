@@ -131,7 +131,8 @@ func (o *observer) recordLeaders(at time.Duration, members []*cluster.Node, term
 func (o *observer) updateGroups(status *protocol.Status) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.names, o.voters = map[uint64]string{}, map[string][]wire.NodeID{}
+	o.names = map[uint64]string{}
+	o.voters = map[string][]wire.NodeID{}
 	for _, g := range status.Groups {
 		o.names[uint64(g.ID)] = fmt.Sprint("group ", uint64(g.ID))
 	}

@@ -36,7 +36,8 @@ func (r *run) takeCatalogDown(ctx context.Context, x *activeFault) error {
 		x.detail = "no keyspace would keep its majority"
 		return nil
 	}
-	working, end := r.cluster.Without(x.nodes...), func() error { return cluster.Start(x.nodes...) }
+	working := r.cluster.Without(x.nodes...)
+	end := func() error { return cluster.Start(x.nodes...) }
 	switch {
 	case x.Variant == schedule.VotersCutOff && r.network.LeftOut() == "":
 		end, err = r.isolate(x.nodes)
@@ -160,7 +161,8 @@ func (r *run) crashInLoop(ctx context.Context, x *activeFault) error {
 	tasks.Go(func() error {
 		defer stop()
 		end := time.Now().Add(x.For)
-		if err := each(ctx, names, func(ctx context.Context, name string) error { return r.checkExpiry(ctx, working[0], name) }); err != nil {
+		err := each(ctx, names, func(ctx context.Context, name string) error { return r.checkExpiry(ctx, working[0], name) })
+		if err != nil {
 			return err
 		}
 		testbed.Sleep(ctx, time.Until(end))

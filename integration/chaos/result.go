@@ -59,7 +59,8 @@ func (c *record) count(k schedule.Kind, missed bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.injected == nil {
-		c.injected, c.missed = map[schedule.Kind]int{}, map[schedule.Kind]int{}
+		c.injected = map[schedule.Kind]int{}
+		c.missed = map[schedule.Kind]int{}
 	}
 	if missed {
 		c.missed[k]++
@@ -139,10 +140,13 @@ func (r *run) judges() (judges []report.Judge) {
 	for _, v := range slices.Concat(r.results, r.board.Results()) {
 		i := slices.IndexFunc(joined, func(old judge.Result) bool { return old.Judge == v.Judge })
 		if i < 0 {
-			i, joined = len(joined), append(joined, judge.Result{Judge: v.Judge})
+			i = len(joined)
+			joined = append(joined, judge.Result{Judge: v.Judge})
 		}
 		j := &joined[i]
-		j.Checked, j.Rejected, j.Violations = j.Checked+v.Checked, j.Rejected+v.Rejected, append(j.Violations, v.Violations...)
+		j.Checked = j.Checked + v.Checked
+		j.Rejected = j.Rejected + v.Rejected
+		j.Violations = append(j.Violations, v.Violations...)
 	}
 	for _, v := range joined {
 		lines := []string{fmt.Sprintf("%d checked", v.Checked)}
@@ -192,13 +196,15 @@ func (r *run) conclude(cause error, abandoned bool) (code int, err error) {
 		code, result = exitBroken, "BROKEN"
 		page.Judges = append(page.Judges, report.Judge{Name: "the run came to its end", Detail: cause.Error()})
 	case r.wasInterrupted():
-		code, result = exitInterrupted, "INTERRUPTED, and passed until then"
+		code = exitInterrupted
+		result = "INTERRUPTED, and passed until then"
 	}
 	keep := code == exitFailed || code == exitBroken
 	if keep {
 		err = r.keepEvidence()
 	}
-	if closed := errors.Join(r.cluster.Close(), r.standby.close(), r.nameServers.Close(), r.network.Close()); closed != nil {
+	closed := errors.Join(r.cluster.Close(), r.standby.close(), r.nameServers.Close(), r.network.Close())
+	if closed != nil {
 		err = errors.Join(err, closed)
 	} else if !keep {
 		err = os.RemoveAll(filepath.Join(r.dir, workDir))

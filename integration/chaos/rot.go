@@ -41,7 +41,8 @@ func (r *run) rot(ctx context.Context, x *activeFault) (err error) {
 			return err
 		}
 		r.board.Count(judgeRot, 1)
-		if _, err := r.cluster.Run(ctx, "offline", "verify", "--data", n.Data); err != nil && ctx.Err() == nil {
+		_, err := r.cluster.Run(ctx, "offline", "verify", "--data", n.Data)
+		if err != nil && ctx.Err() == nil {
 			r.board.Reject(judgeRot, "node %d is healthy after a whole scrub since %s, but: %v", n.ID, x.detail, err)
 			return errRejected
 		}
@@ -143,7 +144,8 @@ func (r *run) hashBulk(ctx context.Context, n *cluster.Node) (hash uint32, _ err
 	err := r.eventually(ctx, judgeRepair, fmt.Sprintf("node %d hashes the large keyspace", n.ID), func(ctx context.Context) error {
 		return callNode(ctx, n, bulkName, bulkTimeout, func(ctx context.Context, conn *grpc.ClientConn) error {
 			// The hash depends on the last compaction, which a replica has applied once it answers a linearizable read.
-			if _, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: bulkKey(0), CountOnly: true}); err != nil {
+			_, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: bulkKey(0), CountOnly: true})
+			if err != nil {
 				return err
 			}
 			response, err := pb.NewMaintenanceClient(conn).HashKV(ctx, &pb.HashKVRequest{Revision: slices.Max(r.bulk.written)})

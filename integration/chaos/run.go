@@ -283,7 +283,8 @@ func (r *run) startLoad(ctx context.Context) error {
 	// These faults act on files and keyspaces, which the churn writer and the tenants supply.
 	needsFiles := slices.ContainsFunc(r.Kinds, func(k schedule.Kind) bool { return k.Family() != "process" && k.Family() != "network" })
 	if r.oldVersion() == "" && !r.cluster.IsEtcd() && (r.rate > 0 || needsFiles) {
-		if err := errors.Join(r.prepareTenants(ctx), r.startChurn(ctx), r.startBulk(ctx), r.startRecording(ctx)); err != nil {
+		err := errors.Join(r.prepareTenants(ctx), r.startChurn(ctx), r.startBulk(ctx), r.startRecording(ctx))
+		if err != nil {
 			return err
 		}
 	}

@@ -297,7 +297,8 @@ func (r *run) discardCopies(ctx context.Context, t *movingTenant, prefix string)
 				if !strings.HasPrefix(k.Name, prefix) {
 					continue
 				}
-				if err := site.Command(ctx, site.Members(), "keyspace", "delete", k.Name, "--yes"); err != nil {
+				err := site.Command(ctx, site.Members(), "keyspace", "delete", k.Name, "--yes")
+				if err != nil {
 					return errors.Join(err, r.restartDue())
 				}
 				if k.Name != t.name {

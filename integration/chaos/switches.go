@@ -170,7 +170,8 @@ func (r *run) crashInSwitch(ctx context.Context, x *activeFault) error {
 		return r.switchPlanned(ctx, x)
 	})
 	err := both.Wait()
-	x.detail, x.noEffect = strings.TrimSpace(fmt.Sprint(crash.nodes[0], " ", crash.detail)), crash.noEffect
+	x.detail = strings.TrimSpace(fmt.Sprint(crash.nodes[0], " ", crash.detail))
+	x.noEffect = crash.noEffect
 	return err
 }
 

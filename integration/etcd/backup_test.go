@@ -82,7 +82,8 @@ const requestsMetric = "flotilla_backup_requests_total"
 // A keyspace loses two of its three voters. The others are backed up nevertheless, and it comes back from its last replica.
 func TestKeyspaceWithoutAMajorityComesBack(t *testing.T) {
 	t.Parallel()
-	f, dir := startFleet(t, rig.Options{Nodes: 5, FastElections: true}, 1), t.TempDir()
+	f := startFleet(t, rig.Options{Nodes: 5, FastElections: true}, 1)
+	dir := t.TempDir()
 	voters := f.awaitStable(f.Members[0], nil)["k0"].Voters
 	left := f.Members[voters[0]-1 : voters[0]]
 	writers, disconnect := f.connect(f.names, left)

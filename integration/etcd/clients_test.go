@@ -67,7 +67,8 @@ func testMutex(t *testing.T, a, b *clientv3.Client) {
 	must(t, mutex.Lock(ctx))
 	var waiter errgroup.Group
 	waiter.Go(func() error {
-		if _, err := lockpb.NewLockClient(b.ActiveConnection()).Lock(ctx, &lockpb.LockRequest{Name: []byte("mutex"), Lease: int64(holder.Lease())}); err != nil {
+		_, err := lockpb.NewLockClient(b.ActiveConnection()).Lock(ctx, &lockpb.LockRequest{Name: []byte("mutex"), Lease: int64(holder.Lease())})
+		if err != nil {
 			return err
 		}
 		return hasKeys(ctx, b, "mutex/", 1)
@@ -87,7 +88,8 @@ func testMutex(t *testing.T, a, b *clientv3.Client) {
 // testElection has a candidate of the Election service succeed one of the client's recipe. Observers of both kinds see it.
 func testElection(t *testing.T, a, b *clientv3.Client) {
 	ctx, name, lease := testContext(t), []byte("election"), int64(session(t, b).Lease())
-	recipe, service := concurrency.NewElection(session(t, a), "election"), electionpb.NewElectionClient(b.ActiveConnection())
+	recipe := concurrency.NewElection(session(t, a), "election")
+	service := electionpb.NewElectionClient(b.ActiveConnection())
 	changes := recipe.Observe(ctx)
 	stream, err := service.Observe(ctx, &electionpb.LeaderRequest{Name: name})
 	must(t, err)
@@ -177,7 +179,8 @@ func testMirror(t *testing.T, a, b *clientv3.Client) {
 		}
 	}
 	must(t, <-errs)
-	if events := (<-syncer.SyncUpdates(ctx)).Events; copied != 2100 || len(events) != 1 || string(events[0].Kv.Value) != "new" {
+	events := (<-syncer.SyncUpdates(ctx)).Events
+	if copied != 2100 || len(events) != 1 || string(events[0].Kv.Value) != "new" {
 		t.Fatalf("%d pairs, then %v", copied, events)
 	}
 }

@@ -36,7 +36,8 @@ func TestColdStartWithLogins(t *testing.T) {
 	for i := range *coldKeyspaces {
 		addPasswordTenant(t, c, fmt.Sprint("t", i))
 	}
-	clients, outcomes := make([]passwordClient, *coldClients), make(chan error, *coldClients)
+	clients := make([]passwordClient, *coldClients)
+	outcomes := make(chan error, *coldClients)
 	for i := range clients {
 		client, keyspace := &clients[i], fmt.Sprint("t", i%*coldKeyspaces)
 		client.key = fmt.Sprint("client-", i)

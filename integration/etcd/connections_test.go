@@ -101,7 +101,8 @@ func (p *pair) compareExchanges() {
 		{"/livez", "GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n", 1, nil},
 		{"/readyz", "GET /readyz HTTP/1.1\r\nHost: localhost\r\n\r\n", 1, nil},
 	} {
-		want, got := p.etcd.exchange(p.t, c.text, c.answers), p.subject.exchange(p.t, c.text, c.answers)
+		want := p.etcd.exchange(p.t, c.text, c.answers)
+		got := p.subject.exchange(p.t, c.text, c.answers)
 		if c.normalize != nil {
 			c.normalize(&want.Answers[0])
 			c.normalize(&got.Answers[0])

@@ -230,7 +230,9 @@ func (g *randomRun) compact() {
 		return
 	}
 	if compareCall[*pb.CompactionResponse](g, pb.KV_Compact_FullMethodName, "/v3/kv/compaction", q) {
-		g.random.compacted, g.compactions, g.compactionPending = q.Revision, append(g.compactions, q.Revision), !q.Physical
+		g.random.compacted = q.Revision
+		g.compactions = append(g.compactions, q.Revision)
+		g.compactionPending = !q.Physical
 	}
 }
 

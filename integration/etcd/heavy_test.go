@@ -214,10 +214,11 @@ func (h *heavyTenant) fill(ctx context.Context) error {
 					ops = append(ops, clientv3.OpPut(fmt.Sprintf("small/%08d", k), "value"))
 				}
 			}
-			if err := rig.Eventually(ctx, func(ctx context.Context) error {
+			err := rig.Eventually(ctx, func(ctx context.Context) error {
 				_, err := h.client.Txn(ctx).Then(ops...).Commit()
 				return err
-			}); err != nil {
+			})
+			if err != nil {
 				return fmt.Errorf("fill: %s", err.Error()) // not even a refusal is accepted
 			}
 		}
@@ -300,10 +301,11 @@ func (h *heavyTenant) deleteAll(ctx context.Context) error {
 		clientv3.OpDelete("large/", clientv3.WithPrefix()), clientv3.OpDelete("small/", clientv3.WithPrefix()),
 		clientv3.OpPut("other", ""), clientv3.OpDelete("other"),
 	} {
-		if err := rig.Eventually(ctx, func(ctx context.Context) error {
+		err := rig.Eventually(ctx, func(ctx context.Context) error {
 			_, err := h.client.Do(ctx, op)
 			return err
-		}); err != nil {
+		})
+		if err != nil {
 			return fmt.Errorf("delete: %s", err.Error())
 		}
 	}

@@ -87,7 +87,8 @@ func addControlPlane(t *testing.T, kamaji *clientv3.Client, name string) {
 	if user, err := kamaji.UserGet(ctx, name); err != nil || !slices.Equal(user.Roles, []string{name}) {
 		t.Fatalf("UserGet: %v, %v", user, err)
 	}
-	if role, err := kamaji.RoleGet(ctx, name); err != nil || len(role.Perm) != 1 || string(role.Perm[0].Key) != prefix {
+	role, err := kamaji.RoleGet(ctx, name)
+	if err != nil || len(role.Perm) != 1 || string(role.Perm[0].Key) != prefix {
 		t.Fatalf("RoleGet: %v, %v", role, err)
 	}
 	if _, err := kamaji.Authenticate(ctx, name, "ignored"); err == nil {

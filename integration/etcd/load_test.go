@@ -108,7 +108,9 @@ func (l *load) record(ctx context.Context, send func(context.Context, *pb.TxnReq
 	answer, err := send(ctx, txnOf(c))
 	c.End, c.Outcome = time.Since(l.began), history.Unknown
 	if err == nil {
-		c.Outcome, c.Conflict, c.Revision = history.OK, !answer.Succeeded && c.Kind != history.Get, answer.Header.Revision
+		c.Outcome = history.OK
+		c.Conflict = !answer.Succeeded && c.Kind != history.Get
+		c.Revision = answer.Header.Revision
 		found := answer.Responses[0].GetResponsePut().GetPrevKv()
 		if kvs := answer.Responses[0].GetResponseRange().GetKvs(); len(kvs) > 0 {
 			found = kvs[0]

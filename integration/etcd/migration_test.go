@@ -44,7 +44,8 @@ const reader = "reader@example.com"
 
 func (m *migration) run() {
 	t, ctx := m.t, testContext(m.t)
-	in, out := filepath.Join(t.TempDir(), "in.db"), filepath.Join(t.TempDir(), "out.db")
+	in := filepath.Join(t.TempDir(), "in.db")
+	out := filepath.Join(t.TempDir(), "out.db")
 	etcd := m.startEtcd()
 	users := m.check(etcd)
 	root := m.settings("root")
@@ -147,7 +148,9 @@ func (m *migration) importSnapshot(file string) (fleet *rig.Cluster, name string
 // check has every client do what it may and try what it may not. It returns the users and roles as root sees them.
 func (m *migration) check(c *rig.Cluster) []string {
 	t, ctx := m.t, testContext(m.t)
-	root, app, viewer := m.connect("root", c), m.connect("app", c), m.connect(reader, c)
+	root := m.connect("root", c)
+	app := m.connect("app", c)
+	viewer := m.connect(reader, c)
 	must(t, rig.Eventually(ctx, func(ctx context.Context) error { return errorOf(root.Delete(ctx, "/app/", clientv3.WithPrefix())) }))
 	wantValue(t, root, "/secret/key", "only for root")
 	useAsAPIServer(t, app, "/app/")

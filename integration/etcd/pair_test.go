@@ -156,7 +156,9 @@ func (s *side) envelopeOf(stream grpc.ClientStream) envelope {
 func (s *side) normalize(answer proto.Message) {
 	if a, ok := answer.(interface{ GetHeader() *pb.ResponseHeader }); ok && a.GetHeader() != nil {
 		h := a.GetHeader()
-		h.ClusterId, h.MemberId, h.RaftTerm = min(h.ClusterId, 1), h.MemberId-s.member, min(h.RaftTerm, 1)
+		h.ClusterId = min(h.ClusterId, 1)
+		h.MemberId = h.MemberId - s.member
+		h.RaftTerm = min(h.RaftTerm, 1)
 	}
 	switch a := answer.(type) {
 	case *pb.RangeStreamResponse:

@@ -62,7 +62,8 @@ func groups(ctx context.Context, m *rig.Member) (map[string]protocol.GroupStatus
 	if err == nil {
 		err = json.Unmarshal(body, &status)
 	}
-	byID, byName := map[wire.GroupID]protocol.GroupStatus{}, map[string]protocol.GroupStatus{}
+	byID := map[wire.GroupID]protocol.GroupStatus{}
+	byName := map[string]protocol.GroupStatus{}
 	for _, g := range status.Groups {
 		byID[g.ID] = g
 	}
@@ -83,7 +84,8 @@ func (f *fleet) awaitStable(at *rig.Member, check func(protocol.GroupStatus) boo
 			return err
 		}
 		for _, name := range f.names {
-			if g := last[name]; g.State != protocol.GroupOK || g.Moving || g.Leader != g.Preferred || check != nil && !check(g) {
+			g := last[name]
+			if g.State != protocol.GroupOK || g.Moving || g.Leader != g.Preferred || check != nil && !check(g) {
 				return fmt.Errorf("%s is not at rest: %+v", name, g)
 			}
 		}

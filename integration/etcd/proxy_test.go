@@ -17,7 +17,8 @@ import (
 func TestCallersOfGRPCProxyHaveTheirOwnRights(t *testing.T) {
 	t.Parallel()
 	onlyFlotilla(t)
-	c, ctx := start(t, rig.Options{Server: subject, Nodes: 1, Secure: true}), testContext(t)
+	c := start(t, rig.Options{Server: subject, Nodes: 1, Secure: true})
+	ctx := testContext(t)
 	addr, err := c.ReservePort("tcp")
 	must(t, err)
 	proxyArgs := func(role string) []string {

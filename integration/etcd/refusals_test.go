@@ -51,7 +51,8 @@ func TestRefusalsSameAsEtcd(t *testing.T) {
 func (g *randomRun) compareRefusals(user string, why error) {
 	defer g.actAs(user)()
 	read := &pb.RangeRequest{Key: []byte("z")}
-	if _, err := call[*pb.RangeResponse](g.pair, pb.KV_Range_FullMethodName, read); fmt.Sprint(rpctypes.Error(err)) != why.Error() {
+	_, err := call[*pb.RangeResponse](g.pair, pb.KV_Range_FullMethodName, read)
+	if fmt.Sprint(rpctypes.Error(err)) != why.Error() {
 		g.t.Errorf("etcd answers %q with %v, want %v", user, err, why)
 	}
 	flat := &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestRange{RequestRange: read}}}}

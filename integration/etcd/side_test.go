@@ -31,7 +31,8 @@ type side struct {
 func startSide(t *testing.T, server *rig.Program, nodes int, flags ...string) *side {
 	if server == rig.Etcd {
 		// An election would leave the outcome of a write unknown, so on a busy machine etcd must be slow to start one.
-		nodes, flags = min(nodes, 3), append(flags, "--bcrypt-cost", "4", "--auth-token-ttl", "86400")
+		nodes = min(nodes, 3)
+		flags = append(flags, "--bcrypt-cost", "4", "--auth-token-ttl", "86400")
 		if nodes > 1 {
 			flags = append(flags, "--election-timeout", "3000")
 		}

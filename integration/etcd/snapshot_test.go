@@ -30,7 +30,8 @@ func everything(t *testing.T, c *clientv3.Client, from int64) (lines []string) {
 	for r := range c.Watch(ctx, "k", clientv3.WithPrefix(), clientv3.WithRev(from), clientv3.WithPrevKV()) {
 		must(t, r.Err())
 		for _, e := range r.Events {
-			lines, from = append(lines, fmt.Sprint(e.Type, e.Kv, e.PrevKv)), e.Kv.ModRevision
+			lines = append(lines, fmt.Sprint(e.Type, e.Kv, e.PrevKv))
+			from = e.Kv.ModRevision
 		}
 		if from == last {
 			break
@@ -86,7 +87,9 @@ func TestSnapshotsGoInAndOut(t *testing.T) {
 }
 
 func snapshotRoundTrip(t *testing.T, name string, from int64) {
-	etcd, fleet, dir := startOne(t, rig.Etcd), startOne(t, rig.Flotilla), t.TempDir()
+	etcd := startOne(t, rig.Etcd)
+	fleet := startOne(t, rig.Flotilla)
+	dir := t.TempDir()
 	member, in, out := etcd.Members[0], filepath.Join(dir, "in"), filepath.Join(dir, "out")
 	admin := func(args ...string) string {
 		out, err := fleet.Admin(testContext(t), append([]string{"keyspace"}, args...)...)

@@ -56,7 +56,9 @@ func denied(err error) bool {
 // TestKeyspacesAreApart: two keyspaces share no key, revision, lease, compaction or event, and one outlives the other.
 func TestKeyspacesAreApart(t *testing.T) {
 	c := startTenants(t)
-	ctx, a, b := testContext(t), c.connect(c.certificate("--keyspace", "a"), ""), c.connect(c.certificate("--keyspace", "b"), "")
+	ctx := testContext(t)
+	a := c.connect(c.certificate("--keyspace", "a"), "")
+	b := c.connect(c.certificate("--keyspace", "b"), "")
 	events := b.Watch(ctx, "", clientv3.WithPrefix(), clientv3.WithRev(1))
 	for range 3 {
 		put(t, a, "key", "of a")
@@ -90,7 +92,8 @@ func TestCertificatesChoose(t *testing.T) {
 		put(t, c.connect(c.AdminCertificate(), rig.ServerName(name)), "key", "of "+name)
 	}
 	wantValue(t, c.connect(c.AdminCertificate(), ""), "key", "of default")
-	if got, err := c.connect(forA, rig.ServerName("b")).Get(ctx, "key"); !denied(err) && (err != nil || len(got.Kvs) != 1 || string(got.Kvs[0].Value) != "of a") {
+	got, err := c.connect(forA, rig.ServerName("b")).Get(ctx, "key")
+	if !denied(err) && (err != nil || len(got.Kvs) != 1 || string(got.Kvs[0].Value) != "of a") {
 		t.Errorf("a's certificate with b's name: %v, %v", got, err)
 	}
 	reader := c.connect(c.certificate("--keyspace", "b", "--read-only"), "")

@@ -108,7 +108,8 @@ func (w *watchStream) progress(ctx context.Context, revision int64) (*pb.WatchRe
 
 // take returns and forgets the events of a watch. The first firstBatch of them came in the first message that the watch ever had.
 func (w *watchStream) take(id int64) (all *pb.WatchResponse, firstBatch int) {
-	all, firstBatch = &pb.WatchResponse{Events: w.events[id].GetEvents()}, w.firstBatch[id]
+	all = &pb.WatchResponse{Events: w.events[id].GetEvents()}
+	firstBatch = w.firstBatch[id]
 	delete(w.events, id)
 	if firstBatch > 0 {
 		w.firstBatch[id] = 0

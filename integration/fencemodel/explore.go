@@ -247,7 +247,8 @@ func (x *walk) follow(s state, lead int) {
 // search visits every state that can be reached from the zero value, until one breaks a property.
 func search[State comparable](successors func(State) []State, broken func(State) string) (states int, violation *Violation) {
 	var first State
-	seen, queue := map[State]bool{first: true}, []State{first}
+	seen := map[State]bool{first: true}
+	queue := []State{first}
 	for ; len(queue) > 0; queue = queue[1:] {
 		if property := broken(queue[0]); property != "" {
 			return len(seen), &Violation{Property: property, Detail: fmt.Sprintf("%+v", queue[0])}

@@ -113,7 +113,8 @@ func (c *unbounded) AdmitAuthority(s epoch.Stamp) error { return c.holder().Admi
 func (c *unbounded) Stamp() epoch.Stamp                 { return c.stamp }
 func (c *unbounded) Administrable() error               { return nil }
 func (c *unbounded) Apply(e epoch.Epoch) {
-	c.stamp.Applied, c.stamp.Observed = max(c.stamp.Applied, e), max(c.stamp.Observed, e)
+	c.stamp.Applied = max(c.stamp.Applied, e)
+	c.stamp.Observed = max(c.stamp.Observed, e)
 }
 
 // anyTerm counts a bump in whatever term it reached the log.

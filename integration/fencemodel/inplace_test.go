@@ -46,7 +46,8 @@ func realInPlace(t *testing.T, first []byte) InPlaceCode {
 var stoppedClock = time.Date(2026, time.June, 1, 0, 0, 0, 0, time.UTC)
 
 func TestEveryStateOfARecoveryInPlace(t *testing.T) {
-	if states, violation := ExploreInPlace(realInPlace(t, recovery.FirstOfKeyspace(0, stoppedClock))); violation != nil || states < 1_000 {
+	states, violation := ExploreInPlace(realInPlace(t, recovery.FirstOfKeyspace(0, stoppedClock)))
+	if violation != nil || states < 1_000 {
 		t.Errorf("%d states: %v", states, violation)
 	}
 }

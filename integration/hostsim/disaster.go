@@ -28,9 +28,22 @@ type disaster struct {
 // DrawDisaster returns the plan of a seed in which group 0 loses three of its five voters, among seven nodes. Its data group keeps a majority.
 func DrawDisaster(seed uint64) Plan {
 	p := Draw(seed)
-	p.Lost, p.FaultFree, p.Keyspace, p.Nodes, p.Replicas, p.Groups, p.Clients = 3, false, false, 7, 7, 1, 1
-	p.Rounds, p.Length, p.CrashInterval, p.DownMax, p.ChangeInterval = 1, 40*time.Second, 4*time.Second, time.Second, 0
-	p.Membership, p.Placement, p.Imports, p.CorruptionInterval = Membership{Managed: true, Spare: 1}, Placement{}, Imports{}, 0
+	p.Lost = 3
+	p.FaultFree = false
+	p.Keyspace = false
+	p.Nodes = 7
+	p.Replicas = 7
+	p.Groups = 1
+	p.Clients = 1
+	p.Rounds = 1
+	p.Length = 40 * time.Second
+	p.CrashInterval = 4 * time.Second
+	p.DownMax = time.Second
+	p.ChangeInterval = 0
+	p.Membership = Membership{Managed: true, Spare: 1}
+	p.Placement = Placement{}
+	p.Imports = Imports{}
+	p.CorruptionInterval = 0
 	return p
 }
 
@@ -39,9 +52,17 @@ func DrawDataDisaster(seed uint64) Plan {
 	p := DrawDisaster(seed)
 	shapes := [...]struct{ lost, nodes, replicas int }{{2, 3, 3}, {2, 5, 3}, {3, 5, 5}, {3, 5, 3}}
 	shape := shapes[seed%uint64(len(shapes))]
-	p.Lost, p.Nodes, p.Replicas = shape.lost, shape.nodes, shape.replicas
-	p.Keyspace, p.Durable, p.Groups, p.Clients, p.Length = true, true, 2, 2, time.Minute
-	p.BusyMean, p.QuietMean, p.ThinkBusy = 10*time.Second, 2*time.Second, 150*time.Millisecond
+	p.Lost = shape.lost
+	p.Nodes = shape.nodes
+	p.Replicas = shape.replicas
+	p.Keyspace = true
+	p.Durable = true
+	p.Groups = 2
+	p.Clients = 2
+	p.Length = time.Minute
+	p.BusyMean = 10 * time.Second
+	p.QuietMean = 2 * time.Second
+	p.ThinkBusy = 150 * time.Millisecond
 	return p
 }
 
@@ -207,7 +228,8 @@ func (s *Sim) recoverCatalog(answering []*host) bool {
 
 // recoverGroup takes the next step of recovery.Groups for a data group, and reports whether none is left.
 func (s *Sim) recoverGroup(id wire.GroupID, answering []*host) bool {
-	history, answers := &s.disaster.groups[id], map[wire.NodeID]recovery.ReplicaReport{}
+	history := &s.disaster.groups[id]
+	answers := map[wire.NodeID]recovery.ReplicaReport{}
 	for _, h := range answering {
 		answers[h.id] = h.survivor().ReportGroup(id)
 	}
@@ -244,7 +266,8 @@ func (s *Sim) forgetLostHistory() {
 	var applied wire.Index
 	var highest epoch.Epoch
 	for _, h := range s.survivors() {
-		applied, highest = max(applied, h.catalog.Applied), max(highest, h.catalog.Epoch)
+		applied = max(applied, h.catalog.Applied)
+		highest = max(highest, h.catalog.Epoch)
 	}
 	s.traceAndHash("what group 0 has committed after %d may be lost", applied)
 	s.checks.machines.Forget(wire.MetadataGroup, applied)

@@ -43,7 +43,8 @@ func (d *disk) crash() *disk {
 func (d *disk) Commit(batch []wire.LogUpdate) error {
 	if d.full {
 		for i := range batch {
-			if u := &batch[i]; d.noReserve || len(u.Entries) > 0 && u.Group != wire.MetadataGroup && !u.Closing {
+			u := &batch[i]
+			if d.noReserve || len(u.Entries) > 0 && u.Group != wire.MetadataGroup && !u.Closing {
 				return wire.ErrNoSpace
 			}
 		}

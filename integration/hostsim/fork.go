@@ -46,7 +46,8 @@ func (s *Sim) recordForDisaster(g wire.GroupID, c recorded) {
 	switch history := &s.disaster.groups[g]; {
 	case s.plan.Lost == 0:
 	case !history.forked:
-		c.Data, c.result = bytes.Clone(c.Data), bytes.Clone(c.result)
+		c.Data = bytes.Clone(c.Data)
+		c.result = bytes.Clone(c.result)
 		history.commands = append(history.commands, c)
 	case s.isKeyspace(g) && c.Term >= firstRescueTerm:
 		s.failIf("recovery", s.checkBumped(history, &c))
@@ -112,7 +113,8 @@ func (s *Sim) rebuildModels(g wire.GroupID, commands []recorded) {
 	s.checks.sessions[g], s.checks.registers[g] = check.Sessions{}, check.Registers{}
 	if s.isKeyspace(g) {
 		s.disaster.groups[g].givenOut = k.revisions.Now()
-		k.revisions, k.leases = check.Revisions{}, check.Leases{}
+		k.revisions = check.Revisions{}
+		k.leases = check.Leases{}
 	}
 	for i := range commands {
 		s.recordCommand(g, &commands[i])

@@ -150,7 +150,9 @@ func (s *Sim) placementProblem() string {
 	if !s.plan.Managed {
 		return ""
 	}
-	v, replicas := *s.newestCatalog(), map[wire.NodeID][]wire.GroupID{} // a node that was removed by force may not know it
+	// a node that was removed by force may not know it
+	v := *s.newestCatalog()
+	replicas := map[wire.NodeID][]wire.GroupID{}
 	for _, h := range s.remainingMembers() {
 		if n, _ := v.Topology.Find(h.id); n.State == catalog.NodeRemoved {
 			s.switchOff(h)
@@ -164,7 +166,8 @@ func (s *Sim) placementProblem() string {
 		return err.Error()
 	}
 	for _, h := range s.remainingMembers() {
-		if err := s.checks.imports.Healed(&h.catalog, h.orphanedSnapshots(), h.snapDisk.Staged()); err != nil {
+		err := s.checks.imports.Healed(&h.catalog, h.orphanedSnapshots(), h.snapDisk.Staged())
+		if err != nil {
 			return err.Error()
 		}
 	}

@@ -112,7 +112,8 @@ func (s *Sim) newHost(id wire.NodeID) *host {
 	m := logstoretest.NewMemory()
 	var initialCatalog []wire.LogUpdate
 	for g := range wire.GroupID(s.plan.Groups + 1) { // in unmanaged runs, possible future members start with an empty log
-		if voters := s.plan.voters(g); s.plan.ChangeInterval > 0 && !s.plan.Managed || slices.Contains(voters, id) {
+		voters := s.plan.voters(g)
+		if s.plan.ChangeInterval > 0 && !s.plan.Managed || slices.Contains(voters, id) {
 			initialCatalog = append(initialCatalog, wire.LogUpdate{Group: g, Create: true, Membership: wire.Membership{Voters: voters}})
 		}
 	}
@@ -153,7 +154,8 @@ func (s *Sim) initialCatalog(id wire.NodeID) catalog.View {
 // start opens the node as flotilla.Open does: the fence from the catalog, another incarnation, every group that the log holds.
 func (s *Sim) start(h *host) {
 	h.incarnation++
-	h.process, h.pausedTo = process{up: true, starting: true}, 0
+	h.process = process{up: true, starting: true}
+	h.pausedTo = 0
 	h.steward = stewardState{schedule: steward.NewSchedule(), imports: map[uint64]bool{}}
 	if !s.openSnapDisk(h) {
 		s.crashQuietly(h)
@@ -218,7 +220,8 @@ func (h *host) groupConfig(id wire.GroupID) multiraft.GroupConfig {
 	}
 	if id != wire.MetadataGroup {
 		h.machines[id] = h.newMachine(id)
-		cfg.Machine, cfg.Applied = h.machines[id], h.machines[id].at
+		cfg.Machine = h.machines[id]
+		cfg.Applied = h.machines[id].at
 		vet := kv.Vet
 		if h.s.isKeyspace(id) {
 			vet = mvcc.Vet
@@ -280,7 +283,12 @@ func (s *Sim) discardProcess(h *host) {
 	}
 	s.countInterruptedImports(h)
 	s.abandonStore(h)
-	h.up, h.stepper, h.machines, h.watchers, h.tries, h.adminRequests = false, nil, nil, nil, nil, nil
+	h.up = false
+	h.stepper = nil
+	h.machines = nil
+	h.watchers = nil
+	h.tries = nil
+	h.adminRequests = nil
 	h.incarnation++
 	s.crashSnapDisk(h)
 	h.stopCourier()

@@ -20,11 +20,15 @@ func importPlan(seed uint64) Plan {
 	p.Rounds, p.Length = 1, time.Minute
 	p.Clients, p.BusyMean, p.QuietMean = 1, 3*time.Second, 10*time.Second
 	p.Imported, p.ImportInterval = 20, 2*time.Second
-	p.StepMax, p.TimeoutMax, p.Damaged, p.Leave = min(p.StepMax+200*time.Millisecond, time.Second), 5*time.Second, 100, 50
+	p.StepMax = min(p.StepMax+200*time.Millisecond, time.Second)
+	p.TimeoutMax = 5 * time.Second
+	p.Damaged = 100
+	p.Leave = 50
 	if p.CrashInterval == 0 {
 		p.CrashInterval = 15 * time.Second
 	}
-	p.CrashInterval, p.DownMax = min(p.CrashInterval, 30*time.Second), min(p.DownMax, 5*time.Second)
+	p.CrashInterval = min(p.CrashInterval, 30*time.Second)
+	p.DownMax = min(p.DownMax, 5*time.Second)
 	return p
 }
 

@@ -160,7 +160,9 @@ func (s *Sim) finishJoin(h, m *host) {
 		h.disk.HoldSyncs()
 	}
 	s.failIf("recreations", s.checks.recreations.Made(h.id, wire.MetadataGroup))
-	h.catalog, h.metaCount, h.stage = shared, m.metaCount, stageMember
+	h.catalog = shared
+	h.metaCount = m.metaCount
+	h.stage = stageMember
 	s.traceAndHash("node %d is admitted by node %d, at %d of term %d", h.id, m.id, base.Index, base.Term)
 	s.start(h)
 	if h.staleDir != nil {

@@ -43,7 +43,8 @@ func newJournalled(seed, commits uint64) (j *journalled, err error) {
 
 func (j *journalled) encode(batch []wire.LogUpdate) (data []byte) {
 	if n := len(j.freeBuffers) - 1; n >= 0 {
-		data, j.freeBuffers = j.freeBuffers[n][:0], j.freeBuffers[:n]
+		data = j.freeBuffers[n][:0]
+		j.freeBuffers = j.freeBuffers[:n]
 	}
 	for i := range batch {
 		u := &batch[i]
@@ -73,9 +74,11 @@ func (j *journalled) commit(batch []wire.LogUpdate) error {
 
 func (j *journalled) checkpoint(n int) {
 	for _, r := range j.backlog[:n] {
-		j.checkpointed, j.freeBuffers = r.after, append(j.freeBuffers, r.data)
+		j.checkpointed = r.after
+		j.freeBuffers = append(j.freeBuffers, r.data)
 	}
-	j.backlog, j.next = append(j.backlog[:0], j.backlog[n:]...), j.next+uint64(n)
+	j.backlog = append(j.backlog[:0], j.backlog[n:]...)
+	j.next = j.next + uint64(n)
 	j.writer.Release(j.next)
 }
 
@@ -109,7 +112,8 @@ func (j *journalled) powerCut() error {
 		return fmt.Errorf("%d records from %d on survive, want %d", len(records), j.next, len(want))
 	}
 	for i, r := range records {
-		if data, err := r.Read(bytes.NewReader(image), 0, int64(r.Len)); err != nil || !bytes.Equal(data, want[i].data) {
+		data, err := r.Read(bytes.NewReader(image), 0, int64(r.Len))
+		if err != nil || !bytes.Equal(data, want[i].data) {
 			return errors.Join(fmt.Errorf("record %d differs from what was written", r.Seq), err)
 		}
 	}

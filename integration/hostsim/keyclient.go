@@ -39,7 +39,8 @@ func (s *Sim) keyspaceRequest(c *client) {
 		s.readKeyspace(h, finish)
 		return
 	}
-	command, current := s.drawCommand(op), s.sameHistory(keyspaceGroup)
+	command := s.drawCommand(op)
+	current := s.sameHistory(keyspaceGroup)
 	if mvccwire.Op(command[0]) == mvccwire.OpLeaseRenew && h.leadsKeyspace() != 0 {
 		s.extendLease(h, command[1:], finish)
 		return

@@ -13,8 +13,13 @@ func keyspacePlan(seed uint64) Plan {
 	p.Keyspace, p.Durable, p.FaultFree = true, true, false
 	p.Nodes, p.Replicas = min(p.Nodes, 4), 3
 	p.Groups, p.Rounds, p.Length = 1, 1, time.Minute
-	p.Clients, p.BusyMean, p.QuietMean, p.ThinkBusy = 3, 6*time.Second, 6*time.Second, 40*time.Millisecond
-	p.CrashInterval, p.DownMax, p.TransferInterval = 10*time.Second, 5*time.Second, 5*time.Second
+	p.Clients = 3
+	p.BusyMean = 6 * time.Second
+	p.QuietMean = 6 * time.Second
+	p.ThinkBusy = 40 * time.Millisecond
+	p.CrashInterval = 10 * time.Second
+	p.DownMax = 5 * time.Second
+	p.TransferInterval = 5 * time.Second
 	return p
 }
 

@@ -21,7 +21,8 @@ type keyWatcher struct {
 // serveWatches feeds the hub of h and serves its watchers. The history comes from its replica or from a peer's, which may lag.
 func (s *Sim) serveWatches(h *host) {
 	n, source := h.keyspace, h.replica()
-	if peer := pick(s.rng, s.hosts...); peer != h && chance(s.rng, 200) && s.link(h.id, peer.id).up && !peer.forked(keyspaceGroup) {
+	peer := pick(s.rng, s.hosts...)
+	if peer != h && chance(s.rng, 200) && s.link(h.id, peer.id).up && !peer.forked(keyspaceGroup) {
 		source = peer.replica()
 	}
 	if source == nil {

@@ -42,7 +42,8 @@ type directory struct {
 // planLoss begins to wait for a time when a disk may be lost.
 func (s *Sim) planLoss() {
 	if !s.loss.active {
-		s.loss.active, s.loss.until = true, s.now+lossWaitTimeout
+		s.loss.active = true
+		s.loss.until = s.now + lossWaitTimeout
 		s.after(time.Second, s.advanceLoss)
 	}
 }

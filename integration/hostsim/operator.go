@@ -12,7 +12,8 @@ import (
 // administerManaged draws a command that drains or reactivates a node. During a loss or healing it only reactivates.
 func (s *Sim) administerManaged() []byte {
 	v := s.newestCatalog()
-	on, off := nodesIn(v, catalog.NodeActive), nodesIn(v, catalog.NodeDraining, catalog.NodeLeaving)
+	on := nodesIn(v, catalog.NodeActive)
+	off := nodesIn(v, catalog.NodeDraining, catalog.NodeLeaving)
 	c := catalog.SetNodeState{ID: 1, State: catalog.NodeActive, IfVersion: v.Topology.Version}
 	switch {
 	case len(on) > 1 && !s.loss.active && !s.heal.begun && chance(s.rng, 300):

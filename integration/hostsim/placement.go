@@ -108,7 +108,9 @@ func (s *Sim) skewLoad() {
 
 // reading returns the load that h reports.
 func (s *Sim) reading(h *host) placement.Reading {
-	freeBytes, work, sizes := int64(1<<40), map[wire.GroupID]int64{}, map[wire.GroupID]int64{}
+	freeBytes := int64(1 << 40)
+	work := map[wire.GroupID]int64{}
+	sizes := map[wire.GroupID]int64{}
 	if h.id == s.load.lowSpace {
 		freeBytes = 2 << 30
 	}
@@ -125,7 +127,8 @@ func (s *Sim) reading(h *host) placement.Reading {
 // collectLoad is one round of load readings at h, and schedules the next. The calls take no time.
 func (s *Sim) collectLoad(h *host) {
 	h.after(steward.WeighEvery, func() { s.collectLoad(h) })
-	readings, own := map[wire.NodeID]placement.Reading{}, &h.steward.conditions
+	readings := map[wire.NodeID]placement.Reading{}
+	own := &h.steward.conditions
 	complete := h.leads(wire.MetadataGroup)
 	for _, other := range s.hosts {
 		switch {
@@ -134,7 +137,8 @@ func (s *Sim) collectLoad(h *host) {
 			complete = false
 		default:
 			readings[other.id] = s.reading(other)
-			other.steward.conditions.Tight, other.steward.conditions.Shifts = own.Tight, own.Shifts
+			other.steward.conditions.Tight = own.Tight
+			other.steward.conditions.Shifts = own.Shifts
 		}
 	}
 	var tight []wire.NodeID
@@ -142,7 +146,8 @@ func (s *Sim) collectLoad(h *host) {
 	if h.leads(wire.MetadataGroup) {
 		own.Tight = tight
 	}
-	h.steward.balanced, h.steward.weighed = 0, own.Load != nil
+	h.steward.balanced = 0
+	h.steward.weighed = own.Load != nil
 }
 
 // observeConditions completes o as the product's steward does.
@@ -150,9 +155,12 @@ func (s *Sim) observeConditions(h *host, o *steward.Observation) {
 	if s.plan.Zones == 0 {
 		return
 	}
-	absent, c := h.steward.absences.Observe(o.View, o.Alive, s.clock()), &h.steward.conditions
+	absent := h.steward.absences.Observe(o.View, o.Alive, s.clock())
+	c := &h.steward.conditions
 	if !slices.Equal(absent.Down, c.Down) || !slices.Equal(absent.Overdue, c.Overdue) {
-		c.Down, c.Overdue, o.Balanced = absent.Down, absent.Overdue, 0
+		c.Down = absent.Down
+		c.Overdue = absent.Overdue
+		o.Balanced = 0
 	}
 	o.Conditions, o.Weighed = *c, h.steward.weighed
 }
@@ -181,7 +189,8 @@ func (s *Sim) replaceDeadNode() bool {
 	if s.plan.Zones == 0 || s.stats.DeadReplaced > 0 || len(active) <= s.plan.Replicas {
 		return false
 	}
-	h, limit := s.hosts[pick(s.rng, active...)-1], s.now+s.plan.ReplaceAfter+placementTime
+	h := s.hosts[pick(s.rng, active...)-1]
+	limit := s.now + s.plan.ReplaceAfter + placementTime
 	s.stats.DeadReplaced++
 	s.traceAndHash("node %d stays down until it is replaced", h.id)
 	s.crash(h)

@@ -83,9 +83,11 @@ func (s *Sim) takeImage(h *host) bool {
 	image := &directory{was.crash(), h.snapDisk.Image(), h.catalog, slices.Clone(h.persisted), h.metaCount, h.shutOut}
 	s.start(h)
 	if chance(s.rng, 500) {
-		image.catalog.Incarnation, image.disk.starts = h.catalog.Incarnation, h.disk.starts
+		image.catalog.Incarnation = h.catalog.Incarnation
+		image.disk.starts = h.disk.starts
 	}
-	s.loss.image, s.loss.until = image, s.now+lossWaitTimeout
+	s.loss.image = image
+	s.loss.until = s.now + lossWaitTimeout
 	return true
 }
 

@@ -13,7 +13,12 @@ func TestRevertedDisks(t *testing.T) {
 			t.Fatalf("only %d disks went back in time in 20 seeds", reverted)
 		}
 		p := Draw(seed)
-		p.FaultFree, p.Nodes, p.Replicas, p.Rounds, p.Length, p.Clients = false, 3, 3, 1, 90*time.Second, 1
+		p.FaultFree = false
+		p.Nodes = 3
+		p.Replicas = 3
+		p.Rounds = 1
+		p.Length = 90 * time.Second
+		p.Clients = 1
 		p.ChangeInterval, p.Imports = 0, Imports{}
 		p.Membership = Membership{Managed: true, LossInterval: 2 * time.Second, Reverts: 1000}
 		r := Run(p, nil)

@@ -94,7 +94,9 @@ func (s *Sim) configure(h *host, cfg *multiraft.Config, p *port) {
 		return
 	}
 	cfg.Snapshots, cfg.Courier = h.snapDisk, (*courierPort)(p)
-	cfg.SnapshotBytes, cfg.TailBytes, cfg.SnapshotSends = s.plan.SnapshotBytes, s.plan.TailBytes, s.plan.Sends
+	cfg.SnapshotBytes = s.plan.SnapshotBytes
+	cfg.TailBytes = s.plan.TailBytes
+	cfg.SnapshotSends = s.plan.Sends
 }
 
 // crashSnapDisk crashes the snapshot store. After kill -9 all writes survive; after a power cut unsynced ones may not.

@@ -53,7 +53,8 @@ func (s *Sim) pollNow(h *host) {
 	}
 	d := steward.Decide(s.observe(h))
 	h.steward.agenda.Keep(&d)
-	h.steward.balanced, h.steward.weighed = d.Balanced, h.steward.weighed && !d.Weighed
+	h.steward.balanced = d.Balanced
+	h.steward.weighed = h.steward.weighed && !d.Weighed
 	for i := range d.Tasks {
 		if t := &d.Tasks[i]; h.steward.schedule.Begin(t, s.clock()) {
 			s.runTask(h, t, 0)
@@ -146,7 +147,8 @@ func (s *Sim) perform(h *host, g wire.GroupID, a steward.Action, then func(catal
 	case steward.Relieve:
 		s.stats.MovedForLoad += len(a.Commands)
 		s.perform(h, g, a.PlaceAll, func(_ catalog.Result, err error) {
-			h.steward.conditions.Shifts, h.steward.balanced = a.Relief.Shifts(&h.catalog), 0
+			h.steward.conditions.Shifts = a.Relief.Shifts(&h.catalog)
+			h.steward.balanced = 0
 			ended(err)
 		})
 	default:

@@ -123,7 +123,8 @@ type Stats struct {
 
 // Plus returns the sum of two counts.
 func (s Stats) Plus(t Stats) Stats {
-	sum, add := reflect.ValueOf(&s).Elem(), reflect.ValueOf(t)
+	sum := reflect.ValueOf(&s).Elem()
+	add := reflect.ValueOf(t)
 	for i := range sum.NumField() {
 		sum.Field(i).SetInt(sum.Field(i).Int() + add.Field(i).Int())
 	}

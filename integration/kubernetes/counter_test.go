@@ -41,7 +41,8 @@ func countOf(m *v1.ConfigMap) int64 {
 // which would hide errors.
 func (c *counter) increment(ctx context.Context, p *plane) error {
 	var list v1.ConfigMapList
-	if err := p.RESTClient().Get().Namespace(c.namespace).Resource("configmaps").MaxRetries(0).Do(ctx).Into(&list); err != nil {
+	err := p.RESTClient().Get().Namespace(c.namespace).Resource("configmaps").MaxRetries(0).Do(ctx).Into(&list)
+	if err != nil {
 		return fmt.Errorf("list: %w", err)
 	}
 	count := c.acknowledged.Load()

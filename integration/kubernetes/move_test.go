@@ -47,7 +47,9 @@ func TestMove(t *testing.T) {
 	p := serve("--etcd-servers=http://" + source.Members[0].Addr)
 	p.createEvent(t)
 	stop(p)
-	in, out, restored := filepath.Join(dir, "in.db"), filepath.Join(dir, "out.db"), filepath.Join(dir, "restored")
+	in := filepath.Join(dir, "in.db")
+	out := filepath.Join(dir, "out.db")
+	restored := filepath.Join(dir, "restored")
 	timed(t, "save and import", func() {
 		ran(rig.Etcdctl.Run(ctx, "--endpoints", source.Members[0].Addr, "snapshot", "save", in))
 		ran(fleet.Admin(ctx, "keyspace", "import", "prod", in))

@@ -42,7 +42,8 @@ func TestSwitch(t *testing.T) {
 
 	stop = keepCounting(t, counters, cached, uncached)
 	awaitInformed(t, informers, 2)
-	requests, failures := requestsOf(informers), storageFailures(t, cached, uncached)
+	requests := requestsOf(informers)
+	failures := storageFailures(t, cached, uncached)
 	_, version := uncached.list(t, 0)
 	uncached.awaitCompacted(t, version) // by a forwarded request; this also outlasts the quiet period
 	cached.createEvent(t)

@@ -237,7 +237,8 @@ func TestBehindNodeAdministersNothing(t *testing.T) {
 			"transfer": func() error { return admin.TransferLeader(ctx, 1, 3) },
 		} {
 			var behind *epoch.BehindError
-			if err := do(); !errors.As(err, &behind) || !strings.Contains(err.Error(), fmt.Sprint(c.hosts[2].Epoch())) {
+			err := do()
+			if !errors.As(err, &behind) || !strings.Contains(err.Error(), fmt.Sprint(c.hosts[2].Epoch())) {
 				t.Errorf("%s: %v", name, err)
 			}
 		}
@@ -290,7 +291,10 @@ func TestCatchUpElectsNobody(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.change = func(cfg *flotilla.Config) {
 			cfg.NewMachine = func(flotilla.GroupID) flotilla.StateMachine { return &largeCounter{} }
-			cfg.Groups, cfg.SnapshotThreshold, cfg.SnapshotRate, cfg.SnapshotChunk = 1, 4<<10, 256<<10, 4<<10
+			cfg.Groups = 1
+			cfg.SnapshotThreshold = 4 << 10
+			cfg.SnapshotRate = 256 << 10
+			cfg.SnapshotChunk = 4 << 10
 		}
 		c.openAll()
 		c.close(3)
@@ -337,7 +341,8 @@ func TestGroupsInBulk(t *testing.T) {
 	withBootstrapNode(t, func(t *testing.T, c *testCluster) {
 		admin := c.hosts[1].Admin()
 		for n, want := range map[int]flotilla.Code{-1: flotilla.CodeBadRequest, 1 << 14: flotilla.CodeConflict} {
-			if ids, err := admin.CreateGroups(t.Context(), "", n); len(ids) > 0 || flotilla.CodeOf(err) != want {
+			ids, err := admin.CreateGroups(t.Context(), "", n)
+			if len(ids) > 0 || flotilla.CodeOf(err) != want {
 				t.Errorf("%d groups: %v, %v", n, ids, err)
 			}
 		}

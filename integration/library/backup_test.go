@@ -144,7 +144,8 @@ func testOldNodeIsRefused(t *testing.T, a *testCluster) {
 	b.awaitReady(2)
 	add(t, b.hosts[1], 1, 1)
 	epoch := b.hosts[1].Epoch()
-	refused, change := &logWaiter{word: []byte("wrong cluster"), seen: make(chan struct{})}, a.change
+	refused := &logWaiter{word: []byte("wrong cluster"), seen: make(chan struct{})}
+	change := a.change
 	a.change = func(cfg *flotilla.Config) {
 		change(cfg)
 		cfg.Logger = slog.New(slog.NewTextHandler(refused, nil))

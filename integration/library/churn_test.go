@@ -119,7 +119,8 @@ func TestRandomRestarts(t *testing.T) {
 		wg.Wait()
 		for g := flotilla.GroupID(1); g <= 2; g++ {
 			got := sum(t, c.hosts[1], g)
-			if low, high := accounts[g].acked, accounts[g].acked+accounts[g].unknown; got < low || got > high || low < uint64(*restarts) {
+			low, high := accounts[g].acked, accounts[g].acked+accounts[g].unknown
+			if got < low || got > high || low < uint64(*restarts) {
 				t.Errorf("group %d adds up to %d; acknowledged %d, unknown %d, restarts %d", g, got, low, high-low, *restarts)
 			}
 		}

@@ -71,7 +71,8 @@ func TestRepeatedDeletionSaysThatTheGroupIsClosed(t *testing.T) {
 			func(ctx context.Context) error { return h.Admin().DeleteGroup(ctx, id) },
 		} {
 			ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
-			if err := repeat(ctx); flotilla.CodeOf(err) != flotilla.CodeUnknownOutcome || !strings.Contains(err.Error(), "it is closed") {
+			err := repeat(ctx)
+			if flotilla.CodeOf(err) != flotilla.CodeUnknownOutcome || !strings.Contains(err.Error(), "it is closed") {
 				t.Errorf("the repeated deletion says: %v", err)
 			}
 			cancel()

@@ -341,7 +341,8 @@ func TestLastReplicaIsKept(t *testing.T) {
 		t.Error("nobody says that the replica stays as it is")
 	}
 	s, here := c.replica(1, 1)
-	if _, err := h.Group(1).QueryStale(t.Context(), nil); !here || s.Err == nil || flotilla.CodeOf(err) != flotilla.CodeQuarantined {
+	_, err = h.Group(1).QueryStale(t.Context(), nil)
+	if !here || s.Err == nil || flotilla.CodeOf(err) != flotilla.CodeQuarantined {
 		t.Errorf("here %v, %v; a read: %v", here, s.Err, err)
 	}
 	c.close(1)

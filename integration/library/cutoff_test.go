@@ -47,7 +47,8 @@ func TestOnlyAReplicaThatFailsAtTheStartKeepsItsNodeUnready(t *testing.T) {
 		started := server.New(c.hosts[3], server.Config{})
 		defer func() { _ = started.Close(t.Context()) }()
 		time.Sleep(40 * time.Second)
-		if got := answerAt(started, "/readyz?verbose"); !strings.Contains(got, "[-] replicas: since its start") {
+		got := answerAt(started, "/readyz?verbose")
+		if !strings.Contains(got, "[-] replicas: since its start") {
 			t.Errorf("after a start: %s", got)
 		}
 		if got := answerAt(running, "/readyz?verbose"); !strings.HasPrefix(got, "200") {

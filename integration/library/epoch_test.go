@@ -127,7 +127,8 @@ func TestFenceAroundPartition(t *testing.T) {
 		if !errors.As(err, &behind) || behind.Applied != before || behind.Observed <= before {
 			t.Fatalf("administration at node 3: %v, want *epoch.BehindError from %d", err, before)
 		}
-		if _, err := c.hosts[3].Group(1).Propose(t.Context(), []byte("1")); flotilla.CodeOf(err) != flotilla.CodeStaleEpoch {
+		_, err = c.hosts[3].Group(1).Propose(t.Context(), []byte("1"))
+		if flotilla.CodeOf(err) != flotilla.CodeStaleEpoch {
 			t.Fatalf("a proposal forwarded without authority: %v, want CodeStaleEpoch", err)
 		}
 		add(t, c.hosts[3], 2, 1) // led here: its term protects it

@@ -88,7 +88,8 @@ func TestProgramsOwnKeyspaceFiles(t *testing.T) {
 		c.change = func(cfg *flotilla.Config) { cfg.EtcdFiles = files }
 		h := c.open(1)
 		c.probes[1].ScrubPass(t.Context())
-		if damaged := h.Stats().Scrub.DamagedKeyspaces; damaged != 3 || files.cluster != h.View().Identity.ClusterID {
+		damaged := h.Stats().Scrub.DamagedKeyspaces
+		if damaged != 3 || files.cluster != h.View().Identity.ClusterID {
 			t.Errorf("%d damaged files are counted, and the store was given cluster %v", damaged, files.cluster)
 		}
 	})

@@ -172,10 +172,12 @@ func TestReplicaOutOfService(t *testing.T) {
 		if answer, err := g.Query(t.Context(), nil); err != nil || binary.BigEndian.Uint64(answer) != want {
 			t.Errorf("a read: %v, %v, want %d", answer, err, want)
 		}
-		if answer, err := g.QueryStale(t.Context(), nil); err != nil || binary.BigEndian.Uint64(answer) != want {
+		answer, err := g.QueryStale(t.Context(), nil)
+		if err != nil || binary.BigEndian.Uint64(answer) != want {
 			t.Errorf("a stale read: %v, %v, want %d", answer, err, want)
 		}
-		if r, err := g.Propose(t.Context(), []byte("3")); err != nil || binary.BigEndian.Uint64(r.Value) != want+3 {
+		r, err := g.Propose(t.Context(), []byte("3"))
+		if err != nil || binary.BigEndian.Uint64(r.Value) != want+3 {
 			t.Errorf("a command: %v, %v, want %d", r.Value, err, want+3)
 		}
 	})
@@ -217,7 +219,8 @@ func testMetadataGroupRefusesMalformedCommands(t *testing.T, c *testCluster) {
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
 	for id, host := range c.hosts {
-		if _, err := host.Group(0).Propose(ctx, []byte("nonsense")); flotilla.CodeOf(err) != flotilla.CodeBadRequest {
+		_, err := host.Group(0).Propose(ctx, []byte("nonsense"))
+		if flotilla.CodeOf(err) != flotilla.CodeBadRequest {
 			t.Errorf("node %d: group 0 answered nonsense with %v, want CodeBadRequest", id, err)
 		} else if !strings.Contains(err.Error(), "group 0 is the cluster's own") {
 			t.Errorf("node %d: %v; it does not say whose group 0 is", id, err)

@@ -366,7 +366,8 @@ func TestAbsentVoterDecidesWhenItRestarts(t *testing.T) {
 		c.write("k", "good")
 		time.Sleep(5 * checkInterval)
 		c.wantFindings(nil, []flotilla.NodeID{1, 2})
-		if _, err := mvccwire.ReadAnswer(c.write("more", "value").Value); err != nil || !c.hasValue(2, "evil") {
+		_, err := mvccwire.ReadAnswer(c.write("more", "value").Value)
+		if err != nil || !c.hasValue(2, "evil") {
 			t.Fatalf("a put is answered with %v, or a replica was touched", err)
 		}
 		c.start(3)
@@ -463,7 +464,8 @@ func testChurn(t *testing.T, c *checkedCluster) {
 		writers.Go(func() {
 			for i := 0; ctx.Err() == nil; i++ {
 				result, _ := g.Propose(ctx, c.put(fmt.Sprint("k", rand.IntN(20)), fmt.Sprintf("%100d", i)))
-				if answer, err := mvccwire.ReadAnswer(result.Value); c.new == nil && err == nil && i%100 == 99 {
+				answer, err := mvccwire.ReadAnswer(result.Value)
+				if c.new == nil && err == nil && i%100 == 99 {
 					_, _ = g.Propose(ctx, etcdRequest(mvccwire.OpDeleteRange, "k1", "k2"))
 					_, _ = g.Propose(ctx, mvccwire.Request(mvccwire.OpCompact, mvccwire.AppendInt(nil, 1, answer.Revision)))
 				}
@@ -474,7 +476,8 @@ func testChurn(t *testing.T, c *checkedCluster) {
 	var agreed, installed uint64
 	audit := func(id flotilla.NodeID) {
 		s := c.hosts[id].Stats()
-		agreed, installed = agreed+s.Checks.Agreed, installed+s.Engine.SnapshotsInstalled
+		agreed = agreed + s.Checks.Agreed
+		installed = installed + s.Engine.SnapshotsInstalled
 		if s.Checks.Outvoted+s.Checks.Disputed > 0 {
 			t.Fatalf("node %d has found a difference: %+v", id, s.Checks)
 		}

@@ -135,7 +135,8 @@ func testReadyMeansApplied(t *testing.T, c *testCluster) {
 	if lone.Serving() {
 		t.Fatal("a node that is not ready says that it serves")
 	}
-	if _, err := lone.Group(1).Propose(t.Context(), []byte("1")); flotilla.CodeOf(err) != flotilla.CodeNoLeader {
+	_, err := lone.Group(1).Propose(t.Context(), []byte("1"))
+	if flotilla.CodeOf(err) != flotilla.CodeNoLeader {
 		t.Fatalf("propose without a leader: %v, want CodeNoLeader at once", err)
 	}
 	c.open(2)

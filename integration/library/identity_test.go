@@ -108,7 +108,8 @@ func TestWrongFirstList(t *testing.T) {
 		}
 		return contradiction.Next
 	}
-	if text := next(moved(c.addrs)); !strings.Contains(text, "has no data yet") || !strings.Contains(text, "remove this directory") {
+	text := next(moved(c.addrs))
+	if !strings.Contains(text, "has no data yet") || !strings.Contains(text, "remove this directory") {
 		t.Errorf("before anything has happened: %s", text)
 	}
 	c.openAll()
@@ -266,7 +267,8 @@ func TestRejoinAfterFullDisk(t *testing.T) {
 		c.close(3)
 		check(t, birth.MarkSuperseded(c.dirOf(3), view))
 		full := &probe.Node{CatalogSpace: func(string) (int64, error) { return 0, nil }}
-		if _, err := flotilla.Open(probe.With(t.Context(), full), c.config(3)); !errors.Is(err, flotilla.ErrNoSpace) {
+		_, err := flotilla.Open(probe.With(t.Context(), full), c.config(3))
+		if !errors.Is(err, flotilla.ErrNoSpace) {
 			t.Fatalf("open with a full disk: %v", err)
 		}
 		c.open(3)
@@ -454,7 +456,8 @@ func TestMovedWhileDown(t *testing.T) {
 		check(t, c.hosts[1].Admin().MoveNode(t.Context(), 3, c.addrs[3]))
 		advertise := func(cfg *flotilla.Config) { cfg.InitialCluster, cfg.Advertise = nil, c.addrs[3] }
 		c.change = advertise
-		if _, err := flotilla.Open(t.Context(), c.config(3)); err == nil || !strings.Contains(err.Error(), "once without advertise") {
+		_, err := flotilla.Open(t.Context(), c.config(3))
+		if err == nil || !strings.Contains(err.Error(), "once without advertise") {
 			t.Errorf("Open: %v", err)
 		}
 		warns := func() bool {

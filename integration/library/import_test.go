@@ -391,7 +391,8 @@ func TestCancelledImportLeavesNothing(t *testing.T) {
 	export, _ := exported(t, c, 500)
 	live := h.Groups()
 	meanwhile = func(id flotilla.GroupID) { check(t, h.Admin().DeleteGroup(t.Context(), id)) }
-	if id, err := h.Admin().ImportGroup(t.Context(), "notes", bytes.NewReader(export)); id != 0 || err == nil {
+	id, err := h.Admin().ImportGroup(t.Context(), "notes", bytes.NewReader(export))
+	if id != 0 || err == nil {
 		t.Errorf("deleted: group %d, %v", id, err)
 	}
 	awaitCleanUp(t, c, 1, live)

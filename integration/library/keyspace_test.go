@@ -142,7 +142,8 @@ func TestKeyspacesShareCommits(t *testing.T) {
 		var all sync.WaitGroup
 		for i := range n {
 			all.Go(func() {
-				if _, err := c.hosts[flotilla.NodeID(1+i%3)].Admin().CreateKeyspace(t.Context(), fmt.Sprint("k", i)); err != nil {
+				_, err := c.hosts[flotilla.NodeID(1+i%3)].Admin().CreateKeyspace(t.Context(), fmt.Sprint("k", i))
+				if err != nil {
 					t.Error(err)
 				}
 			})
@@ -185,7 +186,8 @@ func TestKeyspacesWaitForEveryNode(t *testing.T) {
 
 		c.addrs[4] = "127.0.10.4:7400"
 		_, err = flotilla.Open(t.Context(), c.config(4))
-		if _, admitted := c.hosts[1].View().Topology.Find(4); admitted || flotilla.CodeOf(err) != flotilla.CodeConflict {
+		_, admitted := c.hosts[1].View().Topology.Find(4)
+		if admitted || flotilla.CodeOf(err) != flotilla.CodeConflict {
 			t.Fatalf("a joiner without keyspaces: admitted %v, %v", admitted, err)
 		}
 		old = 0
@@ -228,7 +230,9 @@ func TestKeyspacesSurviveBackupAndSalvage(t *testing.T) {
 
 func TestImportKeyspaceState(t *testing.T) {
 	withKeyspaceCluster(t, 3, func(t *testing.T, c *testCluster) {
-		ctx, admin, state := t.Context(), c.hosts[2].Admin(), strings.Repeat("line\n", 60_000)
+		ctx := t.Context()
+		admin := c.hosts[2].Admin()
+		state := strings.Repeat("line\n", 60_000)
 		_, err := admin.ImportKeyspaceState(ctx, "a", iotest.ErrReader(os.ErrClosed))
 		wantErr(t, err, os.ErrClosed)
 		_, err = admin.ImportKeyspaceState(ctx, "a", strings.NewReader("poison"))
@@ -266,7 +270,8 @@ func TestKeyspaceElsewhere(t *testing.T) {
 		if querySummary(t, away, id) != querySummary(t, home, id) {
 			t.Error("the answers differ")
 		}
-		if p, err := away.Group(id).Position(t.Context()); err != nil || p.Leader != entry.Leader || p.Term != 1 || p.Applied < 7 {
+		p, err := away.Group(id).Position(t.Context())
+		if err != nil || p.Leader != entry.Leader || p.Term != 1 || p.Applied < 7 {
 			t.Errorf("position %+v, %v", p, err)
 		}
 	})
@@ -296,7 +301,8 @@ func TestSmallForwardedCommandWithALargeAnswer(t *testing.T) {
 		for node, h := range c.hosts {
 			g, err := h.Keyspace(t.Context(), "a")
 			check(t, err)
-			if result, err := g.Propose(t.Context(), []byte("x")); err != nil || len(result.Value) != largeReplyBytes {
+			result, err := g.Propose(t.Context(), []byte("x"))
+			if err != nil || len(result.Value) != largeReplyBytes {
 				t.Errorf("node %d: %d bytes, %v", node, len(result.Value), err)
 			}
 		}
@@ -368,7 +374,8 @@ func TestGarbageCollectedKeyspaceEndsAtALateNode(t *testing.T) {
 		}
 		c.openAll()
 		c.makeMetaLeader(1, 1, 2, 3)
-		stays, goes := createKeyspace(t, c.hosts[3], "stays"), createKeyspace(t, c.hosts[3], "goes")
+		stays := createKeyspace(t, c.hosts[3], "stays")
+		goes := createKeyspace(t, c.hosts[3], "goes")
 		c.close(3)
 		check(t, c.hosts[1].Admin().DeleteKeyspace(t.Context(), "goes"))
 		meta := c.hosts[1].Group(0)

@@ -159,7 +159,8 @@ func TestFileOutlastsItsReplicaUntilTheNextIsComplete(t *testing.T) {
 			_, err := os.Stat(aside)
 			return err != nil
 		})
-		if b, err := os.ReadFile(strings.TrimSuffix(aside, ".damaged")); !bytes.Contains(b, []byte("the value")) {
+		b, err := os.ReadFile(strings.TrimSuffix(aside, ".damaged"))
+		if !bytes.Contains(b, []byte("the value")) {
 			t.Errorf("it was removed before its replacement had the key: %v", err)
 		}
 	})

@@ -73,7 +73,8 @@ func TestProposeWaitOutlastsAnElection(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		group := c.Node(1).Group(1)
 		soon := testenv.Context(t, time.Second)
-		if _, err := group.ProposeWait(soon, []byte("1")); flotilla.CodeOf(err) != flotilla.CodeNoLeader || !errors.Is(err, context.DeadlineExceeded) {
+		_, err := group.ProposeWait(soon, []byte("1"))
+		if flotilla.CodeOf(err) != flotilla.CodeNoLeader || !errors.Is(err, context.DeadlineExceeded) {
 			t.Fatalf("without a majority: %v", err)
 		}
 		proposed := make(chan error)
@@ -96,10 +97,12 @@ func TestProposeWaitRepeatsNothingThatMayBeApplied(t *testing.T) {
 		add(t, c.Node(leader), 1, 1)
 		c.Partition(leader)
 		ctx := testenv.Context(t, time.Minute)
-		if _, err := c.Node(leader).Group(1).ProposeWait(ctx, []byte("1")); flotilla.CodeOf(err) != flotilla.CodeUnknownOutcome || ctx.Err() != nil {
+		_, err := c.Node(leader).Group(1).ProposeWait(ctx, []byte("1"))
+		if flotilla.CodeOf(err) != flotilla.CodeUnknownOutcome || ctx.Err() != nil {
 			t.Errorf("a leader that was cut off: %v", err)
 		}
-		if _, err := c.Node(c.Leader(1)).Group(99).ProposeWait(ctx, nil); flotilla.CodeOf(err) != flotilla.CodeUnknownGroup || ctx.Err() != nil {
+		_, err = c.Node(c.Leader(1)).Group(99).ProposeWait(ctx, nil)
+		if flotilla.CodeOf(err) != flotilla.CodeUnknownGroup || ctx.Err() != nil {
 			t.Errorf("a group that does not exist: %v", err)
 		}
 	})

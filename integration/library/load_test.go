@@ -32,7 +32,9 @@ func preferred(h *flotilla.Host) map[flotilla.GroupID]flotilla.NodeID {
 func TestBusyGroupsSpreadOut(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.change = func(cfg *flotilla.Config) {
-			cfg.Groups, cfg.Heartbeat, cfg.ElectionTimeout = 9, 500*time.Millisecond, 2*time.Second
+			cfg.Groups = 9
+			cfg.Heartbeat = 500 * time.Millisecond
+			cfg.ElectionTimeout = 2 * time.Second
 		}
 		c.openAll()
 		sleepFor(t, 10*time.Second)

@@ -140,7 +140,8 @@ func TestNewGroupFromEveryNode(t *testing.T) {
 		id, err := c.hosts[1].Admin().CreateGroup(ctx, "", []flotilla.NodeID{1, 2})
 		check(t, err)
 		for _, n := range []flotilla.NodeID{3, 2, 1} {
-			if _, err := c.hosts[n].Group(id).Propose(ctx, []byte("0")); flotilla.CodeOf(err) == flotilla.CodeUnknownGroup {
+			_, err := c.hosts[n].Group(id).Propose(ctx, []byte("0"))
+			if flotilla.CodeOf(err) == flotilla.CodeUnknownGroup {
 				t.Errorf("node %d: %v", n, err)
 			}
 		}
@@ -170,7 +171,8 @@ func TestNewGroupFromEveryNode(t *testing.T) {
 		if got := sum(t, c.hosts[3], id); got != 3*210 {
 			t.Errorf("the sum is %d", got)
 		}
-		if _, err := c.hosts[3].Group(id + 1).WaitLeader(ctx); flotilla.CodeOf(err) != flotilla.CodeUnknownGroup {
+		_, err = c.hosts[3].Group(id + 1).WaitLeader(ctx)
+		if flotilla.CodeOf(err) != flotilla.CodeUnknownGroup {
 			t.Errorf("a group that does not exist: %v", err)
 		}
 		id, err = c.hosts[1].Admin().CreateGroup(ctx, "", nil)

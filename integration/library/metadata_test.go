@@ -35,7 +35,9 @@ func TestMetadataRestoredFromASnapshot(t *testing.T) {
 		<-notified
 		before := *h.View()
 		next := before
-		next.Epoch, next.EpochTerm, next.Topology.Version = before.Epoch+7, before.EpochTerm+7, before.Topology.Version+1
+		next.Epoch = before.Epoch + 7
+		next.EpochTerm = before.EpochTerm + 7
+		next.Topology.Version = before.Topology.Version + 1
 		check(t, c.restoreMetadata(1, before.Applied+100, &next))
 		if h.Epoch() != next.Epoch || h.View().Applied != before.Applied+100 {
 			t.Errorf("epoch %d, applied %d", h.Epoch(), h.View().Applied)
@@ -48,7 +50,8 @@ func TestMetadataRestoredFromASnapshot(t *testing.T) {
 		case <-time.After(time.Second):
 			t.Error("nothing was reported")
 		}
-		if err := c.restoreMetadata(1, before.Applied+101, &before); !errors.Is(err, catalog.ErrOlder) || h.Epoch() != next.Epoch {
+		err := c.restoreMetadata(1, before.Applied+101, &before)
+		if !errors.Is(err, catalog.ErrOlder) || h.Epoch() != next.Epoch {
 			t.Errorf("an older state: %v, epoch %d", err, h.Epoch())
 		}
 		select {
@@ -124,7 +127,8 @@ func TestCommittedButUnstoredCommandHasUnknownOutcome(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 		defer cancel()
 		_, err := c.hosts[3].Admin().CreateGroup(ctx, "", nil)
-		if made := len(c.hosts[1].Groups()) - before; made != 1 || flotilla.CodeOf(err) != flotilla.CodeUnknownOutcome {
+		made := len(c.hosts[1].Groups()) - before
+		if made != 1 || flotilla.CodeOf(err) != flotilla.CodeUnknownOutcome {
 			t.Errorf("%d groups were made, and the caller gets %v", made, err)
 		}
 		full.Store(false)

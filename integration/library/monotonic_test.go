@@ -54,9 +54,11 @@ func TestMonotonicHandleNeverGoesBack(t *testing.T) {
 		c.sim.Cut(c.addrs[lagging], c.addrs[followers[1]])
 		check(t, c.hosts[leader].Group(1).TransferLeader(ctx, followers[1]))
 		add(t, c.hosts[followers[1]], 1, 1)
-		informed, fresh := c.hosts[away].Group(1).Monotonic(), c.hosts[away].Group(1).Monotonic()
+		informed := c.hosts[away].Group(1).Monotonic()
+		fresh := c.hosts[away].Group(1).Monotonic()
 		sleepFor(t, 2*time.Second)
-		if got, err := serializableSum(ctx, informed); got != 4 || informed.Term() != c.hosts[followers[1]].Group(1).Term() {
+		got, err := serializableSum(ctx, informed)
+		if got != 4 || informed.Term() != c.hosts[followers[1]].Group(1).Term() {
 			t.Fatalf("the node without a replica reads %d, %v in term %d", got, err, informed.Term())
 		}
 		c.close(leader)

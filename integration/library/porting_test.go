@@ -65,7 +65,8 @@ func TestForeignStateIsNeverErased(t *testing.T) {
 			old := reportingCounter{&persistentCounter{counter: counter{sum: 999}, applied: index}}
 			c.change = withMachine(1, 1, old)
 			for range 2 {
-				if _, err := flotilla.Open(t.Context(), c.config(1)); !errors.Is(err, flotilla.ErrForeignState) {
+				_, err := flotilla.Open(t.Context(), c.config(1))
+				if !errors.Is(err, flotilla.ErrForeignState) {
 					t.Fatalf("a founder with state at index %d: %v", index, err)
 				}
 			}
@@ -228,7 +229,8 @@ func TestStateAheadOfTheLogIsCopiedAndRepaired(t *testing.T) {
 		c.open(3)
 		time.Sleep(5 * time.Second)
 		c.close(3)
-		if copies, _ := filepath.Glob(filepath.Join(c.dirOf(3), "machines", "found-*")); len(copies) != 1 || m.sum != 5 {
+		copies, _ := filepath.Glob(filepath.Join(c.dirOf(3), "machines", "found-*"))
+		if len(copies) != 1 || m.sum != 5 {
 			t.Errorf("copies %v, and the sum is %d; want one, and 5", copies, m.sum)
 		}
 	})
@@ -276,7 +278,8 @@ func TestSharedMachineIsNamed(t *testing.T) {
 				id, err := c.hosts[1].Admin().CreateGroup(t.Context(), "", nil)
 				check(t, err)
 				add(t, c.hosts[1], id, 1)
-				if _, meant := m.(flotilla.Shared); strings.Contains(logged(), "for several groups") == meant {
+				_, meant := m.(flotilla.Shared)
+				if strings.Contains(logged(), "for several groups") == meant {
 					t.Errorf("%T: the log is %q", m, logged())
 				}
 			})
@@ -289,7 +292,8 @@ func TestSharedMachineWithAnotherGroupsIndexIsRefused(t *testing.T) {
 	simulated(t, 1, func(t *testing.T, c *testCluster) {
 		m := &persistentCounter{}
 		c.change = func(cfg *flotilla.Config) {
-			cfg.Groups, cfg.NewMachine = 1, func(flotilla.GroupID) flotilla.StateMachine { return m }
+			cfg.Groups = 1
+			cfg.NewMachine = func(flotilla.GroupID) flotilla.StateMachine { return m }
 		}
 		c.openAll()
 		add(t, c.hosts[1], 1, 5)
@@ -334,7 +338,8 @@ func TestGroupIsFoundedOnce(t *testing.T) {
 			wantOnlyLines(t, c, id)
 		}
 		checkImported(t, c, ids[0], "old")
-		if id, err := c.hosts[2].Admin().FoundGroup(ctx, "notes", existingState("", io.EOF)); id != ids[0] || err != nil {
+		id, err := c.hosts[2].Admin().FoundGroup(ctx, "notes", existingState("", io.EOF))
+		if id != ids[0] || err != nil {
 			t.Errorf("repeated: group %d, %v", id, err)
 		}
 	})

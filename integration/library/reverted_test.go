@@ -151,7 +151,8 @@ func TestLoneNodeRefusesAnOlderLog(t *testing.T) {
 		if err == nil {
 			c.hosts[1] = h
 		}
-		if _, unsafe := errors.AsType[*flotilla.UnsafeError](err); !unsafe || !errors.Is(err, flotilla.ErrReverted) {
+		_, unsafe := errors.AsType[*flotilla.UnsafeError](err)
+		if !unsafe || !errors.Is(err, flotilla.ErrReverted) {
 			t.Fatalf("Open: %v", err)
 		}
 	})
@@ -213,7 +214,9 @@ func TestJoinRightAfterAKill(t *testing.T) {
 		check(t, c.hosts[3].Kill())
 		check(t, os.RemoveAll(c.dirOf(3)))
 		c.change = func(cfg *flotilla.Config) {
-			cfg.InitialCluster, cfg.Groups, cfg.Join = nil, 0, []string{c.addrs[1], c.addrs[2]}
+			cfg.InitialCluster = nil
+			cfg.Groups = 0
+			cfg.Join = []string{c.addrs[1], c.addrs[2]}
 		}
 		c.open(3)
 		c.awaitReady(3)

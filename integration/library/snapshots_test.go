@@ -70,7 +70,10 @@ func TestTransfersAreShown(t *testing.T) {
 		logs := map[flotilla.NodeID]*lockedText{1: {}, 2: {}, 3: {}}
 		c.change = func(cfg *flotilla.Config) {
 			cfg.NewMachine = func(flotilla.GroupID) flotilla.StateMachine { return &largeCounter{} }
-			cfg.Groups, cfg.SnapshotThreshold, cfg.SnapshotRate, cfg.SnapshotChunk = 1, 4<<10, 256<<10, 4<<10
+			cfg.Groups = 1
+			cfg.SnapshotThreshold = 4 << 10
+			cfg.SnapshotRate = 256 << 10
+			cfg.SnapshotChunk = 4 << 10
 			cfg.Logger = slog.New(slog.NewTextHandler(logs[cfg.NodeID], nil))
 		}
 		c.openAll()
@@ -118,7 +121,8 @@ func TestTransfersAreShown(t *testing.T) {
 				courier.TransferStarted{Group: 1, Peer: peer, Direction: d, Index: in.Index, BytesTotal: in.Total},
 				courier.TransferEnded{Group: 1, Peer: peer, Direction: d, Index: in.Index, BytesDone: in.Total, BytesTotal: in.Total},
 			}
-			if diff := cmp.Diff(want, *notified[id], cmpopts.IgnoreFields(courier.TransferEnded{}, "Took")); diff != "" {
+			diff := cmp.Diff(want, *notified[id], cmpopts.IgnoreFields(courier.TransferEnded{}, "Took"))
+			if diff != "" {
 				t.Errorf("node %d reports (-want +got):\n%s", id, diff)
 			}
 			line := fmt.Sprintf(`group=1 peer=%d direction=%s index=%d bytes_before=0 bytes_`, peer, d, in.Index)
@@ -287,7 +291,8 @@ func testGroupExport(t *testing.T, c *testCluster) {
 		check(t, err)
 		state, err := io.ReadAll(d)
 		check(t, err)
-		if got := binary.BigEndian.Uint64(state); got != want || h.ID != d.Header().ID || h.Group != 1 || h.Epoch == 0 {
+		got := binary.BigEndian.Uint64(state)
+		if got != want || h.ID != d.Header().ID || h.Group != 1 || h.Epoch == 0 {
 			t.Fatalf("round %d: the snapshot says %d, acknowledged is %d; %+v", round, got, want, h)
 		}
 		if refused > 2 {

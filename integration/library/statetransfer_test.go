@@ -316,7 +316,8 @@ func TestKeyspaceThatMayYetBeRepairedIsDeletedOnlyByForce(t *testing.T) {
 		k.stops[3]()
 		k.restartWithoutFile(1, 2)
 		time.Sleep(time.Minute) // of fake time, until group 0 has a leader again
-		if err := k.hosts[1].Admin().DeleteKeyspace(t.Context(), "a"); err == nil || !strings.Contains(err.Error(), "--unsafe-force") {
+		err := k.hosts[1].Admin().DeleteKeyspace(t.Context(), "a")
+		if err == nil || !strings.Contains(err.Error(), "--unsafe-force") {
 			t.Errorf("the deletion ends with: %v", err)
 		}
 		k.start(3)
@@ -373,7 +374,8 @@ func (k *largeKeyspace) expectUnreadyBeforeTheTransfer() {
 	if len(k.hosts[1].Transfers()) > 0 {
 		k.t.Fatal("the state was expected only when its transfer began")
 	}
-	if health := k.hosts[1].Health(); !slices.Contains(health.Rebuilding, k.id) || !slices.Contains(health.Borrowing, k.id) {
+	health := k.hosts[1].Health()
+	if !slices.Contains(health.Rebuilding, k.id) || !slices.Contains(health.Borrowing, k.id) {
 		k.t.Errorf("node 1 does not say that it depends on node 3: %+v", health)
 	}
 }
@@ -385,7 +387,8 @@ func TestNodeStaysUnreadyIfTheDonorRestartsWhileItReads(t *testing.T) {
 		k.stops[3]()
 		k.start(3)
 		for began := time.Now(); len(k.hosts[1].Transfers()) == 0; time.Sleep(50 * time.Millisecond) { // of fake time
-			if health := k.hosts[1].Health(); !slices.Contains(health.Rebuilding, k.id) || time.Since(began) > time.Minute {
+			health := k.hosts[1].Health()
+			if !slices.Contains(health.Rebuilding, k.id) || time.Since(began) > time.Minute {
 				t.Fatalf("node 1 is ready or gets nothing, %v after the restart: %+v", time.Since(began), health)
 			}
 		}
@@ -484,7 +487,8 @@ func TestTransferThatKeepsFailingBacksOff(t *testing.T) {
 		if len(k.hosts[1].Transfers()) > 0 {
 			t.Error("the fourth attempt has followed the third without a pause")
 		}
-		if health := k.hosts[1].Health(); !slices.Contains(health.Rebuilding, k.id) || !slices.Contains(health.Borrowing, k.id) {
+		health := k.hosts[1].Health()
+		if !slices.Contains(health.Rebuilding, k.id) || !slices.Contains(health.Borrowing, k.id) {
 			t.Errorf("in the pause, node 1 does not say that it depends on node 3: %+v", health)
 		}
 		time.Sleep(90 * time.Second) // of fake time, for the rest of the backoff and far into the next attempt
@@ -530,7 +534,8 @@ func TestNodeIsUnreadyWhileItsDonorRestarts(t *testing.T) {
 		time.Sleep(time.Minute) // of fake time, into the middle of the transfers
 		k.stops[3]()
 		time.Sleep(10 * time.Second) // of fake time, for several failed attempts
-		if health := k.hosts[1].Health(); !slices.Contains(health.Rebuilding, k.id) || !slices.Contains(health.Borrowing, k.id) {
+		health := k.hosts[1].Health()
+		if !slices.Contains(health.Rebuilding, k.id) || !slices.Contains(health.Borrowing, k.id) {
 			t.Errorf("node 1 has given up on its donor after 10 s: %+v", health)
 		}
 		time.Sleep(time.Minute) // of fake time

@@ -26,7 +26,8 @@ func (c *testCluster) rejoinEmpty(id flotilla.NodeID) {
 	check(c.t, os.RemoveAll(filepath.Join(c.dir, fmt.Sprintf("node-%d", id))))
 	sleepFor(c.t, time.Second)
 	c.change = func(cfg *flotilla.Config) {
-		cfg.InitialCluster, cfg.Join = nil, []string{c.addrs[id%3+1], c.addrs[(id+1)%3+1]}
+		cfg.InitialCluster = nil
+		cfg.Join = []string{c.addrs[id%3+1], c.addrs[(id+1)%3+1]}
 	}
 	c.open(id)
 	c.change = func(cfg *flotilla.Config) { cfg.InitialCluster = nil }
@@ -82,7 +83,8 @@ func TestNotReadyWhileAGroupCannotRebuild(t *testing.T) {
 				t.Errorf("start %d: %+v", start, health)
 			}
 		}
-		if health := c.hosts[left].Health(); !slices.Contains(health.Leaderless, 1) || slices.Contains(health.Leaderless, 0) {
+		health := c.hosts[left].Health()
+		if !slices.Contains(health.Leaderless, 1) || slices.Contains(health.Leaderless, 0) {
 			t.Errorf("the last voter: %+v", health)
 		}
 		// Without a leader of group 0, the node still names the vote that it lacks, but does not wait for it.

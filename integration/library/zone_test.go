@@ -91,7 +91,8 @@ func TestReplicationChangesUnderLoad(t *testing.T) {
 			t.Errorf("a new cluster has %v", settings)
 		}
 		check(t, admin.Set(t.Context(), "replication", "3"))
-		if err := admin.Set(t.Context(), "replication", "7"); flotilla.CodeOf(err) != flotilla.CodeConflict || c.hosts[1].View().Upgraded {
+		err = admin.Set(t.Context(), "replication", "7")
+		if flotilla.CodeOf(err) != flotilla.CodeConflict || c.hosts[1].View().Upgraded {
 			t.Errorf("seven voters among five nodes: %v; the gate is passed: %v", err, c.hosts[1].View().Upgraded)
 		}
 		writing, stop := context.WithCancel(t.Context())
@@ -101,7 +102,8 @@ func TestReplicationChangesUnderLoad(t *testing.T) {
 		for id, h := range c.hosts {
 			writers.Go(func() {
 				for ; writing.Err() == nil; sleepFor(t, 50*time.Millisecond) {
-					if _, err := h.Group(1+flotilla.GroupID(id%2)).ProposeWait(t.Context(), []byte("1")); err != nil {
+					_, err := h.Group(1+flotilla.GroupID(id%2)).ProposeWait(t.Context(), []byte("1"))
+					if err != nil {
 						t.Errorf("a write at node %d: %v", id, err)
 					}
 				}
@@ -129,7 +131,8 @@ func TestPlacedLearnerStaysAndServes(t *testing.T) {
 		sleepFor(t, 5*time.Second)
 		add(t, c.hosts[1], 1, 7)
 		got := sum(t, c.hosts[4], 1)
-		if r, here := c.hosts[4].Replica(1); !here || !slices.Equal(r.Learners, []flotilla.NodeID{4}) || got != 7 {
+		r, here := c.hosts[4].Replica(1)
+		if !here || !slices.Equal(r.Learners, []flotilla.NodeID{4}) || got != 7 {
 			t.Errorf("node 4 reads %d, and has the replica %+v", got, r)
 		}
 	})

@@ -112,10 +112,12 @@ func TestEveryAlertLinksToAnEntry(t *testing.T) {
 	page, rules := troubleshooting(t), alertRules(t)
 	for _, r := range rules {
 		title := findings.EntryOf(r.Alert)
-		if want := "http://localhost:7480/" + findings.Page + "#" + strings.ToLower(title); r.Annotations["runbook_url"] != want {
+		want := "http://localhost:7480/" + findings.Page + "#" + strings.ToLower(title)
+		if r.Annotations["runbook_url"] != want {
 			t.Errorf("%s needs the annotation runbook_url: %s", r.Alert, want)
 		}
-		if text := entry(page, title); text == "" || title != r.Alert && !strings.Contains(text, "`"+r.Alert+"`") {
+		text := entry(page, title)
+		if text == "" || title != r.Alert && !strings.Contains(text, "`"+r.Alert+"`") {
 			t.Errorf("%s has no section \"### %s\" that names %s", findings.Page, title, r.Alert)
 		}
 	}

@@ -150,7 +150,8 @@ func TestRaftKnowsNothingOfNodes(t *testing.T) {
 		}
 		for _, imp := range f.ast.Imports {
 			to, ours := ourPackage(strings.Trim(imp.Path.Value, `"`))
-			if top, _, _ := strings.Cut(to, "/"); ours && !slices.Contains([]string{"raft", "internal", "snapshotstream"}, top) {
+			top, _, _ := strings.Cut(to, "/")
+			if ours && !slices.Contains([]string{"raft", "internal", "snapshotstream"}, top) {
 				t.Errorf("%s imports %s", f.path, to)
 			}
 		}

@@ -75,7 +75,8 @@ func TestEveryStoredFormatNamesItsLevel(t *testing.T) {
 			name := f.pkg() + "." + c.Names[0].Name
 			seen[name] = true
 			format, known := formatOf[name]
-			if needed, _ := level.OfFormat(format, number); !known || format != "" && needed > level.LastAutomatic {
+			needed, _ := level.OfFormat(format, number)
+			if !known || format != "" && needed > level.LastAutomatic {
 				t.Errorf("%s = %d is no released format: give it a level in internal/format/level/table.go, and take the number from Level.Format", name, number)
 			}
 		}

@@ -50,7 +50,8 @@ func undocumented(decl ast.Decl) (string, bool) {
 		return d.Name.Name, d.Name.IsExported() && d.Doc == nil && exportedReceiver(d)
 	case *ast.GenDecl:
 		for _, spec := range d.Specs {
-			if s, ok := spec.(*ast.TypeSpec); ok && s.Name.IsExported() && d.Doc == nil && s.Doc == nil && s.Comment == nil {
+			s, ok := spec.(*ast.TypeSpec)
+			if ok && s.Name.IsExported() && d.Doc == nil && s.Doc == nil && s.Comment == nil {
 				return s.Name.Name, true
 			}
 		}

@@ -84,7 +84,8 @@ func (a *caIssuer) issue(ctx context.Context, c certificate) error {
 		return err
 	}
 	data := files{pki.CAFile: a.trusted, certKey: written[certFile], privateKey: written[keyFile]}
-	if err := r.API.Apply(ctx, secretKind, c.secret, r.labels(), map[string]any{"type": "kubernetes.io/tls", "data": data}); err != nil {
+	err = r.API.Apply(ctx, secretKind, c.secret, r.labels(), map[string]any{"type": "kubernetes.io/tls", "data": data})
+	if err != nil {
 		return err
 	}
 	r.Log.Info("issued a certificate", "secret", c.secret, "expires", bundle.Certificate.NotAfter)

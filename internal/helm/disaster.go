@@ -69,10 +69,11 @@ func (r *Release) Recover(ctx context.Context, confirmed time.Time, run func(con
 		return err
 	}
 	q := Recovery{DryRun: confirmed.IsZero()}
-	if err := r.awaitEvidence(ctx, func() (err error) {
+	err = r.awaitEvidence(ctx, func() (err error) {
 		q.Gone, err = r.findGone(ctx, list)
 		return err
-	}); err != nil {
+	})
+	if err != nil {
 		return err
 	}
 	q.Client, err = r.clientConfig(ctx, list.Replicas)
@@ -146,7 +147,8 @@ func (r *Release) retireRemoved(ctx context.Context, list *roster, recovered boo
 		}
 		defer nodes.Close()
 		list.updateFromStatus(st, r.address)
-		if i := slices.IndexFunc(list.Disaster.Gone, func(id wire.NodeID) bool { return slices.Contains(list.IDs, id) }); i >= 0 {
+		i := slices.IndexFunc(list.Disaster.Gone, func(id wire.NodeID) bool { return slices.Contains(list.IDs, id) })
+		if i >= 0 {
 			return fmt.Errorf("node %d is not removed yet", list.Disaster.Gone[i])
 		}
 		return nil
@@ -272,7 +274,8 @@ func (r *Release) renumber(ctx context.Context, list *roster, before []wire.Node
 	}
 	empty, err := r.askEmpty(ctx, list.Replicas)
 	for ordinal, waiting := range empty {
-		if id := list.IDs[ordinal]; ordinal < len(before) && before[ordinal] != id || isNode(waiting) && waiting != id {
+		id := list.IDs[ordinal]
+		if ordinal < len(before) && before[ordinal] != id || isNode(waiting) && waiting != id {
 			r.Log.Info("restarting a pod under its new id", "pod", r.pod(ordinal), "node", id)
 			err = errors.Join(err, r.API.Delete(ctx, podKind, r.pod(ordinal)))
 		}
@@ -316,7 +319,8 @@ func (r *Release) finishDisaster(ctx context.Context, list *roster) error {
 		return fmt.Errorf("the cluster does not serve after '%s': %w", list.Disaster.Unfinished, err)
 	}
 	if b := list.Disaster.Backup; !b.IsZero() {
-		if err := r.awaitEvidence(ctx, func() error { return r.resumeBackup(ctx, list.Replicas, b) }); err != nil {
+		err := r.awaitEvidence(ctx, func() error { return r.resumeBackup(ctx, list.Replicas, b) })
+		if err != nil {
 			return &RefusalError{
 				fmt.Sprintf("the cluster serves, but its backup to %s does not start: %v", b.To, err),
 				"fix that, or run 'flotilla backup configure' in a pod; then run helm upgrade again",

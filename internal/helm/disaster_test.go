@@ -248,7 +248,8 @@ func TestARestoreMakesOneClusterHoweverOftenItIsRepeated(t *testing.T) {
 	w.lose(0, 1, 2)
 	w.refuses(w.restore(time.Time{}), "only the plan")
 	w.failure = errors.New("killed before it wrote the roster")
-	if err := w.restore(confirmed); !errors.Is(err, w.failure) || !strings.HasPrefix(w.file(0), "node-id: 1\n") {
+	err := w.restore(confirmed)
+	if !errors.Is(err, w.failure) || !strings.HasPrefix(w.file(0), "node-id: 1\n") {
 		t.Fatalf("%v; the first pod has:\n%s", err, w.file(0))
 	}
 	w.failure = nil

@@ -76,7 +76,8 @@ func (w *testEnv) ServeHTTP(out http.ResponseWriter, r *http.Request) {
 	case r.Header.Get("Content-Type") == mergePatch.contentType: // the jobs patch only annotations
 		var stored, patch struct{ Metadata map[string]any }
 		var whole map[string]any
-		if err := errors.Join(json.Unmarshal(object, &stored), json.Unmarshal(object, &whole), json.NewDecoder(r.Body).Decode(&patch)); err != nil {
+		err := errors.Join(json.Unmarshal(object, &stored), json.Unmarshal(object, &whole), json.NewDecoder(r.Body).Decode(&patch))
+		if err != nil {
 			w.Error(err)
 			return
 		}

@@ -87,7 +87,8 @@ func TestArgoCDIsToldToKeepWhatHelmDoesNotOwn(t *testing.T) {
 				Data     any            `json:"data"`
 			}
 			w.must(json.Unmarshal(w.object(key), &object))
-			if annotations, _ := object.Metadata["annotations"].(map[string]any); annotations["argocd.argoproj.io/sync-options"] != "Prune=false,Delete=false" {
+			annotations, _ := object.Metadata["annotations"].(map[string]any)
+			if annotations["argocd.argoproj.io/sync-options"] != "Prune=false,Delete=false" {
 				t.Errorf("%s, %s has %v", when, key, annotations)
 			}
 			delete(object.Metadata, "annotations")

@@ -54,7 +54,8 @@ type KubeClient struct {
 
 // InPod returns a client with the service account of the pod that this process runs in.
 func InPod() (*KubeClient, error) {
-	host, port := os.Getenv("KUBERNETES_SERVICE_HOST"), os.Getenv("KUBERNETES_SERVICE_PORT")
+	host := os.Getenv("KUBERNETES_SERVICE_HOST")
+	port := os.Getenv("KUBERNETES_SERVICE_PORT")
 	if host == "" {
 		return nil, ErrNoPod
 	}
@@ -126,7 +127,8 @@ func (c *KubeClient) patch(ctx context.Context, how verb, kind Kind, name string
 
 // Delete removes an object if it is there.
 func (c *KubeClient) Delete(ctx context.Context, kind Kind, name string) error {
-	if _, err := c.call(ctx, verb{method: http.MethodDelete}, kind, name, nil); err != nil && !errors.Is(err, ErrNotFound) {
+	_, err := c.call(ctx, verb{method: http.MethodDelete}, kind, name, nil)
+	if err != nil && !errors.Is(err, ErrNotFound) {
 		return fmt.Errorf("delete %s %s: %w", kind.Name, name, err)
 	}
 	return nil

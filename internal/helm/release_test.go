@@ -58,7 +58,8 @@ func TestAReaddedPodHasANewID(t *testing.T) {
 	w.upgrade(3)
 	w.upgrade(5)
 	w.wantUp(1, 2, 3, 204, 105)
-	if _, err := (certificate{name: pki.NodeName("flotilla", 204), rights: pki.AllRights()}).leafIn(w.secret("f-node-3")); err != nil {
+	_, err := (certificate{name: pki.NodeName("flotilla", 204), rights: pki.AllRights()}).leafIn(w.secret("f-node-3"))
+	if err != nil {
 		t.Error(err)
 	}
 }
@@ -208,7 +209,8 @@ func TestALostRosterBootstrapsNothingWhileTheClusterIsDown(t *testing.T) {
 	w.nodes.leaderless = true
 	w.refuses(w.Prepare(t.Context(), 1), "only while the cluster answers")
 	w.must(w.Prepare(t.Context(), 4))
-	if got := w.file(3); !strings.HasPrefix(got, "node-id: 104\n") || strings.Contains(got, "initial-cluster") {
+	got := w.file(3)
+	if !strings.HasPrefix(got, "node-id: 104\n") || strings.Contains(got, "initial-cluster") {
 		t.Errorf("pod 3 has:\n%s", got)
 	}
 }

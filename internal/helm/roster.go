@@ -149,7 +149,8 @@ func (r *Release) existingRoster(ctx context.Context) (*roster, error) {
 // writeRoster stores l. It returns errRosterChanged if the ConfigMap no longer has the roster that l was made from.
 func (r *Release) writeRoster(ctx context.Context, l *roster) error {
 	var present rosterObject
-	if err := r.API.Get(ctx, configMapKind, r.rosterName(), &present); err != nil && !errors.Is(err, ErrNotFound) {
+	err := r.API.Get(ctx, configMapKind, r.rosterName(), &present)
+	if err != nil && !errors.Is(err, ErrNotFound) {
 		return err
 	}
 	if present.Data[rosterKey] != l.stored {

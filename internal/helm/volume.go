@@ -50,7 +50,8 @@ func HoldsData(volume string, id wire.NodeID) bool {
 	}
 	for _, e := range entries {
 		number, isNode := strings.CutPrefix(e.Name(), nodeDirPrefix)
-		if n, err := strconv.ParseUint(number, 10, 64); !isNode || err != nil || wire.NodeID(n) < id || !hasCatalog(volume, wire.NodeID(n)) {
+		n, err := strconv.ParseUint(number, 10, 64)
+		if !isNode || err != nil || wire.NodeID(n) < id || !hasCatalog(volume, wire.NodeID(n)) {
 			continue
 		}
 		// A node that waits to join has made a catalog already.

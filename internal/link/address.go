@@ -36,7 +36,8 @@ func (m *Manager) correctAddress(ctx context.Context, name string, s linkwire.So
 	note := "only the link's options were set"
 	if down {
 		// A typing error must not stop a link that works.
-		if reply, err := surveyService.call(ctx, m, id, peerrpc.None{}); err != nil || reply.Served || reply.Successor {
+		reply, err := surveyService.call(ctx, m, id, peerrpc.None{})
+		if err != nil || reply.Served || reply.Successor {
 			return none, false, nil
 		}
 		note += ", and they could not be checked: " + unidentified.Error()

@@ -40,7 +40,8 @@ func collect(ch chan<- prometheus.Metric, led []protocol.KeyspaceStatus) {
 	if len(led) == 0 {
 		return
 	}
-	byState, byProblem := map[string]float64{}, map[string]float64{}
+	byState := map[string]float64{}
+	byProblem := map[string]float64{}
 	var replaying []protocol.KeyspaceStatus
 	for _, k := range led {
 		byState[k.Link.State]++

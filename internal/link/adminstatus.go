@@ -55,7 +55,8 @@ func (a Admin) led() (list []protocol.KeyspaceStatus) {
 
 // Figures is keyspaces.Node.Figures with the links. Every replica reports its link, so that one without a leader is shown too.
 func (a Admin) Figures() []protocol.KeyspaceStatus {
-	list, led := a.Keyspaces.Figures(), map[flotilla.GroupID]*protocol.KeyspaceLink{}
+	list := a.Keyspaces.Figures()
+	led := map[flotilla.GroupID]*protocol.KeyspaceLink{}
 	for _, k := range a.led() {
 		led[k.Group] = k.Link
 	}
@@ -82,8 +83,11 @@ func storedStatus(l linkwire.Link) *protocol.KeyspaceLink {
 // measuredStatus describes a link as its leader sees it.
 func measuredStatus(r Report) *protocol.KeyspaceLink {
 	l := storedStatus(r.Link)
-	l.Measured, l.SourceRevision, l.CopiedBytes = true, r.SourceRevision, r.CopiedBytes
-	l.LagMS, l.LagConfirmed = max(r.Lag.Milliseconds(), 0), r.Confirmed
+	l.Measured = true
+	l.SourceRevision = r.SourceRevision
+	l.CopiedBytes = r.CopiedBytes
+	l.LagMS = max(r.Lag.Milliseconds(), 0)
+	l.LagConfirmed = r.Confirmed
 	add := func(code, text string) {
 		if !slices.ContainsFunc(problems, func(f protocol.Finding) bool { return f.Code == code }) {
 			code = string(Stalled)
@@ -155,7 +159,8 @@ func findingsOf(self flotilla.NodeID, led []protocol.KeyspaceStatus, declared ..
 			}
 			ports, keyspace := source.CutKeyspace(k.Link.Source)
 			if Kind(f.Code) != Unreachable || keyspace == "" || !slices.Equal(ports, declared) {
-				names, texts = append(names, k.Name), append(texts, text)
+				names = append(names, k.Name)
+				texts = append(texts, text)
 			} else if site := SiteUnreachable(declared); !slices.Contains(list, site) {
 				list = append(list, site)
 			}

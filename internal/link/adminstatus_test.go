@@ -55,7 +55,9 @@ func TestProblemsAreReportedByName(t *testing.T) {
 
 func TestStatusNamesNoKeyAndNoCredentials(t *testing.T) {
 	r := report(linkwire.Diverged, 0, Restored)
-	r.Link.Credentials, r.Link.Reason, r.Troubles[0].Detail = "/private", `the key "a \"private" is missing`, `it lacks "private and cut o`
+	r.Link.Credentials = "/private"
+	r.Link.Reason = `the key "a \"private" is missing`
+	r.Troubles[0].Detail = `it lacks "private and cut o`
 	text, err := json.Marshal(measuredStatus(r))
 	if err != nil || strings.Contains(string(text), "private") || !strings.Contains(string(text), "is missing") {
 		t.Errorf("%s, %v", text, err)

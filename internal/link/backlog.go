@@ -44,7 +44,8 @@ func sampleOfWatch(events []*mvccpb.Event) (s sample) {
 // much. The backlog is known to have at least minBytes.
 func watchCost(backlog int64, like sample, minBytes int64) float64 {
 	scale := float64(backlog) / float64(max(like.revisions, 1))
-	events, bytes := scale*float64(max(like.events, 1)), max(scale*float64(like.bytes), float64(minBytes))
+	events := scale * float64(max(like.events, 1))
+	bytes := max(scale*float64(like.bytes), float64(minBytes))
 	passes := (float64(backlog)/watchBatch + 1) / 2 // the first revisions are read once, and the last for every batch
 	return (events*eventCost + bytes/2) * (passes + sendPasses)
 }
@@ -74,7 +75,8 @@ func (s *session) checkLiveBacklog(ctx context.Context, events []*mvccpb.Event, 
 		_, _ = s.r.probe(limited, s.member) // probeLoop deals with a member that fails
 	}
 	_, revision, _ := s.r.lag.read(time.Now(), s.r.revision())
-	if err := s.checkBacklog(ctx, revision-s.through.Load(), sampleOfWatch(events)); errors.Is(err, errLongBacklog) {
+	err := s.checkBacklog(ctx, revision-s.through.Load(), sampleOfWatch(events))
+	if errors.Is(err, errLongBacklog) {
 		return err
 	}
 	return nil // on a slow network, the size of the database may be stuck behind many events
@@ -146,7 +148,8 @@ func (b *backlogReplay) add(ctx context.Context, head state.Head, record state.R
 		return fmt.Errorf("decode revision %d: %w", record.Revision, err)
 	}
 	if record.Deleted {
-		e.Type, e.Kv.ModRevision = mvccpb.DELETE, record.Revision
+		e.Type = mvccpb.DELETE
+		e.Kv.ModRevision = record.Revision
 	}
 	switch {
 	case len(b.known) > 0 && sameEvent(b.known[0], e):
@@ -159,12 +162,15 @@ func (b *backlogReplay) add(ctx context.Context, head state.Head, record state.R
 	case record.Revision > b.through+1:
 		return restoredf("its revision %d comes right after %d", record.Revision, b.through)
 	}
-	if between := record.Revision > b.through; between && b.bytes >= maxQueuedBytes/2 || b.bytes >= maxQueuedBytes {
+	between := record.Revision > b.through
+	if between && b.bytes >= maxQueuedBytes/2 || b.bytes >= maxQueuedBytes {
 		if err := b.flush(ctx); err != nil {
 			return err
 		}
 	}
-	b.events, b.bytes, b.through = append(b.events, e), b.bytes+eventBytes+len(record.KV), record.Revision
+	b.events = append(b.events, e)
+	b.bytes = b.bytes + eventBytes + len(record.KV)
+	b.through = record.Revision
 	return nil
 }
 

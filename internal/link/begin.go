@@ -87,7 +87,8 @@ func (m *Manager) follow(ctx context.Context, name string, o Options, mayPassOn 
 	}
 	m.log.Info("a keyspace begins to follow a source", "keyspace", name, "source", settings.Endpoints, "version", info.String())
 	imported, err := m.awaitCopy(ctx, name, empty.Group)
-	if problem, ok := errors.AsType[*Problem](err); ok && (problem.Kind == QuotaFull || problem.Kind == Credentials) {
+	problem, ok := errors.AsType[*Problem](err)
+	if ok && (problem.Kind == QuotaFull || problem.Kind == Credentials) {
 		if m.host.Admin().DeleteGroup(ctx, empty.Group) == nil { // waiting would not help
 			return none, conflictf("no keyspace was created: %v", problem)
 		}

@@ -178,7 +178,8 @@ func (c *comparer) compareStopped(ctx context.Context, o CompareOptions, l linkw
 	}
 	switch {
 	case l.State == linkwire.Diverged && d == nil && (err == nil || isCompacted(err)):
-		d, err = &Difference{Kind: "diverged", Detail: "the keyspace has diverged from its source: " + l.Reason}, nil
+		d = &Difference{Kind: "diverged", Detail: "the keyspace has diverged from its source: " + l.Reason}
+		err = nil
 	case isCompacted(err):
 		err = fmt.Errorf("the keyspace has switched, and revision %d, the last that both sides had, is compacted", l.Final)
 	}

@@ -68,12 +68,14 @@ func TestCompareFindsAKeyBetweenTwoPagesAndBlocksTheSwitch(t *testing.T) {
 		w.putNumbered(w.source, 600, 100, 599)
 		w.followFromTwin(func(twin etcdClient) { w.putNumbered(twin, 600, 100, -1) })
 		for range 2 { // the second time, the link has diverged
-			if d := w.comparison(link.CompareOptions{}).Difference; d == nil || d.Kind != "missing" || string(d.Key) != "k0499+" {
+			d := w.comparison(link.CompareOptions{}).Difference
+			if d == nil || d.Kind != "missing" || string(d.Key) != "k0499+" {
 				t.Fatalf("got %+v", d)
 			}
 		}
 		_, _, err := w.Node(1).Keyspaces.ChangeLink(t.Context(), w.id(), 0, linkwire.Change{Step: linkwire.Begin, Attempt: 1})
-		if l := w.report().Link; err == nil || l.State != linkwire.Diverged || strings.Contains(l.Reason, "k0499") {
+		l := w.report().Link
+		if err == nil || l.State != linkwire.Diverged || strings.Contains(l.Reason, "k0499") {
 			t.Errorf("after a switch, the link is %+v", l)
 		}
 	})
@@ -84,7 +86,8 @@ func TestCompareFindsAnotherHistoryByItsHash(t *testing.T) {
 		w.put("k0000", "overwritten later")
 		w.followFromTwin(func(twin etcdClient) { w.putNumbered(twin, 1, 1, -1) })
 		for i, want := range []string{"", "hash", "diverged"} {
-			if d := cmp.Or(w.comparison(link.CompareOptions{Hash: i == 1}).Difference, &link.Difference{}); d.Kind != want {
+			d := cmp.Or(w.comparison(link.CompareOptions{Hash: i == 1}).Difference, &link.Difference{})
+			if d.Kind != want {
 				t.Errorf("got %+v, want %q", d, want)
 			}
 		}

@@ -44,7 +44,8 @@ func (c *comparer) compareKeys(ctx context.Context) (*Difference, error) {
 		case d != nil || err != nil:
 			return d, err
 		default:
-			c.result.Keys, c.result.Bytes = c.r.comparing.keys.Add(p.keys), c.result.Bytes+p.bytes
+			c.result.Keys = c.r.comparing.keys.Add(p.keys)
+			c.result.Bytes = c.result.Bytes + p.bytes
 			p.from, races = p.next, 0
 		}
 		if c.result.Keys == 0 {
@@ -65,7 +66,8 @@ func (c *comparer) comparePage(ctx context.Context, p *keyPage) (*Difference, er
 	defer reservation.Close()
 	request := &pb.RangeRequest{Key: p.from, RangeEnd: []byte{0}, Limit: p.limit, Revision: c.result.Revision}
 	var ours pb.RangeResponse
-	if err := c.r.callCopy(budget.WithCopy(ctx, reservation), mvccwire.OpRangeChunk, request, &ours); err != nil {
+	err := c.r.callCopy(budget.WithCopy(ctx, reservation), mvccwire.OpRangeChunk, request, &ours)
+	if err != nil {
 		return nil, err
 	}
 	p.next = nil
@@ -80,10 +82,11 @@ func (c *comparer) comparePage(ctx context.Context, p *keyPage) (*Difference, er
 	request.Limit = p.keys + 1 // one more shows a key that the copy lacks
 	var theirs *pb.RangeResponse
 	asked := time.Now()
-	if err := c.withSource(ctx, func(ctx context.Context, member *source.Client) (err error) {
+	err = c.withSource(ctx, func(ctx context.Context, member *source.Client) (err error) {
 		theirs, err = member.Range(ctx, request)
 		return err
-	}); err != nil {
+	})
+	if err != nil {
 		return nil, err
 	}
 	reservation.Count(2 * int64(proto.Size(theirs))) // encoded and decoded

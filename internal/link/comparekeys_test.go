@@ -14,7 +14,9 @@ import (
 
 func TestCompareNamesTheFirstDifference(t *testing.T) {
 	type page = []*mvccpb.KeyValue
-	a, b, c := &mvccpb.KeyValue{Key: []byte("a")}, &mvccpb.KeyValue{Key: []byte("b\x1b")}, &mvccpb.KeyValue{Key: []byte("c")}
+	a := &mvccpb.KeyValue{Key: []byte("a")}
+	b := &mvccpb.KeyValue{Key: []byte("b\x1b")}
+	c := &mvccpb.KeyValue{Key: []byte("c")}
 	for _, test := range []struct {
 		kind         string
 		ours, theirs page
@@ -36,7 +38,8 @@ func TestCompareNamesTheFirstDifference(t *testing.T) {
 	}
 	type grants = map[string][]string
 	for want, theirs := range map[string]grants{`"a" exists at the source`: {"a": nil}, `"b" exists in the keyspace`: {"c": nil}, `"b" is granted`: {"b": {"root"}}} {
-		if d := cmp.Or(grantsDifference("user", grants{"b": nil}, theirs), &Difference{}); !strings.Contains(d.Detail, want) {
+		d := cmp.Or(grantsDifference("user", grants{"b": nil}, theirs), &Difference{})
+		if !strings.Contains(d.Detail, want) {
 			t.Errorf("got %q, want %q", d.Detail, want)
 		}
 	}

@@ -76,7 +76,8 @@ func (c *comparer) correctTTLs(ctx context.Context, member *source.Client, ours 
 // keys are gone there. If it was granted later, they are newer. An older key that still exists has lost its lease at the source.
 func (c *comparer) findOrphan(ctx context.Context, member *source.Client, id, listed int64) (*Difference, error) {
 	var ours pb.LeaseTimeToLiveResponse
-	if err := c.r.callCopy(ctx, mvccwire.OpLeaseInfo, &pb.LeaseTimeToLiveRequest{ID: id, Keys: true}, &ours); err != nil || len(ours.Keys) == 0 {
+	err := c.r.callCopy(ctx, mvccwire.OpLeaseInfo, &pb.LeaseTimeToLiveRequest{ID: id, Keys: true}, &ours)
+	if err != nil || len(ours.Keys) == 0 {
 		return nil, err
 	}
 	theirs, err := member.Range(ctx, &pb.RangeRequest{Key: ours.Keys[0]})

@@ -41,7 +41,8 @@ func (c *comparer) compareAccess(ctx context.Context, member *source.Client) (*D
 	if err != nil {
 		return nil, err
 	}
-	c.result.Users, c.result.Roles = len(theirs.Users), len(theirs.Roles)
+	c.result.Users = len(theirs.Users)
+	c.result.Roles = len(theirs.Roles)
 	if !auth.Known && len(theirs.Users) > 0 {
 		c.notef("etcd 3.4, and 3.5 without Auth, cannot be asked whether a password has changed, so passwords were not compared; a switch copies them again")
 	}

@@ -18,7 +18,8 @@ func TestFailoverNeedsNoQuietSourceIfTheFenceStopsRenewals(t *testing.T) {
 		w.ok(w.source.LeaseGrant(t.Context(), &pb.LeaseGrantRequest{ID: 7, TTL: 30}))
 		last, began := w.put("direct", "1"), time.Now()
 		w.wantSwitch(link.SwitchOptions{}, "writers")
-		if result := w.wantSwitch(link.SwitchOptions{Failover: true}); result.Final != last || time.Since(began) > 5*time.Second {
+		result := w.wantSwitch(link.SwitchOptions{Failover: true})
+		if result.Final != last || time.Since(began) > 5*time.Second {
 			t.Errorf("switched at revision %d of %d, after %v", result.Final, last, time.Since(began))
 		}
 		w.wantWriter("copy")
@@ -37,7 +38,8 @@ func TestRehearsedSwitchDoesNotCompareAgain(t *testing.T) {
 			checks := w.wantSwitch(link.SwitchOptions{Failover: true, Rehearsed: rehearsed, DryRun: true}).Checks
 			return strings.Contains(checks[slices.IndexFunc(checks, func(c link.Check) bool { return c.Name == "compare" })].Detail, "keys:")
 		}
-		if first, second, alone := compares(true), compares(true), compares(false); !first || second || !alone {
+		first, second, alone := compares(true), compares(true), compares(false)
+		if !first || second || !alone {
 			t.Errorf("compared without a dry run: %t; after one: %t; after one that is not to count: %t", first, second, alone)
 		}
 	})

@@ -121,7 +121,8 @@ func (p *preflight) checkQuota(ctx context.Context) Check {
 	ctx, cancel := context.WithTimeout(ctx, sourceTimeout)
 	defer cancel()
 	quota := p.machine.Summary().Quota
-	ours, raise := textutil.FormatSize(quota), "`flotilla keyspace quota "+p.name()
+	ours := textutil.FormatSize(quota)
+	raise := "`flotilla keyspace quota " + p.name()
 	switch theirs, err := p.source.Space(ctx); {
 	case err != nil:
 		return warned("the keyspace's quota is %s, and the source's is not known: %v", ours, err)

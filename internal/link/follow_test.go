@@ -249,7 +249,8 @@ func TestFollowRefusals(t *testing.T) {
 		refused := func(name string, o link.Options, want string) {
 			t.Helper()
 			o.Endpoints = w.endpoints()
-			if _, err := w.links().Follow(t.Context(), name, o); flotilla.CodeOf(err) == 0 || !strings.Contains(err.Error(), want) {
+			_, err := w.links().Follow(t.Context(), name, o)
+			if flotilla.CodeOf(err) == 0 || !strings.Contains(err.Error(), want) {
 				t.Errorf("follow %s: %v, want %q", name, err, want)
 			}
 		}

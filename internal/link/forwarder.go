@@ -89,13 +89,14 @@ func (f *Forwarder) Send(ctx context.Context, command []byte) ([]byte, error) {
 		return nil, err
 	}
 	var reply forwardReply
-	if err := retryWhileBlocked(ctx, func() (err error) {
+	err = retryWhileBlocked(ctx, func() (err error) {
 		err = f.check(ctx, q)
 		if err == nil {
 			reply, err = f.askLeader(ctx, q)
 		}
 		return err
-	}); err != nil {
+	})
+	if err != nil {
 		return nil, err
 	}
 	rejection := status.Error(codes.Code(reply.Code), reply.Text)

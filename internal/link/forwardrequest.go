@@ -73,7 +73,8 @@ func readClientRequest(command []byte) (q clientRequest, err error) {
 	} else {
 		q.command = mvccwire.Request(q.op, message)
 	}
-	q.message, q.hasUser = q.command[len(q.command)-len(message):], caller.User != ""
+	q.message = q.command[len(q.command)-len(message):]
+	q.hasUser = caller.User != ""
 	return q, nil
 }
 

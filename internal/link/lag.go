@@ -48,7 +48,8 @@ func (m *lagMeter) observe(sentAt time.Time, revision, applied int64) {
 	} else if n == 0 || revision > m.pending[n-1].revision {
 		m.pending = append(m.pending, seen)
 	}
-	m.latest, m.connected = observation{revision, sentAt}, true
+	m.latest = observation{revision, sentAt}
+	m.connected = true
 	m.dropApplied(applied)
 }
 

@@ -97,7 +97,8 @@ func (r *runner) diffLeases(ids []int64) (uncertain []linkwire.Lease, gone []int
 				continue
 			}
 			ids = ids[1:]
-			if _, known := slices.BinarySearch(r.leases.realTTLs, ours.ID); used[ours.ID] || ours.TTL == linkwire.PlaceholderTTL && !known {
+			_, known := slices.BinarySearch(r.leases.realTTLs, ours.ID)
+			if used[ours.ID] || ours.TTL == linkwire.PlaceholderTTL && !known {
 				uncertain = append(uncertain, linkwire.Lease{ID: ours.ID, TTL: ours.TTL})
 			} else if known {
 				realTTLs = append(realTTLs, ours.ID)

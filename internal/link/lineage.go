@@ -37,11 +37,13 @@ func (l *lineage) present(ours, theirs *mvccpb.KeyValue) error {
 	case ours == nil || ours.CreateRevision != theirs.CreateRevision:
 		return restoredf("it has a key from revision %d that did not exist at revision %d of the copy", theirs.CreateRevision, l.copied)
 	case theirs.ModRevision > l.copied && theirs.Version > ours.Version:
-		l.puts, l.shared = l.puts+theirs.Version-ours.Version, max(l.shared, ours.CreateRevision)
+		l.puts = l.puts + theirs.Version - ours.Version
+		l.shared = max(l.shared, ours.CreateRevision)
 	case theirs.ModRevision != ours.ModRevision || theirs.Version != ours.Version:
 		return restoredf("the key that was written at revision %d has another history there", ours.ModRevision)
 	case ours.ModRevision > l.newest.GetModRevision():
-		l.newest, l.shared = ours, max(l.shared, ours.ModRevision)
+		l.newest = ours
+		l.shared = max(l.shared, ours.ModRevision)
 	}
 	return nil
 }

@@ -45,7 +45,8 @@ func TestLossIsJudgedByAllVotersAndMembers(t *testing.T) {
 			}
 			s.endpoints, s.views = strings.Split(word, ""), append(s.views, v)
 		}
-		if strict, ignored := s.judgeLoss(c.coverage, false), s.judgeLoss(c.coverage, true); strict.Verdict != c.strict || ignored.Verdict != c.ignored {
+		strict, ignored := s.judgeLoss(c.coverage, false), s.judgeLoss(c.coverage, true)
+		if strict.Verdict != c.strict || ignored.Verdict != c.ignored {
 			t.Errorf("%q with %v: got %v and %v, want %s and %s", c.views, c.coverage, strict, ignored, c.strict, c.ignored)
 		}
 	}
@@ -55,7 +56,8 @@ func TestLossIsJudgedByAllVotersAndMembers(t *testing.T) {
 func TestOptionsWithoutCoverageAreThoseOfVersion04(t *testing.T) {
 	const stored = "\x93\xa0\x00\xc3"
 	state := leaderStateOf(linkwire.Link{Source: linkwire.Source{Options: []byte(stored)}})
-	if again := leaderStateCodec.Marshal(&state); state != (leaderState{Flotilla: true}) || string(again) != stored {
+	again := leaderStateCodec.Marshal(&state)
+	if state != (leaderState{Flotilla: true}) || string(again) != stored {
 		t.Errorf("read %+v, and wrote %q", state, again)
 	}
 }

@@ -128,7 +128,8 @@ func (r *runner) currentProblems() (list []Problem) {
 		list = append(list, Problem{Unreachable, fmt.Sprintf("the source at %v has not answered for %v", r.source, silence.Round(time.Second))})
 	}
 	for _, work := range slices.Sorted(maps.Keys(all)) {
-		if p := all[work]; p.Kind != "" && !slices.ContainsFunc(list, func(o Problem) bool { return o.Kind == p.Kind }) {
+		p := all[work]
+		if p.Kind != "" && !slices.ContainsFunc(list, func(o Problem) bool { return o.Kind == p.Kind }) {
 			list = append(list, p)
 		}
 	}

@@ -23,7 +23,8 @@ func (r *runner) promote(ctx context.Context, o switchRequest) (result SwitchRes
 		r.checkReplicas(ctx).named("replicas"), own.named("keyspace"), r.checkPromotable().named("state"), lost.named("source"), voters.named("voters"),
 	}
 	report := r.report()
-	result.Final, result.Revision = report.Revision, report.Revision
+	result.Final = report.Revision
+	result.Revision = report.Revision
 	if r.ctx.Err() != nil {
 		return result, errInterrupted
 	}

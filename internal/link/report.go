@@ -69,7 +69,8 @@ func (r *runner) report() Report {
 		report.Lag, report.SourceRevision, report.Confirmed = r.lag.read(now, report.Revision)
 		report.Contact = r.lag.sinceContact(now)
 	} else {
-		report.SourceRevision, report.Confirmed = report.Link.Final, true
+		report.SourceRevision = report.Link.Final
+		report.Confirmed = true
 	}
 	return report
 }

@@ -135,7 +135,8 @@ func TestRecoveredStandbyGoesOnFollowing(t *testing.T) {
 				time.Sleep(10 * time.Second)
 				w.ok(ops.Recover.Call(t.Context(), w.Client(), ops.LostNodes{Nodes: []flotilla.NodeID{2, 3}}))
 			}
-			if notes := w.restore("copy", saved, true); !strings.Contains(notes, "goes on following") || w.missing() != "" {
+			notes := w.restore("copy", saved, true)
+			if !strings.Contains(notes, "goes on following") || w.missing() != "" {
 				t.Errorf("the notes are %q, and missing is %q", notes, w.missing())
 			}
 			w.put("a", "3")

@@ -84,7 +84,8 @@ func newRunner(ctx context.Context, m *Manager, id flotilla.GroupID, term flotil
 	r.dialed, r.log = l.Source, m.log.With("keyspace", r.name(), "group", id)
 	r.leases.gate, r.users.gate = fair.NewGate(1), fair.NewGate(1)
 	r.comparing.gate, r.configuring = fair.NewGate(1), fair.NewGate(1)
-	r.fencing, r.suspicion = fair.NewGate(1), make(chan struct{}, 1)
+	r.fencing = fair.NewGate(1)
+	r.suspicion = make(chan struct{}, 1)
 	r.lag.start(time.Now())
 	r.ctx, r.cancel = context.WithCancel(ctx)
 	return r, nil

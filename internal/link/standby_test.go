@@ -42,7 +42,8 @@ func TestForwardedLeaseKeepsItsTTLWhenTheSourceIsLost(t *testing.T) {
 		w.ok(w.copy.Put(t.Context(), &pb.PutRequest{Key: []byte("k"), Lease: 1}))
 		w.setProxies(refuse)
 		w.wantSwitch(link.SwitchOptions{SourceLost: true})
-		if r, err := w.copy.LeaseTimeToLive(t.Context(), &pb.LeaseTimeToLiveRequest{ID: 1}); r.GetGrantedTTL() != 3600 {
+		r, err := w.copy.LeaseTimeToLive(t.Context(), &pb.LeaseTimeToLiveRequest{ID: 1})
+		if r.GetGrantedTTL() != 3600 {
 			t.Errorf("got %v, %v; want a TTL of 3600", r, err)
 		}
 	})

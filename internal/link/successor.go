@@ -41,7 +41,9 @@ func (a urlAnswer) serves() bool { return a.revision > 0 && !a.Retired }
 // dialOne returns a client of one of the source's URLs, with other ids pinned than the link's.
 func (r *runner) dialOne(url string, clusterID, tenant uint64) (*source.Client, error) {
 	cfg := r.m.sourceConfig(r.id, r.link())
-	cfg.Endpoints, cfg.ClusterID, cfg.Tenant = []string{url}, clusterID, tenant
+	cfg.Endpoints = []string{url}
+	cfg.ClusterID = clusterID
+	cfg.Tenant = tenant
 	return source.New(cfg)
 }
 
@@ -137,7 +139,8 @@ func (r *runner) recoveredInPlace(ctx context.Context, s source.Standing) urlAns
 	if err != nil {
 		return urlAnswer{}
 	}
-	if compacted, err := member.CompactRevision(ctx); err != nil || compacted-r.revision() < minBump || !revisions.Bumped(r.revision(), compacted) {
+	compacted, err := member.CompactRevision(ctx)
+	if err != nil || compacted-r.revision() < minBump || !revisions.Bumped(r.revision(), compacted) {
 		return urlAnswer{}
 	}
 	return urlAnswer{s, member.String(), revision}
@@ -180,7 +183,9 @@ func (r *runner) lastWritten(ctx context.Context, l linkwire.Link, revision int6
 		if err != nil && ctx.Err() == nil {
 			return 0, err
 		}
-		r.examined.revision, r.examined.written = revision, written || err != nil // there may be too many keys to read in time
+		// there may be too many keys to read in time
+		r.examined.revision = revision
+		r.examined.written = written || err != nil
 	}
 	if r.examined.written {
 		return revision, nil

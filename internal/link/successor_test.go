@@ -174,7 +174,8 @@ func TestStandbyCopiesItsSourceAgainAfterEachKindOfRestore(t *testing.T) {
 			restoreSource()
 			b.awaitValue("saved")
 			b.awaitCurrent()
-			if kept := b.replaced(); len(kept) == 0 || kept[len(kept)-1].ID != old || !b.running().Keyspaces.Retired(ctx, old) {
+			kept := b.replaced()
+			if len(kept) == 0 || kept[len(kept)-1].ID != old || !b.running().Keyspaces.Retired(ctx, old) {
 				t.Fatalf("group %d should be kept for a day: %+v", old, kept)
 			}
 		}
@@ -205,7 +206,8 @@ func TestTenantThatWentBackReplacesNoStandbyAndKeepsItsWrites(t *testing.T) {
 		a.put("k", "only at a")
 		b.setProxies(pass)
 		b.within(time.Minute, "the fence", func() bool { return b.report().Link.Fenced })
-		if notes, err := a.tryFollow("default", b.backTo("copy")); !strings.Contains(notes, "until you delete it") {
+		notes, err := a.tryFollow("default", b.backTo("copy"))
+		if !strings.Contains(notes, "until you delete it") {
 			t.Errorf("the way back says %q, %v", notes, err)
 		}
 	})
@@ -235,7 +237,8 @@ func TestStrangerNeverReplacesAStandbyByItself(t *testing.T) {
 		o.Anew = true
 		notes, err := b.tryFollow("copy", o)
 		b.ok(notes, err)
-		if g, _ := b.running().Host.View().FindGroup(b.id()); valueAt(b.copy) != "new tenant" || !g.Wishes.AuditWrites || !strings.Contains(notes, "for a day") {
+		g, _ := b.running().Host.View().FindGroup(b.id())
+		if valueAt(b.copy) != "new tenant" || !g.Wishes.AuditWrites || !strings.Contains(notes, "for a day") {
 			t.Errorf("the value is %q, the settings %+v, and the notes %q", valueAt(b.copy), g.Wishes, notes)
 		}
 	})
@@ -357,7 +360,8 @@ func TestFencedKeyspaceBecomesTheStandbyOfItsSuccessor(t *testing.T) {
 			notes, err := a.tryFollow("default", back)
 			a.ok(notes, err)
 			id, _ := a.running().Host.View().Keyspace("default")
-			if g, _ := a.running().Host.View().FindGroup(id); valueAt(a.source) != "at b" || !g.Wishes.AuditWrites {
+			g, _ := a.running().Host.View().FindGroup(id)
+			if valueAt(a.source) != "at b" || !g.Wishes.AuditWrites {
 				t.Errorf("%s: the value is %q, and the settings are %+v", how, valueAt(a.source), g.Wishes)
 			}
 			// Site b does not see this phase, so its link is still there when the tenant has gone back.
@@ -371,7 +375,8 @@ func TestFencedKeyspaceBecomesTheStandbyOfItsSuccessor(t *testing.T) {
 			if kept == (how == "planned") || kept != strings.Contains(notes, "until you delete it") || len(a.replaced()) != 1 {
 				t.Errorf("%s: the notes are %q, and the findings %+v", how, notes, status.Findings)
 			}
-			if l, _, _ := b.running().Keyspaces.ReadLink(ctx, b.id()); (l.State == linkwire.Switched) != (how == "stray write") {
+			l, _, _ := b.running().Keyspaces.ReadLink(ctx, b.id())
+			if (l.State == linkwire.Switched) != (how == "stray write") {
 				t.Errorf("%s: the link at b is %+v", how, l)
 			}
 			if how != "stray write" {
@@ -402,7 +407,8 @@ type moment struct {
 
 func TestEveryPhaseOfAFailoverAndOfTheWayBackIsRestoredExactly(t *testing.T) {
 	twoSites(t, func(t *testing.T, a, b *testCluster) {
-		ctx, buckets := t.Context(), map[*testCluster]string{a: t.TempDir(), b: t.TempDir()}
+		ctx := t.Context()
+		buckets := map[*testCluster]string{a: t.TempDir(), b: t.TempDir()}
 		var moments []moment
 		record := func(phase string, site *testCluster, name string) {
 			time.Sleep(250 * time.Millisecond) // the backup does not tell apart commands that are closer

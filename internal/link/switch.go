@@ -67,7 +67,10 @@ func (s SwitchResult) Refusal() error {
 }
 
 func (s *SwitchResult) setSwitched(l linkwire.Link, revision int64) {
-	s.Switched, s.Final, s.Revision, s.Fence = true, l.Final, revision, l.Attempt
+	s.Switched = true
+	s.Final = l.Final
+	s.Revision = revision
+	s.Fence = l.Attempt
 }
 
 // switchRequest is SwitchOptions without a negative Quiet, which a record cannot hold. A Quiet of 0 stands for no check.
@@ -131,7 +134,8 @@ func (r *runner) serveSwitch(ctx context.Context, o switchRequest) (result Switc
 	}
 	checks := preflight{runner: r, quiet: o.Quiet, dryRun: o.DryRun, failover: o.Failover, rehearsed: o.Rehearsed}
 	result = SwitchResult{Checks: checks.run(ctx)}
-	result.Revision, result.Leases = r.revision(), checks.leases
+	result.Revision = r.revision()
+	result.Leases = checks.leases
 	if r.ctx.Err() != nil {
 		return result, errInterrupted
 	}

@@ -49,7 +49,8 @@ func (w *testCluster) wantSwitch(o link.SwitchOptions, failing ...string) link.S
 func (w *testCluster) wantWriter(side string) {
 	w.t.Helper()
 	for name, c := range map[string]etcdClient{"source": w.source, "copy": w.copy} {
-		if _, err := c.DeleteRange(w.t.Context(), &pb.DeleteRangeRequest{Key: []byte("absent")}); (err == nil) != (name == side) {
+		_, err := c.DeleteRange(w.t.Context(), &pb.DeleteRangeRequest{Key: []byte("absent")})
+		if (err == nil) != (name == side) {
 			w.t.Fatalf("only the %s should take writes, but the %s answers %v", side, name, err)
 		}
 	}
@@ -124,7 +125,8 @@ func TestSwitchTakesOverWhatCameJustBeforeTheFence(t *testing.T) {
 		w.wantErrorWith("compacted", err)
 		w.wantWriter("copy")
 		w.awaitEqual()
-		if r, err := w.copy.LeaseTimeToLive(t.Context(), &pb.LeaseTimeToLiveRequest{ID: 7}); err != nil || r.GrantedTTL != 30 || r.TTL < 29 {
+		r, err := w.copy.LeaseTimeToLive(t.Context(), &pb.LeaseTimeToLiveRequest{ID: 7})
+		if err != nil || r.GrantedTTL != 30 || r.TTL < 29 {
 			t.Errorf("the lease: %v, %v", r, err)
 		}
 	})
@@ -265,7 +267,8 @@ func TestSwitchWithoutTheSourceFencesItWhenItReturns(t *testing.T) {
 		w.setProxies(hang)
 		missed := w.put("missed", "1")
 		w.wantSwitch(despiteWriters, "source")
-		if r := w.wantSwitch(lost); r.Final != missed-1 || r.Revision < 1e9 || !strings.Contains(r.Notes[0], "after revision 2 is missing") {
+		r := w.wantSwitch(lost)
+		if r.Final != missed-1 || r.Revision < 1e9 || !strings.Contains(r.Notes[0], "after revision 2 is missing") {
 			t.Errorf("promoted with %+v", r)
 		}
 		w.awaitProblem(link.Unfenced)

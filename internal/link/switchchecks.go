@@ -165,7 +165,8 @@ func (p *preflight) checkSource(ctx context.Context) Check {
 }
 
 func (p *preflight) checkEqual(ctx context.Context) Check {
-	if l := p.link(); p.rehearsed && l.Compared > 0 && time.Since(time.UnixMilli(l.ComparedAt)) < rehearsalLasts {
+	l := p.link()
+	if p.rehearsed && l.Compared > 0 && time.Since(time.UnixMilli(l.ComparedAt)) < rehearsalLasts {
 		return passed("both sides were equal at revision %d", l.Compared)
 	}
 	c, err := p.compare(ctx, CompareOptions{})

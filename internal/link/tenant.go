@@ -33,7 +33,9 @@ func IdentityOf(ctx context.Context, n *keyspaces.Node, id flotilla.GroupID) (li
 	if l.Follows() {
 		i.Source = cmp.Or(leaderStateOf(l).Tenant, l.ClusterID)
 	} else {
-		i.Attempt, i.Final, i.AuthRevision = l.Attempt, l.Final, l.AuthRevision
+		i.Attempt = l.Attempt
+		i.Final = l.Final
+		i.AuthRevision = l.AuthRevision
 	}
 	return i, nil
 }

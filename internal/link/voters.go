@@ -63,7 +63,8 @@ func (r *runner) review(ctx context.Context, q source.Question) (surveyResult, [
 	members := r.listMembers(ctx)
 	// Answers from before a change at the source would make some voters look better than others.
 	steady := r.surveys.steadyFor(members, r.problemSet.any())
-	q.ServedWithin, q.FailedWithin = min(q.ServedWithin, steady), min(q.FailedWithin, steady)
+	q.ServedWithin = min(q.ServedWithin, steady)
+	q.FailedWithin = min(q.FailedWithin, steady)
 	s := r.survey(ctx, r.voters(), q)
 	if ctx.Err() != nil {
 		return s, nil

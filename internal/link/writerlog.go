@@ -99,7 +99,8 @@ func (w *writerLog) recordEvents(events []*mvccpb.Event, now time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for len(events) > 0 {
-		informative, revision := events[0], events[0].Kv.ModRevision
+		informative := events[0]
+		revision := events[0].Kv.ModRevision
 		for ; len(events) > 0 && events[0].Kv.ModRevision == revision; events = events[1:] {
 			if informative.Type != mvccpb.Event_PUT && events[0].Type == mvccpb.Event_PUT {
 				informative = events[0]

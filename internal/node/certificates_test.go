@@ -19,7 +19,8 @@ var check = testenv.Must
 func TestReloadThatReplacesEveryCAWarns(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		const addr = "127.0.0.1:1"
-		ca, udp := filepath.Join(t.TempDir(), "ca"), quictest.NewNetwork(time.Millisecond)
+		ca := filepath.Join(t.TempDir(), "ca")
+		udp := quictest.NewNetwork(time.Millisecond)
 		defer udp.Close()
 		n, err := Start(t.Context(), Config{Host: flotilla.Config{
 			NodeID: 1, Cluster: "c", Bootstrap: true, Groups: 1, Listen: addr, Conn: udp.Listen(t, addr), Dir: t.TempDir(), CADir: ca,

@@ -45,7 +45,8 @@ func TestRefusedHandshakesAreAudited(t *testing.T) {
 			GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &foreign.Certificate, nil },
 		}
 		if protocol == "http/1.1" {
-			if r, err := (&http.Client{Transport: &http.Transport{TLSClientConfig: conf}}).Get("https://" + n.HTTPAddr); err == nil {
+			r, err := (&http.Client{Transport: &http.Transport{TLSClientConfig: conf}}).Get("https://" + n.HTTPAddr)
+			if err == nil {
 				t.Error("a foreign certificate is let in", r.Body.Close())
 			}
 		} else if qc, err := quic.DialAddr(ctx, self.Addr, conf, nil); err == nil {

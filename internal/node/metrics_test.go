@@ -133,7 +133,9 @@ func takeTable(all map[string]family, prefix string) string {
 func TestMetricsReference(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		const peerAddr, httpAddr, etcdAddr = "127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3"
-		dir, udp, tcp := t.TempDir(), quictest.NewNetwork(time.Millisecond), simtcp.NewNetwork(time.Millisecond)
+		dir := t.TempDir()
+		udp := quictest.NewNetwork(time.Millisecond)
+		tcp := simtcp.NewNetwork(time.Millisecond)
 		defer udp.Close()
 		listen := func(addr string) net.Listener {
 			l, err := tcp.Listen(addr)
@@ -166,7 +168,8 @@ func TestMetricsReference(t *testing.T) {
 			return string(text)
 		}
 		body(client.Post("http://"+etcdAddr+"/v3/kv/put", "application/json", strings.NewReader(`{"key":"aw=="}`)))
-		own, tenant := described(n.registry), scraped(body(client.Get("http://"+etcdAddr+"/metrics")))
+		own := described(n.registry)
+		tenant := scraped(body(client.Get("http://" + etcdAddr + "/metrics")))
 		maps.Copy(own, scraped(body(client.Get("http://"+httpAddr+"/metrics"))))
 		keyspaces := takeTable(own, "flotilla_keyspace")
 		page := fmt.Sprintf(metricsPage, takeTable(own, "flotilla_"), keyspaces, takeTable(tenant, ""))

@@ -147,9 +147,14 @@ func (n *Node) openHost(ctx context.Context, cfg Config, registry *prometheus.Re
 	registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	registry.MustRegister(n.Keyspaces.Collector(), n.linkAdmin())
 	c := cfg.Server
-	c.Metrics, c.Registerer, c.Audit = registry, registry, n.audit
+	c.Metrics = registry
+	c.Registerer = registry
+	c.Audit = n.audit
 	c.Keyspaces, c.KeyspaceHistory, c.Links = n.linkAdmin().Figures, n.Keyspaces.Recent, n.linkAdmin()
-	c.Findings, c.Browse, c.ConfigureBackup, c.PrepareRecovery = n.findings, n.browse, n.configureBackup, n.prepareRecovery
+	c.Findings = n.findings
+	c.Browse = n.browse
+	c.ConfigureBackup = n.configureBackup
+	c.PrepareRecovery = n.prepareRecovery
 	c.Backup, c.Standby = backupRecovery{n}, standby.Commands(n.standby.Load)
 	c.BundleDocuments = map[string]func() any{"log": func() any { return n.recorder.Lines() }, "events": func() any { return n.Keyspaces.Events() }}
 	if cfg.Flags != nil {
@@ -168,7 +173,9 @@ func (n *Node) serveEtcd(cfg Config) error {
 	c.ElectionTimeout, c.CutOffAfter = cmp.Or(c.ElectionTimeout, cfg.Host.ElectionTimeout), cmp.Or(c.CutOffAfter, cfg.Server.CutOffAfter)
 	c.Logger, c.Audit = cmp.Or(c.Logger, n.log), cmp.Or(c.Audit, n.audit)
 	if n.native != nil && c.Wrote == nil && c.Read == nil && c.Refused == nil {
-		c.Wrote, c.Read, c.Refused = n.native.Wrote, n.native.Read, n.native.Refused
+		c.Wrote = n.native.Wrote
+		c.Read = n.native.Read
+		c.Refused = n.native.Refused
 	}
 	c.Links = n.Links()
 	s, err := etcd.Serve(cfg.EtcdListener, n.Keyspaces, c)

@@ -19,7 +19,9 @@ var check = testenv.Must
 // Each start needs the ports and the files that the one before has held, and the bubble fails if a goroutine is left.
 func TestEveryEndOfANodeFreesWhatItHeld(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		dir, udp, tcp := t.TempDir(), quictest.NewNetwork(time.Millisecond), simtcp.NewNetwork(time.Millisecond)
+		dir := t.TempDir()
+		udp := quictest.NewNetwork(time.Millisecond)
+		tcp := simtcp.NewNetwork(time.Millisecond)
 		defer udp.Close()
 		listen := func(addr string) net.Listener {
 			l, err := tcp.Listen(addr)

@@ -77,11 +77,13 @@ func TestLostMajorityStaysOut(t *testing.T) {
 				c.Kill(id)
 				check(t, os.Remove(filepath.Join(c.Dir(id), "split"))) // so that it asks again
 			}
-			if _, found := c.Node(3).View().FindGroup(lostGroup); found || c.Node(3).Epoch() != before || c.Node(3).Administrable() != nil {
+			_, found := c.Node(3).View().FindGroup(lostGroup)
+			if found || c.Node(3).Epoch() != before || c.Node(3).Administrable() != nil {
 				t.Fatal("the survivor has heard the lost nodes")
 			}
 		}
-		if _, err := recovery.Run(ctx, neverLeads{c.Node(3)}, ops.LostNodes{Nodes: gone}); err == nil || !strings.Contains(err.Error(), "has begun") {
+		_, err = recovery.Run(ctx, neverLeads{c.Node(3)}, ops.LostNodes{Nodes: gone})
+		if err == nil || !strings.Contains(err.Error(), "has begun") {
 			t.Fatalf("an interrupted recovery: %v", err)
 		}
 		c.Kill(3)
@@ -143,7 +145,8 @@ func TestLearnersRecoverTwice(t *testing.T) {
 		if meta, _ := first.FindGroup(0); !slices.Equal(meta.Members.Voters, left) {
 			t.Fatalf("group 0 has the voters %v, want %v", meta.Members.Voters, left)
 		}
-		if again, err := recovery.Run(ctx, at, ops.LostNodes{Nodes: gone}); err != nil || !again.Done || at.Epoch() != first.Epoch {
+		again, err := recovery.Run(ctx, at, ops.LostNodes{Nodes: gone})
+		if err != nil || !again.Done || at.Epoch() != first.Epoch {
 			t.Errorf("a repetition: %+v, %v; the epoch was %d", again, err, first.Epoch)
 		}
 		c.Kill(left[0])
@@ -186,7 +189,8 @@ func TestGroupOfKVIsRecoveredInPlace(t *testing.T) {
 		check(t, err)
 		successor, err := at.Admin().ForceReplaceGroup(ctx, 2)
 		check(t, err)
-		if old, _ := at.View().FindGroup(2); !old.Deleted || at.Routing().Shards[0] != 1 || at.Routing().Shards[1] != successor {
+		old, _ := at.View().FindGroup(2)
+		if !old.Deleted || at.Routing().Shards[0] != 1 || at.Routing().Shards[1] != successor {
 			t.Errorf("group 2 is %+v, and the shards begin with %v", old, at.Routing().Shards[:2])
 		}
 		joined := c.Join()

@@ -55,7 +55,8 @@ func (s *Survivor) reportGroups(ids []wire.GroupID) []ReplicaReport {
 			s.describeReplica(&r.Report, id, &status)
 			r.Applied, r.Closed = status.Applied, errors.Is(status.Err, multiraft.ErrGroupClosed)
 			r.LastCommand = r.Report.Last
-			if applied, known := s.Engine.LastCommand(id); known && applied > 0 && status.Applied == r.Report.Last {
+			applied, known := s.Engine.LastCommand(id)
+			if known && applied > 0 && status.Applied == r.Report.Last {
 				r.LastCommand = applied
 			}
 		}
@@ -76,7 +77,8 @@ type GroupOrder struct {
 
 // LeadGroup begins to carry out o, unless that is under way or done.
 func (s *Survivor) LeadGroup(o GroupOrder) error {
-	if status, _ := s.Engine.GroupStatus(o.Group); isMajority(o.Survivors, &status.Members) && status.Leader != wire.NoNode {
+	status, _ := s.Engine.GroupStatus(o.Group)
+	if isMajority(o.Survivors, &status.Members) && status.Leader != wire.NoNode {
 		return nil
 	}
 	defer crashpoint.Here(crashpoint.RescueOrdered)
@@ -108,7 +110,8 @@ func NextGroup(g *catalog.Group, nodes []wire.NodeID, answers map[wire.NodeID]Re
 		if !answered {
 			unanswered = append(unanswered, n)
 		} else if a.HasReplica && !slices.Contains(g.Lost, n) {
-			replicas, plan.Survivors = append(replicas, a.Report), append(plan.Survivors, n)
+			replicas = append(replicas, a.Report)
+			plan.Survivors = append(plan.Survivors, n)
 			plan.Done = plan.Done || a.Closed // its node finishes the deletion
 			if a.Report.Members.Index > members.Index || len(members.Voters) == 0 {
 				members = a.Report.Members
@@ -147,7 +150,8 @@ func checkGroup(g *catalog.Group, replicas []Report, source *Report, removed []w
 			return refusal("the replica at node %d does not work (%.200s): fix that, or %s", r.Node, r.Fault, advice)
 		}
 		// The election is safe only if no survivor will ever accept messages of the removed nodes again.
-		if notRefused := union(without(removed, r.Removed), common(removed, r.Connected)); len(notRefused) > 0 {
+		notRefused := union(without(removed, r.Removed), common(removed, r.Connected))
+		if len(notRefused) > 0 {
 			return refusal("node %d does not refuse nodes %s yet: stop them, and repeat the command", r.Node, ops.NodeList(notRefused))
 		}
 		if g.Name != "" && r.Level < keyspaceLevel {

@@ -31,7 +31,8 @@ func TestGroupPlanPassesOverNoReplica(t *testing.T) {
 func TestGroupThatACrashHasLeftJointIsNotDone(t *testing.T) {
 	g := catalog.Group{ID: 1, Members: wire.Membership{Index: 9, Voters: ids{3}}}
 	r := Report{Node: 3, Members: wire.Membership{Index: 8, Voters: ids{3}, Outgoing: ids{1, 2, 3}}, Removed: ids{1, 2}, Last: 9}
-	if plan, err := NextGroup(&g, ids{3}, map[wire.NodeID]ReplicaReport{3: {HasReplica: true, Report: r}}); err != nil || plan.Done || plan.Source != 3 {
+	plan, err := NextGroup(&g, ids{3}, map[wire.NodeID]ReplicaReport{3: {HasReplica: true, Report: r}})
+	if err != nil || plan.Done || plan.Source != 3 {
 		t.Errorf("%+v, %v", plan, err)
 	}
 }

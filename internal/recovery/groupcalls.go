@@ -63,7 +63,8 @@ func (s *Survivor) serveDataGroups(at peerrpc.Server) {
 
 // describeKeyspace adds to r what the replica answers at once.
 func (s *Survivor) describeKeyspace(ctx context.Context, id wire.GroupID, r *ReplicaReport) {
-	if status, runs := s.Engine.GroupStatus(id); !runs || status.Leader != wire.NoNode || s.View().NameOf(id) == "" {
+	status, runs := s.Engine.GroupStatus(id)
+	if !runs || status.Leader != wire.NoNode || s.View().NameOf(id) == "" {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)

@@ -74,7 +74,9 @@ func (d Groups) Plan(ctx context.Context, q ops.LostGroups) (ops.GroupPlans, err
 	plans, reply, err := d.plan(ctx, q)
 	for _, p := range plans {
 		if p.stalled != nil {
-			p.Done, p.From, p.err = false, ops.FromNothing, p.stalled
+			p.Done = false
+			p.From = ops.FromNothing
+			p.err = p.stalled
 		}
 		if !p.Done {
 			reply.Groups = append(reply.Groups, p.result())
@@ -130,7 +132,9 @@ func (d Groups) plan(ctx context.Context, q ops.LostGroups) (plans []*groupPlan,
 			return nil, reply, silent(unanswered)
 		}
 		for n, a := range answers {
-			a.Report.Level, a.Report.Removed, a.Report.Connected = max(a.Report.Level, top), gone, nil
+			a.Report.Level = max(a.Report.Level, top)
+			a.Report.Removed = gone
+			a.Report.Connected = nil
 			answers[n] = a
 		}
 		p := planGroup(v, q.Groups[i], nodes, answers)

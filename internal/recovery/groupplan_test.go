@@ -39,7 +39,8 @@ func (n *lastNode) report(id wire.GroupID) ReplicaReport {
 		Node: 1, Level: level.Top, Removed: ids{2, 3}, Members: wire.Membership{Voters: ids{1, 2, 3}}, LastTerm: 1, Last: 9,
 	}}
 	if n.orders[id] != nil {
-		r.Report.Leads, r.Report.Members = true, wire.Membership{Index: 12, Voters: ids{1}}
+		r.Report.Leads = true
+		r.Report.Members = wire.Membership{Index: 12, Voters: ids{1}}
 	}
 	n.edit(id, &r)
 	return r
@@ -93,7 +94,8 @@ func TestAKeyspaceThatCannotBeElectedComesFromABackupThatHasAsMuch(t *testing.T)
 func TestAQuorumThatNeedsABrokenReplicaIsNamed(t *testing.T) {
 	g := catalog.Group{Members: wire.Membership{Voters: ids{1, 2, 3}}}
 	broken := ReplicaReport{Report: Report{Fault: "damaged"}}
-	if err := whyStalled(&g, map[wire.NodeID]ReplicaReport{1: {}, 2: broken}); err == nil || !strings.Contains(err.Error(), "node 2") {
+	err := whyStalled(&g, map[wire.NodeID]ReplicaReport{1: {}, 2: broken})
+	if err == nil || !strings.Contains(err.Error(), "node 2") {
 		t.Errorf("with one voter lost and one broken: %v", err)
 	}
 	for _, answers := range []map[wire.NodeID]ReplicaReport{{1: {}, 2: {}}, {1: {}, 2: {}, 3: broken}, {1: {Closed: true}, 2: broken}} {
@@ -167,7 +169,8 @@ func TestWhichGroupsANodeRecovers(t *testing.T) {
 				}
 			}
 			var fields [3]int64
-			if first := n.orders[3]; first != nil && !c.unreadable && (mvccwire.Decode(first[1:], fields[:], nil) != nil || fields[1] <= shipped) {
+			first := n.orders[3]
+			if first != nil && !c.unreadable && (mvccwire.Decode(first[1:], fields[:], nil) != nil || fields[1] <= shipped) {
 				t.Errorf("%s: the keyspace goes on at revision %d", name, fields[1])
 			}
 			if len(reply.Groups) != 3 || newLives != c.newLives {

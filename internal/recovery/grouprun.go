@@ -121,7 +121,8 @@ func (d Groups) runRound(ctx context.Context, rescues []*rescue) {
 	nodes := remainingNodes(v, nil)
 	for i, answers := range askReplicas(ctx, d.At, nodes, replicasRequest{Groups: ids}) {
 		r := rescues[i]
-		r.step, r.leader = planGroup(v, ids[i], nodes, answers), wire.NoNode
+		r.step = planGroup(v, ids[i], nodes, answers)
+		r.leader = wire.NoNode
 		for n, a := range answers {
 			if a.Report.Leads {
 				r.leader = n

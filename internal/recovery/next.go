@@ -34,7 +34,8 @@ func Next(gone []wire.NodeID, reports []Report) (Step, error) {
 	working := slices.DeleteFunc(without(union(survivors, all.Connected), all.ShutOut), func(n wire.NodeID) bool {
 		return slices.ContainsFunc(reports, func(r Report) bool { return r.Node == n && r.Fault != "" })
 	})
-	if begun := len(without(gone, all.ShutOut)) == 0; !all.Starting && !begun && isMajority(working, &all.Members) {
+	begun := len(without(gone, all.ShutOut)) == 0
+	if !all.Starting && !begun && isMajority(working, &all.Members) {
 		return Step{}, cmp.Or(checkKnown(gone, &all), refusal("group 0 has its quorum and needs no recovery: take a lost node out with `flotilla member remove`"))
 	}
 	return nextRescue(gone, reports)
@@ -87,14 +88,16 @@ func nextRescue(gone []wire.NodeID, reports []Report) (step Step, _ error) {
 	}
 	step.Done = false
 	if len(step.ShutOutAt) == 0 {
-		step.Leader, step.Order.Survivors = mostUpToDate(reports).Node, survivors
+		step.Leader = mostUpToDate(reports).Node
+		step.Order.Survivors = survivors
 		step.Order.Command = catalog.Recover{Gone: gone, Observed: all.Observed, Unknown: all.Unknown, Applied: all.Applied}
 	}
 	return step, nil
 }
 
 func checkKnown(gone []wire.NodeID, all *Report) error {
-	if unknown := without(gone, union(all.Expected, all.Announced, all.Removed, all.ShutOut, all.Connected)); len(unknown) > 0 {
+	unknown := without(gone, union(all.Expected, all.Announced, all.Removed, all.ShutOut, all.Connected))
+	if len(unknown) > 0 {
 		return &wire.Error{Code: wire.CodeBadRequest, Detail: fmt.Sprintf("the cluster has no %s", ops.NodePhrase(unknown))}
 	}
 	return nil
@@ -123,7 +126,8 @@ func check(gone, survivors []wire.NodeID, all *Report, reports []Report) error {
 		if r.Fault != "" {
 			return refusal("group 0 cannot work at node %d (%.200s): fix that, or stop the node for good and name it in --gone", r.Node, r.Fault)
 		}
-		if disconnected := without(survivors, union(r.Connected, []wire.NodeID{r.Node})); len(disconnected) > 0 {
+		disconnected := without(survivors, union(r.Connected, []wire.NodeID{r.Node}))
+		if len(disconnected) > 0 {
 			return refusal("node %d does not reach nodes %s: fix the network between the survivors", r.Node, ops.NodeList(disconnected))
 		}
 	}
@@ -134,7 +138,8 @@ func check(gone, survivors []wire.NodeID, all *Report, reports []Report) error {
 func merge(reports []Report) (all Report, nodes []wire.NodeID) {
 	for i := range reports {
 		r := &reports[i]
-		nodes, all.Starting = append(nodes, r.Node), all.Starting || r.Starting
+		nodes = append(nodes, r.Node)
+		all.Starting = all.Starting || r.Starting
 		all.Expected, all.Announced, all.Removed = union(all.Expected, r.Expected), union(all.Announced, r.Announced), union(all.Removed, r.Removed)
 		all.Connected, all.ShutOut, all.Unknown = union(all.Connected, r.Connected), union(all.ShutOut, r.ShutOut), union(all.Unknown, r.Unknown)
 		all.Observed = max(all.Observed, r.Observed)
@@ -142,7 +147,11 @@ func merge(reports []Report) (all Report, nodes []wire.NodeID) {
 			all.Members = r.Members
 		}
 		if r.Applied >= all.Applied {
-			all.Node, all.Applied, all.Epoch, all.Level, all.Recovery = r.Node, r.Applied, r.Epoch, r.Level, r.Recovery
+			all.Node = r.Node
+			all.Applied = r.Applied
+			all.Epoch = r.Epoch
+			all.Level = r.Level
+			all.Recovery = r.Recovery
 		}
 	}
 	return all, union(nodes)

@@ -54,7 +54,8 @@ func TestFurthestLeadsOnceAllHaveShutOut(t *testing.T) {
 	gone, reports := ids{1, 2}, running(3, 4, 5)
 	reports[0].LastTerm, reports[0].Last, reports[0].ShutOut = 1, 9, gone
 	reports[1].LastTerm, reports[1].Last, reports[1].ShutOut = 2, 7, gone
-	if step, err := Next(gone, reports); err != nil || step.Leader != wire.NoNode || !slices.Equal(step.ShutOutAt, ids{5}) {
+	step, err := Next(gone, reports)
+	if err != nil || step.Leader != wire.NoNode || !slices.Equal(step.ShutOutAt, ids{5}) {
 		t.Errorf("while node 5 hears the lost nodes: %+v, %v", step, err)
 	}
 	reports[2].ShutOut, reports[0].Applied, reports[1].Applied, reports[2].Applied = gone, 5, 4, 3

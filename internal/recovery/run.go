@@ -99,7 +99,8 @@ func runStep(ctx context.Context, at Node, gone []wire.NodeID, step *Step) error
 		}
 	}
 	if step.Remove {
-		if _, err := removeService.Call(ctx, at, at.NodeID(), ops.LostNodes{Nodes: gone}); wire.CodeOf(err) == wire.CodeUnsafe {
+		_, err := removeService.Call(ctx, at, at.NodeID(), ops.LostNodes{Nodes: gone})
+		if wire.CodeOf(err) == wire.CodeUnsafe {
 			return err
 		}
 	}

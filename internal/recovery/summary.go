@@ -48,7 +48,9 @@ func summarize(ctx context.Context, at Node, q ops.LostNodes, reports []Report, 
 		Finalizes: !kept && all.Level < level.Numbered, Unknown: all.Unknown, KeptQuorum: kept,
 	}
 	if done && !kept && all.Recovery.Index > 0 {
-		sum.Source, sum.KeptUpTo, sum.FirstFree = wire.NoNode, all.Recovery.Index-1, all.Recovery.FirstFree
+		sum.Source = wire.NoNode
+		sum.KeptUpTo = all.Recovery.Index - 1
+		sum.FirstFree = all.Recovery.FirstFree
 	}
 	lists := gather(ctx, at, groupsService, survivors, peerrpc.None{})
 	if len(lists) < len(survivors) {

@@ -100,7 +100,9 @@ func (s *Survivor) Report() Report {
 // describeReplica sets the fields of r that are about the replica of a group.
 func (s *Survivor) describeReplica(r *Report, group wire.GroupID, status *multiraft.GroupStatus) {
 	log, _ := s.Log.State(group)
-	r.Leads, r.Members, r.Last = status.Role == raft.Leader, status.Members, log.Last
+	r.Leads = status.Role == raft.Leader
+	r.Members = status.Members
+	r.Last = log.Last
 	var err error
 	r.LastTerm, err = s.Log.Term(group, log.Last)
 	if errors.Is(err, wire.ErrCompacted) || errors.Is(err, wire.ErrUnavailable) {

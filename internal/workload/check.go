@@ -53,7 +53,8 @@ func (t *tenant) checkKeys(ctx context.Context, checked *atomic.Int64) error {
 	err := pages(ctx, t.readAnywhere, all, func(page *pb.RangeResponse) error {
 		for _, kv := range page.Kvs {
 			var want version
-			if n, err := strconv.ParseUint(string(kv.Key[bytes.LastIndexByte(kv.Key, '/')+1:]), 10, 31); err == nil {
+			n, err := strconv.ParseUint(string(kv.Key[bytes.LastIndexByte(kv.Key, '/')+1:]), 10, 31)
+			if err == nil {
 				want = t.known(int(n))
 			}
 			if kv.ModRevision > want.revision && !want.uncertain {
@@ -110,7 +111,8 @@ func (t *tenant) checkWatches(ctx context.Context, checked *atomic.Int64) error 
 
 func (s *stream) checkWatch(ctx context.Context, i int, checked *atomic.Int64) error {
 	t, resource := s.tenant, s.watches[i].resource
-	want, uncertain := t.written[resource], t.uncertain[resource]
+	want := t.written[resource]
+	uncertain := t.uncertain[resource]
 	seen, err := s.await(ctx, i, want.latest)
 	switch name, _ := t.bounds(resource); {
 	case err != nil:

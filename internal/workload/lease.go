@@ -72,7 +72,8 @@ func (t *tenant) renew(id int64) (err error) {
 func (l *Load) RevokeLeases(ctx context.Context) error {
 	return l.forTenants(ctx, func(t *tenant, ctx context.Context) error {
 		for ; len(t.leases.ids) > 0; t.leases.ids = t.leases.ids[1:] {
-			if _, err := call(ctx, t, pb.NewLeaseClient, pb.LeaseClient.LeaseRevoke, &pb.LeaseRevokeRequest{ID: t.leases.ids[0]}); err != nil {
+			_, err := call(ctx, t, pb.NewLeaseClient, pb.LeaseClient.LeaseRevoke, &pb.LeaseRevokeRequest{ID: t.leases.ids[0]})
+			if err != nil {
 				return err
 			}
 		}

@@ -141,7 +141,8 @@ func TestLeasesAreGrantedAndThenRenewed(t *testing.T) {
 		if err != nil || r.Kinds[workload.Grant].Count != 3 || r.Kinds[workload.KeepAlive].Count != 6 || r.Causes["lost"] != 1 {
 			b.Errorf("%+v, %v", r, err)
 		}
-		if _, _, err := b.play(cfg, b.tenant(atNth(1, func(r *pb.LeaseKeepAliveResponse) { r.TTL = 0 }))); !errors.Is(err, workload.ErrWrong) {
+		_, _, err = b.play(cfg, b.tenant(atNth(1, func(r *pb.LeaseKeepAliveResponse) { r.TTL = 0 })))
+		if !errors.Is(err, workload.ErrWrong) {
 			b.Errorf("an expired lease gave %v", err)
 		}
 	})
@@ -217,7 +218,8 @@ func TestWrongAnswersAreFound(t *testing.T) {
 			{workload.Put, "a watch got revision", event(func(r *pb.WatchResponse) { r.Events = append(r.Events, r.Events...) })},
 			{workload.Put, "differ from the writes", event(func(r *pb.WatchResponse) { r.Events[0].Kv.Value[9]++ })},
 		} {
-			if _, _, err := b.play(paced(5, c.kind), b.tenant(c.edit)); !errors.Is(err, workload.ErrWrong) || !strings.Contains(err.Error(), c.want) {
+			_, _, err := b.play(paced(5, c.kind), b.tenant(c.edit))
+			if !errors.Is(err, workload.ErrWrong) || !strings.Contains(err.Error(), c.want) {
 				b.Errorf("got %v, want %q", err, c.want)
 			}
 		}

@@ -75,7 +75,8 @@ func (r *round) paced(ctx context.Context) Result {
 		heap.Fix(&r.schedule, 0)
 	}
 	_ = syncutil.Sleep(ctx, r.length-time.Since(r.began)) // Play checks ctx
-	played, open := min(time.Since(r.began), r.length), p.open.Load()
+	played := min(time.Since(r.began), r.length)
+	open := p.open.Load()
 	for i := range r.schedule {
 		r.schedule[i].next -= played
 	}

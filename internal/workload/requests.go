@@ -74,7 +74,9 @@ func (t *tenant) write(ctx context.Context, kind Kind, n, size int) error {
 	if err := t.spend(1, size); err != nil {
 		return err
 	}
-	key, value, before := t.key(n), t.value(size), t.known(n).revision
+	key := t.key(n)
+	value := t.value(size)
+	before := t.known(n).revision
 	revision, err := t.change(ctx, kind, key, value, before)
 	if err == nil && revision <= before {
 		err = t.wrong("%s was written at revision %d after revision %d", key, revision, before)
@@ -135,7 +137,8 @@ func (t *tenant) read(ctx context.Context, request *pb.RangeRequest) (*pb.RangeR
 func (t *tenant) get(ctx context.Context, q *Request) error {
 	span := max(q.Span, 1)
 	n := rand.IntN(t.mix.Keys - span + 1)
-	before, request := t.known(n), &pb.RangeRequest{Key: t.key(n), Serializable: q.Serializable}
+	before := t.known(n)
+	request := &pb.RangeRequest{Key: t.key(n), Serializable: q.Serializable}
 	if span > 1 {
 		request.RangeEnd = t.key(n + span)
 	}
@@ -158,7 +161,8 @@ func (t *tenant) list(ctx context.Context, request *pb.RangeRequest) error {
 	var counted, listed int64
 	err := pages(ctx, t.read, request, func(page *pb.RangeResponse) error {
 		if request.Revision == 0 {
-			request.Revision, counted = page.GetHeader().GetRevision(), page.Count
+			request.Revision = page.GetHeader().GetRevision()
+			counted = page.Count
 		}
 		listed += int64(len(page.Kvs))
 		return nil

@@ -167,7 +167,8 @@ func (t *tenant) acknowledge(kind Kind, n int, v version) {
 	case kind == Delete:
 		delete(t.created, n)
 	case v.revision > t.stored[n].revision:
-		t.stored[n].revision, t.stored[n].checksum = v.revision, v.checksum
+		t.stored[n].revision = v.revision
+		t.stored[n].checksum = v.checksum
 	}
 }
 

@@ -154,7 +154,9 @@ func (s *stream) receive(r *pb.WatchResponse) {
 	defer s.mu.Unlock()
 	w, l := &s.watches[r.WatchId-1], s.tenant.load
 	for _, e := range r.Events {
-		key, value, revision := e.Kv.GetKey(), e.Kv.GetValue(), e.Kv.GetModRevision()
+		key := e.Kv.GetKey()
+		value := e.Kv.GetValue()
+		revision := e.Kv.GetModRevision()
 		if revision <= w.seen.latest {
 			_ = s.tenant.wrong("a watch got revision %d of %s after revision %d", revision, key, w.seen.latest) // Check reports it
 		}

@@ -80,7 +80,8 @@ type sheet struct {
 func (s *sheet) execute(c []byte) []byte {
 	op, from, to, amount := c[1], c[2:10], c[10:18], binary.BigEndian.Uint64(c[18:])
 	status := Done
-	had, has := balance(s.Bucket, from), balance(s.Bucket, to)
+	had := balance(s.Bucket, from)
+	has := balance(s.Bucket, to)
 	self := op == opTransfer && string(from) == string(to)
 	switch {
 	case op == opTransfer && had < amount:

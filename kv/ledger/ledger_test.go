@@ -138,11 +138,12 @@ func TestCommands(t *testing.T) {
 		AppendTransfer(nil, 1, 1, 70), AppendTransfer(nil, 1, 1, 71), AppendDeposit(nil, 2, math.MaxUint64-30), AppendDeposit(nil, 2, math.MaxUint64-29),
 		AppendTransfer(nil, 2, 1, 30), AppendTransfer(nil, 1, 3, 100), AppendDeposit(nil, 7, 0), AppendTransfer(nil, 3, 2, 60),
 	) {
-		if want := [][]byte{
+		want := [][]byte{
 			result(Done, 100), result(Done, 70), result(Short, 70), result(Short, 0),
 			result(Done, 70), result(Short, 70), result(Done, math.MaxUint64), result(Full, math.MaxUint64),
 			result(Done, math.MaxUint64-30), result(Done, 0), result(Done, 0), result(Full, 100),
-		}[i]; !bytes.Equal(got, want) {
+		}[i]
+		if !bytes.Equal(got, want) {
 			t.Errorf("command %d: %x, want %x", i, got, want)
 		}
 	}
@@ -167,7 +168,8 @@ func TestBatchThatFailsIsLeftOut(t *testing.T) {
 	l := fresh(t)
 	do(t, l, AppendDeposit(nil, 1, 5))
 	before, _ := state(t, l)
-	if _, err := l.Apply([]flotilla.Command{command(2, AppendDeposit(nil, 1, 5)), command(3, []byte("?"))}); err == nil {
+	_, err := l.Apply([]flotilla.Command{command(2, AppendDeposit(nil, 1, 5)), command(3, []byte("?"))})
+	if err == nil {
 		t.Fatal("applied what cannot be understood")
 	}
 	if _, err := l.Apply([]flotilla.Command{command(2, AppendDeposit(nil, 1, 5))}); err == nil {

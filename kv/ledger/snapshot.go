@@ -129,7 +129,8 @@ func (l *Ledger) bringIn(next head, r *bufio.Reader) (uint64, error) {
 			}
 			last = append(last[:0], account...)
 		}
-		if err := l.update(func(tx *bbolt.Tx) error { return fill(tx.Bucket(l.name).Bucket(next.bucket()), items) }); err != nil {
+		err := l.update(func(tx *bbolt.Tx) error { return fill(tx.Bucket(l.name).Bucket(next.bucket()), items) })
+		if err != nil {
 			return 0, err
 		}
 		left -= uint64(len(items) / stateItemSize)

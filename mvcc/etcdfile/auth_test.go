@@ -57,7 +57,8 @@ func TestUsersAndRolesGoBothWays(t *testing.T) {
 
 func TestAnEtcdWithoutUsersGivesTheOldFormat(t *testing.T) {
 	c := contents{"key": nil, "meta": nil, "auth": {"authRevision": binary.BigEndian.AppendUint64(nil, 1)}, "authUsers": nil}
-	if stream, summary, err := convert(t, databaseOf(t, 4096, c), 0); err != nil || summary.HasAuth || !bytes.HasPrefix(stream, []byte("FLKS\x01")) {
+	stream, summary, err := convert(t, databaseOf(t, 4096, c), 0)
+	if err != nil || summary.HasAuth || !bytes.HasPrefix(stream, []byte("FLKS\x01")) {
 		t.Errorf("%q, %+v, %v", stream, summary, err)
 	}
 }

@@ -27,5 +27,7 @@ func (l *Largest) Add(r state.Record) {
 	kv, _ := mvccwire.ReadKeyValue(r.KV) // a state's writer and reader both refuse a malformed one
 	size := int64(len(kv.Key) + len(kv.Value))
 	l.bytes, l.puts = l.bytes+size, l.puts+1
-	l.PairBytes, l.RevisionBytes, l.RevisionPuts = max(l.PairBytes, size), max(l.RevisionBytes, l.bytes), max(l.RevisionPuts, l.puts)
+	l.PairBytes = max(l.PairBytes, size)
+	l.RevisionBytes = max(l.RevisionBytes, l.bytes)
+	l.RevisionPuts = max(l.RevisionPuts, l.puts)
 }

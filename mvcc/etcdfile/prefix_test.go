@@ -38,11 +38,13 @@ func TestAPrefixTakesOneTenantWithItsRevisions(t *testing.T) {
 
 	var got bytes.Buffer
 	_, err = PrefixToState(t.Context(), &got, bytes.NewReader(file), t.TempDir(), 0, []byte("/t1/"))
-	if want := stream([]int64{7}, record(2, 0, "/t1/a", 0), record(4, 0, "/t1/b", 7), deletion); err != nil || !bytes.Equal(got.Bytes(), want) {
+	want := stream([]int64{7}, record(2, 0, "/t1/a", 0), record(4, 0, "/t1/b", 7), deletion)
+	if err != nil || !bytes.Equal(got.Bytes(), want) {
 		t.Errorf("got %q, %v; want %q", &got, err, want)
 	}
 	for prefix, want := range map[string]string{"/t1": `also matches "/t10/a"`, "/t3/": "no key"} {
-		if _, err := PrefixToState(t.Context(), io.Discard, bytes.NewReader(file), t.TempDir(), 0, []byte(prefix)); err == nil || !strings.Contains(err.Error(), want) {
+		_, err := PrefixToState(t.Context(), io.Discard, bytes.NewReader(file), t.TempDir(), 0, []byte(prefix))
+		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want %s", prefix, err, want)
 		}
 	}

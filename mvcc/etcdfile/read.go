@@ -154,7 +154,8 @@ func (d *database) readMeta(key, value []byte) error {
 		return err
 	case versionKey:
 		var minor int
-		if _, err := fmt.Sscanf(string(value), "3.%d", &minor); len(value) > 0 && (err != nil || minor > newestMinor) {
+		_, err := fmt.Sscanf(string(value), "3.%d", &minor)
+		if len(value) > 0 && (err != nil || minor > newestMinor) {
 			return faultf("the file has storage version %.20q, and this program reads up to 3.%d", value, newestMinor)
 		}
 	}
@@ -176,7 +177,8 @@ func (d *database) reportOmissions() error {
 // reportFlags names what the flags of the etcd may have allowed. The export of a keyspace has no cluster version, and needs no such note.
 func (d *database) reportFlags(key, version []byte) error {
 	var minor int
-	if _, err := fmt.Sscanf(string(version), "3.%d", &minor); string(key) != clusterVersionKey || err != nil || d.tenant != nil {
+	_, err := fmt.Sscanf(string(version), "3.%d", &minor)
+	if string(key) != clusterVersionKey || err != nil || d.tenant != nil {
 		return nil
 	}
 	if minor < firstWithoutV2 {

@@ -132,7 +132,8 @@ func (c *tempDatabase) measure(start []byte) error {
 	if err != nil || second.PageSize != m.PageSize || max(m.Pages, second.Pages) > maxPages {
 		return Fault("the file is damaged in its second page")
 	}
-	c.pageSize, c.size = m.PageSize, int64(max(m.Pages, second.Pages))*m.PageSize
+	c.pageSize = m.PageSize
+	c.size = int64(max(m.Pages, second.Pages)) * m.PageSize
 	return nil
 }
 

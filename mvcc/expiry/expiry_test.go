@@ -41,7 +41,9 @@ func TestALeaseCountsFromItsLastRenewal(t *testing.T) {
 }
 
 func TestANewLeaderGivesGrace(t *testing.T) {
-	q, short, long := New(), Lease{ID: 1, TTL: 10, Stamp: 1}, Lease{ID: 2, TTL: 600, Stamp: 2}
+	q := New()
+	short := Lease{ID: 1, TTL: 10, Stamp: 1}
+	long := Lease{ID: 2, TTL: 600, Stamp: 2}
 	q.Renew(1, short, 0)
 	q.Renew(1, long, 0)
 	dueAt(t, q, time.Hour) // a follower proposes nothing

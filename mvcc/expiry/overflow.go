@@ -64,7 +64,8 @@ type checkpoint struct {
 // hasCapacity reports whether g may put l into the queue. A group may hold as many leases as it leaves free for the others.
 // Short leases may go further, because a late expiry and a renewal through the log cost them most.
 func (q *Queue) hasCapacity(g *group, l Lease) bool {
-	own, free := int64(g.leases.Len()), q.capacity-q.capacity/reservePart-q.tracked
+	own := int64(g.leases.Len())
+	free := q.capacity - q.capacity/reservePart - q.tracked
 	switch {
 	case own <= q.capacity/smallGroupPart:
 		return q.tracked < q.capacity
@@ -122,15 +123,21 @@ func (q *Queue) Search(b *Batch, page []Lease, now time.Duration) {
 			break
 		}
 	}
-	b.searchFrom, b.searching = o.from, o.passing && len(b.Leases) < MaxBatch && b.searched < maxSearched
+	b.searchFrom = o.from
+	b.searching = o.passing && len(b.Leases) < MaxBatch && b.searched < maxSearched
 }
 
 // beginSearch has b go on with the running pass, or begin the next.
 func (o *overflow) beginSearch(b *Batch) {
 	if !o.passing {
-		o.passing, o.sealed, o.from, o.next = true, true, math.MinInt64, never
+		o.passing = true
+		o.sealed = true
+		o.from = math.MinInt64
+		o.next = never
 	}
-	b.isSearch, b.searching, b.searchFrom = true, true, o.from
+	b.isSearch = true
+	b.searching = true
+	b.searchFrom = o.from
 }
 
 // endSearch is the part of Done for a search. If a whole pass has left no lease outside the queue, the overflow ends.

@@ -146,7 +146,8 @@ func TestOverflowLeasesExpireButNeverEarly(t *testing.T) {
 				m.expire(b)
 			}
 			for id, l := range m.leases {
-				if late := m.now - max(m.deadlines[id], m.elected+Grace); late > 4*time.Second+time.Duration(l.TTL)*time.Second/10 {
+				late := m.now - max(m.deadlines[id], m.elected+Grace)
+				if late > 4*time.Second+time.Duration(l.TTL)*time.Second/10 {
 					t.Fatalf("capacity %d: %v is %v late", capacity, l, late)
 				}
 			}

@@ -49,7 +49,8 @@ func TestACopyAtARevisionHasALeaseForEveryKey(t *testing.T) {
 			h.Revision = revision
 			return nil
 		}, lost...))
-		if want := history(t, Head{Revision: revision, Stamp: uint64(3 + len(leases))}, leases...); err != nil || !slices.Equal(got.Bytes(), want) {
+		want := history(t, Head{Revision: revision, Stamp: uint64(3 + len(leases))}, leases...)
+		if err != nil || !slices.Equal(got.Bytes(), want) {
 			t.Errorf("at %d, with the lost leases %v: %v\n got %x\nwant %x", revision, lost, err, got.Bytes(), want)
 		}
 	}
@@ -58,10 +59,11 @@ func TestACopyAtARevisionHasALeaseForEveryKey(t *testing.T) {
 func TestCopyRefusesAStreamThatIsCut(t *testing.T) {
 	whole := history(t, Head{Revision: 8})
 	for n := range whole {
-		if err := Copy(io.Discard, bytes.NewReader(whole[:n]), func(h *Head) error {
+		err := Copy(io.Discard, bytes.NewReader(whole[:n]), func(h *Head) error {
 			h.Revision = 2
 			return nil
-		}); !errors.Is(err, ErrInvalid) {
+		})
+		if !errors.Is(err, ErrInvalid) {
 			t.Fatalf("%d of %d bytes: %v", n, len(whole), err)
 		}
 	}

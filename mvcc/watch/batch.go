@@ -15,7 +15,9 @@ func (e *Event) size() int { return len(e.Key) + len(e.KV) + len(e.Prev) }
 
 // clone copies the event, so that a queue does not keep the memory of a whole batch alive.
 func (e *Event) clone() *Event {
-	all, kv, prev := slices.Concat(e.Key, e.KV, e.Prev), len(e.Key), len(e.Key)+len(e.KV)
+	all := slices.Concat(e.Key, e.KV, e.Prev)
+	kv := len(e.Key)
+	prev := len(e.Key) + len(e.KV)
 	return &Event{Key: all[:kv:kv], Revision: e.Revision, Deleted: e.Deleted, KV: all[kv:prev:prev], Prev: all[prev:]}
 }
 

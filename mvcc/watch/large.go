@@ -43,7 +43,8 @@ func (x *Sieve) Ranges() (ranges []Range) {
 	keyBytes := 0
 	for _, w := range x.hub.live.all() {
 		if n := len(ranges); n == 0 || !bound(ranges[n-1].End).above([]byte(w.key)) {
-			ranges, keyBytes = append(ranges, Range{w.key, string(w.end), x.revision}), keyBytes+len(w.key)+len(w.end)
+			ranges = append(ranges, Range{w.key, string(w.end), x.revision})
+			keyBytes = keyBytes + len(w.key) + len(w.end)
 		} else if last := &ranges[n-1]; last.End != "" && w.end.above([]byte(last.End)) {
 			last.End, keyBytes = string(w.end), keyBytes+len(w.end)-len(last.End)
 		}
@@ -144,7 +145,8 @@ func (e *Event) AppendEncoded(b []byte) []byte {
 // selected returns the watches of x that still need its revision.
 func (s *Stream) selected(x *Selection) (watches []*watch) {
 	for _, c := range x.copies.all() {
-		if w := s.watches[c.id]; w != nil && w.serial == c.serial && w.in == &s.behind && w.next == x.revision {
+		w := s.watches[c.id]
+		if w != nil && w.serial == c.serial && w.in == &s.behind && w.next == x.revision {
 			watches = append(watches, w)
 		}
 	}
@@ -156,7 +158,8 @@ func (s *Stream) Pass(x *Selection, events []Event) {
 	for _, e := range events {
 		shared := e.clone()
 		for _, c := range x.copies.root.appendMatches(nil, e.Key) {
-			if w := s.watches[c.id]; w != nil && w.serial == c.serial && w.in == &s.behind && w.wants(shared) {
+			w := s.watches[c.id]
+			if w != nil && w.serial == c.serial && w.in == &s.behind && w.wants(shared) {
 				s.deliver(w, shared)
 			}
 		}

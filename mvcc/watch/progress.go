@@ -11,7 +11,8 @@ const maxPendingProgress = 16
 // RequestProgress asks for a notification to all watches. It comes when each has had its events up to now.Revision.
 // As in etcd, none comes if the stream has no watch, or one that starts after the current revision.
 func (s *Stream) RequestProgress(now Position) {
-	s.pendingProgress, s.wanted = min(s.pendingProgress+1, maxPendingProgress), max(s.wanted, now.Revision)
+	s.pendingProgress = min(s.pendingProgress+1, maxPendingProgress)
+	s.wanted = max(s.wanted, now.Revision)
 	s.answerProgress()
 }
 
@@ -38,7 +39,9 @@ func (s *Stream) answerProgress() {
 	if s.pendingProgress == 0 {
 		return
 	}
-	some, future, isCurrent := false, false, s.hub.revision >= s.wanted
+	some := false
+	future := false
+	isCurrent := s.hub.revision >= s.wanted
 	for _, w := range s.watches {
 		if w.in != nil {
 			some, isCurrent = true, isCurrent && w.isCurrent()

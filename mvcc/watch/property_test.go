@@ -74,7 +74,8 @@ func (w *world) connect(c *client) {
 	if c.stream != nil {
 		c.stream.Close()
 	}
-	c.stream, c.reading = w.hubs[w.IntN(2)].Open(1+w.IntN(1500), func() { c.woken = true }), nil
+	c.stream = w.hubs[w.IntN(2)].Open(1+w.IntN(1500), func() { c.woken = true })
+	c.reading = nil
 	for _, x := range c.watches {
 		x.created, x.ended = false, x.ended || x.canceling
 		if !x.ended {
@@ -141,7 +142,8 @@ func (w *world) check(x *expected, r Response) {
 				w.Fatalf("%+v got the previous record %q", x, e.Prev)
 			}
 		}
-		if want := w.due(x, r.Revision); !slices.Equal(got, want) || r.Revision < x.Start-1 || r.Revision > w.Revision {
+		want := w.due(x, r.Revision)
+		if !slices.Equal(got, want) || r.Revision < x.Start-1 || r.Revision > w.Revision {
 			w.Fatalf("%+v got events %v up to revision %d, want %v", x, got, r.Revision, want)
 		}
 		x.Start = r.Revision + 1

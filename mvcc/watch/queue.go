@@ -114,7 +114,8 @@ func (q *queue) allocRun() (capacity []run) {
 	if len(q.firstRuns) == 0 {
 		q.firstRuns = make([]run, max(q.lastCount, 1))
 	}
-	capacity, q.firstRuns = q.firstRuns[:0:1], q.firstRuns[1:]
+	capacity = q.firstRuns[:0:1]
+	q.firstRuns = q.firstRuns[1:]
 	return capacity
 }
 
@@ -130,6 +131,10 @@ func (q *queue) take() []Response {
 	q.reserved = 0
 	q.taken += int64(len(responses))
 	q.lastCount = min(len(responses), maxReserved)
-	q.responses, q.events, q.firstRuns, q.bytes, q.sealed = nil, nil, nil, 0, q.taken
+	q.responses = nil
+	q.events = nil
+	q.firstRuns = nil
+	q.bytes = 0
+	q.sealed = q.taken
 	return responses
 }

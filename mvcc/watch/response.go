@@ -141,7 +141,8 @@ func (m *message) add(field int, record []byte) {
 // cut makes the tail a part, and returns the parts.
 func (m *message) cut() [][]byte {
 	if n := len(m.tail); n > 0 {
-		m.parts, m.tail = append(m.parts, m.tail[:n:n]), m.tail[n:]
+		m.parts = append(m.parts, m.tail[:n:n])
+		m.tail = m.tail[n:]
 	}
 	return m.parts
 }

@@ -97,10 +97,11 @@ func TestWatchesOfOneKeyShareAllocations(t *testing.T) {
 		s.Create(Request{Key: key}, Position{})
 	}
 	s.Take()
-	if n := testing.AllocsPerRun(10, func() {
+	n := testing.AllocsPerRun(10, func() {
 		s.hub.Publish(put(s.hub.Revision()+1, 300))
 		_ = discard.Encode(s.Take())
-	}); n > 50 {
+	})
+	if n > 50 {
 		t.Errorf("an event for 1,000 watches takes %v allocations", n)
 	}
 }
@@ -145,7 +146,9 @@ func TestSieveLeavesOtherWatchesLive(t *testing.T) {
 	x.Add(put(2, 1).Events)
 	s.Create(Request{Key: []byte("late")}, Position{})
 	x.Finish()
-	if got, want := s.PlanLeap().Ranges, []Range{{"k", "k\x00", 2}, {"late", "late\x00", 2}}; !slices.Equal(got, want) || s.hub.Revision() != 2 {
+	got := s.PlanLeap().Ranges
+	want := []Range{{"k", "k\x00", 2}, {"late", "late\x00", 2}}
+	if !slices.Equal(got, want) || s.hub.Revision() != 2 {
 		t.Errorf("at revision %d these are behind: %v, want %v", s.hub.Revision(), got, want)
 	}
 }

@@ -42,7 +42,8 @@ func (e Expiry) Warning(now time.Time) string {
 	if e.At.Sub(now) > WarnBefore {
 		return ""
 	}
-	what, verb := "the certificate of "+e.Holder.holder(), "expires"
+	what := "the certificate of " + e.Holder.holder()
+	verb := "expires"
 	if e.Authority {
 		what = "the CA that signed " + what
 	}

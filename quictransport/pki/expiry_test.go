@@ -13,7 +13,8 @@ import (
 
 func TestHandshakeSaysWhoseCertificateExpired(t *testing.T) {
 	ca := newCA(t)
-	node, client := source(t, ca, NodeName("alpha", 7), -time.Minute), source(t, ca, ClientName("alpha"), time.Hour)
+	node := source(t, ca, NodeName("alpha", 7), -time.Minute)
+	client := source(t, ca, ClientName("alpha"), time.Hour)
 	_, err := client.Current().verify(presented(node), x509.ExtKeyUsageServerAuth)
 	var e *Error
 	if !errors.As(err, &e) || e.Fault != FaultExpired || !strings.Contains(e.Error(), "node 7") || !strings.Contains(e.Next(), "node 7") {
@@ -28,7 +29,8 @@ func presented(s *Source) tls.ConnectionState {
 func TestEarlyCertificateIsNotCalledExpired(t *testing.T) {
 	node := source(t, newCA(t), NodeName("alpha", 7), time.Hour)
 	testenv.Bubble(t, func(t *testing.T) { // the clock of a bubble is in the year 2000
-		if _, err := node.Current().verify(presented(node), x509.ExtKeyUsageServerAuth); !errors.Is(err, &Error{Fault: FaultNotYetValid}) {
+		_, err := node.Current().verify(presented(node), x509.ExtKeyUsageServerAuth)
+		if !errors.Is(err, &Error{Fault: FaultNotYetValid}) {
 			t.Fatalf("got %v", err)
 		}
 	})
@@ -49,7 +51,8 @@ func TestExpiredCAIsNamed(t *testing.T) {
 	b := must(newCA(t).IssueNode("alpha", 7, nil, NodeValidity))
 	c := must(b.Credentials())
 	c.CAs[0].NotAfter = time.Now().Add(-time.Minute)
-	if got := c.Expiry().Warning(time.Now()); !strings.HasPrefix(got, "the CA that signed the certificate of node 7 expired") {
+	got := c.Expiry().Warning(time.Now())
+	if !strings.HasPrefix(got, "the CA that signed the certificate of node 7 expired") {
 		t.Errorf("warning %q", got)
 	}
 	_, err := newCredentials(c.Name, b.chain(), b.key, c.CAs, origin{cert: "node.crt"})

@@ -107,7 +107,8 @@ func LoadClientCertificate(certFile, keyFile string) (*tls.Certificate, error) {
 
 // withForeignAdvice replaces the usual next step, which is `flotilla cert`, for files that another tool has made.
 func withForeignAdvice(err error, side string) error {
-	if e, ok := errors.AsType[*Error](err); ok && !slices.Contains([]Fault{FaultUnreadable, FaultKeyMode, FaultNotYetValid}, e.Fault) {
+	e, ok := errors.AsType[*Error](err)
+	if ok && !slices.Contains([]Fault{FaultUnreadable, FaultKeyMode, FaultNotYetValid}, e.Fault) {
 		e.next = "give a valid " + side + " certificate and its key, both in PEM"
 	}
 	return err

@@ -21,7 +21,9 @@ func TestCAFilesInCommonFormats(t *testing.T) {
 	dir := t.TempDir()
 	check(t, a.WriteDir(dir))
 	key, _ := os.ReadFile(filepath.Join(dir, CAKeyFile))
-	one, two, leaf := string(a.PEM()), string(b.PEM()), string(encodeCertificates(client.Certificate))
+	one := string(a.PEM())
+	two := string(b.PEM())
+	leaf := string(encodeCertificates(client.Certificate))
 	for name, x := range map[string]struct{ file, want string }{
 		"bundle":            {one + two + one, "2 0 <nil>"},
 		"Notepad":           {"\xef\xbb\xbf" + strings.ReplaceAll(one+two, "\n", "\r\n"), "2 0 <nil>"},
@@ -55,7 +57,8 @@ func TestOnlyAProxyHasNoCommonName(t *testing.T) {
 			b, err := a.IssueClientWithRights("a", rights, time.Hour)
 			check(t, err)
 			c := b.Certificate
-			if _, got, _ := RightsOf(c); got != rights || (c.Subject.CommonName == "") != proxy || describe(c).UnsafeForProxy {
+			_, got, _ := RightsOf(c)
+			if got != rights || (c.Subject.CommonName == "") != proxy || describe(c).UnsafeForProxy {
 				t.Errorf("%s: issued as %s, with the subject %s", rights, got, c.Subject)
 			}
 			c.Subject.CommonName = ""
@@ -86,7 +89,8 @@ func TestCertificateOfAKeyspaceLoadsAsAClientCertificate(t *testing.T) {
 	client, _ := ca.IssueClientWithRights("a", Rights{Scope: ScopeKeyspace, Keyspace: "prod"}, time.Hour)
 	dir := t.TempDir()
 	check(t, client.WriteDir(dir))
-	if _, err := LoadClientCertificate(filepath.Join(dir, "client.crt"), filepath.Join(dir, "client.key")); err != nil {
+	_, err := LoadClientCertificate(filepath.Join(dir, "client.crt"), filepath.Join(dir, "client.key"))
+	if err != nil {
 		t.Error(err)
 	}
 }

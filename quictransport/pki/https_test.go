@@ -35,7 +35,8 @@ func TestHandshakesUseWhatIsCurrent(t *testing.T) {
 				}
 			}
 		}
-		if conf := source.DialNode(PeerProtocol, 2); !conf.SessionTicketsDisabled || conf.Certificates[0].Leaf != want.Certificate.Leaf {
+		conf := source.DialNode(PeerProtocol, 2)
+		if !conf.SessionTicketsDisabled || conf.Certificates[0].Leaf != want.Certificate.Leaf {
 			t.Errorf("dialling, round %d: tickets or an old certificate", round)
 		}
 	}

@@ -34,7 +34,8 @@ type Info struct {
 // Inspect describes each certificate of a PEM file. It checks nothing but the form. Errors are *Error.
 func Inspect(path string) ([]Info, error) {
 	certs, err := readCertificates(path)
-	if e, ok := errors.AsType[*Error](err); ok && e.Fault == FaultMalformed && strings.HasSuffix(path, ".key") {
+	e, ok := errors.AsType[*Error](err)
+	if ok && e.Fault == FaultMalformed && strings.HasSuffix(path, ".key") {
 		e.next = "a key holds no certificate: name the .crt file beside it"
 	}
 	if err != nil {

@@ -178,7 +178,8 @@ func (q *Request) WriteDir(dir string, t *JoinToken, certificate, caPEM []byte) 
 	if err != nil {
 		return err
 	}
-	if got, err := NameOf(leaf); err != nil || got != q.Name || !q.key.PublicKey.Equal(leaf.PublicKey) || leaf.CheckSignatureFrom(ca) != nil {
+	got, err := NameOf(leaf)
+	if err != nil || got != q.Name || !q.key.PublicKey.Equal(leaf.PublicKey) || leaf.CheckSignatureFrom(ca) != nil {
 		return errors.Join(fmt.Errorf("the certificate for %s that came back is not the one asked for", q.Name), err)
 	}
 	if !t.Names(ca) {

@@ -31,7 +31,8 @@ func TestRequestsAreSigned(t *testing.T) {
 	check(t, err)
 	tok := memberToken(t, ca)
 	dir := filepath.Join(t.TempDir(), "tls")
-	if err := q.WriteDir(dir, memberToken(t, newCA(t)), cert, ca.PEM()); !errors.Is(err, &Error{Fault: FaultUnknownCA}) {
+	err = q.WriteDir(dir, memberToken(t, newCA(t)), cert, ca.PEM())
+	if !errors.Is(err, &Error{Fault: FaultUnknownCA}) {
 		t.Errorf("a CA that the token does not name: %v", err)
 	}
 	check(t, q.WriteDir(dir, tok, cert, ca.PEM()))
@@ -114,7 +115,8 @@ func TestRequestRefusesHostsEarly(t *testing.T) {
 			t.Errorf("%q was taken: %v", hosts, q.Name)
 		}
 	}
-	if _, err := NewRequest("alpha", 7, []string{"::1", "127.0.0.7", "Node-7.example", "node_7"}); err != nil {
+	_, err := NewRequest("alpha", 7, []string{"::1", "127.0.0.7", "Node-7.example", "node_7"})
+	if err != nil {
 		t.Error(err)
 	}
 }
@@ -190,7 +192,8 @@ func FuzzParseJoinToken(f *testing.F) {
 	f.Add(text + ".")
 	f.Add(strings.Replace(text, "-1.", "-1.=", 1))
 	f.Fuzz(func(t *testing.T, s string) {
-		if tok, err := ParseJoinToken(s); err == nil && (tok.Text() != strings.TrimSpace(s) || len(tok.Secret()) != secretBytes) {
+		tok, err := ParseJoinToken(s)
+		if err == nil && (tok.Text() != strings.TrimSpace(s) || len(tok.Secret()) != secretBytes) {
 			t.Fatalf("%q was read as %q", s, tok.Text())
 		}
 	})
@@ -210,7 +213,8 @@ func FuzzSignNode(f *testing.F) {
 		}
 		leaf, err := oneCertificate(text)
 		check(t, err)
-		if name, err := NameOf(leaf); err != nil || name != NodeName("alpha", 7) || leaf.IsCA || len(leaf.DNSNames)+len(leaf.IPAddresses) > maxHosts {
+		name, err := NameOf(leaf)
+		if err != nil || name != NodeName("alpha", 7) || leaf.IsCA || len(leaf.DNSNames)+len(leaf.IPAddresses) > maxHosts {
 			t.Fatalf("%v %v from %x", name, err, csr)
 		}
 	})

@@ -39,7 +39,9 @@ func save[T string | []byte](t *testing.T, dir, name string, text T) {
 // foreignCA makes a CA as another tool would. Without a parent it is a root.
 func foreignCA(name string, key crypto.Signer, parent *Authority, validity time.Duration) *Authority {
 	tmpl := template(name, validity)
-	tmpl.IsCA, tmpl.BasicConstraintsValid, tmpl.KeyUsage = true, true, x509.KeyUsageCertSign
+	tmpl.IsCA = true
+	tmpl.BasicConstraintsValid = true
+	tmpl.KeyUsage = x509.KeyUsageCertSign
 	if parent == nil {
 		parent = &Authority{Certificate: tmpl, key: key}
 	}
@@ -48,7 +50,8 @@ func foreignCA(name string, key crypto.Signer, parent *Authority, validity time.
 
 func TestPEMAsSaved(t *testing.T) {
 	ca := newCA(t)
-	cert, key := string(ca.PEM()), armor(keyBlock, must(x509.MarshalPKCS8PrivateKey(ca.key)))
+	cert := string(ca.PEM())
+	key := armor(keyBlock, must(x509.MarshalPKCS8PrivateKey(ca.key)))
 	for name, form := range map[string]func(string) string{
 		"byte-order mark": func(s string) string { return "\ufeff" + s },
 		"UTF-16":          func(s string) string { return "\xff\xfe" + strings.Join(strings.Split(s, ""), "\x00") + "\x00" },
@@ -86,7 +89,8 @@ func TestPEMAsSaved(t *testing.T) {
 }
 
 func TestForeignCAsSign(t *testing.T) {
-	r, e := must(rsa.GenerateKey(rand.Reader, 1024)), newCA(t).key.(*ecdsa.PrivateKey)
+	r := must(rsa.GenerateKey(rand.Reader, 1024))
+	e := newCA(t).key.(*ecdsa.PrivateKey)
 	ed := ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
 	for text, key := range map[string]crypto.Signer{
 		armor("RSA PRIVATE KEY", x509.MarshalPKCS1PrivateKey(r)):                                       r,
@@ -95,7 +99,8 @@ func TestForeignCAsSign(t *testing.T) {
 		armor(keyBlock, must(x509.MarshalPKCS8PrivateKey(ed))):                                         ed,
 	} {
 		dir := t.TempDir()
-		expired, renewed := foreignCA("root", key, nil, -time.Minute), foreignCA("root", key, nil, time.Hour)
+		expired := foreignCA("root", key, nil, -time.Minute)
+		renewed := foreignCA("root", key, nil, time.Hour)
 		save(t, dir, CAFile, append(expired.PEM(), renewed.PEM()...))
 		save(t, dir, CAKeyFile, text)
 		ca, err := LoadCA(dir)
@@ -115,7 +120,8 @@ func TestIntermediateCA(t *testing.T) {
 		dir, b := t.TempDir(), must(middle.IssueNode("alpha", 1, nil, NodeValidity))
 		save(t, dir, CAFile, root.PEM())
 		check(t, b.WriteNew(dir))
-		if e := must(LoadNode(dir, "alpha", 1)).Expiry(); !e.Authority || !e.At.Equal(root.Certificate.NotAfter) {
+		e := must(LoadNode(dir, "alpha", 1)).Expiry()
+		if !e.Authority || !e.At.Equal(root.Certificate.NotAfter) {
 			t.Errorf("the root ends first, but the expiry is %+v", e)
 		}
 		save(t, dir, NodeFile, encodeCertificates(b.Certificate))
@@ -132,7 +138,8 @@ func TestIntermediateCA(t *testing.T) {
 			t.Errorf("a chain saved root first is shown as %v: %v", name, err)
 		}
 		time.Sleep(2 * time.Hour)
-		if _, err := LoadNode(dir, "alpha", 1); !errors.Is(err, &Error{Fault: FaultExpired}) || !strings.Contains(err.Error(), "signing CA") {
+		_, err := LoadNode(dir, "alpha", 1)
+		if !errors.Is(err, &Error{Fault: FaultExpired}) || !strings.Contains(err.Error(), "signing CA") {
 			t.Errorf("after the root's end: %v", err)
 		}
 	})
@@ -153,7 +160,8 @@ func TestDamagedBlockMattersOnlyIfNeeded(t *testing.T) {
 			t.Errorf("%s, not needed: %v", name, err)
 		}
 		save(t, dir, CAFile, other+damage(string(ca.PEM())))
-		if _, err := LoadNode(dir, "alpha", 1); !errors.Is(err, &Error{Fault: FaultUnknownCA}) || !strings.Contains(err.Error(), "in ca.crt, the PEM block") {
+		_, err := LoadNode(dir, "alpha", 1)
+		if !errors.Is(err, &Error{Fault: FaultUnknownCA}) || !strings.Contains(err.Error(), "in ca.crt, the PEM block") {
 			t.Errorf("%s, needed: %v", name, err)
 		}
 	}

@@ -66,7 +66,8 @@ func TestNewCertificateReplacesNothing(t *testing.T) {
 		check(t, err)
 		return b
 	}
-	if err := issue(ca, 5).WriteNew(dir); err == nil || !strings.Contains(err.Error(), NodeKeyFile+": exists already") {
+	err = issue(ca, 5).WriteNew(dir)
+	if err == nil || !strings.Contains(err.Error(), NodeKeyFile+": exists already") {
 		t.Errorf("over another node's key: %v", err)
 	}
 	client, err := ca.IssueClient("alpha", NodeValidity)
@@ -84,7 +85,8 @@ func TestNewCertificateReplacesNothing(t *testing.T) {
 	}
 	outsider := t.TempDir()
 	check(t, os.WriteFile(filepath.Join(outsider, CAFile), other.PEM(), 0o600))
-	if err := issue(ca, 1).WriteNew(outsider); err == nil || !strings.Contains(err.Error(), "a CA other than") {
+	err = issue(ca, 1).WriteNew(outsider)
+	if err == nil || !strings.Contains(err.Error(), "a CA other than") {
 		t.Errorf("into a directory that trusts another CA: %v", err)
 	}
 	if ca.Cluster() != "alpha" {

@@ -37,7 +37,8 @@ func (s *Source) EtcdConfig(protocols ...string) *tls.Config {
 	}
 	return perHandshake(func(*tls.ClientHelloInfo) (*tls.Config, error) {
 		conf := s.Current().rightsConfig(tls.RequireAnyClientCert, protocols...)
-		conf.MinVersion, conf.CipherSuites = tls.VersionTLS12, secureCiphers
+		conf.MinVersion = tls.VersionTLS12
+		conf.CipherSuites = secureCiphers
 		return conf, nil
 	})
 }
@@ -75,7 +76,8 @@ func RefusedCertificate(err error) *x509.Certificate {
 	if r, ok := errors.AsType[refusal](err); ok {
 		return r.presented
 	}
-	if e, ok := errors.AsType[*tls.CertificateVerificationError](err); ok && len(e.UnverifiedCertificates) > 0 {
+	e, ok := errors.AsType[*tls.CertificateVerificationError](err)
+	if ok && len(e.UnverifiedCertificates) > 0 {
 		return e.UnverifiedCertificates[0]
 	}
 	return nil

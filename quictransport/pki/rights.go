@@ -139,7 +139,8 @@ func parseRights(u *url.URL) (Name, Rights, error) {
 		}
 		return name, AllRights(), nil
 	}
-	name, r := ClientName(u.Host), Rights{Scope: ScopeCluster, ReadOnly: true}
+	name := ClientName(u.Host)
+	r := Rights{Scope: ScopeCluster, ReadOnly: true}
 	if rest, ok := strings.CutPrefix(role, "keyspace/"); ok {
 		r.Scope = ScopeKeyspace
 		if before, ok := strings.CutSuffix(rest, "/proxy"); ok {

@@ -44,7 +44,8 @@ func TestRestrictedCertificatesNeedAListenerThatKnowsRights(t *testing.T) {
 	standard.ClientAuth, standard.ClientCAs = tls.RequireAndVerifyClientCert, node.Current().pool
 	for uri, rights := range restrictedURIs {
 		b := issueRestricted(t, ca, "alpha", rights, time.Hour)
-		if c, err := b.Credentials(); err != nil || c.Rights != rights || describe(b.Certificate).Name != uri {
+		c, err := b.Credentials()
+		if err != nil || c.Rights != rights || describe(b.Certificate).Name != uri {
 			t.Errorf("%s was issued as %s: %v", uri, b.Certificate.URIs, err)
 		}
 		if name, err := NameOf(b.Certificate); err == nil {
@@ -77,7 +78,8 @@ func resigned(t *testing.T, ca *Authority, b *Bundle, change func(*x509.Certific
 
 func TestListenersWithRightsVerify(t *testing.T) {
 	ca, r := newCA(t), Rights{Scope: ScopeMetrics}
-	node, good := source(t, ca, NodeName("alpha", 1), time.Hour), issueRestricted(t, ca, "alpha", r, time.Hour)
+	node := source(t, ca, NodeName("alpha", 1), time.Hour)
+	good := issueRestricted(t, ca, "alpha", r, time.Hour)
 	bad := map[string]*Bundle{
 		"another CA":      issueRestricted(t, newCA(t), "alpha", r, time.Hour),
 		"another cluster": issueRestricted(t, ca, "beta", r, time.Hour),
@@ -153,7 +155,8 @@ func TestStoredRestrictedCertificate(t *testing.T) {
 	certs, err := parseCertificates([]byte(storedCertificate))
 	check(t, err)
 	_, r, err := RightsOf(certs[0])
-	if usages := withClientAuth(certs[0]).ExtKeyUsage; r != (Rights{ScopeKeyspace, "a", true}) || len(usages) != 1 {
+	usages := withClientAuth(certs[0]).ExtKeyUsage
+	if r != (Rights{ScopeKeyspace, "a", true}) || len(usages) != 1 {
 		t.Errorf("rights %v, usages %v, error %v", r, usages, err)
 	}
 }

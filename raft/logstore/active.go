@@ -158,7 +158,8 @@ func (a *activeSegment) toJournal(seq uint64, blob []byte) error {
 	blob = bytes.Clone(blob)
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.mu.blobs, a.mu.cursor = append(a.mu.blobs, blob), cursor
+	a.mu.blobs = append(a.mu.blobs, blob)
+	a.mu.cursor = cursor
 	a.mu.bytes += int64(len(blob))
 	a.mu.journalSpace += journal.Room(len(blob)) // the size of its record in the file
 	a.mu.journalBytes = a.journalWriter.Size()
@@ -215,7 +216,8 @@ func (a *activeSegment) flush(x txExtras) error {
 		return err
 	}
 	crashpoint.Here(crashpoint.JournalFed)
-	a.mu.blobs, a.mu.next = append([][]byte(nil), a.mu.blobs[len(b.blobs):]...), end.next
+	a.mu.blobs = append([][]byte(nil), a.mu.blobs[len(b.blobs):]...)
+	a.mu.next = end.next
 	a.mu.bytes -= b.bytes
 	a.mu.journalSpace -= b.journalSpace
 	a.mu.fileBytes = size

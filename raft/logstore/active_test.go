@@ -79,7 +79,8 @@ func TestSyncsInTheLongRun(t *testing.T) {
 	if _, err := appendUpTo(s, 80); err != nil || warm != nil {
 		t.Fatal(warm, err)
 	}
-	if b := s.Stats(); b.Journalled-a.Journalled != 80 || b.Transactions-a.Transactions != 10 || b.Fdatasyncs-a.Fdatasyncs != 80+2*10 {
+	b := s.Stats()
+	if b.Journalled-a.Journalled != 80 || b.Transactions-a.Transactions != 10 || b.Fdatasyncs-a.Fdatasyncs != 80+2*10 {
 		t.Errorf("80 commits led from %+v to %+v", a, b)
 	}
 }
@@ -156,7 +157,8 @@ func TestFailedFlushHaltsTheStore(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			s, _ := openHooked(t, hook)
-			if n, err := appendUpTo(s, 100); n != 8 || !errors.Is(err, wire.ErrFenced) || errors.Is(err, wire.ErrNoSpace) {
+			n, err := appendUpTo(s, 100)
+			if n != 8 || !errors.Is(err, wire.ErrFenced) || errors.Is(err, wire.ErrNoSpace) {
 				t.Fatalf("after %d commits: %v", n, err)
 			}
 			wantEntries(t, s, 8)

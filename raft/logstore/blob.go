@@ -310,7 +310,8 @@ func intactRecords(b []byte, off int, seg uint32, seq uint64) (recs []record) {
 			return nil
 		}
 		rec.off = uint32(off)
-		recs, off = append(recs, rec), off+recHeaderBytes+len(payload)
+		recs = append(recs, rec)
+		off = off + recHeaderBytes + len(payload)
 	}
 	return recs
 }

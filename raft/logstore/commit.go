@@ -215,7 +215,8 @@ func (s *Store) write(seg *segment) (err error) {
 func (s *Store) flushIfDue() {
 	src := s.writer.segment.source
 	a := src.active
-	if b := a.backlog(); b.err != nil || b.journalSpace < s.opts.journalBytes()/flushesPerJournal || !a.queued.CompareAndSwap(false, true) {
+	b := a.backlog()
+	if b.err != nil || b.journalSpace < s.opts.journalBytes()/flushesPerJournal || !a.queued.CompareAndSwap(false, true) {
 		return
 	}
 	src.acquire()

@@ -161,14 +161,17 @@ func TestKillBeforePowerCut(t *testing.T) {
 		must(t, os.WriteFile(filepath.Join(after, name), b, 0o600))
 	}
 	s = openStore(t, logstore.Options{Dir: after, RotateBytes: 32 << 10})
-	if left, _ := s.State(1); left.Err != nil || left.Last != reported.Last || left.HardState != reported.HardState {
+	left, _ := s.State(1)
+	if left.Err != nil || left.Last != reported.Last || left.HardState != reported.HardState {
 		t.Errorf("the start reported %+v, the power cut leaves %+v", reported, left)
 	}
 }
 
 // TestFailedSyncBeforePowerCut is the same for a record of the journal whose sync has failed.
 func TestFailedSyncBeforePowerCut(t *testing.T) {
-	dir, files, model := t.TempDir(), logstore.NewForgetfulFiles(), logstoretest.NewModel(3)
+	dir := t.TempDir()
+	files := logstore.NewForgetfulFiles()
+	model := logstoretest.NewModel(3)
 	o := logstore.Options{Dir: dir, RotateBytes: 1 << 20}.WithFiles(files)
 	s := openStore(t, o)
 	mustCommit(t, s, model.Batch(5)...)

@@ -22,7 +22,8 @@ func TestQuotaStillAdmitsTheVotesOfManyGroups(t *testing.T) {
 	vote := wire.HardState{Term: 1, Vote: 2}
 	var creations, votes []wire.LogUpdate
 	for g := wire.GroupID(2); g <= groups; g++ {
-		creations, votes = append(creations, create(g)), append(votes, wire.LogUpdate{Group: g, SetHardState: true, HardState: vote})
+		creations = append(creations, create(g))
+		votes = append(votes, wire.LogUpdate{Group: g, SetHardState: true, HardState: vote})
 	}
 	commit(t, s, append(creations, create(1))...)
 	must(t, appendOne(s))

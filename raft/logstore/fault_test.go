@@ -159,7 +159,8 @@ func TestFullDiskRefusesEntriesAndRecovers(t *testing.T) {
 func TestDirectoryIsLockedUntilClose(t *testing.T) {
 	dir := t.TempDir()
 	s := openStore(t, logstore.Options{Dir: dir})
-	if _, err := logstore.Open(logstore.Options{Dir: dir, LockTimeout: 50 * time.Millisecond}); !errors.Is(err, logstore.ErrInUse) {
+	_, err := logstore.Open(logstore.Options{Dir: dir, LockTimeout: 50 * time.Millisecond})
+	if !errors.Is(err, logstore.ErrInUse) {
 		t.Errorf("second open: %v", err)
 	}
 	if err := logstore.Verify(dir, func(logstore.Finding) {}); !errors.Is(err, logstore.ErrInUse) {

@@ -40,7 +40,8 @@ func FuzzBlob(f *testing.F) {
 		damage := readBlob(b, 3, 42, func(r record) { recs = append(recs, r) })
 		for _, r := range recs {
 			raw := b[r.off:]
-			if got := appendPayload(nil, &r); !bytes.HasPrefix(raw[recHeaderBytes:], got) && len(damage) == 0 {
+			got := appendPayload(nil, &r)
+			if !bytes.HasPrefix(raw[recHeaderBytes:], got) && len(damage) == 0 {
 				// Another width of an integer decodes too; what matters is that it is the same record.
 				again, err := decodePayload(got, nil)
 				if err != nil || again.update.Group != r.update.Group {
@@ -72,7 +73,8 @@ func FuzzState(f *testing.F) {
 				t.Fatalf("state does not survive: %+v", bad)
 			}
 		}
-		if m, bad := decodeMarker(addChecksum(value, 3, markerKey), 3); bad == nil && m.version == stateVersion {
+		m, bad := decodeMarker(addChecksum(value, 3, markerKey), 3)
+		if bad == nil && m.version == stateVersion {
 			if _, bad := decodeMarker(appendMarker(&m), 3); bad != nil {
 				t.Fatalf("marker does not survive: %+v", bad)
 			}

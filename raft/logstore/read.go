@@ -108,7 +108,8 @@ func (s *Store) plan(id wire.GroupID, lo, hi wire.Index, maxBytes int) ([]segmen
 // locate divides spans by segment and acquires the sources. The caller holds mu.
 func (s *Store) locate(spans []span) (plan []segmentSpans) {
 	for len(spans) > 0 {
-		l, n := segmentSpans{minSeq: spans[0].seq, segment: *s.mu.segments[spans[0].segment]}, 1
+		l := segmentSpans{minSeq: spans[0].seq, segment: *s.mu.segments[spans[0].segment]}
+		n := 1
 		for ; n < len(spans) && spans[n].segment == spans[0].segment; n++ {
 			l.minSeq = min(l.minSeq, spans[n].seq)
 		}

@@ -44,7 +44,8 @@ func TestReclaim(t *testing.T) {
 				t.Error("a log without dead entries is copied")
 			}
 			free = 60 << 20
-			if err := s.Commit([]wire.LogUpdate{appendEntry(2, entries+1, 1)}); !errors.Is(err, wire.ErrNoSpace) {
+			err := s.Commit([]wire.LogUpdate{appendEntry(2, entries+1, 1)})
+			if !errors.Is(err, wire.ErrNoSpace) {
 				t.Fatal(err)
 			}
 			mustCommit(t, s, wire.LogUpdate{Group: 1, Drop: true})
@@ -85,7 +86,8 @@ func TestShrinkWaitsUntilMostIsDead(t *testing.T) {
 			t.Fatal("Shrink does not end")
 		}
 	}
-	if got, err := s.Entries(3, nil, 1, 2, 1<<30); err != nil || len(got) != 1 || s.Stats().FileBytes > 400<<10 {
+	got, err := s.Entries(3, nil, 1, 2, 1<<30)
+	if err != nil || len(got) != 1 || s.Stats().FileBytes > 400<<10 {
 		t.Errorf("%d bytes of files for 100 KiB in %d entries: %v", s.Stats().FileBytes, len(got), err)
 	}
 }

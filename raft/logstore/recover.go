@@ -44,7 +44,8 @@ func (r *replay) replayDir(dir string) (last uint32, err error) {
 		}
 	}
 	for _, num := range journals {
-		if path := filepath.Join(dir, segmentName(num)); !slices.Contains(nums, num) || slices.Contains(r.leftovers, path) {
+		path := filepath.Join(dir, segmentName(num))
+		if !slices.Contains(nums, num) || slices.Contains(r.leftovers, path) {
 			if err := r.checkOrphanJournal(num, path); err != nil {
 				return 0, err
 			}

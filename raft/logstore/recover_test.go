@@ -62,7 +62,10 @@ func TestOneFileRolledBack(t *testing.T) {
 	s := open(t, Options{Dir: t.TempDir(), RotateBytes: 1 << 20})
 	unused := killedAfter(t, s, 0)
 	commit(t, s, create(1))
-	at10, at45, at49, at52 := killedAfter(t, s, 10), killedAfter(t, s, 35), killedAfter(t, s, 4), killedAfter(t, s, 3)
+	at10 := killedAfter(t, s, 10)
+	at45 := killedAfter(t, s, 35)
+	at49 := killedAfter(t, s, 4)
+	at52 := killedAfter(t, s, 3)
 	const refused = -1
 	for name, tc := range map[string]struct {
 		file, from string
@@ -127,7 +130,8 @@ func TestCorruptionInTheJournal(t *testing.T) {
 		if _, err := s.Entries(1, nil, 3, 4, 1); err == nil {
 			t.Error("the entry is served")
 		}
-		if res, err := s.Scrub(t.Context(), noPace); err != nil || len(res.Damaged) != 1 || res.Damaged[1] == nil {
+		res, err := s.Scrub(t.Context(), noPace)
+		if err != nil || len(res.Damaged) != 1 || res.Damaged[1] == nil {
 			t.Errorf("%+v, %v", res, err)
 		}
 	})
@@ -148,7 +152,8 @@ func TestJournalsAreRemoved(t *testing.T) {
 	must(t, appendOne(s))
 	wantEntries(t, s, 13)
 	must(t, s.Close())
-	if names, err := filepath.Glob(filepath.Join(s.opts.Dir, "*"+journalSuffix)); len(names) != 0 || err != nil {
+	names, err := filepath.Glob(filepath.Join(s.opts.Dir, "*"+journalSuffix))
+	if len(names) != 0 || err != nil {
 		t.Error(names, err)
 	}
 }

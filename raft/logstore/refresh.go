@@ -19,7 +19,8 @@ func (f *frozenLog) refresh(found []Corrupted, wait func(bytes int) error) (path
 	}
 	for i := range f.segments {
 		seg := &f.segments[i]
-		files, size := []string{seg.path, journalPath(seg.path)}, int64(math.MaxInt64)
+		files := []string{seg.path, journalPath(seg.path)}
+		size := int64(math.MaxInt64)
 		var exclude func() (release func())
 		if a := seg.source.active; a != nil {
 			files, size, exclude = files[:1], a.backlog().fileBytes, a.excludeTransactions

@@ -251,7 +251,10 @@ func (g *group) reconcile(rec *groupRecord, counts spanCounts) {
 		g.dropConflicting(&group{id: g.id, first: s.First, last: s.Last, prevTerm: s.PrevTerm, runs: rec.runs}, counts)
 	}
 	g.hard, g.membership = s.HardState, s.Membership
-	g.first, g.last, g.prevTerm, g.runs = s.First, s.Last, s.PrevTerm, rec.runs
+	g.first = s.First
+	g.last = s.Last
+	g.prevTerm = s.PrevTerm
+	g.runs = rec.runs
 	g.err = nil
 	if rec.reason != "" {
 		g.err = &QuarantineError{Group: g.id, Reason: rec.reason}

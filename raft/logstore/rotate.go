@@ -162,7 +162,8 @@ func (s *Store) switchTo(next *segment) {
 	s.mu.Unlock()
 	w.oldestFirst = append(w.oldestFirst, next)
 	w.segment = next
-	s.housekeeper.prepared, s.housekeeper.rotateEarly = nil, false
+	s.housekeeper.prepared = nil
+	s.housekeeper.rotateEarly = false
 	s.opts.Events(Rotated{Generation: next.num})
 	if last != nil {
 		src := last.source

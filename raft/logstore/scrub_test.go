@@ -61,7 +61,8 @@ func checkEntries(s *logstore.Store, g wire.GroupID, first, last wire.Index) err
 		return err
 	}
 	for i, e := range entries {
-		if want := appendEntry(g, first+wire.Index(i), 100*int(g)).Entries[0]; e.Index != want.Index || !bytes.Equal(e.Data, want.Data) {
+		want := appendEntry(g, first+wire.Index(i), 100*int(g)).Entries[0]
+		if e.Index != want.Index || !bytes.Equal(e.Data, want.Data) {
 			return errors.New("wrong data")
 		}
 	}

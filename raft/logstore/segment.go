@@ -118,7 +118,8 @@ func verifiedRecord(seg *segment, seq uint64, off uint32, blobLen int64, get fun
 	if err != nil {
 		return nil, err
 	}
-	n, want := int64(binary.BigEndian.Uint32(header)), binary.BigEndian.Uint32(header[4:])
+	n := int64(binary.BigEndian.Uint32(header))
+	want := binary.BigEndian.Uint32(header[4:])
 	if at+recHeaderBytes+n > blobLen {
 		return nil, damage("record out of bounds", 0, 0)
 	}

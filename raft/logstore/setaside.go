@@ -16,7 +16,8 @@ func (s *Store) linkDamagedFiles(segments []*segment) {
 	var errs []error
 	for _, seg := range segments {
 		errs = append(errs, s.opts.files.link(seg.path, seg.path+badSuffix))
-		if err := s.opts.files.link(journalPath(seg.path), journalPath(seg.path)+badSuffix); !errors.Is(err, os.ErrNotExist) {
+		err := s.opts.files.link(journalPath(seg.path), journalPath(seg.path)+badSuffix)
+		if !errors.Is(err, os.ErrNotExist) {
 			errs = append(errs, err)
 		}
 	}

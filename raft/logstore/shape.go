@@ -45,7 +45,8 @@ func (s *Shape) apply(u *wire.LogUpdate) string {
 	case u.Create:
 		*s = Shape{Held: true, First: 1}
 	}
-	if m := &u.Membership; (u.Create || u.SetMembership) && (!m.WellFormed() || uint64(m.Index) > wire.MaxNumber) {
+	m := &u.Membership
+	if (u.Create || u.SetMembership) && (!m.WellFormed() || uint64(m.Index) > wire.MaxNumber) {
 		return "membership is not well formed"
 	}
 	known := max(s.Hard.Commit, s.First-1)

@@ -64,7 +64,9 @@ func TestPowerCut(t *testing.T) {
 
 // TestPowerCutAmongLargeCommits is TestPowerCut for commits that bypass the journal, and so leave gaps in its sequences.
 func TestPowerCutAmongLargeCommits(t *testing.T) {
-	dir, files, model := t.TempDir(), logstore.NewForgetfulFiles(), logstoretest.NewModel(3)
+	dir := t.TempDir()
+	files := logstore.NewForgetfulFiles()
+	model := logstoretest.NewModel(3)
 	var cuts [][2]map[string][]byte
 	files.Synced = func(before, after map[string][]byte) { cuts = append(cuts, [2]map[string][]byte{before, after}) }
 	s := openStore(t, logstore.Options{Dir: dir, RotateBytes: 2 << 20}.WithFiles(files))
@@ -76,19 +78,22 @@ func TestPowerCutAmongLargeCommits(t *testing.T) {
 		if s.ActivePath() == path && s.Stats().Journalled == journalled {
 			direct[path]++
 		}
-		if err := recoversToFrom(t, filesAfterPowerCut(t, files, dir), step+1, step+1, mixedBatch); err != nil {
+		err := recoversToFrom(t, filesAfterPowerCut(t, files, dir), step+1, step+1, mixedBatch)
+		if err != nil {
 			t.Fatalf("step %d, acknowledged: %v", step, err)
 		}
 		for i, c := range cuts {
 			for _, chance := range []*rand.Rand{rng, nil} {
-				if err := recoversToFrom(t, tornImage(chance, c[0], c[1]), step, step+1, mixedBatch); err != nil {
+				err := recoversToFrom(t, tornImage(chance, c[0], c[1]), step, step+1, mixedBatch)
+				if err != nil {
 					t.Fatalf("step %d, sync %d: %v", step, i, err)
 				}
 			}
 		}
 		cuts = nil
 	}
-	if found, err := s.Scrub(t.Context(), func(context.Context, int) error { return nil }); err != nil || found.Renewed || len(found.Damaged) > 0 {
+	found, err := s.Scrub(t.Context(), func(context.Context, int) error { return nil })
+	if err != nil || found.Renewed || len(found.Damaged) > 0 {
 		t.Errorf("a scrub finds %+v, error %v", found, err)
 	}
 	if len(direct) < 2 {

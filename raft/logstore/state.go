@@ -87,7 +87,8 @@ func verifyChecksum(value []byte, seg uint32, key []byte) ([]byte, *blobDamage) 
 	if len(value) < 4 {
 		return nil, &blobDamage{what: "state record too short"}
 	}
-	want, got := binary.BigEndian.Uint32(value), stateSum(seg, key, value[4:])
+	want := binary.BigEndian.Uint32(value)
+	got := stateSum(seg, key, value[4:])
 	if want != got {
 		return nil, &blobDamage{what: "state record", want: want, got: got}
 	}

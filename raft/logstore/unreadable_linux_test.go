@@ -59,7 +59,8 @@ func failMapping(t *testing.T, s *logstore.Store) (heal func()) {
 	testenv.Require(t, os.Getpagesize() <= meta, "pages of memory that are no larger than the meta pages")
 	protect := func(access uintptr) {
 		start := logstore.ActiveDB(s).Info().Data + meta
-		if _, _, errno := syscall.Syscall(syscall.SYS_MPROTECT, start, uintptr(info.Size()-meta), access); errno != 0 {
+		_, _, errno := syscall.Syscall(syscall.SYS_MPROTECT, start, uintptr(info.Size()-meta), access)
+		if errno != 0 {
 			t.Fatal(errno)
 		}
 	}

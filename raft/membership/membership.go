@@ -141,7 +141,8 @@ func Moved(a, b []wire.NodeID) int {
 
 // check refuses a change that makes no sense for one node of m.
 func check(m *wire.Membership, ch wire.Change) error {
-	voter, learner := m.IsVoter(ch.Node), m.IsLearner(ch.Node)
+	voter := m.IsVoter(ch.Node)
+	learner := m.IsLearner(ch.Node)
 	switch {
 	case !ch.Kind.Valid() || ch.Node == wire.NoNode || ch.Node > wire.MaxNodeID:
 		return ErrMalformed

@@ -304,7 +304,9 @@ func (b *applyBatch) refuse(g *group, why *wire.Error) {
 func (a *applier) clear() {
 	clear(a.commands)
 	clear(a.spans)
-	a.commands, a.spans, a.bytes = a.commands[:0], a.spans[:0], 0
+	a.commands = a.commands[:0]
+	a.spans = a.spans[:0]
+	a.bytes = 0
 }
 
 // deferredWork is the batch for which a machine had no space, and the jobs queued behind it. They wait here so that the applier
@@ -317,7 +319,8 @@ type deferredWork struct {
 
 // deferBatch keeps the applier's batch for the next try, which comes with a tick.
 func (a *applier) deferBatch(g *group, why error) {
-	g.apply.deferred.batch, a.applyBatch = new(a.applyBatch), applyBatch{}
+	g.apply.deferred.batch = new(a.applyBatch)
+	a.applyBatch = applyBatch{}
 	if !g.noSpace.Swap(true) {
 		g.e.outOfSpaceGroups.Store(g, nil)
 		g.e.emit(ApplyWaits{Group: g.id, Err: why})

@@ -47,7 +47,8 @@ func TestMachineWithoutSpaceRecovers(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		_, err := n.engine.Propose(timeoutCtx(time.Second), 1, nil)
 		wantCode(t, err, wire.CodeStorage)
-		if got, err := n.engine.QueryStale(timeoutCtx(time.Second), 1, nil); err != nil || string(got) != "1" {
+		got, err := n.engine.QueryStale(timeoutCtx(time.Second), 1, nil)
+		if err != nil || string(got) != "1" {
 			t.Errorf("stale read without space: %q, %v", got, err)
 		}
 		mustPropose(t, n.engine, 2, "another group")
@@ -56,7 +57,9 @@ func TestMachineWithoutSpaceRecovers(t *testing.T) {
 			t.Errorf("result %q", r.Value)
 		}
 		mustPropose(t, n.engine, 1, "after")
-		if waits, resumed := eventsOf[ApplyWaits](n.events), eventsOf[ApplyGoesOn](n.events); len(waits) != 1 || len(resumed) != 1 {
+		waits := eventsOf[ApplyWaits](n.events)
+		resumed := eventsOf[ApplyGoesOn](n.events)
+		if len(waits) != 1 || len(resumed) != 1 {
 			t.Errorf("events: %v %v", waits, resumed)
 		}
 		if n := tries.Load(); n > 10*10+10 {
@@ -92,7 +95,8 @@ func TestFollowerWithoutSpaceCatchesUp(t *testing.T) {
 		same := func(a, b Command) bool {
 			return a.Index == b.Index && a.Term == b.Term && string(a.Data) == string(b.Data)
 		}
-		if l, f := leader.machines[1].commands(), follower.machines[1].commands(); !slices.EqualFunc(l, f, same) {
+		l, f := leader.machines[1].commands(), follower.machines[1].commands()
+		if !slices.EqualFunc(l, f, same) {
 			t.Errorf("%d commands on the leader, %d others on the follower", len(l), len(f))
 		}
 	})

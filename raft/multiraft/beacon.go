@@ -156,7 +156,9 @@ func (b *beacons) handleBeacon(from wire.NodeID, beacon wire.Beacon) {
 	case beacon.Alarms > p.wakeUpsIn: // the lost wake-ups may have named any group
 		b.forAllGroups((*worker).wakeIfReliesOn, from)
 	}
-	p.wakeUpsIn, p.silentTicks, p.noBeacons = max(p.wakeUpsIn, beacon.Alarms), 0, false
+	p.wakeUpsIn = max(p.wakeUpsIn, beacon.Alarms)
+	p.silentTicks = 0
+	p.noBeacons = false
 	b.setAlive(p, beacon.Hears == b.bootID)
 }
 

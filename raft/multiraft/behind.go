@@ -28,7 +28,9 @@ func (g *group) tickRequiredIndex() {
 	d, applied := &g.required, g.snaps.applied
 	g.sleep.requiredTicks++
 	if int(g.sleep.requiredTicks) >= behindElections*g.e.cfg.electionTicks() {
-		d.index, d.next, g.sleep.requiredTicks = max(d.index, d.next), applied, 0
+		d.index = max(d.index, d.next)
+		d.next = applied
+		g.sleep.requiredTicks = 0
 	}
 	if g.view.Load().role == raft.Leader {
 		d.index = max(d.index, min(applied, max(g.snaps.log.before(behindBytes), g.compactedPastFollower())))

@@ -32,7 +32,8 @@ func TestBehindByTime(t *testing.T) {
 		expect := func(after time.Duration, want bool) {
 			t.Helper()
 			time.Sleep(after)
-			if there, here := leader.considersBehind(lagging), lagging.considersBehind(lagging); there != want || here != want {
+			there, here := leader.considersBehind(lagging), lagging.considersBehind(lagging)
+			if there != want || here != want {
 				t.Fatalf("behind for its leader: %v, for itself: %v, want %v", there, here, want)
 			}
 		}
@@ -99,7 +100,8 @@ func TestTransferYieldsUntilItIsUrgent(t *testing.T) {
 		}
 		expect := func(when string, want bool) {
 			t.Helper()
-			if sender, receiver := leader.engine.Yielding(), lagging.engine.Yielding(); sender != want || receiver != want {
+			sender, receiver := leader.engine.Yielding(), lagging.engine.Yielding()
+			if sender != want || receiver != want {
 				t.Errorf("%s: the sender yields: %v, the receiver: %v", when, sender, receiver)
 			}
 		}

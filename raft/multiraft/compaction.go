@@ -110,7 +110,8 @@ func (w *worker) compact(g *group, core *raft.Core, lowSpace bool) {
 	if s.newest > g.handedOut {
 		return // received but not installed; if it is damaged, the older snapshot needs the log
 	}
-	to, forFollowers := min(s.newest, s.applied, wire.Index(g.durableApplied.Load())), max(s.bytes, minTailBytes)
+	to := min(s.newest, s.applied, wire.Index(g.durableApplied.Load()))
+	forFollowers := max(s.bytes, minTailBytes)
 	if !lowSpace {
 		to, forFollowers = min(to, w.beforeTail(s), w.limitForReader(g)), w.keptForFollowers(s)
 	}

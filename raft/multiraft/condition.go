@@ -140,7 +140,8 @@ func (w *worker) handleCondition(g *group) {
 		return
 	}
 	// Proposals wait during a transfer, so none is tried with a follower that does not keep up.
-	if to := bestFollower(g.core); to.Node != wire.NoNode && !to.Unfit && uint64(to.Match) >= g.commit.Load() {
+	to := bestFollower(g.core)
+	if to.Node != wire.NoNode && !to.Unfit && uint64(to.Match) >= g.commit.Load() {
 		_ = g.core.TransferTo(to.Node) // it is tried again with the next tick
 	}
 }

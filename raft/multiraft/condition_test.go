@@ -113,7 +113,8 @@ func TestHandOverFailsNoCaller(t *testing.T) {
 			callers.Go(func() {
 				for ; !done.Load(); time.Sleep(300 * time.Microsecond) {
 					callers.Go(func() {
-						if _, err := n.engine.Propose(timeoutCtx(time.Minute), 1, nil); err != nil && !done.Swap(true) {
+						_, err := n.engine.Propose(timeoutCtx(time.Minute), 1, nil)
+						if err != nil && !done.Swap(true) {
 							t.Errorf("at node %d: %v", n.id, err)
 						}
 					})
@@ -184,7 +185,8 @@ func (m *fakeFileMachine) Attach(beginRead func() func()) { m.beginRead = beginR
 // The group sleeps, and no call of the engine waits for the read.
 func TestLeaderWhoseReadHangsHandsOver(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c, machines := newCluster(t, 3, 1), map[wire.NodeID]*fakeFileMachine{1: {}, 2: {}, 3: {}}
+		c := newCluster(t, 3, 1)
+		machines := map[wire.NodeID]*fakeFileMachine{1: {}, 2: {}, 3: {}}
 		c.machines = func(n wire.NodeID, _ wire.GroupID) StateMachine { return machines[n] }
 		c.startAll()
 		impaired := c.leader(1)
@@ -197,7 +199,8 @@ func TestLeaderWhoseReadHangsHandsOver(t *testing.T) {
 			}
 		}
 		scan()
-		if s, _ := impaired.engine.GroupStatus(1); s.Condition != Fit || s.Leader != impaired.id || !s.Asleep {
+		s, _ := impaired.engine.GroupStatus(1)
+		if s.Condition != Fit || s.Leader != impaired.id || !s.Asleep {
 			t.Fatalf("after a long scan: %+v", s)
 		}
 		end := machines[impaired.id].beginRead()

@@ -55,7 +55,8 @@ func TestHungDisk(t *testing.T) {
 		mustPropose(t, c.leader(1).engine, 1, "healed")
 		time.Sleep(time.Second)
 		after, _ := old.engine.GroupStatus(1)
-		if s, _ := c.leader(1).engine.GroupStatus(1); after.Applied != s.Applied || after.Applied <= before.Applied {
+		s, _ := c.leader(1).engine.GroupStatus(1)
+		if after.Applied != s.Applied || after.Applied <= before.Applied {
 			t.Errorf("node with the healed disk applied %d, leader %d", after.Applied, s.Applied)
 		}
 		if len(eventsOf[DiskRecovered](old.events)) == 0 {
@@ -159,7 +160,8 @@ func TestNoSpaceRecovers(t *testing.T) {
 		n.log.onCommit(nil)
 		wantCode(t, <-waiting, wire.CodeUnknownOutcome) // ten seconds are too long to lead without a disk
 		mustPropose(t, c.leader(1).engine, 1, "after")
-		if full, freed := eventsOf[DiskFull](n.events), eventsOf[DiskFreed](n.events); len(full) != 1 || len(freed) != 1 {
+		full, freed := eventsOf[DiskFull](n.events), eventsOf[DiskFreed](n.events)
+		if len(full) != 1 || len(freed) != 1 {
 			t.Errorf("events: %v %v", full, freed)
 		}
 		if s := n.engine.Status()[0]; s.Role != raft.Leader || n.engine.Err() != nil {

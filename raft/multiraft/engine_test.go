@@ -32,7 +32,8 @@ func TestProposeAtEachNode(t *testing.T) {
 				t.Errorf("node %d: query %q, %v; want 3", id, got, err)
 			}
 		}
-		if _, err := c.nodes[1].engine.Propose(context.Background(), 99, nil); wire.CodeOf(err) != wire.CodeUnknownGroup {
+		_, err := c.nodes[1].engine.Propose(context.Background(), 99, nil)
+		if wire.CodeOf(err) != wire.CodeUnknownGroup {
 			t.Errorf("unknown group: %v", err)
 		}
 	})
@@ -79,7 +80,8 @@ func TestReadyOnceGroupZeroHasAppliedTheLeadersTerm(t *testing.T) {
 		})
 		c.start(3)
 		time.Sleep(2 * time.Second)
-		if s, _ := c.nodes[3].engine.GroupStatus(0); s.Leader != leader.id || isClosed(c.nodes[3].engine.Ready()) {
+		s, _ := c.nodes[3].engine.GroupStatus(0)
+		if s.Leader != leader.id || isClosed(c.nodes[3].engine.Ready()) {
 			t.Fatalf("node 3 knows leader %d and has applied nothing, ready %v", s.Leader, isClosed(c.nodes[3].engine.Ready()))
 		}
 		c.net.dropIf(nil)

@@ -49,7 +49,8 @@ func TestForwardedProposalIsAnsweredOnceWhenCancelled(t *testing.T) {
 			t.Errorf("%s: answered %v, want %v", tc.command, got, tc.want)
 		}
 	}
-	if got := n.machines[1].commands(); len(got) != 2 || string(got[0].Data) != "taken" || n.engine.bytes.Load() != 0 {
+	got := n.machines[1].commands()
+	if len(got) != 2 || string(got[0].Data) != "taken" || n.engine.bytes.Load() != 0 {
 		t.Errorf("applied %+v, and %d bytes stay reserved", got, n.engine.bytes.Load())
 	}
 }
@@ -75,7 +76,8 @@ func TestStartForwardCallsAQuickVet(t *testing.T) {
 	}{{maxQuickValidateBytes, true, true}, {maxQuickValidateBytes + 1, true, false}, {1, false, false}} {
 		c := newCluster(t, 1, 1)
 		c.config = func(cfg *Config) { cfg.NoGoexit = tc.noGoexit }
-		c.validate, c.quickValidate = func([]byte) error { return errors.New("unreadable") }, true
+		c.validate = func([]byte) error { return errors.New("unreadable") }
+		c.quickValidate = true
 		encoded := (&forwardRequest{group: 1, op: opPropose, data: make([]byte, tc.size)}).append(nil)
 		refused := false
 		cancel := c.prepare(1).engine.StartForward(2, encoded, func(_ []byte, err error) { refused = wire.CodeOf(err) == wire.CodeBadRequest })

@@ -55,7 +55,8 @@ func (l *logWriter) commitFromReserve() error {
 		l.mu.queue.move(waiting, len(waiting.turns))
 	}()
 	l.forgetDropped()
-	blocked, hasData := map[wire.GroupID]bool{}, map[wire.GroupID]bool{}
+	blocked := map[wire.GroupID]bool{}
+	hasData := map[wire.GroupID]bool{}
 	var ahead []wire.GroupID
 	for i := range waiting.updates {
 		u := &waiting.updates[i]
@@ -105,7 +106,8 @@ func (l *logWriter) commitPart(has func(wire.GroupID) bool) (refused bool, err e
 	for i, u := range b.updates {
 		if has(u.Group) {
 			u.Closing = len(u.Entries) > 0 && u.Group != wire.MetadataGroup
-			part.updates, part.notices = append(part.updates, u), append(part.notices, b.notices[i])
+			part.updates = append(part.updates, u)
+			part.notices = append(part.notices, b.notices[i])
 		}
 	}
 	if err := l.write(part.updates); errors.Is(err, wire.ErrNoSpace) {
@@ -134,7 +136,9 @@ func (l *logWriter) remove(gone func(i int) bool) {
 			for i := range entries {
 				size += entries[i].Size()
 			}
-			t.updates, t.entries, t.bytes = t.updates-1, t.entries-len(entries), t.bytes-size
+			t.updates = t.updates - 1
+			t.entries = t.entries - len(entries)
+			t.bytes = t.bytes - size
 			l.bytes.Add(int64(-size))
 		}
 	}

@@ -173,7 +173,8 @@ func TestAReadOfGroupZeroDoesNotWaitForAFullDisk(t *testing.T) {
 		full := c.other(leader)
 		full.log.onCommit(func([]wire.LogUpdate) error { return wire.ErrNoSpace })
 		mustPropose(t, leader.engine, 0, "x")
-		if _, err := full.engine.Query(timeoutCtx(time.Minute), 0, nil); wire.CodeOf(err) != wire.CodeStorage {
+		_, err := full.engine.Query(timeoutCtx(time.Minute), 0, nil)
+		if wire.CodeOf(err) != wire.CodeStorage {
 			t.Error(err)
 		}
 	})

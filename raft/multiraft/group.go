@@ -198,7 +198,9 @@ func (e *Engine) newGroup(cfg GroupConfig) (*group, error) {
 	if err == nil {
 		var r restored
 		r, err = e.restore(&cfg, state)
-		state, cfg.Applied, g.appliedTerm = r.state, r.applied, r.term
+		state = r.state
+		cfg.Applied = r.applied
+		g.appliedTerm = r.term
 	}
 	if g.appliedTerm == 0 {
 		g.appliedTerm, _ = e.cfg.Log.Term(cfg.ID, cfg.Applied) // 0 if the entry is gone

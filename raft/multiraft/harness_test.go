@@ -386,7 +386,8 @@ func (c *cluster) agreed(g wire.GroupID, leader GroupStatus) bool {
 		if n.engine == nil || n.engine.closing.Load() {
 			continue
 		}
-		if s, ok := n.engine.GroupStatus(g); ok && s.Err == nil && !n.engine.halted.Load() && c.net.reachable(leader.Leader, n.id) != nil &&
+		s, ok := n.engine.GroupStatus(g)
+		if ok && s.Err == nil && !n.engine.halted.Load() && c.net.reachable(leader.Leader, n.id) != nil &&
 			(s.Term != leader.Term || s.Leader != leader.Leader) {
 			return false
 		}

@@ -45,12 +45,14 @@ func TestBadDiskReadsGoToTheLeader(t *testing.T) {
 		want, _ := leader.engine.Query(timeoutCtx(time.Second), 1, nil)
 		// The first read waits before the disk is known to hang. The second one does not wait at all.
 		for _, limit := range []time.Duration{2 * time.Second, 50 * time.Millisecond} {
-			if got, err := impaired.engine.Query(timeoutCtx(limit), 1, nil); err != nil || !bytes.Equal(got, want) {
+			got, err := impaired.engine.Query(timeoutCtx(limit), 1, nil)
+			if err != nil || !bytes.Equal(got, want) {
 				t.Errorf("within %v: %q, %v; want %q", limit, got, err, want)
 			}
 		}
 		_, err := leader.engine.QueryAt(timeoutCtx(time.Second), impaired.id, 1, nil)
-		if w, ok := errors.AsType[*wire.Error](err); !ok || w.Code != wire.CodeNotLeader || w.Leader != leader.id {
+		w, ok := errors.AsType[*wire.Error](err)
+		if !ok || w.Code != wire.CodeNotLeader || w.Leader != leader.id {
 			t.Errorf("a forwarded read is not sent to the leader: %v", err)
 		}
 	})

@@ -54,7 +54,9 @@ func (b *logBatch) reset() {
 	clear(b.updates)
 	clear(b.notices)
 	clear(b.turns)
-	b.updates, b.notices, b.turns = b.updates[:0], b.notices[:0], b.turns[:0]
+	b.updates = b.updates[:0]
+	b.notices = b.notices[:0]
+	b.turns = b.turns[:0]
 }
 
 // logWriter is the goroutine that writes the log of all groups.

@@ -194,7 +194,8 @@ func (w *callWatch) tick(e *Engine) (stuck map[wire.GroupID]MachineStuck, savers
 			c.seen = done
 			c.age.Store(0)
 		}
-		age, other := time.Duration(c.age.Add(1))*e.cfg.Heartbeat, stuck[c.group]
+		age := time.Duration(c.age.Add(1)) * e.cfg.Heartbeat
+		other := stuck[c.group]
 		if age > stuckElections*e.cfg.ElectionTimeout && !blocksApplier(other.Method) && (blocksApplier(c.method) || age > other.For) {
 			stuck[c.group] = MachineStuck{Group: c.group, Method: c.method, For: age}
 		}

@@ -258,7 +258,8 @@ func TestGroupZeroNeedsNoSharedGoroutine(t *testing.T) {
 			time.Sleep(5 * time.Second)
 			close(gate)
 			time.Sleep(time.Second)
-			stuck, freed := eventsOf[MachineStuck](c.nodes[1].events), eventsOf[MachineGoesOn](c.nodes[1].events)
+			stuck := eventsOf[MachineStuck](c.nodes[1].events)
+			freed := eventsOf[MachineGoesOn](c.nodes[1].events)
 			if len(stuck) != 3 || len(freed) != 3 || stuck[0].Method != method {
 				t.Errorf("with 3 goroutines for %s: %v, then %v", method, stuck, freed)
 			}

@@ -123,7 +123,9 @@ func (e *Engine) newProposal(g *group, data []byte, set *wire.ChangeSet) *propos
 	if !ok {
 		p = &proposal{caller: caller{done: make(chan outcome, 1)}}
 	}
-	p.g, p.change, p.cost = g, set, len(data)+commandOverhead
+	p.g = g
+	p.change = set
+	p.cost = len(data) + commandOverhead
 	if g.validate != nil || len(data) > maxReusedBytes { // Vet may keep the command
 		p.data = append(make([]byte, 0, len(data)+maxStampBytes), data...)
 	} else {
@@ -137,7 +139,11 @@ func (e *Engine) newProposal(g *group, data []byte, set *wire.ChangeSet) *propos
 // recycle returns p to the pool. Its caller must have read the outcome.
 func (p *proposal) recycle() {
 	e := p.g.e
-	p.g, p.data, p.change, p.empty, p.callback = nil, nil, nil, false, nil
+	p.g = nil
+	p.data = nil
+	p.change = nil
+	p.empty = false
+	p.callback = nil
 	e.proposals.Put(p)
 }
 
@@ -178,7 +184,8 @@ func (b *pendingQueue) add(p pendingEntry) {
 			"proposals in order: %d/%d after %d/%d", p.index, p.term, last.index, last.term)
 	}
 	if b.head >= b.len() { // also if some are left, because a busy group may never run empty
-		b.entries, b.head = slices.Delete(b.entries, 0, b.head), 0
+		b.entries = slices.Delete(b.entries, 0, b.head)
+		b.head = 0
 	}
 	b.entries = append(b.entries, p)
 }

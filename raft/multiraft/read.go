@@ -86,7 +86,11 @@ func (r *request) queueRead(cost int) error {
 	if !ok {
 		rd = &read{caller: caller{done: make(chan outcome, 1)}}
 	}
-	rd.g, rd.op, rd.index, rd.cost, rd.callback = g, r.op, r.index, cost, r.callback
+	rd.g = g
+	rd.op = r.op
+	rd.index = r.index
+	rd.cost = cost
+	rd.callback = r.callback
 	rd.request = bytes.Clone(r.data) // the caller may cancel while the machine reads it
 	rd.concurrent = g.readers != nil && r.op != opWait && r.callback == nil
 	if r.op == opQuery {

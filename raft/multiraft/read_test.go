@@ -84,7 +84,8 @@ func TestReadsSurviveLossAndLeaderChange(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		_, err = follower.engine.Query(timeoutCtx(time.Second), 1, nil)
 		wantCode(t, err, wire.CodeNoLeader) // without a majority, the error is typed
-		if got, err := follower.engine.QueryStale(timeoutCtx(time.Second), 1, nil); err != nil || string(got) != "1" {
+		got, err := follower.engine.QueryStale(timeoutCtx(time.Second), 1, nil)
+		if err != nil || string(got) != "1" {
 			t.Errorf("stale read alone: %q, %v", got, err)
 		}
 		time.Sleep(200 * time.Millisecond)

@@ -92,7 +92,8 @@ func (r *request) fail(err error) {
 func (r *request) handleResponse(out outcome) {
 	e := r.g.e
 	r.local, r.out = nil, out
-	if w, ok := errors.AsType[*wire.Error](out.err); ok && r.mayForward() && w.Code == wire.CodeNotLeader && w.Leader != e.cfg.Self {
+	w, ok := errors.AsType[*wire.Error](out.err)
+	if ok && r.mayForward() && w.Code == wire.CodeNotLeader && w.Leader != e.cfg.Self {
 		r.forwardTo = w.Leader
 	}
 	if p := r.proposal; p != nil { // proposal.finish has counted it

@@ -117,7 +117,8 @@ func (a *applier) sampleAt(g *group, index wire.Index) error {
 // write writes and closes the frozen state.
 func (s *Sample) write(frozen Frozen) error {
 	g := s.g
-	to, counted := &snapshotWriter{to: s.to, g: g, call: new(machineCall)}, int64(0)
+	to := &snapshotWriter{to: s.to, g: g, call: new(machineCall)}
+	counted := int64(0)
 	err := g.e.callIsolated(g.id, methodWriteTo, func(c *machineCall) (err error) {
 		c.pause() // nothing waits for a sample, so a slow one must not make the replica count as stuck
 		counted, err = frozen.WriteTo(to)

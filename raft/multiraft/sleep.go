@@ -187,7 +187,10 @@ func (w *worker) freeBuffers() {
 	if w.peakTicking < freeBuffersFactor*(len(w.ticking)+1) {
 		return
 	}
-	w.peakTicking, w.inboxItems, w.batch, w.toApply = 0, inboxItems{}, logBatch{}, nil
+	w.peakTicking = 0
+	w.inboxItems = inboxItems{}
+	w.batch = logBatch{}
+	w.toApply = nil
 	for _, b := range w.out.peers {
 		clear(b.lanes[:])
 		if len(b.lingering.msgs) == 0 {
@@ -253,7 +256,8 @@ func (e *Engine) wakeGroup(id wire.GroupID) {
 
 // peerLost tells g's core that node n is gone, if it relies on that node or is campaigning.
 func (w *worker) peerLost(g *group, n wire.NodeID) {
-	if role := g.view.Load().role; g.core == nil || !g.reliesOn(n) && role != raft.PreCandidate && role != raft.Candidate {
+	role := g.view.Load().role
+	if g.core == nil || !g.reliesOn(n) && role != raft.PreCandidate && role != raft.Candidate {
 		return
 	}
 	defer w.quarantineOnPanic(g)

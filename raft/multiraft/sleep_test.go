@@ -117,7 +117,8 @@ func TestCostFollowsTheGroupsAwake(t *testing.T) {
 	if visits, frames, messages := d.cost(50); visits != 0 || frames != 2*50 || messages != 2*50 {
 		t.Errorf("50 ticks while idle: %d visits, %d frames, %d messages", visits, frames, messages)
 	}
-	if now := d.engine(2).Stats(); now.Visits != follower.Visits || now.Sends != follower.Sends || now.Beacons != follower.Beacons+2*50 {
+	now := d.engine(2).Stats()
+	if now.Visits != follower.Visits || now.Sends != follower.Sends || now.Beacons != follower.Beacons+2*50 {
 		t.Errorf("a follower while idle went from %+v to %+v", follower, now)
 	}
 	d.write(7)
@@ -281,7 +282,8 @@ func TestSleepingLeaderLearnsOfAQuarantine(t *testing.T) {
 	d := newSleepingCluster(t, 4)
 	d.engine(3).Quarantine(2, errors.New("damage"))
 	d.advance(40)
-	if awake := d.engine(1).Awake(); len(awake) != 1 || !slices.Equal(awake[0].Refusing, []wire.NodeID{3}) || d.engine(1).Stats().Wakes != 1 {
+	awake := d.engine(1).Awake()
+	if len(awake) != 1 || !slices.Equal(awake[0].Refusing, []wire.NodeID{3}) || d.engine(1).Stats().Wakes != 1 {
 		t.Errorf("awake after %d wakes: %+v", d.engine(1).Stats().Wakes, awake)
 	}
 }
@@ -470,7 +472,8 @@ func TestFeedNamesWhatChanged(t *testing.T) {
 	d.engine(2).removeGroup(4, func(error) {})
 	d.settle()
 	want(1, 3, 4)
-	if got := d.engine(2).Totals(); got != (Totals{Groups: 3, Asleep: 1, Quarantined: 1}) || len(d.engine(2).Awake()) != 2 {
+	got := d.engine(2).Totals()
+	if got != (Totals{Groups: 3, Asleep: 1, Quarantined: 1}) || len(d.engine(2).Awake()) != 2 {
 		t.Errorf("totals %+v, awake %+v", got, d.engine(2).Awake())
 	}
 	feed.Close()

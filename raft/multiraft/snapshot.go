@@ -189,7 +189,9 @@ func (s *snapshots) refresh(e *Engine, g *group) {
 		return
 	}
 	file, bytes, _ := e.cfg.Snapshots.Newest(g.id)
-	s.newest, s.bytes, s.isReference = file.Index, bytes, false
+	s.newest = file.Index
+	s.bytes = bytes
+	s.isReference = false
 	if at, source := e.newestReference(g.id); source != nil {
 		s.newest, s.bytes, s.isReference = at.Index, source.Size(), true
 	}
@@ -201,7 +203,8 @@ func (s *snapshots) refresh(e *Engine, g *group) {
 // snapshotFailed fails the callers of MakeSnapshot, emits the event and schedules a retry.
 func (w *worker) snapshotFailed(g *group, err error) {
 	s := &g.snaps
-	s.backoff, s.wanted = int32(snapshotRetryElections*w.e.cfg.electionTicks()), true
+	s.backoff = int32(snapshotRetryElections * w.e.cfg.electionTicks())
+	s.wanted = true
 	w.e.stats.snapshotsFailed.Add(1)
 	w.e.emit(SnapshotFailed{Group: g.id, Err: err})
 	s.failRequests(&wire.Error{Code: wire.CodeStorage, Group: g.id, Cause: err, Detail: "no snapshot was made"})

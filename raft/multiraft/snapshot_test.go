@@ -65,7 +65,8 @@ func TestSnapshotToALaggingFollower(t *testing.T) {
 		if seen := <-jumped; seen < int(last.Index)-200 {
 			t.Errorf("a watcher was woken when the machine held %d commands", seen)
 		}
-		if n := len(eventsOf[SnapshotInstalled](behind.events)); n != 1 || behind.machines[1].restored() != 1 {
+		n := len(eventsOf[SnapshotInstalled](behind.events))
+		if n != 1 || behind.machines[1].restored() != 1 {
 			t.Errorf("%d snapshots were installed, %d restored", n, behind.machines[1].restored())
 		}
 		sends := 0
@@ -187,7 +188,8 @@ func TestDamagedSnapshotAtTheStart(t *testing.T) {
 		if st, _ := c.nodes[2].engine.GroupStatus(1); st.Err != nil {
 			t.Fatalf("with one snapshot left: %v", st.Err)
 		}
-		if reported := eventsOf[SnapshotDamaged](c.nodes[2].events); len(reported) != 1 || reported[0].Group != 1 || !errors.Is(reported[0].Err, snapshotstream.ErrCorrupt) {
+		reported := eventsOf[SnapshotDamaged](c.nodes[2].events)
+		if len(reported) != 1 || reported[0].Group != 1 || !errors.Is(reported[0].Err, snapshotstream.ErrCorrupt) {
 			t.Errorf("reported damage: %+v", reported)
 		}
 		c.waitApplied(1, proposeMany(t, c.leader(1).engine, 1, 1).Index)
@@ -244,7 +246,8 @@ func TestStartEndsIfADamagedSnapshotCannotBeSetAside(t *testing.T) {
 		c.nodes[2].snaps.corruptAll(1)
 		c.nodes[2].snaps.keepDamaged()
 		c.start(2)
-		if st, _ := c.nodes[2].engine.GroupStatus(1); wire.CodeOf(st.Err) != wire.CodeQuarantined || !errors.Is(st.Err, snapshotstream.ErrCorrupt) {
+		st, _ := c.nodes[2].engine.GroupStatus(1)
+		if wire.CodeOf(st.Err) != wire.CodeQuarantined || !errors.Is(st.Err, snapshotstream.ErrCorrupt) {
 			t.Fatalf("after the start: %+v", st)
 		}
 	})

@@ -32,7 +32,8 @@ func TestRestoreMustHaveReadTheWholeState(t *testing.T) {
 		s := wire.Snapshot{Index: 9, Term: 1}
 		snaps.receive(1, memSnap{s: s, state: make([]byte, 100), bad: c.bad})
 		e := &Engine{cfg: Config{Snapshots: snaps}, ctx: t.Context()}
-		if err := e.load(shortReader{bytes: c.reads}, 1, &s, func(int) error { return nil }); errors.As(err, new(*restoreError)) != c.broken {
+		err := e.load(shortReader{bytes: c.reads}, 1, &s, func(int) error { return nil })
+		if errors.As(err, new(*restoreError)) != c.broken {
 			t.Errorf("%+v: %v", c, err)
 		}
 	}
@@ -47,7 +48,8 @@ func TestLogMustAgreeWithTheRestoredTerm(t *testing.T) {
 	state, _ := log.State(1)
 	e := &Engine{cfg: Config{Log: log, Snapshots: newMemSnaps()}, ctx: t.Context()}
 	for record, refused := range map[RestoreNote]bool{{1, 1, false}: false, {1, 2, false}: true, {1, 1, true}: true} {
-		if _, err := e.restore(&GroupConfig{ID: 1, Machine: &recordingMachine{}, Applied: 1, Restored: record}, state); errors.Is(err, raft.ErrInconsistent) != refused {
+		_, err := e.restore(&GroupConfig{ID: 1, Machine: &recordingMachine{}, Applied: 1, Restored: record}, state)
+		if errors.Is(err, raft.ErrInconsistent) != refused {
 			t.Errorf("%+v: %v", record, err)
 		}
 	}

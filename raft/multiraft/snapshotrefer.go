@@ -75,11 +75,12 @@ func (e *Engine) saveReference(g *group, state wire.Snapshot, frozen Frozen) boo
 	}
 	var source snapshotstream.Source
 	var size int64
-	if err := guard.Catch(func() error {
+	err := guard.Catch(func() error {
 		source = r.Source()
 		size = source.Size()
 		return nil
-	}); err != nil {
+	})
+	if err != nil {
 		g.quarantine(errors.Unwrap(err))
 		return false
 	}

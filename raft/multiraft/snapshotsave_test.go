@@ -30,7 +30,8 @@ func (m *slowFreezer) FreezeBeside(resume func(*atomic.Uint64)) (Frozen, error) 
 
 // hangInFlush returns a node whose group 1 waits for the disk in FreezeBeside.
 func hangInFlush(t *testing.T) (*cluster, *Engine, *slowFreezer) {
-	c, m := withSnapshots(newCluster(t, 1, 1), 4000), &slowFreezer{hookedMachine: hookedMachine{hook: func(string) {}}, disk: make(chan error)}
+	c := withSnapshots(newCluster(t, 1, 1), 4000)
+	m := &slowFreezer{hookedMachine: hookedMachine{hook: func(string) {}}, disk: make(chan error)}
 	c.machines = func(wire.NodeID, wire.GroupID) StateMachine { return m }
 	e := c.startSingle()
 	t.Cleanup(func() {
@@ -66,7 +67,8 @@ func TestARestartWaitsForTheFlushOfTheEarlierMachine(t *testing.T) {
 		_, e, m := hangInFlush(t)
 		e.lookup(1).quarantine(ErrReopen)
 		restart := Restart{Config: func(*GroupConfig) GroupConfig { return GroupConfig{ID: 1, Machine: new(recordingMachine)} }}
-		if err := e.RestartGroup(timeoutCtx(time.Minute), 1, restart); !errors.Is(err, context.DeadlineExceeded) {
+		err := e.RestartGroup(timeoutCtx(time.Minute), 1, restart)
+		if !errors.Is(err, context.DeadlineExceeded) {
 			t.Fatalf("a restart during the flush: %v", err)
 		}
 		m.disk <- wire.ErrNoSpace

@@ -29,7 +29,8 @@ type restored struct {
 func (e *Engine) restore(cfg *GroupConfig, state wire.GroupState) (restored, error) {
 	r := restored{state: state, applied: cfg.Applied}
 	if cfg.Restored.Index != 0 && cfg.Restored.Index == cfg.Applied {
-		r.term, r.partial = cfg.Restored.Term, cfg.Restored.Partial
+		r.term = cfg.Restored.Term
+		r.partial = cfg.Restored.Partial
 	}
 	err := e.useSnapshot(cfg, &r)
 	if err == nil {
@@ -94,7 +95,9 @@ func (e *Engine) useSnapshot(cfg *GroupConfig, r *restored) error {
 
 // loadAtStart restores s into a machine that is not in use yet. logLacks says that the log does not hold the entry that s ends with.
 func (e *Engine) loadAtStart(cfg *GroupConfig, r *restored, s *wire.Snapshot, logLacks bool) error {
-	machine, record, pace := cfg.Machine.(Snapshotter), RestoreNote{Index: s.Index, Term: s.Term}, cfg.pace
+	machine := cfg.Machine.(Snapshotter)
+	record := RestoreNote{Index: s.Index, Term: s.Term}
+	pace := cfg.pace
 	if pace == nil {
 		pace = func(int) error { return nil }
 	}

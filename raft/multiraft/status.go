@@ -114,7 +114,9 @@ func (g *group) status() GroupStatus {
 		s.LeftBehind = heard != 0 && uint32(g.e.ticks.Load())-heard <= uint32(outvotedElections*g.e.cfg.electionTicks())
 	}
 	peers := g.unhealthyPeers()
-	s.Refusing, s.Unfit, s.Behind = peers.refusing, peers.unfit, peers.behind
+	s.Refusing = peers.refusing
+	s.Unfit = peers.unfit
+	s.Behind = peers.behind
 	if call, stuck := g.e.calls.stuckNow()[g.id]; stuck {
 		s.Stuck = g.errorf(wire.CodeTimeout, "the state machine has been stuck in %s for %v", call.Method, call.For)
 	} else if v.role == raft.Leader {

@@ -30,7 +30,8 @@ func (e *Engine) TransferLeaderAt(ctx context.Context, at wire.NodeID, id wire.G
 
 // beginTransfer asks the group's worker to hand the leadership over.
 func (r *request) beginTransfer() error {
-	g, t := r.g, &transferWait{caller: caller{done: make(chan outcome, 1), callback: r.callback}, to: r.target}
+	g := r.g
+	t := &transferWait{caller: caller{done: make(chan outcome, 1), callback: r.callback}, to: r.target}
 	if !g.w.inbox.enqueueTask(func(w *worker) { w.beginTransfer(g, t) }) {
 		return g.stoppedError()
 	}

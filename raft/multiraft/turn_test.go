@@ -325,7 +325,8 @@ func TestLatencyIsNoTick(t *testing.T) {
 			t.Errorf("10 commands over a round trip of 2 ms took %v, want 20 ms", took)
 		}
 		began = time.Now()
-		if _, err := c.other(leader).engine.Query(context.Background(), 1, nil); err != nil || time.Since(began) > 10*time.Millisecond {
+		_, err := c.other(leader).engine.Query(context.Background(), 1, nil)
+		if err != nil || time.Since(began) > 10*time.Millisecond {
 			t.Errorf("query on a follower: %v after %v", err, time.Since(began))
 		}
 	})

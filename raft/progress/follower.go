@@ -241,7 +241,10 @@ func (f *Follower) Alive() (stalled bool) {
 }
 
 func (f *Follower) become(s State) {
-	f.state, f.probeSent, f.probeRetried, f.matchAdvanced = s, false, false, false
+	f.state = s
+	f.probeSent = false
+	f.probeRetried = false
+	f.matchAdvanced = false
 	f.pendingSnapshot, f.snapshotIdleTicks = 0, 0
 	f.window.reset()
 }

@@ -233,7 +233,8 @@ func TestJointSizeTable(t *testing.T) {
 					if got := quorum.Joint(incoming, outgoing); (got == 7) != decided {
 						t.Fatalf("%d of %d incoming and %d of %d outgoing voters reached 7: agreed on %d", in, n, out, o, got)
 					}
-					if got := grants.Verdict(voters, leaving); (got == quorum.Won) != decided || got == quorum.Lost {
+					got := grants.Verdict(voters, leaving)
+					if (got == quorum.Won) != decided || got == quorum.Lost {
 						t.Fatalf("%d of %d incoming and %d of %d outgoing voters granted: %s", in, n, out, o, got)
 					}
 					lost := n-in < majority[n] || o-out < majority[o]
@@ -322,7 +323,8 @@ func TestJointVerdictRandomly(t *testing.T) {
 				tally.Refuse(n)
 			}
 		}
-		got, want := tally.Verdict(incoming, outgoing), naiveJointResult(answers, incoming, outgoing)
+		got := tally.Verdict(incoming, outgoing)
+		want := naiveJointResult(answers, incoming, outgoing)
 		if got != want {
 			t.Fatalf("incoming %v outgoing %v answers %v: %s, want %s", incoming, outgoing, answers, got, want)
 		}

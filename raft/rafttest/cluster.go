@@ -140,7 +140,10 @@ func (c *Cluster) Restart(id wire.NodeID) {
 		c.fail("core", fmt.Errorf("node %s does not start: %w", id, err))
 		return
 	}
-	n.core, n.rd, n.toApply, n.promotable = core, raft.Ready{}, nil, nil
+	n.core = core
+	n.rd = raft.Ready{}
+	n.toApply = nil
+	n.promotable = nil
 	n.last = State{Term: cfg.HardState.Term, Commit: cfg.HardState.Commit}
 	n.membership = cfg.Membership
 	c.emit(&Event{Kind: EventStart, Node: id, HardState: cfg.HardState, Membership: cfg.Membership, Index: cfg.Applied, Sum: sumOf(n.machine)})

@@ -90,7 +90,9 @@ func (m *Model) Observe(e *Event) {
 	r := m.Replica(e.Node)
 	switch e.Kind {
 	case EventStart:
-		r.Alive, r.Applied, r.Membership = true, e.Index, e.Membership
+		r.Alive = true
+		r.Applied = e.Index
+		r.Membership = e.Membership
 		r.Starts++
 		r.Now = State{Term: e.HardState.Term, Commit: e.HardState.Commit}
 		r.Was = r.Now
@@ -98,7 +100,8 @@ func (m *Model) Observe(e *Event) {
 		r.Alive = false
 		r.View = append(r.View[:0:0], r.Durable...)
 	case EventState:
-		r.Was, r.Now = r.Now, State{Role: e.Role, Term: e.Term, Leader: e.Leader, Commit: e.Index}
+		r.Was = r.Now
+		r.Now = State{Role: e.Role, Term: e.Term, Leader: e.Leader, Commit: e.Index}
 		r.Membership = e.Membership
 		for i := m.MaxCommit() + 1; i <= min(r.Now.Commit, r.View.Last()); i++ {
 			m.Committed = append(m.Committed, r.View.At(i))

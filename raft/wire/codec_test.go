@@ -387,7 +387,8 @@ func TestBatchLimit(t *testing.T) {
 	for i := range heartbeats {
 		heartbeats[i] = Message{Type: MsgHeartbeat, From: 1, To: 2}
 	}
-	if _, err := ReadMessages(NewReader(AppendMessages(nil, heartbeats[:MaxBatchMessages])), nil); err != nil {
+	_, err := ReadMessages(NewReader(AppendMessages(nil, heartbeats[:MaxBatchMessages])), nil)
+	if err != nil {
 		t.Error(err)
 	}
 	if _, err := ReadMessages(NewReader(AppendMessages(nil, heartbeats)), nil); !errors.Is(err, ErrLimit) {

@@ -51,7 +51,9 @@ func TestPrimitivesAgainstLibrary(t *testing.T) {
 	}
 	for _, n := range lengths {
 		s := strings.Repeat("x", n)
-		str, bin, arr := AppendString(nil, s), AppendBytes(nil, []byte(s)), AppendArray(nil, n)
+		str := AppendString(nil, s)
+		bin := AppendBytes(nil, []byte(s))
+		arr := AppendArray(nil, n)
 		sameBytes(t, "string", str, encoded(t, func(e *msgpack.Encoder) error { return e.EncodeString(s) }))
 		sameBytes(t, "bytes", bin, encoded(t, func(e *msgpack.Encoder) error { return e.EncodeBytes([]byte(s)) }))
 		sameBytes(t, "array", arr, encoded(t, func(e *msgpack.Encoder) error { return e.EncodeArrayLen(n) }))

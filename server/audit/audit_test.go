@@ -91,7 +91,8 @@ func TestRefusedHandshakesTakeLittleSpace(t *testing.T) {
 			l.HandshakeFailed("http", &net.TCPAddr{}, io.EOF)
 		}
 		must(t, l.Close())
-		if kept, lost := d.lines["refusal "], d.lost["refusal "]; kept == 0 || kept > 10 || kept+lost != 1000 {
+		kept, lost := d.lines["refusal "], d.lost["refusal "]
+		if kept == 0 || kept > 10 || kept+lost != 1000 {
 			t.Errorf("%d lines, and %d lost", kept, lost)
 		}
 	})
@@ -121,7 +122,8 @@ func TestABadDiskDelaysNobodyAndWhatIsLostIsCounted(t *testing.T) {
 			d.setFault(nil)
 			close(repaired)
 			time.Sleep(3 * retryDelay)
-			if err := errors.Join(l.Err(), l.Close()); err != nil || d.lost["admin "] == 0 || d.lines["admin "]+d.lost["admin "] != events {
+			err := errors.Join(l.Err(), l.Close())
+			if err != nil || d.lost["admin "] == 0 || d.lines["admin "]+d.lost["admin "] != events {
 				t.Errorf("%v: of %d events, lines %v and lost %v: %v", fault, events, d.lines, d.lost, err)
 			}
 		})

@@ -80,7 +80,8 @@ func Open(dir string, o Options) (*Log, error) {
 
 // open starts a log whose files prepare makes. It waits for the first call of that for diskTimeout.
 func open(prepare func() error, stores [3]func([]byte) error) (*Log, error) {
-	l, first := start(stores[0], stores[1], stores[2]), make(chan error, 1)
+	l := start(stores[0], stores[1], stores[2])
+	first := make(chan error, 1)
 	l.unprepared.Store(&errHung)
 	go func() { // nobody waits for it, because the disk may hang permanently
 		for {

@@ -63,7 +63,9 @@ func newStream(store func([]byte) error, rateLimit int) *stream {
 // add queues the line of e, or counts e as lost.
 func (s *stream) add(e Event) {
 	e.cutTexts()
-	now, from, rateLimit := time.Now(), source{Kind: e.Kind, Keyspace: e.Keyspace, Role: e.Role}, s.rateLimit
+	now := time.Now()
+	from := source{Kind: e.Kind, Keyspace: e.Keyspace, Role: e.Role}
+	rateLimit := s.rateLimit
 	if e.Action == handshakeAction {
 		from.Action, rateLimit = e.Action, handshakeBytes
 	}

@@ -22,7 +22,8 @@ func TestMomentBeforeAnUpgradeKeepsLaterRevocations(t *testing.T) {
 		v := &catalog.View{Groups: []catalog.Group{newest.Groups[0], newest.Groups[1]}, Upgraded: true, Finalized: level.Numbered}
 		fitAccessToLevel(v, &newest)
 		_, found := v.FindRevocation(catalog.RevokedKeyspace, "past")
-		if needed := level.OfFields(v.Groups); !found || len(v.Revocations()) != revoked || v.Level() != want || needed > want {
+		needed := level.OfFields(v.Groups)
+		if !found || len(v.Revocations()) != revoked || v.Level() != want || needed > want {
 			t.Errorf("of %d revocations %d are left, at level %d with fields of level %d", revoked, len(v.Revocations()), v.Level(), needed)
 		}
 	}

@@ -222,7 +222,10 @@ func writeEmptyKV(w io.Writer) error {
 // addState writes the state twice, because a snapshot begins with its length and checksum, and a copy would take scratch space.
 func (a *assembly) addState(id wire.GroupID, index wire.Index, term wire.Term, write func(io.Writer) error, add func(io.Reader) error) error {
 	at := a.catalog.state // a restore replaces the members
-	at.Group, at.Index, at.Term, at.Membership = id, max(index, 1), max(term, 1), wire.Membership{Voters: at.Membership.Voters}
+	at.Group = id
+	at.Index = max(index, 1)
+	at.Term = max(term, 1)
+	at.Membership = wire.Membership{Voters: at.Membership.Voters}
 	var header snapshotstream.Header
 	err := piped(write, func(body io.Reader) (err error) {
 		header, err = snapshotstream.HeaderOf(at, body, chunkBytes)

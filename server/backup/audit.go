@@ -72,7 +72,9 @@ func (s *Shipper) audit(ctx context.Context, t *target) error {
 	began, view := time.Now().UnixMilli(), s.host.View()
 	latest := s.latestIndexes(ctx)
 	s.fetchAllPositions(ctx, t)
-	shipped, results, stored := map[flotilla.GroupID]position{}, map[flotilla.GroupID]auditResult{}, map[flotilla.GroupID]bool{}
+	shipped := map[flotilla.GroupID]position{}
+	results := map[flotilla.GroupID]auditResult{}
+	stored := map[flotilla.GroupID]bool{}
 	for g := range view.Live() {
 		if at, known, _ := s.tracker.position(g.ID); known && g.Until == 0 {
 			shipped[g.ID], results[g.ID] = at, auditResult{Group: g.ID, Baseless: true, BaseAt: at.BaseAt}
@@ -196,7 +198,8 @@ type replicaProgress struct {
 
 func (s *Shipper) serveProgress(context.Context, flotilla.NodeID, peerrpc.None) (all progressReply, _ error) {
 	for _, r := range s.host.Replicas() {
-		if m := s.node.Store().Lookup(r.ID); m != nil && r.Err == nil && slices.Contains(r.Voters, s.host.NodeID()) {
+		m := s.node.Store().Lookup(r.ID)
+		if m != nil && r.Err == nil && slices.Contains(r.Voters, s.host.NodeID()) {
 			latest, _ := m.Latest()
 			leads := r.Leader == s.host.NodeID() && r.Applied == r.Commit && (r.Asleep || r.SteadyTicks >= steadyTicks)
 			all.Of = append(all.Of, replicaProgress{r.ID, r.Term, r.Commit, latest, leads})
@@ -222,7 +225,8 @@ func (s *Shipper) latestIndexes(ctx context.Context) map[flotilla.GroupID]flotil
 	}
 	latest := map[flotilla.GroupID]flotilla.Index{}
 	for _, r := range leaders {
-		if g, _ := s.host.View().FindGroup(r.Group); 2*votes[replicaProgress{Group: r.Group, Term: r.Term, Commit: r.Commit}] > len(g.Members.Voters) {
+		g, _ := s.host.View().FindGroup(r.Group)
+		if 2*votes[replicaProgress{Group: r.Group, Term: r.Term, Commit: r.Commit}] > len(g.Members.Voters) {
 			latest[r.Group] = r.Latest
 		}
 	}
@@ -239,7 +243,8 @@ type auditSchedule struct {
 
 // auditIfDue audits at an interval while anything is shipped, and also when the operator or a missing marker asks for it.
 func (s *Shipper) auditIfDue(a *auditSchedule, settings catalog.Backup, interval time.Duration) {
-	shipments, waited := s.shipments.Load(), time.Since(a.last)
+	shipments := s.shipments.Load()
+	waited := time.Since(a.last)
 	if !s.audits.wanted.Swap(false) && !a.due(interval, shipments) && waited < idleAuditInterval && (a.retryDelay == 0 || waited < a.retryDelay) {
 		if a.done && a.checkMarker.due(markerCheckInterval, shipments) {
 			a.checkMarker = periodicTask{time.Now(), shipments, s.runWork(workAuditing, settings, s.checkMarker)}
@@ -248,7 +253,8 @@ func (s *Shipper) auditIfDue(a *auditSchedule, settings catalog.Backup, interval
 	}
 	a.checkMarker = periodicTask{time.Now(), shipments, true}
 	done := s.runWork(workAuditing, settings, s.audit) && len(s.audits.incompleteGroups()) == 0
-	a.periodicTask, a.retryDelay = (periodicTask{time.Now(), shipments, done}), min(max(2*a.retryDelay, auditRetryDelay), sortInterval)
+	a.periodicTask = (periodicTask{time.Now(), shipments, done})
+	a.retryDelay = min(max(2*a.retryDelay, auditRetryDelay), sortInterval)
 	if done {
 		a.retryDelay = 0
 	}

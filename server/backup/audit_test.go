@@ -33,7 +33,8 @@ func (c *cluster) complete(name string) time.Time {
 
 func TestEmptiedBucketIsReportedAndFilledAgain(t *testing.T) {
 	simulateRunning(t, 3, func(t *testing.T, c *cluster) {
-		g, quiet := c.create("busy"), c.apply(c.create("quiet"), put("large", strings.Repeat("x", 2*maxPackedBase), 0))
+		g := c.create("busy")
+		quiet := c.apply(c.create("quiet"), put("large", strings.Repeat("x", 2*maxPackedBase), 0))
 		c.configure(catalog.Backup{KeepSeconds: 60})
 		c.remove(c.files("*")...)
 		emptied, busy, warned := time.Now(), c.apply(g, put("k", "1", 0)), false
@@ -41,7 +42,8 @@ func TestEmptiedBucketIsReportedAndFilledAgain(t *testing.T) {
 			c.wait(shipInterval)
 			warned = warned || slices.Contains(c.findings(), "backup_incomplete")
 		}
-		if f := c.leader(g).keyspaceStatus(g); !warned || c.findings() != nil || !f.Whole.After(emptied) || f.Error != "" {
+		f := c.leader(g).keyspaceStatus(g)
+		if !warned || c.findings() != nil || !f.Whole.After(emptied) || f.Error != "" {
 			t.Errorf("warned: %v, and now %v with %+v", warned, c.findings(), f)
 		}
 		c.expect("busy", Moment{}, busy)
@@ -72,7 +74,8 @@ func TestLostChangesAreShippedAgainFromTheLog(t *testing.T) {
 		}
 		c.remove(changes[0])
 		c.configure(catalog.Backup{})
-		if f := c.nodes[1].keyspaceStatus(spans[0].Group); f.Error == "" || !slices.Contains(c.findings(), "backup_incomplete") {
+		f := c.nodes[1].keyspaceStatus(spans[0].Group)
+		if f.Error == "" || !slices.Contains(c.findings(), "backup_incomplete") {
 			t.Errorf("until the next audit, the keyspace has %+v, and the status %v", f, c.findings())
 		}
 		for _, m := range past {
@@ -92,7 +95,8 @@ func TestBackupBecomesCompleteAgain(t *testing.T) {
 			c.configure(catalog.Backup{KeepSeconds: 120})
 			var past []recordedState
 			for range 40 {
-				if files := slices.Concat(c.files("packs/*"), c.files("keyspaces/*/*/*"), c.files("whole/*")); r.IntN(6) == 0 && len(files) > 0 {
+				files := slices.Concat(c.files("packs/*"), c.files("keyspaces/*/*/*"), c.files("whole/*"))
+				if r.IntN(6) == 0 && len(files) > 0 {
 					c.remove(files[r.IntN(len(files))])
 				} else if r.IntN(12) == 0 {
 					c.killAll()
@@ -104,7 +108,8 @@ func TestBackupBecomesCompleteAgain(t *testing.T) {
 			c.incarnations(1)
 			c.expect("a", Moment{}, past[len(past)-1])
 			for _, m := range past {
-				if got, err := c.restored("a", Moment{Time: m.time}); got.sum != m.sum && !errors.Is(err, ErrNoMoment) {
+				got, err := c.restored("a", Moment{Time: m.time})
+				if got.sum != m.sum && !errors.Is(err, ErrNoMoment) {
 					t.Errorf("seed %d: revision %d for %d, %v", seed, got.revision, m.revision, err)
 				}
 			}
@@ -197,7 +202,8 @@ func TestFollowerShipsWhatTheLeadersLogLacks(t *testing.T) {
 		}
 		s.tracker.setPendingBase(g, 0, false)
 		at, _, _ := s.tracker.position(g)
-		if _, _, err := s.host.Group(g).Commands(at.Index, at.Index+1, 1); !errors.Is(err, flotilla.ErrCompacted) {
+		_, _, err := s.host.Group(g).Commands(at.Index, at.Index+1, 1)
+		if !errors.Is(err, flotilla.ErrCompacted) {
 			t.Fatalf("node 1 still has its log: %v", err)
 		}
 		c.lead(g, 1)

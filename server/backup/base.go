@@ -50,7 +50,8 @@ func (s *Shipper) beginJob(g flotilla.GroupID, work string, timeout time.Duratio
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if j.running == nil {
-		j.running, j.failed = map[flotilla.GroupID]bool{}, map[flotilla.GroupID]time.Time{}
+		j.running = map[flotilla.GroupID]bool{}
+		j.failed = map[flotilla.GroupID]time.Time{}
 	}
 	if j.running[g] || g != wire.MetadataGroup && (len(j.running) >= maxJobs || time.Since(j.failed[g]) < jobBackoff) {
 		return
@@ -168,12 +169,20 @@ func (s *Shipper) saveCatalog(t *target, view *catalog.View) {
 // catalogsDiffer reports whether two catalogs differ in more than where the replicas are.
 func catalogsDiffer(was, now *catalog.View) bool {
 	withoutPlacement := func(g catalog.Group) catalog.Group {
-		g.Voters, g.Learners, g.Leader, g.Origin, g.Members = nil, nil, 0, wire.Membership{}, wire.Membership{}
-		g.Since, g.Lost, g.Left, g.Spreading = nil, nil, nil, false
+		g.Voters = nil
+		g.Learners = nil
+		g.Leader = 0
+		g.Origin = wire.Membership{}
+		g.Members = wire.Membership{}
+		g.Since = nil
+		g.Lost = nil
+		g.Left = nil
+		g.Spreading = false
 		return g
 	}
 	for g := range now.ChangedSince(was) {
-		if old, found := was.FindGroup(g.ID); !found || !reflect.DeepEqual(withoutPlacement(old), withoutPlacement(*g)) {
+		old, found := was.FindGroup(g.ID)
+		if !found || !reflect.DeepEqual(withoutPlacement(old), withoutPlacement(*g)) {
 			return true
 		}
 	}
@@ -184,7 +193,8 @@ func catalogsDiffer(was, now *catalog.View) bool {
 func (s *Shipper) saveGroup(ctx context.Context, t *target, id flotilla.GroupID) error {
 	r, _ := s.host.Replica(id)
 	now := time.Now().UnixMilli()
-	e, after := extent{Kind: kindSnapshot, Group: id, To: r.Applied, First: now, Last: now}, position{Group: id, Shipped: now, BaseAt: now}
+	e := extent{Kind: kindSnapshot, Group: id, To: r.Applied, First: now, Last: now}
+	after := position{Group: id, Shipped: now, BaseAt: now}
 	if id == wire.MetadataGroup {
 		e.Revision = deletions(s.host.View())
 	}

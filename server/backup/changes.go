@@ -41,7 +41,9 @@ func encodeChanges(e *extent, commands []flotilla.Command, appliedPoints []appli
 		if _, timed := mvccwire.ReadTime(before.Data); !timed || c.time >= before.time-ordinarySkew {
 			c.time = max(c.time, before.time)
 		}
-		content, before, e.Last = appendChange(content, c, before), c, c.time
+		content = appendChange(content, c, before)
+		before = c
+		e.Last = c.time
 		if i == 0 {
 			e.First = c.time
 		}

@@ -43,7 +43,8 @@ func (w *jumpWatch) observe(wall time.Time, uptime time.Duration) time.Duration 
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	zero := wall.Round(0).Add(-uptime)
-	if jump := zero.Sub(w.zero); !w.zero.IsZero() && jump.Abs() > maxClockError && uptime-w.trustedAt < jumpTrustedAfter {
+	jump := zero.Sub(w.zero)
+	if !w.zero.IsZero() && jump.Abs() > maxClockError && uptime-w.trustedAt < jumpTrustedAfter {
 		return jump
 	}
 	w.zero, w.trustedAt = zero, uptime

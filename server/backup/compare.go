@@ -120,7 +120,8 @@ func (s *Shipper) readLives(
 	}
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	done, silence := make(chan error, 1), time.NewTimer(reach)
+	done := make(chan error, 1)
+	silence := time.NewTimer(reach)
 	defer silence.Stop()
 	go func() {
 		done <- s.guard.Do(guard.NoGroup, panicLabel, func() error {
@@ -292,7 +293,8 @@ func (c *comparison) lostKeyspaces() (list []ops.BackupCopy) {
 // laterCatalogs returns the lives that have a catalog with changes which a recovery may have lost, oldest first.
 func (c *comparison) laterCatalogs() (lives []string) {
 	for _, l := range slices.Backward(c.lives) {
-		if ends := l.byName[""]; len(ends) > 0 && ends[0].last.Group == wire.MetadataGroup && l.isLost(c.view, ends[0].last.extent) {
+		ends := l.byName[""]
+		if len(ends) > 0 && ends[0].last.Group == wire.MetadataGroup && l.isLost(c.view, ends[0].last.extent) {
 			lives = append(lives, l.Life())
 		}
 	}
@@ -308,13 +310,15 @@ func (s *Shipper) findCopies(ctx context.Context, c *comparison, groups []remain
 			end, has := l.endOf(c.view, r)
 			shipped := l.watermarks[r.group].To
 			if at := c.shipped[r.group]; !l.earlier && at.Name != "" {
-				shipped, end.revision = max(shipped, at.Index), max(end.revision, at.Revision)
+				shipped = max(shipped, at.Index)
+				end.revision = max(end.revision, at.Revision)
 			}
 			if !has {
 				end.last.Group, end.last.Name = r.group, r.shippedName(c.view)
 			}
 			found := l.copyOf(end)
-			if err := l.unreadableSince(max(end.last.Last, l.watermarks[r.group].Until)); err != nil && r.name != "" {
+			err := l.unreadableSince(max(end.last.Last, l.watermarks[r.group].Until))
+			if err != nil && r.name != "" {
 				found.Doubt = err.Error()
 			} else if !has && shipped == 0 {
 				continue

@@ -73,7 +73,9 @@ func withAndWithoutEncryption(t *testing.T, test func(*testing.T, *cluster, cata
 
 func TestBackupIsComparedWithTheSurvivor(t *testing.T) {
 	withAndWithoutEncryption(t, func(t *testing.T, c *cluster, b catalog.Backup) {
-		idle, behind, deposed := c.create("idle"), c.create("behind"), c.create("deposed")
+		idle := c.create("idle")
+		behind := c.create("behind")
+		deposed := c.create("deposed")
 		c.configure(b)
 		c.apply(idle, put("k", "early", 0))
 		left := c.leader(deposed)
@@ -93,7 +95,8 @@ func TestBackupIsComparedWithTheSurvivor(t *testing.T) {
 		if last, _, _ := left.host.Group(deposed).LogEnd(); last <= result.Copies[deposed].Index {
 			t.Fatalf("the deposed leader's log ends at %d, and the backup at %d", last, result.Copies[deposed].Index)
 		}
-		if found := result.Copies[behind]; !slices.Equal(ahead, want) || found.Revision != late.revision || found.Earlier {
+		found := result.Copies[behind]
+		if !slices.Equal(ahead, want) || found.Revision != late.revision || found.Earlier {
 			t.Fatalf("without group 0 the backup has more of %q, and %+v", ahead, found)
 		}
 

@@ -125,7 +125,8 @@ func (s *Shipper) Configure(ctx context.Context, b catalog.Backup) error {
 // onlyShortens reports whether b differs from was in nothing but a shorter retention, and perhaps its interval.
 func onlyShortens(was, b catalog.Backup) bool {
 	shorter := b.KeepSeconds < was.KeepSeconds
-	b.KeepSeconds, b.EverySeconds = was.KeepSeconds, was.EverySeconds
+	b.KeepSeconds = was.KeepSeconds
+	b.EverySeconds = was.EverySeconds
 	return shorter && b.Equal(was)
 }
 
@@ -155,7 +156,8 @@ func (s *Shipper) probeNodes(ctx context.Context, t *target, was catalog.Backup)
 		return fmt.Errorf("node %d cannot write to %s: %w", s.host.NodeID(), t.settings.To, err)
 	}
 	defer func() { _ = t.bucket.Delete(ctx, []string{key}) }() // it is a few bytes
-	nodes, errs := s.host.Reached(), map[flotilla.NodeID]error{}
+	nodes := s.host.Reached()
+	errs := map[flotilla.NodeID]error{}
 	for a := range probeService.Each(ctx, s.host, nodes, probe{t.settings, key}) {
 		errs[a.Node] = a.Err
 	}

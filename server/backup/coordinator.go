@@ -57,7 +57,8 @@ func (s *Shipper) sortIfOverdue(settings catalog.Backup) {
 		if len(packs) == 0 {
 			return err
 		}
-		if oldest, _ := packTime(packs[0].Key); time.Since(time.UnixMilli(oldest)) < time.Duration(rank)*sortInterval {
+		oldest, _ := packTime(packs[0].Key)
+		if time.Since(time.UnixMilli(oldest)) < time.Duration(rank)*sortInterval {
 			return nil
 		}
 		return s.sortPacks(ctx, t)

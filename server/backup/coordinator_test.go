@@ -87,7 +87,8 @@ func (c *cluster) expectPartialArchive(at flotilla.NodeID, g flotilla.GroupID) {
 	}
 	var empty bytes.Buffer
 	check(c.t, writeEmptyKV(&empty))
-	if want, err := snapshotstream.HeaderOf(saved[1].State, &empty, 256<<10); err != nil || want.ID != saved[1].ID {
+	want, err := snapshotstream.HeaderOf(saved[1].State, &empty, 256<<10)
+	if err != nil || want.ID != saved[1].ID {
 		c.t.Errorf("group 1 is no empty group of kv: %v", err)
 	}
 }

@@ -96,7 +96,8 @@ func (r *Reader) choicesAt(ctx context.Context, l *keyspaceHistory, f fall, at t
 	defer s.Close()
 	var passedTime, passedFall bool
 	err = r.advance(ctx, s, c.changes, func(next change) (bool, error) {
-		later, beyond := next.leaderTime() > at.UnixMilli(), next.Index > f.after
+		later := next.leaderTime() > at.UnixMilli()
+		beyond := next.Index > f.after
 		if later && !passedTime || beyond && !passedFall {
 			if err := s.flush(); err != nil {
 				return false, err
@@ -117,7 +118,8 @@ func (r *Reader) choicesAt(ctx context.Context, l *keyspaceHistory, f fall, at t
 // at, because its beginning is dated too late.
 func checkSuccessors(histories []*keyspaceHistory, c chain, at time.Time) error {
 	for _, l := range histories {
-		bases, changes := l.ofKind(kindBase), l.ofKind(kindChanges)
+		bases := l.ofKind(kindBase)
+		changes := l.ofKind(kindChanges)
 		if at.IsZero() || len(bases) == 0 || bases[0].Group <= c.base.Group {
 			continue
 		}
@@ -139,7 +141,8 @@ func checkSuccessors(histories []*keyspaceHistory, c chain, at time.Time) error 
 // explainTimes adds to the error with which no chain was found for a time, if a wrong clock may be the cause.
 func explainTimes(histories []*keyspaceHistory, m Moment, err error) error {
 	for _, l := range slices.Backward(histories) {
-		if text := newTimeline(l).describe(0, wire.MaxNumber); text != "" && !m.Time.IsZero() && errors.Is(err, ErrNoMoment) {
+		text := newTimeline(l).describe(0, wire.MaxNumber)
+		if text != "" && !m.Time.IsZero() && errors.Is(err, ErrNoMoment) {
 			return fmt.Errorf("%w; %s", err, text)
 		}
 	}

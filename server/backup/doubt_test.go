@@ -130,17 +130,20 @@ func TestWrongClockGivesTheRightStateOrARefusal(t *testing.T) {
 func (f *forged) expectMoments(writes []timedWrite, refused, restored []int) {
 	for _, at := range refused {
 		choice := fmt.Sprintf("--revision %d", f.revisionAt(writes, at))
-		if got, err := f.restored("a", Moment{Time: f.time(at)}); !errors.Is(err, errClock) || !strings.Contains(err.Error(), choice) || !strings.Contains(err.Error(), "clock") {
+		got, err := f.restored("a", Moment{Time: f.time(at)})
+		if !errors.Is(err, errClock) || !strings.Contains(err.Error(), choice) || !strings.Contains(err.Error(), "clock") {
 			f.t.Errorf("second %d: revision %d, %v; want a refusal that offers %s", at, got.revision, err, choice)
 		}
 	}
 	for _, at := range restored {
-		if got, err := f.restored("a", Moment{Time: f.time(at)}); err != nil || got.revision != f.revisionAt(writes, at) {
+		got, err := f.restored("a", Moment{Time: f.time(at)})
+		if err != nil || got.revision != f.revisionAt(writes, at) {
 			f.t.Errorf("second %d: revision %d, %v; want %d", at, got.revision, err, f.revisionAt(writes, at))
 		}
 	}
 	for _, w := range writes {
-		if got, err := f.restored("a", Moment{Time: f.time(w.at)}); len(refused) > 0 && !errors.Is(err, errClock) && got.revision != f.revisionAt(writes, w.at) {
+		got, err := f.restored("a", Moment{Time: f.time(w.at)})
+		if len(refused) > 0 && !errors.Is(err, errClock) && got.revision != f.revisionAt(writes, w.at) {
 			f.t.Errorf("second %d: revision %d, %v; want %d or a refusal", w.at, got.revision, err, f.revisionAt(writes, w.at))
 		}
 	}
@@ -234,7 +237,8 @@ func TestRetentionWaitsWhileTheOtherNodesHaveAnotherTime(t *testing.T) {
 			}
 			clockService.Serve(c.nodes[id].host, behindByAYear)
 		}
-		if _, err := c.nodes[1].retain(t.Context(), target); err == nil || !strings.Contains(err.Error(), "clock") {
+		_, err = c.nodes[1].retain(t.Context(), target)
+		if err == nil || !strings.Contains(err.Error(), "clock") {
 			t.Errorf("with a clock that is a year ahead: %v", err)
 		}
 	})

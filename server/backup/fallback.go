@@ -58,7 +58,9 @@ func (r *Reader) replayWithFallback(ctx context.Context, l *keyspaceHistory, tar
 // avoid replaces a piece by its intact sections.
 func (d *fallback) avoid(f *pieceError) {
 	others := slices.DeleteFunc(slices.Clone(d.usable.pieces), func(p piece) bool { return p.id() == f.piece })
-	d.usable.pieces, d.bad, d.faults = append(others, f.intact...), append(d.bad, f.bad...), append(d.faults, f)
+	d.usable.pieces = append(others, f.intact...)
+	d.bad = append(d.bad, f.bad...)
+	d.faults = append(d.faults, f)
 }
 
 // next returns the chain from the newest base that is left and has nothing later than the moment. No older base leads further.

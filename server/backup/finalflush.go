@@ -107,7 +107,8 @@ func (t keyspaceObserver) Commands(g flotilla.GroupID, batch []flotilla.Command)
 	kept, _ := fs.copyLocked(f, batch)
 	f.full = len(kept) == 0 || m == nil || batch[0].Index <= f.extent.To
 	if !f.full {
-		f.commands, f.extent.To = append(f.commands, kept...), batch[len(batch)-1].Index
+		f.commands = append(f.commands, kept...)
+		f.extent.To = batch[len(batch)-1].Index
 		_, f.extent.Revision = m.Latest()
 	}
 }
@@ -142,7 +143,8 @@ func (s *Shipper) serveFinalFlush(ctx context.Context, _ flotilla.NodeID, id flo
 		bounded, cancel := context.WithTimeout(ctx, shipNowTimeout)
 		defer cancel()
 		g, _ := s.host.View().FindGroup(id)
-		if _, err := s.host.Group(id).Query(bounded, mvccwire.Request(mvccwire.OpSummary, nil)); err == nil && g.Until == 0 {
+		_, err := s.host.Group(id).Query(bounded, mvccwire.Request(mvccwire.OpSummary, nil))
+		if err == nil && g.Until == 0 {
 			f.until = f.began.UnixMilli()
 		}
 		latest, _ := m.Latest()

@@ -38,7 +38,8 @@ func (s *Shipper) chooseFolder(ctx context.Context, t *target) error {
 	if err != nil {
 		return err
 	}
-	peers, idInUse := historyService.Gather(ctx, s.host, s.host.Reached(), historyState{}), false
+	peers := historyService.Gather(ctx, s.host, s.host.Reached(), historyState{})
+	idInUse := false
 	var own foundIncarnation
 	for id, l := range incarnations {
 		idInUse = idInUse || l.cluster == s.cluster() && id != l.cluster

@@ -60,10 +60,14 @@ func (s *Shipper) lockForkDetector() (*forkDetector, catalog.Backup) {
 	h.mu.Lock()
 	b, now := s.host.View().Backup(), time.Now()
 	if backupLocationOf(b) != h.of {
-		h.of, h.fork, h.clockCheckedAt = backupLocationOf(b), "", time.Time{}
+		h.of = backupLocationOf(b)
+		h.fork = ""
+		h.clockCheckedAt = time.Time{}
 	}
 	if h.clockCheckedAt.IsZero() || now.Round(0).Sub(h.clockCheckedAt)-now.Sub(h.clockCheckedAt) > maxClockJump {
-		h.startedAt, h.listed, h.unverified = now, time.Time{}, map[flotilla.GroupID]unverifiedPiece{}
+		h.startedAt = now
+		h.listed = time.Time{}
+		h.unverified = map[flotilla.GroupID]unverifiedPiece{}
 	}
 	h.clockCheckedAt = now
 	return h, b
@@ -115,7 +119,8 @@ func (s *Shipper) ownsFolder() bool {
 		if isForeign(s.host.View(), d.Last) {
 			g = wire.MetadataGroup
 		}
-		if r, here := s.host.Replica(g); here && r.Err == nil && hasMajority(r.Voters, reached) && time.Since(h.listed) < followerCheckAfter {
+		r, here := s.host.Replica(g)
+		if here && r.Err == nil && hasMajority(r.Voters, reached) && time.Since(h.listed) < followerCheckAfter {
 			return false
 		}
 	}

@@ -27,10 +27,12 @@ func TestRekeyingLeavesNoGap(t *testing.T) {
 			public, private = append(public, key.Recipient().String()), append(private, filepath.Join(c.dir, fmt.Sprint("key", i)))
 			check(t, os.WriteFile(private[i], []byte(key.String()), 0o600))
 		}
-		busy, still := c.create("busy"), c.apply(c.create("still"), put("large", strings.Repeat("x", 2*maxPackedBase), 0))
+		busy := c.create("busy")
+		still := c.apply(c.create("still"), put("large", strings.Repeat("x", 2*maxPackedBase), 0))
 		c.configure(catalog.Backup{Recipients: public[:1]})
 		c.setBucketUp(false)
-		unshipped, last := c.apply(busy, put("k", "1", 0)), c.apply(busy, put("k", "2", 0))
+		unshipped := c.apply(busy, put("k", "1", 0))
+		last := c.apply(busy, put("k", "2", 0))
 		c.setBucketUp(true)
 		c.configure(catalog.Backup{Recipients: public[1:]})
 		c.source.IdentityFiles = private
@@ -50,7 +52,8 @@ func TestLateBaseDoesNotReachIntoAGap(t *testing.T) {
 		{extent: extent{Kind: kindBase, To: 9, First: 900, Last: 900}},
 	}}
 	for _, at := range []int64{500, 850} {
-		if c, err := chooseChain([]*keyspaceHistory{l}, Moment{Time: time.UnixMilli(at)}); !errors.Is(err, ErrNoMoment) {
+		c, err := chooseChain([]*keyspaceHistory{l}, Moment{Time: time.UnixMilli(at)})
+		if !errors.Is(err, ErrNoMoment) {
 			t.Errorf("at %d: the state at index %d, %v", at, c.end.To, err)
 		}
 	}
@@ -145,7 +148,8 @@ func TestListedEndOfAReplacedKeyspaceCanBeRestored(t *testing.T) {
 		{extent: extent{Kind: kindChanges, Group: 2, From: 1, To: 5, First: 200, Last: 510}},
 	}}
 	histories := []*keyspaceHistory{replaced, {[]piece{{extent: extent{Kind: kindBase, Group: 3, To: 1, First: 500, Last: 900}}}}}
-	if c, err := chooseChain(histories, Moment{Time: replaced.spans()[0].To}); err != nil || c.base.Group != 2 {
+	c, err := chooseChain(histories, Moment{Time: replaced.spans()[0].To})
+	if err != nil || c.base.Group != 2 {
 		t.Errorf("the listed end leads to group %d: %v", c.base.Group, err)
 	}
 	for _, at := range []int64{509, 511} {

@@ -195,7 +195,8 @@ func chooseIncarnation(ctx context.Context, b bucket.Bucket, s Source) (foundInc
 	if len(fitting) == 1 {
 		return slices.Collect(maps.Values(fitting))[0], nil
 	}
-	offered, problem := fitting, "several clusters, or several histories of one"
+	offered := fitting
+	problem := "several clusters, or several histories of one"
 	if len(fitting) == 0 {
 		offered, problem = all, "no such cluster or life"
 	}

@@ -163,13 +163,15 @@ func TestMixedHistoriesAreRefused(t *testing.T) {
 			}
 			content := encodeChanges(&e, commands, nil)
 			check(t, putObject(t.Context(), to.bucket, e.key(to.cluster), to.writer(), func(w *objectWriter) error { return w.addSmall(e, x.after, content) }))
-			if _, err := c.restored("a", Moment{}); !errors.Is(err, ErrMixed) || !strings.Contains(err.Error(), e.key(to.cluster)) {
+			_, err := c.restored("a", Moment{})
+			if !errors.Is(err, ErrMixed) || !strings.Contains(err.Error(), e.key(to.cluster)) {
 				t.Errorf("%s: %v", name, err)
 			}
 			if _, faults := c.verify(); !errors.Is(faults, ErrMixed) {
 				t.Errorf("%s: verify finds %v", name, faults)
 			}
-			if _, err := c.reader().Assemble(t.Context(), filepath.Join(c.dir, "all.snap"), archive.Replace, "test", nil); !errors.Is(err, ErrMixed) {
+			_, err = c.reader().Assemble(t.Context(), filepath.Join(c.dir, "all.snap"), archive.Replace, "test", nil)
+			if !errors.Is(err, ErrMixed) {
 				t.Errorf("%s: assemble says %v", name, err)
 			}
 			c.expect("a", Moment{Time: past[2].time}, past[2])

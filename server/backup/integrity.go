@@ -10,7 +10,8 @@ import (
 
 // withoutMixed returns the histories of the names that are not mixed by a moment, and the error of each other name.
 func (r *Reader) withoutMixed(ctx context.Context, histories []*keyspaceHistory, m Moment) (intact []*keyspaceHistory, faults map[string]error) {
-	byName, faults := map[string][]*keyspaceHistory{}, map[string]error{}
+	byName := map[string][]*keyspaceHistory{}
+	faults = map[string]error{}
 	for _, l := range histories {
 		byName[l.pieces[0].Name] = append(byName[l.pieces[0].Name], l)
 	}

@@ -82,7 +82,9 @@ func (l *keyspaceHistory) chainFrom(base piece) chain {
 			c.end.Last = p.Last
 		}
 		c.changes = append(c.changes, p)
-		c.end.To, c.end.Revision, c.end.Last = p.To, max(c.end.Revision, p.Revision), max(c.end.Last, p.Last)
+		c.end.To = p.To
+		c.end.Revision = max(c.end.Revision, p.Revision)
+		c.end.Last = max(c.end.Last, p.Last)
 	}
 	lastBase := c.end.Last
 	for _, p := range l.ofKind(kindBase) {

@@ -43,7 +43,8 @@ func (s *Shipper) Review(ctx context.Context, name string) (review ops.BackupRev
 		return review, nil
 	}
 	found, has := copies[id]
-	if i := slices.IndexFunc(review.Keyspaces, func(k ops.BackupCopy) bool { return k.Name == name }); i >= 0 && !has {
+	i := slices.IndexFunc(review.Keyspaces, func(k ops.BackupCopy) bool { return k.Name == name })
+	if i >= 0 && !has {
 		found, has = review.Keyspaces[i], true
 	}
 	if !has {
@@ -72,7 +73,8 @@ func (s *Shipper) Settle(ctx context.Context, lives []string) error {
 	for _, life := range review.Lives() {
 		id, _ := parseID(life)
 		if slices.Contains(lives, life) {
-			if err := t.bucket.Put(ctx, settledKey(id), strings.NewReader(formatTime(time.Now().UnixMilli()))); err != nil {
+			err := t.bucket.Put(ctx, settledKey(id), strings.NewReader(formatTime(time.Now().UnixMilli())))
+			if err != nil {
 				return &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf("node %d cannot write to %s: %v", s.host.NodeID(), t.settings.To, err)}
 			}
 		}

@@ -105,7 +105,8 @@ func TestNamesOfOneHistoryAndOfTwo(t *testing.T) {
 		"the first history is longer":  {[]piece{base(1, 5), base(8, clock), changes(9, 12, 7)}, true},
 		"it falls below the jump":      {[]piece{base(1, 5), base(8, clock), changes(1, 9, 4)}, true},
 	} {
-		if err := new(Reader).checkRevisions(t.Context(), &keyspaceHistory{x.pieces}); errors.Is(err, ErrMixed) != x.mixed {
+		err := new(Reader).checkRevisions(t.Context(), &keyspaceHistory{x.pieces})
+		if errors.Is(err, ErrMixed) != x.mixed {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

@@ -195,7 +195,8 @@ func (b *batch) sort(ctx context.Context, t *target, dir string, packs []bucket.
 	b.sections = map[flotilla.GroupID][]locatedSection{}
 	var readErrs []error
 	for ; len(packs) > 0 && (b.size == 0 || b.size+packs[0].Size <= b.limit && b.count < maxSpoolSections); packs = packs[1:] {
-		if err := b.addPack(ctx, t, packs[0]); errors.Is(err, errUndelivered) && len(readErrs) < maxUndelivered {
+		err := b.addPack(ctx, t, packs[0])
+		if errors.Is(err, errUndelivered) && len(readErrs) < maxUndelivered {
 			b.log("a pack of the backup cannot be read", "object", packs[0].Key, "error", err)
 			readErrs = append(readErrs, fmt.Errorf("%s: %w", packs[0].Key, err))
 		} else if err != nil {
@@ -257,7 +258,9 @@ func (b *batch) addPack(ctx context.Context, t *target, o bucket.Object) error {
 		s.offset += b.size
 		b.sections[s.Extent.Group] = append(b.sections[s.Extent.Group], s)
 	}
-	b.size, b.count, b.toDelete = b.size+o.Size, b.count+len(sections), append(b.toDelete, o.Key)
+	b.size = b.size + o.Size
+	b.count = b.count + len(sections)
+	b.toDelete = append(b.toDelete, o.Key)
 	return nil
 }
 
@@ -304,13 +307,17 @@ func compareExtents(a, b extent) int {
 
 // extentOf returns the extent of an object with these sections, of which there is at least one.
 func extentOf(sections []locatedSection) extent {
-	e, last := sections[0].Extent, sections[len(sections)-1].Extent
-	e.To, e.Revision, e.Last = last.To, last.Revision, last.Last
+	e := sections[0].Extent
+	last := sections[len(sections)-1].Extent
+	e.To = last.To
+	e.Revision = last.Revision
+	e.Last = last.Last
 	return e
 }
 
 func (b *batch) put(ctx context.Context, t *target, run []locatedSection) error {
-	if e := run[0].Extent; e.Kind != kindBase && e.Kind != kindChanges || catalog.CheckKeyspaceName(e.Name) != nil {
+	e := run[0].Extent
+	if e.Kind != kindBase && e.Kind != kindChanges || catalog.CheckKeyspaceName(e.Name) != nil {
 		return fmt.Errorf("a pack has a section of kind %d for %.64q", e.Kind, e.Name) // the name would become a path
 	}
 	return putObject(ctx, verifyingBucket{retryingBucket{t.bucket}}, extentOf(run).key(t.cluster), t.writer(), func(w *objectWriter) error {

@@ -208,14 +208,16 @@ func readIndex(cluster wire.ClusterID, size int64, read func(offset, length int6
 		return nil, err
 	}
 	trailer := tail[len(tail)-trailerBytes:]
-	length, ending := int64(binary.BigEndian.Uint32(trailer[sha256.Size:])), string(trailer[sha256.Size+4:])
+	length := int64(binary.BigEndian.Uint32(trailer[sha256.Size:]))
+	ending := string(trailer[sha256.Size+4:])
 	switch {
 	case ending != magic && ending[:4] == magic[:4]:
 		return nil, fmt.Errorf("%w, or is of format %d, which needs a later version of flotilla", ErrDamaged, ending[4])
 	case ending != magic || length == 0 || length > min(size-int64(trailerBytes), maxIndexBytes):
 		return nil, fmt.Errorf("%w, or is truncated, or is not a backup object", ErrDamaged)
 	}
-	start, body := size-int64(trailerBytes)-length, tail[:len(tail)-trailerBytes]
+	start := size - int64(trailerBytes) - length
+	body := tail[:len(tail)-trailerBytes]
 	if length <= int64(len(body)) {
 		body = body[int64(len(body))-length:]
 	} else {
@@ -231,7 +233,8 @@ func readIndex(cluster wire.ClusterID, size int64, read func(offset, length int6
 	if x.Cluster != cluster {
 		return nil, fmt.Errorf("%w: it belongs to cluster %s", ErrForeign, x.Cluster)
 	}
-	sections, offset := make([]locatedSection, len(x.Sections)), int64(0)
+	sections := make([]locatedSection, len(x.Sections))
+	offset := int64(0)
 	for i, s := range x.Sections {
 		sections[i] = locatedSection{s, offset}
 		offset += min(s.Length, size)
@@ -277,7 +280,8 @@ func (w *watchedReader) Read(b []byte) (int, error) {
 // decodeSection passes the content of a section to use. The checksum is known only afterwards, so the work of use is valid only if the
 // result is nil. Damage comes before any other error, because it may be their cause.
 func decodeSection(s section, stored io.Reader, identities []age.Identity, use func(io.Reader) error) error {
-	sum, source := sha256.New(), &watchedReader{r: io.LimitReader(stored, s.Length)}
+	sum := sha256.New()
+	source := &watchedReader{r: io.LimitReader(stored, s.Length)}
 	summed := io.TeeReader(source, sum)
 	err := decode(summed, s.Encrypted, identities, use)
 	if errors.Is(err, context.Canceled) {

@@ -90,11 +90,18 @@ func (s *Shipper) shipPack(ctx context.Context, t *target, view *catalog.View) (
 
 // addGuarded adds all that is due of one keyspace. After a panic the pack is as it was before, so the others are still shipped.
 func (s *Shipper) addGuarded(p *pack, t *target, d dueKeyspace) error {
-	size, sections, positions, bytesLeft, more := p.bytes.Len(), p.index.Sections, p.positions, p.bytesLeft, p.more
+	size := p.bytes.Len()
+	sections := p.index.Sections
+	positions := p.positions
+	bytesLeft := p.bytesLeft
+	more := p.more
 	err := s.guard.Attempt(d.group.ID, panicLabel, func() error { return errors.Join(s.addKeyspace(p, t, d), s.refill(p, t, d)) })
 	if guard.Aborted(err) {
 		p.bytes.Truncate(size)
-		p.index.Sections, p.positions, p.bytesLeft, p.more = sections, positions, bytesLeft, more
+		p.index.Sections = sections
+		p.positions = positions
+		p.bytesLeft = bytesLeft
+		p.more = more
 	}
 	return err
 }
@@ -117,7 +124,8 @@ func (s *Shipper) findDue(ctx context.Context, t *target, view *catalog.View) (l
 		if !s.leads(id) {
 			s.audits.clearWork(id)
 		}
-		if index, _ := machine.Latest(); known && index <= p.Index && !renamed(&g, p) && !p.lacksBase() && !s.audits.of(id).asksForWork() {
+		index, _ := machine.Latest()
+		if known && index <= p.Index && !renamed(&g, p) && !p.lacksBase() && !s.audits.of(id).asksForWork() {
 			s.tracker.markIdle(id, p.Index)
 			return
 		}
@@ -189,10 +197,15 @@ func (s *Shipper) addKeyspace(p *pack, t *target, d dueKeyspace) error {
 		return err
 	}
 	stored := at
-	at.Index, at.Revision, at.Shipped, at.SinceBase = last, e.Revision, now, at.SinceBase+int64(len(content))
-	p.bytesLeft, p.positions = p.bytesLeft-len(content), append(p.positions, at)
+	at.Index = last
+	at.Revision = e.Revision
+	at.Shipped = now
+	at.SinceBase = at.SinceBase + int64(len(content))
+	p.bytesLeft = p.bytesLeft - len(content)
+	p.positions = append(p.positions, at)
 	outgrown := at.SinceBase > max(d.machine.Summary().Size, minRenewal)
-	if aged := time.Since(time.UnixMilli(at.BaseAt)) > min(t.keep()/4, maxBaseAge); (outgrown || aged) && last == index {
+	aged := time.Since(time.UnixMilli(at.BaseAt)) > min(t.keep()/4, maxBaseAge)
+	if (outgrown || aged) && last == index {
 		return s.addBase(p, t, d, stored, false) // a large base may arrive although this pack does not
 	}
 	return nil
@@ -221,7 +234,8 @@ func (s *Shipper) addBase(p *pack, t *target, d dueKeyspace, at position, restar
 	if err := p.addSmall(e, s.parentHashAt(e.Group, e.To), content.Bytes()); err != nil {
 		return err
 	}
-	p.bytesLeft, p.positions = p.bytesLeft-content.Len(), append(p.positions, after)
+	p.bytesLeft = p.bytesLeft - content.Len()
+	p.positions = append(p.positions, after)
 	return nil
 }
 
@@ -236,9 +250,12 @@ func (s *Shipper) baseOf(c mvcc.Capture, at position, restart bool) (extent, pos
 	if at.BaseAt > now {
 		at.BaseAt++
 	}
-	at.BaseAt, at.SinceBase = max(now, at.BaseAt, s.audits.of(at.Group).BaseAt+1), 0
+	at.BaseAt = max(now, at.BaseAt, s.audits.of(at.Group).BaseAt+1)
+	at.SinceBase = 0
 	if restart {
-		at.Index, at.Revision, at.Shipped = c.Index, c.Revision, now
+		at.Index = c.Index
+		at.Revision = c.Revision
+		at.Shipped = now
 	}
 	return extent{Kind: kindBase, Group: at.Group, Name: at.Name, To: c.Index, Revision: c.Revision, First: first, Last: now}, at
 }

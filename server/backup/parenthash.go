@@ -47,7 +47,8 @@ func (t parentHash) frame() []byte {
 
 // peekParentHash returns the parent hash at the beginning of a section, and leaves it there for the decoder to skip.
 func peekParentHash(r *bufio.Reader) (t parentHash) {
-	if b, err := r.Peek(len(parentHashHeader) + len(t)); err == nil && string(b[:len(parentHashHeader)]) == parentHashHeader {
+	b, err := r.Peek(len(parentHashHeader) + len(t))
+	if err == nil && string(b[:len(parentHashHeader)]) == parentHashHeader {
 		return parentHash(b[len(parentHashHeader):])
 	}
 	return t

@@ -46,7 +46,9 @@ type namesakes map[wire.GroupID]Written
 
 func (n namesakes) add(e extent) {
 	w := n[e.Group]
-	w.Group, w.Revision, w.ended = e.Group, max(w.Revision, e.Revision), w.ended || e.Kind == kindEnded
+	w.Group = e.Group
+	w.Revision = max(w.Revision, e.Revision)
+	w.ended = w.ended || e.Kind == kindEnded
 	if (e.Kind == kindBase || e.Kind == kindChanges) && timeAt(e.Last).After(w.Time) {
 		w.Time = timeAt(e.Last)
 	}
@@ -88,7 +90,8 @@ func (p *packedNames) update(ctx context.Context, r *Reader) error {
 		}
 	}
 	if p.packs == nil {
-		p.packs, p.byName = map[string]bool{}, map[string]namesakes{}
+		p.packs = map[string]bool{}
+		p.byName = map[string]namesakes{}
 	}
 	for key, sections := range r.packs { // also after an error, so that the next try has less to read
 		for _, s := range sections {

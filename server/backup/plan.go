@@ -290,7 +290,8 @@ func (p *plan) leftOut() (ids []wire.GroupID) {
 			ids = append(ids, g.ID)
 		}
 	}
-	if shards := p.catalog.Routing.Shards[:]; !slices.ContainsFunc(shards, func(id wire.GroupID) bool { return !slices.Contains(ids, id) }) {
+	shards := p.catalog.Routing.Shards[:]
+	if !slices.ContainsFunc(shards, func(id wire.GroupID) bool { return !slices.Contains(ids, id) }) {
 		return slices.DeleteFunc(ids, func(id wire.GroupID) bool { return id == shards[0] })
 	}
 	return ids

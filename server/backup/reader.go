@@ -100,7 +100,8 @@ func trimLines(text string) string {
 
 func (r *Reader) findCluster(ctx context.Context, s Source) (err error) {
 	r.incarnation, err = chooseIncarnation(ctx, r.bucket, s)
-	r.cluster, r.marker = r.incarnation.id, r.incarnation.nameObject
+	r.cluster = r.incarnation.id
+	r.marker = r.incarnation.nameObject
 	return err
 }
 
@@ -178,7 +179,8 @@ func (r *Reader) readPacks(ctx context.Context) ([]bucket.Object, error) {
 		return nil, err
 	}
 	known := r.packs
-	r.packs, r.unreadable = map[string][]locatedSection{}, map[string]error{}
+	r.packs = map[string][]locatedSection{}
+	r.unreadable = map[string]error{}
 	var mu sync.Mutex
 	reading, failing := errgroup.WithContext(ctx)
 	reading.SetLimit(fetchesAtOnce)
@@ -278,10 +280,11 @@ func (r *Reader) readPieces(ctx context.Context, pieces []piece, use func(extent
 			if ahead[next] == nil {
 				ahead[next] = make(chan openedPiece, 1)
 				fetching.Go(func() {
-					if err := guard.Catch(func() error {
+					err := guard.Catch(func() error {
 						ahead[next] <- r.open(ctx, pieces[next])
 						return nil
-					}); err != nil {
+					})
+					if err != nil {
 						ahead[next] <- openedPiece{err: err}
 					}
 				})
@@ -302,7 +305,8 @@ func (r *Reader) readPiece(ctx context.Context, p piece, o openedPiece, use func
 		return o.err
 	}
 	var stored io.Reader = bytes.NewReader(o.stored)
-	first, last := o.sections[0], o.sections[len(o.sections)-1]
+	first := o.sections[0]
+	last := o.sections[len(o.sections)-1]
 	if o.stored == nil {
 		length := last.offset + last.Length - first.offset
 		body, err := r.bucket.Get(ctx, p.object.Key, first.offset, length)
@@ -319,7 +323,8 @@ func (r *Reader) readPiece(ctx context.Context, p piece, o openedPiece, use func
 			}
 			continue
 		}
-		if err := decodeSection(s.section, stored, r.identities, func(content io.Reader) error { return use(s.Extent, content) }); err != nil {
+		err := decodeSection(s.section, stored, r.identities, func(content io.Reader) error { return use(s.Extent, content) })
+		if err != nil {
 			return err
 		}
 	}

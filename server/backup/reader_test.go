@@ -35,7 +35,8 @@ func (c *cluster) threeRuns(b catalog.Backup) (past []recordedState) {
 
 func TestBadObjectsAreRefusedByName(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, c *cluster) {
-		past, changes := c.threeRuns(catalog.Backup{}), c.files("keyspaces/a/*/changes-*")
+		past := c.threeRuns(catalog.Backup{})
+		changes := c.files("keyspaces/a/*/changes-*")
 		if len(changes) != 3 {
 			t.Fatal(changes)
 		}
@@ -46,7 +47,8 @@ func TestBadObjectsAreRefusedByName(t *testing.T) {
 		refused := func(what string, want error, named string) {
 			t.Helper()
 			_, err := c.restored("a", Moment{})
-			if _, faults := c.verify(); !errors.Is(err, want) || !errors.Is(faults, want) || !strings.Contains(err.Error(), filepath.Base(named)) {
+			_, faults := c.verify()
+			if !errors.Is(err, want) || !errors.Is(faults, want) || !strings.Contains(err.Error(), filepath.Base(named)) {
 				t.Errorf("%s: restore says %v, and verify %v", what, err, faults)
 			}
 		}
@@ -136,7 +138,8 @@ var sampleExtent = extent{Kind: kindChanges, Group: 7, Name: "a", From: 3, To: 5
 
 func sampleObject(t testing.TB) []byte {
 	var stored bytes.Buffer
-	w, first := objectWriter{out: &stored, index: index{Cluster: wire.ClusterID{1}}}, change{flotilla.Command{Index: 4, Term: 2, Data: []byte("one")}, 1000}
+	w := objectWriter{out: &stored, index: index{Cluster: wire.ClusterID{1}}}
+	first := change{flotilla.Command{Index: 4, Term: 2, Data: []byte("one")}, 1000}
 	second := change{flotilla.Command{Index: 5, Term: 2, Data: []byte("two")}, 1200}
 	check(t, w.addSmall(sampleExtent, parentHash{}, appendChange(appendChange(nil, first, change{}), second, first)))
 	check(t, w.close())
@@ -161,7 +164,8 @@ func TestFormatStays(t *testing.T) {
 	stored, err := os.ReadFile("testdata/object-1")
 	check(t, err)
 	changes, err := changesIn(stored)
-	if got := fmt.Sprint(changes); err != nil || got != "[{{4 2 [111 110 101]} 1000} {{5 2 [116 119 111]} 1200}]" {
+	got := fmt.Sprint(changes)
+	if err != nil || got != "[{{4 2 [111 110 101]} 1000} {{5 2 [116 119 111]} 1200}]" {
 		t.Errorf("%s, %v", got, err)
 	}
 	const key = "01000000000000000000000000000000/keyspaces/a/7/changes-3-5-4-1000-1200"

@@ -94,7 +94,8 @@ func (t *target) checkNotShutOut(ctx context.Context, view *catalog.View) error 
 		if err != nil {
 			return err
 		}
-		if e, _ := strconv.ParseUint(strings.TrimPrefix(path.Base(o.Key), leftPrefix), 10, 64); e > uint64(view.Epoch) {
+		e, _ := strconv.ParseUint(strings.TrimPrefix(path.Base(o.Key), leftPrefix), 10, 64)
+		if e > uint64(view.Epoch) {
 			return errors.New("the backup shows that the cluster was recovered without this node: stop it, or if it is to go on, give its backup another place")
 		}
 	}
@@ -142,7 +143,8 @@ func (s *Shipper) PrepareRecovery(ctx context.Context, id wire.GroupID, keptUpTo
 	g, _ := s.host.View().FindGroup(id)
 	_, copies, err := s.compare(ctx, []remains{{id, g.Name, s.reachedMembers(&g), keptUpTo}})
 	at, _, _ := s.tracker.position(id)
-	if found := copies[id]; err == nil && (found.Earlier || !found.Ahead && max(found.Index, at.Index) <= keptUpTo) {
+	found := copies[id]
+	if err == nil && (found.Earlier || !found.Ahead && max(found.Index, at.Index) <= keptUpTo) {
 		return false, nil
 	}
 	t, err := s.open(settings)

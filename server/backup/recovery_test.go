@@ -53,7 +53,8 @@ func TestRecovery(t *testing.T) {
 
 func newLostCluster(c *cluster) *lostCluster {
 	c.startAll()
-	x, names := &lostCluster{c, map[string]wire.GroupID{}, map[string][]recordedState{}}, []string{"a", "b", "gone"}
+	x := &lostCluster{c, map[string]wire.GroupID{}, map[string][]recordedState{}}
+	names := []string{"a", "b", "gone"}
 	ctx, s := c.t.Context(), c.nodes[1]
 	admin := s.host.Admin()
 	for _, name := range names {
@@ -237,7 +238,8 @@ func (x *lostCluster) flakyConnectionIsNotDamage() {
 	}
 	for _, respond := range []func(string, int, []byte) io.Reader{down, broken, garbled} {
 		check(x.t, x.latestFaults(x.readerThrough(&faultyBucket{respond: respond, breaksListings: true})))
-		if made := x.assembleWhole(x.readerThrough(&faultyBucket{respond: respond, breaksListings: true})); len(made.Avoided) > 0 {
+		made := x.assembleWhole(x.readerThrough(&faultyBucket{respond: respond, breaksListings: true}))
+		if len(made.Avoided) > 0 {
 			x.t.Error(made.Avoided)
 		}
 	}
@@ -293,7 +295,8 @@ func (x *lostCluster) tooLittleSpaceIsRefused() {
 	x.expectMentions(err, "keyspace a needs 49 MiB")
 	free += 1 << 16
 	x.assembleWhole(r)
-	if _, err := r.Assemble(x.t.Context(), filepath.Join(out, "file"), archive.Fresh, "test", nil); !fileutil.IsDiskFull(err) {
+	_, err = r.Assemble(x.t.Context(), filepath.Join(out, "file"), archive.Fresh, "test", nil)
+	if !fileutil.IsDiskFull(err) {
 		x.t.Errorf("without room for the archive: %v", err)
 	}
 	files := map[string]bool{}
@@ -307,7 +310,8 @@ func (x *lostCluster) tooLittleSpaceIsRefused() {
 		x.t.Errorf("verify lets one file grow through all bases: %v", files)
 	}
 	r.tempDir = filepath.Join(x.dir, "absent")
-	if err := r.Verify(x.t.Context(), "", nil, func(v Verdict) { x.t.Errorf("%+v", v) }); !errors.Is(err, ErrScratch) {
+	err = r.Verify(x.t.Context(), "", nil, func(v Verdict) { x.t.Errorf("%+v", v) })
+	if !errors.Is(err, ErrScratch) {
 		x.t.Errorf("without scratch space: %v", err)
 	}
 }
@@ -321,11 +325,13 @@ func (x *lostCluster) earlierMomentKeepsRevocations() {
 		}
 	}
 	for name, open := range map[string]bool{"a": false, "gone": true} {
-		if got, err := r.Terms(x.t.Context(), name, x.groups[name]); err != nil || got.Access.Open != open || !got.Wishes.AuditWrites || len(got.Revoked) != 1 {
+		got, err := r.Terms(x.t.Context(), name, x.groups[name])
+		if err != nil || got.Access.Open != open || !got.Wishes.AuditWrites || len(got.Revoked) != 1 {
 			x.t.Errorf("%s has the terms %+v, %v", name, got, err)
 		}
 	}
-	if _, err := r.AssembleAt(x.t.Context(), time.Unix(1, 0), x.source.URL+".early", archive.Fresh, "test", nil); !errors.Is(err, ErrNoMoment) {
+	_, err := r.AssembleAt(x.t.Context(), time.Unix(1, 0), x.source.URL+".early", archive.Fresh, "test", nil)
+	if !errors.Is(err, ErrNoMoment) {
 		x.t.Errorf("before the backup began: %v", err)
 	}
 }
@@ -335,7 +341,8 @@ func (x *lostCluster) purgeLeavesTheOthers() {
 	check(x.t, os.RemoveAll(x.files("keyspaces/a")[0])) // so that it depends on the new packs
 	ids, err := x.reader().Deleted(x.t.Context(), slices.Collect(maps.Values(x.groups)))
 	check(x.t, err)
-	if done, err := x.readerThrough(&faultyBucket{truncates: true}).Purge(x.t.Context(), ids); err == nil || done.Objects == 0 {
+	done, err := x.readerThrough(&faultyBucket{truncates: true}).Purge(x.t.Context(), ids)
+	if err == nil || done.Objects == 0 {
 		x.t.Errorf("in a bucket that stores nothing: %+v, %v", done, err)
 	}
 	_, err = x.reader().Purge(x.t.Context(), ids)
@@ -405,7 +412,8 @@ func (x *lostCluster) printedTimesLeadToTheirRevisions() {
 	for revision, at := range map[int64]time.Time{spans[0].FromRevision: spans[0].From, spans[0].ToRevision: spans[0].To} {
 		printed, err := time.Parse(time.RFC3339, formatTime(at.UnixMilli()))
 		check(x.t, err)
-		if got, err := x.restored("b", Moment{Time: printed}); err != nil || got.revision != revision || spans[0].Lost {
+		got, err := x.restored("b", Moment{Time: printed})
+		if err != nil || got.revision != revision || spans[0].Lost {
 			x.t.Errorf("%v of %+v leads to revision %d, %v", printed, spans[0], got.revision, err)
 		}
 	}
@@ -414,7 +422,8 @@ func (x *lostCluster) printedTimesLeadToTheirRevisions() {
 func (x *lostCluster) emptyIncarnationIsNotTheLatest() {
 	r := x.reader()
 	check(x.t, r.bucket.Put(x.t.Context(), seriesEntry{newIncarnationID(), newIncarnationID(), 1, time.Now().UnixMilli()}.key(), strings.NewReader("test")))
-	if got, err := chooseIncarnation(x.t.Context(), r.bucket, Source{Life: LatestLife}); err != nil || got.id != r.cluster {
+	got, err := chooseIncarnation(x.t.Context(), r.bucket, Source{Life: LatestLife})
+	if err != nil || got.id != r.cluster {
 		x.t.Errorf("the latest is %v, %v", got.id, err)
 	}
 }

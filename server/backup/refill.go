@@ -156,7 +156,8 @@ func (s *Shipper) refill(p *pack, t *target, d dueKeyspace) error {
 		h := &r.Holes[0]
 		commands, last, err := s.host.Group(at.Group).Commands(h.From, h.To, p.bytesLeft-floor)
 		if err != nil || last == h.From || !allTimed(commands) {
-			r.Baseless, r.Holes = r.Baseless || h.Needed, r.Holes[1:]
+			r.Baseless = r.Baseless || h.Needed
+			r.Holes = r.Holes[1:]
 			continue
 		}
 		e := extent{Kind: kindChanges, Group: at.Group, Name: at.Name, From: h.From, To: last, Revision: h.Before, First: h.Time, Last: h.Time}
@@ -168,7 +169,8 @@ func (s *Shipper) refill(p *pack, t *target, d dueKeyspace) error {
 		if err := p.addSmall(e, s.parentHashAt(e.Group, e.From), content); err != nil {
 			return err
 		}
-		p.bytesLeft, p.positions = p.bytesLeft-len(content), append(p.positions, at)
+		p.bytesLeft = p.bytesLeft - len(content)
+		p.positions = append(p.positions, at)
 	}
 	r.Baseless = r.Baseless && at.BaseAt <= r.BaseAt
 	if r.Baseless {

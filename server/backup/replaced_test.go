@@ -58,7 +58,8 @@ func TestNodeThatMissesARestoreAcknowledgesNoWrite(t *testing.T) {
 		c.wait(time.Second)
 		c.net.Cut(c.addrs[1], c.addrs[3]) // the route to the keyspace's leader is through node 2
 		made := c.replace(s, "a", old)
-		if notes := strings.Join(made.Notes, "\n"); !strings.Contains(notes, "node 3: the old keyspace takes no more writes") {
+		notes := strings.Join(made.Notes, "\n")
+		if !strings.Contains(notes, "node 3: the old keyspace takes no more writes") {
 			t.Errorf("the notes: %s", notes)
 		}
 		check(t, c.nodes[2].host.Admin().SetKeyspaceSuspended(t.Context(), s.host.View().NameOf(old), false))
@@ -68,7 +69,8 @@ func TestNodeThatMissesARestoreAcknowledgesNoWrite(t *testing.T) {
 		addUser := mvccwire.Request(mvccwire.OpAuth, mvccwire.UserAdd.Message(mvccwire.AppendBytes(nil, 1, []byte("u"))))
 		// The put comes last. It waits for node 1 to report its free space, and node 2 may relay the catalog meanwhile.
 		for _, command := range [][]byte{addUser, put("k", "later", 0)} {
-			if err := c.write(stale, old, command); err != mvccwire.ErrRetired && stale.host.View().NameOf(old) == "a" {
+			err := c.write(stale, old, command)
+			if err != mvccwire.ErrRetired && stale.host.View().NameOf(old) == "a" {
 				t.Errorf("op %d at the node that is cut off: %v", command[0], err)
 			}
 			if err := c.write(c.nodes[2], old, command); err != nil {
@@ -109,7 +111,8 @@ func TestReplacedKeyspaceGoesAfterADay(t *testing.T) {
 			t.Error("status warns of a keyspace that was retired")
 		}
 		c.wait(2 * time.Minute)
-		if s := c.nodes[1]; !isDeleted(s.host.View(), old) || s.node.Store().Lookup(old) != nil || s.host.View().NameOf(made.Group) != "a" {
+		s := c.nodes[1]
+		if !isDeleted(s.host.View(), old) || s.node.Store().Lookup(old) != nil || s.host.View().NameOf(made.Group) != "a" {
 			t.Errorf("after a day there are %v", s.host.View().Keyspaces())
 		}
 	})
@@ -142,7 +145,8 @@ func TestWritesOfAMajorityThatMissesARestoreAreKept(t *testing.T) {
 		if isDeleted(c.nodes[near].host.View(), old) {
 			t.Fatal("the only keyspace with an acknowledged write has expired")
 		}
-		if copied, err := c.leader(old).node.CopyKeyspace(t.Context(), old, "rescued", 0); err != nil || copied.Revision != 2 {
+		copied, err := c.leader(old).node.CopyKeyspace(t.Context(), old, "rescued", 0)
+		if err != nil || copied.Revision != 2 {
 			t.Errorf("its copy is %+v, %v", copied, err)
 		}
 		for id, s := range c.nodes {
@@ -171,13 +175,15 @@ func TestKeyspaceThatIsReplacedBeforeItsFirstBase(t *testing.T) {
 		c.replace(s, name, first)
 		c.setBucketUp(true)
 		c.wait(2 * shipInterval)
-		if got, err := c.restored(name, Moment{Revision: between.revision}); err != nil || got.revision != between.revision {
+		got, err := c.restored(name, Moment{Revision: between.revision})
+		if err != nil || got.revision != between.revision {
 			t.Errorf("revision %d for %d, %v", got.revision, between.revision, err)
 		}
 		if got, err := c.restored(name, Moment{Time: between.time}); err == nil && got.revision != between.revision {
 			t.Errorf("an earlier keyspace stands in with revision %d", got.revision)
 		}
-		if spans, err := c.reader().List(t.Context(), ""); err != nil || len(spans) != 3 || spans[1].Group != second {
+		spans, err := c.reader().List(t.Context(), "")
+		if err != nil || len(spans) != 3 || spans[1].Group != second {
 			t.Errorf("%+v, %v", spans, err)
 		}
 	})
@@ -190,7 +196,8 @@ func TestKeyspaceThatWasReplacedBeforeTheBackupBeganIsLeftOut(t *testing.T) {
 		c.apply(old, put("k", "old", 0))
 		live := c.replace(c.nodes[1], "a", old).Group
 		c.configure(catalog.Backup{})
-		if spans, err := c.reader().List(t.Context(), ""); err != nil || len(spans) != 1 || spans[0].Group != live {
+		spans, err := c.reader().List(t.Context(), "")
+		if err != nil || len(spans) != 1 || spans[0].Group != live {
 			t.Errorf("%+v, %v", spans, err)
 		}
 	})

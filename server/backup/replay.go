@@ -199,7 +199,8 @@ func (r *Reader) advance(ctx context.Context, s *State, pieces []piece, wanted f
 		if e.From > have {
 			return fmt.Errorf("%w after index %d", errHole, have)
 		}
-		continuity, last := newContinuityCheck(have, s.parentHash, e, content), flotilla.Command{}
+		continuity := newContinuityCheck(have, s.parentHash, e, content)
+		last := flotilla.Command{}
 		err := readChanges(content, func(c change) error {
 			if c.Index <= have {
 				continuity.skip(c)
@@ -213,7 +214,9 @@ func (r *Reader) advance(ctx context.Context, s *State, pieces []piece, wanted f
 			if err := continuity.check(); err != nil {
 				return err
 			}
-			s.batch, s.batchBytes, last = append(s.batch, c.Command), s.batchBytes+len(c.Data), c.Command
+			s.batch = append(s.batch, c.Command)
+			s.batchBytes = s.batchBytes + len(c.Data)
+			last = c.Command
 			s.index, s.term, s.Time = c.Index, c.Term, time.UnixMilli(c.time)
 			if len(s.batch) < maxBatch && s.batchBytes < maxBatchBytes {
 				return nil

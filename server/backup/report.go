@@ -26,7 +26,8 @@ func (s *Shipper) keyspaceStatus(g flotilla.GroupID) *protocol.KeyspaceBackup {
 	group, _ := s.host.View().FindGroup(g)
 	p, known, since := s.tracker.position(g)
 	r, here := s.host.Replica(g)
-	if reports := r.Leader == s.host.NodeID() || here && known && r.Leader == wire.NoNode; !reports || group.Until != 0 {
+	reports := r.Leader == s.host.NodeID() || here && known && r.Leader == wire.NoNode
+	if !reports || group.Until != 0 {
 		return nil
 	}
 	f := &protocol.KeyspaceBackup{Revision: p.Revision}

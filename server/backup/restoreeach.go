@@ -58,10 +58,13 @@ func (r *Reader) findWanted(ctx context.Context, copies []ops.BackupCopy) ([]wan
 // It is for `flotilla cluster recover`.
 func (r *Reader) CheckCopies(ctx context.Context, copies []ops.BackupCopy) ([]error, error) {
 	wanted, err := r.findWanted(ctx, copies)
-	problems, keyErr, tried := make([]error, len(wanted)), error(nil), false
+	problems := make([]error, len(wanted))
+	keyErr := error(nil)
+	tried := false
 	for i, w := range wanted {
 		if w.err == nil && !tried {
-			keyErr, tried = r.peek(ctx, w.chain.base, func(io.Reader) {}), true
+			keyErr = r.peek(ctx, w.chain.base, func(io.Reader) {})
+			tried = true
 		}
 		problems[i] = w.err
 		if w.err == nil && errors.Is(keyErr, ErrKey) && len(r.identities) == 0 {

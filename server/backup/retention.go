@@ -75,11 +75,13 @@ func putEmpty(ctx context.Context, t *target, e extent) error {
 // safelyExpired returns the same as expired, but reads a base back before it lets the older ones go. A damaged one counts as absent.
 func (l *keyspaceHistory) safelyExpired(ctx context.Context, t *target, deleted bool, now time.Time) (expired []piece, due int64, _ error) {
 	expired, due = l.expired(deleted, now.UnixMilli(), t.keep().Milliseconds())
-	bases, expiredBases := l.ofKind(kindBase), len((&keyspaceHistory{expired}).ofKind(kindBase))
+	bases := l.ofKind(kindBase)
+	expiredBases := len((&keyspaceHistory{expired}).ofKind(kindBase))
 	if expiredBases == 0 || expiredBases == len(bases) {
 		return expired, due, nil
 	}
-	next, r := bases[expiredBases].object, &Reader{bucket: retryingBucket{t.bucket}, cluster: t.cluster}
+	next := bases[expiredBases].object
+	r := &Reader{bucket: retryingBucket{t.bucket}, cluster: t.cluster}
 	var bad []locatedSection
 	sections, err := r.indexOf(ctx, next)
 	if err == nil {
@@ -115,7 +117,8 @@ func (l *keyspaceHistory) expired(deleted bool, now, keep int64) (expired []piec
 	}
 	// A keyspace stays for keep after its end was marked. That follows the deletion within one sorting and one run of the retention, so
 	// within half of keep, and within a few hours.
-	snapshots, markDelay := l.ofKind(kindSnapshot), min(keep, dayMillis)
+	snapshots := l.ofKind(kindSnapshot)
+	markDelay := min(keep, dayMillis)
 	for i := 0; i+1 < len(snapshots); i++ {
 		p, next := snapshots[i], snapshots[i+1]
 		later := snapshots[min(i+2, len(snapshots)-1)] // a snapshot is named before it is made, so its name may lack a deletion

@@ -18,7 +18,8 @@ func TestCatalogsOfDeletionsFollowTheRetention(t *testing.T) {
 			l.pieces = append(l.pieces, piece{extent: extent{Kind: kindSnapshot, To: wire.Index(i), Revision: i, Last: i * step}})
 		}
 		// The half that is younger stays, and so does the last catalog before it with its predecessor.
-		if expired, _ := l.expired(false, catalogs*step-1, keep.Milliseconds()); len(expired) != catalogs/2-2 {
+		expired, _ := l.expired(false, catalogs*step-1, keep.Milliseconds())
+		if len(expired) != catalogs/2-2 {
 			t.Errorf("with a retention of %v, %d of %d catalogs go; want those older than %v", keep, len(expired), catalogs, kept)
 		}
 	}

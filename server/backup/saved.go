@@ -23,10 +23,11 @@ const spoolReserve = 4
 // the catalog and the groups that are no keyspaces. A keyspace is read when it is opened. Closing the result closes r.
 func (r *Reader) Saved(ctx context.Context, at time.Time) (*saved.Cluster, error) {
 	var p *plan
-	if err := reread(ctx, func() (err error) {
+	err := reread(ctx, func() (err error) {
 		p, err = r.newPlan(ctx, at)
 		return err
-	}); err != nil {
+	})
+	if err != nil {
 		return nil, err
 	}
 	p.catalog.Groups[0].Backup = p.newest.Backup() // an earlier moment must not advise earlier keys, or none
@@ -91,7 +92,8 @@ func (p *plan) sortRemarks(c *saved.Cluster) {
 func (p *plan) describeKeyspace(g *saved.Group, id wire.GroupID) {
 	c := p.keyspaces[id].chain
 	until, _ := p.watermarks.completeUntil(c) // the plan has a remark for the error
-	g.Index, g.Committed = c.end.To, max(c.end.To, p.watermarks[id].To)
+	g.Index = c.end.To
+	g.Committed = max(c.end.To, p.watermarks[id].To)
 	if c.afterGap != nil {
 		g.Committed = max(g.Committed, c.afterGap.To)
 	}

@@ -124,7 +124,8 @@ func storedBytes(pieces []piece) (n int64) {
 func (r *Reader) measure(ctx context.Context, c chain, m Moment) (footprint, error) {
 	f, base := footprint{scratch: scratchReserve}, int64(0)
 	add := func(data []byte) {
-		f.scratch, f.archive = f.scratch+int64(len(data))+recordBytes, f.archive+int64(len(data))
+		f.scratch = f.scratch + int64(len(data)) + recordBytes
+		f.archive = f.archive + int64(len(data))
 	}
 	err := r.readPieces(ctx, c.until(m), func(e extent, content io.Reader) error {
 		if e.Kind == kindBase {

@@ -114,11 +114,13 @@ func (t *target) writer() objectWriter {
 func Start(node *keyspaces.Node, dir string, log *slog.Logger) *Shipper {
 	s := &Shipper{node: node, guard: node.Guard(), host: node.Host(), dir: dir, log: cmp.Or(log, slog.New(slog.DiscardHandler)), stop: make(chan struct{})}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
-	s.workErrors.log, s.gaps = s.log, map[flotilla.GroupID]flotilla.Index{}
+	s.workErrors.log = s.log
+	s.gaps = map[flotilla.GroupID]flotilla.Index{}
 	s.began, s.past = time.Now(), newPastSearch()
 	s.observeClock()
 	s.tracker.reset(0)
-	s.named, s.roundRequests = map[flotilla.GroupID]int64{}, make(chan func(), 1)
+	s.named = map[flotilla.GroupID]int64{}
+	s.roundRequests = make(chan func(), 1)
 	s.audits.results, s.finalFlushes.of = map[flotilla.GroupID]auditResult{}, map[flotilla.GroupID]*finalFlush{}
 	s.firstSeries = s.followSeries()
 	s.loadPositions()

@@ -118,7 +118,8 @@ func TestOutageIsReportedAndCaughtUp(t *testing.T) {
 		c.setBucketUp(false)
 		m := c.apply(g, put("k", "1", 0))
 		c.wait(lateAfter)
-		if f := c.nodes[1].keyspaceStatus(g); !slices.Equal(c.findings(), []string{"backup_behind", "backup_failing"}) || f.BehindSeconds < 60 || f.Error == "" {
+		f := c.nodes[1].keyspaceStatus(g)
+		if !slices.Equal(c.findings(), []string{"backup_behind", "backup_failing"}) || f.BehindSeconds < 60 || f.Error == "" {
 			t.Errorf("during the outage: %v, %+v", c.findings(), f)
 		}
 		c.setBucketUp(true)
@@ -153,7 +154,8 @@ func TestFirstBackupGetsMoreTime(t *testing.T) {
 		s.keyspaceStatus(g) // notices the new backup
 		for _, waited := range []time.Duration{2 * lateAfter, firstLateAfter} {
 			s.tracker.markOpen(g, time.Now().Add(-waited).UnixMilli())
-			if names, worst := s.laggingKeyspaces(); (len(names) > 0) != (waited == firstLateAfter) || worst < waited.Seconds() {
+			names, worst := s.laggingKeyspaces()
+			if (len(names) > 0) != (waited == firstLateAfter) || worst < waited.Seconds() {
 				t.Errorf("after %v, %v are late, and the lag is %v s", waited, names, worst)
 			}
 		}
@@ -236,7 +238,8 @@ func TestConfigureRefuses(t *testing.T) {
 			"the retention must be":         {To: c.source.URL, KeepSeconds: 1},
 			"cannot write to":               {To: "/dev/null/backups"},
 		} {
-			if err := c.nodes[1].Configure(t.Context(), b); err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "SECRET") {
+			err := c.nodes[1].Configure(t.Context(), b)
+			if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "SECRET") {
 				t.Errorf("%+v: %v", b, err)
 			}
 		}

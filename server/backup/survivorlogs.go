@@ -80,7 +80,8 @@ type claim struct {
 
 // checkClaims finds out which of the claims a survivor holds. It asks each node once.
 func (s *Shipper) checkClaims(ctx context.Context, claims []*claim) error {
-	asked, byGroup := map[flotilla.NodeID][]logEntry{}, map[flotilla.GroupID]*claim{}
+	asked := map[flotilla.NodeID][]logEntry{}
+	byGroup := map[flotilla.GroupID]*claim{}
 	for _, x := range claims {
 		byGroup[x.group] = x
 		for _, node := range x.nodes {

@@ -106,7 +106,9 @@ func (r *Reader) lastTerms(ctx context.Context, catalogs []piece, c savedCatalog
 // intersectAccess returns the access that admits only the clients that both a and b admit.
 func intersectAccess(a, b catalog.Access) catalog.Access {
 	both := b
-	both.Open, both.Suspended, both.Authorities = a.Open && b.Open, a.Suspended || b.Suspended, nil
+	both.Open = a.Open && b.Open
+	both.Suspended = a.Suspended || b.Suspended
+	both.Authorities = nil
 	for _, ca := range a.Authorities {
 		if slices.Contains(b.Authorities, ca) {
 			both.Authorities = append(both.Authorities, ca)

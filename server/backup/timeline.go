@@ -58,7 +58,8 @@ func newTimeline(l *keyspaceHistory) *timeline {
 
 // add records the time of what follows the index t.reached.
 func (t *timeline) add(at int64) {
-	if n := len(t.stretches); n > 0 && max(at-t.stretches[n-1].last, t.stretches[n-1].last-at) <= ordinarySkew {
+	n := len(t.stretches)
+	if n > 0 && max(at-t.stretches[n-1].last, t.stretches[n-1].last-at) <= ordinarySkew {
 		t.stretches[n-1].last = max(at, t.stretches[n-1].last)
 	} else {
 		t.stretches = append(t.stretches, stretch{after: t.reached, first: at, last: at})
@@ -99,7 +100,8 @@ func (t *timeline) pass(index wire.Index, read bool) {
 		default:
 			t.addChanges(p.extent)
 		}
-		t.reached, t.revision = max(t.reached, t.pending[0].To), max(t.revision, t.pending[0].Revision)
+		t.reached = max(t.reached, t.pending[0].To)
+		t.revision = max(t.revision, t.pending[0].Revision)
 	}
 }
 

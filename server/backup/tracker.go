@@ -145,7 +145,8 @@ func thinned(appliedPoints []appliedPoint) []appliedPoint {
 // timeOf returns the time of a command: that at which its leader proposed it, or at which the local replica applied it, if that is earlier.
 // The second counts if the leader's clock was ahead, or if the leader did not know of the backup yet and gave it no time.
 func timeOf(c flotilla.Command, appliedPoints []appliedPoint, now int64) int64 {
-	if i := sort.Search(len(appliedPoints), func(i int) bool { return appliedPoints[i].index >= c.Index }); i < len(appliedPoints) {
+	i := sort.Search(len(appliedPoints), func(i int) bool { return appliedPoints[i].index >= c.Index })
+	if i < len(appliedPoints) {
 		now = appliedPoints[i].last
 	}
 	if proposedAt, found := mvccwire.ReadTime(c.Data); found {
@@ -167,10 +168,14 @@ func (l *tracker) merge(series uint64, positions []position) {
 			continue
 		}
 		if known && p.Index < old.Index {
-			p.Index, p.Revision, p.Shipped = old.Index, old.Revision, old.Shipped
+			p.Index = old.Index
+			p.Revision = old.Revision
+			p.Shipped = old.Shipped
 		}
 		if known && p.BaseAt < old.BaseAt {
-			p.Name, p.BaseAt, p.SinceBase = old.Name, old.BaseAt, old.SinceBase
+			p.Name = old.Name
+			p.BaseAt = old.BaseAt
+			p.SinceBase = old.SinceBase
 		}
 		l.positions[p.Group] = p
 		l.changes++
@@ -217,7 +222,8 @@ func (l *tracker) openGroups() []flotilla.GroupID {
 func (l *tracker) markIdle(g flotilla.GroupID, index flotilla.Index) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if b := l.open[g]; b != nil && !b.hasPendingBase && (len(b.appliedPoints) == 0 || b.appliedPoints[len(b.appliedPoints)-1].index <= index) {
+	b := l.open[g]
+	if b != nil && !b.hasPendingBase && (len(b.appliedPoints) == 0 || b.appliedPoints[len(b.appliedPoints)-1].index <= index) {
 		delete(l.open, g)
 	}
 }

@@ -143,7 +143,8 @@ func (s *Shipper) hasFewerCommands(e extent, at position) bool {
 func (s *Shipper) resume(t *target, e extent) {
 	r, _ := s.host.Replica(e.Group)
 	g, _ := s.host.View().FindGroup(e.Group)
-	if commands, last, err := s.host.Group(e.Group).Commands(e.To, r.Commit, maxPackBytes); err == nil && last >= r.Commit && allTimed(commands) && g.Name == e.Name {
+	commands, last, err := s.host.Group(e.Group).Commands(e.To, r.Commit, maxPackBytes)
+	if err == nil && last >= r.Commit && allTimed(commands) && g.Name == e.Name {
 		s.tracker.merge(t.settings.Series, []position{{Group: e.Group, Name: e.Name, Index: e.To, Revision: e.Revision, Shipped: e.Last}})
 	}
 }

@@ -60,10 +60,11 @@ type verification struct {
 func (x *verification) run(ctx context.Context) error {
 	var others []Verdict
 	// The catalog is read first, so that the listing has the keyspaces that it names.
-	if err := reread(ctx, func() (err error) {
+	err := reread(ctx, func() (err error) {
 		others, err = x.verifyGroups(ctx)
 		return err
-	}); err != nil {
+	})
+	if err != nil {
 		return err
 	}
 	watermarks, _, err := readWatermarks(ctx, x.bucket, x.cluster)
@@ -139,7 +140,8 @@ func (x *verification) verifyGroups(ctx context.Context) (results []Verdict, _ e
 func (x *verification) awaitCatalog(ctx context.Context) (map[wire.GroupID]piece, error) {
 	for began := time.Now(); ; {
 		snapshots, err := x.newestSnapshots(ctx)
-		if _, found := snapshots[wire.MetadataGroup]; found || err != nil || len(x.live) == 0 || time.Since(began) > 2*shipInterval {
+		_, found := snapshots[wire.MetadataGroup]
+		if found || err != nil || len(x.live) == 0 || time.Since(began) > 2*shipInterval {
 			return snapshots, err
 		}
 		if err := syncutil.Sleep(ctx, shipInterval/5); err != nil {
@@ -172,7 +174,8 @@ func (x *verification) missing(histories []*keyspaceHistory) (results []Verdict)
 		shipped[Span{Name: l.pieces[0].Name, Group: l.pieces[0].Group}] = hasData
 	}
 	for g := range x.catalog.Live() {
-		if s := (Span{Name: g.Name, Group: g.ID}); g.Name != "" && g.Until == 0 && cmp.Or(x.name, g.Name) == g.Name && !shipped[s] {
+		s := (Span{Name: g.Name, Group: g.ID})
+		if g.Name != "" && g.Until == 0 && cmp.Or(x.name, g.Name) == g.Name && !shipped[s] {
 			results = append(results, Verdict{Span: s, Err: fmt.Errorf("%w: keyspace %s is in the saved catalog, but has no base snapshot", ErrNoMoment, g.Name)})
 		}
 	}
@@ -209,7 +212,8 @@ func (x *verification) reportHistory(ctx context.Context, l *keyspaceHistory) er
 		return cmp.Or(ctx.Err(), err)
 	}
 	for i, v := range results {
-		if c, _ := l.newestChain(); i+1 == len(results) && errors.Is(v.Err, ErrDamaged) && c.afterGap == nil && x.isRestorable(ctx, l, c) {
+		c, _ := l.newestChain()
+		if i+1 == len(results) && errors.Is(v.Err, ErrDamaged) && c.afterGap == nil && x.isRestorable(ctx, l, c) {
 			v.Err = fmt.Errorf("%w; the latest state can be restored without it", v.Err)
 		}
 		x.report(v)
@@ -349,14 +353,17 @@ func (r *Reader) rebase(ctx context.Context, s *State, base piece) error {
 	}
 	fresh, err := r.loadBase(ctx, base)
 	if err == nil {
-		s.dir, s.store, s.machine = fresh.dir, fresh.store, fresh.machine
+		s.dir = fresh.dir
+		s.store = fresh.store
+		s.machine = fresh.machine
 	}
 	return err
 }
 
 // stages returns a chain from each base of l to the next, which is what a verification has in the scratch space at once.
 func (l *keyspaceHistory) stages() (stages []chain) {
-	bases, changes := l.ofKind(kindBase), l.ofKind(kindChanges)
+	bases := l.ofKind(kindBase)
+	changes := l.ofKind(kindChanges)
 	for i, base := range bases {
 		c, reached := chain{base: base}, base.To
 		for _, p := range changes {

@@ -90,7 +90,8 @@ func readWatermarks(ctx context.Context, b bucket.Bucket, c wire.ClusterID) (sum
 // putWatermarks stores watermarks under a name like a pack's.
 func (s *Shipper) putWatermarks(ctx context.Context, t *target, r watermarks) error {
 	body := codec.Marshal(&storedWatermarks{1, t.cluster, slices.Collect(maps.Values(r))})
-	sum, name := sha256.Sum256(body), path.Base(packKey(t.cluster, s.host.NodeID(), time.Now()))
+	sum := sha256.Sum256(body)
+	name := path.Base(packKey(t.cluster, s.host.NodeID(), time.Now()))
 	return t.bucket.Put(ctx, watermarksFolder(t.cluster)+name, bytes.NewReader(append(body, sum[:]...)))
 }
 

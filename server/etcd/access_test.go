@@ -184,7 +184,8 @@ func (v testCaller) overGRPC(t *testing.T) func(etcd.Method, string) string {
 
 // overJSON is overGRPC for the gateway. It returns "" for a method that has no path there.
 func (v testCaller) overJSON(t *testing.T) func(etcd.Method, string) string {
-	transport, scheme := &http.Transport{TLSClientConfig: v.endpoint.tls.Clone(), ForceAttemptHTTP2: false}, "http"
+	transport := &http.Transport{TLSClientConfig: v.endpoint.tls.Clone(), ForceAttemptHTTP2: false}
+	scheme := "http"
 	transport.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return v.endpoint.cluster.DialTCP(ctx, v.endpoint.addr)
 	}
@@ -226,9 +227,12 @@ func everyCaller(t *testing.T, c *etcdtest.Cluster, node flotilla.NodeID, ca *et
 	n := c.Node(node)
 	ours := func(rights pki.Rights) endpoint { return endpoint{c, n.Addr, c.ClientTLS(rights)} }
 	foreign := func(name string) endpoint { return endpoint{c, n.Addr, c.ForeignTLS(ca, name)} }
-	admin, tenant, anonymous := ours(pki.AllRights()), ours(tenantOf("on")), endpoint{c, n.Addr, c.AnonymousTLS()}
+	admin := ours(pki.AllRights())
+	tenant := ours(tenantOf("on"))
+	anonymous := endpoint{c, n.Addr, c.AnonymousTLS()}
 	reader := ours(pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: "on", ReadOnly: true})
-	loopback, unsafe := anotherPort(t, c, n, etcd.Config{Plain: true}), anotherPort(t, c, n, etcd.Config{UnsafePlain: true})
+	loopback := anotherPort(t, c, n, etcd.Config{Plain: true})
+	unsafe := anotherPort(t, c, n, etcd.Config{UnsafePlain: true})
 	root, app, other := tokens["root@on"], tokens["app@on"], tokens["root@other"]
 	all := []testCaller{
 		{"administrator", admin, "on", "", everything | readSite},
@@ -277,7 +281,9 @@ func TestNoCallerGoesBeyondItsRights(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{
 			Nodes: 2, TLS: true, Host: func(c *flotilla.Config) { c.Replication = 1 }, Server: func(c *etcd.Config) { c.Passwords = true },
 		})
-		ca, owners, tokens := etcdtest.NewAuthority(t, "theirs"), map[string]*grpc.ClientConn{}, map[string]string{}
+		ca := etcdtest.NewAuthority(t, "theirs")
+		owners := map[string]*grpc.ClientConn{}
+		tokens := map[string]string{}
 		for _, name := range []string{"default", "on", "other", "open", "off"} {
 			c.Create(name)
 			owners[name] = c.Dial(1, name)

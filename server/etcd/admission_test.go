@@ -53,14 +53,17 @@ func TestAnonymousFloodEvictsItsOwnConnections(t *testing.T) {
 func TestManyAnonymousClientsHaveTimeToLogIn(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		const poolSize = 10
-		clients, other := netip.MustParsePrefix("127.0.0.1/32"), netip.MustParsePrefix("127.0.0.2/32")
+		clients := netip.MustParsePrefix("127.0.0.1/32")
+		other := netip.MustParsePrefix("127.0.0.2/32")
 		l := &listener{maxAnonymous: poolSize}
 		if delay := l.evictionDelay(clients); delay != 0 {
 			t.Errorf("a connection waits %v for an empty pool", delay)
 		}
 		l.anonymous = slices.Repeat([]anonymousConn{{from: clients}}, poolSize)
 		for i := range time.Duration(2 * poolSize) {
-			if got, want := l.evictionDelay(clients), min((i+1)*anonymousTurnoverTime/poolSize, anonymousTurnoverTime); got != want {
+			got := l.evictionDelay(clients)
+			want := min((i+1)*anonymousTurnoverTime/poolSize, anonymousTurnoverTime)
+			if got != want {
 				t.Errorf("connection %d waits %v, want %v", int(i), got, want)
 			}
 		}

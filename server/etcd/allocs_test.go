@@ -13,10 +13,13 @@ import (
 // The counts are those of the process. So they include gRPC's client, and the test is not parallel.
 // This runs on real sockets, because a simulated network would add its own allocations.
 func TestAllocationsPerRequest(t *testing.T) {
-	ctx, c := t.Context(), newLeaseClient(t, etcdtest.Start(t, etcdtest.Options{Complete: true}), 1)
+	ctx := t.Context()
+	c := newLeaseClient(t, etcdtest.Start(t, etcdtest.Options{Complete: true}), 1)
 	c.grant(1, 60)
-	put, get := &pb.PutRequest{Key: []byte("k"), Value: make([]byte, 256)}, &pb.RangeRequest{Key: []byte("k")}
-	stream, renewal := mustValue(c.LeaseKeepAlive(ctx)), &pb.LeaseKeepAliveRequest{ID: 1}
+	put := &pb.PutRequest{Key: []byte("k"), Value: make([]byte, 256)}
+	get := &pb.RangeRequest{Key: []byte("k")}
+	stream := mustValue(c.LeaseKeepAlive(ctx))
+	renewal := &pb.LeaseKeepAliveRequest{ID: 1}
 	for _, request := range []struct {
 		name      string
 		maxAllocs float64

@@ -162,7 +162,8 @@ func (c *call) auditWrite(command, result []byte, err error) {
 		e.Target = fmt.Sprint("revision ", numbers[etcdfield.CompactionRequestRevision])
 	}
 	if len(e.Keys) > maxAuditedKeys {
-		e.Keys, e.Target = e.Keys[:maxAuditedKeys], "more keys than these"
+		e.Keys = e.Keys[:maxAuditedKeys]
+		e.Target = "more keys than these"
 	}
 	e.Revision = answer.Revision
 	c.audit(e, err)
@@ -173,7 +174,8 @@ func (c *call) auditWrite(command, result []byte, err error) {
 func appendTxnKeys(keys []audit.Key, txn, response []byte, answered bool) []audit.Key {
 	var numbers [etcdfield.TxnResponseSucceeded + 1]int64
 	_ = mvccwire.Decode(response, numbers[:], nil) // the keyspace has encoded it
-	succeeded, results := numbers[etcdfield.TxnResponseSucceeded] != 0, mvccwire.Fields{Rest: response}
+	succeeded := numbers[etcdfield.TxnResponseSucceeded] != 0
+	results := mvccwire.Fields{Rest: response}
 	for op := (mvccwire.Fields{Rest: txn}); len(keys) <= maxAuditedKeys && op.Next(); {
 		inSuccess := op.Number == etcdfield.TxnRequestSuccess
 		if op.Bytes == nil || !inSuccess && op.Number != etcdfield.TxnRequestFailure || answered && inSuccess != succeeded {

@@ -64,7 +64,9 @@ func (c namedKeyspaces) wantKeyspace(conf *tls.Config, host, login, keyspace str
 
 func TestTheHostOfADeletedKeyspaceIsRefusedUntilItIsForgotten(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		ctx, c, ca := t.Context(), startNamed(t, "prod", "staging"), etcdtest.NewAuthority(t, "theirs")
+		ctx := t.Context()
+		c := startNamed(t, "prod", "staging")
+		ca := etcdtest.NewAuthority(t, "theirs")
 		addHostNames(t, c.Cluster, 1, "staging.test")
 		wantError(t, equal(strings.Contains(c.admin.NameWarning("staging"), "dial staging.test"), true), nil)
 		c.Trust("prod", ca)
@@ -159,7 +161,8 @@ func TestACertificateThatDialsAnotherKeyspaceIsReported(t *testing.T) {
 			c.wantKeyspace(c.ClientTLS(tenantOf("a")), host, "", "a")
 		}
 		s := c.Node(1).Server
-		if found := s.Findings(); len(found) != 1 || !strings.Contains(fmt.Sprint(found), "keyspace a-events with a certificate for keyspace a,") {
+		found := s.Findings()
+		if len(found) != 1 || !strings.Contains(fmt.Sprint(found), "keyspace a-events with a certificate for keyspace a,") {
 			t.Errorf("the findings are %v", found)
 		}
 		c.Kill(1) // an hour of a running node takes a while even on simulated time
@@ -208,7 +211,8 @@ func TestTrustTakesOverNoClientsOfADeletedKeyspace(t *testing.T) {
 // Without a leader of group 0, a node cannot tell whether a keyspace was created beyond a partition.
 func TestWithoutGroup0OnlyAConfirmedHostStandsForTheCluster(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		c, ca := etcdtest.Simulate(t, etcdtest.Options{Nodes: 5, TLS: true, Host: func(c *flotilla.Config) { c.Replication = 5 }}), etcdtest.NewAuthority(t, "theirs")
+		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 5, TLS: true, Host: func(c *flotilla.Config) { c.Replication = 5 }})
+		ca := etcdtest.NewAuthority(t, "theirs")
 		c.Trust("default", ca)
 		read := func(host string) error {
 			kv := pb.NewKVClient(dialAs(c, c.ForeignTLS(ca, "app"), host))
@@ -230,7 +234,8 @@ func TestWithoutGroup0OnlyAConfirmedHostStandsForTheCluster(t *testing.T) {
 
 func TestALoadBalancersHostWorksAfterAColdStartWithoutGroup0(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		c, ca := etcdtest.Simulate(t, etcdtest.Options{Nodes: 5, TLS: true}), etcdtest.NewAuthority(t, "theirs")
+		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 5, TLS: true})
+		ca := etcdtest.NewAuthority(t, "theirs")
 		c.Trust("default", ca)
 		time.Sleep(10 * time.Second) // until group 0 has five voters
 		view := c.Node(1).Host.View()

@@ -179,7 +179,8 @@ func (caller *httpCaller) history(key []byte, revision int64) (browserPage, erro
 	for len(page.Keys) < browsedVersions {
 		var answer pb.RangeResponse
 		err := caller.askRange(&pb.RangeRequest{Key: key, Revision: page.Older}, &answer)
-		page.Revision, page.Older = cmp.Or(page.Revision, revision, answer.GetHeader().GetRevision()), 0
+		page.Revision = cmp.Or(page.Revision, revision, answer.GetHeader().GetRevision())
+		page.Older = 0
 		page.Compacted = errors.Is(err, rpctypes.ErrGRPCCompacted)
 		if page.Compacted {
 			return page, nil

@@ -74,7 +74,8 @@ func TestTheBrowserShowsNoMoreThanTheEtcdPort(t *testing.T) {
 		}
 		withRights := func(rights pki.Rights) edit { return presenting(c.ClientTLS(rights).Certificates[0]) }
 		header := func(name, value string) edit { return func(r *http.Request) { r.Header.Set(name, value) } }
-		local, remote := func(*http.Request) {}, func(r *http.Request) { r.RemoteAddr = "192.0.2.1:1" }
+		local := func(*http.Request) {}
+		remote := func(r *http.Request) { r.RemoteAddr = "192.0.2.1:1" }
 		forged := presenting(mustValue(mustValue(mustValue(pki.CreateCA("test")).IssueClientWithRights("test", pki.AllRights(), time.Hour)).Credentials()).Certificate)
 		ann := header("Keyspace-Token", browse(passwords, "locked/login", `{"name":"ann","password":"password of ann"}`).Token)
 		for i, row := range []struct {
@@ -116,7 +117,8 @@ func TestTheBrowserShowsNoMoreThanTheEtcdPort(t *testing.T) {
 				}
 			}
 		}
-		if got := browse(passwords, "locked/login", `{"name":"ann","password":"wrong"}`); got.Token != "" || !strings.Contains(got.Message, "authentication failed") {
+		got := browse(passwords, "locked/login", `{"name":"ann","password":"wrong"}`)
+		if got.Token != "" || !strings.Contains(got.Message, "authentication failed") {
 			t.Errorf("with a wrong password: %+v", got)
 		}
 	})
@@ -138,11 +140,13 @@ func TestTheBrowserPagesThroughKeysAndVersions(t *testing.T) {
 		if len(first.Keys) != 50 || len(rest.Keys) != 1 || string(rest.Keys[0].Key) != "\xff\x32" || rest.Next != nil {
 			t.Errorf("%d keys, then %+v", len(first.Keys), rest)
 		}
-		if k := browse(s, "default/history?key=large", "").Keys[0]; len(k.Value) != 32<<10 || k.ValueBytes != 1<<20 {
+		k := browse(s, "default/history?key=large", "").Keys[0]
+		if len(k.Value) != 32<<10 || k.ValueBytes != 1<<20 {
 			t.Errorf("%d bytes of %d", len(k.Value), k.ValueBytes)
 		}
 		versions := func(revision int) string {
-			page, text := browse(s, fmt.Sprint("default/history?key=k&revision=", revision), ""), ""
+			page := browse(s, fmt.Sprint("default/history?key=k&revision=", revision), "")
+			text := ""
 			for _, k := range page.Keys {
 				text += string(k.Value) + " "
 			}

@@ -182,9 +182,11 @@ func (c *call) serve(m *method) (err error) {
 		counted := c.count(m)
 		defer func() { counted.end(err) }()
 	} else {
-		c.keyspace, c.needsLeader = c.server.noKeyspace(c.conn.rights), false
+		c.keyspace = c.server.noKeyspace(c.conn.rights)
+		c.needsLeader = false
 		if c.conn.rights == (pki.Rights{}) {
-			limit, refusal := int32(maxUnassignedCalls), rpctypes.ErrGRPCRequestTooManyRequests
+			limit := int32(maxUnassignedCalls)
+			refusal := rpctypes.ErrGRPCRequestTooManyRequests
 			if c.loginError != nil && m.isLongLived() { // refused watches must leave capacity for the login that they ask for
 				limit, refusal = limit/2, errWatchNeedsLogin
 			}

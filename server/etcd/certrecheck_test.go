@@ -12,7 +12,8 @@ import (
 
 func TestAClientWithRenewedFilesRaisesNoWarningAndLosesNoRequest(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		c, ca := etcdtest.Simulate(t, etcdtest.Options{TLS: true}), etcdtest.NewAuthority(t, "theirs")
+		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true})
+		ca := etcdtest.NewAuthority(t, "theirs")
 		c.Trust("default", ca)
 		issue := func() *tls.Config {
 			return c.ForeignTLS(ca, "app", func(cert *x509.Certificate) {

@@ -147,7 +147,9 @@ func (c *call) keyspaceFor(login string) (_ *keyspace, err error) {
 	view := c.server.host.View()
 	if s.foreign {
 		v := conn.trustResultAt(view)
-		s.trustedBy, s.boundKeyspace, s.isBound = v.groups, v.boundKeyspace, v.isBound
+		s.trustedBy = v.groups
+		s.boundKeyspace = v.boundKeyspace
+		s.isBound = v.isBound
 	}
 	chosen, err := selectKeyspace(view, s)
 	c.hostKeyspace = chosen.host

@@ -30,7 +30,9 @@ func dialAs(c *etcdtest.Cluster, config *tls.Config, host string) *grpc.ClientCo
 
 func TestCertificateAndNameChooseTheKeyspace(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		ctx, c, all := t.Context(), etcdtest.Simulate(t, etcdtest.Options{TLS: true}), pki.AllRights()
+		ctx := t.Context()
+		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true})
+		all := pki.AllRights()
 		for _, name := range []string{"default", "a", "etcd"} {
 			c.Create(name)
 			wantError(t, tryPut(ctx, c.Dial(1, name), "name", name), nil)
@@ -51,7 +53,8 @@ func TestCertificateAndNameChooseTheKeyspace(t *testing.T) {
 		} {
 			for range 2 { // the second time as a client that has synced its endpoints
 				conn := dialAs(c, c.ClientTLS(x.rights), x.host)
-				if got := mustValue(pb.NewKVClient(conn).Range(ctx, everyKey())).Kvs[0].Value; string(got) != x.want {
+				got := mustValue(pb.NewKVClient(conn).Range(ctx, everyKey())).Kvs[0].Value
+				if string(got) != x.want {
 					t.Errorf("%v reaches %s", x, got)
 				}
 				members := mustValue(pb.NewClusterClient(conn).MemberList(ctx, &pb.MemberListRequest{Linearizable: true})).Members

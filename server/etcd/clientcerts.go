@@ -39,7 +39,8 @@ func (l *listener) recordCertificate(c *conn) {
 	if use.Name == "" {
 		use.Name = c.leaf.Subject.String()
 	}
-	if issued := use.Issued.Add(ownBackdate); c.credential.kind == ownCertificate && !issued.After(use.Connected) {
+	issued := use.Issued.Add(ownBackdate)
+	if c.credential.kind == ownCertificate && !issued.After(use.Connected) {
 		use.Issued = issued
 	}
 	c.certificate = use
@@ -103,7 +104,9 @@ func (s *Server) clientCertificateFindings() []protocol.Finding {
 		return nil
 	}
 	first, self := earliest[0], s.host.NodeID()
-	of, verb, ends := "the cluster", "expires", time.UnixMilli(first.EndsUnixMS)
+	of := "the cluster"
+	verb := "expires"
+	ends := time.UnixMilli(first.EndsUnixMS)
 	next := "renew it and have the client reconnect"
 	if first.Keyspace != "" {
 		of = "keyspace " + first.Keyspace

@@ -55,7 +55,8 @@ func TestAWatchWithoutAValidTokenIsCancelledAndItsStreamGoesOn(t *testing.T) {
 			stream := mustValue(pb.NewWatchClient(conn).Watch(withToken(ctx, token)))
 			for range 2 {
 				wantError(t, stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{}}}), nil)
-				if r := mustValue(stream.Recv()); !r.Created || !r.Canceled || r.WatchId != -1 || r.CancelReason != want.Error() || r.Header.Revision != 0 {
+				r := mustValue(stream.Recv())
+				if !r.Created || !r.Canceled || r.WatchId != -1 || r.CancelReason != want.Error() || r.Header.Revision != 0 {
 					t.Fatalf("with the token %.12q: %v", token, r)
 				}
 			}
@@ -92,7 +93,9 @@ func TestAClientThatOffersBothVersionsOfHTTPGetsGRPCAndJSON(t *testing.T) {
 		ctx := testenv.Context(t, time.Hour)
 		both := c.ClientTLS(pki.AllRights())
 		both.NextProtos = []string{"h2", "http/1.1"}
-		conn, web, connections := c.Dial(1, "default", etcdtest.WithTLS(both)), c.HTTPClient(both), 0
+		conn := c.Dial(1, "default", etcdtest.WithTLS(both))
+		web := c.HTTPClient(both)
+		connections := 0
 		traced := httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{TLSHandshakeStart: func() { connections++ }})
 		send := func(method, path, contentType, body string) *bufio.Reader {
 			request := mustValue(http.NewRequestWithContext(traced, method, c.URL(1)+path, strings.NewReader(body)))
@@ -108,7 +111,8 @@ func TestAClientThatOffersBothVersionsOfHTTPGetsGRPCAndJSON(t *testing.T) {
 		wantError(t, tryPut(ctx, conn, "", "v"), rpctypes.ErrGRPCEmptyKey)
 		wantCode(t, conn.Invoke(ctx, "/no/such", &pb.PutRequest{}, &pb.PutResponse{}), codes.Unimplemented, "unknown method")
 
-		watch, events := watchFrom(ctx, conn, 0), send("POST", "/v3/watch", "", `{"create_request":{"key":"aw=="}}`)
+		watch := watchFrom(ctx, conn, 0)
+		events := send("POST", "/v3/watch", "", `{"create_request":{"key":"aw=="}}`)
 		mustValue(events.ReadString('\n'))
 		time.Sleep(2 * time.Minute) // longer than the timeouts for reading and writing
 		mustValue(pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: []byte("k"), Value: []byte("value")}, grpc.UseCompressor("gzip")))

@@ -51,14 +51,16 @@ func TestClientsAreGatheredFromAllNodesAndProtocols(t *testing.T) {
 				keys += client.Keys
 			}
 		}
-		if text := fmt.Sprint(r); keys != 6 || r.Missing != nil || strings.Contains(text, "secret") || strings.Contains(text, "password") {
+		text := fmt.Sprint(r)
+		if keys != 6 || r.Missing != nil || strings.Contains(text, "secret") || strings.Contains(text, "password") {
 			t.Errorf("want six lists of one key by app, and no secret: %+v", r)
 		}
 		if strings.Contains(fmt.Sprint(r.Slow), "Authenticate") {
 			t.Errorf("an ordinary login counts as slow: %+v", r.Slow)
 		}
 		noReplica := 3 - c.Leader("default")
-		if slow := reportOn(t, c, noReplica).Slow; !strings.Contains(fmt.Sprint(slow), "forwarded") || strings.Contains(fmt.Sprint(slow), "quorum") {
+		slow := reportOn(t, c, noReplica).Slow
+		if !strings.Contains(fmt.Sprint(slow), "forwarded") || strings.Contains(fmt.Sprint(slow), "quorum") {
 			t.Errorf("the node without a replica reports %+v", slow)
 		}
 		hidden := diagnose.Gather(t.Context(), c.Node(1).Host, both, diagnose.Query{Group: c.Create("default")})
@@ -74,7 +76,8 @@ func TestClientsAreGatheredFromAllNodesAndProtocols(t *testing.T) {
 
 func TestSlowRequestsSayWhereTheTimeWent(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{Server: oneWriteAtATime})
+		ctx := t.Context()
+		c := etcdtest.Simulate(t, etcdtest.Options{Server: oneWriteAtATime})
 		client := func(name string) *grpc.ClientConn {
 			return c.Dial(1, "default", grpc.WithUserAgent(name), grpc.WithStaticStreamWindowSize(64<<10))
 		}
@@ -104,7 +107,8 @@ func TestSlowRequestsSayWhereTheTimeWent(t *testing.T) {
 				got += fmt.Sprintf("%s %s %s %s %s; ", name, s.Method, s.Range, s.Spent[0].Phase, s.Error)
 			}
 		}
-		if want := `reader Range all keys sending ; first Put "a" apply ; hasty Put "b" admission context deadline exceeded; `; got != want {
+		want := `reader Range all keys sending ; first Put "a" apply ; hasty Put "b" admission context deadline exceeded; `
+		if got != want {
 			t.Errorf("got  %s\nwant %s", got, want)
 		}
 		if !slices.ContainsFunc(r.Clients, func(c diagnose.Client) bool { return c.Watches == 1 && c.SentBytes > 0 && c.TimeUS == 0 }) {
@@ -115,7 +119,8 @@ func TestSlowRequestsSayWhereTheTimeWent(t *testing.T) {
 
 func TestAnIdleClientsExpiringCertificateIsReported(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		c, ca := etcdtest.Simulate(t, etcdtest.Options{TLS: true}), etcdtest.NewAuthority(t, "theirs")
+		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true})
+		ca := etcdtest.NewAuthority(t, "theirs")
 		c.Trust("default", ca)
 		connect := func() *grpc.ClientConn {
 			conn := c.Dial(1, "default", etcdtest.WithTLS(c.ForeignTLS(ca, "app", func(cert *x509.Certificate) {
@@ -130,7 +135,8 @@ func TestAnIdleClientsExpiringCertificateIsReported(t *testing.T) {
 		wantNotice(t, c, "a client of keyspace default uses node 1 with a certificate that expires")
 		wantError(t, tryPut(t.Context(), old, "k", "v"), nil) // it comes back with the same certificate, and is not disconnected again
 		time.Sleep(time.Second)
-		if got := reportOn(t, c, 1).Certificates; len(got) != 1 || got[0].Name != "app" || !got[0].Overdue || got[0].Connections != 1 {
+		got := reportOn(t, c, 1).Certificates
+		if len(got) != 1 || got[0].Name != "app" || !got[0].Overdue || got[0].Connections != 1 {
 			t.Errorf("certificates %+v", got)
 		}
 		registry := prometheus.NewPedanticRegistry()

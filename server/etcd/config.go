@@ -145,7 +145,8 @@ func (c *Config) complete() error {
 // handshakes one, and anonymous connections a sixteenth. The rest is for the keyspaces' files, the log, snapshots and health checks.
 func (l *Limits) fitFiles(files int) {
 	if upperBound := max(files/8*3, 2); l.Connections > upperBound {
-		l.Connections, l.KeyspaceConnections = upperBound, min(l.KeyspaceConnections, upperBound/2)
+		l.Connections = upperBound
+		l.KeyspaceConnections = min(l.KeyspaceConnections, upperBound/2)
 	}
 }
 

@@ -54,7 +54,8 @@ type controlFrames struct {
 }
 
 func (c *controlFrames) Write(p []byte) (int, error) {
-	linkPing, newWindow := []byte{0, 0, 8, 6, 0, 0, 0, 0, 0, 2, 4, 16, 16}, []byte{0, 0, 6, 4, 0, 0, 0, 0, 0, 0, 4}
+	linkPing := []byte{0, 0, 8, 6, 0, 0, 0, 0, 0, 2, 4, 16, 16}
+	newWindow := []byte{0, 0, 6, 4, 0, 0, 0, 0, 0, 0, 4}
 	c.pings.Add(int64(bytes.Count(p, linkPing)))
 	c.widenings.Add(int64(bytes.Count(p, newWindow)))
 	return c.Conn.Write(p)
@@ -64,7 +65,9 @@ func (c *controlFrames) Write(p []byte) (int, error) {
 func TestSmallAnswersCauseFewPings(t *testing.T) {
 	t.Parallel()
 	const reads = 200
-	ctx, cluster, seen := t.Context(), etcdtest.Start(t, etcdtest.Options{Complete: true}), &controlFrames{}
+	ctx := t.Context()
+	cluster := etcdtest.Start(t, etcdtest.Options{Complete: true})
+	seen := &controlFrames{}
 	newLeaseClient(t, cluster, 1).grant(1, 60) // waits for the keyspace
 	kv := pb.NewKVClient(cluster.Dial(1, etcd.DefaultKeyspace, grpc.WithContextDialer(func(_ context.Context, addr string) (_ net.Conn, err error) {
 		seen.Conn, err = net.Dial("tcp", addr)

@@ -60,7 +60,8 @@ func (l *listener) handshake(ctx context.Context, c *conn) error {
 		GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) { return l.configFor(hello, c) },
 	})
 	if err := secure.Handshake(); err != nil {
-		if e, ok := errors.AsType[tls.RecordHeaderError](err); ok && e.Conn != nil && httpStart.Match(e.RecordHeader[:]) {
+		e, ok := errors.AsType[tls.RecordHeaderError](err)
+		if ok && e.Conn != nil && httpStart.Match(e.RecordHeader[:]) {
 			refusePlainHTTP(c.raw)
 		} else if c.refusal != nil {
 			linger(c.raw)
@@ -98,10 +99,13 @@ func (l *listener) configFor(hello *tls.ClientHelloInfo, c *conn) (*tls.Config, 
 	}
 	c.offersHTTP1 = slices.Contains(hello.SupportedProtos, "http/1.1")
 	// Clients do not send a certificate whose issuer is not in ClientCAs, and a list of all would tell anonymous callers who the tenants are.
-	conf.ClientAuth, conf.ClientCAs = tls.RequestClientCert, nil
-	node, verifyOwn := conf.Certificates[0].Leaf, conf.VerifyConnection
+	conf.ClientAuth = tls.RequestClientCert
+	conf.ClientCAs = nil
+	node := conf.Certificates[0].Leaf
+	verifyOwn := conf.VerifyConnection
 	shown, keyspace := l.keyspaceCerts.choose(hostOf(hello.ServerName), l.cfg.certificateFor(hello.ServerName, &conf.Certificates[0]))
-	conf.Certificates, c.certifiedFor = []tls.Certificate{*shown}, keyspace
+	conf.Certificates = []tls.Certificate{*shown}
+	c.certifiedFor = keyspace
 	conf.VerifyConnection = func(state tls.ConnectionState) error {
 		if len(state.PeerCertificates) == 0 {
 			return nil

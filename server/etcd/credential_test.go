@@ -39,7 +39,9 @@ func TestTLS12NeedsStrongCiphers(t *testing.T) {
 	c := etcdtest.Start(t, etcdtest.Options{Complete: true, TLS: true})
 	put := func(version, suite uint16) error {
 		conf := c.ClientTLS(tenantOf("default"))
-		conf.MinVersion, conf.MaxVersion, conf.CipherSuites = version, version, []uint16{suite}
+		conf.MinVersion = version
+		conf.MaxVersion = version
+		conf.CipherSuites = []uint16{suite}
 		return tryPut(t.Context(), dialAs(c, conf, etcdtest.Domain), "k", "v")
 	}
 	wantError(t, put(tls.VersionTLS12, tls.TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256), nil)
@@ -49,7 +51,8 @@ func TestTLS12NeedsStrongCiphers(t *testing.T) {
 
 func TestRejectedClientLearnsWhy(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		c, ca := etcdtest.Simulate(t, etcdtest.Options{TLS: true}), etcdtest.NewAuthority(t, "etcd-ca")
+		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true})
+		ca := etcdtest.NewAuthority(t, "etcd-ca")
 		c.Trust("default", ca)
 		c.SetOpen("default", true) // which means nothing at a port without Passwords
 		bare := ca.Intermediate("between").Issue("app")
@@ -75,7 +78,8 @@ func TestRejectedClientLearnsWhy(t *testing.T) {
 			client := c.HTTPClient(conf)
 			for _, route := range []string{"POST /v3/kv/range", "GET /version"} {
 				response := mustValue(client.Do(mustValue(httpRequest(c, route, "{}"))))
-				if text := string(mustValue(io.ReadAll(response.Body))); response.Body.Close() != nil || response.StatusCode != http.StatusUnauthorized || !strings.Contains(text, why) {
+				text := string(mustValue(io.ReadAll(response.Body)))
+				if response.Body.Close() != nil || response.StatusCode != http.StatusUnauthorized || !strings.Contains(text, why) {
 					t.Errorf("%s: %s %s, want %q", route, response.Status, text, why)
 				}
 			}
@@ -88,7 +92,9 @@ func TestRejectedClientLearnsWhy(t *testing.T) {
 
 func TestTrustedCertificateReachesItsKeyspaceOnly(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		ctx, c, ca := t.Context(), etcdtest.Simulate(t, etcdtest.Options{TLS: true}), etcdtest.NewAuthority(t, "etcd-ca")
+		ctx := t.Context()
+		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true})
+		ca := etcdtest.NewAuthority(t, "etcd-ca")
 		for _, name := range []string{"default", "a", "b"} {
 			c.Create(name)
 			wantError(t, tryPut(ctx, c.Dial(1, name), "name", name), nil)
@@ -113,7 +119,8 @@ func TestTrustedCertificateReachesItsKeyspaceOnly(t *testing.T) {
 				}
 			}
 		}
-		if err := c.Node(1).Host.Admin().TrustAuthorities(ctx, "a", c.CA.Certificate); !strings.Contains(fmt.Sprint(err), "own CA") {
+		err := c.Node(1).Host.Admin().TrustAuthorities(ctx, "a", c.CA.Certificate)
+		if !strings.Contains(fmt.Sprint(err), "own CA") {
 			t.Errorf("trust in the cluster's CA: %v", err)
 		}
 	})
@@ -144,7 +151,9 @@ func TestRevokingAccessClosesItsConnections(t *testing.T) {
 			c.Trust(name, ca)
 			c.SetOpen(name, true)
 		}
-		trusted, open, otherOpen := stream("a", c.ForeignTLS(ca, "app")), stream("a", c.AnonymousTLS()), stream("b", c.AnonymousTLS())
+		trusted := stream("a", c.ForeignTLS(ca, "app"))
+		open := stream("a", c.AnonymousTLS())
+		otherOpen := stream("b", c.AnonymousTLS())
 		wantError(t, c.Node(1).Host.Admin().DeleteKeyspace(ctx, "gone"), nil)
 		c.SetOpen("a", false)
 		wantDisconnected(open)
@@ -192,7 +201,8 @@ func TestOperatorsCertificateIsShownReloadedAndChoosesKeyspaces(t *testing.T) {
 func TestAnonymousConnectionsKeepNoTenantOut(t *testing.T) {
 	t.Parallel()
 	const poolSize = 4
-	ctx, c := t.Context(), etcdtest.Start(t, etcdtest.Options{Complete: true, Server: func(c *etcd.Config) {
+	ctx := t.Context()
+	c := etcdtest.Start(t, etcdtest.Options{Complete: true, Server: func(c *etcd.Config) {
 		c.UnsafePlain, c.Limits.Connections, c.Limits.KeyspaceConnections = true, 3, 2
 	}})
 	c.Node(1).Server.SetAnonymousCapacity(poolSize)

@@ -135,7 +135,11 @@ func (w *crossing) noteDeclared(k *tenant) {
 	if twin.exists() {
 		k.bond, twin.bond = sameTenant, reversed
 	}
-	k.group, k.content, k.revision, k.forgotten, k.saved = group, &content{follows: true, writes: map[string]int64{}}, 0, false, nil
+	k.group = group
+	k.content = &content{follows: true, writes: map[string]int64{}}
+	k.revision = 0
+	k.forgotten = false
+	k.saved = nil
 	w.contents[group], w.asked[propertyOf{k.name, ""}] = k.content, true
 	w.interrupt(func(*modelClient) bool { return true })
 }

@@ -223,7 +223,11 @@ func (w *crossing) noteSwitch(k *tenant, e expectedSwitch, refusal error) (switc
 	}
 	k.follows, k.forwards, k.switched = false, false, true
 	if !e.sourceLost { // nothing may be lost, not even the lease
-		k.writes, k.labelled, k.hasUsers, k.auth, twin.fence = maps.Clone(twin.writes), twin.labelled, twin.hasUsers, twin.auth, fenced
+		k.writes = maps.Clone(twin.writes)
+		k.labelled = twin.labelled
+		k.hasUsers = twin.hasUsers
+		k.auth = twin.auth
+		twin.fence = fenced
 	}
 	if k.bond == sameTenant { // the tenant's clients come here with the revisions that they saw at the source
 		k.revision = max(k.revision, twin.revision)
@@ -245,7 +249,10 @@ func (w *crossing) noteReplaced(k *tenant, recognizable bool) {
 
 // carryLink gives the content c, with which a restore has replaced k, the link and the fence that must have stayed.
 func (w *crossing) carryLink(k *tenant, c *content) {
-	c.follows, c.forwards, c.switched, c.fence = false, false, k.switched, max(min(c.fence, fencePossible), k.fence)
+	c.follows = false
+	c.forwards = false
+	c.switched = k.switched
+	c.fence = max(min(c.fence, fencePossible), k.fence)
 	w.noteReplaced(k, k.exists())
 	if k.exists() && !w.works(k) { // no replica may have answered
 		c.fence = min(c.fence, fencePossible)

@@ -387,7 +387,8 @@ func (w *crossing) closeWays(id flotilla.NodeID) {
 
 // cheapTLS leaves out what takes most of the time of a handshake.
 func cheapTLS(conf *tls.Config) *tls.Config {
-	conf.InsecureSkipVerify, conf.CurvePreferences = true, []tls.CurveID{tls.CurveP256}
+	conf.InsecureSkipVerify = true
+	conf.CurvePreferences = []tls.CurveID{tls.CurveP256}
 	return conf
 }
 
@@ -464,7 +465,8 @@ func (w *crossing) view() (newest *catalog.View) {
 // furthest returns the replica of a group that has applied most among the nodes that are up. Its node is nil if there is none.
 func (w *crossing) furthest(group flotilla.GroupID) (at *etcdtest.Node, best flotilla.GroupStatus) {
 	for _, id := range w.in(up) {
-		if r, found := w.cluster.Node(id).Host.Replica(group); found && (at == nil || r.Applied > best.Applied) {
+		r, found := w.cluster.Node(id).Host.Replica(group)
+		if found && (at == nil || r.Applied > best.Applied) {
 			at, best = w.cluster.Node(id), r
 		}
 	}

@@ -27,7 +27,9 @@ func (w *crossing) checkOneRead() {
 	if len(working) == 0 || w.rightsOnly {
 		return
 	}
-	read, k, operator := oneOf(w, crossingReads...), oneOf(w, working...), w.operator()
+	read := oneOf(w, crossingReads...)
+	k := oneOf(w, working...)
+	operator := w.operator()
 	w.eventually(crossingElection, func() error {
 		if err := w.noteLinks(); err != nil {
 			return err

@@ -180,7 +180,9 @@ func (w *crossing) restoreCluster(fromDirectories bool) {
 	}
 	request.Backup.Life = ""
 	if !fromDirectories {
-		request.From, request.Backup.Life, left = []string{w.bucket}, w.life, remains{readsBucket: true}
+		request.From = []string{w.bucket}
+		request.Backup.Life = w.life
+		left = remains{readsBucket: true}
 		for _, c := range filtered(w.catalogs, func(c seenCatalog) bool { return c.savedIn == w.life }) {
 			left.catalog = c.index
 		}
@@ -190,7 +192,8 @@ func (w *crossing) restoreCluster(fromDirectories bool) {
 		w.endPartition()
 	}
 	w.dropNativeClient()
-	said, restored := announcement{keyspaces: map[string]bool{}, kv: true, all: true}, false
+	said := announcement{keyspaces: map[string]bool{}, kv: true, all: true}
+	restored := false
 	w.adopt(w.cluster.Beside(w.options(1, func(c *flotilla.Config) {
 		c.InitialCluster, c.Groups = nil, 0
 		if restored {
@@ -295,7 +298,8 @@ func (w *crossing) accountKeyspace(k *tenant, left remains, known bool, said ann
 	switch {
 	case known && !named && !said.all && w.covers(k.name) && !k.follows && group > k.group: // noteDeclared judges this
 	case known && !named && (!said.all || !k.exists()):
-		if copiedAgain := k.follows && group > k.group; !copiedAgain && (group != k.group || k.exists() && !w.hasQuorum(group)) {
+		copiedAgain := k.follows && group > k.group
+		if !copiedAgain && (group != k.group || k.exists() && !w.hasQuorum(group)) {
 			w.failf("the recovery has not named %s, which was group %d, and is group %d with a quorum: %t", k.name, k.group, group, w.hasQuorum(group))
 		}
 	case k.exists() && floor > 0 && !superseded:

@@ -95,7 +95,8 @@ func (w *crossing) addAnyClient() {
 	}
 	switch by := oneOf(w, "host", "host", "login", "nothing"); {
 	case by == "login":
-		c.host, c.login = oneOf(w, c.host, "service.etcd.test", c.keyspace+".etcd.test"), "app@"+c.keyspace
+		c.host = oneOf(w, c.host, "service.etcd.test", c.keyspace+".etcd.test")
+		c.login = "app@" + c.keyspace
 	case c.credential.namesKeyspace():
 		c.host = oneOf(w, c.host, oneOf(w, tenantNames...)+".etcd.test")
 	case by == "host":

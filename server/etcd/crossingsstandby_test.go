@@ -91,7 +91,10 @@ func (w *crossing) noteCopy(k *tenant) error {
 			return fmt.Errorf("the standby %s has lost %s@%d", k.name, key, revision)
 		}
 	}
-	k.writes, k.revision, k.hasUsers, k.auth = got.keys, got.head.Revision, got.users != "", got.head.Auth.Enabled
+	k.writes = got.keys
+	k.revision = got.head.Revision
+	k.hasUsers = got.users != ""
+	k.auth = got.head.Auth.Enabled
 	return nil
 }
 

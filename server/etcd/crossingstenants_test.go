@@ -146,7 +146,11 @@ func (w *crossing) named(k *tenant, group flotilla.GroupID, c *content) {
 	if c.writes == nil {
 		c.writes = map[string]int64{}
 	}
-	k.group, k.content, k.forgotten, k.saved, w.contents[group] = group, c, false, nil, c
+	k.group = group
+	k.content = c
+	k.forgotten = false
+	k.saved = nil
+	w.contents[group] = c
 	w.awaitCatalog()
 	if c.quota == 0 || w.rightsOnly {
 		w.setQuota(k)
@@ -283,11 +287,13 @@ func (w *crossing) setSuspended(k *tenant, suspended bool) {
 func (w *crossing) trust(k *tenant, ca int, move bool) {
 	w.ask(k, property.Trust)
 	w.awaitCatalog()
-	request, home := ops.TrustRequest{Keyspace: k.name, Authority: w.cas[ca].Certificate.Raw, Move: move}, w.homes[ca]
+	request := ops.TrustRequest{Keyspace: k.name, Authority: w.cas[ca].Certificate.Raw, Move: move}
+	home := w.homes[ca]
 	plan, err := ops.PlanTrust.Call(w.ctx(), w.operator(), request)
 	w.must(err)
 	moves := home != k.name && (move || home == "")
-	if warned := strings.Contains(strings.Join(plan.Warnings, "\n"), "were bound to "+home+", and then read and write "+k.name); warned != (moves && home != "") {
+	warned := strings.Contains(strings.Join(plan.Warnings, "\n"), "were bound to "+home+", and then read and write "+k.name)
+	if warned != (moves && home != "") {
 		w.failf("the clients of %q move: %t, but trust says %q", home, moves, plan.Warnings)
 	}
 	k.trusts[ca] = true

@@ -26,7 +26,8 @@ func TestADiagnosisNeedsNoReplicaOrQuorumAndWakesNothing(t *testing.T) {
 		}
 		check := func(when string) {
 			got := browse(c.Node(outsider).Server, "default/diagnosis", "")
-			if rows := got.Space.Prefixes.Rows; len(rows) != 1 || string(rows[0].Prefix) != "hot" || rows[0].HistoryBytes != got.Space.HistoryBytes {
+			rows := got.Space.Prefixes.Rows
+			if len(rows) != 1 || string(rows[0].Prefix) != "hot" || rows[0].HistoryBytes != got.Space.HistoryBytes {
 				t.Errorf("%s: got %+v", when, got)
 			}
 		}
@@ -36,7 +37,8 @@ func TestADiagnosisNeedsNoReplicaOrQuorumAndWakesNothing(t *testing.T) {
 				t.Errorf("the replica at node %d is awake", voter)
 			}
 		}
-		if s := c.Node(outsider).Keyspaces.Diagnose(t.Context(), diagnose.Query{Group: id}).Space; s.HistoryBytes == 0 || s.Prefixes.Rows != nil {
+		s := c.Node(outsider).Keyspaces.Diagnose(t.Context(), diagnose.Query{Group: id}).Space
+		if s.HistoryBytes == 0 || s.Prefixes.Rows != nil {
 			t.Errorf("without the right to keys: %+v", s)
 		}
 		c.Kill(voters[0])

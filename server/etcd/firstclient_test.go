@@ -25,7 +25,8 @@ func TestAServiceNameLeadsToDefaultAndOtherNamesAreRefusedWithAReason(t *testing
 	testenv.Bubble(t, func(t *testing.T) {
 		log := mustValue(os.Create(filepath.Join(t.TempDir(), "log")))
 		defer log.Close()
-		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{
+		ctx := t.Context()
+		c := etcdtest.Simulate(t, etcdtest.Options{
 			Host:   func(c *flotilla.Config) { c.EtcdAddr = "http://etcd:2379" },
 			Server: func(c *etcd.Config) { c.UnsafePlain, c.Logger = true, slog.New(slog.NewTextHandler(log, nil)) },
 		})
@@ -85,15 +86,19 @@ func TestInstructionsFollowTheKeyspace(t *testing.T) {
 
 func TestAnAdministratorChecksAClusterWithoutDefault(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{TLS: true}).Beside(etcdtest.Options{TLS: true})
-		admin, health := dialAs(c, c.ClientTLS(pki.AllRights()), c.Node(1).Addr), &pb.RangeRequest{Key: []byte("health")}
+		ctx := t.Context()
+		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true}).Beside(etcdtest.Options{TLS: true})
+		admin := dialAs(c, c.ClientTLS(pki.AllRights()), c.Node(1).Addr)
+		health := &pb.RangeRequest{Key: []byte("health")}
 		kv, maintenance := pb.NewKVClient(admin), pb.NewMaintenanceClient(admin)
 		mustValue(kv.Range(ctx, health))
 		mustValue(maintenance.Alarm(ctx, &pb.AlarmRequest{}))
-		if status := mustValue(maintenance.Status(ctx, &pb.StatusRequest{})); status.Leader != 1 || status.Header.MemberId != 1 {
+		status := mustValue(maintenance.Status(ctx, &pb.StatusRequest{}))
+		if status.Leader != 1 || status.Header.MemberId != 1 {
 			t.Errorf("status %v", status)
 		}
-		if members := mustValue(pb.NewClusterClient(admin).MemberList(ctx, &pb.MemberListRequest{Linearizable: true})).Members; len(members) != 1 {
+		members := mustValue(pb.NewClusterClient(admin).MemberList(ctx, &pb.MemberListRequest{Linearizable: true})).Members
+		if len(members) != 1 {
 			t.Errorf("members %v", members)
 		}
 

@@ -118,7 +118,8 @@ func (t *jsonTransport) recv(admit admitFunc) ([]byte, error) {
 		return nil, err
 	}
 	m := t.method.request.ProtoReflect().New().Interface()
-	if err := cmp.Or(err, protojson.UnmarshalOptions{DiscardUnknown: true, RecursionLimit: maxDepth}.Unmarshal(text, m)); err != nil {
+	err = cmp.Or(err, protojson.UnmarshalOptions{DiscardUnknown: true, RecursionLimit: maxDepth}.Unmarshal(text, m))
+	if err != nil {
 		if t.method.secret { // the decoder quotes what it cannot read
 			err = errors.New("flotilla: the body is not the JSON of this request")
 		}
@@ -202,7 +203,8 @@ type jsonOutput struct {
 }
 
 func (o *jsonOutput) Write(p []byte) (n int, err error) {
-	if needed := len(o.text) + len(p); needed > max(cap(o.text), jsonFlushBytes) && len(o.text) > 0 && !o.grow(2*needed) {
+	needed := len(o.text) + len(p)
+	if needed > max(cap(o.text), jsonFlushBytes) && len(o.text) > 0 && !o.grow(2*needed) {
 		err, o.text = o.t.write(o.text), o.text[:0]
 	}
 	o.text = append(o.text, p...)

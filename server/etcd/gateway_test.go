@@ -24,7 +24,8 @@ func wantHTTP(t *testing.T, c *etcdtest.Cluster, r *http.Request, code int, text
 	t.Helper()
 	response := mustValue(c.HTTPClient(nil).Do(r))
 	defer response.Body.Close()
-	if body := string(mustValue(io.ReadAll(response.Body))); response.StatusCode != code || !strings.Contains(body, text) {
+	body := string(mustValue(io.ReadAll(response.Body)))
+	if response.StatusCode != code || !strings.Contains(body, text) {
 		t.Errorf("%s: got %s %.300s, want %d with %s", r.URL.Path, response.Status, body, code, text)
 	}
 }
@@ -90,7 +91,8 @@ func TestGatewayStreamsBothWaysUntilTheClientLeaves(t *testing.T) {
 	lines := bufio.NewReader(response.Body)
 	expect := func(text string) {
 		t.Helper()
-		if line := mustValue(lines.ReadString('\n')); !strings.HasPrefix(line, `{"result":`) || !strings.Contains(line, text) {
+		line := mustValue(lines.ReadString('\n'))
+		if !strings.HasPrefix(line, `{"result":`) || !strings.Contains(line, text) {
 			t.Fatalf("got %s, want %s", line, text)
 		}
 	}
@@ -116,7 +118,8 @@ func TestAStreamKeepsItsConnectionUnlessItsBodyIsLeftUnread(t *testing.T) {
 		t.Helper()
 		mustValue(fmt.Fprintf(conn, "POST /v3/lease/keepalive HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n%s", len(body)+missing, body))
 		response := mustValue(http.ReadResponse(answers, nil))
-		if text := string(mustValue(io.ReadAll(response.Body))); !strings.Contains(text, want) || response.Close && missing == 0 {
+		text := string(mustValue(io.ReadAll(response.Body)))
+		if !strings.Contains(text, want) || response.Close && missing == 0 {
 			t.Fatalf("got %s, want %s; the answer closes the connection: %v", text, want, response.Close)
 		}
 	}

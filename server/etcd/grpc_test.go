@@ -27,7 +27,8 @@ func TestAUnaryCallIsAnsweredBeforeTheClientEndsItsStream(t *testing.T) {
 func TestCompressedRequestsCountByTheirWholeSize(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{Memory: smallNode})
-		conn, value := c.Dial(1, "default", grpc.WithDefaultCallOptions(grpc.UseCompressor("gzip"))), strings.Repeat("v", 1<<20)
+		conn := c.Dial(1, "default", grpc.WithDefaultCallOptions(grpc.UseCompressor("gzip")))
+		value := strings.Repeat("v", 1<<20)
 		wantError(t, tryPut(ctx, conn, "k", value), nil)
 		if got := mustValue(pb.NewKVClient(conn).Range(ctx, everyKey())); string(got.Kvs[0].Value) != value {
 			t.Errorf("read %d bytes", len(got.Kvs[0].Value))

@@ -16,7 +16,8 @@ import (
 
 func TestEveryHeaderHasTheRealTerm(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{Nodes: 3, Host: func(c *flotilla.Config) { c.Replication = 2 }})
+		ctx := t.Context()
+		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 3, Host: func(c *flotilla.Config) { c.Replication = 2 }})
 		group, key := c.Create("default"), []byte("k")
 		entry, _ := c.Node(1).Host.View().FindGroup(group)
 		// moveLeader raises the term, and returns it once both replicas know it.
@@ -62,7 +63,8 @@ func TestAClientSeesItsOwnWriteAtTheSameNode(t *testing.T) {
 			key := fmt.Append(nil, "key", i)
 			written := mustValue(pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: key})).Header.Revision
 			if i%2 == 0 {
-				if got, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: key, Revision: written, Serializable: true}); got.GetCount() != 1 {
+				got, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: key, Revision: written, Serializable: true})
+				if got.GetCount() != 1 {
 					t.Fatalf("a read at revision %d: %v, %v", written, got, err)
 				}
 			} else if got := mustValue(pb.NewMaintenanceClient(conn).Status(ctx, &pb.StatusRequest{})).Header.Revision; got < written {
@@ -81,13 +83,15 @@ func TestEveryMemberHasAClientURL(t *testing.T) {
 
 func TestANodeThatLagsNeverHidesAWriteFromItsWriter(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{Nodes: 3, Server: func(c *etcd.Config) { c.ElectionTimeout = 50 * time.Millisecond }})
+		ctx := t.Context()
+		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 3, Server: func(c *etcd.Config) { c.ElectionTimeout = 50 * time.Millisecond }})
 		id, leader := c.Create("default"), c.Leader("default")
 		follower := leader%3 + 1
 		if entry, _ := c.Node(leader).Host.View().FindGroup(id); entry.Leader == follower { // it would take over
 			follower = follower%3 + 1
 		}
-		writer, read := c.Dial(follower, "default"), &pb.RangeRequest{Key: []byte("k"), Serializable: true}
+		writer := c.Dial(follower, "default")
+		read := &pb.RangeRequest{Key: []byte("k"), Serializable: true}
 		eventuallyEquals(t, nil, func() error { return errOf(pb.NewKVClient(writer).Range(ctx, everyKey())) })
 		blocked, resume := blockMachine(c.Node(follower), id)
 		defer resume()

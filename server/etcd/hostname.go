@@ -42,7 +42,8 @@ func (c *call) namedByHost() (string, error) {
 // confirmHost catches up with group 0 before this node first ignores a dialled name. The name may be that of a keyspace which the node
 // does not know yet, and its clients would then land in the one that their CA is bound to.
 func (c *call) confirmHost(name string) error {
-	if _, exists := c.server.host.View().Keyspace(name); exists || c.server.host.Names().Aliases.Has(name) || catalog.CheckKeyspaceName(name) != nil {
+	_, exists := c.server.host.View().Keyspace(name)
+	if exists || c.server.host.Names().Aliases.Has(name) || catalog.CheckKeyspaceName(name) != nil {
 		return nil
 	}
 	return c.catchUpOnHost(name)

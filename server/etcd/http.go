@@ -87,10 +87,11 @@ func (s *Server) filterRequests(next http.HandlerFunc) http.HandlerFunc {
 		case s.enter():
 			defer s.running.Done()
 			if r.Method != http.MethodOptions { // etcd answers that with 200 for any path, and it is HAProxy's default check
-				if err := s.guard.Do(guard.NoGroup, panicLabelRequest, func() error {
+				err := s.guard.Do(guard.NoGroup, panicLabelRequest, func() error {
 					next.ServeHTTP(w, r)
 					return nil
-				}); err != nil {
+				})
+				if err != nil {
 					panic(http.ErrAbortHandler) // a part of the response may be written, so net/http must cut it off
 				}
 			}

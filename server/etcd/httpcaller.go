@@ -41,7 +41,8 @@ type httpCaller struct {
 // same path as all others, with the same checks and limits. The caller must close the connection of the result.
 func (s *Server) admitHTTPCaller(ctx context.Context, r *http.Request, keyspace string) (*httpCaller, error) {
 	peer, _ := netip.ParseAddrPort(r.RemoteAddr) // an unknown address is not on loopback
-	raw, l := remoteConn{peer: net.TCPAddrFromAddrPort(peer)}, s.listener
+	raw := remoteConn{peer: net.TCPAddrFromAddrPort(peer)}
+	l := s.listener
 	c := &conn{Conn: raw, raw: raw, listener: l, usage: connUsage(&s.cfg)}
 	c.lastHost.Store(&hostChoice{keyspace: keyspace})
 	c.ctx, c.disconnect = context.WithCancel(ctx)
@@ -116,7 +117,8 @@ func (caller *httpCaller) invoke(name string, request, response proto.Message) e
 	m := caller.server.methods[name]
 	c := &call{ctx: caller.ctx, server: caller.server, conn: caller.conn, token: caller.token, transport: &memoryTransport{request: message, response: response}}
 	err = c.serve(m)
-	if id, _ := caller.server.host.View().Keyspace(caller.keyspace); err == nil && !m.nodeLevel && c.keyspace.id != id { // a certificate or a token has led elsewhere
+	id, _ := caller.server.host.View().Keyspace(caller.keyspace)
+	if err == nil && !m.nodeLevel && c.keyspace.id != id { // a certificate or a token has led elsewhere
 		proto.Reset(response)
 		return errTwoKeyspaces
 	}

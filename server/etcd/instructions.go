@@ -73,7 +73,8 @@ func (s *Server) listedEndpoints() (urls []url.URL) {
 		scheme = "http"
 	}
 	for _, n := range s.host.View().Topology.Nodes {
-		if u := s.advertised(n.ID); n.State != catalog.NodeRemoved && u.Scheme == scheme && !slices.Contains(urls, u) && len(urls) < maxListedEndpoints {
+		u := s.advertised(n.ID)
+		if n.State != catalog.NodeRemoved && u.Scheme == scheme && !slices.Contains(urls, u) && len(urls) < maxListedEndpoints {
 			urls = append(urls, u)
 		}
 	}
@@ -105,10 +106,13 @@ func (r route) withCertificate() []ops.Snippet {
 	if dir == "ca" { // the tenant gets this directory, so it must not be the one with the CA's key
 		dir = "ca-client"
 	}
-	ca, cert, key := dir+"/ca.crt", dir+"/client.crt", dir+"/client.key"
+	ca := dir + "/ca.crt"
+	cert := dir + "/client.crt"
+	key := dir + "/client.key"
 	notes := []string{"--ca is the directory that `flotilla cert init` wrote."}
 	if r.otherCA {
-		ca, notes = "etcd-ca.crt", append(notes, "The nodes show the certificate of --etcd-cert, so save its CA as etcd-ca.crt.")
+		ca = "etcd-ca.crt"
+		notes = append(notes, "The nodes show the certificate of --etcd-cert, so save its CA as etcd-ca.crt.")
 	}
 	if r.trustsCAs {
 		notes = append(notes, "A certificate of a CA that the keyspace trusts works too.")
@@ -148,7 +152,8 @@ func (r route) inPlainText() []ops.Snippet {
 
 // kubernetesInPlainText uses a host name, because kube-apiserver cannot log in.
 func (r route) kubernetesInPlainText() ops.Snippet {
-	snippet, urls := ops.Snippet{Title: "kube-apiserver"}, slices.Clone(r.endpoints)
+	snippet := ops.Snippet{Title: "kube-apiserver"}
+	urls := slices.Clone(r.endpoints)
 	if r.auth {
 		snippet.Note = "It has no flag for a password, so with Auth on it needs a certificate, at a port with TLS."
 		return snippet

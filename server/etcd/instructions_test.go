@@ -14,7 +14,9 @@ func TestSnippetsFitThePort(t *testing.T) {
 		}
 		return urls
 	}
-	local, container, secure := at("http://127.0.0.1:2379", "http://127.0.0.1:2380"), at("http://etcd:2379"), at("https://[::1]:2379")
+	local := at("http://127.0.0.1:2379", "http://127.0.0.1:2380")
+	container := at("http://etcd:2379")
+	secure := at("https://[::1]:2379")
 	for name, c := range map[string]struct {
 		route        route
 		want, absent []string

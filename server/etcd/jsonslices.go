@@ -78,7 +78,8 @@ func (o *jsonObject) field(rest *encoded) {
 		}
 		return
 	}
-	whole, content := rest.cut(tagBytes+valueBytes), encoded(nil)
+	whole := rest.cut(tagBytes + valueBytes)
+	content := encoded(nil)
 	if wireType == protowire.BytesType {
 		content = rest.cut(int(value))
 	}

@@ -53,7 +53,8 @@ func (k *keyspaceCertificates) reload(dir string) error {
 	if err != nil {
 		return fmt.Errorf("read the server certificates of keyspaces: %w", err)
 	}
-	old, set := k.current.Load(), &certificateSet{byKeyspace: map[string]*tls.Certificate{}, keyspacesByHost: map[string][]string{}}
+	old := k.current.Load()
+	set := &certificateSet{byKeyspace: map[string]*tls.Certificate{}, keyspacesByHost: map[string][]string{}}
 	for _, file := range files {
 		keyspace, isCertificate := strings.CutSuffix(file.Name(), ".crt")
 		if !isCertificate || strings.HasPrefix(keyspace, ".") {

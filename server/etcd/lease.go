@@ -164,10 +164,11 @@ func (k *keepAlives) beginNext() error {
 	}
 	if k.countAsRequest(r) {
 		k.server.running.Go(func() {
-			if err := k.server.guard.Do(k.keyspace.id, panicLabelRequest, func() error {
+			err := k.server.guard.Do(k.keyspace.id, panicLabelRequest, func() error {
 				k.execute(r)
 				return nil
-			}); err != nil {
+			})
+			if err != nil {
 				k.abort(err)
 			}
 		})

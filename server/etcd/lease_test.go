@@ -57,7 +57,8 @@ func (c leaseClient) until(what string, try func() (done bool, err error)) {
 func (c leaseClient) grant(id, ttl int64) {
 	c.t.Helper()
 	c.until("a grant", func() (bool, error) {
-		if _, err := c.LeaseGrant(c.t.Context(), &pb.LeaseGrantRequest{ID: id, TTL: ttl}); !errors.Is(err, rpctypes.ErrGRPCLeaseExist) {
+		_, err := c.LeaseGrant(c.t.Context(), &pb.LeaseGrantRequest{ID: id, TTL: ttl})
+		if !errors.Is(err, rpctypes.ErrGRPCLeaseExist) {
 			return true, err
 		}
 		return true, nil
@@ -86,7 +87,8 @@ func (c leaseClient) awaitKeys(n int64) {
 
 func TestLeaseBoundsAndRevoke(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		c, ctx := newLeaseClient(t, etcdtest.Simulate(t, etcdtest.Options{}), 1), t.Context()
+		c := newLeaseClient(t, etcdtest.Simulate(t, etcdtest.Options{}), 1)
+		ctx := t.Context()
 		const longest = 9_000_000_000
 		if r, err := c.LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: -5}); err != nil || r.TTL != 2 || r.ID <= 0 {
 			t.Errorf("a grant below the least TTL: %v, %v", r, err)

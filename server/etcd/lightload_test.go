@@ -38,7 +38,8 @@ func TestCostOfLonePuts(t *testing.T) {
 		count := func() (sent, appends, syncs float64) {
 			for id := range flotilla.NodeID(3) {
 				s := c.Node(id + 1).Host.Stats()
-				appends, syncs = appends+float64(s.Transport.Append.SentFrames), syncs+float64(s.Engine.Commits)
+				appends = appends + float64(s.Transport.Append.SentFrames)
+				syncs = syncs + float64(s.Engine.Commits)
 			}
 			return float64(datagrams.Load()) / puts, appends / puts, syncs / puts
 		}

@@ -168,12 +168,13 @@ func (c *call) watchWhileCopyServes() error {
 		return err
 	}
 	c.server.running.Go(func() {
-		if err := c.server.guard.Do(c.keyspace.id, panicLabelRequest, func() (err error) {
+		err := c.server.guard.Do(c.keyspace.id, panicLabelRequest, func() (err error) {
 			for err == nil && !c.keyspace.following.neverFollows.Load() && syncutil.Sleep(c.ctx, copyCheckInterval) == nil {
 				err = copyRefusal(c.knownLink())
 			}
 			return err
-		}); err != nil {
+		})
+		if err != nil {
 			c.abort(err)
 		}
 	})
@@ -207,7 +208,8 @@ func (c *call) passBarrier(timeout time.Duration) (int64, error) {
 func (w *watchCall) latestPosition() watch.Position {
 	var revision int64
 	failed := &w.keyspace.following.barrierFailed
-	if last := failed.Load(); link.Refusal(w.knownLink()) == nil && (last == nil || time.Since(*last) > barrierBackoff) {
+	last := failed.Load()
+	if link.Refusal(w.knownLink()) == nil && (last == nil || time.Since(*last) > barrierBackoff) {
 		var err error
 		revision, err = w.passBarrier(barrierTimeout)
 		if err != nil && w.ctx.Err() == nil {

@@ -84,7 +84,8 @@ func (f *framePosition) advance(p []byte) {
 		}
 		h := &f.header
 		kind, flags := http2.FrameType(h[3]), http2.Flags(h[4])
-		f.headerBytes, f.payloadLeft = 0, int(h[0])<<16|int(h[1])<<8|int(h[2])
+		f.headerBytes = 0
+		f.payloadLeft = int(h[0])<<16 | int(h[1])<<8 | int(h[2])
 		f.inHeaders = (kind == http2.FrameHeaders || kind == http2.FrameContinuation) && !flags.Has(http2.FlagHeadersEndHeaders)
 	}
 	f.payloadLeft -= len(p)

@@ -107,7 +107,8 @@ func TestAcknowledgementIsTakenFromTheFrontOfAWrite(t *testing.T) {
 	t.Parallel()
 	client, answer := &recordingConn{}, frameOf(http2.FrameData, 0, []byte("answer"))
 	both := slices.Concat(linkPingAck, answer)
-	if n, err := justWritten(client).Write(both); n != len(both) || err != nil || !bytes.Equal(client.sent.Bytes(), answer) {
+	n, err := justWritten(client).Write(both)
+	if n != len(both) || err != nil || !bytes.Equal(client.sent.Bytes(), answer) {
 		t.Fatalf("wrote %d of %d bytes, and the client got %x, error %v", n, len(both), client.sent.Bytes(), err)
 	}
 }

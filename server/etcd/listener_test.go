@@ -40,7 +40,8 @@ func TestSilentConnectionsAreEvicted(t *testing.T) {
 			conns = append(conns, dial())
 		}
 		for i, want := range []time.Duration{0, handshakeTimeout} {
-			if _, err := conns[i].Read(make([]byte, 1)); !errors.Is(err, io.EOF) || time.Since(began) != want {
+			_, err := conns[i].Read(make([]byte, 1))
+			if !errors.Is(err, io.EOF) || time.Since(began) != want {
 				t.Errorf("connection %d: %v after %v, want its end after %v", i, err, time.Since(began), want)
 			}
 		}
@@ -84,7 +85,8 @@ func TestPlainHTTPIsToldToUseTLS(t *testing.T) {
 			if err != nil {
 				t.Fatalf("%s: %v", method, err)
 			}
-			if body, err := io.ReadAll(answer.Body); err != nil || answer.StatusCode != http.StatusBadRequest || !strings.Contains(string(body), "https://") {
+			body, err := io.ReadAll(answer.Body)
+			if err != nil || answer.StatusCode != http.StatusBadRequest || !strings.Contains(string(body), "https://") {
 				t.Errorf("%s: %s %q, %v", method, answer.Status, body, err)
 			}
 			if _, err := near.Read(make([]byte, 1)); !errors.Is(err, io.EOF) {

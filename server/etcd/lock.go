@@ -132,7 +132,8 @@ func lockError(err error) error {
 // awaitOldest returns a revision at which lock is the oldest key. It watches only the key before it, so a release wakes one waiter.
 func (c *call) awaitOldest(lock lockKey) (int64, error) {
 	previous := oldestLockKey(lock.name)
-	previous.SortOrder, previous.MaxCreateRevision = pb.RangeRequest_DESCEND, lock.created-1
+	previous.SortOrder = pb.RangeRequest_DESCEND
+	previous.MaxCreateRevision = lock.created - 1
 	for {
 		result, err := c.transact(lock.stillExists(), rangeOp(previous))
 		switch {
@@ -144,7 +145,8 @@ func (c *call) awaitOldest(lock lockKey) (int64, error) {
 			return result.revision, nil
 		}
 		deleted := func(e watch.Event) (bool, error) { return e.Deleted, nil }
-		if err := c.watchUntil(watch.Request{Key: result.found[0].Key, Start: result.revision + 1}, deleted); err != nil {
+		err = c.watchUntil(watch.Request{Key: result.found[0].Key, Start: result.revision + 1}, deleted)
+		if err != nil {
 			return 0, err
 		}
 	}

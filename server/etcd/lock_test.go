@@ -73,7 +73,8 @@ func (c leaseClient) lock(ctx context.Context, lease, revision int64) <-chan loc
 
 func TestLockPassesInOrder(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		c, ctx := newLeaseClient(t, etcdtest.Simulate(t, etcdtest.Options{}), 1), t.Context()
+		c := newLeaseClient(t, etcdtest.Simulate(t, etcdtest.Options{}), 1)
+		ctx := t.Context()
 		c.expect("etcdserver: requested lease not found", c.postAsync(ctx, "lock/lock", `{"name": "YQ==", "lease": 1}`))
 		if r := c.expect("", c.lock(ctx, 0xff, 2)); string(r.Key) != "a/ff" {
 			t.Fatalf("the lock's key is %q", r.Key)
@@ -105,11 +106,13 @@ func TestLockPassesInOrder(t *testing.T) {
 
 func TestElectionIsObserved(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		c, ctx := newLeaseClient(t, etcdtest.Simulate(t, etcdtest.Options{}), 1), t.Context()
+		c := newLeaseClient(t, etcdtest.Simulate(t, etcdtest.Options{}), 1)
+		ctx := t.Context()
 		observed := c.postAsync(ctx, "election/observe", `{"name": "YQ=="}`)
 		wantLeader := func(want string) {
 			t.Helper()
-			asked, seen := c.expect("", c.postAsync(ctx, "election/leader", `{"name": "YQ=="}`)), c.expect("", observed).Result
+			asked := c.expect("", c.postAsync(ctx, "election/leader", `{"name": "YQ=="}`))
+			seen := c.expect("", observed).Result
 			if string(asked.KV.Value) != want || string(seen.KV.Value) != want {
 				t.Fatalf("the leader says %q, an observer hears %q, want %q", asked.KV.Value, seen.KV.Value, want)
 			}
@@ -138,7 +141,9 @@ func TestElectionIsObserved(t *testing.T) {
 func TestLateRequestLeavesAHeldLockAlone(t *testing.T) {
 	t.Parallel()
 	cluster := etcdtest.Start(t, etcdtest.Options{Complete: true})
-	c, ctx, node := newLeaseClient(t, cluster, 1), t.Context(), cluster.Node(1).Keyspaces
+	c := newLeaseClient(t, cluster, 1)
+	ctx := t.Context()
+	node := cluster.Node(1).Keyspaces
 	g := cluster.Create("default")
 	c.expect("", c.lock(ctx, 0xff, 2))
 	c.grant(3, 3600)

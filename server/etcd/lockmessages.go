@@ -51,7 +51,8 @@ func describeMessages(messages map[string][]string) protoreflect.MessageDescript
 			case "int64":
 				f.Type = descriptorpb.FieldDescriptorProto_TYPE_INT64.Enum()
 			default:
-				f.Type, f.TypeName = descriptorpb.FieldDescriptorProto_TYPE_MESSAGE.Enum(), new("."+kind)
+				f.Type = descriptorpb.FieldDescriptorProto_TYPE_MESSAGE.Enum()
+				f.TypeName = new("." + kind)
 			}
 			message.Field = append(message.Field, f)
 		}
@@ -66,7 +67,8 @@ func describeMessages(messages map[string][]string) protoreflect.MessageDescript
 
 // emptyMessage returns a message of etcd's API or of lockMessages, for the JSON gateway.
 func emptyMessage(name protoreflect.Name) proto.Message {
-	if generated, err := protoregistry.GlobalTypes.FindMessageByName(protoreflect.FullName("etcdserverpb").Append(name)); err == nil {
+	generated, err := protoregistry.GlobalTypes.FindMessageByName(protoreflect.FullName("etcdserverpb").Append(name))
+	if err == nil {
 		return generated.New().Interface()
 	}
 	return dynamicpb.NewMessage(lockMessages.ByName(name))

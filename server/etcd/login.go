@@ -166,7 +166,8 @@ func (c *call) findUser(whole, short string, stale bool) (user string, state aut
 // checkPassword fails unless Auth is on and password is the user's. Neither the error nor the time tells an anonymous caller why.
 func (c *call) checkPassword(k *keyspace, name string, user mvccwire.Credentials, password string) error {
 	cost, err := bcrypt.Cost(user.Hash)
-	hash, usable := user.Hash, user.Enabled && !user.NoPassword && err == nil && cost <= maxCost
+	hash := user.Hash
+	usable := user.Enabled && !user.NoPassword && err == nil && cost <= maxCost
 	switch {
 	case usable:
 	case user.NoPassword && !c.conn.isAnonymous():
@@ -238,7 +239,8 @@ func (c *call) loginHasEnded(k *keyspace, t token) bool {
 	defer cancel()
 	as := c.withContext(ctx)
 	defer as.releaseResponse()
-	as.keyspace, as.caller = k, &mvccwire.Caller{User: t.user, Login: t.login, NeedsAuth: true}
+	as.keyspace = k
+	as.caller = &mvccwire.Caller{User: t.user, Login: t.login, NeedsAuth: true}
 	_, err := as.permit(mvccwire.NeedUser, nil, nil)
 	return errors.Is(err, rpctypes.ErrGRPCInvalidAuthToken)
 }

@@ -82,7 +82,8 @@ func valueAt(ctx context.Context, conn *grpc.ClientConn, key string) (string, er
 
 func TestATokenOpensOneKeyspaceAtEveryNode(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{Nodes: 2, Host: func(c *flotilla.Config) { c.Replication = 1 }})
+		ctx := t.Context()
+		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 2, Host: func(c *flotilla.Config) { c.Replication = 1 }})
 		for _, name := range []string{"a", "default"} {
 			c.Create(name)
 			enableAuth(t, c, name)
@@ -94,7 +95,8 @@ func TestATokenOpensOneKeyspaceAtEveryNode(t *testing.T) {
 		token := mustValue(logIn(ctx, first, "root@a", passwordOf("root")))
 		as := withToken(ctx, token)
 		wantError(t, tryPut(as, second, "k", "in a"), nil)
-		if got := mustValue(valueAt(metadata.AppendToOutgoingContext(ctx, "authorization", "Bearer "+token), c.Dial(1, "a"), "k")); got != "in a" {
+		got := mustValue(valueAt(metadata.AppendToOutgoingContext(ctx, "authorization", "Bearer "+token), c.Dial(1, "a"), "k"))
+		if got != "in a" {
 			t.Errorf("keyspace a has %q", got)
 		}
 		for _, list := range []context.Context{as, ctx} { // Patroni asks before it logs in too
@@ -117,8 +119,10 @@ func TestATokenOpensOneKeyspaceAtEveryNode(t *testing.T) {
 
 func TestATokenEndsWithItsPasswordAndWithAuth(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{TLS: true, Server: func(c *etcd.Config) { c.Passwords = true }})
-		owner, anonymous := c.Dial(1, "default"), endpoint{c, c.Node(1).Addr, c.AnonymousTLS()}.dial(t, "")
+		ctx := t.Context()
+		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true, Server: func(c *etcd.Config) { c.Passwords = true }})
+		owner := c.Dial(1, "default")
+		anonymous := endpoint{c, c.Node(1).Addr, c.AnonymousTLS()}.dial(t, "")
 		auth := pb.NewAuthClient(owner)
 		early := withToken(ctx, mustValue(logIn(ctx, owner, "app", "anything")))
 		wantError(t, tryPut(early, owner, "k", "v"), nil)
@@ -136,7 +140,8 @@ func TestATokenEndsWithItsPasswordAndWithAuth(t *testing.T) {
 		c.Node(1).Server.AgeTokens()
 		for token, want := range map[context.Context]bool{old: false, app: true} {
 			// The keyspace does not check this call, but names itself only to those who are let in.
-			if got := mustValue(pb.NewClusterClient(anonymous).MemberList(token, &pb.MemberListRequest{})).Header.ClusterId != 0; got != want {
+			got := mustValue(pb.NewClusterClient(anonymous).MemberList(token, &pb.MemberListRequest{})).Header.ClusterId != 0
+			if got != want {
 				t.Errorf("after a recheck, let in is %v", got)
 			}
 		}
@@ -152,7 +157,8 @@ func TestATokenEndsWithItsPasswordAndWithAuth(t *testing.T) {
 func TestAReplicaThatIsOlderThanAuthServesNoAnonymousCaller(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		var link lossySocket
-		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{Nodes: 3, Host: func(cfg *flotilla.Config) {
+		ctx := t.Context()
+		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 3, Host: func(cfg *flotilla.Config) {
 			if cfg.NodeID == 3 {
 				link.PacketConn, cfg.Conn = cfg.Conn, &link
 			}
@@ -176,7 +182,8 @@ func TestAReplicaThatIsOlderThanAuthServesNoAnonymousCaller(t *testing.T) {
 
 func TestALoginChoosesItsKeyspace(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{TLS: true, Server: func(c *etcd.Config) { c.Passwords = true }})
+		ctx := t.Context()
+		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true, Server: func(c *etcd.Config) { c.Passwords = true }})
 		ca, addr := etcdtest.NewAuthority(t, "theirs"), c.Node(1).Addr
 		for _, name := range []string{"default", "a", "b", "c"} {
 			c.Create(name)
@@ -239,7 +246,8 @@ func TestKeyspaceIsFoundInAHostHeaderThatIsAURLOrAList(t *testing.T) {
 			"#initially=[127.0.0.1:1;127.0.0.1:2]": "default", "/run/etcd.sock": "default",
 			"http://a.localhost:1": "a", "#initially=[http://a.localhost:1;http://a.localhost:2]": "a",
 		} {
-			if got, err := valueAt(t.Context(), c.Dial(1, "", grpc.WithAuthority(host)), "name"); got != want {
+			got, err := valueAt(t.Context(), c.Dial(1, "", grpc.WithAuthority(host)), "name")
+			if got != want {
 				t.Errorf("%s reaches %q, %v", host, got, err)
 			}
 		}
@@ -287,7 +295,8 @@ func TestAFloodOfWrongPasswordsDelaysNoOtherTenant(t *testing.T) {
 		for i := range each {
 			flooders.Go(func() {
 				for flood.Err() == nil {
-					if _, err := logIn(flood, conn, fmt.Sprintf("user-%d@victim", i), "wrong"); errors.Is(err, rpctypes.ErrGRPCAuthFailed) {
+					_, err := logIn(flood, conn, fmt.Sprintf("user-%d@victim", i), "wrong")
+					if errors.Is(err, rpctypes.ErrGRPCAuthFailed) {
 						checked.Add(1)
 					}
 				}

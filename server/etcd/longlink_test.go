@@ -70,7 +70,8 @@ func (sizedResponses) Range(_ context.Context, r *pb.RangeRequest) (*pb.RangeRes
 
 // roundTrips asks for bursts of responses over a long link, with a minute's pause before each. It returns how long each burst took.
 func roundTrips(t *testing.T, wrap func(net.Conn) net.Conn, sizes [][]int64) (took []int) {
-	socket, server := bufconn.Listen(1<<20), grpc.NewServer(grpc.StaticConnWindowSize(1<<20))
+	socket := bufconn.Listen(1 << 20)
+	server := grpc.NewServer(grpc.StaticConnWindowSize(1 << 20))
 	pb.RegisterKVServer(server, &sizedResponses{})
 	go func() {
 		_ = server.Serve(wrappingListener{socket, func(c net.Conn) net.Conn { return wrap(slow(t.Context(), c)) }})

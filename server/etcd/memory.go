@@ -97,7 +97,8 @@ func (c *call) withResponseMemory(ctx context.Context, fetch func(context.Contex
 
 // sendResponse sends a response. It counts in the budget and in unread until it is written.
 func (c *call) sendResponse(message encoded, unread gaugePair) error {
-	size, reservation := message.size(), c.responseMemory.Swap(nil)
+	size := message.size()
+	reservation := c.responseMemory.Swap(nil)
 	if size < minCounted {
 		reservation.Close()
 		return c.transport.send(message, nil)
@@ -122,7 +123,8 @@ func (c *call) send(message encoded) error {
 	if c.untrackedBytes < maxUntrackedBytes || c.window == nil {
 		return c.transport.send(message, nil)
 	}
-	reservation, bytes := c.keyspace.tenant.Memory.Reservation(), c.untrackedBytes
+	reservation := c.keyspace.tenant.Memory.Reservation()
+	bytes := c.untrackedBytes
 	c.untrackedBytes = 0
 	if reservation.TryTakeOptional(int64(bytes)) {
 		return c.sendReserved(message, reservation, func() {})

@@ -27,20 +27,23 @@ func lists(n int) *pb.TxnRequest {
 
 func wantOverBudget(t *testing.T, err error) {
 	t.Helper()
-	if s := status.Convert(err); s.Code() != codes.ResourceExhausted || !strings.Contains(s.Message(), "--memory") {
+	s := status.Convert(err)
+	if s.Code() != codes.ResourceExhausted || !strings.Contains(s.Message(), "--memory") {
 		t.Fatalf("%v, want a refusal that names the memory budget", err)
 	}
 }
 
 func TestAnswersStayWithinTheBudgetAtEveryNode(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{Nodes: 2, Memory: smallNode, Host: func(c *flotilla.Config) { c.Replication = 1 }})
+		ctx := t.Context()
+		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 2, Memory: smallNode, Host: func(c *flotilla.Config) { c.Replication = 1 }})
 		id := c.Create("default")
 		fillMiB(t, c.Dial(1, "default"), 2)
 		for node := flotilla.NodeID(1); node <= 2; node++ { // one has the replica
 			conn := c.Dial(node, "default", grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(1<<30)))
 			wantOverBudget(t, errOf(pb.NewKVClient(conn).Txn(ctx, lists(16))))
-			if got := mustValue(pb.NewKVClient(conn).Txn(ctx, lists(3))); len(got.Responses[2].GetResponseRange().Kvs[1].Value) != 1<<20 {
+			got := mustValue(pb.NewKVClient(conn).Txn(ctx, lists(3)))
+			if len(got.Responses[2].GetResponseRange().Kvs[1].Value) != 1<<20 {
 				t.Fatalf("node %d: a value is cut", node)
 			}
 		}
@@ -53,7 +56,8 @@ func TestAnswersStayWithinTheBudgetAtEveryNode(t *testing.T) {
 func TestAListWaitsForMemoryWhilePutsGoOn(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{Memory: smallNode})
-		conn, memory := c.Dial(1, "default"), c.Node(1).Keyspaces.Tenant(c.Create("default")).Memory
+		conn := c.Dial(1, "default")
+		memory := c.Node(1).Keyspaces.Tenant(c.Create("default")).Memory
 		fillMiB(t, conn, 2)
 		others := memory.Reservation()
 		eventuallyEquals(t, nil, func() error { return others.TryTake(memory.MaxReservation() - 1<<20) })

@@ -25,7 +25,8 @@ func scrape(t *testing.T, c *etcdtest.Cluster, node flotilla.NodeID, keyspace st
 	r.Host = keyspace + ".example"
 	response := mustValue(c.HTTPClient(nil).Do(r))
 	defer response.Body.Close()
-	if kind := response.Header.Get("Content-Type"); response.StatusCode != http.StatusOK || !strings.HasPrefix(kind, "text/plain") {
+	kind := response.Header.Get("Content-Type")
+	if response.StatusCode != http.StatusOK || !strings.HasPrefix(kind, "text/plain") {
 		t.Fatalf("/metrics says %s, as %s", response.Status, kind)
 	}
 	values := map[string]float64{}

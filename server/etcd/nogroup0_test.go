@@ -63,7 +63,8 @@ func TestKeyspacesAreServedWithoutGroup0(t *testing.T) {
 		}
 		conn := c.Dial(forwarder, "a")
 		mustValue(pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: 1, TTL: 3600}))
-		renewals, watch := mustValue(idleStream(ctx, conn)), mustValue(pb.NewWatchClient(conn).Watch(ctx))
+		renewals := mustValue(idleStream(ctx, conn))
+		watch := mustValue(pb.NewWatchClient(conn).Watch(ctx))
 		wantError(t, watch.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("k")}}}), nil)
 		mustValue(watch.Recv())
 
@@ -77,7 +78,8 @@ func TestKeyspacesAreServedWithoutGroup0(t *testing.T) {
 			health := mustValue(healthpb.NewHealthClient(c.Dial(id, "a")).Check(ctx, &healthpb.HealthCheckRequest{}))
 			probe := mustValue(c.HTTPClient(c.AnonymousTLS()).Get(c.URL(id) + "/readyz"))
 			wantError(t, probe.Body.Close(), nil)
-			if frozen := c.Node(id).Host.Health().Frozen; len(events) != 1 || health.Status != healthpb.HealthCheckResponse_SERVING || probe.StatusCode != http.StatusOK || !frozen {
+			frozen := c.Node(id).Host.Health().Frozen
+			if len(events) != 1 || health.Status != healthpb.HealthCheckResponse_SERVING || probe.StatusCode != http.StatusOK || !frozen {
 				t.Errorf("node %d: events %v, health %v, /readyz %s, frozen %v", id, events, health, probe.Status, frozen)
 			}
 		}

@@ -90,7 +90,8 @@ func lockoutAdvice(keyspace string) string {
 // recordUnsafeProxy records a successful login over a certificate that etcd grpc-proxy accepts and that has rights of its own.
 // Its holder needs no login, so it is likely to be a proxy.
 func (c *call) recordUnsafeProxy(k *keyspace) {
-	if conn := c.conn; conn.credential.kind == ownCertificate && conn.leaf.Subject.CommonName == "" && conn.rights.MayRead(k.name) {
+	conn := c.conn
+	if conn.credential.kind == ownCertificate && conn.leaf.Subject.CommonName == "" && conn.rights.MayRead(k.name) {
 		c.server.recordNotice(notice{findings.UnsafeForProxy, k.name, conn.leaf.SerialNumber.Text(16)})
 	}
 }

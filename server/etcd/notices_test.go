@@ -23,7 +23,8 @@ import (
 // wantNotice checks that the findings of node 1 contain want, or that there are none if want is empty.
 func wantNotice(t *testing.T, c *etcdtest.Cluster, want string) {
 	t.Helper()
-	if found := c.Node(1).Server.Findings(); !strings.Contains(fmt.Sprint(found), want) || want == "" && len(found) > 0 {
+	found := c.Node(1).Server.Findings()
+	if !strings.Contains(fmt.Sprint(found), want) || want == "" && len(found) > 0 {
 		t.Errorf("findings %v, want %q", found, want)
 	}
 }
@@ -44,7 +45,8 @@ func TestLockedOutPasswordsAreReported(t *testing.T) {
 			wantError(t, errOf(logIn(ctx, tenant, "root", passwordOf("root"))), rpctypes.ErrGRPCAuthFailed)
 		}
 		wantNotice(t, c, "keyspace default had Auth off")
-		if logged := string(mustValue(os.ReadFile(log.Name()))); strings.Count(logged, "etcdctl auth enable") != 2 {
+		logged := string(mustValue(os.ReadFile(log.Name())))
+		if strings.Count(logged, "etcdctl auth enable") != 2 {
 			t.Errorf("want one line for the auth disable and one for both logins: %s", logged)
 		}
 		mustValue(owner.AuthEnable(ctx, &pb.AuthEnableRequest{}))

@@ -95,7 +95,8 @@ func TestAProxyHasOnlyTheRightsOfALogin(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		c, _ := passwordCluster(t)
 		rights := pki.Rights{Scope: pki.ScopeProxy, Keyspace: "default"}
-		ctx, proxy := t.Context(), c.Dial(1, "default", etcdtest.WithTLS(c.ClientTLS(rights)))
+		ctx := t.Context()
+		proxy := c.Dial(1, "default", etcdtest.WithTLS(c.ClientTLS(rights)))
 		eventuallyEquals(t, nil, func() error { return tryPut(ctx, proxy, "k", "v") })
 		enableAuth(t, c, "default", "app")
 		wantError(t, tryPut(ctx, proxy, "app/k", "v"), rpctypes.ErrGRPCUserEmpty)

@@ -27,7 +27,8 @@ func (c *call) readSerializable(ctx context.Context, query []byte) ([]byte, erro
 	k := c.keyspace
 	permit := mvccwire.Op(query[0]) == mvccwire.OpPermit // shows no data, and a watch must be able to wait for a leader
 	if permit || c.isDiagnostic || !c.conn.wrote.Load() {
-		if r, _ := c.server.host.Replica(k.id); r.Condition.HasState() && (r.Leader == wire.NoNode || c.stranded()) {
+		r, _ := c.server.host.Replica(k.id)
+		if r.Condition.HasState() && (r.Leader == wire.NoNode || c.stranded()) {
 			return c.server.host.Group(k.id).QuerySerializable(ctx, query)
 		}
 	}

@@ -49,7 +49,8 @@ func TestAPanicFailsOnlyItsRequestOrFeed(t *testing.T) {
 		wantCode(t, tryPut(ctx, conn, "plant", "v"), codes.Internal, "keyspace default: a request panicked")
 
 		watchFrom := func(revision int64) pb.Watch_WatchClient {
-			stream, create := mustValue(pb.NewWatchClient(conn).Watch(ctx)), &pb.WatchCreateRequest{Key: []byte("k"), StartRevision: revision}
+			stream := mustValue(pb.NewWatchClient(conn).Watch(ctx))
+			create := &pb.WatchCreateRequest{Key: []byte("k"), StartRevision: revision}
 			wantError(t, stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}}), nil)
 			wantError(t, errOf(stream.Recv()), nil)
 			return stream
@@ -81,7 +82,8 @@ func TestAPanicFailsOnlyItsRequestOrFeed(t *testing.T) {
 func TestAKeyspaceIsLeftClosed(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		var closed []string
-		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{Host: func(c *flotilla.Config) { c.LeaveClosed = closed }})
+		ctx := t.Context()
+		c := etcdtest.Simulate(t, etcdtest.Options{Host: func(c *flotilla.Config) { c.LeaveClosed = closed }})
 		restart := func(names ...string) {
 			closed = names
 			c.Kill(1)

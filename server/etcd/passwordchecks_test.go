@@ -43,7 +43,8 @@ func TestAPasswordIsHashedOnce(t *testing.T) {
 		time.Sleep(time.Millisecond)
 		for i := range 100 {
 			logins.Go(func() {
-				if password := []string{"right", "outdated"}[i%2]; c.try(1, "right", password, time.Hour) != (password == "right") {
+				password := []string{"right", "outdated"}[i%2]
+				if c.try(1, "right", password, time.Hour) != (password == "right") {
 					t.Errorf("the %s password got the other's answer", password)
 				}
 			})

@@ -48,7 +48,8 @@ func (c *call) permit(need mvccwire.Need, key, end []byte) (checked bool, _ erro
 	query := mvccwire.Request(mvccwire.OpPermit, mvccwire.Permit(need, key, end))
 	state, err := c.queryAuth(query, true)
 	if isRefusalOfCaller(err) {
-		if now, latest := c.queryAuth(query, false); latest == nil || isRefusalOfCaller(latest) || isOverload(latest) {
+		now, latest := c.queryAuth(query, false)
+		if latest == nil || isRefusalOfCaller(latest) || isOverload(latest) {
 			state, err = now, latest
 		}
 		checked = true

@@ -14,7 +14,8 @@ import (
 
 func TestSerializableReadsSkipAFillingReplica(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{Nodes: 2, Host: func(c *flotilla.Config) { c.Replication = 1 }})
+		ctx := t.Context()
+		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 2, Host: func(c *flotilla.Config) { c.Replication = 1 }})
 		g, newcomer := c.Create("default"), 3-c.Leader("default")
 		conn, host, count := c.Dial(newcomer, "default"), c.Node(newcomer).Host, everyKey()
 		count.Serializable, count.CountOnly = true, true

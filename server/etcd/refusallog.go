@@ -49,7 +49,9 @@ func (l *refusalLog) admit(from netip.Prefix, reason string) (admitted bool, omi
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if now := time.Now(); l.reasons == nil || now.Sub(l.began) >= refusalWindow {
-		l.began, l.reasons, l.lines = now, map[netip.Prefix][]string{}, 0
+		l.began = now
+		l.reasons = map[netip.Prefix][]string{}
+		l.lines = 0
 	}
 	switch logged := l.reasons[from]; {
 	case slices.Contains(logged, reason):

@@ -27,10 +27,12 @@ func TestAFloodOfRefusalsIsBoundedAndHidesNoOtherMachine(t *testing.T) {
 			}
 			return n
 		}
-		if n := lines(func(i int) (netip.Prefix, string) { return machine(0), strconv.Itoa(i) }); n != maxRefusalLinesOfOrigin {
+		n := lines(func(i int) (netip.Prefix, string) { return machine(0), strconv.Itoa(i) })
+		if n != maxRefusalLinesOfOrigin {
 			t.Errorf("one machine got %d lines", n)
 		}
-		if admitted, omitted := log.admit(machine(1), "closed"); !admitted || omitted != 1000-maxRefusalLinesOfOrigin {
+		admitted, omitted := log.admit(machine(1), "closed")
+		if !admitted || omitted != 1000-maxRefusalLinesOfOrigin {
 			t.Errorf("another machine: logged %v, after %d that were not", admitted, omitted)
 		}
 		time.Sleep(refusalWindow)
@@ -54,7 +56,8 @@ func TestResetsOfOneMachineAreOneReason(t *testing.T) {
 			l.warn(from(port), &net.OpError{Op: "read", Net: "tcp", Addr: from(port), Err: syscall.ECONNRESET})
 		}
 		l.warn(from(1), errNoCertificate)
-		if text := log.String(); strings.Count(text, "reset") != 1 || !strings.Contains(text, "no client certificate") {
+		text := log.String()
+		if strings.Count(text, "reset") != 1 || !strings.Contains(text, "no client certificate") {
 			t.Errorf("want one reset and the missing certificate:\n%s", text)
 		}
 	})

@@ -15,7 +15,8 @@ import (
 
 func TestARequestIsClassifiedByItsKeysAndNeverItsValues(t *testing.T) {
 	secret := []byte("secret")
-	put, list := &pb.PutRequest{Key: []byte("k"), Value: secret}, &pb.RangeRequest{Key: []byte("a"), RangeEnd: []byte("b")}
+	put := &pb.PutRequest{Key: []byte("k"), Value: secret}
+	list := &pb.RangeRequest{Key: []byte("a"), RangeEnd: []byte("b")}
 	compare := []*pb.Compare{{Key: []byte("c"), TargetUnion: &pb.Compare_Value{Value: secret}}}
 	inner := &pb.TxnRequest{Failure: []*pb.RequestOp{{Request: &pb.RequestOp_RequestRange{RequestRange: list}}}}
 	for _, c := range []struct {
@@ -33,7 +34,8 @@ func TestARequestIsClassifiedByItsKeysAndNeverItsValues(t *testing.T) {
 		message, _ := proto.Marshal(c.request)
 		var r diagnose.Request
 		c.kind.classify(message, &r)
-		if got := fmt.Sprintf("%s-%s %d%d%d%d", r.Key, r.End, r.Gets, r.Lists, r.Writes, r.Other); got != c.want {
+		got := fmt.Sprintf("%s-%s %d%d%d%d", r.Key, r.End, r.Gets, r.Lists, r.Writes, r.Other)
+		if got != c.want {
 			t.Errorf("%v: got %q, want %q", c.request, got, c.want)
 		}
 	}

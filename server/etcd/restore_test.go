@@ -52,7 +52,8 @@ func TestARestoreMovesClientsAndHasWatchersListAgain(t *testing.T) {
 		name, ca := strings.Repeat("n", 63), etcdtest.NewAuthority(t, "theirs")
 		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true})
 		node, old, conn := c.Node(1), c.Create(name), c.Dial(1, name)
-		admin, foreign := node.Host.Admin(), c.Dial(1, name, etcdtest.WithTLS(c.ForeignTLS(ca, "app")))
+		admin := node.Host.Admin()
+		foreign := c.Dial(1, name, etcdtest.WithTLS(c.ForeignTLS(ca, "app")))
 		c.Trust(name, ca)
 		wantError(t, admin.SetKeyspaceQuota(ctx, name, 5<<20), nil)
 		lease := mustValue(pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 1000})).ID
@@ -75,7 +76,8 @@ func TestARestoreMovesClientsAndHasWatchersListAgain(t *testing.T) {
 		kept := node.Host.View().NameOf(old)
 		wantError(t, admin.SetKeyspaceSuspended(ctx, kept, false), nil)
 		wantValue(t, c.Dial(1, kept), "k", "later")
-		if again := mustValue(admin.RestoreKeyspace(ctx, name, bytes.NewReader(saved), replaceOptions)); again.Revision <= restored.Revision+1 {
+		again := mustValue(admin.RestoreKeyspace(ctx, name, bytes.NewReader(saved), replaceOptions))
+		if again.Revision <= restored.Revision+1 {
 			t.Errorf("revision %d comes after %d", again.Revision, restored.Revision+1)
 		}
 	})
@@ -99,8 +101,11 @@ func TestWatchersNeverSeeTheSuspensionOfWhatWasReplaced(t *testing.T) {
 
 func TestPasswordsDoNotOpenAReplacedKeyspace(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{TLS: true, Server: func(c *etcd.Config) { c.Passwords = true }})
-		node, old, anonymous := c.Node(1), c.Create("a"), c.Dial(1, "any", etcdtest.WithTLS(c.AnonymousTLS()))
+		ctx := t.Context()
+		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true, Server: func(c *etcd.Config) { c.Passwords = true }})
+		node := c.Node(1)
+		old := c.Create("a")
+		anonymous := c.Dial(1, "any", etcdtest.WithTLS(c.AnonymousTLS()))
 		enableAuth(t, c, "a")
 		before := mustValue(logIn(ctx, anonymous, "root@a", passwordOf("root")))
 		mustValue(node.Host.Admin().RestoreKeyspace(ctx, "a", bytes.NewReader(savedState(t, node, old)), replaceOptions))

@@ -18,7 +18,9 @@ func TestSelectKeyspace(t *testing.T) {
 		Names:  []catalog.Keyspace{{Name: "a", Group: 1}, {Name: "b", Group: 2}},
 		Groups: []catalog.Group{{Access: catalog.Access{Former: []string{"gone"}}}},
 	}
-	admin, tenant, metrics := pki.AllRights(), pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: "a"}, pki.Rights{Scope: pki.ScopeMetrics}
+	admin := pki.AllRights()
+	tenant := pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: "a"}
+	metrics := pki.Rights{Scope: pki.ScopeMetrics}
 	errMetrics := status.Error(codes.PermissionDenied, "flotilla: "+metrics.Refusal("use a keyspace"))
 	foreign := func(host, login, bound string, trustedBy ...flotilla.GroupID) selectors {
 		return selectors{foreign: true, host: host, login: login, boundKeyspace: bound, trustedBy: trustedBy}

@@ -143,7 +143,8 @@ func Serve(l net.Listener, node *keyspaces.Node, cfg Config) (*Server, error) {
 
 // shareLogins begins to share the checks of passwords and the uses of tokens with the other nodes.
 func (s *Server) shareLogins() {
-	s.checks, s.compareHash = newPasswordChecks(s.ctx), bcrypt.CompareHashAndPassword
+	s.checks = newPasswordChecks(s.ctx)
+	s.compareHash = bcrypt.CompareHashAndPassword
 	s.tokens.limit, s.learnedTokens.limit = maxNodeTokens, maxNodeTokens
 	passwordService.Serve(s.host, s.servePassword)
 	tokenAnnounceService.Serve(s.host, s.serveTokenAnnouncement)

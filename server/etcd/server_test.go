@@ -88,8 +88,10 @@ func idleStream(ctx context.Context, conn *grpc.ClientConn) (pb.Lease_LeaseKeepA
 
 func TestRequestsAreCheckedAndRefusalsAdvise(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		ctx, conn := t.Context(), etcdtest.Simulate(t, etcdtest.Options{Server: func(c *etcd.Config) { c.Limits.TxnOps = 2 }}).Dial(1, "default")
-		kv, op := pb.NewKVClient(conn), &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte("k")}}}
+		ctx := t.Context()
+		conn := etcdtest.Simulate(t, etcdtest.Options{Server: func(c *etcd.Config) { c.Limits.TxnOps = 2 }}).Dial(1, "default")
+		kv := pb.NewKVClient(conn)
+		op := &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte("k")}}}
 		wantError(t, tryPut(ctx, conn, "", "v"), rpctypes.ErrGRPCEmptyKey)
 		wantError(t, tryPut(ctx, conn, "k", strings.Repeat("v", 1536<<10)), rpctypes.ErrGRPCRequestTooLarge)
 		wantCode(t, tryPut(ctx, conn, "k", strings.Repeat("v", 2<<20)), codes.ResourceExhausted, "larger than max")
@@ -103,7 +105,8 @@ func TestRequestsAreCheckedAndRefusalsAdvise(t *testing.T) {
 		} {
 			for _, m := range service.Methods {
 				err := conn.Invoke(ctx, "/"+service.ServiceName+"/"+m.MethodName, &pb.StatusRequest{}, &pb.StatusRequest{})
-				if code := status.Code(err); code == codes.Internal || code == codes.Unimplemented && !strings.Contains(err.Error(), "`flotilla ") {
+				code := status.Code(err)
+				if code == codes.Internal || code == codes.Unimplemented && !strings.Contains(err.Error(), "`flotilla ") {
 					t.Errorf("%s: %v", m.MethodName, err)
 				}
 			}
@@ -113,12 +116,15 @@ func TestRequestsAreCheckedAndRefusalsAdvise(t *testing.T) {
 
 func TestEveryNodeServesAKeyspaceAlike(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{Nodes: 2, Host: func(c *flotilla.Config) { c.Replication = 1 }})
+		ctx := t.Context()
+		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 2, Host: func(c *flotilla.Config) { c.Replication = 1 }})
 		fillMiB(t, c.Dial(1, "default"), 3)
 		want := mustValue(pb.NewKVClient(c.Dial(1, "default")).Range(ctx, everyKey()))
 		for id := flotilla.NodeID(1); id <= 2; id++ {
 			conn := c.Dial(id, "default")
-			stream, got, chunks := mustValue(pb.NewKVClient(conn).RangeStream(ctx, everyKey())), &pb.RangeResponse{}, 0
+			stream := mustValue(pb.NewKVClient(conn).RangeStream(ctx, everyKey()))
+			got := &pb.RangeResponse{}
+			chunks := 0
 			for chunk, err := stream.Recv(); err != io.EOF; chunk, err = stream.Recv() {
 				proto.Merge(got, mustValue(chunk, err).RangeResponse)
 				chunks++
@@ -138,7 +144,8 @@ func TestEveryNodeServesAKeyspaceAlike(t *testing.T) {
 func TestLeaderlessNodeTellsThoseWhoAsk(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 3, Server: func(c *etcd.Config) { c.ElectionTimeout = 50 * time.Millisecond }})
-		conn, ctx := c.Dial(1, "default"), metadata.AppendToOutgoingContext(t.Context(), "hasleader", "true")
+		conn := c.Dial(1, "default")
+		ctx := metadata.AppendToOutgoingContext(t.Context(), "hasleader", "true")
 		eventuallyEquals(t, nil, func() error { return tryPut(ctx, conn, "k", "v") })
 		eventuallyEquals(t, nil, func() error { return errOf(pb.NewKVClient(conn).Range(ctx, everyKey())) })
 		var stream pb.Lease_LeaseKeepAliveClient
@@ -178,13 +185,15 @@ func TestDeletionEndsStreamsAndFreesTheName(t *testing.T) {
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{})
 		conn := c.Dial(1, "default")
 		wantError(t, tryPut(ctx, conn, "k", "v"), nil)
-		before, stream := mustValue(pb.NewKVClient(conn).Range(ctx, everyKey())), mustValue(idleStream(ctx, conn))
+		before := mustValue(pb.NewKVClient(conn).Range(ctx, everyKey()))
+		stream := mustValue(idleStream(ctx, conn))
 		wantError(t, c.Node(1).Host.Admin().DeleteKeyspace(ctx, "default"), nil)
 		wantCode(t, errOf(stream.Recv()), codes.NotFound, "no keyspace")
 		wantCode(t, tryPut(ctx, conn, "k", "v"), codes.NotFound, "flotilla keyspace create")
 		wantHTTP(t, c, mustValue(httpRequest(c, "GET /readyz", "")), 200, "ok")
 		c.Create("default")
-		if after := mustValue(pb.NewKVClient(conn).Range(ctx, everyKey())); after.Count != 0 || after.Header.ClusterId == before.Header.ClusterId {
+		after := mustValue(pb.NewKVClient(conn).Range(ctx, everyKey()))
+		if after.Count != 0 || after.Header.ClusterId == before.Header.ClusterId {
 			t.Errorf("the new keyspace answers %v, the old one %v", after, before)
 		}
 	})
@@ -197,7 +206,8 @@ func TestCloseEndsStreamsAndLeavesNothing(t *testing.T) {
 	silent := mustValue(net.Dial("tcp", c.Node(1).Addr))
 	defer silent.Close()
 	conn := c.Dial(1, "default")
-	stream, health := mustValue(idleStream(ctx, conn)), mustValue(healthpb.NewHealthClient(conn).Watch(ctx, &healthpb.HealthCheckRequest{}))
+	stream := mustValue(idleStream(ctx, conn))
+	health := mustValue(healthpb.NewHealthClient(conn).Watch(ctx, &healthpb.HealthCheckRequest{}))
 	if got := mustValue(health.Recv()); got.Status != healthpb.HealthCheckResponse_SERVING {
 		t.Errorf("health is %v", got)
 	}
@@ -205,7 +215,8 @@ func TestCloseEndsStreamsAndLeavesNothing(t *testing.T) {
 	defer watch.Body.Close()
 	wantError(t, c.Node(1).Server.Close(ctx), nil)
 	wantError(t, errOf(stream.Recv()), rpctypes.ErrGRPCStopped)
-	if body := string(mustValue(io.ReadAll(watch.Body))); !strings.HasSuffix(body, `{"error":{"code":14,"message":"etcdserver: server stopped",`+
+	body := string(mustValue(io.ReadAll(watch.Body)))
+	if !strings.HasSuffix(body, `{"error":{"code":14,"message":"etcdserver: server stopped",`+
 		`"grpc_code":14,"http_code":503,"http_status":"Service Unavailable"}}`+"\n") {
 		t.Errorf("the watch got %s", body)
 	}

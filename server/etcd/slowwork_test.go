@@ -52,7 +52,8 @@ func TestSlowWorkKeepsToItsShareAndServesEveryQueue(t *testing.T) {
 			time.Sleep(time.Second) // the last cooldown
 			w.mu.Lock()
 			defer w.mu.Unlock()
-			if used := float64(busy.Load()) / float64(period); used > 1.01*x.want || used < 0.9*x.want || waited > x.wait || len(w.queues) > 0 {
+			used := float64(busy.Load()) / float64(period)
+			if used > 1.01*x.want || used < 0.9*x.want || waited > x.wait || len(w.queues) > 0 {
 				t.Errorf("%+v: used %.2f processors, another queue waited %v, %d queues are left", x, used, waited, len(w.queues))
 			}
 		})

@@ -51,7 +51,8 @@ func TestEveryNodeExportsTheLastWrite(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 4})
 		kv := pb.NewKVClient(c.Dial(1, "default"))
 		for id := flotilla.NodeID(1); id <= 4; id++ {
-			value, from := bytes.Repeat([]byte{byte(id)}, 600<<10), pb.NewMaintenanceClient(c.Dial(id, "default"))
+			value := bytes.Repeat([]byte{byte(id)}, 600<<10)
+			from := pb.NewMaintenanceClient(c.Dial(id, "default"))
 			retryUntilOK(t, func() error {
 				put, err := kv.Put(t.Context(), &pb.PutRequest{Key: []byte("k"), Value: value})
 				if err != nil {
@@ -77,10 +78,12 @@ func TestAFailedImportLeavesNothing(t *testing.T) {
 			t.Fatal(err, failed)
 		}
 		whole := func() io.Reader { return bytes.NewReader(file.Bytes()) }
-		if _, err := admin.ImportKeyspace(ctx, "copy", io.LimitReader(whole(), 200<<10), 0); !errors.Is(err, flotilla.ErrBadFile) {
+		_, err = admin.ImportKeyspace(ctx, "copy", io.LimitReader(whole(), 200<<10), 0)
+		if !errors.Is(err, flotilla.ErrBadFile) {
 			t.Errorf("a cut file: %v", err)
 		}
-		if _, err := admin.ImportKeyspace(ctx, "copy", iotest.TimeoutReader(whole()), 0); !errors.Is(err, iotest.ErrTimeout) {
+		_, err = admin.ImportKeyspace(ctx, "copy", iotest.TimeoutReader(whole()), 0)
+		if !errors.Is(err, iotest.ErrTimeout) {
 			t.Errorf("a reader that fails: %v", err)
 		}
 		size := c.Node(1).Keyspaces.Store().Lookup(c.Create("default")).Summary().Size
@@ -93,11 +96,13 @@ func TestAFailedImportLeavesNothing(t *testing.T) {
 		c.Node(1).Host.Handle("flotilla.room", func(context.Context, flotilla.NodeID, []byte) ([]byte, error) {
 			return binary.AppendVarint(nil, headroom.Load()), nil
 		})
-		if _, err := admin.ImportKeyspace(ctx, "copy", whole(), 0); flotilla.CodeOf(err) != flotilla.CodeConflict || !strings.Contains(err.Error(), "node 1 has room") {
+		_, err = admin.ImportKeyspace(ctx, "copy", whole(), 0)
+		if flotilla.CodeOf(err) != flotilla.CodeConflict || !strings.Contains(err.Error(), "node 1 has room") {
 			t.Errorf("space for an empty keyspace, but not for this one: %v", err)
 		}
 		headroom.Store(3 * size)
-		if imported, err := admin.ImportKeyspace(ctx, "copy", whole(), size); err != nil || imported.Revision != 2 || imported.Notes != nil {
+		imported, err := admin.ImportKeyspace(ctx, "copy", whole(), size)
+		if err != nil || imported.Revision != 2 || imported.Notes != nil {
 			t.Errorf("%+v, %v", imported, err)
 		}
 	})

@@ -52,7 +52,8 @@ func (c *call) describeSite(known []byte) (encoded, error) {
 // Port says what clients find at this port. It is exported for flotilla's own packages.
 func (s *Server) Port() ops.Port {
 	p := ops.Port{Serves: true, TLS: !s.cfg.Plain, Passwords: s.cfg.Passwords || s.cfg.UnsafePlain}
-	p.RequestBytes, p.TxnOps = int64(s.cfg.Limits.RequestBytes), int64(s.cfg.Limits.TxnOps)
+	p.RequestBytes = int64(s.cfg.Limits.RequestBytes)
+	p.TxnOps = int64(s.cfg.Limits.TxnOps)
 	if s.cfg.Plain {
 		return p
 	}
@@ -85,7 +86,8 @@ func (c *conn) identifyByIssuer(chain []*x509.Certificate, name pki.Name, rights
 		if err != nil || issuer.Cluster != name.Cluster || pki.VerifyClient(chain, ca) != nil {
 			continue
 		}
-		c.credential, c.rights = credential{kind: ownCertificate, issuer: issuer, issuerEnds: ca.NotAfter}, rights
+		c.credential = credential{kind: ownCertificate, issuer: issuer, issuerEnds: ca.NotAfter}
+		c.rights = rights
 		return true
 	}
 	return false

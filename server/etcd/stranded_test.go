@@ -46,7 +46,8 @@ func TestStrandedNodeEndsTheWatchesThatItCannotFeed(t *testing.T) {
 // The node has no replica, and no other node answers it. That is all that a stranded node sees of the fence.
 func TestNodeThatStaysBehindFailsItsCalls(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{
+		ctx := t.Context()
+		c := etcdtest.Simulate(t, etcdtest.Options{
 			Nodes: 2, Host: func(c *flotilla.Config) { c.Replication = 1 },
 			Server: func(c *etcd.Config) { c.ElectionTimeout = 100 * time.Millisecond },
 		})

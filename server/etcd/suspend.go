@@ -41,7 +41,8 @@ func (s *Server) checkContact() error {
 
 // accessDenied is that of the server, except that a suspension lets a standby in. As with a backup, the data stays protected.
 func (c *call) accessDenied(k *keyspace) error {
-	if err := c.server.accessDenied(k); err == nil || !c.conn.isStandby() || status.Code(err) != codes.PermissionDenied {
+	err := c.server.accessDenied(k)
+	if err == nil || !c.conn.isStandby() || status.Code(err) != codes.PermissionDenied {
 		return err
 	}
 	return c.server.checkContact()

@@ -49,7 +49,9 @@ func awaitExpiry(t *testing.T, conn *grpc.ClientConn, lease int64) {
 
 func TestRevokedCertificatesLoseTheirConnections(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		ctx, ca, tenant := t.Context(), etcdtest.NewAuthority(t, "theirs"), pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: "a"}
+		ctx := t.Context()
+		ca := etcdtest.NewAuthority(t, "theirs")
+		tenant := pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: "a"}
 		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true})
 		admin := c.Node(1).Host.Admin()
 		c.Create("a")
@@ -76,8 +78,12 @@ func TestASuspendedKeyspaceServesNobodyAndKeepsItsLeases(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		ctx := t.Context()
 		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true, Server: func(c *etcd.Config) { c.Passwords = true }})
-		node, id, conn, other := c.Node(1), c.Create("a"), c.Dial(1, "a"), c.Dial(1, "default")
-		stream, unaffected := mustValue(idleStream(ctx, conn)), mustValue(idleStream(ctx, other))
+		node := c.Node(1)
+		id := c.Create("a")
+		conn := c.Dial(1, "a")
+		other := c.Dial(1, "default")
+		stream := mustValue(idleStream(ctx, conn))
+		unaffected := mustValue(idleStream(ctx, other))
 		long := mustValue(pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 1000}))
 		short := mustValue(pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 2}))
 		wantError(t, node.Host.Admin().SetKeyspaceSuspended(ctx, "a", true), nil)
@@ -96,7 +102,8 @@ func TestASuspendedKeyspaceServesNobodyAndKeepsItsLeases(t *testing.T) {
 		wantError(t, node.Host.Admin().SetKeyspaceSuspended(ctx, "a", false), nil)
 		wantError(t, errors.Join(tryPut(ctx, conn, "k", "v"), sendKeepAlive(mustValue(idleStream(ctx, conn)))), nil)
 		awaitExpiry(t, conn, short.ID)
-		if left := mustValue(node.Keyspaces.TimeToLive(ctx, id, long.ID, time.Hour)); left < 1000*time.Second-time.Since(resumed) {
+		left := mustValue(node.Keyspaces.TimeToLive(ctx, id, long.ID, time.Hour))
+		if left < 1000*time.Second-time.Since(resumed) {
 			t.Errorf("%v after the resumption, a lease of 1000 s has %v left", time.Since(resumed), left)
 		}
 	})
@@ -128,7 +135,8 @@ func TestTheAuditLogSaysWhoDidWhatAndKeepsNoSecret(t *testing.T) {
 		ctx, dir := t.Context(), t.TempDir()
 		log := mustValue(audit.Open(dir, audit.Options{}))
 		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true, Server: func(c *etcd.Config) { c.Passwords, c.Audit = true, log }})
-		owner, anonymous := c.Dial(1, "default"), c.Dial(1, "default", etcdtest.WithTLS(c.AnonymousTLS()))
+		owner := c.Dial(1, "default")
+		anonymous := c.Dial(1, "default", etcdtest.WithTLS(c.AnonymousTLS()))
 		auth, login := pb.NewAuthClient(owner), pb.NewAuthClient(anonymous)
 		wantError(t, tryPut(ctx, owner, "unlogged", "secret"), nil)
 		wantError(t, c.Node(1).Host.Admin().SetKeyspace(ctx, "default", "audit-writes", "on"), nil)

@@ -28,7 +28,9 @@ func TestOnlyANodeOfTheClusterCanSignAToken(t *testing.T) {
 	}
 	ca, _ := pki.CreateCA("test")
 	another, _ := pki.CreateCA("test")
-	own, peer, cluster := load(ca.IssueNode("test", 1, nil, time.Hour)), load(ca.IssueNode("test", 2, nil, time.Hour)), wire.ClusterID{1}
+	own := load(ca.IssueNode("test", 1, nil, time.Hour))
+	peer := load(ca.IssueNode("test", 2, nil, time.Hour))
+	cluster := wire.ClusterID{1}
 	signedBy := func(signer *pki.Credentials) token {
 		issued := token{keyspace: "a", clusterID: 1<<63 | 1, user: "app", login: 5, issued: time.Now()}
 		must(t, issued.sign(signer, cluster, 7))
@@ -36,7 +38,8 @@ func TestOnlyANodeOfTheClusterCanSignAToken(t *testing.T) {
 		return parsed
 	}
 	view := new(catalog.View)
-	view.Identity.ClusterID, view.Topology.Nodes = cluster, []catalog.Node{{ID: 3, State: catalog.NodeRemoved}}
+	view.Identity.ClusterID = cluster
+	view.Topology.Nodes = []catalog.Node{{ID: 3, State: catalog.NodeRemoved}}
 	good := signedBy(peer)
 	if !good.verify(own, view, 7) || good.verify(own, view, 8) || good.verify(own, &catalog.View{}, 7) {
 		t.Error("a token must hold for its own cluster and group, and for no other")
@@ -116,7 +119,8 @@ func TestATokenLastsWhileItIsUsed(t *testing.T) {
 
 func TestTheDecoyTakesAsLongAsAPassword(t *testing.T) {
 	cost, _ := bcrypt.Cost([]byte(decoyHash))
-	if err := bcrypt.CompareHashAndPassword([]byte(decoyHash), nil); cost != bcrypt.DefaultCost || !errors.Is(err, bcrypt.ErrMismatchedHashAndPassword) {
+	err := bcrypt.CompareHashAndPassword([]byte(decoyHash), nil)
+	if cost != bcrypt.DefaultCost || !errors.Is(err, bcrypt.ErrMismatchedHashAndPassword) {
 		t.Errorf("cost %d, %v", cost, err)
 	}
 }
@@ -141,7 +145,8 @@ func TestLearnedTokensLeaveCapacityForLocalOnes(t *testing.T) {
 			t.Error("a use at a full node has not prolonged a learned token")
 		}
 		time.Sleep(2 * tokenTTL)
-		if local, learned := u.verifiedQuota.amount.Load(), u.learnedQuota.amount.Load(); local != 0 || learned != 0 {
+		local, learned := u.verifiedQuota.amount.Load(), u.learnedQuota.amount.Load()
+		if local != 0 || learned != 0 {
 			t.Errorf("%d local and %d learned tokens are still counted", local, learned)
 		}
 	})

@@ -117,9 +117,11 @@ func (u *tokensInUse) learn(use tokenUse) {
 	}
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	d, used := tokenDigest(use.Digest), time.Now().Add(-time.Duration(use.IdleMillis)*time.Millisecond)
+	d := tokenDigest(use.Digest)
+	used := time.Now().Add(-time.Duration(use.IdleMillis) * time.Millisecond)
 	if last, known := u.times[d]; used.After(last.used) {
-		last.used, last.unverified = used, last.unverified || !known
+		last.used = used
+		last.unverified = last.unverified || !known
 		u.set(d, last)
 	}
 }
@@ -127,7 +129,8 @@ func (u *tokensInUse) learn(use tokenUse) {
 // set reports false if there is no capacity for the token. u.mu is held.
 func (u *tokensInUse) set(d tokenDigest, times tokenTimes) bool {
 	if u.times == nil {
-		u.times, u.unannounced = map[tokenDigest]tokenTimes{}, map[tokenDigest]struct{}{}
+		u.times = map[tokenDigest]tokenTimes{}
+		u.unannounced = map[tokenDigest]struct{}{}
 		time.AfterFunc(tokenTTL/5, u.sweep)
 	}
 	switch last, known := u.times[d]; {

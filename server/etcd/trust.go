@@ -149,7 +149,8 @@ func (t *trust) check(x *trustIndex, chain []*x509.Certificate, was *trustResult
 	v.groups = slices.Compact(v.groups)
 	bound := x.bindingOf(chain, v.signers)
 	v.isBound = bound.HasHome()
-	if i := slices.IndexFunc(v.groups, func(id flotilla.GroupID) bool { return bound.LeadsTo(x.view.NameOf(id)) }); i >= 0 {
+	i := slices.IndexFunc(v.groups, func(id flotilla.GroupID) bool { return bound.LeadsTo(x.view.NameOf(id)) })
+	if i >= 0 {
 		v.boundKeyspace = x.view.NameOf(v.groups[i])
 	}
 	return v

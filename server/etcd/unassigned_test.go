@@ -24,7 +24,8 @@ import (
 // This runs on real sockets, because its clients need two source addresses.
 func TestLoginsThatNeverArriveKeepNoOtherMachineOut(t *testing.T) {
 	t.Parallel()
-	ctx, c := t.Context(), etcdtest.Start(t, etcdtest.Options{Complete: true, Memory: 128 << 20})
+	ctx := t.Context()
+	c := etcdtest.Start(t, etcdtest.Options{Complete: true, Memory: 128 << 20})
 	enableAuth(t, c, "default")
 	port := anotherPort(t, c, c.Node(1), etcd.Config{UnsafePlain: true})
 	otherMachine := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 2)}}
@@ -67,7 +68,8 @@ func TestLookupsOfMissingKeyspacesLeaveCapacityForLogins(t *testing.T) {
 		port := anotherPort(t, c, c.Node(1), etcd.Config{UnsafePlain: true, Limits: etcd.Limits{KeyspaceRequests: limit}})
 		c.Kill(2)
 		c.Kill(3)
-		guesser, outcomes := port.dial(t, "missing.example.com"), make(chan error, limit+1)
+		guesser := port.dial(t, "missing.example.com")
+		outcomes := make(chan error, limit+1)
 		for range limit + 1 {
 			go func() { outcomes <- tryPut(ctx, guesser, "k", "v") }()
 		}

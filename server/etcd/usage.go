@@ -57,7 +57,8 @@ func (s *Server) keyspaceUsage() usage {
 
 // connUsage has half the limits of a keyspace, so that a client that floods or hangs leaves capacity for the others.
 func connUsage(cfg *Config) usage {
-	l, half := cfg.Limits, func(n int) int { return n - n/2 }
+	l := cfg.Limits
+	half := func(n int) int { return n - n/2 }
 	return usage{
 		requests: gauge{limit: half(l.KeyspaceRequests)}, streams: gauge{limit: half(l.KeyspaceStreams)},
 		requestBytes: gauge{limit: max(half(l.KeyspaceBytes), cfg.messageBytes())}, unread: gauge{limit: half(l.KeyspaceBytes)},

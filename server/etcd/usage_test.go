@@ -23,7 +23,8 @@ import (
 
 func TestStreamsAndConnectionsAreLimitedPerKeyspace(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{TLS: true, Server: func(c *etcd.Config) {
+		ctx := t.Context()
+		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true, Server: func(c *etcd.Config) {
 			c.Limits = etcd.Limits{KeyspaceStreams: 1, KeyspaceRequests: 1, KeyspaceConnections: 1}
 		}})
 		c.Create("other")
@@ -104,7 +105,8 @@ func unreadList(ctx context.Context, conn *grpc.ClientConn) grpc.ClientStream {
 func TestAHangingClientLeavesCapacityInItsKeyspace(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		const requests = 32
-		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{Server: func(c *etcd.Config) {
+		ctx := t.Context()
+		c := etcdtest.Simulate(t, etcdtest.Options{Server: func(c *etcd.Config) {
 			c.Limits = etcd.Limits{KeyspaceStreams: 2, KeyspaceRequests: requests, KeyspaceBytes: 4 << 20}
 		}})
 		hanging, other := c.Dial(1, "default"), c.Dial(1, "default")
@@ -165,9 +167,12 @@ func blockMachine(n *etcdtest.Node, id flotilla.GroupID) (blocked chan struct{},
 
 func TestWritesOfAKeyspaceWaitForASlot(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{Server: oneWriteAtATime})
+		ctx := t.Context()
+		c := etcdtest.Simulate(t, etcdtest.Options{Server: oneWriteAtATime})
 		id := c.Create("busy")
-		conn, other, done := c.Dial(1, "busy"), c.Dial(1, "default"), make(chan error, 4)
+		conn := c.Dial(1, "busy")
+		other := c.Dial(1, "default")
+		done := make(chan error, 4)
 		wantError(t, tryPut(ctx, conn, "warm", "v"), nil)
 		blocked, resume := blockMachine(c.Node(1), id)
 		defer resume()

@@ -82,7 +82,8 @@ func (w *watchClient) deleteAll() {
 func (w *watchClient) compact(revision int64) {
 	w.Helper()
 	w.retry(func() error {
-		if _, err := w.kv.Compact(w.ctx, &pb.CompactionRequest{Revision: revision}); status.Code(err) != codes.OutOfRange {
+		_, err := w.kv.Compact(w.ctx, &pb.CompactionRequest{Revision: revision})
+		if status.Code(err) != codes.OutOfRange {
 			return err
 		}
 		return nil
@@ -154,7 +155,8 @@ func (w *watchClient) awaitWatches(n *etcdtest.Node, want int) {
 
 func TestWatchResponses(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		w, key := newWatchClient(t, etcdtest.Simulate(t, etcdtest.Options{}), 1), []byte("k")
+		w := newWatchClient(t, etcdtest.Simulate(t, etcdtest.Options{}), 1)
+		key := []byte("k")
 		w.put("k", "a")
 		w.create(&pb.WatchCreateRequest{Key: key, WatchId: 7, PrevKv: true, Filters: []pb.WatchCreateRequest_FilterType{pb.WatchCreateRequest_NOPUT}})
 		w.put("k", "b")
@@ -211,7 +213,8 @@ func TestWatchLimitAndPeriodicProgress(t *testing.T) {
 		first, second := newWatchClient(t, c, 1), newWatchClient(t, c, 1)
 		first.create(&pb.WatchCreateRequest{})
 		second.awaitWatches(c.Node(1), 1)
-		if r := second.create(&pb.WatchCreateRequest{}); !r.Canceled || r.WatchId != -1 || !strings.Contains(r.CancelReason, "too many watches") {
+		r := second.create(&pb.WatchCreateRequest{})
+		if !r.Canceled || r.WatchId != -1 || !strings.Contains(r.CancelReason, "too many watches") {
 			t.Fatalf("beyond the limit: %v", r)
 		}
 		first.cancelStream()

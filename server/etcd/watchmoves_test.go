@@ -29,7 +29,8 @@ func (w *watchClient) moveReplicas(c *etcdtest.Cluster, voters ...flotilla.NodeI
 			return errors.Join(errors.New("other voters are wanted"), c.Node(1).Host.Admin().PlaceGroup(w.ctx, g, voters, nil, 0))
 		}
 		for id := flotilla.NodeID(1); id <= 4; id++ {
-			if r, here := c.Node(id).Host.Replica(g); here != slices.Contains(voters, id) || here && !slices.Equal(r.Voters, voters) {
+			r, here := c.Node(id).Host.Replica(g)
+			if here != slices.Contains(voters, id) || here && !slices.Equal(r.Voters, voters) {
 				return fmt.Errorf("node %d has %+v", id, r)
 			}
 		}
@@ -164,7 +165,9 @@ func TestWatchAtANodeThatIsCutOff(t *testing.T) {
 		unaffected.expectRun(seen+5, last)
 		// If the leader was slow to compact its log, the events come after all.
 		r := overtaken.next()
-		if cancelled, served := r.Canceled && r.CompactRevision == seen+5, len(r.Events) > 0 && r.Events[0].Kv.ModRevision == seen+1; !cancelled && !served {
+		cancelled := r.Canceled && r.CompactRevision == seen+5
+		served := len(r.Events) > 0 && r.Events[0].Kv.ModRevision == seen+1
+		if !cancelled && !served {
 			t.Fatalf("after revision %d came %.200v", seen, r)
 		}
 	})
@@ -179,7 +182,8 @@ func TestIdleWatchesLetTheirGroupSleep(t *testing.T) {
 			w.create(&pb.WatchCreateRequest{ProgressNotify: true})
 		}
 		w.retry(func() error {
-			if r, _ := c.Node(c.Leader(etcd.DefaultKeyspace)).Host.Replica(c.Create(etcd.DefaultKeyspace)); !r.Asleep {
+			r, _ := c.Node(c.Leader(etcd.DefaultKeyspace)).Host.Replica(c.Create(etcd.DefaultKeyspace))
+			if !r.Asleep {
 				return errors.New("the group is awake")
 			}
 			return nil

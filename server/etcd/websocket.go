@@ -29,7 +29,8 @@ func (s *Server) serveWebSocket(m *method, w http.ResponseWriter, r *http.Reques
 	defer socket.end()
 	post := r.Clone(ctx)
 	post.Method, post.Body, post.ContentLength = http.MethodPost, io.NopCloser(socket), -1
-	if protocol, token, _ := strings.Cut(r.Header.Get("Sec-WebSocket-Protocol"), ","); protocol == tokenProtocol {
+	protocol, token, _ := strings.Cut(r.Header.Get("Sec-WebSocket-Protocol"), ",")
+	if protocol == tokenProtocol {
 		post.Header.Set("Authorization", strings.TrimSpace(token))
 	}
 	_ = socket.SetReadDeadline(time.Now().Add(bodyTimeout))

@@ -34,7 +34,8 @@ func TestGatewayServesWebSockets(t *testing.T) {
 		wantError(t, conn.WriteMessage(websocket.TextMessage, []byte(request)), nil)
 		return conn
 	}
-	watch, value := begin("/v3/watch", `{"create_request":{"key":"YQ=="}}`), strings.Repeat("dnZ2", 100<<10)
+	watch := begin("/v3/watch", `{"create_request":{"key":"YQ=="}}`)
+	value := strings.Repeat("dnZ2", 100<<10)
 	expect(watch, `"created":true`)
 	wantError(t, watch.WriteMessage(websocket.TextMessage, []byte(`{"create_request":{"key":"aw=="}}`)), nil)
 	expect(watch, `"watch_id":"1"`)

@@ -107,7 +107,8 @@ func TestQueueOfAnObserverCountsInTheBudget(t *testing.T) {
 		const value = 500 << 10
 		c := etcdtest.Simulate(t, etcdtest.Options{})
 		memory := c.Node(1).Keyspaces.Tenant(c.Create("default")).Memory
-		writer, conn := newWatchClient(t, c, 1), c.Dial(1, "default", grpc.WithStaticStreamWindowSize(64<<10))
+		writer := newWatchClient(t, c, 1)
+		conn := c.Dial(1, "default", grpc.WithStaticStreamWindowSize(64<<10))
 		writer.put("a/1", "")
 		stream := mustValue(conn.NewStream(t.Context(), &grpc.StreamDesc{ServerStreams: true}, "/v3electionpb.Election/Observe"))
 		request := new(emptypb.Empty) // a LeaderRequest

@@ -24,7 +24,8 @@ func (c *call) write(command []byte) ([]byte, error) {
 	}
 	withoutCaller := command
 	command = c.withCaller(command)
-	began, timeout := time.Now(), c.server.cfg.requestTimeout()
+	began := time.Now()
+	timeout := c.server.cfg.requestTimeout()
 	c.keyspace.traffic.proposing.Add(1)
 	answer, err := retry(c, timeout, func(ctx context.Context) (_ []byte, err error) {
 		defer c.server.guard.Recover(c.keyspace.id, panicLabelRequest, &err) // the write may have committed, so it is still counted and audited

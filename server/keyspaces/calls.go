@@ -101,7 +101,8 @@ func callReplica[Q, R any](ctx context.Context, host *flotilla.Host, id flotilla
 		}
 	case flotilla.CodeStorage:
 		// If no member has done anything either, the fault here tells the operator more than their refusals.
-		if other, failure := service.CallMember(ctx, host.Group(id), request); failure == nil || flotilla.CodeOf(failure) == flotilla.CodeUnknownOutcome {
+		other, failure := service.CallMember(ctx, host.Group(id), request)
+		if failure == nil || flotilla.CodeOf(failure) == flotilla.CodeUnknownOutcome {
 			return other, failure
 		}
 	}

@@ -36,7 +36,8 @@ func TestCallsKeepTheirBytes(t *testing.T) {
 		peerrpctest.Golden(t, lockAbandonedService, "keyspace.claim", lockKey, "0a016b1002180320013007", abandoned, reply)
 	}
 
-	handle, handleHex := exportHandle{1, 1 << 63, 1 << 16, 2}, "9401cf8000000000000000ce0001000002"
+	handle := exportHandle{1, 1 << 63, 1 << 16, 2}
+	handleHex := "9401cf8000000000000000ce0001000002"
 	peerrpctest.Golden(t, exportService, "keyspace.export", 300, "cd012c", handle, handleHex)
 	peerrpctest.Golden(t, staleExportService, "keyspace.export.remains", 300, "cd012c", handle, handleHex)
 	peerrpctest.Golden(t, exportChunkService, "keyspace.export.read", chunkRequest{7, 300}, "9207cd012c", []byte{1, 2}, "0102")

@@ -16,7 +16,9 @@ import (
 func TestTheCommandsOfAKeyspaceAreReadInChunksAndWithinBounds(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{})
-		n, id, kv := c.Node(1), c.Create("default"), pb.NewKVClient(c.Dial(1, "default"))
+		n := c.Node(1)
+		id := c.Create("default")
+		kv := pb.NewKVClient(c.Dial(1, "default"))
 		var indexes []flotilla.Index
 		keys := []string{"first", "second", "third", "fourth"}
 		for _, key := range keys {
@@ -39,7 +41,8 @@ func TestTheCommandsOfAKeyspaceAreReadInChunksAndWithinBounds(t *testing.T) {
 				}
 			}
 		}
-		if _, _, err := n.Host.Group(99).Commands(0, 1, 1); flotilla.CodeOf(err) != flotilla.CodeUnknownGroup {
+		_, _, err := n.Host.Group(99).Commands(0, 1, 1)
+		if flotilla.CodeOf(err) != flotilla.CodeUnknownGroup {
 			t.Errorf("without a replica: %v", err)
 		}
 	})

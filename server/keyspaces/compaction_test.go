@@ -57,7 +57,8 @@ func TestAKeyspaceIsNotCompactedBeforeItHasItsName(t *testing.T) {
 func TestNoRevisionIsCompactedEarlyOrMuchTooLate(t *testing.T) {
 	for seed := range uint64(20) {
 		rng, now, tl := rand.New(rand.NewPCG(seed, 0)), time.Now(), new(timeline)
-		s, createdAt := mvccwire.Summary{Revision: 1, Size: 2, SizeInUse: 1}, []time.Time{now, now}
+		s := mvccwire.Summary{Revision: 1, Size: 2, SizeInUse: 1}
+		createdAt := []time.Time{now, now}
 		const longest = 200 * time.Second
 		p := retention.Policy{Age: longest}
 		for range 2000 {
@@ -82,7 +83,8 @@ func TestNoRevisionIsCompactedEarlyOrMuchTooLate(t *testing.T) {
 					t.Fatalf("seed %d: history of %v is compacted under a retention of %v", seed, now.Sub(createdAt[revision]), p.Age)
 				}
 			}
-			if next := max(s.Compacted, 1) + 1; next <= s.Revision && now.Sub(createdAt[next]) > p.Age+longest/10+time.Second {
+			next := max(s.Compacted, 1) + 1
+			if next <= s.Revision && now.Sub(createdAt[next]) > p.Age+longest/10+time.Second {
 				t.Fatalf("seed %d: history of %v is left under a retention of %v", seed, now.Sub(createdAt[next]), p.Age)
 			}
 		}
@@ -90,7 +92,8 @@ func TestNoRevisionIsCompactedEarlyOrMuchTooLate(t *testing.T) {
 }
 
 func TestDamagedOrForeignAgesAreNotUsed(t *testing.T) {
-	f, ages := timelineFile{dir: t.TempDir()}, []keyspaceAges{{7, []revisionAge{{5000, 9}}}}
+	f := timelineFile{dir: t.TempDir()}
+	ages := []keyspaceAges{{7, []revisionAge{{5000, 9}}}}
 	must(t, f.write(ages))
 	if got, err := f.read(); !reflect.DeepEqual(got, ages) {
 		t.Fatalf("read %v, %v", got, err)

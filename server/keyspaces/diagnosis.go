@@ -110,8 +110,11 @@ func (n *Node) serveSpace(ctx context.Context, _ flotilla.NodeID, q spaceRequest
 		}
 	}
 	s := m.Summary()
-	space.Revision, space.Keys, space.Compacted = s.Revision, s.Keys, s.Compacted
-	space.LiveBytes, space.HistoryBytes = s.SizeInUse, s.Size-s.SizeInUse
+	space.Revision = s.Revision
+	space.Keys = s.Keys
+	space.Compacted = s.Compacted
+	space.LiveBytes = s.SizeInUse
+	space.HistoryBytes = s.Size - s.SizeInUse
 	policy, source := n.retentionOf(q.Group)
 	space.Retention = ops.Retention{Value: policy.String(), Source: string(source), Keeps: policy.Kept()}
 	return spaceReply{space, replica.Condition.Serves(), replica.Leader == space.Node}, nil

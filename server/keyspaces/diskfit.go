@@ -101,7 +101,8 @@ func (r *diskSpace) fitsAnyDelete(g flotilla.GroupID) bool {
 }
 
 func (r *diskSpace) askVoters(ctx context.Context, g flotilla.GroupID, commands [][]byte) []error {
-	ids, replies := r.node.votersOf(g), map[flotilla.NodeID]fitReply{}
+	ids := r.node.votersOf(g)
+	replies := map[flotilla.NodeID]fitReply{}
 	// tally reports whether a majority is known to have space, and whether any voter is known to lack it.
 	tally := func(lacks func(fitReply) bool) (sure, uncertain bool) {
 		sure = voters.Count(ids, func(id flotilla.NodeID) voters.Facts {
@@ -121,7 +122,8 @@ func (r *diskSpace) askVoters(ctx context.Context, g flotilla.GroupID, commands 
 	}
 	refusals := make([]error, len(commands))
 	for i := range commands {
-		if sure, uncertain := tally(func(f fitReply) bool { return f.LogFull || slices.Contains(f.TooLarge, int64(i)) }); uncertain && !sure {
+		sure, uncertain := tally(func(f fitReply) bool { return f.LogFull || slices.Contains(f.TooLarge, int64(i)) })
+		if uncertain && !sure {
 			refusals[i] = errDeleteTooBig
 		}
 	}
@@ -168,7 +170,8 @@ func (r *diskSpace) serveFit(ctx context.Context, _ flotilla.NodeID, q fitReques
 	if !slices.ContainsFunc(q.Commands, func(command []byte) bool { return len(command) > 0 }) {
 		return reply, nil // only the log's space was uncertain
 	}
-	if f := m.Footprint(); available > maxDeleteFactor*f.Size && r.deleteReservations.reserve(f.Delete, available/2) { // the other half is for exact costs
+	f := m.Footprint()
+	if available > maxDeleteFactor*f.Size && r.deleteReservations.reserve(f.Delete, available/2) { // the other half is for exact costs
 		return reply, nil
 	}
 	// A missing response would let the command pass, so the response must come in time.

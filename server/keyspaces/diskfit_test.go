@@ -30,7 +30,8 @@ func TestWhatWouldStopAKeyspaceStaysOutOfItsLog(t *testing.T) {
 			t.Helper()
 			free.Store(headroom)
 			time.Sleep(wait)
-			if left, err := leases.LeaseLeases(t.Context(), &pb.LeaseLeasesRequest{}); err != nil || len(left.Leases) != want {
+			left, err := leases.LeaseLeases(t.Context(), &pb.LeaseLeasesRequest{})
+			if err != nil || len(left.Leases) != want {
 				t.Fatalf("with %d MiB free, the leases are %v, %v; want %d", headroom>>20, left, err, want)
 			}
 		}

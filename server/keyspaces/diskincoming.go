@@ -50,7 +50,9 @@ func (a *incomingSnapshots) admit(dir string, volumes []volume, g flotilla.Group
 	maps.DeleteFunc(a.reserved, func(id flotilla.GroupID, p diskReservation) bool { return id == g || time.Now().After(p.until) })
 	all := f.Footprint
 	for _, p := range a.reserved {
-		all.Size, all.File, all.Index = all.Size+p.Size, all.File+p.File, all.Index+p.Index
+		all.Size = all.Size + p.Size
+		all.File = all.File + p.File
+		all.Index = all.Index + p.Index
 	}
 	for _, v := range volumes {
 		if need := v.needForReplica(all); v.free < need {

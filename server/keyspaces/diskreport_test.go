@@ -27,7 +27,8 @@ func TestADiskReportListsOnlyTheLargestKeyspaces(t *testing.T) {
 		sizes[g] = int64(g) << 20
 	}
 	b := appendDiskReport(nil, -5, sizes)
-	if o, ok := parseDiskReport(b); !ok || o.headroom != -5 || len(o.sizes) != maxListed || o.sizes[1000-maxListed] != sizes[1000-maxListed] {
+	o, ok := parseDiskReport(b)
+	if !ok || o.headroom != -5 || len(o.sizes) != maxListed || o.sizes[1000-maxListed] != sizes[1000-maxListed] {
 		t.Errorf("%v, %v", o, ok)
 	}
 	for _, truncated := range [][]byte{nil, b[:2], b[:len(b)-1]} {

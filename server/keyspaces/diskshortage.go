@@ -46,7 +46,8 @@ func (n *Node) refusedGrowth() (refused map[flotilla.GroupID]string, short map[f
 		return last.refused, last.short
 	}
 	upgraded := view.AfterVersion02()
-	refused, short = map[flotilla.GroupID]string{}, map[flotilla.NodeID]diskReport{}
+	refused = map[flotilla.GroupID]string{}
+	short = map[flotilla.NodeID]diskReport{}
 	for _, k := range view.Keyspaces() {
 		entry, _ := view.FindGroup(k.Group)
 		if quorumHasSpace(reports, k.Group, entry.Members.Voters, func(headroom int64) bool { return headroom > 0 }) {

@@ -143,12 +143,17 @@ func (r *diskSpace) beginSurvey() {
 func (r *diskSpace) survey(before map[flotilla.NodeID]diskReport, spent int64) {
 	ctx, cancel := context.WithTimeout(r.node.ctx, surveyTimeout)
 	defer cancel()
-	nodes, reports := r.nodes(), map[flotilla.NodeID]diskReport{}
+	nodes := r.nodes()
+	reports := map[flotilla.NodeID]diskReport{}
 	defer func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		close(r.running)
-		r.reports, r.nodeCount, r.spent, r.surveyedAt, r.running = reports, int64(len(nodes)), r.spent-spent, time.Now(), nil
+		r.reports = reports
+		r.nodeCount = int64(len(nodes))
+		r.spent = r.spent - spent
+		r.surveyedAt = time.Now()
+		r.running = nil
 	}()
 	// If this node's own disk hangs, its call outlasts ctx, and so does the loop over the responses. The survey must end all the same.
 	replies := make(chan peerrpc.Answer[diskReport], len(nodes))
@@ -287,10 +292,12 @@ func volumesOf(dir string, freeSpace func(string) (int64, error)) (volumes []vol
 			if err != nil {
 				return nil, err
 			}
-			i, volumes = len(volumes), append(volumes, volume{identity: stat.Dev, free: free})
+			i = len(volumes)
+			volumes = append(volumes, volume{identity: stat.Dev, free: free})
 		}
 		v := &volumes[i]
-		v.files, v.snapshots = v.files || folder == flotilla.KeyspaceDir, v.snapshots || folder == snapshotFolder
+		v.files = v.files || folder == flotilla.KeyspaceDir
+		v.snapshots = v.snapshots || folder == snapshotFolder
 	}
 	return volumes, nil
 }
@@ -302,7 +309,9 @@ func (v volume) headroomLeft(keyspaces []mvcc.Footprint, used flotilla.DiskUsage
 	keep := int64(logReserve)
 	var files, largest int64
 	for _, f := range keyspaces {
-		keep, files, largest = max(keep, v.needForMaintenance(f)), files+f.File, max(largest, f.File)
+		keep = max(keep, v.needForMaintenance(f))
+		files = files + f.File
+		largest = max(largest, f.File)
 	}
 	if v.files && v.snapshots { // a copy that is in progress has taken a part of its space already
 		keep -= min(used.Unfinished, largest)

@@ -21,7 +21,8 @@ func valueFootprints(n int, size int64) []mvcc.Footprint {
 func TestSpaceIsKeptForTheFileAndNotForTheQuota(t *testing.T) {
 	const gib = 1 << 30
 	keys := mvcc.Footprint{Size: gib, File: 4 * gib, Index: 3 * gib, Delete: 4 * gib}
-	if reserved := -(volume{files: true}).headroomLeft(append(valueFootprints(1, 2*gib), keys), flotilla.DiskUsage{Keyspaces: 6 * gib}); reserved < 8*gib {
+	reserved := -(volume{files: true}).headroomLeft(append(valueFootprints(1, 2*gib), keys), flotilla.DiskUsage{Keyspaces: 6 * gib})
+	if reserved < 8*gib {
 		t.Errorf("%d MiB are kept free", reserved>>20)
 	}
 }
@@ -31,7 +32,8 @@ func TestIncomingSnapshotsShareTheFreeSpace(t *testing.T) {
 	admit := func(g flotilla.GroupID) error {
 		return a.admit("", []volume{{free: 3 << 30, files: true, snapshots: true}}, g, diskReservation{Footprint: valueFootprints(1, 1<<30)[0]})
 	}
-	if first, again, second := admit(1), admit(1), admit(2); first != nil || again != nil || !fileutil.IsDiskFull(second) || !a.refusedRecently() {
+	first, again, second := admit(1), admit(1), admit(2)
+	if first != nil || again != nil || !fileutil.IsDiskFull(second) || !a.refusedRecently() {
 		t.Errorf("the first: %v; once more: %v; the second: %v", first, again, second)
 	}
 	a.releaseBuilt(func(g flotilla.GroupID, _ diskReservation) bool { return g == 1 })
@@ -62,7 +64,8 @@ func TestSpaceIsKeptForOneCopyOfTheLargestKeyspace(t *testing.T) {
 		"the copy is under way":  {3*gib/2 + 150<<20, flotilla.DiskUsage{Keyspaces: 20 * gib, Snapshots: 20 * gib, Unfinished: gib / 2}, true},
 		"a file is not complete": {2*gib + 150<<20, flotilla.DiskUsage{Keyspaces: 19 * gib, Snapshots: 20 * gib}, false},
 	} {
-		if left := (volume{free: c.free, files: true, snapshots: true}).headroomLeft(valueFootprints(20, gib), c.used); left > 0 != c.headroom {
+		left := (volume{free: c.free, files: true, snapshots: true}).headroomLeft(valueFootprints(20, gib), c.used)
+		if left > 0 != c.headroom {
 			t.Errorf("%s: %d bytes of headroom", name, left)
 		}
 	}
@@ -95,11 +98,13 @@ func TestAReplicaNeedsSpaceForSnapshotAndFile(t *testing.T) {
 
 // A small disk for the log alone needs no space for large keyspaces on other volumes.
 func TestSpaceIsCheckedForEachVolume(t *testing.T) {
-	if left := (volume{free: 1 << 30}).headroomLeft(valueFootprints(1, 8<<30), flotilla.DiskUsage{}); left <= 0 {
+	left := (volume{free: 1 << 30}).headroomLeft(valueFootprints(1, 8<<30), flotilla.DiskUsage{})
+	if left <= 0 {
 		t.Errorf("the log's volume has %d bytes of headroom", left)
 	}
 	dir := t.TempDir()
-	if all, err := volumesOf(dir, fileutil.FreeSpace); err != nil || len(all) != 1 || !all[0].files || !all[0].snapshots {
+	all, err := volumesOf(dir, fileutil.FreeSpace)
+	if err != nil || len(all) != 1 || !all[0].files || !all[0].snapshots {
 		t.Errorf("a plain directory has the volumes %+v: %v", all, err)
 	}
 	must(t, os.Symlink("/dev", filepath.Join(dir, flotilla.KeyspaceDir))) // another file system, which is only measured
@@ -110,7 +115,10 @@ func TestSpaceIsCheckedForEachVolume(t *testing.T) {
 
 func TestConcurrentDeletesShareTheFreeSpace(t *testing.T) {
 	var d deleteReservations
-	if first, second, small := d.reserve(2<<30, 3<<30), d.reserve(2<<30, 3<<30), d.reserve(1<<10, 0); !first || second || !small {
+	first := d.reserve(2<<30, 3<<30)
+	second := d.reserve(2<<30, 3<<30)
+	small := d.reserve(1<<10, 0)
+	if !first || second || !small {
 		t.Errorf("admitted: the first %v, the second %v, a small one %v", first, second, small)
 	}
 }

@@ -178,7 +178,8 @@ func (e *events) recordSettingsChange(g, old *catalog.Group) {
 	if w.HistorySeconds != old.Wishes.HistorySeconds || w.HistoryRevisions != old.Wishes.HistoryRevisions {
 		p, set := retention.Stored(w)
 		e.record(g.Name, "settings", "settings changed: compaction %s", ifElse(set, p.String(), "default"))
-		w.HistorySeconds, w.HistoryRevisions = old.Wishes.HistorySeconds, old.Wishes.HistoryRevisions
+		w.HistorySeconds = old.Wishes.HistorySeconds
+		w.HistoryRevisions = old.Wishes.HistoryRevisions
 	}
 	if !w.Equal(old.Wishes) {
 		e.record(g.Name, "settings", "settings changed: replication %s, leader-zones %s, read-replicas %d",

@@ -61,7 +61,8 @@ func TestNoEventSaysThatADeletedKeyspaceIsKept(t *testing.T) {
 	swapped := &catalog.View{Groups: []catalog.Group{{ID: 1, Name: "a-replaced-1"}, {ID: 2, Name: "a"}}}
 	e.recordGroupChange(&swapped.Groups[1], first, swapped)
 	e.recordGroupChange(&catalog.Group{ID: 1, Deleted: true}, swapped, &catalog.View{})
-	if got := textsOf(e.of("a")); !slices.Equal(got, []string{"replaced: the name now stands for group 2, and no longer for group 1"}) {
+	got := textsOf(e.of("a"))
+	if !slices.Equal(got, []string{"replaced: the name now stands for group 2, and no longer for group 1"}) {
 		t.Errorf("%q", got)
 	}
 }
@@ -74,7 +75,8 @@ func TestEventsAreBounded(t *testing.T) {
 		e.record(fmt.Sprint(i), "deleted", "deleted")
 		e.recordNameFreed(fmt.Sprint(i), &catalog.View{})
 	}
-	if got := textsOf(e.of("a")); len(e.byName) != deletedNamesKept+1 || len(got) != eventsKept || got[0] != "term 497" || got[eventsKept-1] != "revision 511" {
+	got := textsOf(e.of("a"))
+	if len(e.byName) != deletedNamesKept+1 || len(got) != eventsKept || got[0] != "term 497" || got[eventsKept-1] != "revision 511" {
 		t.Errorf("%d names, and %q", len(e.byName), got)
 	}
 }
@@ -85,7 +87,8 @@ func TestAnEventThatSeveralNodesSawIsListedOnce(t *testing.T) {
 		{Steps: []protocol.Load{{Reads: 1, SlowestReadUS: 5}}, Events: list{{UnixMS: 1, Text: "opened"}, {UnixMS: 5, Text: "closed"}, {UnixMS: 9, Text: "opened"}}},
 		{Steps: []protocol.Load{{Reads: 2, SlowestReadUS: 4}}, Events: list{{UnixMS: 2, Text: "opened"}, {UnixMS: 7, Text: "leads"}, {UnixMS: 1e6, Text: "closed"}}},
 	})
-	if diff := cmp.Diff([]string{"closed", "opened", "leads", "closed", "opened"}, textsOf(all.Events)); diff != "" {
+	diff := cmp.Diff([]string{"closed", "opened", "leads", "closed", "opened"}, textsOf(all.Events))
+	if diff != "" {
 		t.Error(diff)
 	}
 	if all.Steps[0] != (protocol.Load{Reads: 3, SlowestReadUS: 5}) {

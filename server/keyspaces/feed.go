@@ -132,10 +132,11 @@ func (f *Feed) Life() context.Context { return f.ctx }
 func (f *Feed) Do(use func(*watch.Hub)) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if err := f.node.guard.Do(f.group, panicLabelFeed, func() error {
+	err := f.node.guard.Do(f.group, panicLabelFeed, func() error {
 		use(f.hub)
 		return nil
-	}); err != nil {
+	})
+	if err != nil {
 		f.stop(err)
 		panic(err) // the caller cannot continue either, and has a guard of its own
 	}

@@ -47,7 +47,11 @@ func (n *Node) addFigures(k *protocol.KeyspaceStatus) {
 		return
 	}
 	s := machine.Summary()
-	k.Measured, k.SizeBytes, k.QuotaBytes, k.Keys, k.Revision = true, s.Size, s.Quota, s.Keys, s.Revision
+	k.Measured = true
+	k.SizeBytes = s.Size
+	k.QuotaBytes = s.Quota
+	k.Keys = s.Keys
+	k.Revision = s.Revision
 	k.Leases, k.WritesPerSecond, k.Backup = s.Leases, n.meters.rate(k.Group), n.backupOf(k.Group)
 	// A tenant can raise the alarm at will. It concerns the operator only if a command may really not fit.
 	if s.NoSpace && s.Quota-s.Size < MaxCommand {
@@ -139,7 +143,8 @@ func (ms *meters) rate(g flotilla.GroupID) float64 {
 
 // rotate clears the seconds that have begun since the last call, and returns the count of the one in progress.
 func (m *meter) rotate(age time.Duration) *uint32 {
-	now, size := int64(age/time.Second), int64(len(m.counts))
+	now := int64(age / time.Second)
+	size := int64(len(m.counts))
 	for s := max(m.second, now-size) + 1; s <= now; s++ {
 		m.counts[s%size] = 0
 	}

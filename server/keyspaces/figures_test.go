@@ -20,7 +20,8 @@ func TestFiguresFollowAKeyspace(t *testing.T) {
 		await := func(what string, condition func(protocol.KeyspaceStatus) bool) {
 			t.Helper()
 			for deadline := time.Now().Add(2 * time.Minute); ; time.Sleep(50 * time.Millisecond) {
-				if list := c.Node(1).Keyspaces.Figures(); len(list) == 2 && list[0].Group == id && condition(list[0]) {
+				list := c.Node(1).Keyspaces.Figures()
+				if len(list) == 2 && list[0].Group == id && condition(list[0]) {
 					return
 				} else if time.Now().After(deadline) {
 					t.Fatalf("%s: %+v", what, list)

@@ -74,13 +74,17 @@ func (n *Node) readMachine(ctx context.Context, m *mvcc.Machine, q historyReques
 		wants := func([]byte, bool) (event, prev bool) { return true, !q.noPrev }
 		return n.slice(m, mvcc.SliceQuery{From: q.from, Skip: q.skip, MaxBytes: q.maxBytes, Wants: wants, Ranges: ranges})
 	})
-	h.rest, h.need, h.leapt = changes.Rest, changes.Need, changes.Leapt
+	h.rest = changes.Rest
+	h.need = changes.Need
+	h.leapt = changes.Leapt
 	if err != nil || changes.Compacted != 0 {
 		h.Compacted = changes.Compacted
 		return h, err
 	}
 	h.Compacted = m.Summary().Compacted // read again, because a sliceWalk must learn of a compaction that ran during the read
-	h.Through, h.revision, h.Events = changes.Through, changes.Revision, make([]watch.Event, len(changes.Events))
+	h.Through = changes.Through
+	h.revision = changes.Revision
+	h.Events = make([]watch.Event, len(changes.Events))
 	for i, e := range changes.Events {
 		h.Events[i] = watch.Event(e)
 	}
@@ -89,7 +93,8 @@ func (n *Node) readMachine(ctx context.Context, m *mvcc.Machine, q historyReques
 
 // serveHistory answers another node. A replica that knows no leader may be cut off, so it lets nobody wait.
 func (n *Node) serveHistory(ctx context.Context, _ flotilla.NodeID, q historyRequest) ([]byte, error) {
-	if m, hasLeader := n.servingMachine(q.group); m != nil && !hasLeader && q.wait && m.Summary().Revision < q.from {
+	m, hasLeader := n.servingMachine(q.group)
+	if m != nil && !hasLeader && q.wait && m.Summary().Revision < q.from {
 		return nil, &flotilla.Error{Code: flotilla.CodeNoLeader, Group: q.group}
 	}
 	waiting, cancel := context.WithTimeout(ctx, historyWait)

@@ -161,8 +161,11 @@ func decodeHistory(from int64, b []byte) (history, error) {
 		return history{}, err
 	}
 	h := history{Batch: watch.Batch{From: from, Through: n[historyThrough], Compacted: n[historyCompacted]}, revision: n[historyRevision]}
-	h.skip, h.rest, h.need = n[historySkip], n[historyRest], int(n[historyNeed])
-	h.term, h.leapt = flotilla.Term(n[historyTerm]), n[historyLeapt] != 0
+	h.skip = n[historySkip]
+	h.rest = n[historyRest]
+	h.need = int(n[historyNeed])
+	h.term = flotilla.Term(n[historyTerm])
+	h.leapt = n[historyLeapt] != 0
 	last := h.Through
 	if h.rest > 0 {
 		last = from

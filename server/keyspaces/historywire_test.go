@@ -15,7 +15,8 @@ func TestStoredHistoryMessagesAreRead(t *testing.T) {
 	want := history{revision: 9, Batch: watch.Batch{From: 4, Through: 5, Compacted: 2, Events: []watch.Event{
 		{Key: key, Revision: 4, KV: put}, {Key: key, Revision: 5, Deleted: true, KV: []byte("\x0a\x01k\x18\x05"), Prev: put},
 	}}}
-	if got, err := decodeHistory(4, []byte(storedHistory)); err != nil || !reflect.DeepEqual(got, want) || string(got.encode()) != storedHistory {
+	got, err := decodeHistory(4, []byte(storedHistory))
+	if err != nil || !reflect.DeepEqual(got, want) || string(got.encode()) != storedHistory {
 		t.Errorf("got %+v, %v", got, err)
 	}
 	if _, err := decodeHistory(5, []byte(storedHistory)); err == nil {
@@ -35,7 +36,8 @@ func FuzzHistory(f *testing.F) {
 			for _, r := range ranges {
 				sent = append(sent, watch.Range(r))
 			}
-			if again, err := decodeRanges(encodeRanges(sent, 0)); err != nil || !reflect.DeepEqual(again, ranges) {
+			again, err := decodeRanges(encodeRanges(sent, 0))
+			if err != nil || !reflect.DeepEqual(again, ranges) {
 				t.Errorf("%+v became %+v, %v", ranges, again, err)
 			}
 		}
@@ -45,7 +47,8 @@ func FuzzHistory(f *testing.F) {
 			}
 		}
 		if h, err := decodeHistory(1, b); err == nil {
-			if again, err := decodeHistory(1, h.encode()); err != nil || !bytes.Equal(again.encode(), h.encode()) {
+			again, err := decodeHistory(1, h.encode())
+			if err != nil || !bytes.Equal(again.encode(), h.encode()) {
 				t.Errorf("%+v became %+v, %v", h, again, err)
 			}
 		}

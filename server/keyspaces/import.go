@@ -128,7 +128,8 @@ func (n *Node) createWith(ctx context.Context, name string, share *fair.Share, p
 	case err != nil:
 		return flotilla.Imported{}, err
 	}
-	imported.Revision, imported.Notes = summary.Revision, append(imported.Notes, summary.Notes...)
+	imported.Revision = summary.Revision
+	imported.Notes = append(imported.Notes, summary.Notes...)
 	if revisions.Long(imported.Revision) {
 		imported.Notes = append(imported.Notes, revisions.Warning)
 	}

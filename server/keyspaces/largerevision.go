@@ -88,7 +88,9 @@ func (f *Feed) deliverLarge(ctx context.Context, s *watch.Stream, revision int64
 		}
 		kept.Count(int64(n))
 		for _, e := range some { // they may be parts of a much larger reply
-			e.Key, e.KV, e.Prev = slices.Clone(e.Key), slices.Clone(e.KV), slices.Clone(e.Prev)
+			e.Key = slices.Clone(e.Key)
+			e.KV = slices.Clone(e.KV)
+			e.Prev = slices.Clone(e.Prev)
 			events = append(events, e)
 		}
 		return nil
@@ -164,7 +166,8 @@ func (f *Feed) sendWhole(ctx context.Context, selection *watch.Selection, send S
 	measuring, size := f.walk(selection), int64(0)
 	err := measuring.each(ctx, func(events []watch.Event, _ bool, _ *budget.Reservation) error {
 		size += int64(encodedSize(events))
-		if needed, most := size+measuring.stepBytes(), min(f.memory.MaxReservation(), maxResponse); needed > most {
+		needed, most := size+measuring.stepBytes(), min(f.memory.MaxReservation(), maxResponse)
+		if needed > most {
 			return &budget.Error{Needed: needed, Max: most}
 		}
 		return nil
@@ -179,8 +182,10 @@ func (f *Feed) sendWhole(ctx context.Context, selection *watch.Selection, send S
 	if err := reservation.Take(waitCtx, size+measuring.stepBytes()); err != nil {
 		return err
 	}
-	body, building := make([]byte, 0, size), f.walk(selection)
-	building.reserved, building.sliceBytes = true, measuring.sliceBytes
+	body := make([]byte, 0, size)
+	building := f.walk(selection)
+	building.reserved = true
+	building.sliceBytes = measuring.sliceBytes
 	err = building.each(ctx, func(events []watch.Event, _ bool, _ *budget.Reservation) error {
 		body = appendEncoded(body, events)
 		return nil

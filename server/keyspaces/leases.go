@@ -60,8 +60,10 @@ type leaseCursor struct {
 
 func newLeases(n *Node, memory int64) *leases {
 	l := &leases{node: n, began: time.Now(), queue: expiry.NewWithin(memory / leaseMemoryDivisor), unloaded: map[flotilla.GroupID]*leaseCursor{}}
-	l.diskSpace.node, l.renewals.waiting = n, map[flotilla.GroupID][]renewal{}
-	l.following, l.switched = map[flotilla.GroupID]bool{}, map[flotilla.GroupID]bool{}
+	l.diskSpace.node = n
+	l.renewals.waiting = map[flotilla.GroupID][]renewal{}
+	l.following = map[flotilla.GroupID]bool{}
+	l.switched = map[flotilla.GroupID]bool{}
 	l.postponed.Interval = time.Minute
 	n.store.Observe(mvcc.Observer{Leased: l.leased, LeaseEnded: l.ended, Replaced: l.replaced, Ended: l.replaced})
 	return l
@@ -77,7 +79,8 @@ func (l *leases) start() {
 	fitService.Serve(l.node.host, l.diskSpace.serveFit)
 	indexService.Serve(l.node.host, l.node.serveIndex)
 	l.node.runPeriodically(shortageInterval, l.diskSpace.watchShortage())
-	imports, seen := map[flotilla.GroupID]bool{}, l.node.host.View()
+	imports := map[flotilla.GroupID]bool{}
+	seen := l.node.host.View()
 	l.node.runPeriodically(expireInterval, func() {
 		seen = l.followSuspensions(seen)
 		for _, g := range slices.Concat(changes().Take(), slices.Collect(maps.Keys(imports)), l.justSwitched()) {

@@ -49,7 +49,8 @@ func TestLifecycleOfALinkedKeyspace(t *testing.T) {
 		empty, err := n.ImportLinked(ctx, "copy", nil, 0, linkwire.Source{Endpoints: []string{"http://127.0.0.1:1"}}, 7)
 		check(nil, err)
 		first := <-runs
-		if _, err := admin.ExportKeyspace(ctx, "copy", io.Discard); flotilla.CodeOf(err) != flotilla.CodeConflict {
+		_, err = admin.ExportKeyspace(ctx, "copy", io.Discard)
+		if flotilla.CodeOf(err) != flotilla.CodeConflict {
 			t.Errorf("an export before the first copy: %v", err)
 		}
 		imported, err := n.CopyAgain(first, empty.Group, snapshot(), 7)
@@ -65,7 +66,8 @@ func TestLifecycleOfALinkedKeyspace(t *testing.T) {
 		check(n.Replay(ctx, g, 0, append(users, linkwire.Leases([]linkwire.Lease{{ID: 1, TTL: 100}}, nil)...)...)) // longer than the grace after an election
 		free.Store(1 << 20)
 		time.Sleep(15 * time.Second)
-		if _, err := n.Replay(ctx, g, 0, linkwire.Leases([]linkwire.Lease{{ID: 2, TTL: 20}}, nil)...); flotilla.CodeOf(err) != flotilla.CodeStorage {
+		_, err = n.Replay(ctx, g, 0, linkwire.Leases([]linkwire.Lease{{ID: 2, TTL: 20}}, nil)...)
+		if flotilla.CodeOf(err) != flotilla.CodeStorage {
 			t.Errorf("a replay on a full disk: %v", err)
 		}
 		free.Store(1 << 40)
@@ -75,15 +77,18 @@ func TestLifecycleOfALinkedKeyspace(t *testing.T) {
 		if l, _ := n.LocalLink(copied.Group); err != nil || l.State != linkwire.None {
 			t.Errorf("a copy has the link %+v: %v", l, err)
 		}
-		if _, err := admin.RestoreKeyspace(ctx, "copy", snapshot(), flotilla.RestoreOptions{Replace: true}); flotilla.CodeOf(err) != flotilla.CodeConflict {
+		_, err = admin.RestoreKeyspace(ctx, "copy", snapshot(), flotilla.RestoreOptions{Replace: true})
+		if flotilla.CodeOf(err) != flotilla.CodeConflict {
 			t.Errorf("a restore over a follower: %v", err)
 		}
 		change(linkwire.Change{Step: linkwire.Seal, Successor: 999}) // as a leader leaves it that dies while it copies
 		promote := atEOF(func() { change(linkwire.Change{Step: linkwire.Promote, Attempt: 1, Bump: 10}) })
-		if _, err := n.CopyAgain(ctx, g, io.MultiReader(snapshot(), promote), 7); !errors.Is(err, mvccwire.ErrLinkChanged) {
+		_, err = n.CopyAgain(ctx, g, io.MultiReader(snapshot(), promote), 7)
+		if !errors.Is(err, mvccwire.ErrLinkChanged) {
 			t.Errorf("a copy that a promotion overtakes: %v", err)
 		}
-		if view := node.Host.View(); view.NameOf(g) != "copy" || len(view.Keyspaces()) != 3 || first.Err() == nil || second.Err() != nil {
+		view := node.Host.View()
+		if view.NameOf(g) != "copy" || len(view.Keyspaces()) != 3 || first.Err() == nil || second.Err() != nil {
 			t.Fatalf("keyspaces %v; the runs: %v, %v", view.Keyspaces(), first.Err(), second.Err())
 		}
 		change(linkwire.Change{Step: linkwire.Finish, Attempt: 1})

@@ -122,7 +122,8 @@ func (n *Node) replaceCopy(ctx context.Context, g flotilla.GroupID, snapshot io.
 		return err
 	}
 	name, share := n.nameOf(g), n.Tenant(g).Share
-	next, produce := kept(old), n.withLimitNotes(n.etcdSnapshotProducer(share, snapshot, summary.Quota))
+	next := kept(old)
+	produce := n.withLimitNotes(n.etcdSnapshotProducer(share, snapshot, summary.Quota))
 	edit(&next)
 	if snapshot == nil {
 		next.State, produce = linkwire.Copying, emptyState(summary.Quota)
@@ -185,7 +186,7 @@ func (n *Node) ReadSnapshot(ctx context.Context, g flotilla.GroupID, snapshot io
 	defer n.tempFiles.imports.Release(1)
 	err = scanState(ctx, n.etcdSnapshotProducer(n.Tenant(g).Share, snapshot, math.MaxInt64), func(saved *state.Reader) error {
 		var listed, roles [][]byte
-		if err := saved.Visit(state.Visitor{
+		err := saved.Visit(state.Visitor{
 			User: func(u state.User) error {
 				listed = append(listed, u.Append(nil))
 				return nil
@@ -195,7 +196,8 @@ func (n *Node) ReadSnapshot(ctx context.Context, g flotilla.GroupID, snapshot io
 				return nil
 			},
 			Record: func(r state.Record) error { return use(saved.Head(), r) },
-		}); err != nil && err != io.EOF {
+		})
+		if err != nil && err != io.EOF {
 			return err
 		}
 		auth := saved.Head().Auth

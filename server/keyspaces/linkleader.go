@@ -31,7 +31,8 @@ type links struct {
 }
 
 func (n *Node) observeLinks() {
-	n.links.signals.byGroup, n.links.linked = map[flotilla.GroupID]chan struct{}{}, map[flotilla.GroupID]bool{}
+	n.links.signals.byGroup = map[flotilla.GroupID]chan struct{}{}
+	n.links.linked = map[flotilla.GroupID]bool{}
 	n.store.Observe(mvcc.Observer{Replaced: n.updateLink, Ended: n.updateLink})
 }
 
@@ -96,7 +97,8 @@ func (n *Node) RunLinks(run func(ctx context.Context, g flotilla.GroupID, term f
 func (n *Node) linksLed() map[flotilla.GroupID]flotilla.Term {
 	var linked []flotilla.GroupID
 	guard.Locked(&n.links.mu, func() { linked = slices.Collect(maps.Keys(n.links.linked)) })
-	terms, view := map[flotilla.GroupID]flotilla.Term{}, n.host.View()
+	terms := map[flotilla.GroupID]flotilla.Term{}
+	view := n.host.View()
 	for _, g := range linked {
 		if s, _ := n.host.Replica(g); s.Err == nil && s.Leader == n.host.NodeID() && !n.leases.importing(g) {
 			// A keyspace that was replaced must leave the source to its successor, even if somebody resumes it.

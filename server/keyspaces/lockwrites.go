@@ -96,7 +96,8 @@ func (t *lockWriteTracker) forget(g flotilla.GroupID) {
 // Vet validates a command before the leader appends it. Beyond mvcc.Vet, it refuses the write of a request that was cancelled while the
 // write was on its way to the leader, and a command above the cluster's upgrade level.
 func (m machine) Vet(command []byte) error {
-	if tag, _ := mvccwire.ReadClaimMark(command); len(tag.Key) > 0 && m.node.lockWrites.isRejected(m.group, tag.Request) {
+	tag, _ := mvccwire.ReadClaimMark(command)
+	if len(tag.Key) > 0 && m.node.lockWrites.isRejected(m.group, tag.Request) {
 		return errLockRequestCancelled
 	}
 	if err := mvcc.Vet(command); err != nil {
@@ -126,7 +127,8 @@ func (l *writeLog) reject(request uint64) {
 	if slices.Contains(l.rejected, request) {
 		return
 	}
-	if n := len(l.rejected); n == maxRejected || n >= unmeteredRejected && l.rejectedReservation.TryTake(rejectedBytes) != nil {
+	n := len(l.rejected)
+	if n == maxRejected || n >= unmeteredRejected && l.rejectedReservation.TryTake(rejectedBytes) != nil {
 		l.rejected = slices.Delete(l.rejected, 0, 1)
 	}
 	l.rejected = append(l.rejected, request)

@@ -67,7 +67,8 @@ func TestExportWithoutAReplicaNamesTheCause(t *testing.T) {
 			survivor -= voter
 		}
 		time.Sleep(time.Minute)
-		if _, err := c.Node(survivor).Keyspaces.Export(t.Context(), id, io.Discard); err == nil || !strings.Contains(err.Error(), "can serve this keyspace") {
+		_, err := c.Node(survivor).Keyspaces.Export(t.Context(), id, io.Discard)
+		if err == nil || !strings.Contains(err.Error(), "can serve this keyspace") {
 			t.Error(err)
 		}
 	})

@@ -34,7 +34,8 @@ type memoryReport struct {
 func (n *Node) memoryReport() memoryReport {
 	r := memoryReport{used: map[flotilla.GroupID]int64{}, overflow: map[flotilla.GroupID]int64{}}
 	for id, tenant := range n.tenants.byGroup.Range {
-		g, account := id.(flotilla.GroupID), tenant.(*Tenant).Memory
+		g := id.(flotilla.GroupID)
+		account := tenant.(*Tenant).Memory
 		bytes, overflow := n.leases.usage(g)
 		if n.nameOf(g) == "" {
 			g = 0

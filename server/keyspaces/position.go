@@ -63,7 +63,8 @@ func (f *Feed) Position(ctx context.Context) watch.Position {
 	if replica, _ := host.Replica(f.group); group.Condition().Serves() && replica.Leader == host.NodeID() {
 		return f.LocalPosition()
 	}
-	if now, ok := f.sharedPosition.get(ctx, func(ctx context.Context) (watch.Position, error) { return queryPosition(ctx, group) }); ok {
+	now, ok := f.sharedPosition.get(ctx, func(ctx context.Context) (watch.Position, error) { return queryPosition(ctx, group) })
+	if ok {
 		return now
 	}
 	return f.LocalPosition()

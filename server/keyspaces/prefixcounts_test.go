@@ -10,7 +10,8 @@ import (
 )
 
 func TestACountOfPrefixesIsReusedUntilItMisleads(t *testing.T) {
-	now, counted := time.Now(), mvccwire.Summary{Revision: 5, Size: 100, SizeInUse: 100}
+	now := time.Now()
+	counted := mvccwire.Summary{Revision: 5, Size: 100, SizeInUse: 100}
 	c := prefixCount{state: counted, listing: diagnose.PrefixListing{Revision: 5}, reuseUntil: now.Add(time.Second)}
 	for name, row := range map[string]struct {
 		state  mvccwire.Summary

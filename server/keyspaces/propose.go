@@ -49,7 +49,8 @@ func (n *Node) Propose(ctx context.Context, g *flotilla.Group, command []byte) (
 	}
 	if demand.DeletesMany {
 		// The request to a slow voter may outlast this call, after which the caller may reuse command.
-		if err := n.leases.diskSpace.admitDeletes(ctx, g.ID(), [][]byte{slices.Clone(command)})[0]; err != nil {
+		err := n.leases.diskSpace.admitDeletes(ctx, g.ID(), [][]byte{slices.Clone(command)})[0]
+		if err != nil {
 			return flotilla.Result{}, err
 		}
 	} else if size == 0 || n.leases.diskSpace.logLow.Load() {

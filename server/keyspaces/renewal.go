@@ -164,7 +164,8 @@ func (l *leases) askLeader(g *flotilla.Group, commands [][]byte) (_ [][]byte, er
 	if replica.Leader == host.NodeID() {
 		return l.extend(ctx, g.ID(), commands)
 	}
-	request, reply := renewRequest{g.ID(), commands}, renewReply{}
+	request := renewRequest{g.ID(), commands}
+	reply := renewReply{}
 	switch {
 	case !here || replica.Err != nil:
 		reply, err = renewService.CallMember(ctx, g, request)

@@ -31,7 +31,8 @@ func (c *renewalBatcher) delay(g flotilla.GroupID, now time.Time) time.Duration 
 		if window.Sub(c.window) != batchWindow {
 			c.previous = nil
 		}
-		c.window, c.present = window, make(map[flotilla.GroupID]bool, len(c.previous))
+		c.window = window
+		c.present = make(map[flotilla.GroupID]bool, len(c.previous))
 	}
 	justRenewed := c.present[g] || c.previous[g]
 	c.present[g] = true

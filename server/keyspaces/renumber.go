@@ -138,12 +138,14 @@ func (m renumbering) copy(w io.Writer, r io.Reader) error {
 		c.Revision = m.of(c.Revision)
 		if !c.Deleted {
 			kv, _ := mvccwire.ReadKeyValue(c.KV) // the reader has checked it
-			kv.CreateRevision, kv.ModRevision = m.of(kv.CreateRevision), c.Revision
+			kv.CreateRevision = m.of(kv.CreateRevision)
+			kv.ModRevision = c.Revision
 			c.KV = kv.Append(nil)
 		}
 		return out.Record(c)
 	}
-	if err := saved.Visit(state.Visitor{User: out.User, Role: out.Role, Lease: out.Lease, Record: record}); err != nil {
+	err = saved.Visit(state.Visitor{User: out.User, Role: out.Role, Lease: out.Lease, Record: record})
+	if err != nil {
 		return err
 	}
 	return out.Close()

@@ -62,10 +62,12 @@ func (n *Node) LowestRequestLimits(ctx context.Context) (RequestLimits, error) {
 	for _, l := range limitsService.Gather(ctx, n.host, n.host.Reached(), peerrpc.None{}) {
 		lowest = cmp.Or(lowest, l)
 		if l != nil {
-			lowest.Bytes, lowest.TxnOps = min(lowest.Bytes, l.Bytes), min(lowest.TxnOps, l.TxnOps)
+			lowest.Bytes = min(lowest.Bytes, l.Bytes)
+			lowest.TxnOps = min(lowest.TxnOps, l.TxnOps)
 		}
 	}
-	r.lowest, r.asked = *cmp.Or(lowest, new(DefaultRequestLimits())), time.Now()
+	r.lowest = *cmp.Or(lowest, new(DefaultRequestLimits()))
+	r.asked = time.Now()
 	return r.lowest, nil
 }
 

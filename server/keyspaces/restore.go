@@ -254,10 +254,11 @@ func writeCopy(ctx context.Context, w io.Writer, machine *mvcc.Machine, revision
 	revision = cmp.Or(revision, capture.Revision)
 	var lost []state.Lease
 	if revision < capture.Revision {
-		if _, err := piped(ctx, write, func(r io.Reader) (err error) {
+		_, err := piped(ctx, write, func(r io.Reader) (err error) {
 			lost, err = state.LostLeases(r, revision, regrantedTTL)
 			return err
-		}); err != nil {
+		})
+		if err != nil {
 			return s, err
 		}
 	}

@@ -106,7 +106,8 @@ func (n *Node) proposeUnlessReplaced(ctx context.Context, g *flotilla.Group, com
 	if err != nil {
 		return result, err
 	}
-	if _, refusal := mvccwire.ReadAnswer(result.Value); !errors.Is(refusal, mvccwire.ErrRetired) || !n.hasItsName(ctx, g.ID()) {
+	_, refusal := mvccwire.ReadAnswer(result.Value)
+	if !errors.Is(refusal, mvccwire.ErrRetired) || !n.hasItsName(ctx, g.ID()) {
 		return result, nil
 	}
 	// The cluster was made from a catalog of before a restore, and a state of after it.

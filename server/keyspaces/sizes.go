@@ -13,7 +13,8 @@ import (
 func (n *Node) serveSizes(_ context.Context, _ flotilla.NodeID, ids []flotilla.GroupID) (sizes []dryrun.Size, _ error) {
 	for _, id := range ids {
 		replica, here := n.host.Replica(id)
-		if machine := n.store.Lookup(id); here && machine != nil && replica.Err == nil && replica.Condition.HasState() {
+		machine := n.store.Lookup(id)
+		if here && machine != nil && replica.Err == nil && replica.Condition.HasState() {
 			applied, _ := machine.Latest()
 			s := machine.Summary()
 			size := dryrun.Size{Group: id, Applied: applied, Quota: s.Quota, Bytes: s.Size, Leads: replica.Leader == n.host.NodeID()}

@@ -91,7 +91,9 @@ func (w *sliceWalk) next(ctx context.Context, reservation *budget.Reservation) (
 	events = bare.Events[min(w.at-w.bare, int64(len(bare.Events))):]
 	switch n := slices.IndexFunc(events, w.needsPrev); {
 	case n < 0:
-		w.at, w.bare, w.done = bare.rest, bare.rest, bare.rest == 0
+		w.at = bare.rest
+		w.bare = bare.rest
+		w.done = bare.rest == 0
 		return events, true, nil
 	case n > 0 && countable:
 		w.at += int64(n)

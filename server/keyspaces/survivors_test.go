@@ -64,7 +64,8 @@ func TestStaleExportComesFromTheMostAdvancedSurvivor(t *testing.T) {
 			testenv.Bubble(t, func(t *testing.T) {
 				nodes := scriptedNodes{{c.progress, c.exports}, {replies{c.other}, replies{c.other}}}
 				handle, err := exportFurthest(t.Context(), nodes, []flotilla.NodeID{1, 2}, 7)
-				if got := fmt.Sprintf("%d from node %d, %v", handle.Revision, handle.Holder, err); !strings.Contains(got, c.want) {
+				got := fmt.Sprintf("%d from node %d, %v", handle.Revision, handle.Holder, err)
+				if !strings.Contains(got, c.want) {
 					t.Errorf("got %s; want %s", got, c.want)
 				}
 			})

@@ -59,7 +59,8 @@ func (t *timeline) record(p retention.Policy, revision int64, now time.Time) {
 	for t.newest().revision > revision { // if a disaster has lost these revisions, new writes get their numbers
 		t.samples = t.samples[:len(t.samples)-1]
 	}
-	if last := t.newest(); len(t.samples) == 0 || last.revision < revision && (p.Age <= 0 || now.Sub(last.at) >= stepOf(p)) {
+	last := t.newest()
+	if len(t.samples) == 0 || last.revision < revision && (p.Age <= 0 || now.Sub(last.at) >= stepOf(p)) {
 		t.samples = append(t.samples, revisionSample{now, revision})
 	}
 	for len(t.samples) > 1 && now.Sub(t.samples[1].at) >= p.Age {

@@ -74,7 +74,8 @@ func TestValuesThatAreStoredAgainStayWithinTheQuota(t *testing.T) {
 			client := k.client(node)
 			for range 8 {
 				puts.Go(func() error {
-					if _, err := client.Put(t.Context(), &pb.PutRequest{Key: []byte("k"), IgnoreValue: true}); !errors.Is(err, rpctypes.ErrGRPCNoSpace) {
+					_, err := client.Put(t.Context(), &pb.PutRequest{Key: []byte("k"), IgnoreValue: true})
+					if !errors.Is(err, rpctypes.ErrGRPCNoSpace) {
 						return err
 					}
 					return nil
@@ -119,7 +120,8 @@ func TestOnlyAChangeOfUsersRaisesTheLevel(t *testing.T) {
 		refused(rpctypes.ErrGRPCUserNotFound)(auth.UserDelete(ctx, &pb.AuthUserDeleteRequest{Name: "nobody"}))
 		refused(rpctypes.ErrGRPCRoleEmpty)(auth.RoleAdd(ctx, &pb.AuthRoleAddRequest{}))
 		refused(nil)(auth.AuthDisable(ctx, &pb.AuthDisableRequest{}))
-		if _, err := auth.RoleAdd(ctx, &pb.AuthRoleAddRequest{Name: "r"}); err != nil || host.View().Level() != level.Tenants {
+		_, err := auth.RoleAdd(ctx, &pb.AuthRoleAddRequest{Name: "r"})
+		if err != nil || host.View().Level() != level.Tenants {
 			t.Errorf("the first role: %v, at level %d", err, host.View().Level())
 		}
 	})

@@ -56,7 +56,9 @@ func (c *Collector) Describe(ch chan<- *prometheus.Desc) {
 
 // Collect implements prometheus.Collector.
 func (c *Collector) Collect(ch chan<- prometheus.Metric) {
-	view, reached, credentials := c.host.View(), c.host.Reached(), c.host.TLS().Current()
+	view := c.host.View()
+	reached := c.host.Reached()
+	credentials := c.host.TLS().Current()
 	awake := c.host.AwakeReplicas()
 	r := scrape{
 		Stats: c.host.Stats(), expires: credentials.Expires(), expiry: credentials.Expiry(), disk: c.host.DiskUsage(), transfers: c.host.Transfers(),
@@ -73,7 +75,8 @@ func sender(ch chan<- prometheus.Metric, kind prometheus.ValueType) sendFunc {
 	return func(name, help string, value float64, labels ...string) {
 		var names, values []string
 		for pair := range slices.Chunk(labels, 2) {
-			names, values = append(names, pair[0]), append(values, pair[1])
+			names = append(names, pair[0])
+			values = append(values, pair[1])
 		}
 		ch <- prometheus.MustNewConstMetric(describe(name, help, names...), kind, value, values...)
 	}
@@ -84,7 +87,8 @@ func describe(name, help string, labels ...string) *prometheus.Desc {
 }
 
 func (r *scrape) collect(ch chan<- prometheus.Metric) {
-	gauge, count := sender(ch, prometheus.GaugeValue), sender(ch, prometheus.CounterValue)
+	gauge := sender(ch, prometheus.GaugeValue)
+	count := sender(ch, prometheus.CounterValue)
 	gauge("epoch", "The applied epoch.", float64(r.Epoch.Applied))
 	gauge("epoch_observed", "The highest epoch heard of.", float64(r.Epoch.Observed))
 	gauge("upgrade_level", "The cluster's upgrade level.", float64(r.level))
@@ -147,7 +151,8 @@ func histogram(name, help string, c *latency.Counts) prometheus.Metric {
 }
 
 func transfers(moving []flotilla.Transfer, gauge sendFunc) {
-	number, left := map[courier.Direction]int{}, map[courier.Direction]uint64{}
+	number := map[courier.Direction]int{}
+	left := map[courier.Direction]uint64{}
 	for i := range moving {
 		x := &moving[i]
 		number[x.Direction]++

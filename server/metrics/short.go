@@ -45,7 +45,8 @@ func shortByFaults(view *catalog.View, reached []flotilla.NodeID, self flotilla.
 		} else if r.Leader != self || len(out) == 0 {
 			continue
 		}
-		if g, found := view.FindGroup(r.ID); found && working(view, &g, reached, nil) >= due(&g) && working(view, &g, reached, out) < due(&g) {
+		g, found := view.FindGroup(r.ID)
+		if found && working(view, &g, reached, nil) >= due(&g) && working(view, &g, reached, out) < due(&g) {
 			n++
 		}
 	}

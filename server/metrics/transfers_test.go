@@ -18,7 +18,8 @@ func TestTransfers(t *testing.T) {
 	}, func(name, _ string, v float64, labels ...string) {
 		got[map[string]string{"snapshot_transfers": "number", "snapshot_transfers_left_bytes": "left"}[name]+" "+labels[1]] = v
 	})
-	if want := (map[string]float64{"number in": 1, "left in": 0, "number out": 2, "left out": 7}); !maps.Equal(got, want) {
+	want := (map[string]float64{"number in": 1, "left in": 0, "number out": 2, "left out": 7})
+	if !maps.Equal(got, want) {
 		t.Errorf("%v, want %v", got, want)
 	}
 }

@@ -204,7 +204,8 @@ func (m *merger) checkReplicas() {
 	}
 	var order []key
 	votes := map[key]bool{}
-	groups, reasons := map[key][]wire.GroupID{}, map[key]string{}
+	groups := map[key][]wire.GroupID{}
+	reasons := map[key]string{}
 	for _, g := range m.view.Groups {
 		for _, r := range g.Replicas {
 			k := (key{r.Node, r.State})

@@ -41,7 +41,8 @@ func TestReplacedKeyspaceIsToldToBeDeleted(t *testing.T) {
 	w.setUnhealthy(2, 2, protocol.ReplicaOutOfService)
 	w.group(2).Replicas[0].Reason = protocol.ReasonBorrowing // nobody waits for that any more
 	w.setUnhealthy(3, 3, protocol.ReplicaOutOfService)
-	if f := w.mergeAt(4).Findings[0]; f.Code != "majority_out_of_service" || !strings.HasSuffix(f.Next, "`flotilla keyspace delete a-replaced-1`") {
+	f := w.mergeAt(4).Findings[0]
+	if f.Code != "majority_out_of_service" || !strings.HasSuffix(f.Next, "`flotilla keyspace delete a-replaced-1`") {
 		t.Errorf("the first finding is %+v", f)
 	}
 }
@@ -55,7 +56,8 @@ func TestStoppedNodeIsStartedBeforeARestore(t *testing.T) {
 	w.setUnhealthy(2, 2, protocol.ReplicaOutOfService)
 	w.setUnhealthy(3, 3, protocol.ReplicaOutOfService)
 	w.stop(1)
-	if f := w.mergeAt(4).Findings[0]; f.Code != "majority_out_of_service" || !strings.HasPrefix(f.Next, "first start their nodes that are down") {
+	f := w.mergeAt(4).Findings[0]
+	if f.Code != "majority_out_of_service" || !strings.HasPrefix(f.Next, "first start their nodes that are down") {
 		t.Errorf("the first finding is %+v", f)
 	}
 }

@@ -51,13 +51,16 @@ func (m *merger) mergeGroup(g *protocol.GroupStatus) {
 	t, own := m.collectReports(g.ID), groupIn(m.own, g.ID)
 	g.Term, g.Commit, g.Applied = t.term, t.commit, 0
 	if t.furthest != nil {
-		g.Voters, g.Learners, g.Applied = t.furthest.Voters, t.furthest.Learners, t.furthest.Applied
+		g.Voters = t.furthest.Voters
+		g.Learners = t.furthest.Learners
+		g.Applied = t.furthest.Applied
 	}
 	members := slices.Concat(g.Voters, g.Learners)
 	if slices.Contains(members, m.own.Node) || slices.Contains(g.WantedVoters, m.own.Node) {
 		g.Commit, g.Applied = own.Commit, own.Applied
 	}
-	g.Leader, g.Replicas = wire.NoNode, make([]protocol.ReplicaStatus, len(members))
+	g.Leader = wire.NoNode
+	g.Replicas = make([]protocol.ReplicaStatus, len(members))
 	for i, node := range members {
 		g.Replicas[i] = m.replica(g.ID, node, &t)
 	}
@@ -70,7 +73,9 @@ func (m *merger) mergeGroup(g *protocol.GroupStatus) {
 	g.Short = max(g.VotersDue-tally.Working, 0)
 	g.State = stateOf(g, &t)
 	if !tally.HasQuorum() {
-		g.Leader, g.State = wire.NoNode, protocol.GroupLeaderless // whatever a sleeping leader still believes
+		// whatever a sleeping leader still believes
+		g.Leader = wire.NoNode
+		g.State = protocol.GroupLeaderless
 	}
 }
 

@@ -19,7 +19,8 @@ const nearlyFull = 0.8
 func (m *merger) mergeKeyspaces() {
 	var newest *protocol.Status
 	for _, id := range m.reporters {
-		if r := m.reports[id]; len(r.Keyspaces) > 0 && groupIn(r, wire.MetadataGroup).Applied >= groupIn(newest, wire.MetadataGroup).Applied {
+		r := m.reports[id]
+		if len(r.Keyspaces) > 0 && groupIn(r, wire.MetadataGroup).Applied >= groupIn(newest, wire.MetadataGroup).Applied {
 			newest = r
 		}
 	}
@@ -34,7 +35,9 @@ func (m *merger) mergeKeyspaces() {
 			list = append(list, protocol.KeyspaceStatus{Name: k.Name, Group: k.Group, State: g.State})
 		}
 	}
-	led, disksFull, reported := make([]bool, len(list)), make([]bool, len(list)), make([]string, len(list))
+	led := make([]bool, len(list))
+	disksFull := make([]bool, len(list))
+	reported := make([]string, len(list))
 	for _, id := range m.reporters {
 		for _, k := range m.reports[id].Keyspaces {
 			i, listed := position[k.Group]
@@ -51,9 +54,13 @@ func (m *merger) mergeKeyspaces() {
 				sum.Backup = k.Backup
 			}
 			// The leader's figures come first, because a replica that catches up counts old writes as new.
-			if leads := groupIn(m.view, k.Group).Leader == id; k.Measured && !led[i] && (leads || k.Revision > list[i].Revision) {
+			leads := groupIn(m.view, k.Group).Leader == id
+			if k.Measured && !led[i] && (leads || k.Revision > list[i].Revision) {
 				reported[i] = k.State
-				k.State, k.Watches, k.Usage, k.Backup = sum.State, sum.Watches, sum.Usage, sum.Backup
+				k.State = sum.State
+				k.Watches = sum.Watches
+				k.Usage = sum.Usage
+				k.Backup = sum.Backup
 				list[i], led[i] = k, leads
 			}
 		}

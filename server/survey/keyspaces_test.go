@@ -71,11 +71,13 @@ func TestRefusalsShowWhileAReplicaIsMissing(t *testing.T) {
 	}
 	w[3].Keyspaces[2].State = protocol.GroupDisksFull // it does not lead
 	var got protocol.Reply
-	if err := protocol.DecodeReply(protocol.AppendReply(nil, &protocol.Reply{Kind: protocol.ReplyStatus, Status: w.mergeAt(1)}), &got); err != nil {
+	err := protocol.DecodeReply(protocol.AppendReply(nil, &protocol.Reply{Kind: protocol.ReplyStatus, Status: w.mergeAt(1)}), &got)
+	if err != nil {
 		t.Fatal(err)
 	}
 	k := got.Status.Keyspaces
-	if states := fmt.Sprint([]string{got.Status.Groups[1].State, k[0].State, k[1].State, k[2].State}); states != "[short fenced alarmed disks_full]" {
+	states := fmt.Sprint([]string{got.Status.Groups[1].State, k[0].State, k[1].State, k[2].State})
+	if states != "[short fenced alarmed disks_full]" {
 		t.Errorf("group 1 and the keyspaces are %s", states)
 	}
 }
@@ -94,7 +96,8 @@ func TestManyKeyspacesFitAFrame(t *testing.T) {
 		if err := protocol.DecodeReply(body, &got); err != nil || len(body) > protocol.MaxFrameBytes {
 			t.Fatalf("%d bytes: %v", len(body), err)
 		}
-		if st := got.Status; len(st.Keyspaces) < minimum || st.KeyspaceTotals.Count != int64(n) || !strings.HasSuffix(st.Findings[0].Text, " more") {
+		st := got.Status
+		if len(st.Keyspaces) < minimum || st.KeyspaceTotals.Count != int64(n) || !strings.HasSuffix(st.Findings[0].Text, " more") {
 			t.Errorf("%d of %d keyspaces: %v %v", len(st.Keyspaces), n, st.KeyspaceTotals, st.Findings)
 		} else if n == 10_000 && (st.Keyspaces[n-1].Usage.Recent.Reads != 9999 || st.Keyspaces[0].Backup != nil) {
 			t.Errorf("the least busy must lose its usage, and not the busiest: %+v, %+v", st.Keyspaces[0], st.Keyspaces[n-1])

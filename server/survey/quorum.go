@@ -68,7 +68,8 @@ func (m *merger) adviseRecovery(nameOf func(wire.GroupID) string) {
 		return
 	}
 	for i := range m.view.Findings {
-		if f := &m.view.Findings[i]; f.Code == findings.ReplacementHeld.Code || f.Code == findings.NodeDown.Code && f.Next == startOrRemove {
+		f := &m.view.Findings[i]
+		if f.Code == findings.ReplacementHeld.Code || f.Code == findings.NodeDown.Code && f.Next == startOrRemove {
 			f.Next = m.startOrRecover()
 		}
 	}

@@ -81,7 +81,9 @@ func (m *merger) addReport(r *protocol.Status) {
 			m.view.Traffic = append(m.view.Traffic, protocol.Second{})
 		}
 		sum := &m.view.Traffic[i]
-		sum.Writes, sum.SumUS, sum.SlowestUS = sum.Writes+s.Writes, sum.SumUS+s.SumUS, max(sum.SlowestUS, s.SlowestUS)
+		sum.Writes = sum.Writes + s.Writes
+		sum.SumUS = sum.SumUS + s.SumUS
+		sum.SlowestUS = max(sum.SlowestUS, s.SlowestUS)
 	}
 }
 
@@ -106,7 +108,8 @@ func (m *merger) mergeNode(n *protocol.NodeStatus) {
 // count fills the summary, and the replicas and leaderships of each node.
 func (m *merger) count() {
 	sum := &m.view.Summary
-	replicas, leads := map[wire.NodeID]int{}, map[wire.NodeID]int{}
+	replicas := map[wire.NodeID]int{}
+	leads := map[wire.NodeID]int{}
 	for _, g := range m.view.Groups {
 		leads[g.Leader]++
 		for _, r := range g.Replicas {
@@ -133,7 +136,8 @@ var unlisted protocol.GroupStatus
 // groupIn returns group id of r, which may be nil.
 func groupIn(r *protocol.Status, id wire.GroupID) *protocol.GroupStatus {
 	if r != nil {
-		if i, found := sort.Find(len(r.Groups), func(i int) int { return cmp.Compare(id, r.Groups[i].ID) }); found {
+		i, found := sort.Find(len(r.Groups), func(i int) int { return cmp.Compare(id, r.Groups[i].ID) })
+		if found {
 			return &r.Groups[i]
 		}
 	}

@@ -160,7 +160,8 @@ func TestMerge(t *testing.T) {
 			t.Errorf("%s: got %s, want %s", name, got, c.want)
 		}
 		for id := range w {
-			if diff := cmp.Diff(view, w.mergeAt(id), cmpopts.IgnoreFields(*view, "Node"), cmpopts.IgnoreFields(g, "Commit", "Applied")); diff != "" {
+			diff := cmp.Diff(view, w.mergeAt(id), cmpopts.IgnoreFields(*view, "Node"), cmpopts.IgnoreFields(g, "Commit", "Applied"))
+			if diff != "" {
 				t.Errorf("%s: nodes 4 and %d differ:\n%s", name, id, diff)
 			}
 		}
@@ -181,7 +182,8 @@ func TestTransfersAndTrafficOfAllNodes(t *testing.T) {
 	w[1].Transfers = []protocol.TransferStatus{{Group: 1, Peer: 2, Direction: "out"}, {Group: 1, Peer: 3, Direction: "out"}}
 	w[2].Transfers = []protocol.TransferStatus{{Group: 1, Peer: 1, Direction: "in"}}
 	w[1].Traffic, w[2].Traffic = []protocol.Second{{Writes: 1, SumUS: 7, SlowestUS: 7}}, []protocol.Second{{Writes: 2, SumUS: 8, SlowestUS: 5}}
-	if v := w.mergeAt(5); len(v.AllTransfers) != 2 || len(v.Transfers) != 0 || v.Traffic[0] != (protocol.Second{Writes: 3, SumUS: 15, SlowestUS: 7}) {
+	v := w.mergeAt(5)
+	if len(v.AllTransfers) != 2 || len(v.Transfers) != 0 || v.Traffic[0] != (protocol.Second{Writes: 3, SumUS: 15, SlowestUS: 7}) {
 		t.Errorf("transfers %v, own %v, traffic %v", v.AllTransfers, v.Transfers, v.Traffic)
 	}
 }

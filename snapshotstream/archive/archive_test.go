@@ -151,7 +151,8 @@ func TestRoundTrip(t *testing.T) {
 // Every changed bit, every truncation and any added byte is detected; a later version is reported as such.
 func TestDamage(t *testing.T) {
 	b := wholeArchive(t)
-	if _, err := Inspect(bytes.NewReader(append(bytes.Clone(b), 0))); !errors.Is(err, snapshotstream.ErrCorrupt) {
+	_, err := Inspect(bytes.NewReader(append(bytes.Clone(b), 0)))
+	if !errors.Is(err, snapshotstream.ErrCorrupt) {
 		t.Errorf("one byte more: %v", err)
 	}
 	step := 1
@@ -172,11 +173,13 @@ func TestDamage(t *testing.T) {
 	later[7] = 2
 	reseal(later)
 	var version *snapshotstream.VersionError
-	if _, err := Inspect(bytes.NewReader(later)); !errors.As(err, &version) || errors.Is(err, snapshotstream.ErrCorrupt) {
+	_, err = Inspect(bytes.NewReader(later))
+	if !errors.As(err, &version) || errors.Is(err, snapshotstream.ErrCorrupt) {
 		t.Errorf("version 2: %v", err)
 	}
 	broken := errors.New("disk")
-	if _, err := Inspect(io.MultiReader(bytes.NewReader(b[:900]), iotest.ErrReader(broken))); !errors.Is(err, broken) || errors.Is(err, snapshotstream.ErrCorrupt) {
+	_, err = Inspect(io.MultiReader(bytes.NewReader(b[:900]), iotest.ErrReader(broken)))
+	if !errors.Is(err, broken) || errors.Is(err, snapshotstream.ErrCorrupt) {
 		t.Errorf("a disk that fails: %v", err)
 	}
 }
@@ -208,7 +211,8 @@ func TestWrongSnapshots(t *testing.T) {
 	full := errors.New("no space")
 	w, err := NewWriter(&limitedWriter{capacity: 700, err: full}, manifest())
 	must(t, err)
-	if _, err := w.Add(bytes.NewReader(all[0])); !errors.Is(err, full) || errors.Is(err, snapshotstream.ErrCorrupt) {
+	_, err = w.Add(bytes.NewReader(all[0]))
+	if !errors.Is(err, full) || errors.Is(err, snapshotstream.ErrCorrupt) {
 		t.Errorf("a writer that fails: %v", err)
 	}
 	for name, change := range map[string]func(*Manifest){
@@ -296,7 +300,9 @@ func TestFile(t *testing.T) {
 // Only regular files and links are replaced, because a rename onto a device would destroy it. The target of a link is left alone.
 func TestOnlyFilesAreReplaced(t *testing.T) {
 	dir := t.TempDir()
-	pipe, link, target := filepath.Join(dir, "pipe"), filepath.Join(dir, "link"), filepath.Join(dir, "target")
+	pipe := filepath.Join(dir, "pipe")
+	link := filepath.Join(dir, "link")
+	target := filepath.Join(dir, "target")
 	err := errors.Join(syscall.Mkfifo(pipe, 0o600), os.WriteFile(target, []byte("somebody's"), 0o600), os.Symlink(target, link))
 	must(t, err)
 	for _, path := range []string{pipe, dir} {

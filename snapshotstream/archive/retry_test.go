@@ -49,7 +49,8 @@ func TestAddAgain(t *testing.T) {
 		must(t, err)
 	}
 	must(t, f.Commit())
-	if s, err := Inspect(bytes.NewReader(wholeArchive(t))); err != nil || s.Sum != f.Sum() || s.Bytes != f.Bytes() {
+	s, err := Inspect(bytes.NewReader(wholeArchive(t)))
+	if err != nil || s.Sum != f.Sum() || s.Bytes != f.Bytes() {
 		t.Fatalf("the writer says %x of %d bytes, a reader %x of %d: %v", f.Sum(), f.Bytes(), s.Sum, s.Bytes, err)
 	}
 	if got, err := os.ReadFile(path); err != nil || !bytes.Equal(got, wholeArchive(t)) {

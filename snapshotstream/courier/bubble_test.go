@@ -37,13 +37,15 @@ func TestTransfer(t *testing.T) {
 				t.Fatalf("%v, moved %d times", err, x.moved)
 			}
 			b.check(20, size)
-			if got := b.installs(); !slices.Equal(got, []wire.Index{20}) || b.installed[0].Term != 3 || len(b.installed[0].Membership.Voters) != 2 {
+			got := b.installs()
+			if !slices.Equal(got, []wire.Index{20}) || b.installed[0].Term != 3 || len(b.installed[0].Membership.Voters) != 2 {
 				t.Fatalf("installed %+v", b.installed)
 			}
 			if len(b.offered) != 1 || b.offered[0].Index != 20 || b.offered[0].From != 1 {
 				t.Errorf("offered %+v", b.offered)
 			}
-			if out, in := a.Stats(), b.Stats(); out != (Stats{SentBytes: uint64(size)}) || in != (Stats{ReceivedBytes: uint64(size)}) {
+			out, in := a.Stats(), b.Stats()
+			if out != (Stats{SentBytes: uint64(size)}) || in != (Stats{ReceivedBytes: uint64(size)}) {
 				t.Errorf("sender counts %+v, receiver %+v", out, in)
 			}
 			if len(a.Transfers())+len(b.Transfers())+len(b.failed) != 0 {
@@ -78,7 +80,8 @@ func TestNotWanted(t *testing.T) {
 		if wire.CodeOf(err) != wire.CodeNotApplied || !strings.Contains(err.Error(), "has it") {
 			t.Fatal(err)
 		}
-		if s := a.Stats(); s.SentBytes != 0 || s.Refused != 1 || b.Stats().Refused != 1 || len(b.failed) != 0 || len(b.installs()) != 0 {
+		s := a.Stats()
+		if s.SentBytes != 0 || s.Refused != 1 || b.Stats().Refused != 1 || len(b.failed) != 0 || len(b.installs()) != 0 {
 			t.Errorf("sender %+v, receiver %+v", s, b.Stats())
 		}
 		b.offer = func(context.Context, wire.Message) error { return errors.New("failure") }

@@ -194,7 +194,8 @@ func TestSend(t *testing.T) {
 	hosts[1].make(10, state(300_000))
 	must(t, hosts[1].send(10, 1))
 	hosts[2].wait(10)
-	if h, ok := hosts[2].store.Newest(7); !ok || h.Index != 10 || h.Term != 3 || len(h.Membership.Voters) != 3 {
+	h, ok := hosts[2].store.Newest(7)
+	if !ok || h.Index != 10 || h.Term != 3 || len(h.Membership.Voters) != 3 {
 		t.Errorf("%+v %v", h, ok)
 	}
 	if len(hosts[2].offered) != 1 || hosts[2].offered[0].Index != 10 {
@@ -317,7 +318,8 @@ func TestTransferOfAReferenceResumes(t *testing.T) {
 	hosts[1].refer(20, state(size+1))
 	must(t, hosts[1].send(20, 5))
 	hosts[2].wait(10)
-	if sent := hosts[1].c.Stats().SentBytes + hosts[3].c.Stats().SentBytes + hosts[4].c.Stats().SentBytes; sent > size*12/10 {
+	sent := hosts[1].c.Stats().SentBytes + hosts[3].c.Stats().SentBytes + hosts[4].c.Stats().SentBytes
+	if sent > size*12/10 {
 		t.Errorf("%d bytes were sent of a snapshot of %d", sent, size)
 	}
 }
@@ -396,7 +398,8 @@ func TestHostileGreetings(t *testing.T) {
 			t.Errorf("%s: taken", name)
 		}
 	}
-	if c, err := parseGreeting(appendGreeting(nil, &good)); err != nil || c.m.Index != 10 || len(c.offers) != 1 {
+	c, err := parseGreeting(appendGreeting(nil, &good))
+	if err != nil || c.m.Index != 10 || len(c.offers) != 1 {
 		t.Errorf("%+v, %v", c, err)
 	}
 	if _, err := readFrame(bytes.NewReader([]byte{0xff, 0xff, 0xff, 0xff})); !errors.Is(err, errFrame) {
@@ -409,7 +412,8 @@ func FuzzCall(f *testing.F) {
 	f.Add(appendGreeting(nil, &greetingRequest{m: wire.Message{Type: wire.MsgSnapshot, Group: 7, From: 1, To: 2, Index: 10}, offers: []offer{{index: 10}}}))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if c, err := parseGreeting(b); err == nil {
-			if again, err := parseGreeting(appendGreeting(nil, &c)); err != nil || again.m.Index != c.m.Index {
+			again, err := parseGreeting(appendGreeting(nil, &c))
+			if err != nil || again.m.Index != c.m.Index {
 				t.Errorf("%+v became %+v, %v", c, again, err)
 			}
 		}

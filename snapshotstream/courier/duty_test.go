@@ -32,7 +32,8 @@ func TestSlowSyncsWidenTheWindow(t *testing.T) {
 		cfg.Files = networkDisk{cfg.Files}
 		store, err := snapshotstream.Open(cfg)
 		must(t, err)
-		idle, began := sessionConfig{Duty: throttle.NewDuty(func() bool { return false })}, time.Now()
+		idle := sessionConfig{Duty: throttle.NewDuty(func() bool { return false })}
+		began := time.Now()
 		res := transfer(t.Context(), source(t, 4, 12, 128*chunk), store, sessionConfig{}, idle, nil, nil)
 		if took := time.Since(began); res.send != nil || res.recv != nil || took > 300*time.Millisecond {
 			t.Errorf("after %v: %v, %v", took, res.send, res.recv)

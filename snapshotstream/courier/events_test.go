@@ -40,7 +40,8 @@ func ended(peer wire.NodeID, d Direction, before, done, total uint64, err error)
 // same compares events apart from their durations.
 func same(t *testing.T, what string, got []Event, want ...Event) {
 	t.Helper()
-	if diff := cmp.Diff(want, got, cmpopts.EquateErrors(), cmpopts.IgnoreFields(TransferEnded{}, "Took")); diff != "" {
+	diff := cmp.Diff(want, got, cmpopts.EquateErrors(), cmpopts.IgnoreFields(TransferEnded{}, "Took"))
+	if diff != "" {
 		t.Errorf("%s (-want +got):\n%s", what, diff)
 	}
 }
@@ -109,7 +110,8 @@ func TestCloseEmitsEndEvents(t *testing.T) {
 		}
 		done := out[1].(TransferEnded).BytesDone
 		same(t, "sender", out, began(2, Out, 0, 4<<20), ended(2, Out, 0, done, 4<<20, errClosed))
-		if closeErr := (*quictransport.CloseError)(nil); len(in) != 2 || !errors.As(in[1].(TransferEnded).Err, &closeErr) {
+		closeErr := (*quictransport.CloseError)(nil)
+		if len(in) != 2 || !errors.As(in[1].(TransferEnded).Err, &closeErr) {
 			t.Errorf("receiver: %+v", in)
 		}
 	})

@@ -105,7 +105,8 @@ func TestInvalidResponses(t *testing.T) {
 		"ahead": {proceed(0, 1), proceed(2*chunk, 1)}, "the same again": {proceed(0, 1), proceed(0, 1)},
 		"held before the end": {proceed(0, 1), {outcome: outcomeStored}}, "on and on": {proceed(size, 1), proceed(size, 1)},
 	} {
-		if _, err := sendSnapshot(t.Context(), scriptedConn{bytes.NewReader(responseBytes(list...))}, x, sessionConfig{}); !errors.Is(err, ErrPeer) {
+		_, err := sendSnapshot(t.Context(), scriptedConn{bytes.NewReader(responseBytes(list...))}, x, sessionConfig{})
+		if !errors.Is(err, ErrPeer) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

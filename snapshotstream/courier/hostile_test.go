@@ -46,7 +46,8 @@ func TestStoreRefuses(t *testing.T) {
 		a.make(20, 400*chunk)
 		b.disk.Limit(100 * chunk)
 		var refused *snapshotstream.RefusedError
-		if err := a.deliver(2, 20, 1); !errors.As(err, &refused) || refused.Reason != snapshotstream.ReasonNoSpace {
+		err := a.deliver(2, 20, 1)
+		if !errors.As(err, &refused) || refused.Reason != snapshotstream.ReasonNoSpace {
 			t.Error(err)
 		}
 		synctest.Wait()
@@ -83,7 +84,8 @@ func TestInstalls(t *testing.T) {
 			t.Errorf("reported %v", b.failed)
 		}
 		var refused *snapshotstream.RefusedError
-		if err := c.deliver(2, 20, 1); !errors.As(err, &refused) || refused.Reason != snapshotstream.ReasonOvertaken {
+		err := c.deliver(2, 20, 1)
+		if !errors.As(err, &refused) || refused.Reason != snapshotstream.ReasonOvertaken {
 			t.Errorf("an older one: %v", err)
 		}
 		if got := b.installs(); !slices.Equal(got, []wire.Index{30, 30}) {
@@ -234,7 +236,8 @@ func TestHostileSenders(t *testing.T) {
 				} else if p, err := parseReply(raw); err != nil || p.refusal == nil || wire.CodeOf(p.refusal) != c.code || !strings.Contains(p.refusal.Error(), c.says) {
 					t.Errorf("received %v, %v", p.refusal, err)
 				}
-				if after := b.disk.Paths(); !slices.Equal(before, after) || len(b.installs())+len(b.Transfers())+len(b.failed) != 0 {
+				after := b.disk.Paths()
+				if !slices.Equal(before, after) || len(b.installs())+len(b.Transfers())+len(b.failed) != 0 {
 					t.Errorf("left %v behind; reported %v", after, b.failed)
 				}
 			})

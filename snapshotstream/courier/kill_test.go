@@ -22,7 +22,8 @@ const (
 // runKilledChild is the process that TestKill kills: it sends a snapshot from one directory to another, and prints the
 // offset at which it resumed and the durable offsets.
 func runKilledChild(t *testing.T, dir string) {
-	from, to := openDir(t, filepath.Join(dir, "from")), openDir(t, filepath.Join(dir, "to"))
+	from := openDir(t, filepath.Join(dir, "from"))
+	to := openDir(t, filepath.Join(dir, "to"))
 	h, ok := from.Newest(4)
 	if !ok {
 		t.Fatal("nothing to send")

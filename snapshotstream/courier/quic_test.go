@@ -230,7 +230,8 @@ func (m *member) deliverWhenFree(to wire.NodeID, i wire.Index) error {
 	defer tick.Stop()
 	for deadline := time.Now().Add(time.Minute); ; <-tick.C {
 		err := m.carry(to, i, 5)
-		if reset, ok := errors.AsType[*quictransport.ResetError](err); !ok || reset.Reason != quictransport.ReasonOverload || time.Now().After(deadline) {
+		reset, ok := errors.AsType[*quictransport.ResetError](err)
+		if !ok || reset.Reason != quictransport.ReasonOverload || time.Now().After(deadline) {
 			return err
 		}
 	}
@@ -364,7 +365,8 @@ func TestRefusedMidTransferOverQUIC(t *testing.T) {
 		return &countingStream{Stream: s, left: 1 << 19, then: func() { receiver.fence.Apply(6) }}
 	}
 	var refused *snapshotstream.RefusedError
-	if err := sender.carry(2, 10, 1); !errors.As(err, &refused) || refused.Reason != snapshotstream.ReasonStale {
+	err := sender.carry(2, 10, 1)
+	if !errors.As(err, &refused) || refused.Reason != snapshotstream.ReasonStale {
 		t.Error(err)
 	}
 	sender.wrap = nil

@@ -242,7 +242,8 @@ func (s *sending) finish() error {
 	if err != nil {
 		return err
 	}
-	if err := s.write(frameDone, func(dst []byte) ([]byte, error) { return append(dst, trailer...), nil }); err != nil {
+	err = s.write(frameDone, func(dst []byte) ([]byte, error) { return append(dst, trailer...), nil })
+	if err != nil {
 		return s.preferRefusal(err)
 	}
 	verifying := time.Duration(s.h.BodyLength/verifyBytesPerSecond) * time.Second

@@ -241,7 +241,8 @@ func (s *session) receiveBody(r *snapshotstream.Receiver) error {
 		if durable := r.Durable(); durable == r.Offset() {
 			windowBegan = time.Now()
 			s.cfg.Progress(durable)
-			if err := s.sendResponse(response{outcome: outcomeContinue, offset: durable, window: r.Window()}); err != nil {
+			err := s.sendResponse(response{outcome: outcomeContinue, offset: durable, window: r.Window()})
+			if err != nil {
 				return err
 			}
 		}

@@ -170,7 +170,8 @@ func TestSendersFileIsDamaged(t *testing.T) {
 			t.Fatalf("%+v", res)
 		}
 	}
-	if res := transfer(t.Context(), source(t, 4, 12, 20*chunk), s, sessionConfig{}, sessionConfig{}, nil, nil); res.send != nil || res.sent.From == 0 {
+	res := transfer(t.Context(), source(t, 4, 12, 20*chunk), s, sessionConfig{}, sessionConfig{}, nil, nil)
+	if res.send != nil || res.sent.From == 0 {
 		t.Errorf("from an intact one: %+v", res)
 	}
 }
@@ -271,7 +272,8 @@ func TestStalledSessions(t *testing.T) {
 		s := open(t, snapshottest.NewDisk())
 		begin := time.Now()
 		a, b := net.Pipe() // nobody reads at b
-		if _, err := sendSnapshot(t.Context(), a, x, sessionConfig{Timeout: time.Minute}); !errors.Is(err, os.ErrDeadlineExceeded) {
+		_, err := sendSnapshot(t.Context(), a, x, sessionConfig{Timeout: time.Minute})
+		if !errors.Is(err, os.ErrDeadlineExceeded) {
 			t.Errorf("a stalled receiver: %v", err)
 		}
 		// One timeout for the frame, and one for reading a possible refusal.
@@ -292,7 +294,8 @@ func TestStalledSessions(t *testing.T) {
 				return nil
 			}}, x, sessionConfig{})
 		})
-		if _, err := receiveSnapshot(t.Context(), b, s, sessionConfig{}); !errors.Is(err, os.ErrDeadlineExceeded) {
+		_, err = receiveSnapshot(t.Context(), b, s, sessionConfig{})
+		if !errors.Is(err, os.ErrDeadlineExceeded) {
 			t.Errorf("a stalled sender: %v", err)
 		}
 		if d := time.Since(begin); d != 30*time.Second {
@@ -328,7 +331,8 @@ func TestCancelledSessions(t *testing.T) {
 			}()
 			synctest.Wait()
 			cancel(closing)
-			if err := <-done; !errors.Is(err, os.ErrDeadlineExceeded) && !errors.Is(err, closing) || time.Since(begin) != 0 {
+			err := <-done
+			if !errors.Is(err, os.ErrDeadlineExceeded) && !errors.Is(err, closing) || time.Since(begin) != 0 {
 				t.Errorf("side %d after %v: %v", side, time.Since(begin), err)
 			}
 			_, _ = a.Close(), b.Close()
@@ -411,7 +415,8 @@ func TestSessionBytesOfVersion1(t *testing.T) {
 		x := source(t, 4, i, 300*chunk+3)
 		transfer(t.Context(), x, s, sessionConfig{Stamp: stamp}, sessionConfig{Stamp: stamp}, record(&there), record(&back))
 	}
-	if got := fmt.Sprintf("%x", sha256.Sum256(append(there, back...))); got != "c834df43fbcf23d27bbb77357e88adf9f68e7d0a87c6a19edd9d469c0438cef3" {
+	got := fmt.Sprintf("%x", sha256.Sum256(append(there, back...)))
+	if got != "c834df43fbcf23d27bbb77357e88adf9f68e7d0a87c6a19edd9d469c0438cef3" {
 		t.Errorf("SHA-256 of both directions: %s", got)
 	}
 }

@@ -105,7 +105,8 @@ func parseResponse(b []byte) (response, error) {
 		outcome: outcome(b[0]), reason: snapshotstream.Reason(b[1]), offset: binary.BigEndian.Uint64(b[4:]),
 		window: binary.BigEndian.Uint64(b[12:]), detail: string(b[20 : len(b)-4]),
 	}
-	refused, resumes := a.outcome == outcomeRefused, a.outcome == outcomeContinue
+	refused := a.outcome == outcomeRefused
+	resumes := a.outcome == outcomeContinue
 	switch {
 	case a.outcome < outcomeContinue || a.outcome > outcomeRefused,
 		refused == (a.reason == 0), !refused && a.detail != "", !resumes && a.offset != 0, resumes == (a.window == 0):

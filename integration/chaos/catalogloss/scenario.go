@@ -63,7 +63,8 @@ func (s *scenario) retry(ctx context.Context, what string, try func(context.Cont
 // retryForEach stops at the first of the tenants for which retry fails.
 func (s *scenario) retryForEach(ctx context.Context, tenants []*tenant, what string, try func(context.Context, *tenant) error) error {
 	for _, t := range tenants {
-		if err := s.retry(ctx, what+" "+t.name, func(ctx context.Context) error { return try(ctx, t) }); err != nil {
+		err := s.retry(ctx, what+" "+t.name, func(ctx context.Context) error { return try(ctx, t) })
+		if err != nil {
 			return err
 		}
 	}
@@ -102,7 +103,8 @@ func (s *scenario) bootstrap(ctx context.Context) error {
 	return s.retry(ctx, "start the backup", func(ctx context.Context) error {
 		groups, err := all[0].Groups(ctx)
 		g := groups[cluster.Catalog]
-		voters, leader := cluster.Among(all, g.Voters), slices.Index(slices.Sorted(slices.Values(g.Voters)), g.Leader)
+		voters := cluster.Among(all, g.Voters)
+		leader := slices.Index(slices.Sorted(slices.Values(g.Voters)), g.Leader)
 		if err != nil || g.Moving || len(voters) != 5 || leader < 0 {
 			return errors.Join(err, fmt.Errorf("group 0 has the voters %v and the leader %d", g.Voters, g.Leader))
 		}
@@ -300,7 +302,8 @@ func (s *scenario) recoverAll(ctx context.Context) error {
 		t.expectRecovery()
 	}
 	s.stats.begin("cluster recover", noneMayFail)
-	began, ids := time.Now(), strings.ReplaceAll(strings.Trim(fmt.Sprint(cluster.IDs(s.gone)), "[]"), " ", ",")
+	began := time.Now()
+	ids := strings.ReplaceAll(strings.Trim(fmt.Sprint(cluster.IDs(s.gone)), "[]"), " ", ",")
 	bounded, cancel := context.WithTimeout(ctx, s.wait)
 	defer cancel()
 	if err := s.cluster.Command(bounded, s.survivors, "cluster", "recover", "--gone", ids, "--yes"); err != nil {

@@ -29,7 +29,8 @@ func TestDelaysCountFromTheOldestMissingWrite(t *testing.T) {
 }
 
 func TestEachBoundDecidesTheResult(t *testing.T) {
-	o, above := options{lag: time.Second, gap: time.Second}, longest{Duration: 2 * time.Second}
+	o := options{lag: time.Second, gap: time.Second}
+	above := longest{Duration: 2 * time.Second}
 	for name, c := range map[string]struct {
 		phase
 		passes bool

@@ -206,7 +206,8 @@ func (t *tenant) delays(now time.Time, shipped int64) (gap, lag, age time.Durati
 		return 0, 0, 0
 	}
 	ageAfter := func(revision int64) time.Duration {
-		if i := sort.Search(len(t.writes), func(i int) bool { return t.writes[i].revision > revision }); i < len(t.writes) {
+		i := sort.Search(len(t.writes), func(i int) bool { return t.writes[i].revision > revision })
+		if i < len(t.writes) {
 			return now.Sub(t.writes[i].at)
 		}
 		return 0

@@ -43,7 +43,8 @@ func build(dir string) error {
 	}
 	patched, plain = filepath.Join(dir, "patched"), filepath.Join(dir, "plain")
 	for path, flag := range map[string]string{patched: overlay, plain: "-overlay="} {
-		if out, err := exec.Command("go", "build", "-buildvcs=false", flag, "-o", path, "./testdata/tell").CombinedOutput(); err != nil {
+		out, err := exec.Command("go", "build", "-buildvcs=false", flag, "-o", path, "./testdata/tell").CombinedOutput()
+		if err != nil {
 			return fmt.Errorf("build %s: %w\n%s", path, err, out)
 		}
 	}
@@ -122,7 +123,9 @@ func wantRate(t *testing.T, a, b reading, rate float64) {
 
 func TestJumpMovesOnlyTheWallClockOfOneProcess(t *testing.T) {
 	c := newClock(t)
-	p, other, without := start(t, patched, c.Env()), start(t, patched, newClock(t).Env()), start(t, patched)
+	p := start(t, patched, c.Env())
+	other := start(t, patched, newClock(t).Env())
+	without := start(t, patched)
 	first := p.ask("")
 	p.wantAhead(0)
 	c.Jump(time.Hour)
@@ -145,7 +148,8 @@ func TestDriftChangesTheRateOfBothClocks(t *testing.T) {
 		<-time.After(200 * time.Millisecond)
 		b := p.ask("")
 		wantRate(t, a, b, rate)
-		if wall := b.wall.Sub(a.wall).Seconds(); wall < b.before.Sub(a.after).Seconds()*rate*0.9 ||
+		wall := b.wall.Sub(a.wall).Seconds()
+		if wall < b.before.Sub(a.after).Seconds()*rate*0.9 ||
 			wall > b.after.Sub(a.before).Seconds()*rate*1.1 {
 			t.Errorf("the wall clock made %v s in %v, want the rate %v", wall, b.after.Sub(a.before), rate)
 		}
@@ -214,7 +218,8 @@ func TestOnlyPatchedProcessesAreCounted(t *testing.T) {
 func TestProcessWithoutItsFileDoesNotStart(t *testing.T) {
 	cmd := exec.Command(patched)
 	cmd.Env = []string{variable + "=" + filepath.Join(t.TempDir(), "gone")}
-	if out, err := cmd.CombinedOutput(); err == nil || !strings.Contains(string(out), "cannot map the clock") {
+	out, err := cmd.CombinedOutput()
+	if err == nil || !strings.Contains(string(out), "cannot map the clock") {
 		t.Errorf("got %v: %s", err, out)
 	}
 }

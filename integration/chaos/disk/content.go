@@ -189,7 +189,8 @@ func (c *content) powerCut(rng *rand.Rand, chance float64, lost *losses) {
 	lost.sizes.count(c.size != c.syncedSize, size != c.size)
 
 	for _, number := range slices.Sorted(maps.Keys(c.synced)) {
-		now, left := copyOf(c.pages[number]), copyOf(c.synced[number])
+		now := copyOf(c.pages[number])
+		left := copyOf(c.synced[number])
 		end := int64(pageSize) // of the bytes that may be new
 		if undone {
 			end = below(c.minSize, number)
@@ -237,6 +238,8 @@ func (p rawContent) WriteAt(b []byte, at int64) (int, error) {
 func (p rawContent) Truncate(size int64) error {
 	clip(p.pages, size)
 	clip(p.synced, size)
-	p.size, p.syncedSize, p.minSize = size, min(p.syncedSize, size), min(p.minSize, size)
+	p.size = size
+	p.syncedSize = min(p.syncedSize, size)
+	p.minSize = min(p.minSize, size)
 	return nil
 }

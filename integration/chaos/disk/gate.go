@@ -141,7 +141,8 @@ func killed(thread uint32) bool {
 	}
 	for line := range strings.Lines(string(status)) {
 		if name, value, _ := strings.Cut(line, ":"); name == "SigPnd" || name == "ShdPnd" {
-			if mask, _ := strconv.ParseUint(strings.TrimSpace(value), 16, 64); mask&(1<<(syscall.SIGKILL-1)) != 0 {
+			mask, _ := strconv.ParseUint(strings.TrimSpace(value), 16, 64)
+			if mask&(1<<(syscall.SIGKILL-1)) != 0 {
 				return true
 			}
 		}

@@ -31,7 +31,9 @@ func TestMain(m *testing.M) {
 		exitWith(serveHung(os.Args[1]))
 	case "":
 		cmd := self("test", os.Args[1:]...)
-		cmd.Stdout, cmd.Stderr, cmd.SysProcAttr.Unshareflags = os.Stdout, os.Stderr, syscall.CLONE_NEWNS
+		cmd.Stdout = os.Stdout
+		cmd.Stderr = os.Stderr
+		cmd.SysProcAttr.Unshareflags = syscall.CLONE_NEWNS
 		if cmd.Start() == nil {
 			exitWith(cmd.Wait())
 		}
@@ -49,7 +51,8 @@ func exitWith(err error) {
 
 func self(as string, args ...string) *exec.Cmd {
 	cmd := exec.Command("/proc/self/exe", args...)
-	cmd.Env, cmd.SysProcAttr = append(os.Environ(), role+"="+as), &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	cmd.Env = append(os.Environ(), role+"="+as)
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	return cmd
 }
 

@@ -47,11 +47,13 @@ func inUseOfBolt(f io.ReaderAt, size int64) (spans []span) {
 		return nil
 	}
 	unit := int64(order.Uint32(meta[boltPageSize:]))
-	if other := bytesAt(f, size, span{unit, boltMetaEnd}); other != nil &&
+	other := bytesAt(f, size, span{unit, boltMetaEnd})
+	if other != nil &&
 		order.Uint64(other[boltTransaction:]) > order.Uint64(meta[boltTransaction:]) {
 		meta = other
 	}
-	queue, seen := []uint64{order.Uint64(meta[boltRoot:])}, map[int64]bool{}
+	queue := []uint64{order.Uint64(meta[boltRoot:])}
+	seen := map[int64]bool{}
 	for i := 0; i < min(len(queue), maxVisits); i++ {
 		start := int64(queue[i]) * unit
 		header := bytesAt(f, size, span{start, boltHeader})
@@ -96,7 +98,8 @@ func inUseOfJournal(f io.ReaderAt, size int64) (spans []span) {
 		if trailer == nil {
 			break
 		}
-		sequence, length := binary.BigEndian.Uint64(trailer), int64(binary.BigEndian.Uint32(trailer[8:]))
+		sequence := binary.BigEndian.Uint64(trailer)
+		length := int64(binary.BigEndian.Uint32(trailer[8:]))
 		if left := length - seen[sequence]; sequence != 0 && left > 0 {
 			records[sequence] = append(records[sequence], span{at, min(left, journalData)})
 			seen[sequence] += journalData

@@ -41,7 +41,8 @@ func TestOnlyLiveKeysAndValuesOfABoltFileAreInUse(t *testing.T) {
 	for _, s := range inUseOfBolt(bytes.NewReader(file), int64(len(file))) {
 		found = append(found, file[s.offset:][:s.length]...)
 	}
-	if live := bytes.Count(found, []byte("L")); live != 300*100 || len(found) != 300*103 || !bytes.Contains(file, []byte("DDD")) {
+	live := bytes.Count(found, []byte("L"))
+	if live != 300*100 || len(found) != 300*103 || !bytes.Contains(file, []byte("DDD")) {
 		t.Errorf("%d bytes are in use and %d of them are live values, want 30900 and 30000", len(found), live)
 	}
 }

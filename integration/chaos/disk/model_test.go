@@ -117,7 +117,8 @@ func TestAPowerCutTakesOnlyBytesThatWereNotSynced(t *testing.T) {
 
 func TestAFailedSyncLosesPagesUntilTheyAreWrittenAgain(t *testing.T) {
 	const pages = 32
-	old, fresh := bytes.Repeat([]byte{1}, pages*pageSize), bytes.Repeat([]byte{2}, pages*pageSize)
+	old := bytes.Repeat([]byte{1}, pages*pageSize)
+	fresh := bytes.Repeat([]byte{2}, pages*pageSize)
 	var c content
 	c.write(old, 0)
 	c.sync()
@@ -126,7 +127,8 @@ func TestAFailedSyncLosesPagesUntilTheyAreWrittenAgain(t *testing.T) {
 	c.failSync(seeded(2))
 	c.sync()
 	got := all(&c)
-	if lost := bytes.Count(got, []byte{1}); lost == 0 || lost == len(got) || lost%pageSize != 0 || bytes.Contains(got, []byte{0}) {
+	lost := bytes.Count(got, []byte{1})
+	if lost == 0 || lost == len(got) || lost%pageSize != 0 || bytes.Contains(got, []byte{0}) {
 		t.Fatalf("%d of %d bytes are old, want some whole pages, and the others new", lost, len(got))
 	}
 	for number := range int64(pages) {

@@ -181,7 +181,8 @@ func TestARealNodeKeepsItsWritesThroughPowerCutsAndNoticesDamage(t *testing.T) {
 		must(t, err)
 	}
 	s.kill()
-	if description, harmless := s.verify(0, func(*Disk) (string, error) { return "no damage", nil }); !harmless {
+	description, harmless := s.verify(0, func(*Disk) (string, error) { return "no damage", nil })
+	if !harmless {
 		t.Fatal(description)
 	}
 	for _, kind := range []Kind{Log, Journal, Catalog, Keyspace, Snapshot} { // offline verify does not read the small files

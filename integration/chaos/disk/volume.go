@@ -123,7 +123,8 @@ func (v *volume) remove(dir *node, name string) syscall.Errno {
 }
 
 func (v *volume) rename(dir *node, name string, newDir *node, newName string) syscall.Errno {
-	n, replaced := dir.entries[name], newDir.entries[newName]
+	n := dir.entries[name]
+	replaced := newDir.entries[newName]
 	switch {
 	case n == nil:
 		return syscall.ENOENT

@@ -132,7 +132,8 @@ func TestBoardKeepsFewViolations(t *testing.T) {
 	for range 100 {
 		b.Reject(Locks, "again")
 	}
-	if v := b.Results()[0]; v.OK() || v.Rejected != 100 || len(v.Violations) != keptViolations || len(b.Violations()) != keptViolations {
+	v := b.Results()[0]
+	if v.OK() || v.Rejected != 100 || len(v.Violations) != keptViolations || len(b.Violations()) != keptViolations {
 		t.Errorf("got %+v", v)
 	}
 }

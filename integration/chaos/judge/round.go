@@ -126,7 +126,8 @@ func (r Round) written() map[string]int64 {
 // acknowledgedIn checks that each acknowledged put was written at the revision of its answer, and counts them.
 func (r Round) acknowledgedIn(written map[string]int64) (n int, err error) {
 	for _, op := range slices.Concat(r.Clients...) {
-		request, response := op.Input.(model.EtcdRequest), op.Output.(model.MaybeEtcdResponse)
+		request := op.Input.(model.EtcdRequest)
+		response := op.Output.(model.MaybeEtcdResponse)
 		if response.Txn == nil {
 			continue
 		}

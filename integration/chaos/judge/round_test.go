@@ -85,7 +85,9 @@ func (s *testRound) putUnanswered(value string) {
 }
 
 func goodRound() *testRound {
-	first, second, mark := pair("a", "1", 2, 2, 1), pair("a", "2", 2, 3, 2), pair("b", "3", 4, 4, 1)
+	first := pair("a", "1", 2, 2, 1)
+	second := pair("a", "2", 2, 3, 2)
+	mark := pair("b", "3", 4, 4, 1)
 	events := func() check.Log {
 		gone := &mvccpb.Event{Type: mvccpb.Event_DELETE, Kv: pair("a", "", 0, 4, 0), PrevKv: second}
 		return check.Log{{Kv: first}, {Kv: second, PrevKv: first}, gone, {Kv: mark}}

@@ -78,7 +78,8 @@ func (b *Board) LoadStats(e LoadStats) {
 	ok, all := 0, 0
 	for _, workload := range slices.Sorted(maps.Keys(e.Outcomes)) {
 		n := e.Outcomes[workload]
-		ok, all = ok+n[history.OK], all+n[history.OK]+n[history.Refused]+n[history.Unknown]
+		ok = ok + n[history.OK]
+		all = all + n[history.OK] + n[history.Refused] + n[history.Unknown]
 		if 10*n[history.OK] <= e.Due[workload] {
 			b.Reject(RealLoad, "%d requests of the workload %s succeeded, of %d that were due", n[history.OK], workload, e.Due[workload])
 		}

@@ -58,7 +58,8 @@ func (l *Load) longLivedKeyspace(ctx context.Context, name string) (*keyspace, e
 		}
 	}
 	k := l.newKeyspace(name, l.cfg.Nodes)
-	l.keyspaces, l.readBacks = append(l.keyspaces, k), append(l.readBacks, k.compareHashes)
+	l.keyspaces = append(l.keyspaces, k)
+	l.readBacks = append(l.readBacks, k.compareHashes)
 	for _, n := range l.cfg.Nodes() {
 		err := retry(ctx, requestTimeout, func(ctx context.Context) error {
 			_, err := k.revision(ctx, n)

@@ -45,7 +45,8 @@ func (l *Load) startLogins(ctx context.Context) error {
 		return err
 	}
 	auth := clientv3.NewAuthFromAuthClient(pb.NewAuthClient(conn), nil)
-	if err := rig.AddUser(ctx, auth, user, password, userPrefix, clientv3.PermissionType(clientv3.PermReadWrite)); err != nil {
+	err = rig.AddUser(ctx, auth, user, password, userPrefix, clientv3.PermissionType(clientv3.PermReadWrite))
+	if err != nil {
 		return err
 	}
 	if err := rig.EnableAuth(ctx, auth, password); err != nil {

@@ -60,7 +60,8 @@ func (l *Load) keepPlayingRounds() {
 		case <-l.running.Done():
 			return
 		}
-		name, played := l.uniqueName(fmt.Sprintf("round-%d", i)), make(chan struct{})
+		name := l.uniqueName(fmt.Sprintf("round-%d", i))
+		played := make(chan struct{})
 		l.tasks.Go(func() {
 			defer func() { <-slots }()
 			if l.createKeyspace(name) {

@@ -47,7 +47,8 @@ func TestFastClockCountsOnlyWhileItRuns(t *testing.T) {
 		during := l.clocks.fastestSince(time.Now())
 		end()
 		time.Sleep(time.Second)
-		if got := [3]float64{during, l.clocks.fastestSince(before), l.clocks.fastestSince(time.Now())}; got != [3]float64{2, 2, 1} {
+		got := [3]float64{during, l.clocks.fastestSince(before), l.clocks.fastestSince(time.Now())}
+		if got != [3]float64{2, 2, 1} {
 			t.Errorf("the rates during, across and after a fast clock are %v", got)
 		}
 	})

@@ -87,7 +87,9 @@ func (s *steady) keepWriting() {
 	node := pick(l.random("steady", s.group), s.nodes())
 	var pause time.Duration
 	for i := 1; l.pace(l.running, pause); i++ {
-		began, n, succeeded := time.Now(), node, make(chan struct{})
+		began := time.Now()
+		n := node
+		succeeded := make(chan struct{})
 		l.tasks.Go(func() {
 			if key, ok := s.write(n, i); ok {
 				close(succeeded)
@@ -113,7 +115,8 @@ func (s *steady) write(n Node, i int) (key string, ok bool) {
 		timeout = refusalTimeout
 	}
 	key, value := s.store.key(slot), s.load.value()
-	ended, onResponse := s.writeLog.Put(key, value), s.revisions.BeginRequest(n.ID)
+	ended := s.writeLog.Put(key, value)
+	onResponse := s.revisions.BeginRequest(n.ID)
 	var revision int64
 	sample := Sample{Workload: s.workload, Group: s.group, Node: n.ID, Write: true}
 	outcome, _ := s.load.request(sample, timeout, func(ctx context.Context) (err error) {
@@ -142,7 +145,8 @@ func (s *steady) probeIfDue(key string) {
 	due := late || s.mu.probesDue > 0 || now.Sub(s.mu.probed) >= probeInterval
 	s.mu.acknowledged = now
 	if due {
-		s.mu.probed, s.mu.probesDue = now, max(0, s.mu.probesDue-1)
+		s.mu.probed = now
+		s.mu.probesDue = max(0, s.mu.probesDue-1)
 	}
 	s.mu.Unlock()
 	if !due {
@@ -191,7 +195,8 @@ func (s *steady) audit(ctx context.Context, n Node) error {
 // readBack reads all keys at every node.
 func (s *steady) readBack() {
 	for _, n := range s.nodes() {
-		if err := retry(s.load.ctx, refusalTimeout, func(ctx context.Context) error { return s.audit(ctx, n) }); err != nil {
+		err := retry(s.load.ctx, refusalTimeout, func(ctx context.Context) error { return s.audit(ctx, n) })
+		if err != nil {
 			s.load.board.Reject(judge.NothingLost, "undecided: %v", err)
 		}
 	}

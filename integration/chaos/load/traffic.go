@@ -108,7 +108,8 @@ func (a *actor) list(prefix string, revision, limit int64) (*pb.RangeResponse, e
 
 func (a *actor) rangeOf(key, end string, revision, limit int64) (*pb.RangeResponse, error) {
 	var got *clientv3.GetResponse
-	begin, onResponse := a.now(), a.round.revisions.BeginRequest(a.node.ID)
+	begin := a.now()
+	onResponse := a.round.revisions.BeginRequest(a.node.ID)
 	err := a.round.read(Rounds, a.node, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
 		got, err = kvOf(conn).Get(ctx, key, clientv3.WithRange(end), clientv3.WithRev(revision), clientv3.WithLimit(limit))
 		return err
@@ -123,7 +124,9 @@ func (a *actor) rangeOf(key, end string, revision, limit int64) (*pb.RangeRespon
 
 func (a *actor) put(key string) {
 	var got *clientv3.PutResponse
-	value, begin, onResponse := a.round.load.value(), a.now(), a.round.revisions.BeginRequest(a.node.ID)
+	value := a.round.load.value()
+	begin := a.now()
+	onResponse := a.round.revisions.BeginRequest(a.node.ID)
 	outcome, err := a.send([]string{value}, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
 		got, err = kvOf(conn).Put(ctx, key, value)
 		return err
@@ -147,7 +150,8 @@ func (a *actor) txn(conditions []clientv3.Cmp, then, otherwise []clientv3.Op) {
 		}
 	}
 	var got *clientv3.TxnResponse
-	begin, onResponse := a.now(), a.round.revisions.BeginRequest(a.node.ID)
+	begin := a.now()
+	onResponse := a.round.revisions.BeginRequest(a.node.ID)
 	outcome, err := a.send(values, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
 		got, err = kvOf(conn).Txn(ctx).If(conditions...).Then(then...).Else(otherwise...).Commit()
 		return err

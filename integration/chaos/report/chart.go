@@ -21,9 +21,11 @@ func (t *timeline) charts(samples *Samples) {
 	var succeeded, failed, median, p99 []float64
 	for at := t.window.from; at < t.window.to; at += step {
 		column := span{at, min(at+step, t.window.to)}
-		sum, length := samples.sum(column), (column.to - column.from).Seconds()
+		sum := samples.sum(column)
+		length := (column.to - column.from).Seconds()
 		columns = append(columns, column)
-		succeeded, failed = append(succeeded, float64(sum.succeeded)/length), append(failed, float64(sum.failed)/length)
+		succeeded = append(succeeded, float64(sum.succeeded)/length)
+		failed = append(failed, float64(sum.failed)/length)
 		median, p99 = append(median, sum.quantile(0.5).Seconds()), append(p99, sum.quantile(0.99).Seconds())
 	}
 	t.area("throughput", columns, succeeded, t.linearChart("Operations per second", 80, slices.Max(succeeded)))

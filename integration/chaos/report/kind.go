@@ -33,7 +33,8 @@ func (r Run) kinds(gaps []Gap) []Kind {
 			}
 		}
 	}
-	byName, lengths := map[string]Kind{}, map[string][]time.Duration{}
+	byName := map[string]Kind{}
+	lengths := map[string][]time.Duration{}
 	for i, f := range r.Faults {
 		k, gap := byName[f.Kind], longest[i]
 		k.Name, k.Family = f.Kind, f.Family

@@ -144,7 +144,8 @@ func (r Run) outages(gaps []Gap) (outages []outage) {
 			outages = append(outages, outage{during: span{g.Start, g.End}})
 		}
 		o := &outages[i]
-		o.during.to, o.groups = max(o.during.to, g.End), append(o.groups, g.Group)
+		o.during.to = max(o.during.to, g.End)
+		o.groups = append(o.groups, g.Group)
 		if g.Length() > o.Length() {
 			o.Gap = g
 		}

@@ -179,7 +179,8 @@ func (t *timeline) faultLane(name string, faults []Fault) {
 	}
 	top := t.lane(name, max(float64(slices.Max(rows)+1)*height, rowHeight))
 	for i, f := range faults {
-		during, y := span{f.Start, f.end()}, top+float64(rows[i])*height
+		during := span{f.Start, f.end()}
+		y := top + float64(rows[i])*height
 		tooltip := fmt.Sprintf("%s\n%s for %s\n%s", f.name(), moment(f.Start), seconds(f.end()-f.Start), f.Detail)
 		t.Shapes = append(t.Shapes, shape{fmt.Sprint("c", f.Family.rank()), t.bar(during, y, height-1), strings.TrimSpace(tooltip)})
 		switch x, _, _ := t.placeLabel(f); {

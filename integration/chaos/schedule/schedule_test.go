@@ -148,7 +148,8 @@ func TestFaultsOfASwitchHitTheRightSite(t *testing.T) {
 func TestAShortRunHasASwitch(t *testing.T) {
 	kinds := slices.DeleteFunc(Kinds(), func(k Kind) bool { return k == Upgrade })
 	for seed := range uint64(20) {
-		if s := Plan(Config{Seed: seed, Time: 10 * time.Second, Nodes: 5, Replication: 3, Kinds: kinds})[0]; s.Faults[0].Kind != Switch {
+		s := Plan(Config{Seed: seed, Time: 10 * time.Second, Nodes: 5, Replication: 3, Kinds: kinds})[0]
+		if s.Faults[0].Kind != Switch {
 			t.Errorf("seed %d begins with: %v", seed, s)
 		}
 	}

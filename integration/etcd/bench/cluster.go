@@ -80,7 +80,8 @@ func (c *cluster) connectTo(nodes []*rig.Member, keyspaces ...string) (clients [
 		if err != nil {
 			return nil, err
 		}
-		clients, c.clients = append(clients, client), append(c.clients, client)
+		clients = append(clients, client)
+		c.clients = append(c.clients, client)
 	}
 	return clients, nil
 }
@@ -151,7 +152,8 @@ func fill(ctx context.Context, kv clientv3.KV, n, size int) error {
 
 // fillNamed writes n keys in transactions that are as large as etcd allows. It repeats those that fail.
 func fillNamed(ctx context.Context, kv clientv3.KV, n, size int, name func(int) string) error {
-	padding, batch := randomValue(size), min(128, 1+512<<10/(size+1))
+	padding := randomValue(size)
+	batch := min(128, 1+512<<10/(size+1))
 	return inParallel((n+batch-1)/batch, 8, func(b int) error {
 		var ops []clientv3.Op
 		for i := b * batch; i < min(n, (b+1)*batch); i++ {

@@ -99,7 +99,8 @@ func (h *deployment) prepareLoad(ctx context.Context, mix workload.Mix) (err err
 			if err != nil {
 				return err
 			}
-			t.Conns, h.conns = append(t.Conns, conn), append(h.conns, conn)
+			t.Conns = append(t.Conns, conn)
+			h.conns = append(h.conns, conn)
 		}
 	}
 	h.load, err = workload.New(workload.Config{Mix: mix, Prefix: "/registry/", Paced: true, Timeout: 30 * time.Second}, tenants)

@@ -72,7 +72,8 @@ func fillDisk(ctx context.Context, c *cluster) error {
 	if err := errors.Join(usageErr, keptErr, wantKeys(ctx, c.root, keys)); err != nil {
 		return err
 	}
-	put, wrote := float64(keys)*float64(len(key(0))+*fillValue)/(1<<20), (after.writtenMiB-before.writtenMiB)/float64(c.Nodes)
+	put := float64(keys) * float64(len(key(0))+*fillValue) / (1 << 20)
+	wrote := (after.writtenMiB - before.writtenMiB) / float64(c.Nodes)
 	if wrote < put {
 		return fmt.Errorf("the kernel counted %.1f MiB of writes for %.1f MiB put: -dir must be on a disk", wrote, put)
 	}
@@ -84,7 +85,8 @@ func fillDisk(ctx context.Context, c *cluster) error {
 // prepareFill connects the clients and sets a quota for that many MiB of values, and returns how many keys those are.
 func (c *cluster) prepareFill(ctx context.Context, mib int) (keys int, err error) {
 	if c.Server == rig.Flotilla {
-		if _, err := c.Admin(ctx, "keyspace", "quota", rig.Default, fmt.Sprint(ampleQuota(mib)>>20, "MiB")); err != nil {
+		_, err := c.Admin(ctx, "keyspace", "quota", rig.Default, fmt.Sprint(ampleQuota(mib)>>20, "MiB"))
+		if err != nil {
 			return 0, err
 		}
 	}

@@ -40,7 +40,8 @@ func fleetChart(rows []row) ([]byte, error) {
 func (r row) fleetBar(figure string) bars.Bar {
 	bar := bars.Bar{Label: fmt.Sprint(r.Tenants, " etcd"), Value: r.Mean[figure], Text: r.Mean.text(figure)}
 	if r.System == rig.Flotilla.Name {
-		bar.Label, bar.Ours = fmt.Sprint(r.Tenants, " keyspace"), true
+		bar.Label = fmt.Sprint(r.Tenants, " keyspace")
+		bar.Ours = true
 	}
 	if r.Tenants > 1 {
 		bar.Label += "s"

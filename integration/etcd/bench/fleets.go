@@ -117,7 +117,8 @@ func (s subject) size() string {
 // compareFleets measures one cell. Only one system runs at a time, because 30 etcds take a core even at rest. The other is paused
 // and not ended, because a new start would need the time to settle again.
 func compareFleets(ctx context.Context, s *site, cell subject) (err error) {
-	ours, theirs := &deployment{system: systems[0], site: s, cell: cell}, &deployment{system: systems[1], site: s, cell: cell}
+	ours := &deployment{system: systems[0], site: s, cell: cell}
+	theirs := &deployment{system: systems[1], site: s, cell: cell}
 	defer func() { err = errors.Join(err, ours.close(), theirs.close()) }()
 	if err := ours.start(ctx); err != nil {
 		return err

@@ -92,7 +92,8 @@ func growthCell(samples []sample, name string) string {
 }
 
 func growThrough(ctx context.Context, system *rig.Program, sizes []int64, report func(step int, s sample) error) error {
-	o, mib := options(system), int(sizes[len(sizes)-1]*int64(*valueBytes+128)>>20)
+	o := options(system)
+	mib := int(sizes[len(sizes)-1] * int64(*valueBytes+128) >> 20)
 	if system == rig.Etcd {
 		o.Flags = append(o.Flags, "--quota-backend-bytes", fmt.Sprint(ampleQuota(mib)))
 	}

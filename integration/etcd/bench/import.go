@@ -28,7 +28,8 @@ const pairOverhead = 150
 // importFile times the import of a snapshot that etcd wrote, and plain copies of it, and shows what the neighbours notice of each.
 func importFile(ctx context.Context, c *cluster) error {
 	keys := int64(*importMiB) << 20 / int64(*importValue+pairOverhead)
-	file, copied := filepath.Join(cmp.Or(*importKeep, c.Dir), fmt.Sprintf("snapshot-%dx%d.db", keys, *importValue)), filepath.Join(c.Dir, "copy")
+	file := filepath.Join(cmp.Or(*importKeep, c.Dir), fmt.Sprintf("snapshot-%dx%d.db", keys, *importValue))
+	copied := filepath.Join(c.Dir, "copy")
 	if _, err := os.Stat(file); err != nil {
 		if err := saveSnapshot(ctx, file, int(keys)); err != nil {
 			return err

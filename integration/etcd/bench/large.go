@@ -137,7 +137,8 @@ func (k *largeKeyspace) awaitReturn(ctx context.Context, name string, m *rig.Mem
 			return err
 		}
 		for {
-			if err := serves(ctx, m, client, k.keys, *largeMiB); err == nil || !testbed.Sleep(ctx, 50*time.Millisecond) {
+			err := serves(ctx, m, client, k.keys, *largeMiB)
+			if err == nil || !testbed.Sleep(ctx, 50*time.Millisecond) {
 				return err
 			}
 		}
@@ -171,7 +172,8 @@ func (k *largeKeyspace) compact(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, 10*rig.Timeout)
 		defer cancel()
 		for first := 0; first < gone; first += atOnce {
-			if _, err := k.root.Delete(ctx, key(first), clientv3.WithRange(key(min(gone, first+atOnce)))); err != nil {
+			_, err := k.root.Delete(ctx, key(first), clientv3.WithRange(key(min(gone, first+atOnce))))
+			if err != nil {
 				return err
 			}
 		}

@@ -63,7 +63,8 @@ func (c *cluster) measure(ctx context.Context, name string, l *load, meanwhile f
 	}
 	profiled, began := c.profile(name), time.Now()
 	played, err := l.play(ctx, meanwhile)
-	seconds, ops := time.Since(began).Seconds(), float64(played.All.Count)
+	seconds := time.Since(began).Seconds()
+	ops := float64(played.All.Count)
 	after, usageErr := c.usage()
 	cpu := after.cpuSeconds - before.cpuSeconds
 	return result{

@@ -80,10 +80,11 @@ func (s *site) probe() error {
 func roundTrip(a, b rig.Place) (time.Duration, error) {
 	var ends [2]*net.UDPConn
 	for i, place := range []rig.Place{a, b} {
-		if err := place.Do(func() (err error) {
+		err := place.Do(func() (err error) {
 			ends[i], err = net.ListenUDP("udp", net.UDPAddrFromAddrPort(netip.AddrPortFrom(place.Addr(), 0)))
 			return err
-		}); err != nil {
+		})
+		if err != nil {
 			return 0, err
 		}
 		defer ends[i].Close()

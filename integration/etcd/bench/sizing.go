@@ -110,7 +110,8 @@ func (run *sizingRun) playAll(ctx context.Context) error {
 			r, err = run.play(ctx, interval)
 			return err
 		})
-		run.answered, run.missed = run.answered+r.All.Count, run.missed+r.Missed
+		run.answered = run.answered + r.All.Count
+		run.missed = run.missed + r.Missed
 		for cause, n := range r.Causes {
 			run.causes[cause] += n
 		}
@@ -144,7 +145,8 @@ func (n *nodeUse) poll(ctx context.Context) error {
 	if err := errors.Join(openErr, usageErr, diskErr, logErr, filesErr, syncsErr); err != nil {
 		return fmt.Errorf("node %d: %w", n.ID, err)
 	}
-	n.at, n.last = time.Now(), sample{
+	n.at = time.Now()
+	n.last = sample{
 		nodeCores: u.cpuSeconds, nodeSyncs: syncs, nodeWritten: u.writtenMiB / 1024 * secondsInDay,
 		nodeMemory: u.anonymousMiB, nodeLog: log, nodeFiles: files, nodeDisk: disk, nodeOpen: float64(open),
 	}
@@ -213,7 +215,9 @@ func (run *sizingRun) print() {
 		if size <= 16 { // its snapshots are copies
 			factor = 7
 		}
-		total, largest, diskMiB = total+size, max(largest, size), diskMiB+factor*size
+		total = total + size
+		largest = max(largest, size)
+		diskMiB = diskMiB + factor*size
 	}
 	fmt.Printf("\n%s for %v, with up to %.0f MiB in all. %d requests were answered, and %d never sent.\n",
 		run.cell.size(), run.played.Round(time.Second), total, run.answered, run.missed)

@@ -135,24 +135,27 @@ func (t *comparison) measure(ctx context.Context, l tableLoad) error {
 		if err := t.close(); err != nil {
 			return err
 		}
-		t.clusters, t.data = make([]*cluster, len(t.systems)), l.data
-		if err := t.each(func(i int) (err error) {
+		t.clusters = make([]*cluster, len(t.systems))
+		t.data = l.data
+		err := t.each(func(i int) (err error) {
 			t.clusters[i], err = cmp.Or(l.data, new(dataset)).open(ctx, t.systems[i])
 			return err
-		}); err != nil {
+		})
+		if err != nil {
 			return err
 		}
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	prepared := make([]round, len(t.systems))
-	if err := t.each(func(i int) (err error) {
+	err := t.each(func(i int) (err error) {
 		prepared[i], err = l.prepare(ctx, t.clusters[i])
 		if err != nil {
 			return err
 		}
 		return t.clusters[i].awaitCPUIdle()
-	}); err != nil {
+	})
+	if err != nil {
 		return err
 	}
 	return t.alternate(ctx, l, prepared)

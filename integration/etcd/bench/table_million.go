@@ -48,7 +48,8 @@ func millionLoads() []tableLoad {
 // fillMillion writes the keys in a random order that is the same for each system.
 func fillMillion(ctx context.Context, c *cluster) error {
 	order := rand.New(rand.NewPCG(1, 1)).Perm(millionKeys())
-	if err := fillNamed(ctx, c.pool[0], len(order), *valueBytes, func(i int) string { return key(order[i]) }); err != nil {
+	err := fillNamed(ctx, c.pool[0], len(order), *valueBytes, func(i int) string { return key(order[i]) })
+	if err != nil {
 		return err
 	}
 	// Etcd reads its log since the last snapshot into memory when it starts, and makes a snapshot every 10,000 entries.
@@ -125,7 +126,8 @@ func listAsStream(ctx context.Context, client *clientv3.Client, first, n int) er
 		chunk, err = stream.Recv()
 		if err == nil {
 			kvs := chunk.GetRangeResponse().GetKvs()
-			err, first = checkPairs(kvs, first, len(kvs), *valueBytes), first+len(kvs)
+			err = checkPairs(kvs, first, len(kvs), *valueBytes)
+			first = first + len(kvs)
 		}
 	}
 	if !errors.Is(err, io.EOF) {

@@ -141,7 +141,8 @@ func snapshots(ctx context.Context, c *cluster) (round, error) {
 		if err != nil {
 			return err
 		}
-		if sum := sha256.Sum256(file.Next(max(0, file.Len()-sha256.Size))); !bytes.Equal(sum[:], file.Bytes()) {
+		sum := sha256.Sum256(file.Next(max(0, file.Len()-sha256.Size)))
+		if !bytes.Equal(sum[:], file.Bytes()) {
 			return errors.New("the snapshot does not end with its hash")
 		}
 		return nil

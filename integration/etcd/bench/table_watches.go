@@ -100,8 +100,10 @@ func newWatches(ctx context.Context, m *meter) error {
 // watched has each client write one of its keys, and wait until all watches of that key have the event.
 func watched(n, clients, keysEach, watchesEach int) preparer {
 	return played(n, func(ctx context.Context, p pool) (*load, error) {
-		clients, watchesEach := sized(clients), sized(watchesEach)
-		value, watches := randomValue(*valueBytes), make([]clientv3.WatchChan, clients*keysEach*watchesEach)
+		clients := sized(clients)
+		watchesEach := sized(watchesEach)
+		value := randomValue(*valueBytes)
+		watches := make([]clientv3.WatchChan, clients*keysEach*watchesEach)
 		err := inParallel(len(watches), 16, func(i int) (err error) {
 			watches[i], err = watch(ctx, p.of(i), key(i/watchesEach))
 			return err
@@ -131,7 +133,8 @@ func getsBesideCatchUp(ctx context.Context, c *cluster) (round, error) {
 		return err
 	}))
 	catchUp := func(ctx context.Context, stream int) (err error) {
-		w, watches := clientv3.NewWatcher(c.pool.of(stream)), make([]clientv3.WatchChan, scaled(200))
+		w := clientv3.NewWatcher(c.pool.of(stream))
+		watches := make([]clientv3.WatchChan, scaled(200))
 		for i := 0; i < len(watches) && err == nil; i++ {
 			watches[i], err = watch(ctx, w, quietKey, clientv3.WithRev(revisions[i%len(revisions)]))
 		}
@@ -183,7 +186,8 @@ func resumes(moreKeys int) preparer {
 		var opts []clientv3.OpOption
 		if moreKeys > 0 {
 			opts = append(opts, clientv3.WithPrefix())
-			if err := fillNamed(ctx, c.pool[0], sized(moreKeys), *valueBytes, func(i int) string { return quietKey + key(i) }); err != nil {
+			err := fillNamed(ctx, c.pool[0], sized(moreKeys), *valueBytes, func(i int) string { return quietKey + key(i) })
+			if err != nil {
 				return nil, err
 			}
 		}
@@ -221,10 +225,11 @@ func catchUp(ctx context.Context, c *cluster) (round, error) {
 // deleteBesideWatches times from sending the deletion until each watch has the event of a put that follows it.
 func deleteBesideWatches(ctx context.Context, m *meter) error {
 	watches := make([]clientv3.WatchChan, sized(300))
-	if err := errors.Join(fill(ctx, m.pool[0], busyChanges(), 16), inParallel(len(watches), 32, func(i int) (err error) {
+	err := errors.Join(fill(ctx, m.pool[0], busyChanges(), 16), inParallel(len(watches), 32, func(i int) (err error) {
 		watches[i], err = watch(ctx, clientv3.NewWatcher(m.pool.of(i)), quietKey)
 		return err
-	}), m.awaitCPUIdle()); err != nil {
+	}), m.awaitCPUIdle())
+	if err != nil {
 		return err
 	}
 	return m.timed(func() (int, error) {

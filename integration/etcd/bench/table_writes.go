@@ -63,7 +63,8 @@ func updates(_ context.Context, p pool) (*load, error) {
 // txnPuts lets each client overwrite keys of its own, and then finds them all at the revision of its last transaction.
 func txnPuts(ctx context.Context, m *meter) error {
 	const each = 16
-	value, revisions := randomValue(*valueBytes), make([]int64, sized(100))
+	value := randomValue(*valueBytes)
+	revisions := make([]int64, sized(100))
 	err := m.repeat(len(revisions), scaled(1500), func(client, _ int) error {
 		var ops []clientv3.Op
 		for k := range each {
@@ -167,7 +168,8 @@ func locks(ctx context.Context, c *cluster) (round, error) {
 
 func compaction(ctx context.Context, m *meter) error {
 	keys, versions := 128+sized(5000), sized(25_000)
-	if err := fillNamed(ctx, m.pool[0], keys+versions, *valueBytes, func(i int) string { return key(i % keys) }); err != nil {
+	err := fillNamed(ctx, m.pool[0], keys+versions, *valueBytes, func(i int) string { return key(i % keys) })
+	if err != nil {
 		return err
 	}
 	compact := func() (int, error) {

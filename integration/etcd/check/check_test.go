@@ -25,7 +25,9 @@ func pair(key, value string, create, mod, version int64) *mvccpb.KeyValue {
 }
 
 func goodRun() *run {
-	first, second, mark := pair("a", "1", 2, 2, 1), pair("a", "2", 2, 3, 2), pair("mark", "4", 4, 4, 1)
+	first := pair("a", "1", 2, 2, 1)
+	second := pair("a", "2", 2, 3, 2)
+	mark := pair("mark", "4", 4, 4, 1)
 	l := Log{{Kv: first}, {Kv: second, PrevKv: first}, {Type: mvccpb.Event_DELETE, Kv: pair("a", "", 0, 4, 0), PrevKv: second}, {Kv: mark}}
 	return &run{
 		log:   slices.Clone(l),
@@ -71,7 +73,8 @@ func TestChecksRejectBadRuns(t *testing.T) {
 	} {
 		r := goodRun()
 		c.corrupt(r)
-		if err := errors.Join(r.log.CheckComplete(r.final), r.log.Watch(r.watch), r.log.History(r.calls)); !strings.Contains(fmt.Sprint(err), c.want) {
+		err := errors.Join(r.log.CheckComplete(r.final), r.log.Watch(r.watch), r.log.History(r.calls))
+		if !strings.Contains(fmt.Sprint(err), c.want) {
 			t.Errorf("%s: got %v, want %q", c.fault, err, c.want)
 		}
 	}

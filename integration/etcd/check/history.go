@@ -21,7 +21,8 @@ func (l Log) History(calls []history.Op) error {
 	}
 	var ops []history.Op
 	for _, c := range calls {
-		at, wrote := written[c.Value], c.Kind != history.Get && !c.Conflict
+		at := written[c.Value]
+		wrote := c.Kind != history.Get && !c.Conflict
 		switch {
 		case len(at) > 1:
 			return fmt.Errorf("written twice, at %v: %+v", at, c)

@@ -18,7 +18,8 @@ type Log []*mvccpb.Event
 
 // CheckComplete checks that no revision is missing, that each event follows from the one before, and that they end in final.
 func (l Log) CheckComplete(final *pb.RangeResponse) error {
-	state, revision := map[string]*mvccpb.KeyValue{}, int64(1)
+	state := map[string]*mvccpb.KeyValue{}
+	revision := int64(1)
 	for _, e := range l {
 		if r := e.Kv.ModRevision; r != revision && r != revision+1 {
 			return fmt.Errorf("revision %d follows %d", r, revision)

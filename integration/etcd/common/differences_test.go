@@ -83,7 +83,8 @@ func compare(results map[string]result, list []difference, kind string) (counts 
 		if followsFromSubtests(results, name) {
 			continue
 		}
-		got, want := results[name], difference{outcome: pass, why: "it is not listed as a difference"}
+		got := results[name]
+		want := difference{outcome: pass, why: "it is not listed as a difference"}
 		if i := slices.IndexFunc(list, func(d difference) bool { return d.covers(name, kind) }); i >= 0 {
 			want = list[i]
 		}

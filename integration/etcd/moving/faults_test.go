@@ -150,7 +150,8 @@ func TestSwitchThereAndBack(t *testing.T) {
 func (w *migration) followWithAllVoters(flags ...string) {
 	w.follow(flags...)
 	w.within(rig.Timeout, "all voters", func(context.Context) error {
-		if plan, o := w.trySwitch("--dry-run", "--ignore-writers"); o.exit != 0 || plan.Checks[0].Verdict != "ok" {
+		plan, o := w.trySwitch("--dry-run", "--ignore-writers")
+		if o.exit != 0 || plan.Checks[0].Verdict != "ok" {
 			return fmt.Errorf("%v", o)
 		}
 		return nil
@@ -215,7 +216,8 @@ func (w *migration) awaitStop(ended chan outcome) *rig.Member {
 	for ; len(ended) == 0; time.Sleep(5 * time.Millisecond) {
 		for _, m := range w.target.running() {
 			var status syscall.WaitStatus
-			if pid, _ := syscall.Wait4(m.Pid(), &status, syscall.WUNTRACED|syscall.WNOHANG, nil); pid > 0 && status.Stopped() {
+			pid, _ := syscall.Wait4(m.Pid(), &status, syscall.WUNTRACED|syscall.WNOHANG, nil)
+			if pid > 0 && status.Stopped() {
 				w.target.paused[m] = true
 				return m
 			}

@@ -51,7 +51,9 @@ func TestFiguresUnderLoad(t *testing.T) {
 		must(t, group.Wait())
 		t.Logf("round %d: p99 of the lag %v, of a put %v followed and %v watched; cores: the target %.2f, etcd %.2f followed and %.2f watched",
 			round, latency.Quantile(a.lags(), 0.99), latency.Quantile(a.took, 0.99), latency.Quantile(b.took, 0.99), cores[0], cores[1], cores[2])
-		lag, followed, watched = append(lag, a.lags()...), append(followed, a.took...), append(watched, b.took...)
+		lag = append(lag, a.lags()...)
+		followed = append(followed, a.took...)
+		watched = append(watched, b.took...)
 		w.target.admin("keyspace", "delete", w.target.keyspace, "--yes")
 		w.source, twin = twin, w.source
 	}

@@ -262,7 +262,8 @@ func (l *forwardedLoad) judge(watches []check.Watch) {
 		l.t.Fatalf("%d writes were acknowledged, and a watch has %d events", len(l.written)+1, len(log))
 	}
 	for i, e := range log {
-		if revision := l.base + 1 + int64(i); e.Kv.ModRevision != revision || string(e.Kv.Value) != l.written[revision] {
+		revision := l.base + 1 + int64(i)
+		if e.Kv.ModRevision != revision || string(e.Kv.Value) != l.written[revision] {
 			l.t.Fatalf("revision %d was acknowledged for %q, and a watch has %v", revision, l.written[revision], e)
 		}
 	}

@@ -37,7 +37,8 @@ func TestLostSourceReturns(t *testing.T) {
 		}
 		must(t, firstDifference(w.target.list(keysAt(0)), keys))
 		must(t, firstDifference(w.target.list(listLeases), leases))
-		if r := <-w.target.client().Watch(w.boundedContext(), "lock", clientv3.WithRev(reached+1)); !errors.Is(r.Err(), rpctypes.ErrCompacted) {
+		r := <-w.target.client().Watch(w.boundedContext(), "lock", clientv3.WithRev(reached+1))
+		if !errors.Is(r.Err(), rpctypes.ErrCompacted) {
 			t.Errorf("a watcher that comes from the source gets %v, and so does not list again", r.Err())
 		}
 		promoted := w.target.put("after", "the promotion")
@@ -49,7 +50,8 @@ func TestLostSourceReturns(t *testing.T) {
 		}
 		w.requireFinding("source_written")
 		w.requireFenced()
-		if link := w.link(); !strings.Contains(fmt.Sprint(link.Problems), fmt.Sprintf("%d to %d", copied+1, reached)) {
+		link := w.link()
+		if !strings.Contains(fmt.Sprint(link.Problems), fmt.Sprintf("%d to %d", copied+1, reached)) {
 			t.Errorf("the revisions %d to %d are missing, and the link is %+v", copied+1, reached, link)
 		}
 		if got := w.target.revision(); got != promoted {

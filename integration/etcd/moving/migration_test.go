@@ -78,7 +78,9 @@ func newMigration(t *testing.T, s setup) *migration {
 
 func (w *migration) addSite(s setup, keyspace string, o rig.Options) *site {
 	w.t.Helper()
-	o.Nodes, o.FastElections, o.Secure = max(o.Nodes, 1), !s.defaultTimings, s.secure || s.partitions
+	o.Nodes = max(o.Nodes, 1)
+	o.FastElections = !s.defaultTimings
+	o.Secure = s.secure || s.partitions
 	var numbers []int
 	for s.partitions && len(numbers) < o.Nodes {
 		number := int(lastNodeID.Add(1))

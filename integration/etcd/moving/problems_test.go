@@ -66,7 +66,8 @@ func (w *migration) awaitNoProblem() {
 func (w *migration) requireRefusedSwitch(reason string, flags ...string) {
 	w.t.Helper()
 	const exitRefused = 8
-	if result, o := w.trySwitch(flags...); result.Switched || o.exit != exitRefused || !strings.Contains(o.stdout, reason) {
+	result, o := w.trySwitch(flags...)
+	if result.Switched || o.exit != exitRefused || !strings.Contains(o.stdout, reason) {
 		w.t.Fatalf("want a switch that is refused with %q: %v", reason, o)
 	}
 	w.source.put("after", "the refusal")
@@ -77,7 +78,8 @@ func (w *migration) requireRefusedSwitch(reason string, flags ...string) {
 
 func (w *migration) requireFenced() {
 	w.t.Helper()
-	if _, err := w.source.client().Put(w.boundedContext(), "forgotten", "writer"); !errors.Is(err, rpctypes.ErrCorrupt) {
+	_, err := w.source.client().Put(w.boundedContext(), "forgotten", "writer")
+	if !errors.Is(err, rpctypes.ErrCorrupt) {
 		w.t.Errorf("a put at the source: %v, want %v", err, rpctypes.ErrCorrupt)
 	}
 }
@@ -249,7 +251,8 @@ func TestWrongCredentials(t *testing.T) {
 		w.writeCredential("password", "mistyped")
 		began := time.Now()
 		o := w.target.run(w.followArgs(name)...)
-		if took := time.Since(began); o.exit == 0 || !strings.Contains(o.stderr, "password") || *full && took > reportLimit {
+		took := time.Since(began)
+		if o.exit == 0 || !strings.Contains(o.stderr, "password") || *full && took > reportLimit {
 			t.Fatalf("follow with a wrong password, after %v: %v", took, o)
 		}
 		w.writeCredential("password", rootPassword)

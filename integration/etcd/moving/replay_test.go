@@ -191,7 +191,8 @@ func (w *migration) group() uint64 {
 
 func (s *site) compact(revision int64) {
 	s.retry("a compaction", func(ctx context.Context, c *clientv3.Client) error {
-		if _, err := c.Compact(ctx, revision, clientv3.WithCompactPhysical()); !errors.Is(err, rpctypes.ErrCompacted) {
+		_, err := c.Compact(ctx, revision, clientv3.WithCompactPhysical())
+		if !errors.Is(err, rpctypes.ErrCompacted) {
 			return err
 		}
 		return nil

@@ -318,7 +318,8 @@ func (p *pair) restoreMoments() {
 	for i, m := range p.moments {
 		m.site.keyspace = fmt.Sprint("moment-", i)
 		where := fmt.Sprintf("%s %s, from the backup of %s", m.tenant, m.phase, p.nameOf(m.site))
-		if o := m.site.run("keyspace", "restore", m.tenant, "--at", m.time.UTC().Format(time.RFC3339Nano), "--as", m.site.keyspace); o.exit != 0 {
+		o := m.site.run("keyspace", "restore", m.tenant, "--at", m.time.UTC().Format(time.RFC3339Nano), "--as", m.site.keyspace)
+		if o.exit != 0 {
 			p.t.Errorf("%s: %v", where, o)
 			continue
 		}

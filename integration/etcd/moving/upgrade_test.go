@@ -136,7 +136,8 @@ func (s *site) upgrade(m *rig.Member, to *rig.Program) {
 		conn := s.conn(m)
 		defer conn.Close()
 		// etcd 3.4 answers /health through an entry of API v2, at which 3.6 panics. A read checks its login only after it has waited for the log.
-		if _, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte("any")}); !errors.Is(err, rpctypes.ErrGRPCUserEmpty) {
+		_, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte("any")})
+		if !errors.Is(err, rpctypes.ErrGRPCUserEmpty) {
 			return err
 		}
 		return nil

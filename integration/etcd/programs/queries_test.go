@@ -35,7 +35,8 @@ func TestQueries(t *testing.T) {
 			_, err := someSeries("rate(flotilla_keyspace_revision[1m]) and on () flotilla_keyspace_link_lag_seconds")
 			return err
 		})
-		alerts, panels := w.alertQueries(), w.dashboardQueries(filepath.Join(deploy, "grafana/dashboard.json"))
+		alerts := w.alertQueries()
+		panels := w.dashboardQueries(filepath.Join(deploy, "grafana/dashboard.json"))
 		if len(alerts) == 0 || len(panels) == 0 {
 			w.Fatalf("found %d queries of alerts and %d of the dashboard", len(alerts), len(panels))
 		}

@@ -30,7 +30,9 @@ func TestPatroniAcrossSwitch(t *testing.T) {
 			"protocol": "https", "hosts": []string{etcdName + ":2379"},
 			"cacert": home + "/old/ca.crt", "cert": home + "/old/client.crt", "key": home + "/old/client.key",
 		})
-		logged, lock, stop := primary.logFromNow(), w.leaderKey(), primary.keepInserting()
+		logged := primary.logFromNow()
+		lock := w.leaderKey()
+		stop := primary.keepInserting()
 
 		s.admin("keyspace", "follow", "prod", "--from", s.url(etcd.ip), "--credentials", home+"/old", "--forward", "--yes")
 		s.admin("keyspace", "trust", "prod", "old/ca.crt")
@@ -149,7 +151,9 @@ func (d database) keepsLock(logged func() string, period time.Duration) {
 // Patroni publishes the position of the WAL, so this also makes it write keys in each round.
 func (d database) keepInserting() (stop func() int) {
 	d.sql("create table ticks (at timestamp)")
-	insert, done, rows := d.psql("insert into ticks values (now())"), make(chan struct{}), 0
+	insert := d.psql("insert into ticks values (now())")
+	done := make(chan struct{})
+	rows := 0
 	var writer sync.WaitGroup
 	writer.Go(func() {
 		for ; testbed.Sleep(d.w.Context(), 500*time.Millisecond); rows++ {

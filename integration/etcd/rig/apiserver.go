@@ -39,7 +39,9 @@ func StartAPIServer(ctx context.Context, dir string, flags ...string) (*APIServe
 	if err != nil {
 		return nil, err
 	}
-	token, tokens, signer := rand.Text(), filepath.Join(dir, "tokens.csv"), filepath.Join(dir, "signer.key")
+	token := rand.Text()
+	tokens := filepath.Join(dir, "tokens.csv")
+	signer := filepath.Join(dir, "signer.key")
 	err = errors.Join(os.WriteFile(tokens, []byte(token+",admin,1,system:masters\n"), 0o600),
 		os.WriteFile(signer, pem.EncodeToMemory(&pem.Block{Type: "RSA PRIVATE KEY", Bytes: x509.MarshalPKCS1PrivateKey(key)}), 0o600))
 	if err != nil {

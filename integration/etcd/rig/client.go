@@ -83,7 +83,8 @@ func AddUser(ctx context.Context, auth clientv3.Auth, name, password, prefix str
 		return err
 	}
 	if prefix != "" {
-		if _, err := auth.RoleGrantPermission(ctx, name, prefix, clientv3.GetPrefixRangeEnd(prefix), right); err != nil {
+		_, err := auth.RoleGrantPermission(ctx, name, prefix, clientv3.GetPrefixRangeEnd(prefix), right)
+		if err != nil {
 			return err
 		}
 	}

@@ -38,7 +38,8 @@ func (c *Durability) Sent(m *wire.Message) error {
 			return fmt.Errorf("node %d votes for %d in term %d of group %d, its disk says %d in term %d", m.From, m.To, m.Term, m.Group, d.hard.Vote, d.hard.Term)
 		}
 	case wire.MsgVote:
-		if d := c.of(m.From, m.Group); d.hard.Term == m.Term && d.hard.Vote != m.From || d.hard.Term < m.Term {
+		d := c.of(m.From, m.Group)
+		if d.hard.Term == m.Term && d.hard.Vote != m.From || d.hard.Term < m.Term {
 			return fmt.Errorf("node %d asks for votes in term %d of group %d, its disk says %d in term %d", m.From, m.Term, m.Group, d.hard.Vote, d.hard.Term)
 		}
 	}

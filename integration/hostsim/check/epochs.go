@@ -44,7 +44,8 @@ func (c *Epochs) Stamped(node wire.NodeID, s epoch.Stamp) error {
 
 // Forget drops the epochs after e, which were lost with a majority of group 0.
 func (c *Epochs) Forget(e epoch.Epoch) {
-	c.lost, c.terms = c.Allocated(), c.terms[:min(int(e)+1, len(c.terms))]
+	c.lost = c.Allocated()
+	c.terms = c.terms[:min(int(e)+1, len(c.terms))]
 }
 
 // Leap allocates all epochs up to e at once, as a recovery does.

@@ -42,7 +42,8 @@ func (c *Machines) Apply(node wire.NodeID, g wire.GroupID, n int, a Applied, ter
 			}
 			term = max(term, h.knownIn[n-1])
 		}
-		h.applied, h.knownIn = append(h.applied, a), append(h.knownIn, term)
+		h.applied = append(h.applied, a)
+		h.knownIn = append(h.knownIn, term)
 		return true, nil
 	}
 	was := h.applied[n]

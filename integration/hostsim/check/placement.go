@@ -30,7 +30,8 @@ func (Placement) Healed(v *catalog.View, replicas map[wire.NodeID][]wire.GroupID
 		}
 		for _, n := range v.Topology.Nodes {
 			here, runs := replicas[n.ID]
-			has, member := slices.Contains(here, g.ID), !g.Deleted && g.Members.Contains(n.ID)
+			has := slices.Contains(here, g.ID)
+			member := !g.Deleted && g.Members.Contains(n.ID)
 			if runs && has != member && (g.ID != wire.MetadataGroup || member) {
 				return fmt.Errorf("node %d has a replica of group %d: %t, is a member: %t", n.ID, g.ID, has, member)
 			}
@@ -56,10 +57,12 @@ func checkGroup(v *catalog.View, g *catalog.Group, active []wire.NodeID) error {
 			return fmt.Errorf("group %d is on node %d, which is to have nothing", g.ID, n)
 		}
 	}
-	if want := min(int(v.Settings.Replication), len(active)); g.ID != wire.MetadataGroup && len(g.Voters) != want {
+	want := min(int(v.Settings.Replication), len(active))
+	if g.ID != wire.MetadataGroup && len(g.Voters) != want {
 		return fmt.Errorf("group %d has %d voters, is to have %d", g.ID, len(g.Voters), want)
 	}
-	if largest := maxInOneZone(v, g.Voters); largest > 1 && countWithinZoneLimit(v, active, largest-1) >= len(g.Voters) {
+	largest := maxInOneZone(v, g.Voters)
+	if largest > 1 && countWithinZoneLimit(v, active, largest-1) >= len(g.Voters) {
 		return fmt.Errorf("group %d has %d of its voters %v in one zone, and could have fewer", g.ID, largest, g.Voters)
 	}
 	for _, n := range active {

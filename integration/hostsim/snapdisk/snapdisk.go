@@ -53,7 +53,9 @@ func (d *Disk) Open(full func() bool) (err error) {
 
 // Crash ends the process. survives decides which unsynced changes remain.
 func (d *Disk) Crash(survives snapshottest.Survival) {
-	d.disk, d.store, d.Shelf = d.disk.Restart(survives), nil, nil
+	d.disk = d.disk.Restart(survives)
+	d.store = nil
+	d.Shelf = nil
 }
 
 // Image returns a copy of a disk that is not open.

@@ -92,7 +92,8 @@ func (n *Node) flotillaArgs() []string {
 
 func (n *Node) etcdArgs() []string {
 	schemes := map[bool]string{false: "http://", true: "https://"}
-	client, peerScheme := schemes[n.cluster.EtcdClientTLS]+n.Addr, schemes[n.cluster.EtcdPeerTLS]
+	client := schemes[n.cluster.EtcdClientTLS] + n.Addr
+	peerScheme := schemes[n.cluster.EtcdPeerTLS]
 	return []string{
 		"--name", strconv.Itoa(n.ID), "--data-dir", n.Data, "--enable-pprof", "--listen-client-urls", client, "--advertise-client-urls", client,
 		"--listen-peer-urls", peerScheme + n.Peer, "--initial-advertise-peer-urls", peerScheme + n.Peer,

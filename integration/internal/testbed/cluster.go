@@ -111,7 +111,8 @@ func (c *Cluster) Add(ctx context.Context, cfg NodeConfig) (*Node, error) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.mu.lastID, c.mu.members = n.ID, append(c.mu.members, n)
+	c.mu.lastID = n.ID
+	c.mu.members = append(c.mu.members, n)
 	if cfg.Origin == Found {
 		c.mu.founders = append(c.mu.founders, n)
 	}
@@ -175,6 +176,7 @@ func (c *Cluster) Close() error {
 	errs := Map(c.Members(), c.Retire)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	errs, c.mu.ports = append(errs, Map(c.mu.ports, io.Closer.Close)...), nil
+	errs = append(errs, Map(c.mu.ports, io.Closer.Close)...)
+	c.mu.ports = nil
 	return errors.Join(errs...)
 }

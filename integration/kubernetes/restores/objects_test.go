@@ -146,7 +146,8 @@ func (a apiServer) clear(ctx context.Context, in collection) error {
 		if len(o.Metadata.Finalizers) == 0 {
 			continue
 		}
-		if err := a.write(ctx, http.MethodPatch, o.path(), "application/merge-patch+json", `{"metadata": {"finalizers": null}}`); err != nil {
+		err := a.write(ctx, http.MethodPatch, o.path(), "application/merge-patch+json", `{"metadata": {"finalizers": null}}`)
+		if err != nil {
 			return err
 		}
 	}

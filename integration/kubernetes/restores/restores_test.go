@@ -46,7 +46,8 @@ func TestRestores(t *testing.T) {
 	// The programs mostly wait for each other. With one thread each and less garbage collection, they use less CPU time.
 	t.Setenv("GOMAXPROCS", "1")
 	t.Setenv("GOGC", "400")
-	api, dir := startAPIServer(t), testbed.TempDir(t, testenv.FastDir(), "flotilla-restores-")
+	api := startAPIServer(t)
+	dir := testbed.TempDir(t, testenv.FastDir(), "flotilla-restores-")
 	idle := make(chan *site, 2**orderCount)
 	t.Cleanup(func() {
 		for len(idle) > 0 {

@@ -69,7 +69,8 @@ func (s *site) setUp(name, dir string) {
 	s.must(err)
 	admin, err := rig.ClientTLS(s.cluster.AdminCertificate(), "")
 	s.must(err)
-	s.operator, s.nodeCAs = s.clientInDir("the operator", s.cluster.AdminCertificate()), admin.RootCAs
+	s.operator = s.clientInDir("the operator", s.cluster.AdminCertificate())
+	s.nodeCAs = admin.RootCAs
 	s.release, s.namespaces, s.bucket = name+"-flotilla", []string{name + "-a", name + "-b", name + "-c"}, s.cluster.Path("bucket")
 	for _, namespace := range append([]string{s.release}, s.namespaces...) {
 		s.must(s.api.create(s.ctx, object{in: "/api/v1/namespaces", Metadata: metadata{Name: namespace}}))
@@ -109,7 +110,8 @@ func (s *site) declareTenants() {
 			if err != nil {
 				return err
 			}
-			if i := slices.IndexFunc(resources, func(o object) bool { return o.ready().Status != "True" }); i >= 0 {
+			i := slices.IndexFunc(resources, func(o object) bool { return o.ready().Status != "True" })
+			if i >= 0 {
 				return fmt.Errorf("before the disaster, %s is not ready: %v", resources[i].path(), resources[i].ready())
 			}
 		}

@@ -94,7 +94,9 @@ func (s *site) newTenant(i int, allowed map[string]*limits) *tenant {
 
 // askForSecrets takes the formats in turn. Their names and keys are those that keyspace-crd.yaml describes.
 func (k *tenant) askForSecrets(i int) {
-	name, spec, usual := k.resource.Metadata.Name, k.resource.Spec, secretKeys{"tls.crt", "tls.key"}
+	name := k.resource.Metadata.Name
+	spec := k.resource.Spec
+	usual := secretKeys{"tls.crt", "tls.key"}
 	path := string(secretsIn(k.resource.Metadata.Namespace)) + "/" + name
 	switch i % 5 {
 	case 0:

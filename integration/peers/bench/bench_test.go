@@ -32,13 +32,16 @@ func TestSystemsAlternate(t *testing.T) {
 	for _, j := range jobs {
 		got = append(got, j.System+" "+j.Shapes[0].Kind)
 	}
-	if want := []string{"a write", "b write", "a idle", "b write", "a write", "a idle"}; err != nil || !slices.Equal(got, want) {
+	want := []string{"a write", "b write", "a idle", "b write", "a write", "a idle"}
+	if err != nil || !slices.Equal(got, want) {
 		t.Errorf("planned %q, %v; want %q", got, err, want)
 	}
 }
 
 func TestMediansAndRatios(t *testing.T) {
-	r, write, follower := newReport(), shape{kindWrite, 1, 1, 1}, shape{kindFollower, 1, 1, 1}
+	r := newReport()
+	write := shape{kindWrite, 1, 1, 1}
+	follower := shape{kindFollower, 1, 1, 1}
 	for _, n := range []float64{9000, 100, 400} {
 		r.add("a", write, sample{rate: n})
 		r.add("a", follower, sample{rate: n / 2})
@@ -54,7 +57,8 @@ func TestMediansAndRatios(t *testing.T) {
 			Width string `xml:"width,attr"`
 		} `xml:"rect"`
 	}
-	if err := xml.Unmarshal(r.chart(), &svg); err != nil || len(svg.Rects) != 3 || svg.Rects[1].Width != "200" || svg.Rects[2].Width != "50" {
+	err := xml.Unmarshal(r.chart(), &svg)
+	if err != nil || len(svg.Rects) != 3 || svg.Rects[1].Width != "200" || svg.Rects[2].Width != "50" {
 		t.Errorf("the chart has %v, %v; want a background and bars of 200 and 50", svg.Rects, err)
 	}
 }
@@ -82,7 +86,8 @@ func (s *slowTable) Read(_ context.Context, _, _ int, key []byte) ([]byte, error
 
 func TestLoadMeasuresAndVerifies(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		j, s := job{settings: settings{Time: time.Second}, cluster: &slowTable{}, warm: true}, shape{kindWrite, 1, 1, 4}
+		j := job{settings: settings{Time: time.Second}, cluster: &slowTable{}, warm: true}
+		s := shape{kindWrite, 1, 1, 4}
 		if got, err := j.measure(s); err != nil || got[rate] != 2000 || got[median] != 2 {
 			t.Errorf("measured %v, %v; want 2000 a second at 2 ms", got, err)
 		}
@@ -98,7 +103,8 @@ func TestLatenciesAreSampledFromTheWholeRun(t *testing.T) {
 	for ms := range 100_000 {
 		c.record(float64(ms))
 	}
-	if middle := latency.Quantile(c.took, 0.5); len(c.took) != 1000 || c.requests != 100_000 || middle < 35_000 || middle > 65_000 {
+	middle := latency.Quantile(c.took, 0.5)
+	if len(c.took) != 1000 || c.requests != 100_000 || middle < 35_000 || middle > 65_000 {
 		t.Errorf("%d of %d latencies are kept, with a median of %.0f; want 1000 of 100000, and about 50000", len(c.took), c.requests, middle)
 	}
 }

@@ -81,7 +81,8 @@ func (j *job) start(sys system.System) (err error) {
 		return err
 	}
 	err = j.findLeaders(ctx)
-	j.startTime, j.used = time.Since(began)-steady, time.Now()
+	j.startTime = time.Since(began) - steady
+	j.used = time.Now()
 	return err
 }
 

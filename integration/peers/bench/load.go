@@ -165,9 +165,11 @@ func (j *job) wake(ctx context.Context, s shape) (sample, error) {
 				return nil, err
 			}
 		}
-		first, second = append(first, c.took[0]), append(second, c.took[1])
+		first = append(first, c.took[0])
+		second = append(second, c.took[1])
 	}
-	asleep, awake := latency.Quantile(first, 0.5), latency.Quantile(second, 0.5)
+	asleep := latency.Quantile(first, 0.5)
+	awake := latency.Quantile(second, 0.5)
 	return sample{"first p50 ms": asleep, "second p50 ms": awake, "ratio": asleep / awake}, nil
 }
 
@@ -190,7 +192,9 @@ func (j *job) idle() sample {
 
 // costs returns what the process and the cluster used while f ran.
 func (j *job) costs(f func()) (costs sample, seconds float64) {
-	counted, before, began := j.cluster.Counters(), usage(), time.Now()
+	counted := j.cluster.Counters()
+	before := usage()
+	began := time.Now()
 	f()
 	seconds, costs = time.Since(began).Seconds(), usage()
 	for name, n := range before {

@@ -167,7 +167,8 @@ func (j job) spawn(ctx context.Context, r *report) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Duration(len(j.Shapes)+1)*j.limit()) // not every system respects a context
 	defer cancel()
 	cmd := exec.CommandContext(ctx, self)
-	cmd.Env, cmd.Stderr = append(os.Environ(), jobVariable+"="+string(encoded)), os.Stderr
+	cmd.Env = append(os.Environ(), jobVariable+"="+string(encoded))
+	cmd.Stderr = os.Stderr
 	out, failure := cmd.Output()
 	for n, in := 0, json.NewDecoder(bytes.NewReader(out)); in.More(); n++ {
 		var s sample

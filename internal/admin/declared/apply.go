@@ -161,7 +161,8 @@ func (r *run) recordResult(s step, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if err != nil {
-		r.failed, r.failures = append(r.failed, s.Keyspace), append(r.failures, err)
+		r.failed = append(r.failed, s.Keyspace)
+		r.failures = append(r.failures, err)
 	} else if r.Done != nil {
 		r.Done(s.Change)
 	}

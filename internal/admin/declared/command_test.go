@@ -69,7 +69,8 @@ func TestASmallNumberOfRevisionsKeepsItsMeaning(t *testing.T) {
 		wantWarning(t, "a new keyspace", c.plan("keyspaces: [{name: new, settings: {compaction: 1}}]").Notices, "'1h' or '1 revision'")
 		c.apply("{cluster: {settings: {compaction: 1 revision}}, keyspaces: [{name: default, settings: {compaction: 24 revisions}}]}")
 		c.wantNoChange(bare)
-		if got := c.plan("keyspaces: [{name: default, settings: {compaction: 1h}}]").Changes[0].ForPeople(); !strings.HasSuffix(got, "24 revisions -> 1h") {
+		got := c.plan("keyspaces: [{name: default, settings: {compaction: 1h}}]").Changes[0].ForPeople()
+		if !strings.HasSuffix(got, "24 revisions -> 1h") {
 			t.Errorf("people read %q", got)
 		}
 		dump := c.dump()

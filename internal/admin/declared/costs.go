@@ -124,7 +124,8 @@ func compactionCost(c Change) string {
 // newSettingRisk warns of a new keyspace that has less redundancy than the cluster gives it, or none. It returns "" for any other setting.
 func newSettingRisk(c Change, cluster map[string]string) string {
 	usual, _ := strconv.Atoi(cluster[c.Field])
-	if voters, err := strconv.Atoi(c.To); c.Field == "replication" && err == nil && (voters < usual || voters == 1) {
+	voters, err := strconv.Atoi(c.To)
+	if c.Field == "replication" && err == nil && (voters < usual || voters == 1) {
 		return fmt.Sprintf("replication is %d, so %s", voters, faultTolerance(voters))
 	}
 	return ""

@@ -41,7 +41,8 @@ func Load(paths []string, stdin io.Reader) (_ File, warnings []string, _ error) 
 		}
 	}
 	for _, dir := range l.subdirectories {
-		if files, _, _ := list(dir); slices.ContainsFunc(files, func(path string) bool { return !l.seen[realPath(path)] }) {
+		files, _, _ := list(dir)
+		if slices.ContainsFunc(files, func(path string) bool { return !l.seen[realPath(path)] }) {
 			warnings = append(warnings, "the subdirectory "+dir+" was not read: to apply its files, give it an -f of its own")
 		}
 	}

@@ -63,7 +63,8 @@ func TestMoreKeyspacesThanAnyClusterHasAreRefusedAtOnce(t *testing.T) {
 	for i := range protocol.MaxGroups + 1 {
 		fmt.Fprintf(&text, "- name: k%d\n", i)
 	}
-	if _, err := declared.Parse("f", "keyspaces:\n"+text.String(), ""); err == nil || !strings.Contains(err.Error(), "no cluster can have") {
+	_, err := declared.Parse("f", "keyspaces:\n"+text.String(), "")
+	if err == nil || !strings.Contains(err.Error(), "no cluster can have") {
 		t.Errorf("got %v", err)
 	}
 }

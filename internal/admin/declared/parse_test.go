@@ -72,7 +72,8 @@ func TestMistakesNameTheirLine(t *testing.T) {
 		"x-a: &a {quota: " + strings.Repeat("x", 1<<16) + "}\nx-b: &b {<<: [" + strings.Repeat("*a,", 99) + "]}\n" +
 			a + "  <<: [" + strings.Repeat("*b,", 99) + "]": "expand to more than",
 	} {
-		if _, err := declared.Parse("f", text, ""); !errors.Is(err, declared.ErrInvalid) || !strings.Contains(err.Error(), want) {
+		_, err := declared.Parse("f", text, "")
+		if !errors.Is(err, declared.ErrInvalid) || !strings.Contains(err.Error(), want) {
 			t.Errorf("%.100q: got %v, want %s", text, err, want)
 		}
 	}

@@ -48,7 +48,8 @@ func (p *Plan) CheckPast(ctx context.Context, c ops.Sender, f File) ([]ops.PastK
 	allowed := map[string]bool{}
 	for _, k := range f.Keyspaces {
 		if _, exists := p.State.Keyspaces[k.Name]; !exists {
-			created, allowed[k.Name] = append(created, k.Name), k.AllowEmpty
+			created = append(created, k.Name)
+			allowed[k.Name] = k.AllowEmpty
 		}
 	}
 	pasts, err := Past(ctx, c, created...)
@@ -57,7 +58,8 @@ func (p *Plan) CheckPast(ctx context.Context, c ops.Sender, f File) ([]ops.PastK
 	}
 	var refused []ops.PastKeyspace
 	for _, k := range pasts.Keyspaces {
-		if givenUp := f.FromResource && k.Deleted && !k.InUse; !allowed[k.Name] && !givenUp && f.origin == fromFile {
+		givenUp := f.FromResource && k.Deleted && !k.InUse
+		if !allowed[k.Name] && !givenUp && f.origin == fromFile {
 			refused = append(refused, k)
 		}
 		p.Costs = append(p.Costs, fmt.Sprintf("%s: it starts empty, although %s", subject(k.Name), k.Warning()))

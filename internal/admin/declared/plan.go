@@ -179,7 +179,8 @@ func (p *planner) add(when phase, c Change, do func(context.Context, Target) err
 	if !p.exists(c.Keyspace) {
 		c.From, when = "", max(when, creating)
 	}
-	p.plan.Changes, p.plan.steps[when] = append(p.plan.Changes, c), append(p.plan.steps[when], step{c, do})
+	p.plan.Changes = append(p.plan.Changes, c)
+	p.plan.steps[when] = append(p.plan.steps[when], step{c, do})
 }
 
 func (p *planner) keyspace(want *Keyspace, trust []ops.TrustedCA, current *ops.DescribedKeyspace) {
@@ -211,7 +212,8 @@ func (p *planner) keyspace(want *Keyspace, trust []ops.TrustedCA, current *ops.D
 // changeSettings gets the settings as they are written, as they are, and the node's trials of those that differ.
 func (p *planner) changeSettings(keyspace string, written, current map[string]string, trials []ops.Trial) {
 	for _, t := range trials {
-		change, when := Change{keyspace, t.Name, current[t.Name], t.Value}, creating
+		change := Change{keyspace, t.Name, current[t.Name], t.Value}
+		when := creating
 		if t.Early {
 			when = protecting
 		}
@@ -252,7 +254,8 @@ func (p *planner) changeQuota(when phase, want *Keyspace, current, size int64) {
 	if err != nil {
 		p.refuse(fieldRef{name, "quota"}, "quota %v", err)
 	}
-	change, set := Change{name, "quota", textutil.FormatBinarySize(current), textutil.FormatBinarySize(quota)}, Target.SetKeyspaceQuota
+	change := Change{name, "quota", textutil.FormatBinarySize(current), textutil.FormatBinarySize(quota)}
+	set := Target.SetKeyspaceQuota
 	if current == 0 {
 		change.From, set = "unknown", setUnknownQuota
 	}
@@ -266,7 +269,8 @@ func (p *planner) changeQuota(when phase, want *Keyspace, current, size int64) {
 }
 
 func (p *planner) toggle(name, field string, to bool, set func(Target, context.Context, string, bool) error) {
-	change, when := Change{name, field, strconv.FormatBool(!to), strconv.FormatBool(to)}, admitting
+	change := Change{name, field, strconv.FormatBool(!to), strconv.FormatBool(to)}
+	when := admitting
 	if change.TakesAccessAway() {
 		when = protecting
 	}

@@ -31,11 +31,13 @@ func TestAFileLeavesTheKeyspaceOfAResourceAlone(t *testing.T) {
 			"name: shard, settings: {compaction: 1h}":               "cannot change its compaction",
 			fmt.Sprintf("name: other, trust: [pem: %q]", pemOf(ca)): "belongs to a Keyspace resource",
 		} {
-			if _, err := c.prepare("keyspaces: [{" + entry + "}]"); !errors.Is(err, declared.ErrInvalid) || !strings.Contains(err.Error(), want) {
+			_, err := c.prepare("keyspaces: [{" + entry + "}]")
+			if !errors.Is(err, declared.ErrInvalid) || !strings.Contains(err.Error(), want) {
 				t.Errorf("%.40s: got %v, want %s", entry, err, want)
 			}
 		}
-		if got := c.review("keyspaces: [{name: shard, quota: 1Gi}]").Notices; !strings.Contains(fmt.Sprint(got), "its controller undoes") {
+		got := c.review("keyspaces: [{name: shard, quota: 1Gi}]").Notices
+		if !strings.Contains(fmt.Sprint(got), "its controller undoes") {
 			t.Errorf("a command gets the notices %q", got)
 		}
 		c.apply("keyspaces: [{name: shard, quota: 8G, open: true, suspended: true}]")

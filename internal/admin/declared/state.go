@@ -74,7 +74,8 @@ func describe(ctx context.Context, c ops.Sender, q ops.Declaration) (all ops.Des
 		if n == 0 && (d.More || len(rest) > 0) || !q.All && n > len(q.Keyspaces) {
 			return all, errors.New("the node has described other keyspaces than it was asked for")
 		}
-		d.FreeGroups, d.FreeTrustBytes = max(d.FreeGroups, all.FreeGroups), max(d.FreeTrustBytes, all.FreeTrustBytes)
+		d.FreeGroups = max(d.FreeGroups, all.FreeGroups)
+		d.FreeTrustBytes = max(d.FreeTrustBytes, all.FreeTrustBytes)
 		d.Keyspaces = append(all.Keyspaces, d.Keyspaces...)
 		all, rest = d, rest[min(n, len(rest)):]
 		if !d.More && len(rest) == 0 {
@@ -109,7 +110,8 @@ func StateOf(d *ops.Description) (*State, error) {
 			if err != nil {
 				return nil, fmt.Errorf("read a CA of keyspace %s: %w", k.Name, err)
 			}
-			a.Trust, a.home = append(a.Trust, cert), append(a.home, ca.Home)
+			a.Trust = append(a.Trust, cert)
+			a.home = append(a.home, ca.Home)
 		}
 		s.Keyspaces[k.Name] = a
 	}

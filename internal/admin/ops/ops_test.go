@@ -76,12 +76,14 @@ func TestAddedFieldsAreSkippedInRepliesButNotInRequests(t *testing.T) {
 	if got, err := olderCommand.DecodeRequest(strict.Marshal(&plain)); err != nil || !cmp.Equal(got, want) {
 		t.Errorf("a request that sets no new field: %+v, %v", got, err)
 	}
-	if got, err := (Command[None, newer]{&Op{}}).Call(t.Context(), fixedReply(strict.Marshal(&want)), None{}); err != nil || !cmp.Equal(got, plain) {
+	got, err := (Command[None, newer]{&Op{}}).Call(t.Context(), fixedReply(strict.Marshal(&want)), None{})
+	if err != nil || !cmp.Equal(got, plain) {
 		t.Errorf("the reply of an older node: %+v, %v", got, err)
 	}
 	for _, v := range grown {
 		encoded := strict.Marshal(&v)
-		if got, err := olderCommand.Call(t.Context(), fixedReply(encoded), older{}); err != nil || !cmp.Equal(got, want) {
+		got, err := olderCommand.Call(t.Context(), fixedReply(encoded), older{})
+		if err != nil || !cmp.Equal(got, want) {
 			t.Errorf("reply %+v: %+v, %v", v, got, err)
 		}
 		if _, err := olderCommand.DecodeRequest(encoded); !errors.Is(err, ErrNewerRequest) {
@@ -124,7 +126,8 @@ func FuzzRecords(f *testing.F) {
 		if len(b) <= MaxRequestBytes && (err == nil) != (refused == nil || errors.Is(refused, ErrNewerRequest)) {
 			t.Fatalf("as a request: %v; as a reply: %v", refused, err)
 		}
-		if again, err := olderCommand.DecodeRequest(strict.Marshal(&reply)); err != nil || !cmp.Equal(again, reply) {
+		again, err := olderCommand.DecodeRequest(strict.Marshal(&reply))
+		if err != nil || !cmp.Equal(again, reply) {
 			t.Fatalf("%+v became %+v, %v", reply, again, err)
 		}
 	})

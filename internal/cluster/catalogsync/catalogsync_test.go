@@ -57,7 +57,8 @@ func TestOnlyANodeInSyncWithAPeerServesWithoutALeader(t *testing.T) {
 			first, _ := r.handleReport(ctx, 2, c.peer)
 			second, _ := r.handleReport(ctx, 3, c.peer)
 			time.Sleep(c.age)
-			if err := r.TolerateNoLeader(ctx, &wire.Error{Code: wire.CodeNoLeader}); (err == nil) != c.tolerated || first.Wants != c.wants || second.Wants {
+			err := r.TolerateNoLeader(ctx, &wire.Error{Code: wire.CodeNoLeader})
+			if (err == nil) != c.tolerated || first.Wants != c.wants || second.Wants {
 				t.Errorf("%s: the replies are %+v and %+v, and a read gets %v", name, first, second, err)
 			}
 		})

@@ -69,10 +69,13 @@ func (c *Closer) Close(ctx context.Context, id wire.GroupID) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	uncertain, stateless, leaderlessAt := false, false, time.Now()
+	uncertain := false
+	stateless := false
+	leaderlessAt := time.Now()
 	for delay := time.Millisecond; ; delay = min(2*delay, c.Heartbeat) {
 		round := c.askToClose(ctx, id)
-		uncertain, stateless = uncertain || round.uncertain, stateless || round.stateless
+		uncertain = uncertain || round.uncertain
+		stateless = stateless || round.stateless
 		switch entry, _ := c.View().FindGroup(id); {
 		case round.closed || round.dead || entry.Deleted || c.View().Swept(id): // Swept: its tombstone is garbage-collected
 			return nil
@@ -120,7 +123,9 @@ func (c *Closer) askToClose(ctx context.Context, id wire.GroupID) (round closeRo
 	defer cancel()
 	entry, _ := c.View().FindGroup(id)
 	members := slices.Compact(slices.Sorted(slices.Values(slices.Concat(entry.Members.Members(), entry.Voters))))
-	voting, outOfService, stateless := entry.Members.Voters, map[wire.NodeID]bool{}, 0
+	voting := entry.Members.Voters
+	outOfService := map[wire.NodeID]bool{}
+	stateless := 0
 	var probes sync.WaitGroup
 	var oldLeader atomic.Uint64
 	for a := range service.Each(ctx, c.Peers, members, id) {
@@ -145,7 +150,8 @@ func (c *Closer) askToClose(ctx context.Context, id wire.GroupID) (round closeRo
 		}
 	}
 	probes.Wait()
-	round.oldLeader, round.stateless = wire.NodeID(oldLeader.Load()), stateless > 0
+	round.oldLeader = wire.NodeID(oldLeader.Load())
+	round.stateless = stateless > 0
 	// The catalog learns late of a change of the voters, so none may be under way.
 	settled := !entry.Members.Joint() && slices.Equal(slices.Sorted(slices.Values(voting)), slices.Sorted(slices.Values(entry.Voters)))
 	noneServes := len(members) > 0 && len(outOfService)+stateless == len(members)

@@ -48,8 +48,11 @@ func (m members) LeadsAt(ctx context.Context, at wire.NodeID, _ wire.GroupID) er
 }
 
 func TestAnswersMakeARound(t *testing.T) {
-	follower, outOfService, stateless := member{code: wire.CodeNotLeader}, member{code: wire.CodeQuarantined}, member{code: wire.CodeConflict}
-	silent, old := member{code: wire.CodeUnreachable, hangs: true}, member{code: wire.CodeUnreachable, leads: true}
+	follower := member{code: wire.CodeNotLeader}
+	outOfService := member{code: wire.CodeQuarantined}
+	stateless := member{code: wire.CodeConflict}
+	silent := member{code: wire.CodeUnreachable, hangs: true}
+	old := member{code: wire.CodeUnreachable, leads: true}
 	view := &catalog.View{Groups: []catalog.Group{{}, catalog.Group{ID: 1, Voters: []wire.NodeID{1, 2, 3}}.Founded()}}
 	for name, row := range map[string]struct {
 		all  [3]member
@@ -65,7 +68,8 @@ func TestAnswersMakeARound(t *testing.T) {
 		testenv.Bubble(t, func(t *testing.T) {
 			m, began := members{all: row.all}, time.Now()
 			c := Closer{ElectionTimeout: time.Second, Engine: m, Peers: m, View: func() *catalog.View { return view }}
-			if got := c.askToClose(t.Context(), 1); got != row.want || got.closed && time.Since(began) >= c.ElectionTimeout {
+			got := c.askToClose(t.Context(), 1)
+			if got != row.want || got.closed && time.Since(began) >= c.ElectionTimeout {
 				t.Errorf("%s: %+v after %v, want %+v", name, got, time.Since(began), row.want)
 			}
 		})

@@ -14,7 +14,8 @@ func Group(v *catalog.View, id wire.GroupID) (*catalog.Group, bool) {
 	if id < wire.GroupID(len(all)) && all[id].ID == id { // ids have no gaps before the first sweep
 		return &all[id], true
 	}
-	if i := sort.Search(len(all), func(i int) bool { return all[i].ID >= id }); i < len(all) && all[i].ID == id {
+	i := sort.Search(len(all), func(i int) bool { return all[i].ID >= id })
+	if i < len(all) && all[i].ID == id {
 		return &all[i], true
 	}
 	if v.Swept(id) { // deleted, and its tombstone is garbage-collected

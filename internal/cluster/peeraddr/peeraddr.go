@@ -71,7 +71,8 @@ type Keeper struct {
 func Load(ctx context.Context, dir string) *Keeper {
 	k := &Keeper{Bucket: dnscache.NewBucketCache(), path: filepath.Join(dir, File), storeNow: make(chan struct{}, 1)}
 	var stored entries
-	if b, err := os.ReadFile(k.path); err == nil && codec.Unmarshal(b, &stored) == nil && stored.Format == fileFormat {
+	b, err := os.ReadFile(k.path)
+	if err == nil && codec.Unmarshal(b, &stored) == nil && stored.Format == fileFormat {
 		k.Book.Add(stored.Of)
 		k.Bucket.Add(stored.Bucket)
 		for _, name := range stored.Aliases {

@@ -140,7 +140,8 @@ func TestBucketsAddressOutlastsRestartsAndTheLossOfItsName(t *testing.T) {
 			return []*net.UDPAddr{{IP: net.IP{127, 0, 0, 9}, Port: 443}}, nil
 		}
 		dial := func(_ context.Context, to *net.UDPAddr) (string, error) { return to.String(), nil }
-		if at, err := dnscache.Dial(t.Context(), k.Bucket, nil, "s3.test:443", dial, func(string) {}); err != nil || at != "127.0.0.9:443" {
+		at, err := dnscache.Dial(t.Context(), k.Bucket, nil, "s3.test:443", dial, func(string) {})
+		if err != nil || at != "127.0.0.9:443" {
 			t.Errorf("after the look-up's error %#v it dials %q: %v", failure, at, err)
 		}
 		k.storeLoop(ended, func() []quictransport.PeerStatus { return nil })

@@ -67,7 +67,8 @@ func TestParkedReplyExpires(t *testing.T) {
 		ticket, _ := server.Park(1, []byte("late"))
 		time.Sleep(parkedTTL)
 		synctest.Wait()
-		if _, err := caller.Fetch(t.Context(), 2, ticket); wire.CodeOf(err) != wire.CodeUnknownOutcome || server.parked.bytes != 0 {
+		_, err := caller.Fetch(t.Context(), 2, ticket)
+		if wire.CodeOf(err) != wire.CodeUnknownOutcome || server.parked.bytes != 0 {
 			t.Errorf("%d bytes stay parked: %v", server.parked.bytes, err)
 		}
 	})
@@ -77,7 +78,8 @@ const storedCall = "\x93\xcf\x7f\xff\xff\xff\xff\xff\xff\xff\x02\xc4\x0a\x92\xa4
 
 func TestStoredCall(t *testing.T) {
 	_, server := pair(t)
-	if reply, err := server.Serve(t.Context(), 1, []byte(storedCall)); err != nil || string(reply) != "\xc0hi" {
+	reply, err := server.Serve(t.Context(), 1, []byte(storedCall))
+	if err != nil || string(reply) != "\xc0hi" {
 		t.Errorf("%q, %v", reply, err)
 	}
 }

@@ -33,11 +33,13 @@ func adders() (caller *Exchange, running *atomic.Int32) {
 
 func TestMalformedBytesReachNeitherHandlerNorCaller(t *testing.T) {
 	caller, _ := adders()
-	if _, err := caller.Call(t.Context(), 1, addService.Name, []byte{1, 2}); wire.CodeOf(err) != wire.CodeBadRequest {
+	_, err := caller.Call(t.Context(), 1, addService.Name, []byte{1, 2})
+	if wire.CodeOf(err) != wire.CodeBadRequest {
 		t.Errorf("a malformed request: %v", err)
 	}
 	caller.Handle(addService.Name, func(context.Context, wire.NodeID, []byte) ([]byte, error) { return []byte{1, 2}, nil })
-	if got, err := addService.Call(t.Context(), caller, 9, 1); got != 0 || wire.CodeOf(err) != wire.CodeInternal {
+	got, err := addService.Call(t.Context(), caller, 9, 1)
+	if got != 0 || wire.CodeOf(err) != wire.CodeInternal {
 		t.Errorf("a malformed reply: %d, %v", got, err)
 	}
 }
@@ -63,7 +65,8 @@ func TestGatherLeavesOutLateNodesAndThoseWithoutTheService(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		caller, _ := adders()
 		ctx := testenv.Context(t, 2500*time.Millisecond)
-		if got := addService.Gather(ctx, caller, []wire.NodeID{1, 2, 3, 9}, 10); !maps.Equal(got, map[wire.NodeID]wire.GroupID{1: 11, 2: 12}) {
+		got := addService.Gather(ctx, caller, []wire.NodeID{1, 2, 3, 9}, 10)
+		if !maps.Equal(got, map[wire.NodeID]wire.GroupID{1: 11, 2: 12}) {
 			t.Errorf("got %v", got)
 		}
 	})

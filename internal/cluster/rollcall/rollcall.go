@@ -23,7 +23,8 @@ type Roll struct {
 func (r *Roll) Begin(ids []wire.NodeID) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.awaited, r.complete = slices.Clone(ids), make(chan struct{})
+	r.awaited = slices.Clone(ids)
+	r.complete = make(chan struct{})
 }
 
 // Note records the answer of a node.

@@ -73,7 +73,8 @@ func CountMembers(m *wire.Membership, about func(wire.NodeID) Facts) Tally {
 	t := Count(m.Voters, about)
 	if m.Joint() {
 		old := Count(m.Outgoing, about)
-		t.Margin, t.SureMargin = min(t.Margin, old.Margin), min(t.SureMargin, old.SureMargin)
+		t.Margin = min(t.Margin, old.Margin)
+		t.SureMargin = min(t.SureMargin, old.SureMargin)
 	}
 	return t
 }

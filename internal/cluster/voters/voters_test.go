@@ -12,7 +12,8 @@ import (
 func TestTheRule(t *testing.T) {
 	type ids = []wire.NodeID
 	type known = map[wire.NodeID]Facts
-	three, moving := wire.Membership{Voters: ids{1, 2, 3}, Learners: ids{4}}, wire.Membership{Voters: ids{1, 4, 5}, Outgoing: ids{1, 2, 3}}
+	three := wire.Membership{Voters: ids{1, 2, 3}, Learners: ids{4}}
+	moving := wire.Membership{Voters: ids{1, 4, 5}, Outgoing: ids{1, 2, 3}}
 	for name, c := range map[string]struct {
 		members wire.Membership
 		facts   known
@@ -67,7 +68,8 @@ func TestMarginIsOneLessThanTheFewestFailuresThatStopRaft(t *testing.T) {
 		}
 		m := wire.Membership{Voters: list(incoming), Outgoing: list(outgoing)}
 		got := CountMembers(&m, func(id wire.NodeID) Facts { return Facts{Down: has(down, id), Uncertain: has(uncertain, id)} })
-		if margin, sure := survives(down), survives(down|uncertain); max(got.Margin, -1) != margin || max(got.SureMargin, -1) != sure {
+		margin, sure := survives(down), survives(down|uncertain)
+		if max(got.Margin, -1) != margin || max(got.SureMargin, -1) != sure {
 			t.Fatalf("%+v with %v down and %v uncertain: %+v, want %d and %d", m, list(down), list(uncertain), got, margin, sure)
 		}
 	}

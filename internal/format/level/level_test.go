@@ -13,7 +13,8 @@ var released = map[Level]uint32{Base: 0xc87f91b9, Keyspaces: 0xdeb74b2b, Tenants
 func TestReleasedLevelsNeverChange(t *testing.T) {
 	for l, want := range released {
 		a := table[l]
-		if got := crc32.ChecksumIEEE(fmt.Append(nil, a.commands, a.fields, a.settings, a.keyspaceOps, a.formats)); got != want {
+		got := crc32.ChecksumIEEE(fmt.Append(nil, a.commands, a.fields, a.settings, a.keyspaceOps, a.formats))
+		if got != want {
 			t.Errorf("level %d has checksum %#x: version %s is released, so add to a level that is not", l, got, l.Release())
 		}
 	}
@@ -22,7 +23,8 @@ func TestReleasedLevelsNeverChange(t *testing.T) {
 // The catalog's format is how a cluster stores its level, and how an older program notices it.
 func TestEveryLevelHasACatalogFormatOfItsOwn(t *testing.T) {
 	for l := Base; l <= Top; l++ {
-		if got, _ := OfFormat("catalog", l.Format("catalog")); got != l || l.Release() == "" || l.Summary() == "" {
+		got, _ := OfFormat("catalog", l.Format("catalog"))
+		if got != l || l.Release() == "" || l.Summary() == "" {
 			t.Errorf("level %d has the format of level %d, release %q and summary %q", l, got, l.Release(), l.Summary())
 		}
 	}

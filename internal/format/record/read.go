@@ -20,7 +20,8 @@ func (s *shape) check(dst []byte, r *wire.Reader) (_ []byte, zero bool) {
 		return wire.AppendString(dst, v), v == ""
 	case kindBytes, kindFixedBytes, kindBinaryText:
 		v := r.Bytes()
-		if n := uint64(len(v)); n > s.limit || s.kind == kindFixedBytes && n < s.limit || s.kind == kindBinaryText && n == 0 {
+		n := uint64(len(v))
+		if n > s.limit || s.kind == kindFixedBytes && n < s.limit || s.kind == kindBinaryText && n == 0 {
 			r.Fail(s.name, wire.ErrInvalid)
 		}
 		return wire.AppendBytes(dst, v), len(v) == 0

@@ -96,7 +96,8 @@ func TestOptionalFieldsAreLeftOutAtTheEnd(t *testing.T) {
 		}
 	}
 	// With 16 elements the header has three bytes, and with 14 only one.
-	if got := codec.Append([]byte{7}, &grown{}, make([]uint64, 13)...); !bytes.Equal(got, append([]byte{7, 0x9e}, make([]byte, 14)...)) {
+	got := codec.Append([]byte{7}, &grown{}, make([]uint64, 13)...)
+	if !bytes.Equal(got, append([]byte{7, 0x9e}, make([]byte, 14)...)) {
 		t.Errorf("written as % x", got)
 	}
 }

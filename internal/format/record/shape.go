@@ -118,7 +118,8 @@ func (c *Codec) addFields(s *shape, t reflect.Type) *shape {
 		case option == ",optional":
 			s.fields = append(s.fields, c.describe(f.Type, f.Tag))
 		case option == "" && s.required == len(s.fields):
-			s.fields, s.required = append(s.fields, c.describe(f.Type, f.Tag)), s.required+1
+			s.fields = append(s.fields, c.describe(f.Type, f.Tag))
+			s.required = s.required + 1
 		default:
 			panic("record: " + t.String() + "." + f.Name + " follows an optional field, or has an unknown option")
 		}

@@ -158,7 +158,8 @@ func TestWhichKeyspacesSwitch(t *testing.T) {
 				if !errors.Is(err, c.err) {
 					t.Fatalf("got the error %v, want %v", err, c.err)
 				}
-				switched, failed := strings.Join(slices.Sorted(maps.Keys(cluster.switched)), " "), namesOf(site.Filter((*Tenant).Failed))
+				switched := strings.Join(slices.Sorted(maps.Keys(cluster.switched)), " ")
+				failed := namesOf(site.Filter((*Tenant).Failed))
 				reported := namesOf(site.Filter(func(t *Tenant) bool { return t.Switched }))
 				if switched != c.switched || reported != c.switched || failed != c.failed {
 					t.Errorf("switched %q, reported as %q, and failed %q; want %q and %q", switched, reported, failed, c.switched, c.failed)
@@ -182,10 +183,12 @@ func TestAnOldCopyIsNoPartOfTheSite(t *testing.T) {
 func TestPromotionsWaitSideBySideAndNotForAHungKeyspace(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		cluster, began := newFakeCluster(append(numbered(1000), "hung")...), time.Now()
-		if _, err := cluster.failOver(t.Context(), Options{Request: lost}); err != nil || len(cluster.switched) != 1000 {
+		_, err := cluster.failOver(t.Context(), Options{Request: lost})
+		if err != nil || len(cluster.switched) != 1000 {
 			t.Fatalf("%d have switched: %v", len(cluster.switched), err)
 		}
-		if last := slices.MaxFunc(slices.Collect(maps.Values(cluster.switched)), time.Time.Compare).Sub(began); last > 3*lostWait {
+		last := slices.MaxFunc(slices.Collect(maps.Values(cluster.switched)), time.Time.Compare).Sub(began)
+		if last > 3*lostWait {
 			t.Errorf("the last keyspace was promoted after %v", last)
 		}
 	})
@@ -205,7 +208,8 @@ func TestInterruptedFailoverGoesOnWithTheRest(t *testing.T) {
 			t.Fatalf("%d keyspaces are left, and %d are reported", left, len(failed))
 		}
 		cluster.requests = nil
-		if _, err := cluster.failOver(t.Context(), Options{}); err != nil || len(cluster.switched) != 100 || len(cluster.requests) != 2*left {
+		_, err := cluster.failOver(t.Context(), Options{})
+		if err != nil || len(cluster.switched) != 100 || len(cluster.requests) != 2*left {
 			t.Errorf("%d have switched, by %d requests for the %d that were left: %v", len(cluster.switched), len(cluster.requests), left, err)
 		}
 		if cluster.busiest != maxSwitches {
@@ -262,7 +266,8 @@ func TestTheDeclarationChoosesTheKeyspaces(t *testing.T) {
 					err = site.Switch(t.Context(), Options{Request: ops.SwitchRequest{SourceLost: c.lost}})
 					failed = namesOf(site.Filter((*Tenant).Failed))
 				}
-				if switched := strings.Join(slices.Sorted(maps.Keys(cluster.switched)), " "); switched != c.switched || failed != c.failed || !errors.Is(err, c.err) {
+				switched := strings.Join(slices.Sorted(maps.Keys(cluster.switched)), " ")
+				if switched != c.switched || failed != c.failed || !errors.Is(err, c.err) {
 					t.Errorf("switched %q, failed %q, error %v; want %q, %q, %v", switched, failed, err, c.switched, c.failed, c.err)
 				}
 			})
@@ -294,7 +299,8 @@ func TestPlannedFailoverWaitsForAKeyspaceThatWasJustCreated(t *testing.T) {
 
 func TestPlannedFailoverNamesAKeyspaceThatWasCreatedMeanwhile(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		cluster, plan := newFakeCluster("a"), ops.StandbyPlan{Declared: catalog.Standby{Of: []string{siteA}}}
+		cluster := newFakeCluster("a")
+		plan := ops.StandbyPlan{Declared: catalog.Standby{Of: []string{siteA}}}
 		cluster.plan = func(ops.StandbyRequest) ops.StandbyPlan { return plan }
 		site, err := Find(t.Context(), cluster, Choice{})
 		if err != nil {
@@ -302,7 +308,8 @@ func TestPlannedFailoverNamesAKeyspaceThatWasCreatedMeanwhile(t *testing.T) {
 		}
 		plan.Current = []string{"late"}
 		err = site.Switch(t.Context(), Options{})
-		if failed := namesOf(site.Filter((*Tenant).Failed)); err != nil || len(cluster.switched) != 1 || failed != "late" {
+		failed := namesOf(site.Filter((*Tenant).Failed))
+		if err != nil || len(cluster.switched) != 1 || failed != "late" {
 			t.Errorf("switched %v, failed %q: %v", cluster.switched, failed, err)
 		}
 	})

@@ -212,7 +212,9 @@ func absentTenant(name, why string) *Tenant {
 func tenantOf(k protocol.KeyspaceStatus) *Tenant {
 	t := &Tenant{Name: k.Name, lagMS: k.Link.LagMS}
 	if k.Link.State == linkwire.Switched.String() {
-		t.Switched, t.Final, t.Revision = true, k.Link.FinalRevision, k.Revision
+		t.Switched = true
+		t.Final = k.Link.FinalRevision
+		t.Revision = k.Revision
 	} else if !k.Link.Measured {
 		t.lagMS = math.MaxInt64
 	}

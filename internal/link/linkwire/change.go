@@ -154,7 +154,12 @@ func (l *Link) promote(attempt uint64, revision int64) bool {
 	if l.Cause == CauseInherited { // this may be a test of the standby, and the source in production
 		attempt = 0
 	}
-	l.State, l.Attempt, l.Final, l.Promoted, l.Cause, l.Reason = Switched, attempt, revision, true, "", ""
+	l.State = Switched
+	l.Attempt = attempt
+	l.Final = revision
+	l.Promoted = true
+	l.Cause = ""
+	l.Reason = ""
 	return true
 }
 

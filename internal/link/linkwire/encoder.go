@@ -88,7 +88,8 @@ func (e *Encoder) cutParts() {
 
 // addPart gives a part a command of its own.
 func (e *Encoder) addPart(part Chunk) {
-	part.Revision, part.Index = e.chunk.Revision, e.chunk.Index
+	part.Revision = e.chunk.Revision
+	part.Index = e.chunk.Index
 	part.Sum = part.SumAfter(e.chunk.Sum)
 	e.chunk.Index, e.chunk.Sum = part.Index+1, part.Sum
 	e.endCommand()

@@ -41,7 +41,8 @@ func (i Identity) Append(b []byte) []byte {
 // ReadIdentity returns the Identity among the fields of a StatusResponse. It is zero if there is none, or if it is malformed.
 func ReadIdentity(fields []byte) Identity {
 	for f := (mvccwire.Fields{Rest: fields}); f.Next(); {
-		if n := [identityRetired + 1]int64{}; f.Number == identityField && mvccwire.Decode(f.Bytes, n[:], nil) == nil {
+		n := [identityRetired + 1]int64{}
+		if f.Number == identityField && mvccwire.Decode(f.Bytes, n[:], nil) == nil {
 			return Identity{
 				Tenant: uint64(n[identityTenant]), Source: uint64(n[identitySource]), Attempt: uint64(n[identityAttempt]), Final: n[identityFinal],
 				AuthRevision: uint64(n[identityAuthRevision]), Retired: n[identityRetired] != 0,

@@ -116,7 +116,10 @@ func (l Link) Recovered() Link {
 // completed by the lost replicas, which then took writes. So it is neither completed nor aborted, and the source stays fenced.
 func (l Link) InPlace(millis int64) Link {
 	if l.State == Switching {
-		l.State, l.Attempt, l.Since, l.Cause = Diverged, 0, millis, CauseRecovered
+		l.State = Diverged
+		l.Attempt = 0
+		l.Since = millis
+		l.Cause = CauseRecovered
 		l.Reason = "the keyspace lost its quorum during a switch, and may have taken writes that are lost: " +
 			"take over with `flotilla keyspace switch --source-lost`, or disarm the alarm at the source and follow it again"
 	}

@@ -13,7 +13,9 @@ import (
 func TestTheFenceMustHoldAtEveryMemberThatAnswers(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		members, c := fakeSource(t, 3, source.Config{})
-		fenced, open, down := refuse(rpctypes.ErrGRPCCorrupt), refuse(rpctypes.ErrGRPCLeaseNotFound), refuse(rpctypes.ErrGRPCNoLeader)
+		fenced := refuse(rpctypes.ErrGRPCCorrupt)
+		open := refuse(rpctypes.ErrGRPCLeaseNotFound)
+		down := refuse(rpctypes.ErrGRPCNoLeader)
 		const grace = 100 * time.Millisecond
 		for name, want := range map[string]struct {
 			members [3]handler
@@ -29,7 +31,8 @@ func TestTheFenceMustHoldAtEveryMemberThatAnswers(t *testing.T) {
 				members[i].on("LeaseRevoke", h)
 			}
 			began := time.Now()
-			if holds, err := c.RefusesWrites(t.Context(), grace); holds != want.holds || source.KindOf(err) != want.kind || time.Since(began) > grace {
+			holds, err := c.RefusesWrites(t.Context(), grace)
+			if holds != want.holds || source.KindOf(err) != want.kind || time.Since(began) > grace {
 				t.Errorf("%s: %v, %v after %v", name, holds, err, time.Since(began))
 			}
 		}

@@ -54,7 +54,9 @@ func cachedAuthRead[T any](ctx context.Context, s *session, slot **T, read func(
 		return answer, err
 	}
 	if r.before.RaftIndex != cache.index {
-		cache.index, cache.auth, cache.access = r.before.RaftIndex, nil, nil
+		cache.index = r.before.RaftIndex
+		cache.auth = nil
+		cache.access = nil
 	} else if *slot != nil {
 		return **slot, nil
 	}

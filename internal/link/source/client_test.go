@@ -49,7 +49,8 @@ func TestCallsSkipAFaultyMember(t *testing.T) {
 			if time.Since(began) > 10*time.Second {
 				t.Errorf("the error took %v", time.Since(began))
 			}
-			if r := put(t.Context(), c, "k", 1); r.Outcome != source.NotSent || c.Fence(t.Context(), 1) == nil {
+			r := put(t.Context(), c, "k", 1)
+			if r.Outcome != source.NotSent || c.Fence(t.Context(), 1) == nil {
 				t.Errorf("without a member: %+v", r)
 			}
 			if n := fakes[0].count("Put") + fakes[0].count("Alarm"); n > 0 {
@@ -86,7 +87,8 @@ func TestForwardRepeatsOnlyWhatHadNoEffect(t *testing.T) {
 				})
 			}
 			r := put(t.Context(), c, "k", 1)
-			if sent := fakes[0].count("Put") + fakes[1].count("Put"); r.Outcome != want.outcome || sent != 1+want.repeats || r.Err == nil && r.Revision != 42 {
+			sent := fakes[0].count("Put") + fakes[1].count("Put")
+			if r.Outcome != want.outcome || sent != 1+want.repeats || r.Err == nil && r.Revision != 42 {
 				t.Errorf("sent %d times: %+v; want the outcome %d", sent, r, want.outcome)
 			}
 		})
@@ -128,7 +130,8 @@ func TestServersThatCannotBeFollowedAreNamed(t *testing.T) {
 
 func TestWatchDeliversWholeRevisionsWithinItsAccount(t *testing.T) {
 	event := []*mvccpb.Event{{Kv: &mvccpb.KeyValue{Key: []byte("k"), Value: make([]byte, 150<<10)}}}
-	part, end := &pb.WatchResponse{Events: event, Fragment: true}, &pb.WatchResponse{Events: event}
+	part := &pb.WatchResponse{Events: event, Fragment: true}
+	end := &pb.WatchResponse{Events: event}
 	for _, peers := range []string{"https", "quic"} {
 		simulated(t, peers, func(t *testing.T) {
 			account := budget.New(2 << 20).Account()

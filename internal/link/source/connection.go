@@ -52,7 +52,8 @@ func (m *member) dial(ctx context.Context, s *secrets) (*connection, error) {
 	if err != nil {
 		return nil, m.errorf(Unreachable, "%w", err)
 	}
-	name, security := cmp.Or(s.serverName, m.url.Hostname()), insecure.NewCredentials()
+	name := cmp.Or(s.serverName, m.url.Hostname())
+	security := insecure.NewCredentials()
 	sock := &socket{Conn: tcp}
 	sock.reading, sock.endReading = context.WithCancelCause(context.Background())
 	if m.url.Scheme == "https" {

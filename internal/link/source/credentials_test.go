@@ -39,7 +39,8 @@ func TestFaultyCredentialsAreNamedWithoutBeingShown(t *testing.T) {
 func TestSeveralSourcesShareADirectory(t *testing.T) {
 	dir := writeFiles(t, t.TempDir(), "a.user", "alice", "a.password", secret, "b.user", "bob:"+secret, "user", "other:"+secret)
 	for name, want := range map[string]string{"a": "alice", "b/": "bob"} {
-		if got, err := source.ReadIdentity(dir + "/" + name); err != nil || got.User != want || got.Password != secret {
+		got, err := source.ReadIdentity(dir + "/" + name)
+		if err != nil || got.User != want || got.Password != secret {
 			t.Errorf("source %s has the user %q: %v", name, got.User, err)
 		}
 	}

@@ -16,7 +16,8 @@ func TestEndpointsAsPeopleTypeThem(t *testing.T) {
 		"fd00::1,[FD00:0::2]:12379,10.0.0.1": "https://[fd00::1]:2379 https://[fd00::2]:12379 https://10.0.0.1:2379",
 	} {
 		got, err := source.ParseEndpoints([]string{typed}, true)
-		if again, _ := source.ParseEndpoints(got, false); strings.Join(got, " ") != want || strings.Join(again, " ") != want {
+		again, _ := source.ParseEndpoints(got, false)
+		if strings.Join(got, " ") != want || strings.Join(again, " ") != want {
 			t.Errorf("%q: got %q, then %q, %v; want %s", typed, got, again, err, want)
 		}
 	}

@@ -32,7 +32,8 @@ func TestEtcdAsASource(t *testing.T) {
 		ca.WriteDir(dir, file, issuer.Issue(name))
 		return connect(t, source.Config{Endpoints: urls, Credentials: dir})
 	}
-	byName, byPassword := as(ca, "apiserver-etcd-client", "root"), as(ca, "client", "nobody", "user", "root", "password", secret)
+	byName := as(ca, "apiserver-etcd-client", "root")
+	byPassword := as(ca, "client", "nobody", "user", "root", "password", secret)
 	for _, m := range byName.Members() {
 		awaitSource(t, m)
 	}

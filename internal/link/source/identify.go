@@ -62,11 +62,13 @@ func (s *session) describe(ctx context.Context) (Info, error) {
 		return Info{}, err
 	}
 	var major, minor, patch int
-	if n, _ := fmt.Sscanf(status.Version, "%d.%d.%d", &major, &minor, &patch); n < 2 || major != 3 || minor < 4 {
+	n, _ := fmt.Sscanf(status.Version, "%d.%d.%d", &major, &minor, &patch)
+	if n < 2 || major != 3 || minor < 4 {
 		return Info{}, s.member.errorf(Unsupported, "it is etcd %.20s: upgrade it to 3.4 or later, or use `flotilla keyspace import`", status.Version)
 	}
 	// Like a snapshot, the list of roles needs the role root.
-	if err := s.call(ctx, pb.Auth_RoleList_FullMethodName, &pb.AuthRoleListRequest{}, &pb.AuthRoleListResponse{}); err != nil {
+	err = s.call(ctx, pb.Auth_RoleList_FullMethodName, &pb.AuthRoleListRequest{}, &pb.AuthRoleListResponse{})
+	if err != nil {
 		return Info{}, err
 	}
 	revision, err := s.revision(ctx)

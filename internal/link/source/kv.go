@@ -21,7 +21,8 @@ func (s *session) revision(ctx context.Context) (int64, error) { return s.readAt
 // readAt makes the cheapest linearizable read at a revision, and returns the current one.
 func (s *session) readAt(ctx context.Context, revision int64) (int64, error) {
 	var r pb.RangeResponse
-	if err := s.call(ctx, pb.KV_Range_FullMethodName, &pb.RangeRequest{Key: []byte(firstKey), CountOnly: true, Revision: revision}, &r); err != nil {
+	err := s.call(ctx, pb.KV_Range_FullMethodName, &pb.RangeRequest{Key: []byte(firstKey), CountOnly: true, Revision: revision}, &r)
+	if err != nil {
 		return 0, err
 	}
 	return r.Header.GetRevision(), nil

@@ -260,7 +260,9 @@ func (p probe) ask(ctx context.Context, m *member) Answer {
 	if read.secrets == nil || read.Kind != answer.Kind {
 		read.since = read.at
 	}
-	read.Kind, read.Detail, read.secrets = answer.Kind, answer.Detail, p.secrets
+	read.Kind = answer.Kind
+	read.Detail = answer.Detail
+	read.secrets = p.secrets
 	if id != 0 {
 		read.Member, p.known.members = id, members
 	}

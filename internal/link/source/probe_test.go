@@ -77,7 +77,8 @@ func TestProbeRemembersReadsButNotFilesOrConnections(t *testing.T) {
 		}
 		routine := source.Question{Timeout: time.Second, ConnectedWithin: time.Second, ServedWithin: time.Minute}
 		for range 3 {
-			if v := probe(dir, routine); v.Answers[0] != (source.Answer{Member: 2}) || len(v.Members) != 2 || f.count("Range") != 1 {
+			v := probe(dir, routine)
+			if v.Answers[0] != (source.Answer{Member: 2}) || len(v.Members) != 2 || f.count("Range") != 1 {
 				t.Fatalf("got %+v after %d reads", v, f.count("Range"))
 			}
 		}
@@ -98,7 +99,8 @@ func TestProbeRemembersReadsButNotFilesOrConnections(t *testing.T) {
 		if v := probe(missing, insisting); v.Answers[0].Kind != source.Unreachable {
 			t.Errorf("without credentials, at a dead server: %+v", v)
 		}
-		if v := probe(dir, routine); v.Answers[0].Kind != source.Unreachable || v.Answers[0].Member != 2 || len(v.Members) != 2 {
+		v := probe(dir, routine)
+		if v.Answers[0].Kind != source.Unreachable || v.Answers[0].Member != 2 || len(v.Members) != 2 {
 			t.Errorf("at a dead server: %+v", v)
 		}
 	})

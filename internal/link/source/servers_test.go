@@ -18,7 +18,9 @@ import (
 
 func TestAKeyspaceAsASource(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		cluster, ca, dir := etcdtest.Simulate(t, etcdtest.Options{TLS: true}), etcdtest.NewAuthority(t, "clients"), t.TempDir()
+		cluster := etcdtest.Simulate(t, etcdtest.Options{TLS: true})
+		ca := etcdtest.NewAuthority(t, "clients")
+		dir := t.TempDir()
 		cluster.Create("prod")
 		cluster.Trust("prod", ca)
 		cluster.Trust("default", ca)

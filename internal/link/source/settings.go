@@ -82,7 +82,8 @@ func (c *Client) RequestBytes(ctx context.Context) (int64, error) {
 // must rule that out.
 func (c *Client) TxnOps(ctx context.Context, floor int64) (int64, error) {
 	return doValue(ctx, c, func(s *session, ctx context.Context) (int64, error) {
-		allowed, refused := min(floor, MaxTxnOps), int64(MaxTxnOps+2)
+		allowed := min(floor, MaxTxnOps)
+		refused := int64(MaxTxnOps + 2)
 		for n := allowed + 1; n > allowed; n = min(2*allowed, (allowed+refused)/2) {
 			// The comparisons are counted before their keys are checked.
 			request := &pb.TxnRequest{Compare: slices.Repeat([]*pb.Compare{{}}, int(n))}
@@ -183,7 +184,8 @@ func (s *session) fetch(ctx context.Context, path string) (code int, page []byte
 	if u.Scheme == "https" {
 		conn = tls.Client(tcp, s.conn.secrets.tlsConfig(cmp.Or(s.conn.secrets.serverName, u.Hostname()), "http/1.1"))
 	}
-	if _, err := fmt.Fprintf(conn, "GET %s HTTP/1.1\r\nHost: %s\r\nConnection: close\r\n\r\n", path, u.Host); err != nil {
+	_, err = fmt.Fprintf(conn, "GET %s HTTP/1.1\r\nHost: %s\r\nConnection: close\r\n\r\n", path, u.Host)
+	if err != nil {
 		return 0, nil, err
 	}
 	limited := &io.LimitedReader{R: conn, N: maxPageBytes}

@@ -82,7 +82,8 @@ func TestAuthStatusIsSentOnlyWhereNoMemberCanDieOfIt(t *testing.T) {
 				t.Errorf("%+v: the oldest member is 3.%d, %v", v, oldest, err)
 			}
 			auth, err := c.Auth(t.Context())
-			if sent := f.count("AuthStatus") > 0; err != nil || sent != want.sent || auth.Known != sent || auth.Enabled != v.authOn {
+			sent := f.count("AuthStatus") > 0
+			if err != nil || sent != want.sent || auth.Known != sent || auth.Enabled != v.authOn {
 				t.Errorf("%+v: got %+v, %v; AuthStatus was sent: %v", v, auth, err, sent)
 			}
 		})
@@ -147,7 +148,8 @@ func TestAWatchIsOpenedOnceForEachCompaction(t *testing.T) {
 				return answerAs(fakeClusterID)(s)
 			})
 			for range 2 {
-				if got, err := c.CompactRevision(t.Context()); got != compacted || fakes[0].count("Watch") != i+1 {
+				got, err := c.CompactRevision(t.Context())
+				if got != compacted || fakes[0].count("Watch") != i+1 {
 					t.Errorf("got %d, %v after %d watches; want %d", got, err, fakes[0].count("Watch"), compacted)
 				}
 			}

@@ -29,7 +29,8 @@ func (c *comparison) warnings() (list []string) {
 	if here.Serves && here.TLS && there.Passwords && !here.Passwords {
 		list = append(list, "clients without a certificate would be refused: start the nodes here with --etcd-passwords, as those of the source are")
 	}
-	ours, theirs := settingOf(c.here.Description.Settings, "compaction"), settingOf(c.there.Description.Settings, "compaction")
+	ours := settingOf(c.here.Description.Settings, "compaction")
+	theirs := settingOf(c.there.Description.Settings, "compaction")
 	if ours != theirs {
 		list = append(list, fmt.Sprintf("the cluster's setting compaction is %s here and %s at the source, and applies to a copy once it has switched", ours, theirs))
 	}
@@ -37,7 +38,8 @@ func (c *comparison) warnings() (list []string) {
 }
 
 func (c *comparison) requestLimits() (list []string) {
-	ours, theirs := keyspaces.RequestLimits{Bytes: c.here.Port.RequestBytes, TxnOps: c.here.Port.TxnOps}, c.there.Port
+	ours := keyspaces.RequestLimits{Bytes: c.here.Port.RequestBytes, TxnOps: c.here.Port.TxnOps}
+	theirs := c.there.Port
 	if ours.Bytes > 0 && theirs.RequestBytes > ours.Bytes {
 		list = append(list, fmt.Sprintf("the source takes requests of %s, %s", textutil.FormatSize(theirs.RequestBytes), ours.BytesAdvice(theirs.RequestBytes)))
 	}
@@ -80,7 +82,8 @@ func (c *comparison) serverCertificates() (list []string) {
 
 // verifiedAlike reports whether a client that verifies the source's server certificate can verify that of this cluster.
 func (c *comparison) verifiedAlike() bool {
-	ours, theirs := chainOf(c.here.Port), chainOf(c.there.Port)
+	ours := chainOf(c.here.Port)
+	theirs := chainOf(c.there.Port)
 	if len(ours) == 0 || len(theirs) == 0 {
 		return false
 	}

@@ -58,7 +58,8 @@ func (k *Keeper) lastPlan(ctx context.Context) (ops.StandbyPlan, error) {
 	defer cancel()
 	d := k.host.View().Standby()
 	if leader, err := k.host.Group(wire.MetadataGroup).WaitLeader(asking); err == nil {
-		if p, _ := lastPlanService.Call(asking, k.host, leader, peerrpc.None{}); withoutLife(p.Declared).Equal(withoutLife(d)) {
+		p, _ := lastPlanService.Call(asking, k.host, leader, peerrpc.None{})
+		if withoutLife(p.Declared).Equal(withoutLife(d)) {
 			return p, nil
 		}
 	}

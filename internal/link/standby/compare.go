@@ -103,7 +103,8 @@ func compare(d catalog.Standby, here, there *ops.Site, hadName func(string) bool
 }
 
 func (c *comparison) needsCopy(name string) {
-	c.follow, c.incomplete = append(c.follow, name), append(c.incomplete, name)
+	c.follow = append(c.follow, name)
+	c.incomplete = append(c.incomplete, name)
 }
 
 // compareUnanswered reports a keyspace that has no answering replica at one of the two clusters. If it is known to be a copy, it still

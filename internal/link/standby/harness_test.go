@@ -220,13 +220,14 @@ func (s *site) put(cert tls.Certificate, keyspace, value string) error {
 
 // get returns the value that put has written, or else the error.
 func (s *site) get(cert tls.Certificate, keyspace string) (value string) {
-	if err := s.as(cert, keyspace, func(ctx context.Context, kv pb.KVClient) error {
+	err := s.as(cert, keyspace, func(ctx context.Context, kv pb.KVClient) error {
 		r, err := kv.Range(ctx, &pb.RangeRequest{Key: []byte("k"), Serializable: true})
 		for _, kv := range r.GetKvs() {
 			value = string(kv.Value)
 		}
 		return err
-	}); err != nil {
+	})
+	if err != nil {
 		return "refused: " + err.Error()
 	}
 	return value

@@ -35,7 +35,8 @@ func (k *Keeper) serveReadable(ctx context.Context, _ flotilla.NodeID, q readabl
 
 // watchVoters asks all voters now and then whether they can read the source.
 func (k *Keeper) watchVoters(ctx context.Context) {
-	group, self := k.host.Group(wire.MetadataGroup), k.host.NodeID()
+	group := k.host.Group(wire.MetadataGroup)
+	self := k.host.NodeID()
 	group.LimitLeaders([]flotilla.NodeID{self}) // until it is known who else may lead
 	defer group.LimitLeaders(nil)
 	for failures := 0; ; {

@@ -126,7 +126,8 @@ func (l *loop) pass(ctx context.Context) (busy bool) {
 func (l *loop) withoutSource(ctx context.Context, cause error) {
 	l.settled = time.Time{}
 	l.queue.want(ctx, nil)
-	if kind := source.KindOf(cause); time.Since(l.answered) >= unreadableAfter || kind != source.Unreachable && kind != source.NoLeader {
+	kind := source.KindOf(cause)
+	if time.Since(l.answered) >= unreadableAfter || kind != source.Unreachable && kind != source.NoLeader {
 		l.publishUnlessEnded(ctx, unreadable(l.declared, cause))
 	}
 	if l.there == nil || len(l.fresh) == 0 {
@@ -206,7 +207,8 @@ func (l *loop) addIncomplete(c *comparison) {
 	if err != nil {
 		c.problems.add(failed("it cannot be followed", err), names...)
 	}
-	if rest := slices.DeleteFunc(slices.Clone(c.incomplete), func(name string) bool { return slices.Contains(names, name) }); len(rest) > 0 {
+	rest := slices.DeleteFunc(slices.Clone(c.incomplete), func(name string) bool { return slices.Contains(names, name) })
+	if len(rest) > 0 {
 		c.problems.add(copying, rest...)
 	}
 }

@@ -32,7 +32,9 @@ func (c *comparison) mirror(pairs []pair) certauth.Mirror {
 	m := certauth.Mirror{Source: c.there.Life, Self: c.here.Life, Revocations: c.there.AllRevocations()}
 	m.Copies = func(name string) bool { return c.isCopy(name) || c.local[name] == nil && c.declared.Covers(name) }
 
-	parsed, trusted, relevant := authorities{}, map[certauth.ID]bool{}, map[certauth.ID]bool{}
+	parsed := authorities{}
+	trusted := map[certauth.ID]bool{}
+	relevant := map[certauth.ID]bool{}
 	for _, p := range pairs {
 		for _, ca := range parsed.of(p.there) {
 			trusted[certauth.IDOf(ca)], relevant[certauth.IDOf(ca)], relevant[certauth.IssuerOf(ca)] = true, true, true
@@ -72,7 +74,8 @@ func (c *comparison) isBoundToOwn(theirs certauth.Bound, pairs []pair) bool {
 		if !ours.LeadsTo(name) || c.isCopy(name) {
 			continue
 		}
-		if j := slices.IndexFunc(pairs, func(p pair) bool { return theirs.LeadsTo(p.name) }); j >= 0 && pairs[j].name != name {
+		j := slices.IndexFunc(pairs, func(p pair) bool { return theirs.LeadsTo(p.name) })
+		if j >= 0 && pairs[j].name != name {
 			c.problems.add(boundElsewhere, pairs[j].name)
 		}
 		return true

@@ -32,7 +32,8 @@ func TestThereAndBack(t *testing.T) {
 		a.ok(nil, a.admin.DeleteKeyspace(a.ctx(), "default"))
 		a.fill("prod", "paused")
 		a.apply("keyspaces: [{name: prod, quota: 1Gi, settings: {replication: 2, read-replicas: 1}}, {name: paused, suspended: true}]")
-		ofA, ofB := a.certificate(ofKeyspace("prod")), b.certificate(ofKeyspace("young"))
+		ofA := a.certificate(ofKeyspace("prod"))
+		ofB := b.certificate(ofKeyspace("young"))
 		b.apply("%s", a.declaration(""))
 		a.apply("%s", b.declaration(""))
 		b.awaitCopies("paused", "prod")
@@ -83,7 +84,8 @@ func TestCertificatesKeepExactlyTheirRights(t *testing.T) {
 		a.fill("prod", "taken")
 		b.fill("taken")
 		b.ok(nil, b.put(b.certificate(pki.AllRights()), "taken", "of b"))
-		owner, reader := a.certificate(ofKeyspace("prod")), a.certificate(pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: "prod", ReadOnly: true})
+		owner := a.certificate(ofKeyspace("prod"))
+		reader := a.certificate(pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: "prod", ReadOnly: true})
 		plan := b.apply("%s", a.declaration("except: [default]"))
 		for _, want := range []string{"opens its copy here", "cannot verify the server certificate"} {
 			if !strings.Contains(fmt.Sprint(plan.Standby.Warnings), want) {
@@ -107,7 +109,8 @@ func TestCertificatesKeepExactlyTheirRights(t *testing.T) {
 		b.switchOver(ops.SwitchRequest{IgnoreWriters: true}, "prod")
 		b.apply("standby: none")
 		b.ok(nil, b.put(owner, "prod", "new"))
-		if err := b.put(reader, "prod", "newer"); err == nil || !strings.Contains(err.Error(), "permission denied") {
+		err = b.put(reader, "prod", "newer")
+		if err == nil || !strings.Contains(err.Error(), "permission denied") {
 			t.Errorf("a put with a read-only certificate: %v", err)
 		}
 		conf := b.AnonymousTLS()
@@ -132,7 +135,8 @@ func TestADeclarationWarnsOfLowerLimits(t *testing.T) {
 			return etcdtest.Simulate(t, o)
 		})
 		b := newSite(t, 1, a.OtherSite)
-		lower, higher := fmt.Sprint(b.apply("%s", a.declaration("")).Standby.Warnings), fmt.Sprint(a.apply("%s", b.declaration("")).Standby.Warnings)
+		lower := fmt.Sprint(b.apply("%s", a.declaration("")).Standby.Warnings)
+		higher := fmt.Sprint(a.apply("%s", b.declaration("")).Standby.Warnings)
 		for _, want := range []string{"requests of 3MiB", "--etcd-max-request-bytes", "500 operations", "--etcd-max-txn-ops"} {
 			if !strings.Contains(lower, want) || strings.Contains(higher, want) {
 				t.Errorf("want %q in %s, and not in %s", want, lower, higher)
@@ -167,7 +171,8 @@ func TestTheRoleStandbyCannotWrite(t *testing.T) {
 
 		tenant := a.Dial(1, "prod", etcdtest.WithTLS(a.ClientTLS(ofKeyspace("prod"))))
 		for _, method := range []string{ops.SiteMethod, source.KeyspacePath + "default" + pb.KV_Range_FullMethodName} {
-			if err := tenant.Invoke(ctx, method, &pb.RangeRequest{Key: []byte("k")}, new(pb.RangeResponse)); !strings.Contains(fmt.Sprint(err), "PermissionDenied") {
+			err := tenant.Invoke(ctx, method, &pb.RangeRequest{Key: []byte("k")}, new(pb.RangeResponse))
+			if !strings.Contains(fmt.Sprint(err), "PermissionDenied") {
 				t.Errorf("a tenant calls %s: %v", method, err)
 			}
 		}
@@ -181,7 +186,8 @@ func TestTheRoleStandbyCannotWrite(t *testing.T) {
 			a.declaration("") + "keyspaces: [{name: prod}]":                              "an empty one would be in the way",
 			"standby: {of: ['https://127.0.0.1:1/keyspace/prod']}":                       "names one keyspace",
 		} {
-			if _, err := b.prepare("%s", file); !errors.Is(err, declared.ErrInvalid) || !strings.Contains(err.Error(), want) {
+			_, err := b.prepare("%s", file)
+			if !errors.Is(err, declared.ErrInvalid) || !strings.Contains(err.Error(), want) {
 				t.Errorf("%s: got %v, want %s", file, err, want)
 			}
 		}
@@ -190,12 +196,15 @@ func TestTheRoleStandbyCannotWrite(t *testing.T) {
 
 func TestTermsFollowTheSource(t *testing.T) {
 	twoSites(t, 1, 1, func(t *testing.T, a, b *site) {
-		shared, next := etcdtest.NewAuthority(t, "shared"), etcdtest.NewAuthority(t, "next")
+		shared := etcdtest.NewAuthority(t, "shared")
+		next := etcdtest.NewAuthority(t, "next")
 		a.fill("prod-a", "prod-z", "staging")
 		a.Trust("prod-z", shared)
 		a.Trust("prod-a", shared)
 		a.Trust("staging", shared)
-		app, leaked, own := shared.Issue("app"), shared.Issue("leaked"), a.certificate(ofKeyspace("prod-a"))
+		app := shared.Issue("app")
+		leaked := shared.Issue("leaked")
+		own := a.certificate(ofKeyspace("prod-a"))
 		a.ok(nil, a.admin.Revoke(a.ctx(), certauth.RevocationOf(leaked.Leaf)))
 		file := a.declaration(`keyspaces: ["prod-*"]`)
 		if p := b.apply("%s", file); !slices.Equal(p.Standby.Copy, []string{"prod-a", "prod-z"}) {
@@ -240,7 +249,8 @@ func TestTermsFollowTheSource(t *testing.T) {
 		a.ok(nil, a.admin.DeleteKeyspaceAndRevoke(a.ctx(), "prod-new"))
 		b.awaitFinding("standby_orphan", "keyspace prod-new: it was deleted")
 		b.wantValue(b.certificate(pki.AllRights()), "prod-new", "prod-new")
-		if _, back := a.view().Keyspace("prod-new"); back || !slices.Equal(b.show(ops.StandbyRequest{}).Orphans, []string{"prod-new"}) {
+		_, back := a.view().Keyspace("prod-new")
+		if back || !slices.Equal(b.show(ops.StandbyRequest{}).Orphans, []string{"prod-new"}) {
 			t.Errorf("back at the source: %t; %+v", back, b.show(ops.StandbyRequest{}))
 		}
 	})
@@ -294,7 +304,8 @@ func TestARebuiltSourceDeletesAndLoosensNothing(t *testing.T) {
 	twoSites(t, 1, 1, func(t *testing.T, a, b *site) {
 		a.fill("prod", "paused")
 		a.apply("keyspaces: [{name: paused, suspended: true}]")
-		leaked, admin := a.certificate(ofKeyspace("prod")), b.certificate(pki.AllRights())
+		leaked := a.certificate(ofKeyspace("prod"))
+		admin := b.certificate(pki.AllRights())
 		a.ok(nil, a.admin.Revoke(a.ctx(), certauth.RevocationOf(leaked.Leaf)))
 		b.apply("%s", a.declaration("except: [default]"))
 		b.awaitCopies("paused", "prod")
@@ -314,7 +325,8 @@ func TestARebuiltSourceDeletesAndLoosensNothing(t *testing.T) {
 		settle()
 		b.wantValue(admin, "prod", "prod")
 		b.wantRefusal(leaked, "prod", "revoked")
-		if got, p := b.terms("paused"), b.show(ops.StandbyRequest{}); !got.Suspended || got.Open || len(p.Orphans) > 0 {
+		got, p := b.terms("paused"), b.show(ops.StandbyRequest{})
+		if !got.Suspended || got.Open || len(p.Orphans) > 0 {
 			t.Errorf("the copy has %+v, and the plan is %+v", got, p)
 		}
 	})
@@ -331,7 +343,8 @@ func TestARestoredSourceLoosensNothingUntilItIsAccepted(t *testing.T) {
 		earlier.Life += 2
 		b.apply("standby: none")
 		a.ok(nil, a.admin.Revoke(a.ctx(), certauth.RevocationOf(a.certificate(ofKeyspace("default")).Leaf)))
-		if p, err := b.prepare("%s", file); err != nil || !slices.Equal(p.Standby.Update, []string{"default"}) {
+		p, err := b.prepare("%s", file)
+		if err != nil || !slices.Equal(p.Standby.Update, []string{"default"}) {
 			t.Errorf("a copy that lacks a revocation counts as current: %v", err)
 		}
 		a.apply("keyspaces: [{name: default, suspended: false}]")
@@ -361,7 +374,8 @@ func TestTheNextLeaderGoesOn(t *testing.T) {
 			t.Errorf("right after the declaration, the findings are %q", b.findings())
 		}
 		b.awaitFinding("source_unreachable")
-		if p := b.show(ops.StandbyRequest{Cached: true}); !strings.Contains(fmt.Sprint(p.Problems), "no list") {
+		p := b.show(ops.StandbyRequest{Cached: true})
+		if !strings.Contains(fmt.Sprint(p.Problems), "no list") {
 			t.Errorf("a failover would not be told that the source's keyspaces are unknown: %+v", p)
 		}
 		leader, err := b.Node(1).Host.Group(0).WaitLeader(b.ctx())

@@ -60,7 +60,8 @@ type termsPlan struct {
 
 // planTerms compares the terms of some pairs, which all have a side at the source.
 func (c *comparison) planTerms(ctx context.Context, local localCluster, pairs []pair) (*termsPlan, error) {
-	t, differing := &termsPlan{issuers: map[string][]catalog.Issuer{}}, ops.Description{}
+	t := &termsPlan{issuers: map[string][]catalog.Issuer{}}
+	differing := ops.Description{}
 	for _, p := range pairs {
 		if want := c.issuersOf(p.there); p.here != nil && !slices.Equal(want, p.here.Issuers) {
 			t.issuers[p.name] = want
@@ -76,7 +77,8 @@ func (c *comparison) planTerms(ctx context.Context, local localCluster, pairs []
 	}
 	var file declared.File
 	for _, name := range slices.Sorted(maps.Keys(state.Keyspaces)) {
-		p, original := pair{name, c.local[name], c.remote[name]}, state.Keyspaces[name]
+		p := pair{name, c.local[name], c.remote[name]}
+		original := state.Keyspaces[name]
 		original.Trust = slices.DeleteFunc(original.Trust, func(ca *x509.Certificate) bool { return !t.canTrust(local, p, ca) })
 		k := original.Declare(name)
 		k.Suspended = &original.Suspended
@@ -103,7 +105,8 @@ func (t *termsPlan) canTrust(local localCluster, p pair, ca *x509.Certificate) b
 	}
 	err := local.TryAuthority(ca)
 	if err != nil && pki.CheckAuthority(ca) == nil {
-		t.untrusted, t.refusal = append(t.untrusted, p.name), err
+		t.untrusted = append(t.untrusted, p.name)
+		t.refusal = err
 	}
 	return err == nil
 }
@@ -223,7 +226,8 @@ func (t *termsPlan) apply(ctx context.Context, local localCluster) error {
 			return guard.Catch(func() error {
 				ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 				defer cancel()
-				if err := stillFollows(ctx, name); err != nil || failure != nil && t.awaitsSuspension(local, name) {
+				err := stillFollows(ctx, name)
+				if err != nil || failure != nil && t.awaitsSuspension(local, name) {
 					return err
 				}
 				return local.SetIssuers(ctx, name, issuers)

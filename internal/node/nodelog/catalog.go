@@ -54,7 +54,8 @@ func logTenants(log *slog.Logger, before, now *catalog.View) {
 }
 
 func logRevocations(log *slog.Logger, before, now *catalog.View) {
-	old, current := before.ClusterAccess(), now.ClusterAccess()
+	old := before.ClusterAccess()
+	current := now.ClusterAccess()
 	dropped, added := current.RevokedNames.Diff(old.RevokedNames)
 	for _, r := range slices.AppendSeq(slices.Clip(current.Revoked), added.All()) {
 		if was, _ := before.FindRevocation(r.Kind, r.Name); was.At != r.At {

@@ -73,7 +73,8 @@ func section(title string, table property.Table) string {
 		if p.Bookkeeping {
 			continue
 		}
-		if i := slices.IndexFunc(rows, func(row property.Table) bool { return row[0].Rules == p.Rules }); i >= 0 {
+		i := slices.IndexFunc(rows, func(row property.Table) bool { return row[0].Rules == p.Rules })
+		if i >= 0 {
 			rows[i] = append(rows[i], p)
 		} else {
 			rows = append(rows, property.Table{p})

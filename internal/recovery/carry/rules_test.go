@@ -118,7 +118,8 @@ func linked(s linkwire.State, url string) string {
 
 func TestHeadsFollowTheRules(t *testing.T) {
 	for path := property.FromBackup; path < property.Paths; path++ {
-		saved, live := filled[state.Head](property.Tenant, 1), filled[state.Head](property.Tenant, 2)
+		saved := filled[state.Head](property.Tenant, 1)
+		live := filled[state.Head](property.Tenant, 2)
 		saved.Link, live.Link = linked(linkwire.Following, "saved"), linked(linkwire.Switched, "live")
 		got, raised := *saved, false
 		if path != property.OverLive {
@@ -153,8 +154,13 @@ func TestOnlyTheFenceOfALiveKeyspaceOutlastsARestore(t *testing.T) {
 
 // fullView returns a cluster at level 5 with every property set. Group 1 is its keyspace "a".
 func fullView() *catalog.View {
-	v, meta, tenant := filled[catalog.View](property.Cluster, 1), filled[catalog.Group](property.Cluster, 1), filled[catalog.Group](property.Tenant, 1)
-	tenant.Deleted, tenant.Spreading, tenant.Name, tenant.Kind = false, false, "a", catalog.KeyspaceKind
+	v := filled[catalog.View](property.Cluster, 1)
+	meta := filled[catalog.Group](property.Cluster, 1)
+	tenant := filled[catalog.Group](property.Tenant, 1)
+	tenant.Deleted = false
+	tenant.Spreading = false
+	tenant.Name = "a"
+	tenant.Kind = catalog.KeyspaceKind
 	v.Finalized, v.Groups, v.Names, v.Imports = level.Version05, []catalog.Group{*meta, *tenant}, []catalog.Keyspace{{Name: "a", Group: 1}}, nil
 	v.Topology.Nodes = []catalog.Node{{ID: 1, State: catalog.NodeActive, Zone: "z"}}
 	return v
@@ -188,7 +194,9 @@ func TestCatalogFollowsTheRules(t *testing.T) {
 		parts := func(v *catalog.View) []any { return []any{v, &v.Groups[0], &v.Topology.Nodes[0]} }
 		wantRules(t, property.Cluster, path, parts(v), parts(old), parts(old))
 
-		was, now, notes := carry.ClusterValues(old), carry.ClusterValues(v), strings.Join(carry.ClusterNotes(path, old), "\n")
+		was := carry.ClusterValues(old)
+		now := carry.ClusterValues(v)
+		notes := strings.Join(carry.ClusterNotes(path, old), "\n")
 		for name := range was {
 			if (was[name] != now[name]) != strings.Contains(notes, "the "+name) {
 				t.Errorf("path %d: %s was %q and is %q, and the notes are %q", path, name, was[name], now[name], notes)
@@ -199,11 +207,13 @@ func TestCatalogFollowsTheRules(t *testing.T) {
 
 func TestRestoredClusterMissesItsBackup(t *testing.T) {
 	old := fullView()
-	old.Groups[0].Missing, old.Groups[0].Backup = nil, catalog.Backup{To: "/b", Recipients: []string{"age1k"}, KeepSeconds: 60, EverySeconds: 10}
+	old.Groups[0].Missing = nil
+	old.Groups[0].Backup = catalog.Backup{To: "/b", Recipients: []string{"age1k"}, KeepSeconds: 60, EverySeconds: 10}
 	old.Groups[0].Standby = catalog.Standby{Of: []string{"https://a:2379"}, Except: []string{"x-*"}}
 	plan := birth.Refounding{Plan: birth.Plan{Authority: &x509.Certificate{}}, Old: old}
 	_, v := plan.Of(1)
-	if r := carry.Reports(&v); len(r) != 2 || !strings.Contains(r[0].Next, "backup configure --to /b --keep 1m --every 10s --encrypt-to age1k;") ||
+	r := carry.Reports(&v)
+	if len(r) != 2 || !strings.Contains(r[0].Next, "backup configure --to /b --keep 1m --every 10s --encrypt-to age1k;") ||
 		!strings.Contains(r[1].Next, `standby: {of: ["https://a:2379"], except: ["x-*"]}`) {
 		t.Errorf("%+v", r)
 	}
@@ -217,7 +227,8 @@ func TestRestoredClusterMissesItsBackup(t *testing.T) {
 func TestRecoveryFromTheBackupDoesNotAbortASwitch(t *testing.T) {
 	h := state.Head{Link: string(linkwire.Link{State: linkwire.Switching, Attempt: 7}.Append(nil))}
 	o, err := carry.Head(property.FromBackup, &h, nil, nil)
-	if l, _ := linkwire.Read([]byte(h.Link)); err != nil || l.State != linkwire.Diverged || l.Attempt != 0 || l.Unlifted != nil || len(o.Notes) != 1 {
+	l, _ := linkwire.Read([]byte(h.Link))
+	if err != nil || l.State != linkwire.Diverged || l.Attempt != 0 || l.Unlifted != nil || len(o.Notes) != 1 {
 		t.Errorf("%+v, %+v: %v", l, o, err)
 	}
 }

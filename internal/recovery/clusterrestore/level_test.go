@@ -10,7 +10,8 @@ import (
 
 // The restored cluster has no upgrade left to finalize, so nothing else would take its past tenants out of the list of revocations.
 func TestRaisingTheLevelMovesPastTenants(t *testing.T) {
-	past, leaked := catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: "past", At: 1}, catalog.Revocation{Kind: catalog.RevokedSerial, Name: "1f"}
+	past := catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: "past", At: 1}
+	leaked := catalog.Revocation{Kind: catalog.RevokedSerial, Name: "1f"}
 	meta := catalog.Group{Access: catalog.Access{Revoked: []catalog.Revocation{past, leaked}}}
 	p := plan{sources: &sources{}, view: &catalog.View{Upgraded: true, Finalized: level.Numbered, Groups: []catalog.Group{meta}}}
 	p.recordMissing([]catalog.Missing{{Keyspace: "a", Name: property.Keys}})

@@ -60,14 +60,16 @@ func newPlan(ctx context.Context, s *sources) (*plan, error) {
 // adoptNewKeyspaces adds the keyspaces that were shipped, but that no saved catalog has under their name. They get no trust or settings: an
 // earlier keyspace of that name may have been another tenant's.
 func (p *plan) adoptNewKeyspaces() map[wire.GroupID]*choice {
-	adopted, holders := map[wire.GroupID]*choice{}, map[string]wire.GroupID{}
+	adopted := map[wire.GroupID]*choice{}
+	holders := map[string]wire.GroupID{}
 	for _, k := range p.view.Keyspaces() {
 		holders[k.Name] = k.Group
 	}
 	for _, source := range p.all {
 		for _, id := range slices.Sorted(maps.Keys(source.Groups)) {
 			name := source.Groups[id].NewName
-			if g, _ := p.view.FindGroup(id); name == "" || g.Deleted || g.FormerName != "" || holders[name] >= id {
+			g, _ := p.view.FindGroup(id)
+			if name == "" || g.Deleted || g.FormerName != "" || holders[name] >= id {
 				continue
 			} else if source.Groups[id].Open == nil && holders[name] != 0 {
 				source.Faults = append(source.Faults, fmt.Sprintf("keyspace %s is as it was before its last restore: %s", name, source.Groups[id].Fault))
@@ -191,7 +193,8 @@ func (c *choice) describe() (_ Group, listed bool) {
 		}
 	}
 	if committed > best.Index {
-		g.Lacks, g.Lost = join(fmt.Sprintf("the committed entries %d to %d of its log", best.Index+1, committed), g.Lacks), true
+		g.Lacks = join(fmt.Sprintf("the committed entries %d to %d of its log", best.Index+1, committed), g.Lacks)
+		g.Lost = true
 	}
 	g.Lacks = join(g.Lacks, c.remark)
 	return g, true
@@ -219,7 +222,8 @@ func (p *plan) result() Result {
 	meta := p.base.Groups[wire.MetadataGroup]
 	r.Groups = []Group{{From: meta.From, Lacks: meta.Lacks}}
 	if meta.Committed > meta.Index {
-		r.Groups[0].Lacks, r.Groups[0].Lost = fmt.Sprintf("the committed entries %d to %d of its log", meta.Index+1, meta.Committed), true
+		r.Groups[0].Lacks = fmt.Sprintf("the committed entries %d to %d of its log", meta.Index+1, meta.Committed)
+		r.Groups[0].Lost = true
 	}
 	for _, c := range p.choices {
 		if g, listed := c.describe(); listed {
@@ -227,7 +231,8 @@ func (p *plan) result() Result {
 		}
 	}
 	for _, source := range p.all {
-		r.Losses, r.Notes = append(r.Losses, source.Faults...), append(r.Notes, source.Notes...)
+		r.Losses = append(r.Losses, source.Faults...)
+		r.Notes = append(r.Notes, source.Notes...)
 	}
 	return r
 }

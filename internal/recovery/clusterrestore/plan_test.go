@@ -34,7 +34,8 @@ func TestNewKeyspaceWithoutAUsableStateIsALoss(t *testing.T) {
 		if r := p.result(); !r.HasLoss() {
 			t.Errorf("the keyspace %s is no loss: %+v", name, r)
 		}
-		if _, kept := p.view.Keyspace("old"); !kept || len(p.view.Missing()) != map[string]int{"new": 1}[name] {
+		_, kept := p.view.Keyspace("old")
+		if !kept || len(p.view.Missing()) != map[string]int{"new": 1}[name] {
 			t.Errorf("without %s, the keyspaces are %v, and missing is %v", name, p.view.Keyspaces(), p.view.Missing())
 		}
 	}

@@ -122,7 +122,8 @@ func expect(t *testing.T, c *etcdtest.Cluster, keyspace, value string, above int
 }
 
 func groupOf(r clusterrestore.Result, keyspace string) clusterrestore.Group {
-	if i := slices.IndexFunc(r.Groups, func(g clusterrestore.Group) bool { return g.Keyspace == keyspace }); i >= 0 {
+	i := slices.IndexFunc(r.Groups, func(g clusterrestore.Group) bool { return g.Keyspace == keyspace })
+	if i >= 0 {
 		return r.Groups[i]
 	}
 	return clusterrestore.Group{}
@@ -150,7 +151,8 @@ func TestEachKeyspaceComesFromItsNewestSource(t *testing.T) {
 		c.Kill(cutOff)
 		before := filepath.Join(t.TempDir(), "before")
 		must(t, os.CopyFS(before, os.DirFS(c.bucket+".away")))
-		if _, err := c.try(t.Context(), clusterrestore.Request{From: []string{c.dirs[cutOff]}}); !errors.Is(err, clusterrestore.ErrBackup) {
+		_, err := c.try(t.Context(), clusterrestore.Request{From: []string{c.dirs[cutOff]}})
+		if !errors.Is(err, clusterrestore.ErrBackup) {
 			t.Errorf("without its backup: %v", err)
 		}
 		must(t, os.Rename(c.bucket+".away", c.bucket))
@@ -165,7 +167,8 @@ func TestEachKeyspaceComesFromItsNewestSource(t *testing.T) {
 		for _, keyspace := range []string{"default", "unshipped", "later"} {
 			expect(t, restored, keyspace, "new", revision+1e9)
 		}
-		if g := groupOf(r, "default"); g.From != c.bucket || !strings.Contains(g.Lacks, "not known to be committed") {
+		g := groupOf(r, "default")
+		if g.From != c.bucket || !strings.Contains(g.Lacks, "not known to be committed") {
 			t.Errorf("default is described as %+v", g)
 		}
 		for restored.Join(); len(restored.Running()) < 3; {
@@ -217,7 +220,8 @@ func TestDamageIsAvoidedOrNeedsConsent(t *testing.T) {
 		if _, made := restored.Node(1).Host.View().Keyspace("default"); made {
 			t.Error("a keyspace of which nothing is left was made empty")
 		}
-		if missing := restored.Node(1).Host.View().Missing(); len(missing) != 2 || missing[0].Name != "backup" || missing[1].Keyspace != "default" {
+		missing := restored.Node(1).Host.View().Missing()
+		if len(missing) != 2 || missing[0].Name != "backup" || missing[1].Keyspace != "default" {
 			t.Errorf("status reports as missing: %v", missing)
 		}
 		expect(t, restored, "intact", "v", 0)
@@ -319,7 +323,8 @@ func TestEncryptedBackupNeedsItsKey(t *testing.T) {
 		c.ship()
 		c.lose()
 		q := clusterrestore.Request{From: []string{c.dirs[1]}, AcceptLoss: true}
-		if _, err := c.try(t.Context(), q); !errors.Is(err, clusterrestore.ErrBackup) || !errors.Is(err, backup.ErrKey) {
+		_, err = c.try(t.Context(), q)
+		if !errors.Is(err, clusterrestore.ErrBackup) || !errors.Is(err, backup.ErrKey) {
 			t.Errorf("without the key: %v", err)
 		}
 		q = clusterrestore.Request{From: []string{c.bucket}, Backup: backup.Source{IdentityFiles: []string{filepath.Join(t.TempDir(), "key")}}}

@@ -126,7 +126,8 @@ func (s *sources) add(c *saved.Cluster, err error) error {
 	}
 	s.all = append(s.all, c)
 	first := s.all[0]
-	a, b := first.Groups[wire.MetadataGroup].From, c.Groups[wire.MetadataGroup].From
+	a := first.Groups[wire.MetadataGroup].From
+	b := c.Groups[wire.MetadataGroup].From
 	switch {
 	case c == first:
 	case c.ID != first.ID:
@@ -151,7 +152,8 @@ func shareDisk(a, b *catalog.View) bool {
 func (s *sources) newest() *saved.Cluster {
 	best := s.all[0]
 	for _, c := range s.all[1:] {
-		a, b := c.Groups[wire.MetadataGroup].Position, best.Groups[wire.MetadataGroup].Position
+		a := c.Groups[wire.MetadataGroup].Position
+		b := best.Groups[wire.MetadataGroup].Position
 		if best.Partial && !c.Partial || best.Partial == c.Partial && (a.Newer(b) || best.Archive && !b.Newer(a)) {
 			best = c
 		}

@@ -62,11 +62,12 @@ func (b *Bucket) call(ctx context.Context, request func(context.Context) error) 
 func (b *Bucket) open(ctx context.Context, life string) (r *backup.Reader, _ error) {
 	source := b.options.Source
 	if source.URL == "" {
-		if err := b.call(ctx, func(ctx context.Context) error {
+		err := b.call(ctx, func(ctx context.Context) error {
 			settings, err := b.cluster.BackupSettings(ctx)
 			source = keyspacerestore.Locate(source, settings)
 			return err
-		}); err != nil {
+		})
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -230,7 +231,8 @@ func (b *Bucket) restoreGroup(ctx context.Context, g *ops.GroupRecovery) {
 func (b *Bucket) restoreKeyspace(ctx context.Context, g *ops.GroupRecovery, s *backup.State, saved keyspacerestore.Backup) ([]string, error) {
 	if g.Keyspace != g.Backup.Name { // a restore has replaced it already, perhaps that of a command which was interrupted
 		note := fmt.Sprintf("it had been replaced, and is removed; life %s of the backup has it as %s, up to revision %d", g.Backup.Life, g.Backup.Name, s.Revision)
-		if err := b.call(ctx, func(ctx context.Context) error { return b.cluster.ForceDeleteKeyspace(ctx, g.Keyspace) }); err != nil {
+		err := b.call(ctx, func(ctx context.Context) error { return b.cluster.ForceDeleteKeyspace(ctx, g.Keyspace) })
+		if err != nil {
 			return nil, err
 		}
 		return []string{note}, nil

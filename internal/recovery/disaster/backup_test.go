@@ -166,7 +166,8 @@ func TestRecoveryTakesWhatOnlyTheBackupHas(t *testing.T) {
 		c.Trust("shop", etcdtest.NewAuthority(c.t, "old"))
 	}
 	simulateLagging(t, catalog.Backup{EverySeconds: 10}, before, func(t *testing.T, c *lagging) {
-		ctx, must := t.Context(), func(err error) {
+		ctx := t.Context()
+		must := func(err error) {
 			t.Helper()
 			testenv.Must(t, err)
 		}
@@ -242,7 +243,8 @@ func TestRepeatWithTheKeyFindsTheEarlierLife(t *testing.T) {
 		testenv.Must(t, err)
 		c.loseOthers()
 		_, err = c.recover(t.Context(), disaster.BackupOptions{}, false)
-		if e, ok := errors.AsType[*disaster.IncompleteError](err); !ok || len(e.Groups) != 3 || !strings.Contains(err.Error(), "--identity") {
+		e, ok := errors.AsType[*disaster.IncompleteError](err)
+		if !ok || len(e.Groups) != 3 || !strings.Contains(err.Error(), "--identity") {
 			t.Fatalf("without the key: %v", err)
 		}
 		c.expect("default", "early")
@@ -258,7 +260,8 @@ func TestRepeatWithTheKeyFindsTheEarlierLife(t *testing.T) {
 		c.expect("newcomer", "late")
 		c.expectKeyspaces("default", "newcomer", "shop")
 		c.expectBackupFindings()
-		if _, err := c.admin.RestoreKeyspace(t.Context(), "shop", nil, client.RestoreOptions{State: true, Replace: true, Recover: true}); err == nil ||
+		_, err = c.admin.RestoreKeyspace(t.Context(), "shop", nil, client.RestoreOptions{State: true, Replace: true, Recover: true})
+		if err == nil ||
 			!strings.Contains(err.Error(), "has all its voters") {
 			t.Errorf("a second recovery at the same time: %v", err)
 		}
@@ -295,7 +298,8 @@ func TestGoingOnWithoutTheBackupLeavesItAsItIs(t *testing.T) {
 				}
 				testenv.Must(t, breakBucket())
 				_, err := c.recover(t.Context(), disaster.BackupOptions{}, false)
-				if e, ok := errors.AsType[*disaster.IncompleteError](err); fault == "damaged" && (!ok || len(e.Groups) != 1 || e.Groups[0].Keyspace != "shop") ||
+				e, ok := errors.AsType[*disaster.IncompleteError](err)
+				if fault == "damaged" && (!ok || len(e.Groups) != 1 || e.Groups[0].Keyspace != "shop") ||
 					fault == "away" && !errors.Is(err, disaster.ErrBackupUnreadable) {
 					t.Fatalf("it is not left to the operator: %v", err)
 				}
@@ -358,7 +362,8 @@ func TestADrainedSurvivorTakesWhatTheBackupHas(t *testing.T) {
 		c.put(2, "shop", "late")
 		c.loseOthers()
 		plan, err := c.recover(t.Context(), disaster.BackupOptions{}, true)
-		if announced := strings.Contains(strings.Join(plan.Notes, "\n"), "the drain or removal of node 1 ends"); err != nil || !announced {
+		announced := strings.Contains(strings.Join(plan.Notes, "\n"), "the drain or removal of node 1 ends")
+		if err != nil || !announced {
 			t.Errorf("the plan has the notes %q: %v", plan.Notes, err)
 		}
 		_, err = c.recover(t.Context(), disaster.BackupOptions{}, false)
@@ -377,14 +382,16 @@ func TestADrainedNodeSendsACopyToAnother(t *testing.T) {
 		only, err := client.Direct(s.NativeConfig(1, pki.AllRights()))
 		testenv.Must(t, err)
 		defer only.Close()
-		if _, err := only.CopyKeyspace(testenv.Context(t, time.Second), "default", "copy", 0); !errors.Is(err, client.ErrUnavailable) {
+		_, err = only.CopyKeyspace(testenv.Context(t, time.Second), "default", "copy", 0)
+		if !errors.Is(err, client.ErrUnavailable) {
 			t.Errorf("a client that knows only the drained node does not go on trying: %v", err)
 		}
 		_, err = admin.CopyKeyspace(s.ctx, "default", "copy", 0)
 		testenv.Must(t, err)
 		s.Kill(2)
 		time.Sleep(10 * time.Second)
-		if _, err := admin.CopyKeyspace(s.ctx, "default", "other", 0); !errors.Is(err, client.ErrPrecondition) || !strings.Contains(err.Error(), "drain --undo") {
+		_, err = admin.CopyKeyspace(s.ctx, "default", "other", 0)
+		if !errors.Is(err, client.ErrPrecondition) || !strings.Contains(err.Error(), "drain --undo") {
 			t.Errorf("with no other node up, a copy returns %v", err)
 		}
 	})

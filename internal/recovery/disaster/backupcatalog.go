@@ -113,7 +113,8 @@ func (b *Bucket) lostGroupChanges(live, later *catalog.View) (changes []lostChan
 			if !saved.Wishes.Equal(g.Wishes) {
 				name("a change of the cluster's settings")
 			}
-			saved.Backup.Life, saved.Backup.Series = g.Backup.Life, g.Backup.Series
+			saved.Backup.Life = g.Backup.Life
+			saved.Backup.Series = g.Backup.Series
 			if !saved.Backup.Equal(g.Backup) {
 				name("a change of the backup's settings")
 			}

@@ -80,7 +80,8 @@ func (r *run) planGroups(ctx context.Context) error {
 			break
 		}
 	}
-	r.Groups, r.Finalizes = groups, r.Finalizes || r.needsLevel
+	r.Groups = groups
+	r.Finalizes = r.Finalizes || r.needsLevel
 	if err := r.checkBackup(ctx); err != nil {
 		return err
 	}

@@ -115,7 +115,9 @@ func (r *run) recoverCatalog(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	done.Source, done.Finalizes, done.KeptQuorum = r.Source, r.Finalizes, r.KeptQuorum && done.KeptQuorum
+	done.Source = r.Source
+	done.Finalizes = r.Finalizes
+	done.KeptQuorum = r.KeptQuorum && done.KeptQuorum
 	r.Recovery = done
 	if !r.lost.WithQuorum {
 		r.leaveGroups()
@@ -149,7 +151,9 @@ func (r *run) undrain(ctx context.Context) {
 
 // recoverGroups brings all groups back side by side. Each ends with Done or with a Problem.
 func (r *run) recoverGroups(ctx context.Context) {
-	inPlace, restored, emptied := r.from(ops.FromSurvivor), r.from(ops.FromBackup), r.from(ops.FromEmpty)
+	inPlace := r.from(ops.FromSurvivor)
+	restored := r.from(ops.FromBackup)
+	emptied := r.from(ops.FromEmpty)
 	var running sync.WaitGroup
 	for batch := range slices.Chunk(inPlace, ops.MaxGroupsPerRequest) {
 		running.Go(func() { r.rescue(ctx, batch) })
@@ -178,7 +182,8 @@ func (r *run) recoverGroups(ctx context.Context) {
 	}
 	r.Serving += uint64(before - len(r.WithoutQuorum))
 	if r.incomplete() == nil {
-		r.Serving, r.MoreWithoutQuorum = r.Serving+r.MoreWithoutQuorum, 0
+		r.Serving = r.Serving + r.MoreWithoutQuorum
+		r.MoreWithoutQuorum = 0
 	}
 }
 
@@ -202,7 +207,9 @@ func (r *run) rescue(ctx context.Context, groups []*ops.GroupRecovery) {
 		}
 		for _, now := range reply.Groups {
 			if g := waiting[now.Group]; g != nil {
-				g.Done, g.Problem, g.NewIncarnation = now.Done, now.Problem, g.NewIncarnation || now.NewIncarnation
+				g.Done = now.Done
+				g.Problem = now.Problem
+				g.NewIncarnation = g.NewIncarnation || now.NewIncarnation
 				if g.Done || g.Problem != "" {
 					delete(waiting, now.Group)
 					progress = time.Now()

@@ -180,7 +180,8 @@ func TestOneCommandBringsEveryTenantBackAfterAColdStart(t *testing.T) {
 		q.DryRun = true
 		plan, declined := s.recover(q), errors.New("declined")
 		q.DryRun, q.Confirm = false, func(*disaster.Result) error { return declined }
-		if _, err := disaster.Recover(s.ctx, admin, q); err != declined || plan.Done || len(plan.Groups) != 4 || s.Node(1).Host.View().Recovery().Index != 0 {
+		_, err = disaster.Recover(s.ctx, admin, q)
+		if err != declined || plan.Done || len(plan.Groups) != 4 || s.Node(1).Host.View().Recovery().Index != 0 {
 			t.Fatalf("the plan is %+v, and without consent: %v", plan, err)
 		}
 		for _, g := range plan.Groups {
@@ -189,12 +190,14 @@ func TestOneCommandBringsEveryTenantBackAfterAColdStart(t *testing.T) {
 			}
 		}
 		q.Confirm = nil
-		if r := s.recover(q); !r.Done || r.KeptQuorum || len(r.Groups) != 4 || len(r.WithoutQuorum) > 0 || r.Serving != 4 {
+		r := s.recover(q)
+		if !r.Done || r.KeptQuorum || len(r.Groups) != 4 || len(r.WithoutQuorum) > 0 || r.Serving != 4 {
 			t.Errorf("the result is %+v", r)
 		}
 		after := s.expectKey(1, "default", "kept")
 		q.Confirm = func(*disaster.Result) error { return declined }
-		if again := s.recover(q); after < before+1e9 || len(again.Groups) > 0 || s.put(1, "default", "new") != after+1 {
+		again := s.recover(q)
+		if after < before+1e9 || len(again.Groups) > 0 || s.put(1, "default", "new") != after+1 {
 			t.Errorf("the revision went from %d to %d, and a second run did %+v", before, after, again)
 		}
 		if written := origin.put(1, "default", "followed"); s.expectKey(1, "standby", "followed") != written {
@@ -377,7 +380,8 @@ func TestEveryMomentRestoresAfterARecovery(t *testing.T) {
 				t.Errorf("--revision %d gives %d, want %d", revision, state.Revision, want)
 			}
 		}
-		if state, err := reader.Restore(s.ctx, "default", backup.Moment{Revision: before + 5}); !errors.Is(err, backup.ErrNoMoment) {
+		state, err := reader.Restore(s.ctx, "default", backup.Moment{Revision: before + 5})
+		if !errors.Is(err, backup.ErrNoMoment) {
 			t.Errorf("a skipped revision gives %+v, %v", state, err)
 		}
 		testenv.Must(t, reader.Verify(s.ctx, "", nil, func(v backup.Verdict) { testenv.NoError(t, v.Err) }))
@@ -398,7 +402,8 @@ func TestAKeyspaceThatIsLeftClosedComesFromTheBackup(t *testing.T) {
 		saved := disaster.NewBackup(s.Client(), disaster.BackupOptions{})
 		defer saved.Close()
 		q.Backup = saved
-		if r := s.recover(q); r.Groups[1].From != ops.FromBackup || s.expectKey(1, "default", "kept") <= before {
+		r := s.recover(q)
+		if r.Groups[1].From != ops.FromBackup || s.expectKey(1, "default", "kept") <= before {
 			t.Errorf("%+v", r)
 		}
 	})
@@ -408,7 +413,8 @@ func TestAKeyspaceThatIsLeftClosedComesFromTheBackup(t *testing.T) {
 type oldNodes struct{ disaster.Cluster }
 
 func (o oldNodes) Command(ctx context.Context, name string, request []byte) ([]byte, error) {
-	if q, _ := ops.Recover.DecodeRequest(request); q.WithQuorum || name != ops.Recover.Name && name != ops.PlanRecovery.Name {
+	q, _ := ops.Recover.DecodeRequest(request)
+	if q.WithQuorum || name != ops.Recover.Name && name != ops.PlanRecovery.Name {
 		return nil, fmt.Errorf("the nodes are too old: %w", client.ErrUsage)
 	}
 	return o.Cluster.Command(ctx, name, request)
@@ -418,10 +424,12 @@ func TestOldNodesRecoverGroup0AndTheRestIsNamed(t *testing.T) {
 	onSite(t, 3, 0, func(t *testing.T, s *site) {
 		q := s.lose(2, 3)
 		r, err := disaster.Recover(s.ctx, oldNodes{s.Client()}, q)
-		if e, _ := errors.AsType[*disaster.IncompleteError](err); e == nil || !r.Done || len(e.Groups) != 2 || !strings.Contains(e.Error(), "group recover") {
+		e, _ := errors.AsType[*disaster.IncompleteError](err)
+		if e == nil || !r.Done || len(e.Groups) != 2 || !strings.Contains(e.Error(), "group recover") {
 			t.Fatalf("%v: %+v", err, r)
 		}
-		if g, err := ops.RecoverGroup.Call(s.ctx, s.Client(), ops.LostGroup{Group: 1}); err != nil || !g.Done || g.Source != 1 {
+		g, err := ops.RecoverGroup.Call(s.ctx, s.Client(), ops.LostGroup{Group: 1})
+		if err != nil || !g.Done || g.Source != 1 {
 			t.Errorf("group recover: %+v, %v", g, err)
 		}
 	})

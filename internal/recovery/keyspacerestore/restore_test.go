@@ -218,7 +218,8 @@ func TestWhichSavedTermsReturn(t *testing.T) {
 		q := f.request()
 		c.arrange(f, &q)
 		r, err := Keyspace(t.Context(), f, q)
-		if got := strings.Join(f.changes, " "); got != c.changes || len(r.Withheld) != c.withheld || (err != nil) != c.fails {
+		got := strings.Join(f.changes, " ")
+		if got != c.changes || len(r.Withheld) != c.withheld || (err != nil) != c.fails {
 			t.Errorf("%s: changed %q, want %q; withheld %q; error %v", name, got, c.changes, r.Withheld, err)
 		}
 	}

@@ -92,7 +92,8 @@ func (a *applier) revoke(ctx context.Context) error {
 		if known || !a.concerns(r) || r.Until < uint64(time.Now().Unix()) {
 			continue
 		}
-		if err := a.apply(ctx, "the revocation "+r.String(), func(ctx context.Context) error { return a.repeat(ctx, r) }); err != nil {
+		err := a.apply(ctx, "the revocation "+r.String(), func(ctx context.Context) error { return a.repeat(ctx, r) })
+		if err != nil {
 			return &RevokeError{r, err}
 		}
 	}
@@ -159,7 +160,8 @@ func (a *applier) items() (items []item) {
 			for _, der := range controllersFirst(saved.Access.Authorities) {
 				items = append(items, a.trustItem(der))
 			}
-			if q := (ops.IssuersRequest{Keyspace: a.name, Issuers: saved.Access.Issuers}); len(q.Issuers) > 0 {
+			q := (ops.IssuersRequest{Keyspace: a.name, Issuers: saved.Access.Issuers})
+			if len(q.Issuers) > 0 {
 				what := "trust in its certificates of cluster " + q.Issuers[0].Cluster
 				items = append(items, item{property: p.Name, what: what, widens: true, request: func(ctx context.Context) error {
 					_, err := ops.SetIssuers.Call(ctx, a.cluster, q)

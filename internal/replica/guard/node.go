@@ -163,7 +163,10 @@ func (g *Guard) record(f *Fault) (count int, log bool) {
 		g.records = map[task]Record{}
 	}
 	r := g.records[task{f.Group, f.Work}]
-	r.Fault, r.Last, r.Count, r.backoff = f, time.Now(), r.Count+1, min(max(2*r.backoff, minBackoff), maxBackoff)
+	r.Fault = f
+	r.Last = time.Now()
+	r.Count = r.Count + 1
+	r.backoff = min(max(2*r.backoff, minBackoff), maxBackoff)
 	r.failing = true
 	log = time.Since(r.logged) >= logInterval
 	if log {

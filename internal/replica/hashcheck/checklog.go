@@ -60,7 +60,8 @@ func openCheckLog(dir string, generation wire.Generation) (*checkLog, error) {
 		return n, errors.New("the checksum differs")
 	}
 	var file checkLogRecord
-	if err := codec.Unmarshal(b[crc32.Size:], &file, checkLogFormat); err != nil || file.Generation != generation {
+	err = codec.Unmarshal(b[crc32.Size:], &file, checkLogFormat)
+	if err != nil || file.Generation != generation {
 		return n, err
 	}
 	for _, entry := range file.Checks {

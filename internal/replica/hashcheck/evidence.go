@@ -264,7 +264,8 @@ func (c *stateCopy) write(p []byte) {
 func (c *stateCopy) append(p []byte) (err error) {
 	c.bytes += int64(len(p))
 	if c.unsynced == 0 {
-		if _, err := fileutil.CheckSpace(c.evidence.free, filepath.Dir(c.evidence.dir), minFreeBytes+freeCopies*c.bytes); err != nil {
+		_, err := fileutil.CheckSpace(c.evidence.free, filepath.Dir(c.evidence.dir), minFreeBytes+freeCopies*c.bytes)
+		if err != nil {
 			return err
 		}
 	}

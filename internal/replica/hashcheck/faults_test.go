@@ -85,7 +85,8 @@ func (n besideLaggard) Led() (led []wire.GroupID) {
 func TestLaggardDelaysOneRoundOfAPass(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		const groups, passes = 10, 10
-		w, barriers := newTestCluster(t, groups, func(wire.NodeID) string { return "good" }), new(atomic.Int64)
+		w := newTestCluster(t, groups, func(wire.NodeID) string { return "good" })
+		barriers := new(atomic.Int64)
 		for _, n := range w.nodes {
 			n.cfg.Node, n.cfg.Interval = besideLaggard{n, barriers}, time.Hour
 		}

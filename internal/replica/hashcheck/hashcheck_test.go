@@ -80,7 +80,8 @@ func (n *fakeNode) Replica(g wire.GroupID) (r Replica, here bool) {
 	n.locked(func() {
 		if replica := n.replicas[g]; replica != nil {
 			members := wire.Membership{Voters: []wire.NodeID{1, 2, 3}}
-			r, here = Replica{Checkable: !replica.outOfService, Leader: wire.NodeID(1 + g%3), Changed: 1, Members: members}, true
+			r = Replica{Checkable: !replica.outOfService, Leader: wire.NodeID(1 + g%3), Changed: 1, Members: members}
+			here = true
 		}
 	})
 	return r, here
@@ -95,7 +96,8 @@ func (n *fakeNode) Handle(_ string, handler peerrpc.Func) { n.handler = handler 
 
 func (n *fakeNode) Call(ctx context.Context, to wire.NodeID, _ string, encoded []byte) ([]byte, error) {
 	var q request
-	if err := codec.Unmarshal(encoded, &q, protocol); err != nil || n.intercept != nil && !n.intercept(n.nodes[to], q) {
+	err := codec.Unmarshal(encoded, &q, protocol)
+	if err != nil || n.intercept != nil && !n.intercept(n.nodes[to], q) {
 		return nil, io.ErrClosedPipe
 	}
 	return n.nodes[to].handler(ctx, n.id, encoded)
@@ -241,7 +243,8 @@ func TestEvidenceIsBounded(t *testing.T) {
 			t.Errorf("a deleted group has left %v, want its state and report", files)
 		}
 		must(t, n.ResetReplica(renewed))
-		if marks, err := MarkedIn(n.cfg.Dir, n.Since); err != nil || len(marks) != maxStates-2 || n.IsMarked(renewed, 5) {
+		marks, err := MarkedIn(n.cfg.Dir, n.Since)
+		if err != nil || len(marks) != maxStates-2 || n.IsMarked(renewed, 5) {
 			t.Errorf("marks: %v, %v", marks, err)
 		}
 	})

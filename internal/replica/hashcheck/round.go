@@ -74,7 +74,8 @@ func (r *round) ask(ctx context.Context) bool {
 			continue
 		}
 		if s := r.send(ctx, id, stepAsk).Status; s == checked || s == due {
-			r.participants, wanted = append(r.participants, id), wanted || s == due
+			r.participants = append(r.participants, id)
+			wanted = wanted || s == due
 		}
 	}
 	return wanted && r.quorate()

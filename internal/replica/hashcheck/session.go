@@ -193,7 +193,8 @@ func (c *Checker) await(ctx context.Context, s *session, sample Sample, w *hashe
 				}
 				return nil
 			}
-			s.own, done = vote{Node: c.cfg.Self, Index: index, Format: format, Sum: hex.EncodeToString(w.hash.Sum(nil))}, nil
+			s.own = vote{Node: c.cfg.Self, Index: index, Format: format, Sum: hex.EncodeToString(w.hash.Sum(nil))}
+			done = nil
 			close(s.voted)
 		case <-s.polled:
 			silence.Reset(c.elections(timeoutElections))

@@ -16,7 +16,8 @@ import (
 // MayRefer is multiraft.Config.MayRefer: whether a snapshot may be a reference to the keyspace's file instead of a copy. Snapshots are
 // copies while a node runs version 0.2, which cannot serve its state, and from the moment at which a keyspace is to have one voter.
 func (r *Repairer) MayRefer(id wire.GroupID) bool {
-	view, entry := r.cfg.Catalog.View(), r.cfg.Catalog.Entry(id)
+	view := r.cfg.Catalog.View()
+	entry := r.cfg.Catalog.Entry(id)
 	return r.cfg.Catalog.IsKeyspace(id) && len(entry.Voters) > 1 &&
 		(view.Upgraded || len(view.Doubtful(func(n catalog.Node) bool { return n.Upgraded })) == 0) // no node fails that test
 }
@@ -75,7 +76,8 @@ func (r *Repairer) fetchState(ctx context.Context, id wire.GroupID) (attempt fai
 	}
 	// An offer alone is no progress: this node may have refused it for lack of space, and will do so again.
 	part, bytes, _ := r.cfg.Staged(id)
-	attempt.took, attempt.progressed = time.Since(began), bytes > 0 && (part.ID != partBefore.ID || bytes > bytesBefore)
+	attempt.took = time.Since(began)
+	attempt.progressed = bytes > 0 && (part.ID != partBefore.ID || bytes > bytesBefore)
 	attempt.backoff = r.stateTransfers.fail(id, attempt, r.cfg.ElectionTimeout)
 	return attempt, errors.Join(failures...)
 }

@@ -16,7 +16,8 @@ func TestGoldenServices(t *testing.T) {
 
 func TestStateRequestIsBounded(t *testing.T) {
 	for _, q := range [][2]uint64{{wire.MaxNumber + 1, 1}, {1, wire.MaxNumber + 1}} {
-		if got, err := stateService.Request.Decode(wire.AppendUint(wire.AppendUint(wire.AppendArray(nil, 2), q[0]), q[1])); err == nil {
+		got, err := stateService.Request.Decode(wire.AppendUint(wire.AppendUint(wire.AppendArray(nil, 2), q[0]), q[1]))
+		if err == nil {
 			t.Errorf("%+v was accepted", got)
 		}
 	}

@@ -72,7 +72,9 @@ func (r *reopener) repairFile(ctx context.Context, id wire.GroupID, method func(
 	if r.cfg.Files == nil || !r.cfg.Catalog.IsKeyspace(id) {
 		return 0, repairapi.ErrNoUsableFile
 	}
-	entry, began, unpaced := r.cfg.Catalog.Entry(id), time.Now(), 0
+	entry := r.cfg.Catalog.Entry(id)
+	began := time.Now()
+	unpaced := 0
 	first, _ := r.cfg.LogBounds(id)
 	announce := sync.OnceFunc(func() { r.stateTransfers.beginRepair(id, r.cfg.ElectionTimeout) })
 	defer r.stateTransfers.endRepair(id)

@@ -91,7 +91,8 @@ func (r *reopener) run(ctx context.Context) {
 // trackFailed begins a record for each of the replicas that needs one.
 func (r *reopener) trackFailed(changed []wire.GroupID) {
 	for _, id := range changed {
-		if s, _ := r.cfg.Replicas.GroupStatus(id); s.Err != nil && r.records[id] == nil && r.isRetryable(id, s.Err) {
+		s, _ := r.cfg.Replicas.GroupStatus(id)
+		if s.Err != nil && r.records[id] == nil && r.isRetryable(id, s.Err) {
 			r.records[id] = &reopenState{backoff: r.cfg.Heartbeat, due: time.Now().Add(r.cfg.Heartbeat)}
 		}
 	}

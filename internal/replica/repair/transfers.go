@@ -121,7 +121,8 @@ func (l *stateTransfers) fail(id wire.GroupID, attempt failedFetch, election tim
 			p.emptyWaits++
 		}
 		p.failures++
-		p.expected, p.presumedFrom = time.Since(p.lastProgress) < transferElections*election, time.Time{}
+		p.expected = time.Since(p.lastProgress) < transferElections*election
+		p.presumedFrom = time.Time{}
 		if attempt.took >= longFetchElections*election {
 			p.longFailures++
 			if p.longFailures > fetchesWithoutBackoff {

@@ -45,7 +45,8 @@ func TestBackoffAfterAFailedFetch(t *testing.T) {
 
 // The peers refuse a node whose full disk cannot store a new epoch. That says nothing about their states.
 func TestFailedFetchOnAFullDiskAdvisesNoRestore(t *testing.T) {
-	if next := adviceAfterFailedFetch(syscall.ENOSPC, false); strings.Contains(next, "restore") || !strings.Contains(next, syscall.ENOSPC.Error()) {
+	next := adviceAfterFailedFetch(syscall.ENOSPC, false)
+	if strings.Contains(next, "restore") || !strings.Contains(next, syscall.ENOSPC.Error()) {
 		t.Error(next)
 	}
 }

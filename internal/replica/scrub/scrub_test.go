@@ -83,7 +83,8 @@ func (s *fixture) corrupt(t *testing.T, pattern, text string) {
 func TestPass(t *testing.T) {
 	s := newFixture(t, t.TempDir())
 	s.Pass(t.Context())
-	if p, ok := s.events[0].(Passed); !ok || len(s.events) != 1 || p.Damaged != 0 || p.Snapshots != 1 || p.Bytes == 0 || len(s.damaged)+len(s.remade) != 0 {
+	p, ok := s.events[0].(Passed)
+	if !ok || len(s.events) != 1 || p.Damaged != 0 || p.Snapshots != 1 || p.Bytes == 0 || len(s.damaged)+len(s.remade) != 0 {
 		t.Fatalf("intact files: %+v, %v, %v", s.events, s.damaged, s.remade)
 	}
 	s.corrupt(t, "log/g-*.db", "an entry of group 1")
@@ -99,7 +100,8 @@ func TestPass(t *testing.T) {
 	}
 	must(t, s.cfg.Log.Close())
 	s.Pass(t.Context())
-	if f, ok := s.events[len(s.events)-1].(PassFailed); !ok || !errors.Is(f.Err, logstore.ErrClosed) || s.Stats().Failed != 1 {
+	f, ok := s.events[len(s.events)-1].(PassFailed)
+	if !ok || !errors.Is(f.Err, logstore.ErrClosed) || s.Stats().Failed != 1 {
 		t.Errorf("a closed log: %+v", s.events[len(s.events)-1])
 	}
 }
@@ -127,7 +129,8 @@ func TestPassReadsTheDisk(t *testing.T) {
 	flipped := left() // some of them in the journal, which no start needs any more
 	s.Pass(t.Context())
 	s.Pass(t.Context())
-	if st := s.Stats(); st.Passes != 3 || st.DamagedLogs != 1 || st.DamagedSnapshots != 1 || left() == flipped {
+	st := s.Stats()
+	if st.Passes != 3 || st.DamagedLogs != 1 || st.DamagedSnapshots != 1 || left() == flipped {
 		t.Errorf("%+v, and %d of %d bits are still flipped in the log", st, left(), flipped)
 	}
 	if len(s.damaged) != 0 || len(s.remade) != 1 {

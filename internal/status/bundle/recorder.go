@@ -70,7 +70,8 @@ func (r *Recorder) add(l Line) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	kept := &r.levels[min(max(l.Level, slog.LevelInfo), slog.LevelError)/slog.LevelWarn]
-	kept.lines, kept.bytes = append(kept.lines, l), kept.bytes+l.bytes
+	kept.lines = append(kept.lines, l)
+	kept.bytes = kept.bytes + l.bytes
 	for kept.bytes > maxLevelBytes {
 		kept.bytes -= kept.lines[0].bytes
 		kept.lines[0], kept.lines = Line{}, kept.lines[1:]

@@ -60,7 +60,8 @@ func RedactedJSON(v any) ([]byte, error) {
 				literal, err = json.Marshal(Redact(text))
 			}
 		}
-		out, rest = append(append(out, rest[:start]...), literal...), rest[end+1:]
+		out = append(append(out, rest[:start]...), literal...)
+		rest = rest[end+1:]
 	}
 	return nil, err
 }

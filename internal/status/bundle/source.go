@@ -96,7 +96,8 @@ func (s *Source) answerLocally(ctx context.Context, q ops.BundleRequest) ops.Bun
 	write, shared := s.files[q.File], &s.inFlight
 	if record := recorded[q.File]; record != nil {
 		length := min(time.Duration(q.ProfileMS)*time.Millisecond, MaxProfile)
-		write, shared = func() ([]byte, error) { return record(s.ctx, length) }, &recordings
+		write = func() ([]byte, error) { return record(s.ctx, length) }
+		shared = &recordings
 	}
 	if write == nil {
 		f.Problem = "the node has no such file"

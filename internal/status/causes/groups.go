@@ -92,7 +92,8 @@ func (f *folder) foldGroups() {
 		d.fold(f.take(findings.CatalogWithoutMajority)...)
 	}
 	// If the replicas that are out of service are just those of the lost quorum, the two are one cause.
-	lost, replicas := f.ofKind(findings.MajorityOutOfService), f.ofKind(findings.ReplicaOutOfService)
+	lost := f.ofKind(findings.MajorityOutOfService)
+	replicas := f.ofKind(findings.ReplicaOutOfService)
 	if lost != nil && replicas != nil && slices.Equal(lost.stopped(), replicas.groups[affected]) {
 		lost.Detail = replicas.quotedError()
 		lost.fold(replicas.Findings...)

@@ -80,7 +80,8 @@ func findRange(ranges []rangeCount, key, end []byte) *rangeCount {
 	lightest := &ranges[0]
 	for i := range ranges {
 		r := &ranges[i]
-		if order := bytes.Compare(key, r.key.bytes()); bytes.Equal(end, r.end.bytes()) && (len(end) > 0 || order == 0) {
+		order := bytes.Compare(key, r.key.bytes())
+		if bytes.Equal(end, r.end.bytes()) && (len(end) > 0 || order == 0) {
 			if order < 0 {
 				r.key.set(key)
 			}

@@ -60,7 +60,8 @@ func (r *Report) merge(node wire.NodeID, part *Report) {
 	for _, c := range part.Clients {
 		i := slices.IndexFunc(r.Clients, func(known Client) bool { return known.Identity == c.Identity })
 		if i < 0 {
-			i, r.Clients = len(r.Clients), append(r.Clients, Client{Identity: c.Identity})
+			i = len(r.Clients)
+			r.Clients = append(r.Clients, Client{Identity: c.Identity})
 		}
 		r.Clients[i].merge(node, &c)
 	}
@@ -87,7 +88,8 @@ func (c *Client) merge(node wire.NodeID, part *Client) {
 		if read.Times > sum.Times {
 			sum.Port = read.Port
 		}
-		sum.Times, sum.Keys = sum.Times+read.Times, sum.Keys+read.Keys
+		sum.Times = sum.Times + read.Times
+		sum.Keys = sum.Keys + read.Keys
 	}
 }
 

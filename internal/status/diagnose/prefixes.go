@@ -210,7 +210,8 @@ func (f *PrefixFinder) redundant(p part) bool {
 		if within.Bytes()*100 >= p.Bytes()*95 {
 			return true
 		}
-		listed, onlyKeys = listed+within.Bytes(), onlyKeys && within.SingleKey
+		listed = listed + within.Bytes()
+		onlyKeys = onlyKeys && within.SingleKey
 	}
 	return !onlyKeys && p.Bytes()*100 >= f.total*99 && listed*100 >= p.Bytes()*80
 }

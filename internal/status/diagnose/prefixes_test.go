@@ -69,7 +69,8 @@ func TestOnlyTheLargestRowsAreKept(t *testing.T) {
 	for i := range 26 {
 		f.Add([]byte{'a' + byte(i)}, Usage{LiveBytes: int64(i + 1)})
 	}
-	if rows := f.Rows(); len(rows) != maxRows || rows[0].LiveBytes != 26 || rows[maxRows-1].LiveBytes != 27-maxRows {
+	rows := f.Rows()
+	if len(rows) != maxRows || rows[0].LiveBytes != 26 || rows[maxRows-1].LiveBytes != 27-maxRows {
 		t.Errorf("got %+v", rows)
 	}
 }

@@ -110,7 +110,8 @@ func (l *logLimit) allow(node *rate.Limiter, now time.Time, took time.Duration) 
 	if l.lines == nil {
 		l.lines = rate.NewLimiter(rate.Every(keyspaceLogInterval), keyspaceLogBurst)
 	}
-	tokens, quiet := l.lines.TokensAt(now), now.Sub(l.last) > time.Minute
+	tokens := l.lines.TokensAt(now)
+	quiet := now.Sub(l.last) > time.Minute
 	withinOwn := tokens >= 1 || took > 4*l.lastTook && tokens > -keyspaceLogBurst
 	if !withinOwn || !quiet && node.Tokens() < nodeLogBurst/2 || !node.Allow() {
 		l.skipped++

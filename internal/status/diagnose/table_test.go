@@ -53,7 +53,9 @@ func shown(t *Table) Report {
 func TestACheapListerStandsOutAmongManyWriters(t *testing.T) {
 	for _, writers := range []int{20, 500} {
 		n := newNode(t.Context(), 1<<20)
-		table, peers, lister := n.NewTable("a"), n.peers(writers), n.NewPeer(Identity{User: "lister"}, 1)
+		table := n.NewTable("a")
+		peers := n.peers(writers)
+		lister := n.NewPeer(Identity{User: "lister"}, 1)
 		const lists, putsPerList = 50, 500
 		for range lists {
 			table.Count(list(lister, "/pods/", "/pods0"))
@@ -77,7 +79,9 @@ func TestACheapListerStandsOutAmongManyWriters(t *testing.T) {
 
 func TestPagesCountAsOneRangeWithThePortOfTheirReader(t *testing.T) {
 	n := newNode(t.Context(), 1<<20)
-	table, writer, lister := n.NewTable("a"), n.NewPeer(Identity{}, 1), n.NewPeer(Identity{}, 2)
+	table := n.NewTable("a")
+	writer := n.NewPeer(Identity{}, 1)
+	lister := n.NewPeer(Identity{}, 2)
 	for i := range 30 {
 		table.Count(list(lister, []string{"/pods/m", "/pods/x", "/pods/"}[i%3], "/pods0"))
 		for j := range 20 {
@@ -85,7 +89,8 @@ func TestPagesCountAsOneRangeWithThePortOfTheirReader(t *testing.T) {
 		}
 	}
 	c := shown(table).Clients[0]
-	if want := []Read{{`prefix "/pods/"`, 30, 90, 2}}; !slices.Equal(c.Reads, want) || c.Port != 1 || c.Connects != 2 {
+	want := []Read{{`prefix "/pods/"`, 30, 90, 2}}
+	if !slices.Equal(c.Reads, want) || c.Port != 1 || c.Connects != 2 {
 		t.Errorf("got %+v, want the reads %v", c, want)
 	}
 }
@@ -153,7 +158,8 @@ func TestAFloodOfSlowRequestsHidesNeitherItsCauseNorOtherKeyspaces(t *testing.T)
 			t.Errorf("kept %+v", slow)
 		}
 		const cause = `took=6s spent="execution 5s, quorum 1s" address=host0:1000 user=app range="all keys" keys_read=3 sent_bytes=0 not_logged=75`
-		if log := n.log.String(); strings.Count(log, "\n") != keyspaceLogBurst+1 || !strings.Contains(log, cause) {
+		log := n.log.String()
+		if strings.Count(log, "\n") != keyspaceLogBurst+1 || !strings.Contains(log, cause) {
 			t.Errorf("logged %s", log)
 		}
 		for range 30 {

@@ -45,7 +45,9 @@ func OfCluster(v *catalog.View, now time.Time) []Limit {
 		unrevoke   = "remove those whose certificates have expired: `flotilla cert revoked`, then `flotilla cert unrevoke`"
 		newCluster = "only a restore into a new cluster frees them"
 	)
-	u, freeRevocations, freeGroups := v.Usage(now), unrevoke, "delete keyspaces or groups, or move tenants to another cluster; a restore needs a free one"
+	u := v.Usage(now)
+	freeRevocations := unrevoke
+	freeGroups := "delete keyspaces or groups, or move tenants to another cluster; a restore needs a free one"
 	if v.Level() < level.Version05 {
 		freeRevocations = "run `" + level.FinalizeCommand + "`, after which those of keyspaces no longer count; or " + unrevoke
 	}
@@ -58,7 +60,8 @@ func OfCluster(v *catalog.View, now time.Time) []Limit {
 			nodes.Used++
 		}
 	}
-	cas, trusting := catalog.Fill{Limit: catalog.MaxAuthorities}, ""
+	cas := catalog.Fill{Limit: catalog.MaxAuthorities}
+	trusting := ""
 	for g := range v.Live() {
 		if n := len(g.Access.Authorities); n > cas.Used {
 			cas.Used, trusting = n, g.Name

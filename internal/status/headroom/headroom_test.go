@@ -55,7 +55,8 @@ func TestEachLimitIsAFindingFrom80Percent(t *testing.T) {
 			t.Errorf("%s is a finding at %d", l.label, c.near-1)
 		}
 		c.fill(v, c.near)
-		if got := Findings(OfCluster(v, now)...); len(got) != 1 || !strings.Contains(got[0].Text, c.want) || got[0].Next == "" {
+		got := Findings(OfCluster(v, now)...)
+		if len(got) != 1 || !strings.Contains(got[0].Text, c.want) || got[0].Next == "" {
 			t.Errorf("%s at %d: %+v", l.label, c.near, got)
 		}
 	}
@@ -68,7 +69,8 @@ func TestEachLimitIsAFindingFrom80Percent(t *testing.T) {
 func TestFullRevocationsNameTheUpgradeUntilItIsFinalized(t *testing.T) {
 	for _, at := range []level.Level{level.Numbered, level.Version05} {
 		v := &catalog.View{Groups: []catalog.Group{{Access: catalog.Access{Revoked: filled(9000, catalog.Revocation{Until: 1 << 40})}}}, Upgraded: true, Finalized: at}
-		if next := Findings(OfCluster(v, now)...)[0].Next; strings.Contains(next, level.FinalizeCommand) != (at < level.Version05) {
+		next := Findings(OfCluster(v, now)...)[0].Next
+		if strings.Contains(next, level.FinalizeCommand) != (at < level.Version05) {
 			t.Errorf("at level %d: %s", at, next)
 		}
 	}

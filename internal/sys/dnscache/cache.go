@@ -140,7 +140,8 @@ func (cache *Cache) Hint(name, at string) { cache.edit(name, func(p *record) { p
 func (cache *Cache) candidates(name string) (addrs []*net.UDPAddr, fromDNS int) {
 	add := func(texts ...string) {
 		for _, text := range texts {
-			if a, err := netip.ParseAddrPort(text); err == nil && !contains(addrs, net.UDPAddrFromAddrPort(a)) {
+			a, err := netip.ParseAddrPort(text)
+			if err == nil && !contains(addrs, net.UDPAddrFromAddrPort(a)) {
 				addrs = append(addrs, net.UDPAddrFromAddrPort(a))
 			}
 		}
@@ -191,7 +192,8 @@ func (cache *Cache) resolveName(ctx context.Context, q *query, local net.Addr, n
 	addrs, err := resolve(ctx, local, name)
 	cache.edit(name, func(p *record) {
 		p.query, q.err = nil, err
-		if dns, ok := errors.AsType[*net.DNSError](err); err == nil || ok && dns.IsNotFound && !cache.keepsAnswers {
+		dns, ok := errors.AsType[*net.DNSError](err)
+		if err == nil || ok && dns.IsNotFound && !cache.keepsAnswers {
 			p.Answer = nil
 		}
 		for _, a := range addrs[:min(len(addrs), maxAnswer)] {

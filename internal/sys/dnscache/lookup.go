@@ -28,7 +28,8 @@ func lookUp(ctx context.Context, family, host string) ([]netip.Addr, error) {
 	defer asking.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	system, found := net.DefaultResolver, make(chan []netip.Addr, maxServers)
+	system := net.DefaultResolver
+	found := make(chan []netip.Addr, maxServers)
 	for skip := 1; skip < maxServers; skip++ {
 		asking.Go(func() {
 			if syncutil.Sleep(ctx, time.Duration(skip)*nextServerAfter) != nil {

@@ -65,7 +65,9 @@ func Race[C any](ctx context.Context, addrs []*net.UDPAddr, dial func(context.Co
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	conns, errs, ended := make([]C, len(addrs)), make([]error, len(addrs)), make(chan int)
+	conns := make([]C, len(addrs))
+	errs := make([]error, len(addrs))
+	ended := make(chan int)
 	winner, begun := -1, 0
 	for done := 0; done < begun || winner < 0 && begun < len(addrs); {
 		var next <-chan time.Time

@@ -12,7 +12,8 @@ func TestPinInALinkedDirectory(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	target, link := filepath.Join(root, "releases", "1"), filepath.Join(root, "current")
+	target := filepath.Join(root, "releases", "1")
+	link := filepath.Join(root, "current")
 	if err := errors.Join(os.MkdirAll(target, 0o700), os.Symlink(target, link)); err != nil {
 		t.Fatal(err)
 	}

@@ -18,7 +18,8 @@ func TestCheck(t *testing.T) {
 		t.Errorf("just enough: %d, %v", free, err)
 	}
 	var low *fileutil.LowSpaceError
-	if free, err := fileutil.CheckSpace(some, dir, 11); !errors.As(err, &low) || *low != (fileutil.LowSpaceError{Dir: dir, Free: 10, Need: 11}) || free != 10 {
+	free, err := fileutil.CheckSpace(some, dir, 11)
+	if !errors.As(err, &low) || *low != (fileutil.LowSpaceError{Dir: dir, Free: 10, Need: 11}) || free != 10 {
 		t.Errorf("one too few: %d, %v", free, err)
 	}
 	if _, err := fileutil.CheckSpace(fileutil.FreeSpace, dir+"/absent", 0); !errors.Is(err, os.ErrNotExist) {

@@ -41,7 +41,9 @@ type admitted struct {
 // Apply limits s to that many connections. It wraps s.Handler and sets s.ConnContext and s.ConnState.
 func Apply(s *http.Server, limit int) {
 	l := &limiter{limit: limit, conns: make(map[net.Conn]*admitted)}
-	s.Handler, s.ConnContext, s.ConnState = l.watch(s.Handler), l.admit, l.changed
+	s.Handler = l.watch(s.Handler)
+	s.ConnContext = l.admit
+	s.ConnState = l.changed
 }
 
 // admit runs in the server's accept loop, so further connections wait in the kernel meanwhile.

@@ -62,7 +62,8 @@ func TestWhichConnectionIsDisplaced(t *testing.T) {
 			began := time.Now()
 			served := strings.Contains(<-p.send(get), "200 OK")
 			synctest.Wait()
-			if want := text != slow; served != want || (len(first) == 1) != want || time.Since(began) > timeout {
+			want := text != slow
+			if served != want || (len(first) == 1) != want || time.Since(began) > timeout {
 				t.Errorf("%s: newcomer served: %v, after %v; %d closed", name, served, time.Since(began), len(first))
 			}
 			if got := <-busy; !strings.Contains(got, "Connection: close") {

@@ -26,7 +26,8 @@ func RefreshFile(path string, size int64, exclude func() (release func()), wait 
 		return false, err
 	}
 	size = min(size, info.Size())
-	r, cached := NewUncachedReader(file, path), make([]byte, min(size, chunkBytes))
+	r := NewUncachedReader(file, path)
+	cached := make([]byte, min(size, chunkBytes))
 	for at := int64(0); at < size; at += chunkBytes {
 		n := int(min(size-at, chunkBytes))
 		differs, err := r.differs(cached[:n], at)

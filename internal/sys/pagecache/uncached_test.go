@@ -39,7 +39,8 @@ func TestReadsAreThoseOfTheFile(t *testing.T) {
 			for _, size := range []int{1, blockBytes, len(content)} {
 				got, want := make([]byte, size), make([]byte, size)
 				n, err := r.ReadAt(got, int64(offset))
-				if wantN, wantErr := f.ReadAt(want, int64(offset)); n != wantN || err != wantErr || !bytes.Equal(got, want) {
+				wantN, wantErr := f.ReadAt(want, int64(offset))
+				if n != wantN || err != wantErr || !bytes.Equal(got, want) {
 					t.Errorf("%s, %d bytes at %d: got %d, %v; want %d, %v", path, size, offset, n, err, wantN, wantErr)
 				}
 			}

@@ -23,7 +23,8 @@ func memory(root fs.FS, physical, goLimit int64) (bytes int64, origin string) {
 	if physical <= 0 {
 		physical = assumedMemory
 	}
-	bytes, origin = physical/4*3, "three quarters of the machine"
+	bytes = physical / 4 * 3
+	origin = "three quarters of the machine"
 	lower := func(limit int64, from string) {
 		if limit > 0 && limit < bytes {
 			bytes, origin = limit, from

@@ -61,7 +61,8 @@ func TestEcho(t *testing.T) {
 					}
 				}
 				for range burst {
-					if n, from, err := near.ReadFrom(got); err != nil || string(got[:n]) != text || from.String() != far.LocalAddr().String() {
+					n, from, err := near.ReadFrom(got)
+					if err != nil || string(got[:n]) != text || from.String() != far.LocalAddr().String() {
 						t.Fatalf("round %d: %q from %v, %v", round, got[:n], from, err)
 					}
 				}
@@ -73,7 +74,8 @@ func TestEcho(t *testing.T) {
 func TestErrorsAreThoseOfPackageNet(t *testing.T) {
 	c := listen(t, "127.0.0.1:0")
 	_, err := c.WriteTo(make([]byte, 1<<16), c.LocalAddr())
-	if call, ok := errors.AsType[*os.SyscallError](err); !ok || call.Syscall != "sendmsg" || !errors.Is(err, unix.EMSGSIZE) {
+	call, ok := errors.AsType[*os.SyscallError](err)
+	if !ok || call.Syscall != "sendmsg" || !errors.Is(err, unix.EMSGSIZE) {
 		t.Errorf("too large: %v", err)
 	}
 	for _, to := range []net.Addr{nil, &net.UDPAddr{IP: net.IPv6loopback, Port: c.LocalAddr().(*net.UDPAddr).Port}} {
@@ -110,7 +112,8 @@ func TestNoPollerAsksWhetherItCanWrite(t *testing.T) {
 	if err := unix.Fstat(int(listen(t, "127.0.0.1:0").reader.socket), &socket); err != nil {
 		t.Fatal(err)
 	}
-	watch, found := regexp.MustCompile(fmt.Sprintf(`events: +(\w+) .* ino:%x `, socket.Ino)), false
+	watch := regexp.MustCompile(fmt.Sprintf(`events: +(\w+) .* ino:%x `, socket.Ino))
+	found := false
 	files, _ := filepath.Glob("/proc/self/fdinfo/*")
 	for _, file := range files {
 		info, _ := os.ReadFile(file)

@@ -41,7 +41,8 @@ func (c *Conn) ReadBatch(ms []ipv4.Message, flags int) (int, error) {
 	r := &c.reader
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.wanted, r.flags = min(len(ms), maxBatch), flags|unix.MSG_DONTWAIT
+	r.wanted = min(len(ms), maxBatch)
+	r.flags = flags | unix.MSG_DONTWAIT
 	for i := range r.wanted {
 		r.headers[i].Msghdr = header(&r.senders[i], &r.buffers[i], ms[i].Buffers[0], ms[i].OOB)
 	}
@@ -72,7 +73,8 @@ func (c *Conn) tryRead(epoll uintptr) bool {
 		case unix.EAGAIN, unix.EINTR:
 			r.drained = errno == unix.EAGAIN
 		default:
-			r.err, r.drained = os.NewSyscallError("recvmmsg", errno), false
+			r.err = os.NewSyscallError("recvmmsg", errno)
+			r.drained = false
 			return true
 		}
 	}

@@ -18,7 +18,8 @@ type Bound struct {
 
 // Bindings returns those of all CAs, stored or inherited, in the order of their IDs.
 func Bindings(v *catalog.View) (all []Bound) {
-	ids, bindings := map[catalog.Authority]ID{}, map[ID]Binding{}
+	ids := map[catalog.Authority]ID{}
+	bindings := map[ID]Binding{}
 	for g := range v.Live() {
 		for _, der := range g.Access.Authorities {
 			if _, parsed := ids[der]; !parsed {
@@ -69,7 +70,9 @@ func (m Mirror) Changes(v *catalog.View) (changes []catalog.Change) {
 	concerns := func(r catalog.Revocation) bool { return r.Kind != catalog.RevokedKeyspace || m.Copies(r.Name) }
 	// Both lists have an entry for each past tenant, so one that is here already must cost no more than a search.
 	here := Revocations(v.Revocations())
-	listed, lacking, now := make([]bool, len(here)), map[string]catalog.Revocation{}, uint64(time.Now().Unix())
+	listed := make([]bool, len(here))
+	lacking := map[string]catalog.Revocation{}
+	now := uint64(time.Now().Unix())
 	for _, r := range m.Revocations {
 		var old catalog.Revocation
 		i, found := slices.BinarySearchFunc(here, r, catalog.Revocation.Compare)
@@ -98,12 +101,14 @@ func (m Mirror) Changes(v *catalog.View) (changes []catalog.Change) {
 		if _, revoked := here.Find(catalog.RevokedKeyspace, name); revoked || room <= 0 {
 			continue // a revocation reserves its name too
 		}
-		if _, copied := lacking[catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: name}.String()]; copied {
+		_, copied := lacking[catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: name}.String()]
+		if copied {
 			continue
 		}
 		if b, found := find(v, deletedKey(name)); !found && !IsKeyspaceName(v, name) { // an operator may have had it forgotten
 			room--
-			b.home, b.rank = shorten(name), inheritedRank+v.Topology.Version
+			b.home = shorten(name)
+			b.rank = inheritedRank + v.Topology.Version
 			changes = append(changes, store(v, deletedKey(name), b)...)
 		}
 	}

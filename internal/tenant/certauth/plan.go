@@ -106,7 +106,8 @@ func BeforeTrust(v *catalog.View, keyspace string, ca *x509.Certificate) []catal
 	case len(records(v, caPrefix)) >= maxEager:
 		return nil
 	}
-	b.home, b.rank = shorten(keyspace), inheritedRank+v.Topology.Version
+	b.home = shorten(keyspace)
+	b.rank = inheritedRank + v.Topology.Version
 	return store(v, caPrefix+string(IDOf(ca)), b)
 }
 
@@ -121,7 +122,8 @@ func storeInherited(v *catalog.View, ca *x509.Certificate) []catalog.Change {
 // Move returns the changes that make a keyspace the home of a CA. The new binding outranks those of the CA's parents and intermediates.
 func Move(v *catalog.View, keyspace string, ca *x509.Certificate) []catalog.Change {
 	b, _ := Find(v, IDOf(ca))
-	b.home, b.rank = shorten(keyspace), inheritedRank-v.Topology.Version
+	b.home = shorten(keyspace)
+	b.rank = inheritedRank - v.Topology.Version
 	return store(v, caPrefix+string(IDOf(ca)), b)
 }
 

@@ -53,7 +53,8 @@ type Revocations []catalog.Revocation
 
 // Find returns the revocation of this kind and name.
 func (list Revocations) Find(kind, name string) (catalog.Revocation, bool) {
-	if i, found := slices.BinarySearchFunc(list, catalog.Revocation{Kind: kind, Name: name}, catalog.Revocation.Compare); found {
+	i, found := slices.BinarySearchFunc(list, catalog.Revocation{Kind: kind, Name: name}, catalog.Revocation.Compare)
+	if found {
 		return list[i], true
 	}
 	return catalog.Revocation{}, false
@@ -64,7 +65,8 @@ func checkRevoked(find func(kind, name string) (catalog.Revocation, bool), c *x5
 		return fmt.Errorf("the certificate of serial %s was revoked on %s", c.SerialNumber.Text(16), date(r.At))
 	}
 	if _, rights, err := pki.RightsOf(c); err == nil && rights.Keyspace != "" {
-		if r, found := find(catalog.RevokedKeyspace, rights.Keyspace); found && pki.IssuedAt(c).Unix() <= int64(r.At) {
+		r, found := find(catalog.RevokedKeyspace, rights.Keyspace)
+		if found && pki.IssuedAt(c).Unix() <= int64(r.At) {
 			return fmt.Errorf("the certificates of keyspace %s were revoked on %s, and that of serial %s is older", r.Name, date(r.At), c.SerialNumber.Text(16))
 		}
 	}

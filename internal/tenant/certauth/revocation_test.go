@@ -50,7 +50,8 @@ func TestAStandbyCopiesTheNewestRevocationFirst(t *testing.T) {
 	past := catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: "past", At: 1, Until: 1 << 40, Origin: 7}
 	leaked := catalog.Revocation{Kind: catalog.RevokedSerial, Name: "1f", At: 2, Until: 1 << 40, Origin: 7}
 	m := Mirror{Source: 7, Self: 9, Revocations: []catalog.Revocation{past, leaked}, Copies: func(string) bool { return true }, Reserved: []string{"past"}}
-	if got := m.Changes(finalizedWith(t)); !slices.Equal(got, []catalog.Change{catalog.Revoke{Revocation: leaked}, catalog.Revoke{Revocation: past}}) {
+	got := m.Changes(finalizedWith(t))
+	if !slices.Equal(got, []catalog.Change{catalog.Revoke{Revocation: leaked}, catalog.Revoke{Revocation: past}}) {
 		t.Errorf("the changes are %+v", got)
 	}
 	if got := m.Changes(finalizedWith(t, past, leaked)); got != nil {
@@ -88,7 +89,9 @@ func TestARevocationHitsOnlyItsCertificates(t *testing.T) {
 			}
 			return b.Certificate
 		}
-		old, other, byName := issue("a"), issue("b"), catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: "a", At: uint64(time.Now().Unix())}
+		old := issue("a")
+		other := issue("b")
+		byName := catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: "a", At: uint64(time.Now().Unix())}
 		otherTool := &x509.Certificate{SerialNumber: big.NewInt(7), URIs: old.URIs, NotBefore: time.Now()} // it is not backdated
 		foreign := &x509.Certificate{SerialNumber: old.SerialNumber, RawTBSCertificate: []byte("x")}
 		twin := &x509.Certificate{SerialNumber: old.SerialNumber, RawTBSCertificate: []byte("y")}

@@ -37,7 +37,8 @@ func (l *waitQueue) enter(ctx context.Context, b bound, weight int64) error {
 		l.mu.Unlock()
 		return nil
 	}
-	w, began := &waiter{weight, make(chan struct{})}, time.Now()
+	w := &waiter{weight, make(chan struct{})}
+	began := time.Now()
 	element := l.waiting.PushBack(w)
 	l.admit(b) // the bound may have widened while the requests under way hang
 	l.mu.Unlock()

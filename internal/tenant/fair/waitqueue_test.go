@@ -35,7 +35,8 @@ func TestAnOverloadedGateWorksForCallersWhoStay(t *testing.T) {
 				})
 			}
 			callers.Wait()
-			if got, possible := answered.Load(), int64(period/work); got < possible*9/10 || !gate.TryAcquire(1) {
+			got, possible := answered.Load(), int64(period/work)
+			if got < possible*9/10 || !gate.TryAcquire(1) {
 				t.Errorf("with a caller every %v, %d of a possible %d got an answer, and %d still run", between, got, possible, gate.running)
 			}
 		})

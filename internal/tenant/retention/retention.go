@@ -65,7 +65,8 @@ func Stored(w catalog.Wishes) (p Policy, set bool) {
 
 // Store puts p, which is a result of Parse, into w.
 func (p Policy) Store(w *catalog.Wishes) {
-	w.HistorySeconds, w.HistoryRevisions = uint64(p.Age/time.Second), uint64(p.Revisions)
+	w.HistorySeconds = uint64(p.Age / time.Second)
+	w.HistoryRevisions = uint64(p.Revisions)
 	if p.IsOff() {
 		w.HistorySeconds = catalog.Never
 	}

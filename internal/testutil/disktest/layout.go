@@ -42,7 +42,8 @@ func ReadLayout(file []byte) *Layout {
 
 func (l *Layout) add(file, ref []byte) {
 	at := int(binary.BigEndian.Uint64(ref))
-	node, leaf := Span{at, at + int(binary.BigEndian.Uint32(ref[8:]))}, file[at] == 0
+	node := Span{at, at + int(binary.BigEndian.Uint32(ref[8:]))}
+	leaf := file[at] == 0
 	if leaf {
 		l.Leaves = append(l.Leaves, node)
 	} else {

@@ -156,7 +156,9 @@ func TestWriteLogForgetsOnlyWhatIsReplaced(t *testing.T) {
 		if n := len(l.Writes("hot")); n > int(retention/time.Second)+2 {
 			t.Errorf("%d writes of one key are kept", n)
 		}
-		if hot, cold := l.CheckRead(time.Now(), "hot", Item{"7199", 7201}), l.CheckRead(time.Now(), "cold", Item{}); hot != nil || cold == nil {
+		hot := l.CheckRead(time.Now(), "hot", Item{"7199", 7201})
+		cold := l.CheckRead(time.Now(), "cold", Item{})
+		if hot != nil || cold == nil {
 			t.Errorf("the latest write: %v; the loss of an old key: %v", hot, cold)
 		}
 	})

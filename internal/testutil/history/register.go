@@ -115,7 +115,9 @@ func Check(ops []Op, timeout time.Duration) (r Result) {
 // A put of unknown outcome happened if a read returned its value, and before that read ended. Otherwise it is left out, and so is a
 // conflict that it may have caused. Nothing else can depend on it, since clients only expect revisions that they have read or written.
 func resolve(ops []Op) (resolved []porcupine.Operation, _ error) {
-	firstRead, known, uncertain := map[string]Op{}, map[int64]bool{0: true}, false
+	firstRead := map[string]Op{}
+	known := map[int64]bool{0: true}
+	uncertain := false
 	for _, op := range ops {
 		uncertain = uncertain || op.Outcome == Unknown && op.Revision == 0
 		if op.Outcome != OK || op.Conflict {
@@ -137,7 +139,8 @@ func resolve(ops []Op) (resolved []porcupine.Operation, _ error) {
 		case op.Outcome == Unknown && op.Revision != 0:
 			op.End = math.MaxInt64
 		case op.Outcome == Unknown && wasRead:
-			op.Revision, op.End = read.Revision, max(read.End, op.Begin)
+			op.Revision = read.Revision
+			op.End = max(read.End, op.Begin)
 		default:
 			continue
 		}

@@ -20,7 +20,8 @@ func TestCleanTextsStandOnce(t *testing.T) {
 		t.Error(err)
 	}
 	for file, text := range patched {
-		if _, err := parser.ParseFile(token.NewFileSet(), file, text, parser.SkipObjectResolution); err != nil {
+		_, err := parser.ParseFile(token.NewFileSet(), file, text, parser.SkipObjectResolution)
+		if err != nil {
 			t.Errorf("with faults planted: %v", err)
 		}
 	}

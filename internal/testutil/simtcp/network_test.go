@@ -45,7 +45,8 @@ func TestBytesArriveAfterTheDelayAndBeforeTheEnd(t *testing.T) {
 		wantError(t, errOf(client.Write(buffer)), nil)
 		copy(buffer, "two")
 		wantError(t, errors.Join(errOf(client.Write(buffer)), client.Close()), nil)
-		if got, err := io.ReadAll(server); string(got) != "onetwo" || err != nil || time.Since(began) != delay {
+		got, err := io.ReadAll(server)
+		if string(got) != "onetwo" || err != nil || time.Since(began) != delay {
 			t.Errorf("read %q after %v: %v", got, time.Since(began), err)
 		}
 		wantError(t, errOf(client.Write(buffer)), net.ErrClosed)

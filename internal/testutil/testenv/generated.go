@@ -23,7 +23,8 @@ func GeneratedPage(t testing.TB, page, text string) {
 	if err != nil {
 		t.Fatalf("%v; run %s", err, command)
 	}
-	got, want := append(strings.Split(string(stored), "\n"), "(the end)"), append(strings.Split(text, "\n"), "(the end)")
+	got := append(strings.Split(string(stored), "\n"), "(the end)")
+	want := append(strings.Split(text, "\n"), "(the end)")
 	for i := range min(len(got), len(want)) {
 		if got[i] != want[i] {
 			t.Fatalf("%s:%d is out of date; run %s\npage: %s\ncode: %s", page, i+1, command, got[i], want[i])

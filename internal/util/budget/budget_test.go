@@ -69,7 +69,8 @@ func TestTakeFailsIfTooLargeCanceledOrClosed(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		b := New(512 * mib)
 		a, other := b.Account(), b.Account()
-		if e, _ := errors.AsType[*Error](a.Reservation().Take(t.Context(), a.MaxReservation()+1)); e == nil || !e.Final() {
+		e, _ := errors.AsType[*Error](a.Reservation().Take(t.Context(), a.MaxReservation()+1))
+		if e == nil || !e.Final() {
 			t.Fatalf("more than can ever be: %v", e)
 		}
 		fill(a, a.MaxReservation())

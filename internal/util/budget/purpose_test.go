@@ -54,10 +54,12 @@ func TestAShortageNamesItsCauseAndEnds(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		b := New(192 * mib)
 		first, second, quiet := b.Account(), b.Account(), b.Account()
-		if err := fillFor(first, Waiting); !strings.Contains(err.Error(), "keyspace's share") || first.Shortage() != ShareFull {
+		err := fillFor(first, Waiting)
+		if !strings.Contains(err.Error(), "keyspace's share") || first.Shortage() != ShareFull {
 			t.Errorf("the only holder gets %q, and has shortage %d", err, first.Shortage())
 		}
-		if err := fillFor(second, Waiting); !strings.Contains(err.Error(), "is full") || second.Shortage() != NodeFull {
+		err = fillFor(second, Waiting)
+		if !strings.Contains(err.Error(), "is full") || second.Shortage() != NodeFull {
 			t.Errorf("a smaller holder gets %q, and has shortage %d", err, second.Shortage())
 		}
 		debt := first.Reservation()

@@ -186,7 +186,8 @@ func (r *Reservation) Split(n int64) *Reservation {
 	b := r.account.budget
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	part, overdrawn := r.account.ReservationFor(r.purpose), min(n, r.overdrawn)
+	part := r.account.ReservationFor(r.purpose)
+	overdrawn := min(n, r.overdrawn)
 	r.setOverdrawn(r.overdrawn - overdrawn)
 	r.add(-min(n, r.size))
 	part.state.Store(everUsed)

@@ -26,7 +26,8 @@ func Write(log *slog.Logger, level slog.Level, source string, event any) {
 func fields(v reflect.Value) []slog.Attr {
 	attrs := make([]slog.Attr, 0, v.NumField())
 	for i := range v.NumField() {
-		name, f := words(v.Type().Field(i).Name, '_'), v.Field(i)
+		name := words(v.Type().Field(i).Name, '_')
+		f := v.Field(i)
 		if name == "err" {
 			name = "error"
 		}

@@ -19,7 +19,8 @@ type diskFull struct {
 func TestEachFieldIsAnAttribute(t *testing.T) {
 	var out bytes.Buffer
 	Write(slog.New(slog.NewTextHandler(&out, nil)), slog.LevelWarn, "log", diskFull{Group: 7, FreeBytes: 12, Err: errors.New("no space")})
-	if want := `level=WARN msg="log: disk full" group=7 free_bytes=12 error="no space"`; !strings.Contains(out.String(), want) {
+	want := `level=WARN msg="log: disk full" group=7 free_bytes=12 error="no space"`
+	if !strings.Contains(out.String(), want) {
 		t.Errorf("logged %s want %s", out.String(), want)
 	}
 }
@@ -41,7 +42,8 @@ func TestStructsAreGroups(t *testing.T) {
 	e.Snapshot.Index, e.Snapshot.Voters = 7, []uint64{1, 2}
 	var text, object bytes.Buffer
 	Write(slog.New(slog.NewTextHandler(&text, nil)), slog.LevelInfo, "raft", e)
-	if want := "msg=\"raft: made\" snapshot.index=7 snapshot.voters=\"[1 2]\" took=1s at=1970-01-01T00:00:00.000Z\n"; !strings.HasSuffix(text.String(), want) {
+	want := "msg=\"raft: made\" snapshot.index=7 snapshot.voters=\"[1 2]\" took=1s at=1970-01-01T00:00:00.000Z\n"
+	if !strings.HasSuffix(text.String(), want) {
 		t.Errorf("logged %s want %s", text.String(), want)
 	}
 	Write(slog.New(slog.NewJSONHandler(&object, nil)), slog.LevelInfo, "raft", e)

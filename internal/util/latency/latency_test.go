@@ -38,7 +38,8 @@ func TestRecentForgets(t *testing.T) {
 
 func TestQuantile(t *testing.T) {
 	for q, want := range map[float64]int{0: 1, 0.5: 3, 0.99: 5, 1: 5} {
-		if got, ofNone := Quantile([]int{4, 1, 5, 3, 2}, q), Quantile([]int{}, q); got != want || ofNone != 0 {
+		got, ofNone := Quantile([]int{4, 1, 5, 3, 2}, q), Quantile([]int{}, q)
+		if got != want || ofNone != 0 {
 			t.Errorf("the quantile %v is %d, want %d; of no values it is %d", q, got, want, ofNone)
 		}
 	}

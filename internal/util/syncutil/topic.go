@@ -33,7 +33,8 @@ func (t *Topic[T]) Publish(v T) {
 	defer t.mu.Unlock()
 	for l := range t.listeners {
 		if len(l.queue) == l.limit {
-			l.queue, l.missed = append(l.queue[:0], l.queue[1:]...), l.missed+1
+			l.queue = append(l.queue[:0], l.queue[1:]...)
+			l.missed = l.missed + 1
 		}
 		l.queue = append(l.queue, v)
 		Notify(l.wake)

@@ -84,7 +84,9 @@ func TestEndOfContextEndsListening(t *testing.T) {
 func TestCloseEndsListening(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		var topic Topic[int]
-		waits, late, done := topic.Listen(t.Context(), 4), topic.Listen(t.Context(), 4), make(chan struct{})
+		waits := topic.Listen(t.Context(), 4)
+		late := topic.Listen(t.Context(), 4)
+		done := make(chan struct{})
 		go func() {
 			defer close(done)
 			for range waits {

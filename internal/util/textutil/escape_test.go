@@ -10,7 +10,8 @@ func TestHiddenCharactersAreSpelledOutAsInJSON(t *testing.T) {
 	for _, r := range "\x1b\x7f\u0085\u009b\u00ad\u034f\u061c\u200b\u200c\u200d\u2028\u202e\u2066\u3164\ufe0f\ufeff\U000e0041\U000e0100" {
 		text, back := "ro"+string(r)+"ot", ""
 		got := AppendEscaped(nil, []byte(`"`+text+`"`), "")
-		if err := json.Unmarshal(got, &back); err != nil || back != text || strings.ContainsRune(string(got), r) {
+		err := json.Unmarshal(got, &back)
+		if err != nil || back != text || strings.ContainsRune(string(got), r) {
 			t.Errorf("%U is written %+q and read back as %+q: %v", r, got, back, err)
 		}
 	}

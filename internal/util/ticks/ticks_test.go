@@ -53,7 +53,9 @@ func TestJitterNeitherAddsNorDelaysATick(t *testing.T) {
 		time.Sleep(80 * ms)
 		ticker.Jitter(2, 0.25)
 		ticker.Jitter(3, 0.9)
-		if got, want := ticks(t, ticker, began, 8), []int64{95, 175, 275, 381, 487, 593, 700, 800}; !slices.Equal(got, want) {
+		got := ticks(t, ticker, began, 8)
+		want := []int64{95, 175, 275, 381, 487, 593, 700, 800}
+		if !slices.Equal(got, want) {
 			t.Errorf("ticks at %v, want %v", got, want)
 		}
 	})

@@ -16,7 +16,8 @@ func TestTextsThatWouldFillTheMemoryAreNotParsed(t *testing.T) {
 			t.Errorf("%.20q: got %v", text, err)
 		}
 	}
-	if err := checkComplexity(strings.Repeat("a-#", maxIndicators/2) + strings.Repeat("#", maxIndicators) + strings.Repeat("-", maxIndicators)); err != nil {
+	err := checkComplexity(strings.Repeat("a-#", maxIndicators/2) + strings.Repeat("#", maxIndicators) + strings.Repeat("-", maxIndicators))
+	if err != nil {
 		t.Errorf("hyphens and banners count as entries: %v", err)
 	}
 }

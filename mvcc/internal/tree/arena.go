@@ -60,7 +60,8 @@ func (a *arena) allocate(words int) address {
 	}
 	at := a.next
 	words = min(words, a.freeWords) // a chunk that is longer than maxChunk has addresses only for its beginning
-	a.next, a.freeWords = at+address(words), a.freeWords-words
+	a.next = at + address(words)
+	a.freeWords = a.freeWords - words
 	return at
 }
 
@@ -73,7 +74,8 @@ func (a *arena) addChunk(minBytes int) {
 	}
 	chunk := append([]byte(nil), make([]byte, max(minBytes, a.chunkBytes()))...) // unlike make, this tells what the allocator adds
 	p.chunks = a.list(p.chunks, chunk[:cap(chunk)])
-	a.next, a.freeWords = address(len(p.chunks))<<offsetBits, min(cap(chunk), maxChunk)/wordBytes
+	a.next = address(len(p.chunks)) << offsetBits
+	a.freeWords = min(cap(chunk), maxChunk) / wordBytes
 	a.allocations.Store(p)
 }
 

@@ -67,7 +67,9 @@ func (m *memory) valueAt(item, watermark address) (value []byte, found bool) {
 	if change == 0 {
 		return nil, false
 	}
-	b, start, word := m.from(change), uint32(updateWords*wordBytes), uint32(0)
+	b := m.from(change)
+	start := uint32(updateWords * wordBytes)
+	word := uint32(0)
 	if change == item {
 		start, word = itemWords*wordBytes+wordOf(b, itemKeyLength), wordOf(b, itemValue)
 	} else {

@@ -66,7 +66,8 @@ func (l Layer) AddSince(earlier, later Layer) Layer {
 				continue
 			}
 			value, set := m.valueAt(item, l.watermark)
-			if old, found := earlier.get(m.key(item)); set && (!found || (old == nil) != (value == nil) || !bytes.Equal(old, value)) {
+			old, found := earlier.get(m.key(item))
+			if set && (!found || (old == nil) != (value == nil) || !bytes.Equal(old, value)) {
 				later.Set(m.key(item), value)
 			}
 		}

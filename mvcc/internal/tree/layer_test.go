@@ -74,7 +74,8 @@ func (m model) differs(l Layer, rng *rand.Rand) error {
 		}
 	}
 	first := rng.IntN(modelKeys + 100)
-	from, to := fmt.Sprintf("%04d", first), fmt.Sprintf("%04d", first+300)[:1+rng.IntN(4)]
+	from := fmt.Sprintf("%04d", first)
+	to := fmt.Sprintf("%04d", first+300)[:1+rng.IntN(4)]
 	var got []Entry
 	for c := l.seek([]byte(from), []byte(to)); c.valid; c.next() {
 		got = append(got, c.Entry)
@@ -151,7 +152,8 @@ func TestOldValueOfAHotKeyIsFewStepsAway(t *testing.T) {
 	newest := address(*l.memory.word(item + itemNewest))
 	// With the newer half of the chain cut, only a reader that jumps over it finds its value.
 	for change, n := newest, 0; change != item; n++ {
-		previous, jump := l.memory.word(change+updatePrevious), l.memory.word(change+updateJump)
+		previous := l.memory.word(change + updatePrevious)
+		jump := l.memory.word(change + updateJump)
 		change = address(*previous)
 		if n > 1 && n < changes/2 {
 			*previous, *jump = 0, 0
@@ -168,7 +170,9 @@ func TestLayerKnowsItsMemory(t *testing.T) {
 	for _, c := range []struct{ layers, changes, size, maxBytes int }{
 		{1000, 3, 20, 600}, {30, 300, 300, 300 * 420}, {1, 10_000, 20, 10_000 * 75}, {1, 100, 9000, 100 * 10_000}, {1, 1, 5 << 20, 5<<20 + 2*maxChunk},
 	} {
-		layers, value, counted := make([]Layer, c.layers), make([]byte, c.size), int64(0)
+		layers := make([]Layer, c.layers)
+		value := make([]byte, c.size)
+		counted := int64(0)
 		before := testenv.LiveHeap()
 		for i := range layers {
 			for n := range c.changes {

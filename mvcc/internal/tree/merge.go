@@ -234,7 +234,8 @@ func (b *builder) add(level int, e Entry) {
 // keys are, so that each level has fewer nodes than the one below.
 func (b *builder) cut(level int) {
 	b.height = max(b.height, level+1)
-	p, minEntries := &b.levels[level].pending, min(level+1, 2)
+	p := &b.levels[level].pending
+	minEntries := min(level+1, 2)
 	size := nodeBytes
 	if level == 0 {
 		size = b.leaf

@@ -128,7 +128,8 @@ func (r *run) moveToNode(b []byte, level, n int) []byte {
 	for i, end := range r.ends[n:] {
 		r.ends[i] = end - length
 	}
-	r.data, r.ends = append(r.data[:0], r.data[length:]...), r.ends[:len(r.ends)-n]
+	r.data = append(r.data[:0], r.data[length:]...)
+	r.ends = r.ends[:len(r.ends)-n]
 	return b
 }
 

@@ -151,7 +151,8 @@ func (c *cursor) nextTable() bool {
 	if c.to != nil && t.name > 0 && bytes.Compare([]byte{t.name}, c.to) >= 0 {
 		return false
 	}
-	c.rest, c.tables = c.layer.memory.ordered(t, c.layer.watermark), c.tables[1:]
+	c.rest = c.layer.memory.ordered(t, c.layer.watermark)
+	c.tables = c.tables[1:]
 	return true
 }
 

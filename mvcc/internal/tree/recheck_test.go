@@ -8,7 +8,8 @@ import (
 
 // A file whose nodes are intact may still lack a record. Reading it again proves nothing, so it must not count as intact.
 func TestAMissingRecordStaysDamageAfterARecheck(t *testing.T) {
-	if err := Recheck("1.tree", fmt.Errorf("%w: record 5.0 is missing", ErrDamaged)); !errors.Is(err, ErrDamaged) {
+	err := Recheck("1.tree", fmt.Errorf("%w: record 5.0 is missing", ErrDamaged))
+	if !errors.Is(err, ErrDamaged) {
 		t.Errorf("a missing record: %v", err)
 	}
 	for _, passing := range []error{gone("1.tree"), errors.New("sync failed")} {

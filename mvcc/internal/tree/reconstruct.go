@@ -21,7 +21,8 @@ const (
 
 // reconstructLeaf returns the leaf that belongs at p, or nil. damaged is what is there now, and nil if that cannot be read.
 func reconstructLeaf(p nodeRange, damaged node, w Donors) node {
-	own, donated := map[string][]byte{}, map[string][][]byte{}
+	own := map[string][]byte{}
+	donated := map[string][][]byte{}
 	for _, e := range damaged.guessEntries() {
 		if e.within(p.first, p.end) {
 			own[string(e.Key)] = e.Value
@@ -142,7 +143,9 @@ func majority(a []byte, others [][]byte) []byte {
 	if len(others) < 2 || len(others[0]) != len(a) || len(others[len(others)-1]) != len(a) {
 		return a
 	}
-	b, c, voted := others[0], others[len(others)-1], make([]byte, len(a))
+	b := others[0]
+	c := others[len(others)-1]
+	voted := make([]byte, len(a))
 	for i := range voted {
 		voted[i] = a[i]&b[i] | a[i]&c[i] | b[i]&c[i]
 	}

@@ -232,7 +232,8 @@ func (r *Salvager) provenChildren(p nodeRange, n node) (all []nodeRange, found i
 			continue
 		}
 		all[len(all)-1].hint = at
-		if child, intact := r.read(at, &buffer); intact && child.wellFormed() && bytes.Equal(child.key(0), e.Key) {
+		child, intact := r.read(at, &buffer)
+		if intact && child.wellFormed() && bytes.Equal(child.key(0), e.Key) {
 			all[len(all)-1], last = nodeRange{ref: at, level: child.level(), first: e.Key}, e.Key
 			found++
 		}
@@ -261,7 +262,8 @@ func (r *Salvager) correctEntries(p nodeRange, n node) {
 			if !p.mayHave(readRef(value)) {
 				continue
 			}
-			if child, intact := r.read(readRef(value), &buffer); intact && child.wellFormed() && len(child.key(0)) == len(e.Key) {
+			child, intact := r.read(readRef(value), &buffer)
+			if intact && child.wellFormed() && len(child.key(0)) == len(e.Key) {
 				copy(e.Key, child.key(0))
 				copy(e.Value, value)
 				break

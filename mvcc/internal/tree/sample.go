@@ -64,9 +64,11 @@ func (s *sampler) descend(n node, weight float64) {
 		var buffer *window
 		switch n.level() {
 		case 1:
-			drawn, buffer = s.leaves.draw(weight*min(float64(child.size)*s.perByte, s.maxChance)), &s.buffers[0]
+			drawn = s.leaves.draw(weight * min(float64(child.size)*s.perByte, s.maxChance))
+			buffer = &s.buffers[0]
 		case 2:
-			drawn, buffer = s.branches.draw(s.branchChance), &s.buffers[1]
+			drawn = s.branches.draw(s.branchChance)
+			buffer = &s.buffers[1]
 		}
 		if drawn > 0 {
 			s.descend(s.node(child, buffer), weight*drawn)

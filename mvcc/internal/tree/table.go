@@ -145,7 +145,8 @@ func (m *memory) set(key, value []byte) address {
 
 // successor returns a copy of old that has space for another item.
 func (m *memory) successor(old *table, indexed bool) *table {
-	items, size := old.items[:old.count.Load()], len(old.items)
+	items := old.items[:old.count.Load()]
+	size := len(old.items)
 	if len(items) == size {
 		size *= 2
 	}

@@ -21,13 +21,15 @@ func agree(t *testing.T, m Map, want map[string]string, from string) {
 	var got []string
 	r.Scan([]byte(from), []byte{0xff}, func(key, value []byte) bool {
 		got = append(got, string(key))
-		if v := r.Get(key); v == nil || string(v) != string(r.GetUncached(key)) || string(v) != string(value) || string(v) != want[string(key)] {
+		v := r.Get(key)
+		if v == nil || string(v) != string(r.GetUncached(key)) || string(v) != string(value) || string(v) != want[string(key)] {
 			t.Fatalf("key %.20q has %.20q and %.20q, want %.20q", key, value, v, want[string(key)])
 		}
 		return true
 	})
 	must(t, r.Err)
-	if keys := slices.DeleteFunc(slices.Sorted(maps.Keys(want)), func(k string) bool { return k < from }); !slices.Equal(got, keys) {
+	keys := slices.DeleteFunc(slices.Sorted(maps.Keys(want)), func(k string) bool { return k < from })
+	if !slices.Equal(got, keys) {
 		t.Fatalf("%d keys from %q, want %d", len(got), from, len(keys))
 	}
 	if _, there := want[from]; there != (r.Get([]byte(from)) != nil) {
@@ -50,7 +52,8 @@ func TestTreeIsAnOrderedMap(t *testing.T) {
 		return fmt.Sprintf("%04d%s", i, strings.Repeat("k", 9000*(i%200/197)+i%150))
 	}
 	rng, pool, path := rand.New(rand.NewPCG(1, 2)), &Pool{Sync: func(*os.File) error { return nil }}, filepath.Join(t.TempDir(), "f")
-	pool.MaxCached, pool.Hot = 64<<10, func(key []byte) bool { return key[3]%2 == 0 }
+	pool.MaxCached = 64 << 10
+	pool.Hot = func(key []byte) bool { return key[3]%2 == 0 }
 	pool.Scattered = func(key []byte) bool { return key[1]%2 == 0 }
 	empty, err := pool.Create(path)
 	must(t, err)
@@ -91,7 +94,8 @@ func TestTreeIsAnOrderedMap(t *testing.T) {
 
 // The entries come in one buffer, in runs of any length, and some are larger than a node.
 func TestAppendedEntriesFollowTheOthers(t *testing.T) {
-	rng, pool := rand.New(rand.NewPCG(3, 4)), &Pool{Sync: func(*os.File) error { return nil }}
+	rng := rand.New(rand.NewPCG(3, 4))
+	pool := &Pool{Sync: func(*os.File) error { return nil }}
 	v, err := pool.Create(filepath.Join(t.TempDir(), "f"))
 	must(t, err)
 	defer v.File.Release()

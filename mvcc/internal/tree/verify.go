@@ -29,7 +29,8 @@ func Inspect(path string) (Version, []byte, error) {
 
 // CompareHeaders verifies that the disk has the headers that Inspect has got from the page cache.
 func (f *File) CompareHeaders() (err error) {
-	cached, stored := make([]byte, firstNode), make([]byte, firstNode)
+	cached := make([]byte, firstNode)
+	stored := make([]byte, firstNode)
 	_, err = f.fd.ReadAt(cached, 0)
 	if err == nil {
 		_, err = pagecache.NewUncachedReader(f.fd, f.path).ReadAt(stored, 0)

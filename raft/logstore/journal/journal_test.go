@@ -81,7 +81,8 @@ func (r *fixture) want(image []byte, n int) {
 		r.Fatalf("%d records, want %d: %v", len(records), n, err)
 	}
 	for i, rec := range records {
-		if b, err := rec.Read(bytes.NewReader(image), 0, int64(rec.Len)); err != nil || !bytes.Equal(b, r.data[i]) {
+		b, err := rec.Read(bytes.NewReader(image), 0, int64(rec.Len))
+		if err != nil || !bytes.Equal(b, r.data[i]) {
 			r.Fatalf("record %d differs: %v", rec.Seq, err)
 		}
 	}
@@ -113,7 +114,8 @@ func TestRing(t *testing.T) {
 		r := newFixture(t)
 		for range 60 {
 			r.file.Full = rng.IntN(2) == 0
-			if err := r.add(rng.IntN(11_000)); err != nil && (!errors.Is(err, journal.ErrFull) || len(r.data) == 0) {
+			err := r.add(rng.IntN(11_000))
+			if err != nil && (!errors.Is(err, journal.ErrFull) || len(r.data) == 0) {
 				t.Fatalf("with %d live records: %v", len(r.data), err)
 			}
 			r.want(r.durable(), len(r.data))
@@ -211,7 +213,8 @@ func TestLostWrite(t *testing.T) {
 
 func TestOneWriteOneSync(t *testing.T) {
 	a, b := wrappedFixture(t, 10), wrappedFixture(t, 110)
-	if writes, syncs := b.file.Writes-a.file.Writes, b.file.Syncs-a.file.Syncs; writes != 100 || syncs != 100 {
+	writes, syncs := b.file.Writes-a.file.Writes, b.file.Syncs-a.file.Syncs
+	if writes != 100 || syncs != 100 {
 		t.Errorf("100 records cost %d writes and %d syncs", writes, syncs)
 	}
 }

@@ -15,7 +15,8 @@ type Record struct {
 
 // Read returns n bytes of the record's data from byte from on, in memory of their own.
 func (r Record) Read(f io.ReaderAt, from, n int64) ([]byte, error) {
-	first, end := from/dataBytes, (from+n+dataBytes-1)/dataBytes
+	first := from / dataBytes
+	end := (from + n + dataBytes - 1) / dataBytes
 	b := make([]byte, (end-first)*SectorBytes)
 	if got, err := f.ReadAt(b, r.Off+first*SectorBytes); got < len(b) {
 		return nil, err

@@ -124,7 +124,8 @@ func (w *Writer) allocate(n int64) (int64, error) {
 	}
 	need := head + n + BlockBytes
 	if need > w.size && need <= w.limit {
-		if err := w.grow(min(w.limit, need+min(w.size, maxStepBytes))); err != nil && !fileutil.IsDiskFull(err) {
+		err := w.grow(min(w.limit, need+min(w.size, maxStepBytes)))
+		if err != nil && !fileutil.IsDiskFull(err) {
 			w.err = err
 			return 0, err
 		}

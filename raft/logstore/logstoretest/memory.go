@@ -135,7 +135,9 @@ func (l *memLog) with(u *wire.LogUpdate) *memLog {
 	}
 	if u.ResetTo != 0 {
 		n.entries = nil
-		s.First, s.Last, s.PrevTerm = u.ResetTo+1, u.ResetTo, u.ResetTerm
+		s.First = u.ResetTo + 1
+		s.Last = u.ResetTo
+		s.PrevTerm = u.ResetTerm
 	}
 	if len(u.Entries) > 0 {
 		keep := n.entries[:u.Entries[0].Index-s.First]

@@ -53,7 +53,9 @@ func (m *Model) Apply(u wire.LogUpdate) {
 	}
 	if u.ResetTo != 0 {
 		g.entries = map[wire.Index]wire.Entry{}
-		g.first, g.last, g.prevTerm = u.ResetTo+1, u.ResetTo, u.ResetTerm
+		g.first = u.ResetTo + 1
+		g.last = u.ResetTo
+		g.prevTerm = u.ResetTerm
 	}
 	for n, e := range u.Entries {
 		if n == 0 {
@@ -124,9 +126,12 @@ func (m *Model) reset(u *wire.LogUpdate, g *modelGroup) {
 	m.term++
 	u.ResetTo = max(g.first, g.hard.Commit+1) + wire.Index(m.rng.IntN(20))
 	u.ResetTerm = m.term
-	u.SetHardState, u.HardState = true, wire.HardState{Term: m.term, Commit: u.ResetTo}
+	u.SetHardState = true
+	u.HardState = wire.HardState{Term: m.term, Commit: u.ResetTo}
 	u.SetMembership, u.Membership = true, m.membership(wire.Index(m.rng.IntN(int(u.ResetTo))))
-	g.hard, g.first, g.last = u.HardState, u.ResetTo+1, u.ResetTo
+	g.hard = u.HardState
+	g.first = u.ResetTo + 1
+	g.last = u.ResetTo
 }
 
 // entries puts entries into u: mostly after the last one, sometimes in place of some that are not committed.
@@ -139,7 +144,8 @@ func (m *Model) entries(u *wire.LogUpdate, g *modelGroup) {
 	if m.rng.IntN(10) == 0 {
 		m.term++
 	}
-	u.SetHardState, u.HardState = true, wire.HardState{Term: m.term, Commit: min(g.hard.Commit, from-1)}
+	u.SetHardState = true
+	u.HardState = wire.HardState{Term: m.term, Commit: min(g.hard.Commit, from-1)}
 	if g.hard.Term == m.term {
 		u.HardState.Vote = g.hard.Vote
 	}
@@ -176,11 +182,13 @@ func (m *Model) membership(index wire.Index) wire.Membership {
 		case 1:
 			ms.Learners = append(ms.Learners, id)
 		case 3:
-			ms.Voters, ms.Outgoing = append(ms.Voters, id), append(ms.Outgoing, id)
+			ms.Voters = append(ms.Voters, id)
+			ms.Outgoing = append(ms.Outgoing, id)
 		case 4:
 			ms.Outgoing = append(ms.Outgoing, id)
 		case 5:
-			ms.Outgoing, ms.Demoted = append(ms.Outgoing, id), append(ms.Demoted, id)
+			ms.Outgoing = append(ms.Outgoing, id)
+			ms.Demoted = append(ms.Demoted, id)
 		}
 	}
 	return ms

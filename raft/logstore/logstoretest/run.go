@@ -368,8 +368,10 @@ func testResetRules(t *testing.T, s *storeUnderTest) {
 	known := put(1, entries(1, 1, 1, 2, 3, 4)...)
 	known.HardState.Commit = 2
 	s.commit(create, known)
-	noMembership, noHardState := resetUpdate(9, 3), resetUpdate(9, 3)
-	noMembership.SetMembership, noHardState.SetHardState = false, false
+	noMembership := resetUpdate(9, 3)
+	noHardState := resetUpdate(9, 3)
+	noMembership.SetMembership = false
+	noHardState.SetHardState = false
 	behind, future := resetUpdate(9, 3), resetUpdate(9, 3)
 	behind.HardState.Commit, future.Membership.Index = 8, 10
 	for name, u := range map[string]wire.LogUpdate{
@@ -391,7 +393,8 @@ func testResetRules(t *testing.T, s *storeUnderTest) {
 		}
 		s.refuses(name, u)
 	}
-	if st, _ := s.State(1); st.First != 1 || st.Last != 4 || st.HardState.Commit != 2 || len(st.Membership.Voters) != 3 {
+	st, _ := s.State(1)
+	if st.First != 1 || st.Last != 4 || st.HardState.Commit != 2 || len(st.Membership.Voters) != 3 {
 		t.Errorf("refused resets changed the group to %+v", st)
 	}
 	s.commit(wire.LogUpdate{Group: 1, CompactTo: 4})

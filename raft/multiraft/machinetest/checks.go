@@ -30,7 +30,8 @@ func checkSameLog(t *checkRun) {
 // first or the last. It does so on all replicas alike, so no comparison of replicas shows it.
 func checkSharedIndex(t *checkRun) {
 	for _, kept := range []int{0, perEntry - 1} {
-		one, other := t.next(probedEntries*perEntry), t.next(probedEntries*perEntry)
+		one := t.next(probedEntries * perEntry)
+		other := t.next(probedEntries * perEntry)
 		for i := kept; i < len(one); i += perEntry {
 			other[i].Data = one[i].Data
 		}
@@ -83,7 +84,8 @@ func checkComparable(t *checkRun) {
 	if _, can := one.(multiraft.Comparable); !can {
 		return
 	}
-	other, restored := t.machine(nil), t.restored(t.stateOf(one))
+	other := t.machine(nil)
+	restored := t.restored(t.stateOf(one))
 	rest := t.next(followUpCommands)
 	t.apply(one, rest)
 	t.apply(restored, rest)

@@ -138,7 +138,8 @@ func (t *checkRun) command() []byte { return append([]byte{}, t.Command(t.rng)..
 
 // applyBatch calls Apply as the engine does: the batch is cleared afterwards, and the data still belongs to the log.
 func applyBatch(m multiraft.StateMachine, cmds []multiraft.Command) ([][]byte, error) {
-	passed, data := slices.Clone(cmds), make([][]byte, len(cmds))
+	passed := slices.Clone(cmds)
+	data := make([][]byte, len(cmds))
 	for i, c := range cmds {
 		data[i] = bytes.Clone(c.Data)
 	}

@@ -13,8 +13,11 @@ func (w *simulation) compareState(p *pair) {
 	ours := p.now
 	if p.pending() && ours.applied != theirs.applied {
 		w.countDeparture(depAppliedLater)
-		theirs.applied, theirs.voters, theirs.learners = ours.applied, ours.voters, ours.learners
-		theirs.outgoing, theirs.demoted = ours.outgoing, ours.demoted
+		theirs.applied = ours.applied
+		theirs.voters = ours.voters
+		theirs.learners = ours.learners
+		theirs.outgoing = ours.outgoing
+		theirs.demoted = ours.demoted
 	}
 	p.inStep = [maxNodes + 1]bool{}
 	for n, next := range p.before.next {
@@ -55,7 +58,9 @@ func (w *simulation) compareLogs(p *pair) {
 // verify keeps the harness' own idea of how far p's log was compared with its leader's.
 func (w *simulation) verify(p *pair) {
 	if p.now.role != p.before.role || p.now.term != p.before.term || p.now.lead != p.before.lead {
-		p.verified, p.readIndex, p.answered = 0, 0, [maxNodes + 1]uint64{}
+		p.verified = 0
+		p.readIndex = 0
+		p.answered = [maxNodes + 1]uint64{}
 	}
 	p.verified = max(p.verified, p.before.commit)
 }

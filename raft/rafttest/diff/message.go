@@ -221,10 +221,13 @@ func (a *message) toTheirs() *pb.Message {
 	case wire.MsgAppend:
 		m.Entries = entriesToTheirs(a.entries)
 	case wire.MsgSnapshot:
-		m.Snapshot, m.Index, m.LogTerm = snapshotToTheirs(&a.snap), nil, nil
+		m.Snapshot = snapshotToTheirs(&a.snap)
+		m.Index = nil
+		m.LogTerm = nil
 	case wire.MsgAppendReply:
 		if a.reject {
-			m.RejectHint, m.LogTerm = new(uint64(a.hint)), new(uint64(a.hintTerm))
+			m.RejectHint = new(uint64(a.hint))
+			m.LogTerm = new(uint64(a.hintTerm))
 		}
 	case wire.MsgHeartbeat, wire.MsgHeartbeatReply:
 		m.Reject = nil

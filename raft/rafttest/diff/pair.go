@@ -90,9 +90,12 @@ func (w *simulation) newPair(id wire.NodeID, initial wire.Membership, seed uint6
 
 // forget resets the state that a restart loses.
 func (p *pair) forget() {
-	p.unmatched, p.out = [2][]unmatchedMessage{}, [2]output{}
-	p.asked, p.endedEarly = map[uint64]*read{}, map[uint64]departure{}
-	p.arrivals, p.answered = map[uint64]uint64{}, [maxNodes + 1]uint64{}
+	p.unmatched = [2][]unmatchedMessage{}
+	p.out = [2]output{}
+	p.asked = map[uint64]*read{}
+	p.endedEarly = map[uint64]departure{}
+	p.arrivals = map[uint64]uint64{}
+	p.answered = [maxNodes + 1]uint64{}
 	p.waiting = 0
 	p.verified, p.readIndex = 0, 0
 	p.acked = highestAck{}

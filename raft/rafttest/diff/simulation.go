@@ -300,7 +300,8 @@ func (w *simulation) start(p *pair) {
 		p.now = p.ours.state()
 		p.theirs.start(p.now.commit)
 		for side, hard := range [2]wire.HardState{p.ours.hard, p.theirs.hard} {
-			if err := w.safety[side].restarted(p.id, hard, [2]wire.Index{p.ours.applied, p.theirs.applied}[side]); err != nil {
+			err := w.safety[side].restarted(p.id, hard, [2]wire.Index{p.ours.applied, p.theirs.applied}[side])
+			if err != nil {
 				w.failf(p, "%s: %v", sideNames[side], err)
 			}
 		}

@@ -189,7 +189,8 @@ func (w *simulation) change(p *pair, set wire.ChangeSet) {
 			w.countDeparture(depChangeRefused)
 			return
 		}
-		if err := p.theirs.node.ProposeConfChange(changeToTheirs(wire.AppendChangeSet(nil, &set))); err != nil {
+		err := p.theirs.node.ProposeConfChange(changeToTheirs(wire.AppendChangeSet(nil, &set)))
+		if err != nil {
 			w.failf(p, "ours takes a change, the reference says %v", err)
 		}
 	})
@@ -280,7 +281,8 @@ func (w *simulation) recount(p *pair) {
 	s := p.theirs.state()
 	m := &pb.Message{Type: pb.MsgVoteResp.Enum(), From: new(uint64(p.id)), To: new(uint64(p.id)), Term: new(uint64(s.term))}
 	if s.role == raft.PreCandidate {
-		m.Type, m.Term = pb.MsgPreVoteResp.Enum(), new(uint64(s.term)+1)
+		m.Type = pb.MsgPreVoteResp.Enum()
+		m.Term = new(uint64(s.term) + 1)
 	}
 	p.theirs.step(m)
 }

@@ -196,7 +196,8 @@ func (t *theirs) applyChange(cc *pb.ConfChangeV2) {
 	changes := cc.GetChanges()
 	moved := 0
 	for _, ch := range changes {
-		if voter := slices.Contains(t.conf.GetVoters(), ch.GetNodeId()); voter != (ch.GetType() == pb.ConfChangeAddNode) {
+		voter := slices.Contains(t.conf.GetVoters(), ch.GetNodeId())
+		if voter != (ch.GetType() == pb.ConfChangeAddNode) {
 			moved++
 		}
 	}

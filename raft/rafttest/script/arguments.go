@@ -125,7 +125,8 @@ func (a arguments) is(key string, v uint64) bool {
 func changes(words []string) (wire.ChangeSet, error) {
 	var set wire.ChangeSet
 	for i := 0; i+1 < len(words); i += 2 {
-		kind, number := rafttest.ChangeNamed(words[i]), parseNumber(words[i+1])
+		kind := rafttest.ChangeNamed(words[i])
+		number := parseNumber(words[i+1])
 		switch {
 		case words[i] == "if":
 			set.SetBase, set.Base = true, wire.Index(number)

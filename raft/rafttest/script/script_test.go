@@ -69,7 +69,8 @@ func TestNetworkByHand(t *testing.T) {
 	if out := s.Run("hold", words("1->3")); !strings.Contains(out, "held 1->3 pre-vote") {
 		t.Error(out)
 	}
-	if out := s.Run("deliver", words("full")); !strings.HasPrefix(out, "drop 1->2 pre-vote") || strings.Contains(out, "1->3") {
+	out := s.Run("deliver", words("full"))
+	if !strings.HasPrefix(out, "drop 1->2 pre-vote") || strings.Contains(out, "1->3") {
 		t.Error(out)
 	}
 	s.Run("release", nil)

@@ -67,7 +67,8 @@ var allTiers = []string{"integration", "e2e", "programs", "upgrade", "long", "ma
 // report prints the ten slowest tests and the totals. If tags are given, every test that they select must have passed, and no test
 // may be outside all tiers.
 func report(events io.Reader, tests []test, tags []string, out io.Writer) error {
-	passed, failed := map[string]float64{}, map[string]bool{}
+	passed := map[string]float64{}
+	failed := map[string]bool{}
 	err := readEvents(events, func(e event, _ []byte) error {
 		switch name := e.Package + " " + e.Test; {
 		case e.Test == "" || strings.Contains(e.Test, "/"):

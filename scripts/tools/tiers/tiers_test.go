@@ -67,7 +67,8 @@ func TestChangedPackagesRunAndTheOthersTakeTurns(t *testing.T) {
 	}
 	choose := func(commit int, changed map[string]bool) string {
 		var out strings.Builder
-		if err := (turns{fmt.Sprint(commit), changed, 4}).filter(strings.NewReader(all.String()), &out); err != nil {
+		err := (turns{fmt.Sprint(commit), changed, 4}).filter(strings.NewReader(all.String()), &out)
+		if err != nil {
 			t.Fatal(err)
 		}
 		return out.String()

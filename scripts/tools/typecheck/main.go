@@ -58,7 +58,8 @@ func main() {
 	if len(os.Args) != 2 {
 		log.Fatal("usage: go list -deps -json PACKAGES | typecheck GOARCH")
 	}
-	positions, checked := token.NewFileSet(), map[string]*types.Package{}
+	positions := token.NewFileSet()
+	checked := map[string]*types.Package{}
 	var faults error
 	for in := json.NewDecoder(os.Stdin); in.More(); {
 		p := listed{checked: checked}

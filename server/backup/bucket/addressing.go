@@ -48,7 +48,8 @@ func (a *addressing) lookup(url.URL, string) minio.BucketLookupType {
 func (a *addressing) do(call func() error) error {
 	settled := a.style != minio.BucketLookupAuto || a.demanded.Load()
 	err := call()
-	if r := minio.ToErrorResponse(err); settled || r.XMLName.Local == "" || !demandsHost.MatchString(r.Code+" "+r.Message) {
+	r := minio.ToErrorResponse(err)
+	if settled || r.XMLName.Local == "" || !demandsHost.MatchString(r.Code+" "+r.Message) {
 		return err
 	}
 	a.demanded.Store(true)

@@ -262,7 +262,8 @@ func TestDirectoryRemovesLeftovers(t *testing.T) {
 	b := open(t, bucket.Location{URL: root})
 	put(t, b, "c/f/life/a")
 	wantError(t, "put", b.Put(t.Context(), "c/f/b", iotest.ErrReader(io.ErrClosedPipe)), "closed pipe")
-	old, young := filepath.Join(root, ".partial", "old"), filepath.Join(root, ".partial", "young")
+	old := filepath.Join(root, ".partial", "old")
+	young := filepath.Join(root, ".partial", "young")
 	must(t, errors.Join(os.WriteFile(old, nil, 0o600), os.WriteFile(young, nil, 0o600), os.Chtimes(old, time.Time{}, time.Now().Add(-25*time.Hour))))
 	must(t, b.Delete(t.Context(), []string{"c/f/life/a"}))
 	partial, _ := filepath.Glob(filepath.Join(root, ".partial", "*"))
@@ -289,7 +290,8 @@ func TestOpenRefusesWithoutQuotingPasswords(t *testing.T) {
 		{URL: "s3://backups", Endpoint: "http://"},
 		{URL: "s3://backups", Endpoint: endpoint, Credentials: filepath.Join(t.TempDir(), "none")},
 	} {
-		if _, err := bucket.Open(l, nil); !errors.Is(err, bucket.ErrLocation) || strings.Contains(err.Error(), "hunter2") {
+		_, err := bucket.Open(l, nil)
+		if !errors.Is(err, bucket.ErrLocation) || strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("%+v: %v", l, err)
 		}
 	}

@@ -75,7 +75,8 @@ func readKey(path string) (credentials.Value, error) {
 	if err != nil {
 		return credentials.Value{}, fmt.Errorf("read the credentials: %w", err)
 	}
-	profiles, profile := map[string]map[string]string{}, "default"
+	profiles := map[string]map[string]string{}
+	profile := "default"
 	for line := range strings.Lines(text) {
 		line = strings.TrimSpace(line)
 		if heading, ok := strings.CutPrefix(line, "["); ok {

@@ -50,7 +50,8 @@ func TestCredentialsAsPeopleSaveThem(t *testing.T) {
 	each := func(line string) string {
 		return fmt.Sprintf(line, idName, "ID") + "\n" + fmt.Sprintf(line, secretName, secret)
 	}
-	file, windows := filepath.Join(t.TempDir(), "key"), strings.ReplaceAll("[default]\n"+plain, "\n", "\r\n")
+	file := filepath.Join(t.TempDir(), "key")
+	windows := strings.ReplaceAll("[default]\n"+plain, "\n", "\r\n")
 	for _, text := range []string{
 		plain, windows, "\ufeff" + plain, inUTF16(binary.LittleEndian, windows), inUTF16(binary.BigEndian, plain),
 		each("%s=%s"), each(`export %s="%s"`), each("\texport\t%s='%s';"), each("%s = “%s”"), each("%s\u00a0=\u00a0%s\u00a0"),

@@ -79,7 +79,8 @@ func (b *s3) deleteEach(ctx context.Context, keys []string) error {
 			break
 		}
 		group.Go(func() error {
-			if err := b.client.RemoveObject(running, b.name, b.prefix+key, minio.RemoveObjectOptions{}); !missing(err) {
+			err := b.client.RemoveObject(running, b.name, b.prefix+key, minio.RemoveObjectOptions{})
+			if !missing(err) {
 				return err
 			}
 			return nil

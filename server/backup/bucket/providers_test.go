@@ -163,7 +163,8 @@ func TestPublicCAsAreTrustedOnlyIfTheSystemHasNone(t *testing.T) {
 	for system, want := range map[*x509.CertPool]bool{nil: true, x509.NewCertPool(): true, other: false} {
 		pool, err := bucket.TrustedCAs(system)
 		must(t, err)
-		if _, err := amazon.Verify(x509.VerifyOptions{Roots: pool, CurrentTime: amazon.NotBefore}); (err == nil) != want {
+		_, err = amazon.Verify(x509.VerifyOptions{Roots: pool, CurrentTime: amazon.NotBefore})
+		if (err == nil) != want {
 			t.Errorf("want trust in Amazon's authority to be %v, got %v", want, err)
 		}
 	}

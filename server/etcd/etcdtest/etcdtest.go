@@ -234,7 +234,8 @@ func (c *Cluster) start(id flotilla.NodeID, socket net.PacketConn) error {
 	} else {
 		cfg.Host.Join = c.runningPeers()
 	}
-	cfg.Etcd.Plain, cfg.DialSource = !c.options.TLS, c.DialTCP
+	cfg.Etcd.Plain = !c.options.TLS
+	cfg.DialSource = c.DialTCP
 	if dial := c.options.DialSource; dial != nil {
 		cfg.DialSource = func(ctx context.Context, addr string) (net.Conn, error) { return dial(ctx, id, addr) }
 	}
@@ -242,7 +243,8 @@ func (c *Cluster) start(id flotilla.NodeID, socket net.PacketConn) error {
 		cfg.Host.NewMachine = func(flotilla.GroupID) flotilla.StateMachine { return kv.New() } // Options.Host may wrap it
 		cfg.Etcd.ElectionTimeout = time.Second
 	} else if c.network == (loopback{}) {
-		cfg.HTTPListener, cfg.Server.LocalNames = c.Listen(), true
+		cfg.HTTPListener = c.Listen()
+		cfg.Server.LocalNames = true
 	}
 	if c.options.Host != nil {
 		c.options.Host(&cfg.Host)
@@ -281,7 +283,8 @@ func (c *Cluster) runningPeers() (addrs []string) {
 // Join starts a node with the next id and an empty directory, and waits until it is ready. Its replicas arrive later.
 func (c *Cluster) Join() flotilla.NodeID {
 	c.t.Helper()
-	id, socket := flotilla.NodeID(len(c.peers)+1), c.network.ListenUDP(c.t, "")
+	id := flotilla.NodeID(len(c.peers) + 1)
+	socket := c.network.ListenUDP(c.t, "")
 	c.peers[id] = socket.LocalAddr().String()
 	c.check(c.start(id, socket))
 	c.awaitReady(c.nodes[id])

@@ -39,10 +39,12 @@ func TestJoinedNodesTakeOverAndCanBeCutOff(t *testing.T) {
 		if err != nil || !slices.Equal(c.Running(), []flotilla.NodeID{2, 3}) {
 			t.Errorf("the nodes %v create a keyspace: %v", c.Running(), err)
 		}
-		if st, err := c.Client().Survey(t.Context()); err != nil || st.Nodes[1].Report == nil || st.Nodes[2].Report == nil {
+		st, err := c.Client().Survey(t.Context())
+		if err != nil || st.Nodes[1].Report == nil || st.Nodes[2].Report == nil {
 			t.Errorf("a survey lacks a report: %+v, %v", st.Nodes, err)
 		}
-		if all, err := c.Beside(etcdtest.Options{}).Client().Keyspaces(t.Context()); err != nil || len(all) > 0 {
+		all, err := c.Beside(etcdtest.Options{}).Client().Keyspaces(t.Context())
+		if err != nil || len(all) > 0 {
 			t.Errorf("the second cluster has the keyspaces %v: %v", all, err)
 		}
 	})

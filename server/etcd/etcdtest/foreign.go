@@ -40,7 +40,9 @@ func NewAuthority(t testing.TB, name string) *Authority {
 func (a *Authority) Intermediate(name string) *Authority {
 	a.t.Helper()
 	cert := a.Issue(name, func(c *x509.Certificate) {
-		c.IsCA, c.BasicConstraintsValid, c.KeyUsage = true, true, x509.KeyUsageCertSign
+		c.IsCA = true
+		c.BasicConstraintsValid = true
+		c.KeyUsage = x509.KeyUsageCertSign
 	})
 	below := &Authority{Certificate: cert.Leaf, t: a.t}
 	below.key, _ = cert.PrivateKey.(*ecdsa.PrivateKey)

@@ -28,7 +28,8 @@ func TestLoadPassesThroughTheHistoryAndThenCostsNothing(t *testing.T) {
 				Reads: 2, Writes: 1, ReadUS: 4000, WriteUS: 5000, SlowestReadUS: 3000, SlowestWriteUS: 5000, ReceivedBytes: 6, SentBytes: 7, Refusals: 1,
 			}
 			time.Sleep(protocol.LoadSeconds * time.Second)
-			if u := m.Usage(); u.Recent != want || u.Total.Reads != 2*(round+1) || u.Refused != (protocol.Refusals{Streams: round + 1}) {
+			u := m.Usage()
+			if u.Recent != want || u.Total.Reads != 2*(round+1) || u.Refused != (protocol.Refusals{Streams: round + 1}) {
 				t.Errorf("after ten seconds: %+v", u)
 			}
 			time.Sleep(stepTime)

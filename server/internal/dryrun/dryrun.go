@@ -82,7 +82,8 @@ func keyspacesAfter(v *catalog.View, name string) (page []ops.DeclaredKeyspace) 
 }
 
 func (r *dryRun) describeKeyspace(want ops.DeclaredKeyspace) ops.DescribedKeyspace {
-	k, g := ops.DescribedKeyspace{Name: want.Name}, catalog.Group{ID: wire.MaxNumber, Name: want.Name}
+	k := ops.DescribedKeyspace{Name: want.Name}
+	g := catalog.Group{ID: wire.MaxNumber, Name: want.Name}
 	if id, exists := r.now.Keyspace(want.Name); exists {
 		g, _ = r.now.FindGroup(id)
 		k.Group, k.Trials = id, tryExisting(r.now, r.after, g, want.Settings)
@@ -98,7 +99,10 @@ func (r *dryRun) describeKeyspace(want ops.DeclaredKeyspace) ops.DescribedKeyspa
 		}
 		k.Deleted = k.NameRefusal == "" && certauth.WasDeleted(r.now, want.Name) // a restore repeats revocations before its data arrives
 	}
-	k.Settings, k.Open, k.Suspended, k.Issuers = settingsOf(r.now, &g), g.Access.Open, g.Access.Suspended, g.Access.Issuers
+	k.Settings = settingsOf(r.now, &g)
+	k.Open = g.Access.Open
+	k.Suspended = g.Access.Suspended
+	k.Issuers = g.Access.Issuers
 	for _, der := range g.Access.Authorities {
 		ca, err := x509.ParseCertificate([]byte(der))
 		k.Trust = append(k.Trust, ops.TrustedCA{DER: []byte(der), Home: err == nil && certauth.IsHome(r.now, g.Name, ca)})

@@ -15,7 +15,8 @@ func TestASetAsideCopyIsThePastOfAFreeNameOnly(t *testing.T) {
 		{ID: 3, Name: "live-replaced-3", FormerName: "live", Until: 1},
 		{ID: 4, Name: "live"},
 	}
-	if got := recordedPasts(v); len(got) != 1 || got["gone"].Restore != "flotilla keyspace copy gone-replaced-2 gone" {
+	got := recordedPasts(v)
+	if len(got) != 1 || got["gone"].Restore != "flotilla keyspace copy gone-replaced-2 gone" {
 		t.Errorf("got %+v", got)
 	}
 }

@@ -57,7 +57,8 @@ func tryAll(v *catalog.View, g *catalog.Group, wanted []ops.Setting) (trials []o
 				continue
 			}
 			if next, err := try(v, *g, s); err != nil {
-				refused, again = append(refused, ops.Trial{Setting: s, Refusal: reason(err)}), append(again, s)
+				refused = append(refused, ops.Trial{Setting: s, Refusal: reason(err)})
+				again = append(again, s)
 			} else {
 				s.Value = steward.SettingsOf(v, &next)[s.Name]
 				if s.Value != was {

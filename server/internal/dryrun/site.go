@@ -54,11 +54,13 @@ func Site(ctx context.Context, host *flotilla.Host, port ops.Port, known []byte)
 	r := dryRun{admin: host.Admin(), now: v, after: v}
 	for i, k := range all {
 		all[i] = r.describeKeyspace(ops.DeclaredKeyspace{Name: k.Name})
-		all[i].Quota, all[i].Size = sizes[k.Group].Quota, sizes[k.Group].Bytes
+		all[i].Quota = sizes[k.Group].Quota
+		all[i].Size = sizes[k.Group].Bytes
 	}
 	s.Description = ops.Description{Level: v.Level(), Settings: settingsOf(v, &meta), Keyspaces: all}
 	s.Revocations, s.Bindings = slices.DeleteFunc(slices.Clone(meta.Access.Revoked), certauth.IsRecord), certauth.Bindings(v)
-	s.Former, s.RevokedNames = meta.Access.Former, meta.Access.RevokedNames
+	s.Former = meta.Access.Former
+	s.RevokedNames = meta.Access.RevokedNames
 	for _, n := range v.Topology.Nodes {
 		if v.Eligible(n) {
 			s.Nodes, s.Zones = s.Nodes+1, append(s.Zones, n.Zone)

@@ -71,10 +71,11 @@ func TestErrorsAreThoseOfPackageNet(t *testing.T) {
 func TestMessagesAllocateNothing(t *testing.T) {
 	a, b := pair(t)
 	message := make([]byte, 1)
-	if n := testing.AllocsPerRun(100, func() {
+	n := testing.AllocsPerRun(100, func() {
 		_, _ = a.Write(message)
 		_, _ = b.Read(message)
-	}); n != 0 {
+	})
+	if n != 0 {
 		t.Errorf("%.0f allocations", n)
 	}
 }

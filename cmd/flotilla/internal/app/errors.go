@@ -53,7 +53,8 @@ var prefixedCommands = regexp.MustCompile(`^(serve|dev|status|health|bench|(kv|g
 
 // withoutRefusalPrefix returns e without refusalPrefix, unless the command that has failed with err keeps that.
 func withoutRefusalPrefix(e *exit.Error, err error) *exit.Error {
-	if run, ok := errors.AsType[*cmdline.RunError](err); !ok || prefixedCommands.MatchString(run.Settings.Command) {
+	run, ok := errors.AsType[*cmdline.RunError](err)
+	if !ok || prefixedCommands.MatchString(run.Settings.Command) {
 		return e
 	}
 	return exit.Named(e.Code, e.Name, errors.New(refusalPrefix.ReplaceAllString(e.Error(), "")), e.Hint)

@@ -105,7 +105,8 @@ func TestWriteGoesToAnotherNodeOnlyIfItWasNotApplied(t *testing.T) {
 
 func TestWritePassesOverASilentNode(t *testing.T) {
 	silent, working := listenOnLoopback(t), &fakeEtcd{}
-	if code, output := runEtcd("put k v", silent.Addr().String(), working.start(t)); code != exit.OK || working.puts.Load() != 1 {
+	code, output := runEtcd("put k v", silent.Addr().String(), working.start(t))
+	if code != exit.OK || working.puts.Load() != 1 {
 		t.Errorf("exit %d after %d puts: %s", code, working.puts.Load(), output)
 	}
 }
@@ -119,24 +120,29 @@ func TestWatchResumesAfterWhatItHasSeen(t *testing.T) {
 		"an event": {[]*pb.WatchResponse{{Events: []*mvccpb.Event{{Kv: &mvccpb.KeyValue{Key: []byte("k"), ModRevision: 15}}}}}, 16},
 		"progress": {[]*pb.WatchResponse{{Header: &pb.ResponseHeader{Revision: 20}}}, 21},
 	} {
-		first, second := &fakeEtcd{responses: c.seen}, &fakeEtcd{responses: []*pb.WatchResponse{{Canceled: true, CompactRevision: 99}}}
+		first := &fakeEtcd{responses: c.seen}
+		second := &fakeEtcd{responses: []*pb.WatchResponse{{Canceled: true, CompactRevision: 99}}}
 		code, output := runEtcd("watch k", first.start(t), second.start(t))
-		if from := second.watchedFrom.Load(); from != c.want || code != exit.Precondition || !strings.Contains(output, "--rev 99") {
+		from := second.watchedFrom.Load()
+		if from != c.want || code != exit.Precondition || !strings.Contains(output, "--rev 99") {
 			t.Errorf("after %s: resumed at %d, want %d; exit %d: %s", name, from, c.want, code, output)
 		}
 	}
 }
 
 func TestWatchDoesNotResumeInAnotherKeyspace(t *testing.T) {
-	first, second := &fakeEtcd{clusterID: 1}, &fakeEtcd{clusterID: 2, responses: []*pb.WatchResponse{{Canceled: true}}}
-	if _, output := runEtcd("watch k", first.start(t), second.start(t)); !strings.Contains(output, `"code":"other_keyspace"`) {
+	first := &fakeEtcd{clusterID: 1}
+	second := &fakeEtcd{clusterID: 2, responses: []*pb.WatchResponse{{Canceled: true}}}
+	_, output := runEtcd("watch k", first.start(t), second.start(t))
+	if !strings.Contains(output, `"code":"other_keyspace"`) {
 		t.Error(output)
 	}
 }
 
 func TestPrefixRange(t *testing.T) {
 	for prefix, end := range map[string]string{"a": "b", "a/": "a0", "a\xff": "b", "\xff\xff": "\x00", "": "\x00"} {
-		if got := etcdclient.PrefixRange([]byte(prefix)); string(got.End) != end || prefix != "" && string(got.Key) != prefix {
+		got := etcdclient.PrefixRange([]byte(prefix))
+		if string(got.End) != end || prefix != "" && string(got.Key) != prefix {
 			t.Errorf("%q: from %q to %q, want to %q", prefix, got.Key, got.End, end)
 		}
 	}

@@ -14,7 +14,8 @@ import (
 func printed(t *testing.T, words ...string) string {
 	t.Helper()
 	var out strings.Builder
-	if code := run(append([]string{"flotilla"}, words...), &shell.Shell{Out: &out, Err: &out, Version: versionInfo(Release)}); code != exit.OK {
+	code := run(append([]string{"flotilla"}, words...), &shell.Shell{Out: &out, Err: &out, Version: versionInfo(Release)})
+	if code != exit.OK {
 		t.Errorf("%q: exit %d: %s", words, code, &out)
 	}
 	return out.String()
@@ -24,7 +25,8 @@ func printed(t *testing.T, words ...string) string {
 func refusal(t *testing.T, line string) string {
 	t.Helper()
 	var out strings.Builder
-	if code := run(strings.Fields("flotilla "+line), &shell.Shell{Out: &out, Err: &out, Terminal: true}); code != exit.Usage {
+	code := run(strings.Fields("flotilla "+line), &shell.Shell{Out: &out, Err: &out, Terminal: true})
+	if code != exit.Usage {
 		t.Errorf("%s: exit %d: %s", line, code, &out)
 	}
 	return out.String()
@@ -32,7 +34,8 @@ func refusal(t *testing.T, line string) string {
 
 func TestWordsOfEtcdAreAnsweredWithOurs(t *testing.T) {
 	t.Chdir(t.TempDir())
-	if err := os.WriteFile("etcd.yaml", []byte("name: a\nlog-level: info\nlisten-client-urls: http://a:2379\n"), 0o600); err != nil {
+	err := os.WriteFile("etcd.yaml", []byte("name: a\nlog-level: info\nlisten-client-urls: http://a:2379\n"), 0o600)
+	if err != nil {
 		t.Fatal(err)
 	}
 	for line, want := range map[string]string{
@@ -76,7 +79,8 @@ func TestEveryFlagOfEtcdHasAnAnswer(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	root, advice := program(), regexp.MustCompile(`: use (--[\w-]+)|: flotilla (.*)`)
+	root := program()
+	advice := regexp.MustCompile(`: use (--[\w-]+)|: flotilla (.*)`)
 	for flag := range strings.FieldsSeq(string(theirs)) {
 		if lookUpCommandLine(root, []string{"serve", flag}) == nil {
 			continue

@@ -36,7 +36,8 @@ func (p probe) settings(flags ...string) (got *cmdline.Settings) {
 			return nil
 		}),
 	}}}
-	if _, err := cmdline.Run(p.Context(), app, slices.Concat([]string{"flotilla", "probe"}, strings.Fields(p.command.ArgsUsage), flags)); err != nil {
+	_, err := cmdline.Run(p.Context(), app, slices.Concat([]string{"flotilla", "probe"}, strings.Fields(p.command.ArgsUsage), flags))
+	if err != nil {
 		p.Fatalf("%q: %v", flags, err)
 	}
 	return got
@@ -140,7 +141,8 @@ func TestFingerprintIsNoSerial(t *testing.T) {
 	if got, err := cert.ReadRevocations([]string{strings.Repeat("ab", 32)}); err == nil {
 		t.Errorf("a fingerprint revokes %v", got)
 	}
-	if got, err := cert.ReadRevocations([]string{"serial=0123456789ABCDEF"}); err != nil || got[0].String() != "serial:123456789abcdef" {
+	got, err := cert.ReadRevocations([]string{"serial=0123456789ABCDEF"})
+	if err != nil || got[0].String() != "serial:123456789abcdef" {
 		t.Errorf("openssl's serial is read as %v: %v", got, err)
 	}
 }
@@ -148,7 +150,8 @@ func TestFingerprintIsNoSerial(t *testing.T) {
 func TestRestoreUnderAnEmptyNameReplacesNothing(t *testing.T) {
 	var out strings.Builder
 	args := []string{"flotilla", "keyspace", "restore", "prod", "--as", "", "--yes"}
-	if code := run(args, &shell.Shell{Out: &out, Err: &out}); code != exit.Usage || !strings.Contains(out.String(), "the name is empty") {
+	code := run(args, &shell.Shell{Out: &out, Err: &out})
+	if code != exit.Usage || !strings.Contains(out.String(), "the name is empty") {
 		t.Errorf("exit %d: %s", code, &out)
 	}
 }

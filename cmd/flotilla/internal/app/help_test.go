@@ -73,7 +73,8 @@ func TestHelpFitsATerminal(t *testing.T) {
 				t.Errorf("flotilla %s: this line is too wide:\n%s", path, line)
 			}
 		}
-		if limit, found := maxLines[path]; found && (strings.Count(help, "\n") > limit || !strings.HasSuffix(help, " --help-all\n")) {
+		limit, found := maxLines[path]
+		if found && (strings.Count(help, "\n") > limit || !strings.HasSuffix(help, " --help-all\n")) {
 			t.Errorf("flotilla %s: want at most %d lines, and --help-all in the last:\n%s", path, limit, help)
 		}
 		for _, sub := range c.VisibleCommands() {
@@ -92,7 +93,8 @@ func TestHelpFitsATerminal(t *testing.T) {
 func TestHelpShowsRareCommandsOnRequestAndUnlistedOnesAlways(t *testing.T) {
 	app := newApp(&shell.Shell{})
 	app.Commands = append(app.Commands, &cli.Command{Name: "ping", Usage: "ask a node; with details"})
-	if help := helpOf(t, app, ""); !strings.Contains(help, "Other commands:\n  ping      ask a node\n") || strings.Contains(help, "kubernetes") {
+	help := helpOf(t, app, "")
+	if !strings.Contains(help, "Other commands:\n  ping      ask a node\n") || strings.Contains(help, "kubernetes") {
 		t.Error(help)
 	}
 }

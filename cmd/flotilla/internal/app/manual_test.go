@@ -37,7 +37,8 @@ func TestManualNamesRealCommands(t *testing.T) {
 			}
 			for _, line := range commandLinesIn(string(text), root) {
 				checked++
-				if err := lookUpCommandLine(root, strings.Fields(strings.TrimPrefix(line, "help"))); err != nil {
+				err := lookUpCommandLine(root, strings.Fields(strings.TrimPrefix(line, "help")))
+				if err != nil {
 					t.Errorf("%s: flotilla %s: %v", page, line, err)
 				}
 			}

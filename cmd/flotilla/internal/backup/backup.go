@@ -249,7 +249,8 @@ func backupList(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 			case span.Gap:
 				note = "a gap follows"
 			case span.Lost || k.Name == span.Name && missingObjects(k, span.ToRevision) != nil:
-				line.Lost, note = true, "later objects were uploaded, but are missing"
+				line.Lost = true
+				note = "later objects were uploaded, but are missing"
 			case i+1 < len(spans) && spans[i+1].Name == span.Name:
 				note = "replaced"
 			case span.Deleted || len(runningKeyspaces) > 0 && k.Name == "":
@@ -345,13 +346,16 @@ type verifiedSpan struct {
 }
 
 func backupVerify(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
-	name, verify := readOptionalName(s), (*backup.Reader).Verify
+	name := readOptionalName(s)
+	verify := (*backup.Reader).Verify
 	if s.On("latest") {
 		verify = (*backup.Reader).VerifyLatest
 	}
 	return withBackup(ctx, sh, s, func(c connect.Connection, r *backup.Reader) error {
 		live := liveHashes(c, name, r.Cluster())
-		runningKeyspaces, spans, reached := runningKeyspaces(c), 0, map[wire.GroupID]int64{}
+		runningKeyspaces := runningKeyspaces(c)
+		spans := 0
+		reached := map[wire.GroupID]int64{}
 		var failures []error
 		report := func(v backup.Verdict) {
 			line := verifiedSpan{Verdict: v, Intact: v.Err == nil}

@@ -61,7 +61,8 @@ func ReadClusterSources(s *cmdline.Settings) clusterrestore.Request {
 }
 
 func clusterRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
-	mode, q := shell.ReadOutput(s, sh), ReadClusterSources(s)
+	mode := shell.ReadOutput(s, sh)
+	q := ReadClusterSources(s)
 	q.DryRun = s.On("dry-run")
 	q.Node = readRestoredNode(s, q.DryRun)
 	if err := s.Err(); err != nil {
@@ -103,7 +104,8 @@ func restoreCluster(
 
 // readRestoredNode reads the node's own settings as serve does. A dry run needs none of them.
 func readRestoredNode(s *cmdline.Settings, dryRun bool) flotilla.RestoreConfig {
-	id, listed := flotilla.NodeID(s.Number("node-id", 1, uint64(wire.MaxNodeID))), shell.ReadInitialCluster(s)
+	id := flotilla.NodeID(s.Number("node-id", 1, uint64(wire.MaxNodeID)))
+	listed := shell.ReadInitialCluster(s)
 	addr := cmp.Or(s.Address("advertise"), listed[id], s.Address("listen"))
 	cfg := flotilla.RestoreConfig{Dir: s.Text("data"), NodeID: id, Nodes: map[flotilla.NodeID]string{id: addr}, TLSDir: s.Text("tls-dir")}
 	if s.Given("cluster") {
@@ -178,7 +180,8 @@ func printClusterRestore(sh *shell.Shell, mode string, r *clusterrestore.Result,
 	kept := func(g clusterrestore.Group) bool { return !g.Lost }
 	// The losses come last, where a thousand other rows do not hide them.
 	for _, g := range append(slices.DeleteFunc(slices.Clone(r.Groups), lost), slices.DeleteFunc(slices.Clone(r.Groups), kept)...) {
-		name, lacks := cmp.Or(g.Keyspace, "(kv)"), cmp.Or(g.Lacks, "nothing")
+		name := cmp.Or(g.Keyspace, "(kv)")
+		lacks := cmp.Or(g.Lacks, "nothing")
 		if g.ID == wire.MetadataGroup {
 			name = "(catalog)"
 		}

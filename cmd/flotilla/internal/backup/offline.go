@@ -148,7 +148,9 @@ func dumpJSON(v *catalog.View) any {
 		out.Nodes = append(out.Nodes, node{nodeJSON{n.ID, n.Addr, n.HTTP, n.State.String()}, uint64(n.Generation)})
 	}
 	for _, g := range v.Groups {
-		voters, learners := append([]wire.NodeID{}, g.Voters...), append([]wire.NodeID{}, g.Learners...) // [], never null
+		// [], never null
+		voters := append([]wire.NodeID{}, g.Voters...)
+		learners := append([]wire.NodeID{}, g.Learners...)
 		out.Groups = append(out.Groups, group{uint64(g.ID), voters, learners, shardsOf(v, g.ID), g.Name})
 	}
 	return out

@@ -19,7 +19,8 @@ func TestAbsentVotersAreAskedForOnlyIfTheyWouldHelp(t *testing.T) {
 		"none is absent":             {[]salvage.Group{{Verdict: salvage.Missing}}, false},
 		"absent from a complete one": {[]salvage.Group{{Verdict: salvage.Complete, Absent: absent}, {Verdict: salvage.Incomplete}}, false},
 	} {
-		if hint := overrideHint(&salvage.Report{Nodes: []flotilla.NodeID{1, 2}, Groups: c.groups}); strings.Contains(hint, "absent voters") != c.asked {
+		hint := overrideHint(&salvage.Report{Nodes: []flotilla.NodeID{1, 2}, Groups: c.groups})
+		if strings.Contains(hint, "absent voters") != c.asked {
 			t.Errorf("%s: %s", name, hint)
 		}
 	}

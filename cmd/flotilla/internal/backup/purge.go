@@ -116,7 +116,8 @@ func deletedAmong(c connect.Connection, ids []wire.GroupID) (deleted []wire.Grou
 	deleted = slices.Clone(ids)
 	for _, k := range live {
 		if i := slices.Index(deleted, k.Group); i >= 0 {
-			deleted, left = slices.Delete(deleted, i, i+1), append(left, k.Name)
+			deleted = slices.Delete(deleted, i, i+1)
+			left = append(left, k.Name)
 		}
 	}
 	return deleted, left, nil

@@ -223,7 +223,8 @@ func (x *restorer) fromBackup(r *backup.Reader, m backup.Moment, own bool) error
 		x.sh.PrintNotes([]string{fmt.Sprintf("the backup of %s is known to be complete only up to %s: a write between then and the requested time would be missing",
 			x.name, state.Complete.Format(TimeLayout))})
 	}
-	x.saved, x.options.State = restoreResult{SavedRevision: state.Revision, Time: state.Time.UTC()}, true
+	x.saved = restoreResult{SavedRevision: state.Revision, Time: state.Time.UTC()}
+	x.options.State = true
 	x.saved.Notes = append(x.saved.Notes, state.Avoided...)
 	x.source = keyspacerestore.FromBackup(r, x.name, state, own)
 	from, to := io.Pipe()
@@ -325,10 +326,14 @@ func (x *restorer) send(in io.Reader, size int64, what string) (err error) {
 	defer shell.SurviveBrokenPipes()()
 	imported := r.Imported
 	imported.Notes = slices.Concat(x.saved.Notes, imported.Notes, r.Notes)
-	x.saved.GivenBack, x.saved.Withheld = r.Applied, r.Withheld
+	x.saved.GivenBack = r.Applied
+	x.saved.Withheld = r.Withheld
 	x.sh.PrintNotes(imported.Notes)
 	result := x.saved
-	result.Name, result.Group, result.Revision, result.Notes = x.as, imported.Group, imported.Revision, append(x.laterWrites, imported.Notes...)
+	result.Name = x.as
+	result.Group = imported.Group
+	result.Revision = imported.Revision
+	result.Notes = append(x.laterWrites, imported.Notes...)
 	message := fmt.Sprintf("keyspace %s is restored to %s, and continues from revision %d", x.name, what, imported.Revision)
 	if x.as != x.name {
 		message = fmt.Sprintf("keyspace %s is a copy of %s with %s", x.as, x.name, what)

@@ -14,7 +14,8 @@ import (
 
 func TestNoCommandWaitsForWhatARestoreKeeps(t *testing.T) {
 	for name, want := range map[string]bool{"a": true, "a-replaced-6": true, "a-replaced-7": false, "a-restoring-x2y3z4": false} {
-		if got := willShip(protocol.KeyspaceStatus{Name: name, Group: 7, State: protocol.GroupOK}, time.Now()); got != want {
+		got := willShip(protocol.KeyspaceStatus{Name: name, Group: 7, State: protocol.GroupOK}, time.Now())
+		if got != want {
 			t.Errorf("waiting for %s: %v", name, got)
 		}
 	}
@@ -23,7 +24,8 @@ func TestNoCommandWaitsForWhatARestoreKeeps(t *testing.T) {
 func TestAKeyspaceThatTheBackupHasYetToReachIsToldFromAnUnknownOne(t *testing.T) {
 	running := map[wire.GroupID]protocol.KeyspaceStatus{7: {Name: "a", Group: 7}}
 	for name, want := range map[string]string{"a": "keyspace a is not backed up yet", "b": "it has no keyspace b"} {
-		if err := notInBackup(name, running); !errors.Is(err, backup.ErrNoMoment) || !strings.Contains(err.Error(), want) {
+		err := notInBackup(name, running)
+		if !errors.Is(err, backup.ErrNoMoment) || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want %q", name, err, want)
 		}
 	}
@@ -41,7 +43,8 @@ func TestRestoreNamesASurvivorThatIsAheadOfTheBackup(t *testing.T) {
 		{protocol.GroupLeaderless, backup.Moment{Revision: 8}, 8, 0},
 		{protocol.GroupOK, backup.Moment{}, 8, 0},
 	} {
-		if notes := survivorNotes(protocol.KeyspaceStatus{Name: "a", State: c.state, Revision: 9}, c.moment, c.saved); len(notes) != c.notes {
+		notes := survivorNotes(protocol.KeyspaceStatus{Name: "a", State: c.state, Revision: 9}, c.moment, c.saved)
+		if len(notes) != c.notes {
 			t.Errorf("%+v: %q", c, notes)
 		}
 	}

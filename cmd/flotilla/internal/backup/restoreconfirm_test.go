@@ -27,7 +27,8 @@ func TestARestoreSaysWhoGainsAndLoses(t *testing.T) {
 		{ops.AccessSummary{}, nil, "only if keyspace a or the file uses"},
 		{ops.AccessSummary{}, &off, "only if Auth was switched on since"},
 	} {
-		if got := effectOfRestore(c.saved)("a", c.now); !strings.Contains(got, c.want) || (got == "") != (c.want == "") {
+		got := effectOfRestore(c.saved)("a", c.now)
+		if !strings.Contains(got, c.want) || (got == "") != (c.want == "") {
 			t.Errorf("%+v: %q, want %q", c.now, got, c.want)
 		}
 	}

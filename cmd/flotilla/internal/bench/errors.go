@@ -27,9 +27,11 @@ func (b *loadRun) classifyError(err error) error {
 	if refused {
 		err = errors.New(strings.Replace(err.Error(), refusal.Error(), etcdclient.ErrorMessage(refusal), 1))
 	}
-	access, ports := "--credentials", "are these client URLs, with https:// if they have TLS?"
+	access := "--credentials"
+	ports := "are these client URLs, with https:// if they have TLS?"
 	if b.noun == "keyspace" {
-		access, ports = "--tls-dir and --etcd-ca", "are these the ports of --etcd-listen? one without TLS needs --etcd-endpoints http://h:p;"
+		access = "--tls-dir and --etcd-ca"
+		ports = "are these the ports of --etcd-listen? one without TLS needs --etcd-endpoints http://h:p;"
 	}
 	switch code := status.Code(refusal); {
 	case errors.Is(err, workload.ErrWrong):

@@ -28,7 +28,8 @@ func benchEtcdCommand(sh *shell.Shell) *cli.Command {
 }
 
 func benchEtcd(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
-	b, identities := newLoadRun(sh, readLoadPlan(s, sh, len(s.Args)), "etcd"), readIdentities(s)
+	b := newLoadRun(sh, readLoadPlan(s, sh, len(s.Args)), "etcd")
+	identities := readIdentities(s)
 	b.meter.tls = identities[0].TLS
 	for i, arg := range s.Args {
 		id := identities[i%len(identities)]
@@ -59,7 +60,8 @@ func benchEtcd(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error 
 	}
 	return b.execute(ctx, func(ctx context.Context) error {
 		err := b.forTenants(ctx, "reaching the members", func(ctx context.Context, t *tenant) error {
-			if err := b.checkEndpoints(ctx, t, func(error) bool { return false }); err != nil || !b.findMetrics {
+			err := b.checkEndpoints(ctx, t, func(error) bool { return false })
+			if err != nil || !b.findMetrics {
 				return err
 			}
 			return b.countMembers(ctx, t)

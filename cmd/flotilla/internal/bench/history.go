@@ -48,7 +48,9 @@ func (b *loadRun) historyNotice() string {
 // historyNote says what a run has left, with the figures of the tenant that has grown most, and how to free it.
 func (b *loadRun) historyNote() string {
 	measured := slices.DeleteFunc(slices.Clone(b.tenants), func(t *tenant) bool { return t.before == nil || t.after == nil })
-	text, name, revision := "the history of this run stays until a compaction", "NAME", "REVISION"
+	text := "the history of this run stays until a compaction"
+	name := "NAME"
+	revision := "REVISION"
 	if len(measured) > 0 {
 		t := slices.MaxFunc(measured, func(a, b *tenant) int { return cmp.Compare(a.after.size-a.before.size, b.after.size-b.before.size) })
 		text += fmt.Sprintf(": %s went from %s to %s", t.name, progress.Size(t.before.size), progress.Size(t.after.size))

@@ -36,7 +36,9 @@ func benchKeyspacesCommand(sh *shell.Shell) *cli.Command {
 }
 
 func benchKeyspaces(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
-	names, count, quota := shell.ReadKeyspaceNames(s, len(s.Args)), int(s.Number("count", 1, 16_000)), shell.ReadQuota(s)
+	names := shell.ReadKeyspaceNames(s, len(s.Args))
+	count := int(s.Number("count", 1, 16_000))
+	quota := shell.ReadQuota(s)
 	if len(names) > 0 {
 		count = len(names)
 		if s.Given("count") || s.Given("quota") {

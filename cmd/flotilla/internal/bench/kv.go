@@ -85,7 +85,8 @@ func (b *kvBench) prepare(c connect.Connection) ([][]byte, error) {
 	for i := range b.value {
 		b.value[i] = byte('a' + i%26)
 	}
-	pool, errs := make([][]byte, b.keys), make([]error, b.clients)
+	pool := make([][]byte, b.keys)
+	errs := make([]error, b.clients)
 	var next atomic.Int64
 	var wg sync.WaitGroup
 	for w := range b.clients {
@@ -176,7 +177,10 @@ func (b *kvBench) progress(ctx context.Context) {
 
 func (b *kvBench) report(c connect.Connection, h *latencies, took time.Duration) error {
 	rate := float64(h.total) / took.Seconds()
-	p50, p99, slowest, failed := h.quantile(0.5), h.quantile(0.99), h.quantile(1), b.errors.Load()
+	p50 := h.quantile(0.5)
+	p99 := h.quantile(0.99)
+	slowest := h.quantile(1)
+	failed := b.errors.Load()
 	round := func(d time.Duration) time.Duration { return d.Round(10 * time.Microsecond) }
 	t := shell.NewTable("bench", "ops", "ops/s", "p50", "p99", "max", "errors")
 	t.Row(b.name, h.total, fmt.Sprintf("%.0f", rate), round(p50), round(p99), round(slowest), failed)

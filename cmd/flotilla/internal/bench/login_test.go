@@ -14,7 +14,8 @@ import (
 
 func TestBenchRepeatsACallOnlyIfItsTokenWasRefused(t *testing.T) {
 	var tokens []string
-	logins, answers := 0, []error{nil, rpctypes.ErrGRPCTimeout, rpctypes.ErrGRPCInvalidAuthToken, nil}
+	logins := 0
+	answers := []error{nil, rpctypes.ErrGRPCTimeout, rpctypes.ErrGRPCInvalidAuthToken, nil}
 	server := func(ctx context.Context, _ string, _, response any, _ *grpc.ClientConn, _ ...grpc.CallOption) error {
 		if r, ok := response.(*pb.AuthenticateResponse); ok {
 			logins++

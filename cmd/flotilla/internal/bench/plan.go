@@ -97,7 +97,8 @@ func (p *loadPlan) readMix(s *cmdline.Settings) {
 	case "update":
 		m.Requests = []workload.Request{{Kind: workload.Update, Rate: 1}}
 	case "list":
-		m.Requests, m.Resources = []workload.Request{{Kind: workload.List, Rate: 1}}, 1
+		m.Requests = []workload.Request{{Kind: workload.List, Rate: 1}}
+		m.Resources = 1
 	case "rest":
 		p.Paced = true
 	case "kubernetes-idle":

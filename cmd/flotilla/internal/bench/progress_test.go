@@ -24,7 +24,8 @@ func TestBenchRedrawsItsProgressOnATerminal(t *testing.T) {
 			ctx := testenv.Context(t, 1500*time.Millisecond)
 			show(ctx, &shell.Shell{Err: escape.Writer{To: &stderr}, Terminal: true, ErrTerminal: true})
 		})
-		if got := stderr.String(); !strings.HasPrefix(got, "\r") || !strings.Contains(got, "0 ops/s") || strings.Contains(got, `\u`) {
+		got := stderr.String()
+		if !strings.HasPrefix(got, "\r") || !strings.Contains(got, "0 ops/s") || strings.Contains(got, `\u`) {
 			t.Errorf("%s: %q", name, got)
 		}
 	}

@@ -132,7 +132,8 @@ func (b *loadRun) addServers(r *loadResult, seconds float64) {
 			continue
 		}
 		r.Servers = append(r.Servers, serverUse{Server: s.name, processUse: use(s.last.seconds-s.before.seconds, s.last.resident)})
-		busy, resident = busy+s.last.seconds-s.before.seconds, resident+s.last.resident
+		busy = busy + s.last.seconds - s.before.seconds
+		resident = resident + s.last.resident
 	}
 	if len(unread) > 0 {
 		flags := "--metrics"

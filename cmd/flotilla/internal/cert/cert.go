@@ -93,7 +93,9 @@ func loadCA(s *cmdline.Settings) (*pki.Authority, string, error) {
 }
 
 func certInit(_ context.Context, sh *shell.Shell, s *cmdline.Settings) error {
-	dir, cluster, mode := shell.ReadRequired(s, "out"), shell.ReadClusterName(s), shell.ReadOutput(s, sh)
+	dir := shell.ReadRequired(s, "out")
+	cluster := shell.ReadClusterName(s)
+	mode := shell.ReadOutput(s, sh)
 	if err := s.Err(); err != nil {
 		return err
 	}
@@ -108,7 +110,8 @@ func certInit(_ context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 }
 
 func certNode(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
-	dir, mode := shell.ReadRequired(s, "out"), shell.ReadOutput(s, sh)
+	dir := shell.ReadRequired(s, "out")
+	mode := shell.ReadOutput(s, sh)
 	var id wire.NodeID
 	var hosts []string
 	old, _ := readReplaced(s, pki.NodeFile, pki.NodeKeyFile) // if it is unreadable, the flags are required
@@ -142,7 +145,9 @@ func certNode(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 }
 
 func certClient(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
-	dir, mode, yes := shell.ReadRequired(s, "out"), shell.ReadOutput(s, sh), s.On("yes")
+	dir := shell.ReadRequired(s, "out")
+	mode := shell.ReadOutput(s, sh)
+	yes := s.On("yes")
 	rights, changes := readClientRights(s)
 	ttl := s.Duration("validity", time.Minute, pki.CAValidity)
 	ca, cluster, err := loadCA(s)
@@ -164,7 +169,8 @@ func writeBundle(s *cmdline.Settings, b *pki.Bundle, dir string) error {
 		return b.Replace(dir)
 	}
 	err := b.WriteNew(dir)
-	if exists, ok := errors.AsType[*pki.Error](err); ok && exists.Fault == pki.FaultExists && exists.Detail == "" {
+	exists, ok := errors.AsType[*pki.Error](err)
+	if ok && exists.Fault == pki.FaultExists && exists.Detail == "" {
 		return exit.Named(exit.Auth, "certificate", fmt.Errorf("%s: exists already", exists.Path),
 			"choose an empty directory; to renew the certificate, add --force")
 	}
@@ -237,7 +243,8 @@ const httpTokenFile = "http.token"
 
 // certToken makes a token where there is no shell to do it, as in the image. It also shows a forgotten one.
 func certToken(_ context.Context, sh *shell.Shell, s *cmdline.Settings) error {
-	dir, mode := shell.ReadRequired(s, "out"), shell.ReadOutput(s, sh)
+	dir := shell.ReadRequired(s, "out")
+	mode := shell.ReadOutput(s, sh)
 	if err := s.Err(); err != nil {
 		return err
 	}

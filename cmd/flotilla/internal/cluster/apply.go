@@ -111,7 +111,8 @@ func apply(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 		}
 		// Losses are printed before the run, like changes of rights, because a run that fails halfway has caused some of them.
 		yes = yes || len(result.Warnings) == len(plan.Notices)
-		if err := sh.ConfirmRights(c.BaseCtx, "Make "+shell.Plural(len(plan.Changes), "change")+"?", result.Warnings, yes); err != nil {
+		err = sh.ConfirmRights(c.BaseCtx, "Make "+shell.Plural(len(plan.Changes), "change")+"?", result.Warnings, yes)
+		if err != nil {
 			return err
 		}
 		if err := applyPlan(c, sh, plan); err != nil {

@@ -139,7 +139,8 @@ func (v canStopResult) affectedNames(st client.Status) string {
 	if len(v.Keyspaces) > 0 {
 		parts = append(parts, survey.Names("keyspace", v.Keyspaces))
 	}
-	if others := slices.DeleteFunc(slices.Clone(v.Groups), func(id wire.GroupID) bool { return named[id] }); len(others) > 0 {
+	others := slices.DeleteFunc(slices.Clone(v.Groups), func(id wire.GroupID) bool { return named[id] })
+	if len(others) > 0 {
 		parts = append(parts, survey.Names("group", others))
 	}
 	return strings.Join(parts, " and in ")

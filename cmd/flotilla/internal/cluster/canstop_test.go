@@ -25,7 +25,8 @@ func TestOnlyHealthyVotersKeepAMajority(t *testing.T) {
 		},
 		Keyspaces: []protocol.KeyspaceStatus{{Name: "team-a", Group: 2}, {Name: "team-b", Group: 3}},
 	}
-	if v := checkStop(st, []wire.NodeID{1}); !slices.Equal(v.Groups, []wire.GroupID{1, 2, 4}) || v.affectedNames(st) != "keyspace team-a and in groups 1, 4" {
+	v := checkStop(st, []wire.NodeID{1})
+	if !slices.Equal(v.Groups, []wire.GroupID{1, 2, 4}) || v.affectedNames(st) != "keyspace team-a and in groups 1, 4" {
 		t.Errorf("without node 1: %+v, %s", v, v.affectedNames(st))
 	}
 	if v := checkStop(st, []wire.NodeID{4}); !v.CanStop {

@@ -151,14 +151,17 @@ func readNodeIDs(s *cmdline.Settings, name string) (ids []wire.NodeID) {
 }
 
 func groupDelete(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
-	group, yes, remove := readGroupID(s, 0), s.On("yes"), (*client.Client).DeleteGroup
+	group := readGroupID(s, 0)
+	yes := s.On("yes")
+	remove := (*client.Client).DeleteGroup
 	if s.On("unsafe-force") {
 		remove = (*client.Client).ForceDeleteGroup
 	}
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
 		l := shell.Loss{Question: fmt.Sprintf("Delete group %d for good?", group), Yes: yes}
 		l.Costs = c.Costs(ctx, func(st *client.Status) []string { return groupCosts(st, group) })
-		if err := c.ConfirmAndRun(sh, l, func(ctx context.Context) error { return remove(c.Client, ctx, group) }); err != nil {
+		err := c.ConfirmAndRun(sh, l, func(ctx context.Context) error { return remove(c.Client, ctx, group) })
+		if err != nil {
 			return err
 		}
 		return sh.ShowDone(c.Mode, fmt.Sprintf("group %d is deleted", group), struct {

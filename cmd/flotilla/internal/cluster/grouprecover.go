@@ -34,7 +34,9 @@ func groupRecover(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 	if len(s.Args) > 0 {
 		named = append(named, readGroupID(s, 0))
 	}
-	acceptEmpty, dryRun, yes := s.On("accept-empty"), s.On("dry-run"), s.On("yes")
+	acceptEmpty := s.On("accept-empty")
+	dryRun := s.On("dry-run")
+	yes := s.On("yes")
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
 		plans, err := planGroups(ctx, c, named)
 		if err != nil {
@@ -60,7 +62,8 @@ func groupRecover(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 			return exit.New(exit.Refused, errors.New("nothing was changed: no replica is left of "+survey.Names("group", empty)),
 				"'flotilla cluster recover' takes those keys from the backup, if it has them; to go on without them, add --accept-empty")
 		default:
-			if err := sh.ConfirmAndRun(c.BaseCtx, l, func() error { return recoverGroups(c, plans) }); err != nil {
+			err := sh.ConfirmAndRun(c.BaseCtx, l, func() error { return recoverGroups(c, plans) })
+			if err != nil {
 				return err
 			}
 		}

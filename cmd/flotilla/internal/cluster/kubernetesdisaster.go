@@ -42,7 +42,8 @@ func readConfirmation(s *cmdline.Settings) time.Time {
 }
 
 func kubernetesRecover(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
-	confirmed, source := readConfirmation(s), backup.ReadOwnSource(s)
+	confirmed := readConfirmation(s)
+	source := backup.ReadOwnSource(s)
 	q := disaster.Request{AcceptEmpty: s.On("accept-empty"), WithoutBackup: s.On("without-backup")}
 	run := func(ctx context.Context, work helm.Recovery) error {
 		dialling, cancel := context.WithTimeout(ctx, time.Minute)
@@ -54,7 +55,9 @@ func kubernetesRecover(ctx context.Context, sh *shell.Shell, s *cmdline.Settings
 		defer c.Close()
 		bucket := disaster.NewBackup(c, disaster.BackupOptions{Source: source, WithoutBackup: q.WithoutBackup})
 		defer bucket.Close()
-		q.Gone, q.DryRun, q.Backup = work.Gone, work.DryRun, bucket
+		q.Gone = work.Gone
+		q.DryRun = work.DryRun
+		q.Backup = bucket
 		r, err := disaster.Recover(ctx, c, q)
 		if err == nil || exit.HasCause[*disaster.IncompleteError](err) {
 			fmt.Fprintln(sh.Out, recoveryAccount(&r, !q.DryRun, q.DryRun))
@@ -78,7 +81,9 @@ func kubernetesRestoreFlags() []cli.Flag {
 }
 
 func kubernetesRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
-	confirmed, resume, q := readConfirmation(s), s.On("resume-backup"), backup.ReadClusterSources(s)
+	confirmed := readConfirmation(s)
+	resume := s.On("resume-backup")
+	q := backup.ReadClusterSources(s)
 	return withRelease(ctx, sh, s, func(r *helm.Release, ctx context.Context) error {
 		r.Issuer = readIssuer(s)
 		return r.Restore(ctx, confirmed, s.Text("volume"), func(ctx context.Context, work helm.Restoration) (resumed catalog.Backup, err error) {
@@ -88,7 +93,8 @@ func kubernetesRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings
 				return resumed, err
 			}
 			defer func() { err = errors.Join(err, os.RemoveAll(scratchCA)) }()
-			q.DryRun, q.Node = work.DryRun, flotilla.RestoreConfig{
+			q.DryRun = work.DryRun
+			q.Node = flotilla.RestoreConfig{
 				Dir: work.Dir, NodeID: work.Node, Nodes: map[flotilla.NodeID]string{work.Node: work.Address}, Cluster: r.Cluster, CADir: scratchCA + "/ca",
 			}
 			result, err := backup.RestoreCluster(ctx, sh, q)

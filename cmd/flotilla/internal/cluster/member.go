@@ -68,7 +68,11 @@ func memberAddress(sh *shell.Shell, do func(*client.Client, context.Context, wir
 }
 
 func memberDrain(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
-	id, undo, force, yes, wait := shell.ReadNodeID(s, 0), s.On("undo"), s.On("force"), s.On("yes"), s.On("wait")
+	id := shell.ReadNodeID(s, 0)
+	undo := s.On("undo")
+	force := s.On("force")
+	yes := s.On("yes")
+	wait := s.On("wait")
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
 		if undo {
 			if err := c.UndrainNode(ctx, id); err != nil {
@@ -119,7 +123,10 @@ func drained(st client.Status, id wire.NodeID) (string, bool) {
 }
 
 func memberRemove(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
-	id, force, yes, wait := shell.ReadNodeID(s, 0), s.On("unsafe-force"), s.On("yes"), s.On("wait")
+	id := shell.ReadNodeID(s, 0)
+	force := s.On("unsafe-force")
+	yes := s.On("yes")
+	wait := s.On("wait")
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
 		l := shell.Loss{Question: fmt.Sprintf("Remove node %d?", id), Strict: force, Yes: yes}
 		remove, message := c.RemoveNode, fmt.Sprintf("node %d is being removed; 'member list' shows the progress", id)

@@ -90,7 +90,8 @@ func recoveryAccount(r *disaster.Result, ran, all bool) string {
 const newLifeText = "the backup may have later writes, so it is kept and a new history starts beside it: see 'flotilla backup lives'"
 
 func catalogLine(r *disaster.Result) string {
-	gone, survivors := ops.NodeList(r.Gone), ops.NodePhrase(r.Survivors)
+	gone := ops.NodeList(r.Gone)
+	survivors := ops.NodePhrase(r.Survivors)
 	switch {
 	case len(r.Gone) == 0:
 		return "group 0 has its quorum, and no node is gone"
@@ -118,7 +119,8 @@ func countGroups(r *disaster.Result, ran bool) string {
 		}
 		counts[g.From]++
 	}
-	back, notBack := "would come back", "would not come back"
+	back := "would come back"
+	notBack := "would not come back"
 	if ran {
 		back, notBack = "back", "NOT back"
 	}

@@ -36,7 +36,8 @@ func forcedRemovalLosses(st client.Status, id wire.NodeID) (lines []string) {
 		if !hasReplicaOn(g, id) {
 			continue
 		}
-		label, votes := shell.GroupLabel(g.ID, nameOf(g.ID)), slices.Contains(g.Voters, id)
+		label := shell.GroupLabel(g.ID, nameOf(g.ID))
+		votes := slices.Contains(g.Voters, id)
 		switch tally := left.Count(&g); {
 		case votes && !tally.HasQuorum():
 			lines = append(lines, fmt.Sprintf("group %s loses its quorum permanently, and what only node %d had is lost", label, id))
@@ -77,7 +78,8 @@ func refuseShortage(st client.Status, id wire.NodeID) error {
 	short, wanted := 0, 0
 	for _, g := range st.Groups {
 		if g.ID != wire.MetadataGroup && slices.Contains(g.WantedVoters, id) && len(g.WantedVoters) > up {
-			short, wanted = short+1, max(wanted, len(g.WantedVoters))
+			short = short + 1
+			wanted = max(wanted, len(g.WantedVoters))
 		}
 	}
 	if short == 0 || others == 0 { // without others the cluster refuses, and force would not help

@@ -32,7 +32,9 @@ func StatusCommand(sh *shell.Shell) *cli.Command {
 			cmdline.Toggle("short", "print one screen that begins with the cause; the default on a terminal"),
 		),
 		Action: cmdline.Action(func(ctx context.Context, s *cmdline.Settings) error {
-			full, short, outputGiven := s.On("full"), s.On("short"), s.Given("output")
+			full := s.On("full")
+			short := s.On("short")
+			outputGiven := s.Given("output")
 			if full && short {
 				s.Refuse("give --full or --short, not both")
 			}
@@ -210,7 +212,9 @@ func lags(g client.GroupStatus) (cells []any) {
 // transferParts returns a title and a table for the transfers of the node that answered, and for those between other nodes.
 func transferParts(st *client.Status) (parts []string) {
 	heads := []string{"group", "snapshot", "way", "progress"}
-	own, others, nameOf := shell.NewTable(heads...), shell.NewTable(heads...), st.Names()
+	own := shell.NewTable(heads...)
+	others := shell.NewTable(heads...)
+	nameOf := st.Names()
 	for _, x := range st.Transfers {
 		direction := "from node "
 		if x.Direction == "out" {

@@ -69,7 +69,8 @@ func TestStatusTables(t *testing.T) {
 
 func TestKnownFindingsLinkToTheirEntries(t *testing.T) {
 	st := client.Status{Verdict: protocol.Degraded, Findings: []protocol.Finding{{Code: "of_a_newer_node"}, {Code: "disk", Node: 2}}}
-	if text := verdictText(&st); !strings.HasSuffix(text, "help: flotilla explain disk") || strings.Count(text, "help:") != 1 {
+	text := verdictText(&st)
+	if !strings.HasSuffix(text, "help: flotilla explain disk") || strings.Count(text, "help:") != 1 {
 		t.Errorf("the table has\n%s", text)
 	}
 	var out strings.Builder

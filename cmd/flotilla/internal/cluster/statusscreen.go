@@ -27,7 +27,8 @@ const (
 // screen returns the short form of a survey: the verdict, the causes, as many nodes as fit, and the totals.
 func screen(st *client.Status) string {
 	o := causes.Of(st)
-	head, foot := wrap(verdictLine(st, o), "", "", 2), footer(st)
+	head := wrap(verdictLine(st, o), "", "", 2)
+	foot := footer(st)
 	free := screenLines - len(head) - len(foot) - 1
 	middle := causeLines(o.Causes, free-nodeLines)
 	middle = append(middle, shortNodeTable(st.Nodes, free-len(middle))...)
@@ -101,7 +102,8 @@ func wrap(text, first, indent string, limit int) (lines []string) {
 		line, empty = line+word, false
 		for len(line) > screenWidth && len(lines)+1 < limit { // one word is longer than a line
 			whole := cutAt(line, screenWidth)
-			lines, line = append(lines, whole), indent+line[len(whole):]
+			lines = append(lines, whole)
+			line = indent + line[len(whole):]
 		}
 	}
 	if empty {

@@ -90,7 +90,8 @@ var situations = map[string]struct {
 	"all is well": {3, func(reports) {}, "healthy: 3 of 3 nodes up, 1,000 of 1,000 keyspaces available NODE", 0},
 	"a restore has set a keyspace aside": {3, func(all reports) {
 		for _, r := range all {
-			r.Keyspaces[6].Name, r.Keyspaces[6].State = "a-replaced-7", protocol.GroupSuspended
+			r.Keyspaces[6].Name = "a-replaced-7"
+			r.Keyspaces[6].State = protocol.GroupSuspended
 		}
 	}, "healthy: 3 of 3 nodes up, 999 of 999 keyspaces available NODE", 0},
 	"the first start": {3, func(all reports) {
@@ -192,7 +193,8 @@ func TestStatusFitsOneScreen(t *testing.T) {
 			t.Log("\n" + text)
 			checkFits(t, text)
 			flat := strings.Join(strings.Fields(text), " ")
-			if at := strings.Index(flat, c.want); at < 0 || at > strings.Index(text, "\n")+1 || c.causes >= 0 && len(found) != c.causes {
+			at := strings.Index(flat, c.want)
+			if at < 0 || at > strings.Index(text, "\n")+1 || c.causes >= 0 && len(found) != c.causes {
 				t.Errorf("%d causes; want %d, and the beginning %q", len(found), c.causes, c.want)
 			}
 			if strings.Contains(flat, "recover") || !strings.HasSuffix(flat, "flotilla status --full") {
@@ -227,7 +229,8 @@ func TestCauseIsFoundWithoutReplicas(t *testing.T) {
 	for i := range st.Groups {
 		st.Groups[i].Replicas = nil
 	}
-	if got := causes.Of(st).Causes; len(got) != 1 || got[0].Text != "Nodes 1 and 3 are down, so 1,000 keyspaces take no writes" {
+	got := causes.Of(st).Causes
+	if len(got) != 1 || got[0].Text != "Nodes 1 and 3 are down, so 1,000 keyspaces take no writes" {
 		t.Errorf("%d causes, first %q", len(got), got[0].Text)
 	}
 }

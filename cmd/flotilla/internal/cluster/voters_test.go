@@ -11,11 +11,13 @@ import (
 
 // surveyOfVoters returns a survey of one group whose voters, from node 1 on, have replicas in these states.
 func surveyOfVoters(states ...string) client.Status {
-	st, g := client.Status{Verdict: "degraded"}, client.GroupStatus{ID: 1, VotersDue: len(states)}
+	st := client.Status{Verdict: "degraded"}
+	g := client.GroupStatus{ID: 1, VotersDue: len(states)}
 	for i, state := range states {
 		id := wire.NodeID(i + 1)
 		st.Nodes = append(st.Nodes, client.NodeStatus{ID: id, State: "draining", Reached: state != protocol.ReplicaDown})
-		g.Voters, g.Replicas = append(g.Voters, id), append(g.Replicas, protocol.ReplicaStatus{Node: id, State: state})
+		g.Voters = append(g.Voters, id)
+		g.Replicas = append(g.Replicas, protocol.ReplicaStatus{Node: id, State: state})
 	}
 	st.Groups = append(st.Groups, g)
 	return st
@@ -44,7 +46,9 @@ func TestForcedRemovalAndCanStopCountTheSameVoters(t *testing.T) {
 func TestForcedRemovalWarnsIfTheSurveyListsNoReplicas(t *testing.T) {
 	for short, want := range map[int]string{1: "may lose its quorum", 2: "loses its quorum"} {
 		st := surveyOfVoters("ok", "ok", "ok")
-		st.Groups[0].Replicas, st.Groups[0].State, st.Groups[0].Short = nil, protocol.GroupShort, short
+		st.Groups[0].Replicas = nil
+		st.Groups[0].State = protocol.GroupShort
+		st.Groups[0].Short = short
 		if got := forcedRemovalLosses(st, 1)[0]; !strings.Contains(got, want) {
 			t.Errorf("%d short: %q, want %q", short, got, want)
 		}

@@ -72,7 +72,8 @@ func printGroup(ctx context.Context, c connect.Connection, sh *shell.Shell, know
 		if i < 0 {
 			return known
 		}
-		st.Groups[i].Leader, st.Groups[i].Keyspace = cmp.Or(st.Groups[i].Leader, known.Leader), known.Keyspace
+		st.Groups[i].Leader = cmp.Or(st.Groups[i].Leader, known.Leader)
+		st.Groups[i].Keyspace = known.Keyspace
 		return st.Groups[i]
 	})
 }

@@ -13,7 +13,8 @@ func TestTimedOutWaitSaysTheChangeGoesOn(t *testing.T) {
 	if e := exit.Classify(unfinished("", context.DeadlineExceeded)); e.Code != exit.Unknown {
 		t.Errorf("timed out: exit code %d", e.Code)
 	}
-	if hint := exit.InterruptedHint(unfinished("", context.Canceled)); !strings.Contains(hint, "continues in the background") {
+	hint := exit.InterruptedHint(unfinished("", context.Canceled))
+	if !strings.Contains(hint, "continues in the background") {
 		t.Errorf("interrupted: hint %q", hint)
 	}
 }

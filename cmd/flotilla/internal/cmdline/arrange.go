@@ -119,7 +119,8 @@ func findCommand(app *cli.App, words []string) route {
 			break
 		}
 		r.cmd = r.below[i]
-		r.path, r.below = append(r.path, word), r.cmd.Subcommands
+		r.path = append(r.path, word)
+		r.below = r.cmd.Subcommands
 	}
 	return r
 }

@@ -33,7 +33,8 @@ func readConfigFile(path string, flags []cli.Flag, overridden func(cli.Flag) boo
 	if err != nil {
 		return nil, malformed("configuration file %w", err)
 	}
-	file, known := configFile{}, slices.DeleteFunc(flagNames(flags), func(name string) bool { return name == "config" })
+	file := configFile{}
+	known := slices.DeleteFunc(flagNames(flags), func(name string) bool { return name == "config" })
 	for i, e := range entries {
 		at := fmt.Sprintf("%s:%d", path, e.Line)
 		if !slices.Contains(known, e.Key) {
@@ -70,7 +71,8 @@ func unknownKeyHint(entries []yamlflags.Entry, known []string) string {
 		keys = append(keys, e.Key)
 	}
 	if slices.Contains(known, nodeFlag) {
-		if hint := etcdServerFlags.answerAll(keys, known, func(flag string) string { return flag }); hint != "" {
+		hint := etcdServerFlags.answerAll(keys, known, func(flag string) string { return flag })
+		if hint != "" {
 			return hint
 		}
 	}

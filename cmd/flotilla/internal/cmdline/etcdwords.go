@@ -29,7 +29,8 @@ type equivalents []equivalent
 func (table equivalents) find(name string) (equivalent, bool) {
 	for _, e := range table {
 		for theirs := range strings.FieldsSeq(e.theirs) {
-			if prefix, open := strings.CutSuffix(theirs, "*"); theirs == name || open && strings.HasPrefix(name, prefix) {
+			prefix, open := strings.CutSuffix(theirs, "*")
+			if theirs == name || open && strings.HasPrefix(name, prefix) {
 				return e, true
 			}
 		}

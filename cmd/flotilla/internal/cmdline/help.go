@@ -128,7 +128,8 @@ func (p *helpPage) writeFoot(call string, c *cli.Command) {
 	if len(c.Subcommands) > 0 {
 		rows = append(rows, helpRow{term: "Flags and examples:", text: call + " COMMAND --help"})
 	}
-	if i := slices.IndexFunc(c.VisibleFlags(), func(f cli.Flag) bool { return describeFlag(f).hasVariable }); i >= 0 && !p.all {
+	i := slices.IndexFunc(c.VisibleFlags(), func(f cli.Flag) bool { return describeFlag(f).hasVariable })
+	if i >= 0 && !p.all {
 		name := c.VisibleFlags()[i].Names()[0]
 		rows = append(rows, helpRow{term: "In the environment:", text: "--" + name + " is " + EnvName(name) + ", and likewise most others"})
 	}

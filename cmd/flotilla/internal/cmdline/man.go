@@ -43,7 +43,8 @@ func writeManEntry(b *strings.Builder, app *cli.App, path string, c *cli.Command
 			fmt.Fprintf(b, ".PP\n.I \"%s\"\n", roff(group.Title))
 		}
 		for _, f := range group.items {
-			t, names := describeFlag(f), "--"+strings.Join(f.Names(), ", -")
+			t := describeFlag(f)
+			names := "--" + strings.Join(f.Names(), ", -")
 			fmt.Fprintf(b, ".TP\n\\fB%s\\fR \\fI%s\\fR\n\\&%s\n", roff(names), roff(t.placeholder), roff(t.withDefault()))
 		}
 	}

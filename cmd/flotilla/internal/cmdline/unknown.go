@@ -39,7 +39,8 @@ func (v Invocation) unknownFlag(args []string) error {
 func (v Invocation) flagHint(name string, args []string) string {
 	known := flagNames(v.cmd.Flags)
 	if verb, isKV := strings.CutPrefix(v.path(), "kv "); isKV {
-		if twin := findCommand(v.app, []string{"etcd", verb}); len(twin.rest) == 0 && flagNamed(twin.cmd.Flags, name) != nil {
+		twin := findCommand(v.app, []string{"etcd", verb})
+		if len(twin.rest) == 0 && flagNamed(twin.cmd.Flags, name) != nil {
 			return fmt.Sprintf("this command uses the plain store; for the keys of a keyspace: flotilla etcd %s --%s", verb, name)
 		}
 	}
@@ -122,13 +123,16 @@ func (v Invocation) unknownCommand(commands []*cli.Command, words []string) erro
 
 // flagBeforeCommand returns the error for words[0], a flag in the place of one of commands.
 func (v Invocation) flagBeforeCommand(commands []*cli.Command, words []string) error {
-	hint, place := "flags follow the command: flotilla COMMAND "+words[0]+" ...", "command"
+	hint := "flags follow the command: flotilla COMMAND " + words[0] + " ..."
+	place := "command"
 	if v.cmd != nil {
 		call := v.path() + " " + strings.ReplaceAll(names(commands), ", ", "|")
-		hint, place = "flags follow the subcommand: flotilla "+call+" "+words[0]+" ...", "subcommand"
+		hint = "flags follow the subcommand: flotilla " + call + " " + words[0] + " ..."
+		place = "subcommand"
 	}
 	if serve := v.app.Command("serve"); serve != nil && (v.cmd == nil || v.path() == "etcd") { // flotilla was put in etcd's place
-		if answers := etcdServerFlags.answerAll(flagsIn(words), flagNames(serve.Flags), withDashes); answers != "" {
+		answers := etcdServerFlags.answerAll(flagsIn(words), flagNames(serve.Flags), withDashes)
+		if answers != "" {
 			hint = "start a node with: flotilla serve\n" + answers
 		}
 	}

@@ -81,7 +81,8 @@ func (a *archive) add(name string, read func() ([]byte, error)) {
 		a.manifest.Missing = append(a.manifest.Missing, Gap{name, bundle.Redact(err.Error())})
 		return
 	}
-	if indented := new(bytes.Buffer); strings.HasSuffix(name, ".json") && json.Indent(indented, content, "", " ") == nil {
+	indented := new(bytes.Buffer)
+	if strings.HasSuffix(name, ".json") && json.Indent(indented, content, "", " ") == nil {
 		content = indented.Bytes()
 	}
 	header := tar.Header{Name: Name(a.manifest.Time) + "/" + name, Mode: 0o600, Size: int64(len(content)), ModTime: a.manifest.Time}

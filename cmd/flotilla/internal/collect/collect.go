@@ -129,7 +129,8 @@ func refusal(endpoints []*nodeConn) error {
 	if slices.ContainsFunc(endpoints, func(n *nodeConn) bool { return n.err == nil }) {
 		return nil
 	}
-	if i := slices.IndexFunc(endpoints, func(n *nodeConn) bool { return errors.Is(n.err, client.ErrAuth) }); i >= 0 {
+	i := slices.IndexFunc(endpoints, func(n *nodeConn) bool { return errors.Is(n.err, client.ErrAuth) })
+	if i >= 0 {
 		return endpoints[i].err
 	}
 	if slices.ContainsFunc(endpoints, func(n *nodeConn) bool { return n.status != nil }) {
@@ -198,7 +199,10 @@ func (c collector) survey(ctx context.Context, nodes []*nodeConn) {
 
 // node adds the folder of n. If n cannot be reached from here, one of its peers is asked to fetch the files.
 func (c collector) node(ctx context.Context, n *nodeConn, peers []*nodeConn) {
-	folder, via, index, err := fmt.Sprintf("node-%d/", n.ID), n.client, n.index, n.err
+	folder := fmt.Sprintf("node-%d/", n.ID)
+	via := n.client
+	index := n.index
+	err := n.err
 	if n.status != nil {
 		c.addJSON(folder+"status.json", n.status)
 	}

@@ -63,7 +63,8 @@ func TestABundleHasNoKeysValuesOrSecrets(t *testing.T) {
 	must(pb.NewAuthClient(conn).UserAdd(t.Context(), &pb.AuthUserAddRequest{Name: "u", Password: canary}))
 	_ = guard.Do(c.Create("default"), "a test", func() error { panic("bad key " + canary) })
 	guard.Log.Warn("no backup", "error", errors.New("https://me:"+canary+"@s3.test/b?signature="+canary), "token", canary)
-	if log := string(must(os.ReadFile(logged.Name()))); !strings.Contains(log, canary+"/key") || !strings.Contains(log, "bad key "+canary) {
+	log := string(must(os.ReadFile(logged.Name())))
+	if !strings.Contains(log, canary+"/key") || !strings.Contains(log, "bad key "+canary) {
 		t.Fatalf("the canaries are not in the node's own log:\n%s", log)
 	}
 
@@ -73,7 +74,8 @@ func TestABundleHasNoKeysValuesOrSecrets(t *testing.T) {
 		defer cfg.Conn.Close()
 		return collect.Bundle(t.Context(), &archive, collect.Options{Endpoints: cfg.Endpoints, TLS: cfg.TLS, Timeout: time.Minute, Profile: time.Millisecond})
 	}
-	if _, err := as(pki.Rights{Scope: pki.ScopeCluster, ReadOnly: true}); !errors.Is(err, client.ErrAuth) || archive.Len() > 0 {
+	_, err := as(pki.Rights{Scope: pki.ScopeCluster, ReadOnly: true})
+	if !errors.Is(err, client.ErrAuth) || archive.Len() > 0 {
 		t.Errorf("a read-only certificate gets %d bytes and %v", archive.Len(), err)
 	}
 	if m, err := as(pki.AllRights()); err != nil || len(m.Missing) > 0 {

@@ -18,7 +18,8 @@ import (
 
 func TestAFileLargerThanAReplyArrivesThroughAPeer(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		c, noise := etcdtest.Simulate(t, etcdtest.Options{Nodes: 2}), make([]byte, 2*ops.MaxReplyBytes)
+		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 2})
+		noise := make([]byte, 2*ops.MaxReplyBytes)
 		_, _ = rand.NewChaCha8([32]byte{}).Read(noise) // it never fails
 		bundle.NewSource(t.Context(), c.Node(2).Host, nil, map[string]func() any{"noise": func() any { return noise }})
 		via, err := client.Direct(c.NativeConfig(1, pki.AllRights()))
@@ -31,7 +32,8 @@ func TestAFileLargerThanAReplyArrivesThroughAPeer(t *testing.T) {
 			t.Fatal(err)
 		}
 		var got []byte
-		if z, err := gzip.NewReader(bytes.NewReader(packed)); err != nil || json.NewDecoder(z).Decode(&got) != nil || !bytes.Equal(got, noise) {
+		z, err := gzip.NewReader(bytes.NewReader(packed))
+		if err != nil || json.NewDecoder(z).Decode(&got) != nil || !bytes.Equal(got, noise) {
 			t.Errorf("the %d bytes that have arrived are not the file", len(packed))
 		}
 	})

@@ -71,7 +71,8 @@ func (c Connection) OperationContext() (context.Context, context.CancelFunc) {
 // reported first. SIGINT and SIGTERM end the context.
 func WithEndpoints(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, fn func(context.Context, Connection, client.Config) error) error {
 	c := Connection{Mode: shell.ReadOutput(s, sh), Timeout: s.Duration("timeout", time.Millisecond, time.Hour)}
-	endpoints, dir := s.Addresses("endpoints"), s.Text("tls-dir")
+	endpoints := s.Addresses("endpoints")
+	dir := s.Text("tls-dir")
 	if err := s.Err(); err != nil {
 		return err
 	}

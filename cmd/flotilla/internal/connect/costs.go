@@ -47,7 +47,9 @@ func faultTolerance(voters int) string {
 
 // ShrinkCosts describes those of groups that have more voters than they are left with.
 func ShrinkCosts(st *client.Status, groups []client.GroupStatus, left int) (costs []string) {
-	nameOf, count, names := st.Names(), map[int]int{}, map[int][]string{}
+	nameOf := st.Names()
+	count := map[int]int{}
+	names := map[int][]string{}
 	for _, g := range groups {
 		if has := len(g.WantedVoters); has > left && left > 0 {
 			count[has]++
@@ -80,7 +82,9 @@ func (c Connection) ContentCosts(verb string, names ...string) []string {
 			switch {
 			case !slices.Contains(names, k.Name):
 			case k.Measured:
-				keys, bytes, measured = keys+k.Keys, bytes+k.SizeBytes, append(measured, k.Name)
+				keys = keys + k.Keys
+				bytes = bytes + k.SizeBytes
+				measured = append(measured, k.Name)
 			default:
 				unreported = append(unreported, k.Name)
 			}

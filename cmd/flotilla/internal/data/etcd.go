@@ -150,7 +150,8 @@ func etcdDel(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	return etcdclient.WithKeyspace(ctx, sh, s, func(ctx context.Context, k *etcdclient.Client) error {
 		l := shell.Loss{Question: "Delete them?", Yes: yes}
 		if s.Args[0] == "" { // an empty prefix is often an unset variable
-			l.Question, l.Strict = "Delete all keys of keyspace "+k.Name+"?", true
+			l.Question = "Delete all keys of keyspace " + k.Name + "?"
+			l.Strict = true
 		}
 		if keys.End != nil && sh.Interactive && !yes { // a script finds the number in the result
 			found, err := etcdclient.Read(ctx, k, pb.NewKVClient, pb.KVClient.Range, &pb.RangeRequest{Key: keys.Key, RangeEnd: keys.End, CountOnly: true})

@@ -98,7 +98,8 @@ func leaseGrant(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 func leaseRevoke(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	id := readLeaseID(s, s.Args[0])
 	return etcdclient.WithKeyspace(ctx, sh, s, func(ctx context.Context, k *etcdclient.Client) error {
-		if _, err := etcdclient.Write(ctx, k, pb.NewLeaseClient, pb.LeaseClient.LeaseRevoke, &pb.LeaseRevokeRequest{ID: int64(id)}); err != nil {
+		_, err := etcdclient.Write(ctx, k, pb.NewLeaseClient, pb.LeaseClient.LeaseRevoke, &pb.LeaseRevokeRequest{ID: int64(id)})
+		if err != nil {
 			return err
 		}
 		return sh.ShowDone(k.Mode, "lease "+id.String()+" is revoked", leaseJSON{Lease: id.String(), Revoked: true})
@@ -115,7 +116,8 @@ func leaseKeepAlive(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 					return err
 				}
 				begun()
-				if err := sh.Show(k.Mode, fmt.Sprintf("lease %s is renewed for %ds", id, ttl), leaseJSON{Lease: id.String(), TTL: ttl}); err != nil {
+				err = sh.Show(k.Mode, fmt.Sprintf("lease %s is renewed for %ds", id, ttl), leaseJSON{Lease: id.String(), TTL: ttl})
+				if err != nil {
 					return err
 				}
 				if err := syncutil.Sleep(ctx, time.Duration(ttl)*time.Second/renewalsPerTTL); err != nil {

@@ -75,7 +75,8 @@ func (w *watcher) watchAt(ctx context.Context, conn *grpc.ClientConn, addr strin
 }
 
 func (w *watcher) print(e *mvccpb.Event) error {
-	kind, message := "put", fmt.Sprintf("revision %d: put %s = %s", e.Kv.ModRevision, printable(e.Kv.Key), printable(e.Kv.Value))
+	kind := "put"
+	message := fmt.Sprintf("revision %d: put %s = %s", e.Kv.ModRevision, printable(e.Kv.Key), printable(e.Kv.Value))
 	if e.Type == mvccpb.DELETE {
 		kind, message = "delete", fmt.Sprintf("revision %d: delete %s", e.Kv.ModRevision, printable(e.Kv.Key))
 	}

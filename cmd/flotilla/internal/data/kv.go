@@ -78,7 +78,8 @@ func readValue(s *cmdline.Settings, sh *shell.Shell, limit int) []byte {
 }
 
 func kvPut(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
-	key, value := readKey(s), readValue(s, sh, protocol.MaxValueBytes)
+	key := readKey(s)
+	value := readValue(s, sh, protocol.MaxValueBytes)
 	revision, only := readExpectedRevision(s)
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
 		var r client.Result
@@ -102,7 +103,8 @@ func kvPut(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 }
 
 func kvGet(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
-	key, stale := readKey(s), s.OneOf("consistency", "linearizable", "stale") == "stale"
+	key := readKey(s)
+	stale := s.OneOf("consistency", "linearizable", "stale") == "stale"
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
 		read := c.Get
 		if stale {

@@ -79,7 +79,8 @@ func hasURLs(s *cmdline.Settings) bool { return strings.Contains(s.Text("endpoin
 // namingHost returns a host in such a URL that may choose a keyspace for etcdctl, or "".
 func (n *Nodes) namingHost() string {
 	for _, p := range n.ports {
-		if host, _, _ := net.SplitHostPort(p.addr); p.etcdctlStyle && host != "localhost" && net.ParseIP(host) == nil {
+		host, _, _ := net.SplitHostPort(p.addr)
+		if p.etcdctlStyle && host != "localhost" && net.ParseIP(host) == nil {
 			return host
 		}
 	}
@@ -110,7 +111,8 @@ func readPorts(s *cmdline.Settings) (nodes []port) {
 	nodes, etcdPort := nil, strconv.FormatUint(s.Number("etcd-port", 1, math.MaxUint16), 10)
 	for _, endpoint := range s.Addresses("endpoints") {
 		host, _, _ := net.SplitHostPort(endpoint)
-		if addr := net.JoinHostPort(host, etcdPort); !slices.ContainsFunc(nodes, func(p port) bool { return p.addr == addr }) {
+		addr := net.JoinHostPort(host, etcdPort)
+		if !slices.ContainsFunc(nodes, func(p port) bool { return p.addr == addr }) {
 			nodes = append(nodes, port{addr: addr})
 		}
 	}

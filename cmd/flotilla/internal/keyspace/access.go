@@ -80,7 +80,8 @@ func fingerprintOf(c *x509.Certificate) string {
 }
 
 func caResults(certs []*x509.Certificate) ([]caResult, *shell.Table) {
-	results, t := []caResult{}, shell.NewTable("fingerprint", "expires", "subject")
+	results := []caResult{}
+	t := shell.NewTable("fingerprint", "expires", "subject")
 	for _, c := range certs {
 		r := caResult{fingerprintOf(c), c.Subject.String(), c.NotAfter.UTC()}
 		results = append(results, r)
@@ -124,7 +125,9 @@ func keyspaceTrust(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 		}
 		all = append(all, slices.DeleteFunc(cas, func(c *x509.Certificate) bool { return slices.ContainsFunc(all, c.Equal) })...)
 	}
-	move, dryRun, yes := s.On("move-clients"), s.On("dry-run"), s.On("yes")
+	move := s.On("move-clients")
+	dryRun := s.On("dry-run")
+	yes := s.On("yes")
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
 		warnings := []string{}
 		for _, ca := range all {
@@ -141,7 +144,8 @@ func keyspaceTrust(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 			return sh.Show(c.Mode, "nothing was changed", map[string]any{"name": name, "warnings": warnings})
 		}
 		l := shell.Loss{Question: "Have keyspace " + name + " trust them?", Rights: warnings, Yes: yes}
-		if err := c.ConfirmAndRun(sh, l, func(ctx context.Context) error { return trust(ctx, c, name, all, move) }); err != nil {
+		err := c.ConfirmAndRun(sh, l, func(ctx context.Context) error { return trust(ctx, c, name, all, move) })
+		if err != nil {
 			return err
 		}
 		return doneWithCAs(sh, c.Mode, name, "trusted", all)
@@ -153,7 +157,8 @@ func trust(ctx context.Context, c connect.Connection, name string, cas []*x509.C
 		return err
 	}
 	for _, ca := range cas {
-		if _, err := ops.MoveClients.Call(ctx, c, ops.TrustRequest{Keyspace: name, Authority: ca.Raw}); err != nil {
+		_, err := ops.MoveClients.Call(ctx, c, ops.TrustRequest{Keyspace: name, Authority: ca.Raw})
+		if err != nil {
 			return err
 		}
 	}
@@ -247,7 +252,8 @@ func keyspaceDistrust(ctx context.Context, sh *shell.Shell, s *cmdline.Settings)
 		}
 		kept := slices.DeleteFunc(access.Authorities, func(ca *x509.Certificate) bool { return slices.ContainsFunc(gone, ca.Equal) })
 		l := connect.WarnAfter(review(c, declared.Keyspace{Trust: declared.CAsOf(kept)}, name))
-		if err := c.ConfirmAndRun(sh, l, func(ctx context.Context) error { return c.DistrustAuthorities(ctx, name, fingerprints...) }); err != nil {
+		err = c.ConfirmAndRun(sh, l, func(ctx context.Context) error { return c.DistrustAuthorities(ctx, name, fingerprints...) })
+		if err != nil {
 			return err
 		}
 		defer c.WarnUnconfirmed(sh)
@@ -273,7 +279,8 @@ func keyspaceAccess(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 		message := fmt.Sprintf("keyspace %s is %s; trusted authorities: %d", name, openOrClosed(access.Open), len(results))
 		result := map[string]any{"name": name, "open": access.Open, "trusted": results}
 		if access.Suspended {
-			message, result["suspended"] = message+"; it is suspended", true
+			message = message + "; it is suspended"
+			result["suspended"] = true
 		}
 		if t.HasRows() {
 			message += "\n" + t.String()

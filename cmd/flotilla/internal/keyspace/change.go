@@ -28,14 +28,16 @@ func review(c connect.Connection, change declared.Keyspace, names ...string) *de
 
 // keyspaceQuota is also "keyspace set NAME quota SIZE". So the size is the last argument.
 func keyspaceQuota(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
-	name, size := shell.ReadKeyspaceNames(s, 1)[0], s.Args[len(s.Args)-1]
+	name := shell.ReadKeyspaceNames(s, 1)[0]
+	size := s.Args[len(s.Args)-1]
 	quota, err := declared.ParseQuota(size)
 	if err != nil {
 		s.Refuse("%w", err)
 	}
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
 		l := connect.WarnAfter(review(c, declared.Keyspace{Quota: size}, name))
-		if err := c.ConfirmAndRun(sh, l, func(ctx context.Context) error { return c.SetKeyspaceQuota(ctx, name, quota) }); err != nil {
+		err := c.ConfirmAndRun(sh, l, func(ctx context.Context) error { return c.SetKeyspaceQuota(ctx, name, quota) })
+		if err != nil {
 			return err
 		}
 		return sh.ShowDone(c.Mode, "keyspace "+name+" has a quota of "+quotaText(sh, quota), result{Name: name, Quota: quota})
@@ -51,7 +53,8 @@ func quotaText(sh *shell.Shell, quota int64) string {
 }
 
 func keyspaceSetOpen(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, open bool) error {
-	names, yes := shell.ReadKeyspaceNames(s, len(s.Args)), s.On("yes")
+	names := shell.ReadKeyspaceNames(s, len(s.Args))
+	yes := s.On("yes")
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
 		l := connect.LossOf(review(c, declared.Keyspace{Open: &open}, names...), "Open "+shell.FormatList(names)+"?", yes)
 		if !open {

@@ -24,7 +24,8 @@ func printHowToConnect(sh *shell.Shell, c connect.Connection, name string) {
 	if c.Mode == "json" {
 		return
 	}
-	if text := connectSection(name, fetchSnippets(c, ops.ConnectRequest{Keyspace: name, New: true})); text != "" {
+	text := connectSection(name, fetchSnippets(c, ops.ConnectRequest{Keyspace: name, New: true}))
+	if text != "" {
 		fmt.Fprintf(sh.Err, "\n%s\n", text)
 	}
 }

@@ -14,7 +14,8 @@ import (
 )
 
 func keyspaceCopy(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
-	names, revision := shell.ReadKeyspaceNames(s, 2), int64(s.Number("revision", 1, math.MaxInt64))
+	names := shell.ReadKeyspaceNames(s, 2)
+	revision := int64(s.Number("revision", 1, math.MaxInt64))
 	yes := s.On("yes")
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
 		rights := append(c.Effects(effectOfCopy, names[0]), c.ReusedNames(sh, yes, names[1])...)

@@ -204,7 +204,8 @@ func finishAll(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error 
 		switched := site.Filter(func(t *failover.Tenant) bool { return t.Switched })
 		if !yes && len(switched) > 0 {
 			question := fmt.Sprintf("End the links of %s to %s?", shell.Plural(len(switched), "keyspace"), siteName(site))
-			if err := sh.ConfirmLoss(c.BaseCtx, shell.Loss{Question: question, Costs: []string{finishCost}}); err != nil {
+			err := sh.ConfirmLoss(c.BaseCtx, shell.Loss{Question: question, Costs: []string{finishCost}})
+			if err != nil {
 				return err
 			}
 		}

@@ -56,7 +56,9 @@ func linkCommands(sh *shell.Shell) []*cli.Command {
 
 // readLinkSource returns a function that applies the flags of keyspace follow to a link's settings. A flag that is not given changes nothing.
 func readLinkSource(s *cmdline.Settings) func(ops.Source) ops.Source {
-	from, credentials, forward := s.Items(s.Find("from")), s.Text("credentials"), s.On("forward")
+	from := s.Items(s.Find("from"))
+	credentials := s.Text("credentials")
+	forward := s.On("forward")
 	if _, err := source.ParseEndpoints(from, false); err != nil && s.Given("from") { // here, so that a password in a URL is not sent
 		s.Invalid(s.Find("from"), "%v", err)
 	}
@@ -105,10 +107,11 @@ func keyspaceFollow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 		} else if q.Anew && err == nil {
 			l.Costs = []string{"this replaces the data of keyspace " + name + " by a new copy of the source, and sets it aside under another name"}
 		}
-		if err := sh.ConfirmAndRun(c.BaseCtx, l, func() (err error) {
+		err = sh.ConfirmAndRun(c.BaseCtx, l, func() (err error) {
 			followed, err = callLink(sh, c, ops.Follow, name, q, "the cluster copies the source")
 			return err
-		}); err != nil {
+		})
+		if err != nil {
 			return err
 		}
 		if switched { // a fenced keyspace has become a standby instead

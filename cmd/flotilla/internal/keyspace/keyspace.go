@@ -138,7 +138,9 @@ func eachKeyspace(c connect.Connection, sh *shell.Shell, names []string, state s
 var sizeLike = regexp.MustCompile(`(?i)^[\d.]+[kmgt]i?b?$|^\d{4,}b$`)
 
 func keyspaceCreate(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
-	names, quota, yes := shell.ReadKeyspaceNames(s, len(s.Args)), shell.ReadQuota(s), s.On("yes")
+	names := shell.ReadKeyspaceNames(s, len(s.Args))
+	quota := shell.ReadQuota(s)
+	yes := s.On("yes")
 	if i := slices.IndexFunc(names, sizeLike.MatchString); i >= 0 && len(names) > 1 {
 		s.Refuse("%s reads as a size: use --quota SIZE, or create a keyspace of this name by itself", names[i])
 	}
@@ -186,7 +188,8 @@ func createAll(c connect.Connection, sh *shell.Shell, names []string, quota int6
 // quotaUnset is the error of a creation that is half done. Any class but an unknown outcome would say that nothing was changed.
 func quotaUnset(name string, err error) error {
 	p := protocol.ProblemOf(&wire.Error{Code: wire.CodeUnknownOutcome})
-	p.Message, p.Hint = "it was created, but may have the default quota: "+err.Error(), "set it with: flotilla keyspace quota NAME SIZE"
+	p.Message = "it was created, but may have the default quota: " + err.Error()
+	p.Hint = "set it with: flotilla keyspace quota NAME SIZE"
 	return &client.Error{Op: "create keyspace", Key: name, Problem: p}
 }
 
@@ -205,10 +208,12 @@ func keyspaceList(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 }
 
 func keyspaceDelete(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
-	names, yes := shell.ReadKeyspaceNames(s, len(s.Args)), s.On("yes")
+	names := shell.ReadKeyspaceNames(s, len(s.Args))
+	yes := s.On("yes")
 	remove, state, revoke := (*client.Client).DeleteKeyspace, "deleted", s.On("revoke")
 	if revoke {
-		remove, state = (*client.Client).DeleteKeyspaceAndRevoke, "deleted, and its certificates are revoked"
+		remove = (*client.Client).DeleteKeyspaceAndRevoke
+		state = "deleted, and its certificates are revoked"
 	}
 	if force := s.On("unsafe-force"); force && revoke {
 		remove = (*client.Client).ForceDeleteKeyspaceAndRevoke

@@ -29,7 +29,8 @@ func compactCommand(sh *shell.Shell) *cli.Command {
 }
 
 func keyspaceCompact(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
-	q, before := ops.CompactRequest{Keyspace: shell.ReadKeyspaceNames(s, 1)[0]}, "the current revision"
+	q := ops.CompactRequest{Keyspace: shell.ReadKeyspaceNames(s, 1)[0]}
+	before := "the current revision"
 	if s.Given("revision") {
 		if strings.TrimSpace(s.Text("revision")) == "" { // an unset variable must not discard all history
 			s.Refuse("--revision is empty: give a number, or leave it out for the current revision")
@@ -109,7 +110,8 @@ func (s shownSpace) addFacts(t *shell.Table) {
 	t.Row("live data", progress.Size(s.LiveBytes))
 	t.Row("history", progress.Size(s.HistoryBytes)+", "+since)
 	source := "set for the " + s.Retention.Source
-	if fromFlags := s.Retention.Source == string(retention.FromFlags); fromFlags && s.Retention.Value == "off" {
+	fromFlags := s.Retention.Source == string(retention.FromFlags)
+	if fromFlags && s.Retention.Value == "off" {
 		source = "not set"
 	} else if fromFlags {
 		source = fmt.Sprint("set by --etcd-auto-compaction-retention at node ", s.Node)
@@ -146,7 +148,8 @@ func (s shownSpace) prefixSection() string {
 	if l.Estimated {
 		about = "~"
 	}
-	t, rest := shell.NewTable("largest prefixes", "share", "size", "live", "history", "keys", "old versions"), l.TotalBytes
+	t := shell.NewTable("largest prefixes", "share", "size", "live", "history", "keys", "old versions")
+	rest := l.TotalBytes
 	for _, r := range l.Rows {
 		t.Row(strings.Repeat("  ", int(r.Depth))+prefixText(r), about+percent(r.Bytes(), l.TotalBytes),
 			progress.Size(r.Bytes()), progress.Size(r.LiveBytes), progress.Size(r.HistoryBytes), r.Keys, r.Versions)

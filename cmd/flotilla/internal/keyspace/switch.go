@@ -63,7 +63,9 @@ func readSwitch(s *cmdline.Settings) ops.SwitchRequest {
 }
 
 func keyspaceSwitch(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
-	q, dryRun, yes := readSwitch(s), s.On("dry-run"), s.On("yes")
+	q := readSwitch(s)
+	dryRun := s.On("dry-run")
+	yes := s.On("yes")
 	if q.Keyspace == "" {
 		return switchAll(ctx, sh, s, q)
 	}
@@ -145,13 +147,16 @@ func printSwitch(sh *shell.Shell, mode string, r shownSwitch) error {
 }
 
 func keyspaceFinish(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
-	name, force, yes := readNameOrAll(s, "following"), s.On("force"), s.On("yes")
+	name := readNameOrAll(s, "following")
+	force := s.On("force")
+	yes := s.On("yes")
 	if name == "" {
 		return finishAll(ctx, sh, s)
 	}
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
 		if !yes {
-			if err := sh.ConfirmLoss(c.BaseCtx, shell.Loss{Question: "End the link of keyspace " + name + "?", Costs: []string{finishCost}}); err != nil {
+			err := sh.ConfirmLoss(c.BaseCtx, shell.Loss{Question: "End the link of keyspace " + name + "?", Costs: []string{finishCost}})
+			if err != nil {
 				return err
 			}
 		}

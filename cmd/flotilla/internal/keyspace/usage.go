@@ -114,7 +114,9 @@ func refusalsByLimit(r protocol.Refusals) string {
 }
 
 func keyspaceTop(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
-	order, limit, once := s.Text("sort"), int(s.Number("limit", 1, protocol.MaxGroups)), s.On("once")
+	order := s.Text("sort")
+	limit := int(s.Number("limit", 1, protocol.MaxGroups))
+	once := s.On("once")
 	if _, err := survey.Sorted(nil, order); err != nil {
 		s.Refuse("--sort: %w", err)
 	}
@@ -185,7 +187,9 @@ func keyspaceShow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 		}
 		space := withCompactCommand(d.Space, name, s)
 		if space.Node != 0 { // newer than the status, and the size must be the sum of its parts
-			k.SizeBytes, k.Revision, k.Keys = space.LiveBytes+space.HistoryBytes, space.Revision, space.Keys
+			k.SizeBytes = space.LiveBytes + space.HistoryBytes
+			k.Revision = space.Revision
+			k.Keys = space.Keys
 		}
 		parts := []string{
 			keyspaceFacts(sh, k, space, backupUnknown(c, k)).String(), leaderAdvice(k), obstacleAdvice(k), linkSection(k, link),
@@ -310,7 +314,8 @@ func loadTable(k protocol.KeyspaceStatus) *shell.Table {
 
 // sparkline draws a bar for each value. Only zero gets the lowest.
 func sparkline(values []int64) string {
-	levels, top := []rune("▁▂▃▄▅▆▇█"), float64(slices.Max(append([]int64{1}, values...)))
+	levels := []rune("▁▂▃▄▅▆▇█")
+	top := float64(slices.Max(append([]int64{1}, values...)))
 	var line []rune
 	for _, v := range values {
 		level := 0

@@ -40,7 +40,8 @@ func TestBackupWithLostObjectsIsNotCurrent(t *testing.T) {
 
 func TestBackupWithoutALeaderIsNotCurrent(t *testing.T) {
 	for state, want := range map[string]string{protocol.GroupLeaderless: "unknown", protocol.GroupShort: "current"} {
-		if got := backupState(protocol.KeyspaceStatus{State: state, Backup: &protocol.KeyspaceBackup{}}); got != want {
+		got := backupState(protocol.KeyspaceStatus{State: state, Backup: &protocol.KeyspaceBackup{}})
+		if got != want {
 			t.Errorf("the backup of a keyspace that is %s is %s, want %s", state, got, want)
 		}
 	}
@@ -48,7 +49,8 @@ func TestBackupWithoutALeaderIsNotCurrent(t *testing.T) {
 
 func TestOnlyATerminalReadsUnderReplicated(t *testing.T) {
 	for terminal, want := range map[bool]string{true: "under-replicated", false: "short"} {
-		sh, k := &shell.Shell{Terminal: terminal}, protocol.KeyspaceStatus{Name: "a", State: protocol.GroupShort}
+		sh := &shell.Shell{Terminal: terminal}
+		k := protocol.KeyspaceStatus{Name: "a", State: protocol.GroupShort}
 		for _, got := range []*shell.Table{Table(sh, []protocol.KeyspaceStatus{k}), keyspaceFacts(sh, k, shownSpace{}, false)} {
 			if !slices.Contains(strings.Fields(got.String()), want) {
 				t.Errorf("terminal %t: want %q in\n%s", terminal, want, got)

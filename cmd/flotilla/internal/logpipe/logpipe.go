@@ -60,7 +60,8 @@ func (w *Writer) add(line []byte) <-chan struct{} {
 		w.lost++
 		return nil
 	}
-	w.queue, w.queued = append(w.queue, bytes.Clone(line)), w.queued+len(line)
+	w.queue = append(w.queue, bytes.Clone(line))
+	w.queued = w.queued + len(line)
 	if w.drained != nil {
 		return nil
 	}

@@ -41,7 +41,8 @@ func TestUnreadPipeBlocksNoWriter(t *testing.T) {
 		}()
 		const kept = 1 + maxQueued/size
 		got, _ := io.ReadAll(r)
-		if want := fmt.Sprint(all.String()[:kept*size], "dropped ", lines-kept); string(got) != want || w.Stalled() {
+		want := fmt.Sprint(all.String()[:kept*size], "dropped ", lines-kept)
+		if string(got) != want || w.Stalled() {
 			t.Errorf("the reader gets %d bytes, want %d; stalled: %v", len(got), len(want), w.Stalled())
 		}
 	})

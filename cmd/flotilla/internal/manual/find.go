@@ -44,7 +44,8 @@ func (m *Manual) Find(query string) Answer {
 		return Answer{Best: []*Section{s}}
 	}
 	inQuery := func(message string) bool { return containsMessage(text, strings.ToLower(message)) }
-	if found := m.entries(func(s *Section) bool { return slices.ContainsFunc(s.messages, inQuery) }); len(found) > 0 {
+	found := m.entries(func(s *Section) bool { return slices.ContainsFunc(s.messages, inQuery) })
+	if len(found) > 0 {
 		return Answer{Best: found}
 	}
 	hasQuery := func(in string) bool { return strings.Contains(strings.ToLower(in), text) }

@@ -55,7 +55,8 @@ func TestFindKnowsTheWordsOfEtcdOperators(t *testing.T) {
 		"no reachable node":       {"no reachable node can serve this keyspace: start its nodes", "no node in reach can serve this keyspace: start its nodes"},
 	} {
 		for _, query := range queries {
-			if a := m.Find(query); !slices.ContainsFunc(slices.Concat(a.Best, a.Further), func(s *Section) bool { return s.Title == title }) {
+			a := m.Find(query)
+			if !slices.ContainsFunc(slices.Concat(a.Best, a.Further), func(s *Section) bool { return s.Title == title }) {
 				t.Errorf("%q does not find %q", query, title)
 			}
 		}
@@ -92,7 +93,8 @@ func TestLinksWorkOnTheSite(t *testing.T) {
 			follow(&url.URL{Path: "/"}, line)
 		}
 	}
-	links, pages := regexp.MustCompile(`<(?:a href|img src)="([^"]*)"`), map[string]string{}
+	links := regexp.MustCompile(`<(?:a href|img src)="([^"]*)"`)
+	pages := map[string]string{}
 	for ; len(queue) > 0; queue = queue[1:] {
 		at := queue[0]
 		if _, seen := pages[at.Path]; !seen {
@@ -135,10 +137,12 @@ func TestWhatReleasesPrintLeadsSomewhere(t *testing.T) {
 			t.Errorf("%s has no entry of its own: if that has moved, add it to moves.go", query)
 			continue
 		}
-		if got := a.Best[0]; !strings.HasPrefix(got.Link, want) || strings.Contains(query, "#") && got.depth == 1 {
+		got := a.Best[0]
+		if !strings.HasPrefix(got.Link, want) || strings.Contains(query, "#") && got.depth == 1 {
 			t.Errorf("%s leads to %s", query, got.Link)
 		}
-		if code, isEntry := strings.CutPrefix(query, findings.Page+"#"); isEntry && !slices.Equal(m.Find(code).Best, a.Best) {
+		code, isEntry := strings.CutPrefix(query, findings.Page+"#")
+		if isEntry && !slices.Equal(m.Find(code).Best, a.Best) {
 			t.Errorf("%s alone does not find its entry", code)
 		}
 	}

@@ -144,7 +144,9 @@ func (m *Manual) search(query string) []*Section {
 	if isQuestion {
 		needed = 1.0 / 3
 	}
-	points, rarity, allRarity := make([][]float64, len(words)), make([]float64, len(words)), 0.0
+	points := make([][]float64, len(words))
+	rarity := make([]float64, len(words))
+	allRarity := 0.0
 	for i := range words {
 		having, forOperators := 1.0, false
 		for _, x := range m.index {

@@ -62,7 +62,8 @@ func TestProgress(t *testing.T) {
 		}
 		p.Step("group 1 is done")
 		p.End()
-		lines, changes := strings.Count(out.String(), "\n"), strings.Count(out.String(), "\rgroup")
+		lines := strings.Count(out.String(), "\n")
+		changes := strings.Count(out.String(), "\rgroup")
 		if live && (lines != 1 || changes != 51) || !live && (lines != 2 || changes != 0) {
 			t.Errorf("on a terminal: %t; %d lines, %d changes of one:\n%q", live, lines, changes, out.String())
 		}

@@ -39,7 +39,8 @@ func TestClusterScriptUsage(t *testing.T) {
 		}
 	}
 	for _, script := range []string{"cluster", "e2e", "chaos-kill", "model", "fuzz", "upgrade"} { // asked for, it is no mistake
-		if out, err := exec.Command("../../../../scripts/"+script+".sh", "--help").Output(); err != nil || !strings.Contains(string(out), "scripts/"+script+".sh") {
+		out, err := exec.Command("../../../../scripts/"+script+".sh", "--help").Output()
+		if err != nil || !strings.Contains(string(out), "scripts/"+script+".sh") {
 			t.Errorf("%s.sh --help: %v:\n%s", script, err, out)
 		}
 	}

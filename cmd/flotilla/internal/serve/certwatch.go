@@ -17,7 +17,8 @@ const certificatePollInterval = 5 * time.Second
 // watchFiles returns a channel that receives when the files have changed and have then stayed the same for one interval, so that a key and its
 // certificate are taken together. It compares contents, because a kubelet swaps a link above the files, and other tools keep their times.
 func watchFiles(ctx context.Context, interval time.Duration, paths ...string) <-chan struct{} {
-	changed, loaded := make(chan struct{}, 1), sumOfFiles(paths)
+	changed := make(chan struct{}, 1)
+	loaded := sumOfFiles(paths)
 	go func() {
 		for last := loaded; ticks.Sleep(ctx, interval) == nil; {
 			now := sumOfFiles(paths)

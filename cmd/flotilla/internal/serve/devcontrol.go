@@ -72,7 +72,8 @@ func devControlCommands(sh *shell.Shell) []*cli.Command {
 // devControlAction returns the command that asks for a node to be in the state want. Asking twice does no harm.
 func devControlAction(sh *shell.Shell, want string) func(context.Context, *cmdline.Settings) error {
 	return func(ctx context.Context, s *cmdline.Settings) error {
-		id, mode := int(s.Argument(0, "node", 1, maxDevNodes)), shell.ReadOutput(s, sh)
+		id := int(s.Argument(0, "node", 1, maxDevNodes))
+		mode := shell.ReadOutput(s, sh)
 		timeout := s.Duration("timeout", time.Millisecond, time.Hour)
 		if err := s.Err(); err != nil {
 			return err
@@ -201,7 +202,8 @@ func (d *devCluster) handleRequest(ctx context.Context, r devRequest) (state str
 
 // find returns node id if it runs, and nil if it is killed.
 func (d *devCluster) find(id int) (*node.Node, error) {
-	if i := slices.IndexFunc(d.nodes, func(n *node.Node) bool { return n.Host.NodeID() == flotilla.NodeID(id) }); i >= 0 {
+	i := slices.IndexFunc(d.nodes, func(n *node.Node) bool { return n.Host.NodeID() == flotilla.NodeID(id) })
+	if i >= 0 {
 		return d.nodes[i], nil
 	}
 	if slices.Contains(d.killed, id) {
@@ -216,7 +218,8 @@ func (d *devCluster) kill(id int) error {
 		return err
 	}
 	d.etcd.create() // the keyspace default is made through the first node, which may be this one
-	d.nodes, d.killed = slices.DeleteFunc(d.nodes, func(other *node.Node) bool { return other == n }), append(d.killed, id)
+	d.nodes = slices.DeleteFunc(d.nodes, func(other *node.Node) bool { return other == n })
+	d.killed = append(d.killed, id)
 	err = n.Kill()
 	d.announce("node %d was killed", id)
 	return err

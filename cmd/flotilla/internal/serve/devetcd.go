@@ -121,7 +121,8 @@ func (l preparedListener) Accept() (net.Conn, error) {
 
 // beginEtcd lets etcd clients in. The nodes must be ready.
 func (d *devCluster) beginEtcd(ctx context.Context) {
-	first, next := d.nodes[0], "flotilla keyspace create "+etcd.DefaultKeyspace
+	first := d.nodes[0]
+	next := "flotilla keyspace create " + etcd.DefaultKeyspace
 	if d.etcd.host != "" {
 		next += ", then flotilla keyspace open " + etcd.DefaultKeyspace
 	}
@@ -141,7 +142,8 @@ func (d *devCluster) beginEtcd(ctx context.Context) {
 func (e *devEtcd) createDefault(ctx context.Context, n *node.Node) error {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
-	if pasts, err := n.Shipper().Past(ctx, ops.PastRequest{Keyspaces: []string{etcd.DefaultKeyspace}}); err != nil {
+	pasts, err := n.Shipper().Past(ctx, ops.PastRequest{Keyspaces: []string{etcd.DefaultKeyspace}})
+	if err != nil {
 		return err
 	} else if len(pasts.Keyspaces) > 0 {
 		return fmt.Errorf("%v, or start it without data", pasts.Keyspaces[0])

@@ -49,7 +49,9 @@ func (d *devCluster) welcome(notFoundReason string) {
 	}
 	if where == "" {
 		more = append(more, "from elsewhere:   add"+flags, "                  or, for etcd commands,"+etcdFlags)
-		where, flags, etcdFlags = "in another terminal, in this directory:", "", ""
+		where = "in another terminal, in this directory:"
+		flags = ""
+		etcdFlags = ""
 	}
 	commands := []string{"etcd put greeting hello" + etcdFlags, "etcd watch greeting --rev 1" + etcdFlags, "keyspace create team-a" + flags, "status" + flags}
 	if d.etcd.host == "" { // otherwise its temporary keyspace is closed to it

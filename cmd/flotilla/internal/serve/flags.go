@@ -153,7 +153,8 @@ func readOptions(s *cmdline.Settings) options {
 	}
 	o.node.ScrubInterval = s.Duration("scrub-interval", 0, 10_000*time.Hour)
 	if o.node.ScrubInterval == 0 {
-		o.node.ScrubInterval, o.checksOff = -1, append(o.checksOff, "--scrub-interval")
+		o.node.ScrubInterval = -1
+		o.checksOff = append(o.checksOff, "--scrub-interval")
 	}
 	o.node.CheckInterval = s.Duration("check-interval", 0, 10_000*time.Hour)
 	if o.node.CheckInterval == 0 {
@@ -216,7 +217,8 @@ func readFirstStart(s *cmdline.Settings, c *flotilla.Config) {
 
 // refuseWildcard refuses to bootstrap a node without an address that others can dial.
 func refuseWildcard(s *cmdline.Settings, c flotilla.Config) {
-	if _, _, err := net.SplitHostPort(c.Listen); err == nil && c.Bootstrap && c.Advertise == "" && shell.DialableHost(c.Listen) == "" {
+	_, _, err := net.SplitHostPort(c.Listen)
+	if err == nil && c.Bootstrap && c.Advertise == "" && shell.DialableHost(c.Listen) == "" {
 		s.Invalid(s.Find("listen"), "nobody can dial %s: say what others dial with --advertise HOST:PORT", c.Listen)
 	}
 }

@@ -75,7 +75,8 @@ type nodeHealth struct {
 }
 
 func checkHealth(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
-	mode, q := shell.ReadOutput(s, sh), healthQuery{
+	mode := shell.ReadOutput(s, sh)
+	q := healthQuery{
 		live: s.On("live"), whole: s.On("whole") || s.On("before-stop"), beforeStop: s.On("before-stop"),
 		timeout: s.Duration("timeout", time.Millisecond, time.Hour), wait: s.Duration("wait", 0, 24*time.Hour),
 	}
@@ -209,7 +210,8 @@ func (p *healthProbe) ask(ctx context.Context, q healthQuery) (nodeHealth, error
 	if q.live {
 		path = "/livez"
 	} else if q.beforeStop {
-		path, terse = "/readyz?whole=others&verbose", "/readyz?whole=others"
+		path = "/readyz?whole=others&verbose"
+		terse = "/readyz?whole=others"
 	} else if q.whole {
 		path, terse = "/readyz?whole&verbose", "/readyz?whole"
 	}

@@ -23,7 +23,8 @@ func TestTheHookBeforeAStopWaitsForAWholeCluster(t *testing.T) {
 		"this node is sick": {time.Hour, (maxStopFailures - 1) * healthPollInterval, false, false},
 	} {
 		testenv.Bubble(t, func(t *testing.T) {
-			began, q := time.Now(), healthQuery{whole: true, beforeStop: true, wait: time.Minute}
+			began := time.Now()
+			q := healthQuery{whole: true, beforeStop: true, wait: time.Minute}
 			h, err := q.await(t.Context(), func(_ context.Context, q healthQuery) (nodeHealth, error) {
 				switch since := time.Since(began); {
 				case !c.works:

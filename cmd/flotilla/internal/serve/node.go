@@ -25,7 +25,8 @@ func startNode(ctx context.Context, o options, log *slog.Logger) (_ *node.Node, 
 		Host: o.node, Memory: o.memory.bytes, Retention: o.etcd.retention, HTTPTLS: o.http.tls, Etcd: o.etcd.config,
 		AuditDir: o.auditDir, Audit: o.audit, ChecksOff: o.checksOff, LogStalled: o.logStalled, Flags: o.flags,
 	}
-	cfg.Host.Logger, cfg.Host.Version = log, o.version.Version
+	cfg.Host.Logger = log
+	cfg.Host.Version = o.version.Version
 	if o.etcd.certFile != "" {
 		cfg.Etcd.Certificate, err = pki.OpenServerCertificate(o.etcd.certFile, o.etcd.keyFile)
 		if err != nil {

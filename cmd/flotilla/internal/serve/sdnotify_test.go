@@ -17,7 +17,8 @@ func TestDeniedFileEndsRestarts(t *testing.T) {
 		d := systemd{log: slog.New(slog.DiscardHandler)}
 		d.waiting()
 		err := d.ended(&fs.PathError{Op: "open", Path: "catalog.db", Err: syscall.EACCES})
-		if code := exit.Classify(err).Code; code != want || socket != "" && !strings.Contains(d.status, "chown") {
+		code := exit.Classify(err).Code
+		if code != want || socket != "" && !strings.Contains(d.status, "chown") {
 			t.Errorf("socket %q: exit code %d, status %q", socket, code, d.status)
 		}
 	}

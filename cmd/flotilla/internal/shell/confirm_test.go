@@ -74,7 +74,8 @@ func TestConfirmAndRunAsksPeopleAndWarnsScripts(t *testing.T) {
 		{"a script that needs --yes", "", Loss{Costs: costs, Strict: true}, nil, false, ""},
 	} {
 		var stderr bytes.Buffer
-		sh, ran := &Shell{In: strings.NewReader(c.answer), Err: &stderr, Interactive: c.answer != ""}, false
+		sh := &Shell{In: strings.NewReader(c.answer), Err: &stderr, Interactive: c.answer != ""}
+		ran := false
 		c.loss.Question = "really?"
 		err := sh.ConfirmAndRun(t.Context(), c.loss, func() error {
 			ran = true

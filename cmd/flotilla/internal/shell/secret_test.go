@@ -40,7 +40,8 @@ func TestDevFileOfAnotherUserIsNotTrusted(t *testing.T) {
 	if text, err := ReadOwnFile(path, os.Geteuid()); text != "{}" {
 		t.Errorf("its owner reads %q, %v", text, err)
 	}
-	if text, err := ReadOwnFile(path, os.Geteuid()+1); text != "" || err == nil || !strings.Contains(err.Error(), "not trusted") {
+	text, err := ReadOwnFile(path, os.Geteuid()+1)
+	if text != "" || err == nil || !strings.Contains(err.Error(), "not trusted") {
 		t.Errorf("another user reads %q, %v", text, err)
 	}
 }

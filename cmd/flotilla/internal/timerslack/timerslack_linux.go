@@ -24,7 +24,8 @@ func Widen() {
 	if current() != usual || runtime.GOMAXPROCS(0) == 1 {
 		return
 	}
-	if _, _, errno := syscall.AllThreadsSyscall(unix.SYS_PRCTL, unix.PR_SET_TIMERSLACK, uintptr(wide), 0); errno != unix.ENOTSUP {
+	_, _, errno := syscall.AllThreadsSyscall(unix.SYS_PRCTL, unix.PR_SET_TIMERSLACK, uintptr(wide), 0)
+	if errno != unix.ENOTSUP {
 		return
 	}
 	threads, _ := os.ReadDir("/proc/self/task")

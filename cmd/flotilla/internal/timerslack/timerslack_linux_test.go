@@ -33,7 +33,8 @@ func TestWiden(t *testing.T) {
 
 // The thread that matters is the runtime's monitor, which never calls Widen.
 func TestWidenReachesOtherThreads(t *testing.T) {
-	if _, _, errno := syscall.AllThreadsSyscall(unix.SYS_PRCTL, unix.PR_SET_TIMERSLACK, uintptr(usual), 0); errno != 0 {
+	_, _, errno := syscall.AllThreadsSyscall(unix.SYS_PRCTL, unix.PR_SET_TIMERSLACK, uintptr(usual), 0)
+	if errno != 0 {
 		t.Fatalf("%v: this test must not link cgo, so it cannot import net, even through testenv", errno)
 	}
 	runtime.LockOSThread()

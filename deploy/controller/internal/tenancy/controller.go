@@ -89,10 +89,11 @@ func (c *Controller) Revocations() (_ []catalog.Revocation, known bool) {
 func (c *Controller) AddTo(m manager.Manager) error {
 	c.gauges.register(metrics.Registry)
 	changes := make(chan event.TypedGenericEvent[types.NamespacedName])
-	if err := m.Add(manager.RunnableFunc(func(ctx context.Context) error {
+	err := m.Add(manager.RunnableFunc(func(ctx context.Context) error {
 		c.follow(ctx, changes)
 		return nil
-	})); err != nil {
+	}))
+	if err != nil {
 		return err
 	}
 	if err := m.Add(manager.RunnableFunc(c.keepLabelling)); err != nil {

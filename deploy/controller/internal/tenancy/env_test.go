@@ -229,7 +229,8 @@ func (w *testEnv) apply(name, spec, reason string) v1alpha1.Status {
 
 func (w *testEnv) wantReason(name, reason string) {
 	w.Helper()
-	if c := meta.FindStatusCondition(w.resource(name).Status.Conditions, conditionReady); c == nil || c.Reason != reason {
+	c := meta.FindStatusCondition(w.resource(name).Status.Conditions, conditionReady)
+	if c == nil || c.Reason != reason {
 		w.Fatalf("%s: got %v, want the reason %s", name, c, reason)
 	}
 }

@@ -75,7 +75,8 @@ func (p *reconciliation) health(ctx context.Context, stepsErr error) error {
 
 // reportedReason returns that of the condition Ready, or "" if there is none for the present spec.
 func (p *reconciliation) reportedReason() string {
-	if c := meta.FindStatusCondition(p.resource.Status.Conditions, conditionReady); c != nil && c.ObservedGeneration == p.resource.Generation {
+	c := meta.FindStatusCondition(p.resource.Status.Conditions, conditionReady)
+	if c != nil && c.ObservedGeneration == p.resource.Generation {
 		return c.Reason
 	}
 	return ""
@@ -99,7 +100,8 @@ func (p *reconciliation) hasNewKeyspace() bool {
 // pollIsOutdated reports whether this reconcile has read or made a change that the last poll lacks.
 func (p *reconciliation) pollIsOutdated() bool {
 	return p.hasNewKeyspace() || slices.ContainsFunc(p.record.active(), func(c *claim) bool {
-		polled, actual := p.observed.keyspaces[c.Keyspace], p.state.Keyspaces[c.Keyspace]
+		polled := p.observed.keyspaces[c.Keyspace]
+		actual := p.state.Keyspaces[c.Keyspace]
 		return polled.quotaBytes != actual.Quota || actual.Suspended != (polled.obstacle == serving.Suspended)
 	})
 }

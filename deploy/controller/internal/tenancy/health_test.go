@@ -45,7 +45,8 @@ func (w *testEnv) wantTruth(name, reason string) {
 	_, err := pb.NewKVClient(w.connect(name)).Put(w.Context(), &pb.PutRequest{Key: []byte("probe")})
 	w.poll()
 	w.wantReason(name, reason)
-	if c := w.condition(name, conditionReady); (c.Status == metav1.ConditionTrue) != (err == nil) || c.Status == metav1.ConditionUnknown {
+	c := w.condition(name, conditionReady)
+	if (c.Status == metav1.ConditionTrue) != (err == nil) || c.Status == metav1.ConditionUnknown {
 		w.Fatalf("Ready is %s (%s), and a put returns %v", c.Status, c.Message, err)
 	}
 }
@@ -138,7 +139,8 @@ func TestReadyNeedsACertificateForEachAddress(t *testing.T) {
 	w.apply("a/r", "shards: [{name: events}]", reasonServerCertificate)
 
 	other := string(certPEM(etcdtest.NewAuthority(t, "other").Certificate))
-	if fault := w.controller.observer.verifyServers(t.Context(), w.cfg.Address, other, ""); !strings.Contains(fault, "not from the CAs") {
+	fault := w.controller.observer.verifyServers(t.Context(), w.cfg.Address, other, "")
+	if !strings.Contains(fault, "not from the CAs") {
 		t.Errorf("with another CA: %q", fault)
 	}
 }

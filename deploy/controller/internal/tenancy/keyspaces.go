@@ -68,7 +68,8 @@ func (p *reconciliation) syncKeyspaces(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		file.Keyspaces, wanted = append(file.Keyspaces, k), append(wanted, c)
+		file.Keyspaces = append(file.Keyspaces, k)
+		wanted = append(wanted, c)
 	}
 	plan, err := declared.PrepareWithoutPast(ctx, p.observed.client, file)
 	if errors.Is(err, declared.ErrInvalid) {
@@ -176,7 +177,9 @@ func (p *reconciliation) admit(w want) (*claim, error) {
 		return nil, refuse(reasonKeyspaceTaken, "keyspace %s exists, but the controller has no record that it belongs to this resource: "+
 			"if it does, the operator can restore the record, or set `reclaim` in the limits of this namespace", w.keyspace)
 	}
-	c.Phase, c.Shard, c.Adopted = pending, w.shard, c.Adopted && exists
+	c.Phase = pending
+	c.Shard = w.shard
+	c.Adopted = c.Adopted && exists
 	return &c, nil
 }
 
@@ -228,7 +231,8 @@ func (p *reconciliation) declare(w want, c *claim) (k declared.Keyspace, err err
 
 // settingsFor returns the settings of the spec, and the defaults of those that have left it. Any other setting is the operator's.
 func (p *reconciliation) settingsFor(c *claim) (map[string]string, error) {
-	settings, defaults := map[string]string{}, declared.Keyspace{}.WithDefaults().Settings
+	settings := map[string]string{}
+	defaults := declared.Keyspace{}.WithDefaults().Settings
 	for _, name := range c.Settings {
 		if name != settingAuditWrites {
 			settings[name] = defaults[name]
@@ -284,7 +288,8 @@ func (p *reconciliation) apply(ctx context.Context, plan *declared.Plan) error {
 		log.FromContext(ctx).Info("changing keyspaces", "warnings", warnings)
 	}
 	if p.resource != nil {
-		if sentence := retention.Ambiguity(string(p.resource.Spec.Settings[settingCompaction])); sentence != "" {
+		sentence := retention.Ambiguity(string(p.resource.Spec.Settings[settingCompaction]))
+		if sentence != "" {
 			p.event(corev1.EventTypeWarning, "NoUnit", "%s", sentence)
 		}
 	}

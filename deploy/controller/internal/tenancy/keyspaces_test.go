@@ -26,7 +26,9 @@ func TestMissingKeyspaceWaitsForItsRestore(t *testing.T) {
 	const spec = "shards: [{name: events}]"
 	w := newTestEnv(t)
 	s := w.apply("a/r", spec, reasonAvailable)
-	running, backup, shard := w.clientOf("a/r"), w.actual(s.Keyspace).Trust, s.Shards[0].Keyspace
+	running := w.clientOf("a/r")
+	backup := w.actual(s.Keyspace).Trust
+	shard := s.Shards[0].Keyspace
 	for _, name := range []string{s.Keyspace, shard} {
 		w.poll()
 		w.check(w.admin().DeleteKeyspace(t.Context(), name))

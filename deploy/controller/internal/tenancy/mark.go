@@ -28,7 +28,9 @@ func (p *reconciliation) syncMark(ctx context.Context) error {
 			had = append(had, w.keyspace)
 		}
 	}
-	before, mark, done := p.resource.DeepCopy(), strings.Join(had, ","), resourceMarked
+	before := p.resource.DeepCopy()
+	mark := strings.Join(had, ",")
+	done := resourceMarked
 	if controllerutil.AddFinalizer(p.resource, p.Release.finalizer()) {
 		done = finalizerAdded
 	} else if old, marked := before.Annotations[markAnnotation]; marked && old == mark {
@@ -39,7 +41,8 @@ func (p *reconciliation) syncMark(ctx context.Context) error {
 }
 
 func (p *reconciliation) patchResource(ctx context.Context, before *v1alpha1.Keyspace, done step) error {
-	if err := p.API.Patch(ctx, p.resource, kube.MergeFromWithOptions(before, kube.MergeFromWithOptimisticLock{})); err != nil {
+	err := p.API.Patch(ctx, p.resource, kube.MergeFromWithOptions(before, kube.MergeFromWithOptimisticLock{}))
+	if err != nil {
 		return fmt.Errorf("change the resource's finalizer or annotation: %w", err)
 	}
 	p.recordWrite(ctx, done, p.Release.finalizer())

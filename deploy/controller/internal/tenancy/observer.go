@@ -168,7 +168,9 @@ func (o *observer) readCluster(ctx context.Context, claimed []string, into *obse
 	if err != nil {
 		return err
 	}
-	into.revoked, into.settings, into.keyspaces = revoked, settings, keyspaces
+	into.revoked = revoked
+	into.settings = settings
+	into.keyspaces = keyspaces
 	return nil
 }
 

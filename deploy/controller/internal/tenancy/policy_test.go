@@ -21,7 +21,8 @@ func TestSizesMeanWhatTheyMeanInKubernetes(t *testing.T) {
 
 func TestLimitsOfVersion04StillParse(t *testing.T) {
 	for text, want := range map[string]int64{"9999Pi": math.MaxInt64, "99999P": math.MaxInt64, "1000.5": 1001, "64GiB": 64 << 30} {
-		if p, err := parsePolicy("default: {storage: '" + text + "'}"); err != nil || p.fallback.storageBytes != want {
+		p, err := parsePolicy("default: {storage: '" + text + "'}")
+		if err != nil || p.fallback.storageBytes != want {
 			t.Errorf("%s: got %d, %v; want %d", text, p.fallback.storageBytes, err, want)
 		}
 	}

@@ -111,7 +111,8 @@ func (c *Controller) serves(k *v1alpha1.Keyspace) bool {
 	if k.Spec.Cluster != "" {
 		return k.Spec.Cluster == c.Release.String()
 	}
-	if i := slices.IndexFunc(k.Finalizers, func(f string) bool { return strings.HasSuffix(f, finalizerSuffix) }); i >= 0 {
+	i := slices.IndexFunc(k.Finalizers, func(f string) bool { return strings.HasSuffix(f, finalizerSuffix) })
+	if i >= 0 {
 		return k.Finalizers[i] == c.Release.finalizer()
 	}
 	if k.Status.Cluster != "" { // `kubectl replace` and an uninstall drop the finalizer, and the data has not moved
@@ -208,7 +209,8 @@ func (p *reconciliation) recordWrite(ctx context.Context, s step, what string) {
 
 // schedule returns when to reconcile again after a reconcile that ended with err.
 func (p *reconciliation) schedule(err error) (reconcile.Result, error) {
-	if r, refused := errors.AsType[*refusal](err); err != nil && (!refused || r.cause != nil || errors.Is(err, errUnreachable)) {
+	r, refused := errors.AsType[*refusal](err)
+	if err != nil && (!refused || r.cause != nil || errors.Is(err, errUnreachable)) {
 		return reconcile.Result{}, err
 	}
 	after := resyncInterval

@@ -115,7 +115,8 @@ func (p *reconciliation) deleteData(ctx context.Context) error {
 		}
 	}
 	for _, c := range toDelete {
-		if err := p.observed.client.DeleteKeyspace(ctx, c.Keyspace); err != nil && !errors.Is(err, client.ErrNotFound) {
+		err := p.observed.client.DeleteKeyspace(ctx, c.Keyspace)
+		if err != nil && !errors.Is(err, client.ErrNotFound) {
 			return err
 		}
 		p.recordWrite(ctx, keyspaceDeleted, c.Keyspace)
@@ -131,7 +132,10 @@ func (p *reconciliation) retireAll(ctx context.Context) error {
 	if err := p.deleteSecretsExcept(ctx, nil); err != nil {
 		return err
 	}
-	p.record.UID, p.record.CA, p.record.Earlier, p.record.Deleted = "", "", nil, false
+	p.record.UID = ""
+	p.record.CA = ""
+	p.record.Earlier = nil
+	p.record.Deleted = false
 	p.dropDeleted()
 	return p.save(ctx)
 }

@@ -170,7 +170,8 @@ func (p *reconciliation) deleteSecretsExcept(ctx context.Context, keep []string)
 			return err
 		}
 		if p.owns(s) {
-			if err := p.API.Delete(ctx, s, kube.Preconditions{ResourceVersion: &s.ResourceVersion}); kube.IgnoreNotFound(err) != nil {
+			err := p.API.Delete(ctx, s, kube.Preconditions{ResourceVersion: &s.ResourceVersion})
+			if kube.IgnoreNotFound(err) != nil {
 				return fmt.Errorf("delete the Secret %s: %w", name, err)
 			}
 			p.recordWrite(ctx, secretDeleted, name)

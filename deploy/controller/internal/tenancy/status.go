@@ -63,7 +63,8 @@ var errUnreachable = refuse(reasonUnreachable,
 
 // report writes the status of a reconcile that ended with outcome, if it has changed.
 func (p *reconciliation) report(ctx context.Context, outcome error) error {
-	before, status := p.resource.DeepCopy(), &p.resource.Status
+	before := p.resource.DeepCopy()
+	status := &p.resource.Status
 	status.ObservedGeneration, status.Cluster = p.resource.Generation, p.Release.String()
 	ready := readiness(outcome)
 	ready.ObservedGeneration = p.resource.Generation
@@ -76,7 +77,8 @@ func (p *reconciliation) report(ctx context.Context, outcome error) error {
 		return nil
 	}
 	// The lock keeps this status off a later resource of the same name.
-	if err := p.API.Status().Patch(ctx, p.resource, kube.MergeFromWithOptions(before, kube.MergeFromWithOptimisticLock{})); err != nil {
+	err := p.API.Status().Patch(ctx, p.resource, kube.MergeFromWithOptions(before, kube.MergeFromWithOptimisticLock{}))
+	if err != nil {
 		return kube.IgnoreNotFound(fmt.Errorf("write the status: %w", err))
 	}
 	p.recordWrite(ctx, statusWritten, ready.Reason)
@@ -107,7 +109,8 @@ func (p *reconciliation) describe(status *v1alpha1.Status) {
 		last[s.Keyspace] = s.KeyspaceStatus
 	}
 	// The name stays, because the operator needs it to restore a missing keyspace.
-	status.KeyspaceStatus, status.Shards = v1alpha1.KeyspaceStatus{Keyspace: status.Keyspace}, nil
+	status.KeyspaceStatus = v1alpha1.KeyspaceStatus{Keyspace: status.Keyspace}
+	status.Shards = nil
 	for _, c := range p.record.active() {
 		s := last[c.Keyspace]
 		s.Keyspace, s.Address, s.Endpoint = c.Keyspace, p.addressOf(c), "https://"+p.addressOf(c)
@@ -132,7 +135,8 @@ func (p *reconciliation) describe(status *v1alpha1.Status) {
 func (p *reconciliation) shownQuota(keyspace string, bytes int64) string {
 	format := resource.BinarySI
 	for _, w := range p.wanted() {
-		if size, _ := textutil.ParseSize(w.quota); w.keyspace == keyspace && size == bytes && strings.TrimRight(w.quota, "kMGT") != w.quota {
+		size, _ := textutil.ParseSize(w.quota)
+		if w.keyspace == keyspace && size == bytes && strings.TrimRight(w.quota, "kMGT") != w.quota {
 			format = resource.DecimalSI
 		}
 	}
@@ -151,7 +155,8 @@ func printable(message string) string {
 
 // quantity writes a size exactly, as 8Gi or 8G, whichever is shorter.
 func quantity(bytes int64) string {
-	binary, decimal := resource.NewQuantity(bytes, resource.BinarySI).String(), resource.NewQuantity(bytes, resource.DecimalSI).String()
+	binary := resource.NewQuantity(bytes, resource.BinarySI).String()
+	decimal := resource.NewQuantity(bytes, resource.DecimalSI).String()
 	if len(decimal) < len(binary) {
 		return decimal
 	}

@@ -94,7 +94,8 @@ func (l *recordStore) write(ctx context.Context, r *record) (step, error) {
 	if err != nil || string(encoded) == r.stored && !r.revoke || len(r.Claims) == 0 && r.version == "" {
 		return "", err
 	}
-	key, done := l.release.recordKey(r.Resource), recordSaved
+	key := l.release.recordKey(r.Resource)
+	done := recordSaved
 	s := &corev1.Secret{Data: map[string][]byte{recordDataKey: encoded}, ObjectMeta: metav1.ObjectMeta{
 		Namespace: key.Namespace, Name: key.Name, ResourceVersion: r.version,
 		Labels: l.release.Labels(), Annotations: map[string]string{resourceAnnotation: r.Resource.String()},
@@ -113,7 +114,9 @@ func (l *recordStore) write(ctx context.Context, r *record) (step, error) {
 	if err != nil {
 		return "", fmt.Errorf("write the record: %w", err)
 	}
-	r.stored, r.version, r.revoke = string(encoded), s.ResourceVersion, false
+	r.stored = string(encoded)
+	r.version = s.ResourceVersion
+	r.revoke = false
 	l.count(r)
 	return done, nil
 }
@@ -149,7 +152,8 @@ func (l *recordStore) check(owner types.NamespacedName, held, claims []*claim, l
 
 func (l *recordStore) checkLocked(owner types.NamespacedName, held, claims []*claim, limit namespaceLimits) error {
 	has, wants := usageOf(held), usageOf(claims)
-	count, storage := len(wants.keyspaces), wants.storageBytes
+	count := len(wants.keyspaces)
+	storage := wants.storageBytes
 	for resource, h := range l.usages {
 		if resource == owner {
 			continue
@@ -160,7 +164,8 @@ func (l *recordStore) checkLocked(owner types.NamespacedName, held, claims []*cl
 			}
 		}
 		if resource.Namespace == owner.Namespace {
-			count, storage = count+len(h.keyspaces), storage+h.storageBytes
+			count = count + len(h.keyspaces)
+			storage = storage + h.storageBytes
 		}
 	}
 	for _, c := range claims {

@@ -94,7 +94,8 @@ func TestConcurrentReconcilesShareOneAllowance(t *testing.T) {
 	var running sync.WaitGroup
 	for i := range workers {
 		running.Go(func() {
-			if _, err := w.controller.Reconcile(t.Context(), reconcile.Request{NamespacedName: key(fmt.Sprint("a/r", i))}); err != nil {
+			_, err := w.controller.Reconcile(t.Context(), reconcile.Request{NamespacedName: key(fmt.Sprint("a/r", i))})
+			if err != nil {
 				t.Error(err)
 			}
 		})
@@ -133,7 +134,8 @@ func TestAdoptionNeedsTheOperator(t *testing.T) {
 func TestTenantsCANeedsTheOperator(t *testing.T) {
 	w := newTestEnv(t)
 	ca := etcdtest.NewAuthority(t, "theirs")
-	spec, theirs := fmt.Sprintf("trust: [{pem: %q}]", certPEM(ca.Certificate)), w.nodes.ForeignTLS(ca, "app")
+	spec := fmt.Sprintf("trust: [{pem: %q}]", certPEM(ca.Certificate))
+	theirs := w.nodes.ForeignTLS(ca, "app")
 	w.apply("a/r", spec, reasonNotAllowed)
 	w.equal("before it is allowed", w.swap(theirs, "", ""), "refused")
 	w.limit(fmt.Sprintf("namespaces: {a: {trust: [%q]}, b: {trust: [%[1]q]}}", fingerprint(ca.Certificate)))

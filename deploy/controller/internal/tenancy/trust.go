@@ -33,7 +33,8 @@ func (p *reconciliation) loadCA() error {
 			"delete the keyspace and repeat `flotilla keyspace restore %[1]s --yes`, or end the old certificates with `flotilla keyspace distrust %[1]s all`", main.Keyspace)
 	case exists && !p.trusts(main, ca):
 		main.Phase = pending // it may be another keyspace of the same name, which must be admitted again
-		if later := p.unrevokedCAs(main, ca.cert.NotBefore, lastRevoked(p.observed.revoked, given)); len(later) > 0 {
+		later := p.unrevokedCAs(main, ca.cert.NotBefore, lastRevoked(p.observed.revoked, given))
+		if len(later) > 0 {
 			// The record is from a backup, and its CA was replaced after that. Clients have certificates of the later one.
 			p.record.CA, p.record.Earlier = "", later
 			return nil
@@ -74,7 +75,8 @@ func (p *reconciliation) trusts(c *claim, ca *keyPair) bool {
 // syncCA makes the active keyspaces trust the resource's CA, and no earlier one.
 func (p *reconciliation) syncCA(ctx context.Context) (err error) {
 	claims := p.record.active()
-	revokedAt, replaced := p.record.RevokedAt, p.ca == nil && p.record.CA != ""
+	revokedAt := p.record.RevokedAt
+	replaced := p.ca == nil && p.record.CA != ""
 	if p.ca == nil {
 		revokedAt, err = p.readLastRevoked(ctx, p.record.Claims)
 		if err != nil { // one that is missed would replace the new CA too
@@ -92,7 +94,8 @@ func (p *reconciliation) syncCA(ctx context.Context) (err error) {
 			return err
 		}
 	}
-	p.record.CA, p.record.RevokedAt = string(certPEM(p.ca.cert))+string(p.ca.keyPEM()), revokedAt
+	p.record.CA = string(certPEM(p.ca.cert)) + string(p.ca.keyPEM())
+	p.record.RevokedAt = revokedAt
 	if replaced {
 		p.event(corev1.EventTypeWarning, "CAReplaced", "the keyspace's CA was revoked or no longer trusted: clients must load the new Secrets")
 	}

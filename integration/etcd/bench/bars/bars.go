@@ -33,7 +33,8 @@ type Bar struct {
 
 // SVG returns an image with two panels a row. Each panel has its own scale, from zero.
 func SVG(caption string, panels []Panel) []byte {
-	body, top := appendText(nil, margin, lineHeight, "normal", caption), 2*lineHeight
+	body := appendText(nil, margin, lineHeight, "normal", caption)
+	top := 2 * lineHeight
 	for row := range slices.Chunk(panels, 2) {
 		lines := 0
 		for i, p := range row {

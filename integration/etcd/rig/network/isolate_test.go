@@ -79,7 +79,9 @@ func TestNothingOutlivesAnIsolatedProgram(t *testing.T) {
 			must(t, err)
 			defer out.Close()
 			cmd := exec.CommandContext(t.Context(), "/proc/self/exe")
-			cmd.Env, cmd.Stdout, cmd.Stderr = append(os.Environ(), guestVariable+"="+dir), in, os.Stderr
+			cmd.Env = append(os.Environ(), guestVariable+"="+dir)
+			cmd.Stdout = in
+			cmd.Stderr = os.Stderr
 			must(t, cmd.Start())
 			must(t, in.Close())
 			must(t, out.SetReadDeadline(time.Now().Add(timeout)))
@@ -113,7 +115,8 @@ func TestWithoutRootTheProgramGoesOnAndSaysWhy(t *testing.T) {
 		const nobody = 65534
 		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: nobody, Gid: nobody}}
 	}
-	if out, err := cmd.CombinedOutput(); err != nil || !strings.Contains(string(out), "network faults: namespaces need root") {
+	out, err := cmd.CombinedOutput()
+	if err != nil || !strings.Contains(string(out), "network faults: namespaces need root") {
 		t.Errorf("got %v: %s", err, out)
 	}
 }

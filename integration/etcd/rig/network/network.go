@@ -45,7 +45,8 @@ type Network struct {
 // If faults are not possible here, the network has loopback addresses, and LeftOut says why.
 func New(isolation Isolation, seed uint64) (*Network, error) {
 	n := &Network{prefix: [2]byte{198, 18}}
-	n.mu.nodes, n.mu.diverted = map[int]*Node{}, map[Link]bool{}
+	n.mu.nodes = map[int]*Node{}
+	n.mu.diverted = map[Link]bool{}
 	device, err := prepare(isolation)
 	if err != nil {
 		// The second byte does not come from the seed, so that two runs on one machine seldom want the same address.

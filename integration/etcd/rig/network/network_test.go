@@ -351,7 +351,8 @@ func TestLoopbackHasNodesButNoFaults(t *testing.T) {
 		t.Fatalf("the addresses are %v and %v", one, two)
 	}
 	b.wantHealthy()
-	if _, err := b.Inject(Fault{Cut: true}, []Link{{1, 2}}); !errors.Is(err, ErrNoFaults) || b.LeftOut() == "" {
+	_, err := b.Inject(Fault{Cut: true}, []Link{{1, 2}})
+	if !errors.Is(err, ErrNoFaults) || b.LeftOut() == "" {
 		t.Errorf("Inject returned %v, and left out is %q", err, b.LeftOut())
 	}
 }

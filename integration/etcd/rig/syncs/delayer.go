@@ -95,7 +95,8 @@ func (h *delayer) receive(delay time.Duration) {
 		for pending(fd) {
 			var n notification
 			// This fails if a signal has interrupted the caller, which then calls again.
-			if _, _, errno := unix.Syscall(unix.SYS_IOCTL, fd, unix.SECCOMP_IOCTL_NOTIF_RECV, uintptr(unsafe.Pointer(&n))); errno == 0 {
+			_, _, errno := unix.Syscall(unix.SYS_IOCTL, fd, unix.SECCOMP_IOCTL_NOTIF_RECV, uintptr(unsafe.Pointer(&n)))
+			if errno == 0 {
 				h.held <- heldSync{n.id, time.Now().Add(delay)}
 			}
 		}

@@ -99,7 +99,8 @@ func (p *Parent) Probe(dir string) (time.Duration, error) {
 	if err != nil {
 		return 0, err
 	}
-	took, page := make([]time.Duration, probes), make([]byte, 4096)
+	took := make([]time.Duration, probes)
+	page := make([]byte, 4096)
 	err = p.Do(func() error {
 		for i := range took {
 			if _, err := file.WriteAt(page, 0); err != nil {

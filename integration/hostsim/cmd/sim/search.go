@@ -61,7 +61,8 @@ func (o *options) search(out *bufio.Writer) searchResult {
 
 // runs returns the results of the seeds in the order in which they come, until ctx or the minutes end.
 func (o *options) runs(ctx context.Context) <-chan hostsim.Result {
-	seeds, results := make(chan uint64), make(chan hostsim.Result)
+	seeds := make(chan uint64)
+	results := make(chan hostsim.Result)
 	var workers sync.WaitGroup
 	for range o.parallel {
 		workers.Go(func() {

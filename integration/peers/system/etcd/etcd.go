@@ -35,9 +35,11 @@ func start(_ context.Context, dir string, _ int) (system.Cluster, error) {
 		cfg := embed.NewConfig()
 		cfg.Name, cfg.InitialCluster, cfg.LogLevel = strconv.Itoa(i), strings.Join(members, ","), "fatal"
 		cfg.Dir = filepath.Join(dir, cfg.Name)
-		peer, client := []url.URL{urls[i]}, []url.URL{urls[system.Nodes+i]}
+		peer := []url.URL{urls[i]}
+		client := []url.URL{urls[system.Nodes+i]}
 		cfg.ListenPeerUrls, cfg.AdvertisePeerUrls = peer, peer
-		cfg.ListenClientUrls, cfg.AdvertiseClientUrls = client, client
+		cfg.ListenClientUrls = client
+		cfg.AdvertiseClientUrls = client
 		e, err := embed.StartEtcd(cfg)
 		if err != nil {
 			return nil, err

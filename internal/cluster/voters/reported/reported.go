@@ -53,7 +53,8 @@ func (r Running) Count(g *protocol.GroupStatus) voters.Tally {
 	t.SureMargin -= max(g.Short, 1)
 	if g.Short > 0 {
 		unnamed := max(t.Working-(cmp.Or(g.VotersDue, len(g.Voters))-g.Short), 0)
-		t.Working, t.Margin = t.Working-unnamed, t.Margin-unnamed
+		t.Working = t.Working - unnamed
+		t.Margin = t.Margin - unnamed
 	}
 	t.SureMargin = min(t.SureMargin, t.Margin)
 	return t

@@ -34,7 +34,8 @@ func (f *File) WriteAt(b []byte, off int64) (int, error) {
 		}
 		f.durable = append(f.durable, make([]byte, more)...)
 	}
-	f.unsynced, f.data = append(f.unsynced, write{int(off), len(b)}), append(f.data, b...)
+	f.unsynced = append(f.unsynced, write{int(off), len(b)})
+	f.data = append(f.data, b...)
 	return len(b), nil
 }
 

@@ -53,7 +53,8 @@ func Start(t testing.TB) *Server {
 // so the test must not be a parallel one.
 func Simulate(t testing.TB) *Server {
 	t.Helper()
-	network, usual := simtcp.NewNetwork(time.Millisecond), minio.DefaultTransport
+	network := simtcp.NewNetwork(time.Millisecond)
+	usual := minio.DefaultTransport
 	l, err := network.Listen("127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -71,11 +72,13 @@ func Simulate(t testing.TB) *Server {
 
 func serve(t testing.TB, l net.Listener) *Server {
 	t.Helper()
-	backend, file := s3mem.New(), filepath.Join(t.TempDir(), "credentials")
+	backend := s3mem.New()
+	file := filepath.Join(t.TempDir(), "credentials")
 	if err := backend.CreateBucket(Bucket); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.WriteFile(file, []byte("[default]\naws_access_key_id = "+ID+"\naws_secret_access_key = "+Secret+"\n"), 0o600); err != nil {
+	err := os.WriteFile(file, []byte("[default]\naws_access_key_id = "+ID+"\naws_secret_access_key = "+Secret+"\n"), 0o600)
+	if err != nil {
 		t.Fatal(err)
 	}
 	s, healthy := new(Server), gofakes3.New(backend).Server()

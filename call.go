@@ -33,7 +33,9 @@ func (h *Host) Call(ctx context.Context, node NodeID, service string, request []
 // Call is Host.Call at another node that is a member of the group. After CodeUnknownGroup, or a retryable error that rules out an
 // effect, it asks the leader that the error names or the next member.
 func (g *Group) Call(ctx context.Context, service string, request []byte) ([]byte, error) {
-	reply, err := tryOtherMembers(g, func(at NodeID) ([]byte, error) { return g.host.Call(ctx, at, service, request) })
+	reply, err := tryOtherMembers(g, func(at NodeID) ([]byte, error) {
+		return g.host.Call(ctx, at, service, request)
+	})
 	return reply, g.confirmUnknown(ctx, err)
 }
 
@@ -71,7 +73,9 @@ func (in inbound) StartForward(from NodeID, request []byte, done func([]byte, er
 		return in.Engine.StartForward(from, request, done)
 	}
 	id := multiraft.ForwardedTo(request)
-	return in.Engine.StartForward(from, request, func(reply []byte, err error) { done(in.parkLarge(from, id, reply, err)) })
+	return in.Engine.StartForward(from, request, func(reply []byte, err error) {
+		done(in.parkLarge(from, id, reply, err))
+	})
 }
 
 // parkLarge stores ("parks") a keyspace's large reply, and returns a ticket with which the caller fetches it.

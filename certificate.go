@@ -100,17 +100,21 @@ func (h *Host) watchExpiry() {
 	var logged string
 	var loggedAt, renewedAt time.Time
 	for {
-		if h.cfg.CADir != "" && time.Until(h.tls.Current().Expires()) < renewBefore && time.Since(renewedAt) >= renewRetry {
+		if h.cfg.CADir != "" &&
+			time.Until(h.tls.Current().Expires()) < renewBefore &&
+			time.Since(renewedAt) >= renewRetry {
 			renewedAt = time.Now()
 			if err := h.tls.Reload(); err != nil {
 				h.log.Warn("the node cannot renew its certificate", "error", err)
 			}
 		}
+
 		now, expiry := time.Now(), h.tls.Current().Expiry()
 		level, wait := slog.LevelError, expiryCheckInterval
 		if !now.After(expiry.At) {
 			level, wait = slog.LevelWarn, min(wait, expiry.At.Sub(now)+time.Millisecond)
 		}
+
 		warning := expiry.Warning(now)
 		if warning != "" && (warning != logged || now.Sub(loggedAt) >= expiryRepeat) {
 			logged, loggedAt = warning, now

@@ -17,7 +17,11 @@ var ErrCompacted = wire.ErrCompacted
 func (g *Group) Commands(after, through Index, maxBytes int) (commands []Command, last Index, err error) {
 	s, here := g.host.engine.GroupStatus(g.id)
 	if !here || s.Err != nil {
-		return nil, after, &Error{Code: CodeUnknownGroup, Group: g.id, Detail: "no replica serves here"}
+		return nil, after, &Error{
+			Code:   CodeUnknownGroup,
+			Group:  g.id,
+			Detail: "no replica serves here",
+		}
 	}
 	through = min(through, s.Commit)
 	if through <= after {
@@ -50,8 +54,14 @@ func (g *Group) ReadLogTail(after Index, visit func([]Command) error) error {
 	if err != nil {
 		return err
 	}
+
 	if now, err := g.host.store.Term(g.id, last); err != nil || now != term {
-		return &Error{Code: CodeNotApplied, Group: g.id, Detail: "the log has changed while it was read", Cause: err}
+		return &Error{
+			Code:   CodeNotApplied,
+			Group:  g.id,
+			Detail: "the log has changed while it was read",
+			Cause:  err,
+		}
 	}
 	return nil
 }

@@ -57,6 +57,7 @@ func (g *Group) QuerySerializable(ctx context.Context, request []byte) ([]byte, 
 		}
 		return g.queryAnywhere(ctx, request)
 	}
+
 	floor := g.seen.floor()
 	caughtUp := g.hasApplied(ctx, floor)
 	// A replica that serves and knows of the commits is only slow. One that does not know may be partitioned from the leader.
@@ -67,14 +68,20 @@ func (g *Group) QuerySerializable(ctx context.Context, request []byte) ([]byte, 
 			}
 		}
 	}
+
 	switch {
 	case caughtUp:
 		return g.QueryStale(ctx, request)
 	case c.Serves():
 		return g.queryAnywhere(ctx, request)
 	}
+
 	// Query would wait for the replica here.
-	return g.queryVoters(ctx, request, &Error{Code: CodeNoLeader, Group: g.id, Detail: "no reachable replica has caught up with what this node has already served"})
+	return g.queryVoters(ctx, request, &Error{
+		Code:   CodeNoLeader,
+		Group:  g.id,
+		Detail: "no reachable replica has caught up with what this node has already served",
+	})
 }
 
 // queryAnywhere is Query for a caller that accepts an old state. If that fails for lack of a majority, any voter answers.

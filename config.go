@@ -157,7 +157,8 @@ const (
 	defaultReplication = 3
 	defaultHeartbeat   = 100 * time.Millisecond
 	defaultElection    = time.Second
-	defaultScrub       = time.Hour // corruption is rare; it only has to be found before a second copy is corrupt too
+	// corruption is rare; it only has to be found before a second copy is corrupt too
+	defaultScrub = time.Hour
 
 	maxGroups   = 10_000 // tested up to here
 	maxReplicas = 9      // larger quorums only add cost
@@ -188,24 +189,38 @@ func (c Config) Validate() error {
 	err := pki.ValidateCluster(d.Cluster)
 	errs.If(err != nil, "%v", err)
 	errs.If(!catalog.ValidVersion(c.Version), "version %q: up to 64 visible ASCII characters", c.Version)
-	errs.If(len(c.EtcdAddr) > framing.MaxEtcdAddr || !catalog.Visible(c.EtcdAddr), "etcd address %q: up to %d visible ASCII characters", c.EtcdAddr, framing.MaxEtcdAddr)
+	errs.If(
+		len(c.EtcdAddr) > framing.MaxEtcdAddr || !catalog.Visible(c.EtcdAddr),
+		"etcd address %q: up to %d visible ASCII characters",
+		c.EtcdAddr,
+		framing.MaxEtcdAddr,
+	)
 	err = catalog.CheckZone(c.Zone)
 	errs.If(c.Zone != "" && err != nil, "%v", err)
 	errs.If(c.NewMachine == nil && c.OpenMachine == nil, "no state machines: set NewMachine")
 	errs.If(c.NewMachine != nil && c.OpenMachine != nil, "set NewMachine or OpenMachine, not both")
 	errs.If(c.MachineWorkers < 0, "%d machine workers: 1 at least", c.MachineWorkers)
 	errs.If(c.Bootstrap && len(c.InitialCluster) > 0, "give either bootstrap or an initial cluster, not both")
-	errs.If(len(c.Join) > 0 && (c.Bootstrap || len(c.InitialCluster) > 0), "a node either joins a cluster or starts a new one, not both")
-	errs.If(c.CADir != "" && (c.TLS != nil || c.TLSDir != "" || c.JoinToken != ""), "with CADir the node issues its own certificate: leave out TLS, TLSDir and JoinToken")
+	errs.If(
+		len(c.Join) > 0 && (c.Bootstrap || len(c.InitialCluster) > 0),
+		"a node either joins a cluster or starts a new one, not both",
+	)
+	errs.If(
+		c.CADir != "" && (c.TLS != nil || c.TLSDir != "" || c.JoinToken != ""),
+		"with CADir the node issues its own certificate: leave out TLS, TLSDir and JoinToken",
+	)
 	for name, k := range c.Kinds {
-		errs.If(name == "" || k.New == nil && c.OpenKind == nil, "kind %q of state machines: it needs a name and New", name)
+		errs.If(name == "" || k.New == nil && c.OpenKind == nil, "kind %q of state machines: it needs a name and New",
+			name)
 	}
+
 	_, hasKind := c.Kinds[catalog.KeyspaceKind]
 	errs.If(c.Keyspaces && !hasKind, "keyspaces need the kind %q of state machines", catalog.KeyspaceKind)
 	for _, name := range c.LeaveClosed {
 		err = catalog.CheckKeyspaceName(name)
 		errs.If(err != nil, "keyspace to leave closed: %v", err)
 	}
+
 	errs = append(errs, birth.CheckNodes(c.InitialCluster)...)
 	errs.If(c.Groups < 0 || c.Groups > maxGroups, "%d groups: 1 to %d", c.Groups, maxGroups)
 	errs.If(c.Replication < 0 || c.Replication > maxReplicas, "replication %d: 1 to %d", c.Replication, maxReplicas)
@@ -213,7 +228,8 @@ func (c Config) Validate() error {
 	errs.If(d.ElectionTimeout < minElectionHeartbeats*d.Heartbeat || d.ElectionTimeout > maxElection,
 		"election timeout %v: at least %d heartbeats (%v), at most %v", d.ElectionTimeout, minElectionHeartbeats,
 		minElectionHeartbeats*d.Heartbeat, maxElection)
-	errs.If(d.SnapshotThreshold < minThreshold, "snapshot threshold of %d bytes: %d at least", d.SnapshotThreshold, minThreshold)
+	errs.If(d.SnapshotThreshold < minThreshold, "snapshot threshold of %d bytes: %d at least",
+		d.SnapshotThreshold, minThreshold)
 	errs.If(d.SnapshotChunk < snapshotstream.MinChunk || d.SnapshotChunk > snapshotstream.MaxChunk,
 		"snapshot chunk of %d bytes: %d to %d", d.SnapshotChunk, snapshotstream.MinChunk, snapshotstream.MaxChunk)
 	errs.If(d.SnapshotRate < minRate, "snapshot rate of %d bytes per second: %d at least", d.SnapshotRate, minRate)
@@ -260,6 +276,7 @@ func (c *Config) detach() error {
 			}) // a line in the log would let unauthenticated callers flood it
 		}
 	}
+
 	if serve, log := c.ClientConn, c.withDefaults().Logger; serve != nil {
 		c.ClientConn = func(conn *quic.Conn) {
 			err := guard.Call(func() error {

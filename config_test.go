@@ -35,7 +35,10 @@ func TestEveryMethodOfTheLoggerIsGuarded(t *testing.T) {
 
 func TestClientConnPanicIsContained(t *testing.T) {
 	var log bytes.Buffer
-	cfg := Config{Logger: slog.New(slog.NewTextHandler(&log, nil)), ClientConn: func(*quic.Conn) { panic("broken handler") }}
+	cfg := Config{
+		Logger:     slog.New(slog.NewTextHandler(&log, nil)),
+		ClientConn: func(*quic.Conn) { panic("broken handler") },
+	}
 	must(t, cfg.detach())
 	err := guard.Call(func() error {
 		cfg.ClientConn(nil)
@@ -54,8 +57,14 @@ func TestOnlyAGivenRateLimitsTransfersAtTheFirstStart(t *testing.T) {
 	for _, rate := range []int64{0, defaultRate} {
 		dir := t.TempDir()
 		h, err := Open(t.Context(), Config{
-			NodeID: 1, Bootstrap: true, Listen: "127.0.0.1:0", Dir: filepath.Join(dir, "data"), CADir: filepath.Join(dir, "ca"), SnapshotRate: rate,
-			NewMachine: func(GroupID) StateMachine { return struct{ StateMachine }{} }, // it gets no command
+			NodeID:       1,
+			Bootstrap:    true,
+			Listen:       "127.0.0.1:0",
+			Dir:          filepath.Join(dir, "data"),
+			CADir:        filepath.Join(dir, "ca"),
+			SnapshotRate: rate,
+			// it gets no command
+			NewMachine: func(GroupID) StateMachine { return struct{ StateMachine }{} },
 		})
 		must(t, err)
 		if err := h.Close(t.Context()); err != nil || h.yieldToClients != (rate == 0) {

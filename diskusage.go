@@ -23,7 +23,9 @@ type DiskUsage struct {
 }
 
 // Total returns the disk space that the node uses.
-func (u DiskUsage) Total() int64 { return u.Log + u.Snapshots + u.Catalog + u.Keyspaces + u.Evidence }
+func (u DiskUsage) Total() int64 {
+	return u.Log + u.Snapshots + u.Catalog + u.Keyspaces + u.Evidence
+}
 
 const (
 	// A measurement is reused for usageReuse times as long as it took, up to maxUsageAge. That bounds the cost of many snapshots.
@@ -68,6 +70,7 @@ func (h *Host) DiskUsage() DiskUsage {
 		}
 		m.mu.Lock()
 	}
+
 	if m.last == nil {
 		return DiskUsage{Free: -1}
 	}
@@ -83,10 +86,13 @@ func (h *Host) measureDisk() {
 	for _, dir := range h.cfg.keyspaceDirs() {
 		u.Keyspaces += u.bytesBelow(dir)
 	}
-	u.Evidence = new(DiskUsage).bytesBelow(filepath.Join(h.cfg.Dir, hashcheck.EvidenceDir)) // none of it replaces another file
+
+	// none of it replaces another file
+	u.Evidence = new(DiskUsage).bytesBelow(filepath.Join(h.cfg.Dir, hashcheck.EvidenceDir))
 	if free, err := fileutil.FreeSpace(h.cfg.Dir); err == nil {
 		u.Free = free
 	}
+
 	m := &h.disk
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -32,7 +32,8 @@ func TestTotalHasEveryPart(t *testing.T) {
 	for field, value := range reflect.ValueOf(&u).Elem().Fields() {
 		before, want := u.Total(), int64(1)
 		value.SetInt(1)
-		if field.Name == "Free" || field.Name == "Unfinished" { // the latter is counted in other fields
+		// the latter is counted in other fields
+		if field.Name == "Free" || field.Name == "Unfinished" {
 			want = 0
 		}
 		if got := u.Total() - before; got != want {

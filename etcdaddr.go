@@ -53,6 +53,7 @@ func (h *Host) keepEtcdPeers() {
 		case <-h.ctx.Done():
 			return
 		}
+
 		var peers []etcdPeer
 		for _, peer := range h.transport.Peers() {
 			if p := h.etcdPeer(peer.ID); p.Addr != "" {
@@ -62,6 +63,7 @@ func (h *Host) keepEtcdPeers() {
 		if slices.Equal(peers, stored) {
 			continue
 		}
+
 		b, _ := json.Marshal(peers) // numbers and strings always encode
 		if err := fileutil.WriteAtomic(filepath.Join(h.cfg.Dir, etcdPeersFile), b); err != nil {
 			h.log.Warn("the peers' addresses for etcd's clients were not stored", "error", err)

@@ -24,8 +24,10 @@ func (h *Host) logEvent(e logstore.Event) { eventlog.Write(h.log, nodelog.Level(
 func (h *Host) engineEvent(e multiraft.Event) {
 	level := nodelog.Level(e)
 	if q, ok := e.(multiraft.GroupQuarantined); ok && errors.Is(q.Err, ErrRemoved) {
-		level = slog.LevelDebug // it happens to all replicas, and the node's own failure says it once
+		// it happens to all replicas, and the node's own failure says it once
+		level = slog.LevelDebug
 	}
+
 	h.bursts.Write(h.log, level, "raft", uint64(nodelog.BurstGroup(e)), e)
 	h.events.Publish(e)
 	switch e := e.(type) {
@@ -93,15 +95,18 @@ func (h *Host) transportEvent(e quictransport.Event) {
 	if e.Trouble() && !h.closing.Load() {
 		level = slog.LevelWarn
 	}
+
 	args := []any{"peer", e.Peer, "addr", e.Addr}
 	if e.Err != nil {
 		args = append(args, "error", e.Err)
 	}
 	if e.Kind == quictransport.EventSmallBuffer { // it is about this node, and no peer
-		h.log.Log(context.Background(), level, "the UDP receive buffer is too small, which can lower throughput", "addr", e.Addr, "error", e.Err)
+		h.log.Log(context.Background(), level, "the UDP receive buffer is too small, which can lower throughput",
+			"addr", e.Addr, "error", e.Err)
 	} else {
 		h.log.Log(context.Background(), level, "peer "+e.Kind.String(), args...)
 	}
+
 	h.handleRefusal(e)
 	h.noteAnswer(e)
 	if e.Kind == quictransport.EventConnected {
@@ -120,6 +125,7 @@ func (h *Host) keyspaceName(id GroupID) string {
 
 // logOverdue is steward.Config.Overdue.
 func (h *Host) logOverdue(id NodeID) {
-	h.log.Warn("a node has been down for replace-after: its replicas grow again elsewhere, unless status says why not", "node", id,
+	h.log.Warn("a node has been down for replace-after: its replicas grow again elsewhere, unless status says why not",
+		"node", id,
 		"replace_after", h.catalog.View().ReplaceAfter())
 }

@@ -73,6 +73,7 @@ func Example_import() {
 		must(err)
 		fmt.Printf("group %d: %s\n", g, response)
 	}
+
 	must(host.Close(ctx))
 	// Output:
 	// group 1: 3

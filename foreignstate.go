@@ -42,11 +42,13 @@ func (h *Host) takeOwnership(id GroupID, m Durable, applied Index, shared bool) 
 	unwritten := !hasLog && !isOwner || hasLog && h.neverApplied(&log)
 	snapshot, _, _ := h.snapshotStore.Newest(id)
 	ahead := hasLog && log.Err == nil && applied > max(log.Last, snapshot.Index)
-	restored := !isOwner && h.incarnation == 1 // at the first start, only a directory created by Restore has used logs
+	// at the first start, only a directory created by Restore has used logs
+	restored := !isOwner && h.incarnation == 1
 	reporter, reports := m.(StateReporter)
 	switch {
 	case shared && applied > 0 && (!hasLog || unwritten || ahead):
-		return fmt.Errorf("%w: the %T of group %d has the applied index of another group: %s", ErrSharedMachine, m, id, sharedMachineAdvice)
+		return fmt.Errorf("%w: the %T of group %d has the applied index of another group: %s",
+			ErrSharedMachine, m, id, sharedMachineAdvice)
 	case shared: // its state was checked for the first group
 	case applied == 0 && reports:
 		var has bool
@@ -70,7 +72,9 @@ func (h *Host) takeOwnership(id GroupID, m Durable, applied Index, shared bool) 
 		// of the log may be so because the disk has lost writes.
 		return h.copyState(id, m, applied, false)
 	}
-	if !isOwner { // a full disk must not stop the replica: without the record, less is erased and never more
+
+	// a full disk must not stop the replica: without the record, less is erased and never more
+	if !isOwner {
 		if err := ownership.Acquire(id, machinestate.UnknownSize); err != nil {
 			h.log.Warn("it could not be recorded that this node writes the state of a group", "group", id, "error", err)
 		}
@@ -80,8 +84,14 @@ func (h *Host) takeOwnership(id GroupID, m Durable, applied Index, shared bool) 
 
 // refuseState returns ErrForeignState with advice. It releases ownership, so that no later replica erases the state as an orphan.
 func (h *Host) refuseState(id GroupID, m Durable, applied Index) error {
-	err := fmt.Errorf("%w (%T of group %d, applied index %d), and it is left untouched: if groups share a file, give each its own; "+
-		"otherwise move it away and start the node again; to bring it into the cluster, pass it to Admin.FoundGroup", ErrForeignState, m, id, applied)
+	err := fmt.Errorf(
+		"%w (%T of group %d, applied index %d), and it is left untouched: if groups share a file, give each its own; "+
+			"otherwise move it away and start the node again; to bring it into the cluster, pass it to Admin.FoundGroup",
+		ErrForeignState,
+		m,
+		id,
+		applied,
+	)
 	if _, reports := m.(StateReporter); !reports && h.neverParticipated() && len(h.neverConnected()) > 0 {
 		err = fmt.Errorf("%w; %w", err, errMayBeOwn)
 	}
@@ -96,7 +106,9 @@ func (h *Host) neverApplied(log *wire.GroupState) bool {
 	}
 	for next := Index(1); next <= log.Last; {
 		entries, err := h.store.Entries(log.Group, nil, next, log.Last+1, 4<<10)
-		if err != nil || len(entries) == 0 || slices.ContainsFunc(entries, func(e wire.Entry) bool { return e.Kind == wire.EntryData }) {
+		if err != nil ||
+			len(entries) == 0 ||
+			slices.ContainsFunc(entries, func(e wire.Entry) bool { return e.Kind == wire.EntryData }) {
 			return false
 		}
 		next += Index(len(entries))
@@ -120,13 +132,15 @@ func (h *Host) copyState(id GroupID, m Durable, applied Index, required bool) er
 	switch {
 	case multiraft.Obstacle(err):
 		return err
-	case err != nil && required: // err is not wrapped, because ErrDamaged in it would start a repair
+	case err != nil && required:
+		// err is not wrapped, because ErrDamaged in it would start a repair
 		return fmt.Errorf("%w; no copy of it could be kept: %v", h.refuseState(id, m, applied), err)
 	case err != nil: // a damaged machine must still be repaired
 		h.log.Warn("no copy could be kept of the state that a machine began with", "group", id, "error", err)
 		size = machinestate.UnknownSize
 	case applied > 0:
-		h.alertLog.Warn("a state machine has state that the log here does not account for: a copy is kept", "group", id, "applied", applied, "copy", path,
+		h.alertLog.Warn("a state machine has state that the log here does not account for: a copy is kept",
+			"group", id, "applied", applied, "copy", path,
 			"next", "delete the copy if you do not need it")
 		size = machinestate.UnknownSize
 	case size > 0:
@@ -142,7 +156,9 @@ type initialState struct {
 }
 
 // initialService answers a group's id with the size of the state that its machine here began with.
-var initialService = peerrpc.NewService("flotilla.initial", peerrpc.GroupID, peerrpc.Record[initialReply](new(record.Codec)))
+var initialService = peerrpc.NewService(
+	"flotilla.initial", peerrpc.GroupID, peerrpc.Record[initialReply](new(record.Codec)),
+)
 
 type initialReply struct {
 	Known bool

@@ -138,7 +138,9 @@ func (g *Group) query(ctx context.Context, request []byte) ([]byte, error) {
 		defer g.recordLocalRead()
 		return g.host.engine.Query(ctx, g.id, request)
 	}
-	return tryOtherMembers(g, func(to NodeID) ([]byte, error) { return g.queryAt(ctx, to, request, false) })
+	return tryOtherMembers(g, func(to NodeID) ([]byte, error) {
+		return g.queryAt(ctx, to, request, false)
+	})
 }
 
 // QueryStale answers request from this node's replica, however far behind it is. If none is in service here, it calls Query, and
@@ -207,10 +209,14 @@ func askMembers[T any](g *Group, ask func(NodeID) (T, error)) (out T, moving boo
 	if s, _ := g.host.engine.GroupStatus(g.id); s.Err != nil {
 		err = s.Err
 	}
+
 	view := g.host.catalog.View()
 	entry, _ := view.FindGroup(g.id)
 	refusals := map[NodeID]Code{g.host.identity.NodeID: CodeUnknownGroup}
-	for _, id := range append(g.host.nearFirst(view, slices.Concat(entry.Members.Voters, entry.Members.Learners)), entry.Voters...) {
+	for _, id := range append(
+		g.host.nearFirst(view, slices.Concat(entry.Members.Voters, entry.Members.Learners)),
+		entry.Voters...,
+	) {
 		for id != wire.NoNode && refusals[id] == 0 {
 			out, err = ask(id)
 			if !retryableElsewhere(err) {
@@ -298,7 +304,11 @@ func (g *Group) sleep(ctx context.Context, d time.Duration, lastErr error) error
 	case <-time.After(d):
 		return nil
 	case <-ctx.Done():
-		return &Error{Code: CodeNoLeader, Group: g.id, Cause: errors.Join(context.Cause(ctx), lastErr)}
+		return &Error{
+			Code:  CodeNoLeader,
+			Group: g.id,
+			Cause: errors.Join(context.Cause(ctx), lastErr),
+		}
 	case <-g.host.ctx.Done():
 		return &Error{Code: CodeStopped, Group: g.id}
 	}
@@ -310,7 +320,12 @@ func (g *Group) catchUpIfUnknown(ctx context.Context) error {
 		return nil
 	}
 	if err := g.host.meta.CatchUp(ctx); err != nil {
-		return &Error{Code: CodeOf(err), Group: g.id, Cause: err, Detail: "this node does not know the group and cannot ask whether it exists"}
+		return &Error{
+			Code:   CodeOf(err),
+			Group:  g.id,
+			Cause:  err,
+			Detail: "this node does not know the group and cannot ask whether it exists",
+		}
 	}
 	return nil
 }
@@ -327,7 +342,11 @@ func (g *Group) confirmUnknown(ctx context.Context, err error) error {
 	if !g.inCatalog() {
 		return err
 	}
-	return &Error{Code: CodeNoLeader, Group: g.id, Detail: "its replicas are being created or moved: try again"}
+	return &Error{
+		Code:   CodeNoLeader,
+		Group:  g.id,
+		Detail: "its replicas are being created or moved: try again",
+	}
 }
 
 func (g *Group) inCatalog() bool {

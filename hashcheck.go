@@ -34,9 +34,14 @@ var errDiverged = fmt.Errorf("%w: %w", ErrDamaged, hashcheck.ErrDiverged)
 
 func (h *Host) openChecker(context.Context) (err error) {
 	h.checker, err = hashcheck.Open(hashcheck.Config{
-		Guard: h.guard,
-		Self:  h.identity.NodeID, Generation: h.identity.Generation, Dir: h.cfg.Dir, Interval: h.cfg.CheckInterval,
-		ElectionTimeout: h.cfg.ElectionTimeout, Node: checkedHost{h}, Log: h.log,
+		Guard:           h.guard,
+		Self:            h.identity.NodeID,
+		Generation:      h.identity.Generation,
+		Dir:             h.cfg.Dir,
+		Interval:        h.cfg.CheckInterval,
+		ElectionTimeout: h.cfg.ElectionTimeout,
+		Node:            checkedHost{h},
+		Log:             h.log,
 	})
 	return err
 }
@@ -57,7 +62,11 @@ func (h checkedHost) Replica(id GroupID) (hashcheck.Replica, bool) {
 	s, here := h.engine.GroupStatus(id)
 	changed, can := h.engine.LastCommand(id)
 	return hashcheck.Replica{
-		Checkable: can && s.Condition.Serves(), Leader: s.Leader, Changed: changed, Applied: s.Applied, Members: s.Members,
+		Checkable: can && s.Condition.Serves(),
+		Leader:    s.Leader,
+		Changed:   changed,
+		Applied:   s.Applied,
+		Members:   s.Members,
 	}, here
 }
 

@@ -67,12 +67,14 @@ func (h *Host) Health() Health {
 	if h.bootstrapping.Load() {
 		health.Awaited = h.neverConnected()
 	}
+
 	if missing := h.missingVotes.Load(); missing != nil {
 		health.Rebuilding = slices.Clone(*missing)
 	}
 	if behind := h.behind.Load(); behind != nil {
 		health.Behind = slices.Clone(*behind)
 	}
+
 	limit := leaderlessElections * h.cfg.electionTicks()
 	view := h.catalog.View()
 	for _, s := range h.engine.Awake() {

@@ -167,12 +167,14 @@ func (h *Host) WaitReady(ctx context.Context) error {
 	case <-h.ctx.Done():
 	case <-ctx.Done():
 	}
+
 	switch {
 	case h.Err() != nil:
 		return h.Err()
 	case h.closing.Load():
 		return &Error{Code: CodeStopped}
 	}
+
 	select {
 	case <-h.ready:
 		return nil
@@ -230,6 +232,7 @@ func (h *Host) registerAndServe() {
 	if h.steward.BeginAtTop(h.ctx) != nil {
 		return // the node closes
 	}
+
 	err := birth.Register(h.ctx, h.meta, h.cfg.HTTPAddr, catalog.MarkVersion(h.cfg.Version))
 	if err == nil {
 		err = h.addrChange.Announce(h.ctx, h.meta)
@@ -240,6 +243,7 @@ func (h *Host) registerAndServe() {
 		}
 		return
 	}
+
 	if err := h.addrChange.Remember(); err != nil {
 		h.log.Warn("the list of addresses could not be stored and will act again at the next start", "error", err)
 	}
@@ -290,15 +294,28 @@ func steps() []step {
 		{name: "data directory", open: func(h *Host, _ ctx) error { return logstore.MakeDir(h.cfg.Dir) }},
 		{name: "membership", open: func(h *Host, _ ctx) error { return birth.CheckSplit(h.cfg.Dir) }},
 		{name: "empty a superseded directory", open: (*Host).startOver},
-		{name: "catalog", open: (*Host).openCatalog, close: func(h *Host, _ ctx) error { return h.catalog.Close() }},
+		{
+			name:  "catalog",
+			open:  (*Host).openCatalog,
+			close: func(h *Host, _ ctx) error { return h.catalog.Close() },
+		},
 		{name: "identity", open: func(h *Host, c ctx) error { return h.identify(c, h.catalog.View()) }},
 		{name: "socket", open: (*Host).openSocket},
-		{name: "log", open: (*Host).openLog, close: func(h *Host, _ ctx) error { return h.store.Close() }},
+		{
+			name:  "log",
+			open:  (*Host).openLog,
+			close: func(h *Host, _ ctx) error { return h.store.Close() },
+		},
 		{name: "snapshots", open: (*Host).openSnapshots},
 		{name: "discard an unused first start", open: (*Host).undoBootstrap},
 		{name: "birth", open: (*Host).bootstrapOrJoin},
 		{name: "incarnation", open: (*Host).nextIncarnation},
-		{name: "record of starts", open: (*Host).openStarts, close: (*Host).closeStarts, kill: func(*Host, ctx) error { return nil }},
+		{
+			name:  "record of starts",
+			open:  (*Host).openStarts,
+			close: (*Host).closeStarts,
+			kill:  func(*Host, ctx) error { return nil },
+		},
 		{
 			name: "transport", open: (*Host).openTransport,
 			close: (*Host).closeTransport,
@@ -347,17 +364,25 @@ func open(ctx context.Context, cfg Config) (*Host, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, errors.Join(err, closeConn(cfg.Conn))
 	}
-	h := &Host{cfg: cfg, log: cfg.withDefaults().Logger, ready: make(chan struct{}), splitBrain: make(chan quictransport.Event, 1)}
+	h := &Host{
+		cfg:        cfg,
+		log:        cfg.withDefaults().Logger,
+		ready:      make(chan struct{}),
+		splitBrain: make(chan quictransport.Event, 1),
+	}
 	h.yieldToClients = cfg.SnapshotRate == 0
 	h.log = eventlog.Naming(h.log, h.keyspaceName)
 	h.alertLog = h.log
 	if cfg.Logger == nil {
 		h.alertLog = slog.Default()
 	}
+
 	h.guard = hooks.GuardOf(cfg.EtcdFiles, h.log)
 	h.ctx, h.cancel = context.WithCancelCause(context.WithoutCancel(ctx))
 	h.health, h.fail = context.WithCancelCause(context.Background())
-	h.keyspaces = hooks.Resolve(cfg.EtcdFiles, func() (int64, error) { return reclaim.Headroom(h.logPath()) })
+	h.keyspaces = hooks.Resolve(cfg.EtcdFiles, func() (int64, error) {
+		return reclaim.Headroom(h.logPath())
+	})
 	h.nextGeneration = birth.NewGeneration()
 	for _, s := range steps() {
 		err := context.Cause(ctx)
@@ -408,7 +433,11 @@ func (h *Host) logPath() string { return filepath.Join(h.cfg.Dir, "log") }
 func (h *Host) catalogPath() string { return filepath.Join(h.cfg.Dir, "catalog.db") }
 
 func (h *Host) openLog(ctx context.Context) (err error) {
-	h.store, err = logstore.Open(logstore.Options{Dir: h.logPath(), RotateBytes: h.cfg.logFile(), Events: h.logEvent})
+	h.store, err = logstore.Open(logstore.Options{
+		Dir:         h.logPath(),
+		RotateBytes: h.cfg.logFile(),
+		Events:      h.logEvent,
+	})
 	if err != nil {
 		err = h.replaceUnreadable(ctx, err)
 	}
@@ -427,22 +456,38 @@ func (h *Host) openTransport(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+
 	h.transport, err = quictransport.New(quictransport.Config{
-		Cluster: h.identity.ClusterID, ClusterName: h.identity.ClusterName, Self: h.identity.NodeID,
-		Incarnation: h.incarnation, Generation: h.identity.Generation, Conn: h.cfg.Conn, TLS: h.tls, Fence: h.fence,
-		ClientConn: h.cfg.ClientConn, Join: h.handleJoin, Generations: h.expectedGeneration, Starts: h.starts,
-		RestrictedClients: h.cfg.RestrictedClients, HandshakeFailed: h.cfg.HandshakeFailed,
-		ResetKey: resetKey, Events: h.transportEvent, Registration: h.registration, Names: &h.addrCache.Book,
-		Profile:  h.cfg.profile(cmp.Or(probe.From(ctx).TopLevel, level.Top)),
-		Level:    func() uint8 { return uint8(h.catalog.View().Finalized) },
-		Upgraded: func() bool { return h.catalog.View().Upgraded },
+		Cluster:           h.identity.ClusterID,
+		ClusterName:       h.identity.ClusterName,
+		Self:              h.identity.NodeID,
+		Incarnation:       h.incarnation,
+		Generation:        h.identity.Generation,
+		Conn:              h.cfg.Conn,
+		TLS:               h.tls,
+		Fence:             h.fence,
+		ClientConn:        h.cfg.ClientConn,
+		Join:              h.handleJoin,
+		Generations:       h.expectedGeneration,
+		Starts:            h.starts,
+		RestrictedClients: h.cfg.RestrictedClients,
+		HandshakeFailed:   h.cfg.HandshakeFailed,
+		ResetKey:          resetKey,
+		Events:            h.transportEvent,
+		Registration:      h.registration,
+		Names:             &h.addrCache.Book,
+		Profile:           h.cfg.profile(cmp.Or(probe.From(ctx).TopLevel, level.Top)),
+		Level:             func() uint8 { return uint8(h.catalog.View().Finalized) },
+		Upgraded:          func() bool { return h.catalog.View().Upgraded },
 		Snapshot: func(ctx context.Context, from NodeID, s *quictransport.Stream) {
 			defer h.guard.Recover(guard.NoGroup, "receiving a snapshot", nil)
 			h.courier.Serve(ctx, from, s)
 		},
 		// A silent peer is disconnected when an election would be due, and dialled again well before the next.
 		Limits: quictransport.Limits{
-			Beacon: h.cfg.Heartbeat, Silence: h.cfg.ElectionTimeout, Dial: h.cfg.ElectionTimeout * 7 / 10,
+			Beacon:   h.cfg.Heartbeat,
+			Silence:  h.cfg.ElectionTimeout,
+			Dial:     h.cfg.ElectionTimeout * 7 / 10,
 			Forwards: 2 * peerrpc.PerPeer, // calls take half at most
 		},
 	})
@@ -470,26 +515,46 @@ func (h *Host) openEngine(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+
 	h.keyspaces.Identify(h.identity.ClusterID)
 	h.engine, err = multiraft.New(multiraft.Config{
-		Self: h.identity.NodeID, Heartbeat: h.cfg.Heartbeat, ElectionTimeout: h.cfg.ElectionTimeout,
+		Self:            h.identity.NodeID,
+		Heartbeat:       h.cfg.Heartbeat,
+		ElectionTimeout: h.cfg.ElectionTimeout,
 		// The seed differs at every start, so a late answer to a read of an earlier process matches no new request.
-		Seed: uint64(h.identity.Generation) ^ uint64(h.incarnation)*0x9e3779b97f4a7c15,
-		Log:  h.store, Transport: outbound{h.transport, h.calls}, EpochBump: func(t Term) []byte { return catalog.EpochBump{Term: t}.Append(nil) },
-		Promote: h.meta.wantsVoter, Events: h.engineEvent, YieldInstalls: h.yieldToClients,
-		Snapshots: h.snapshotStore, Courier: h.courier, SnapshotBytes: h.cfg.SnapshotThreshold, MaxApplyWorkers: h.cfg.MachineWorkers,
-		NoGoexit: h.cfg.NoGoexit, Stamp: h.addTimestamp, NoteRestore: h.restores.Store, NeededAfter: h.keyspaces.LogNeededAfter,
-		MayRefer: func(id GroupID) bool { return h.repairer.MayRefer(id) },
+		Seed:            uint64(h.identity.Generation) ^ uint64(h.incarnation)*0x9e3779b97f4a7c15,
+		Log:             h.store,
+		Transport:       outbound{h.transport, h.calls},
+		EpochBump:       func(t Term) []byte { return catalog.EpochBump{Term: t}.Append(nil) },
+		Promote:         h.meta.wantsVoter,
+		Events:          h.engineEvent,
+		YieldInstalls:   h.yieldToClients,
+		Snapshots:       h.snapshotStore,
+		Courier:         h.courier,
+		SnapshotBytes:   h.cfg.SnapshotThreshold,
+		MaxApplyWorkers: h.cfg.MachineWorkers,
+		NoGoexit:        h.cfg.NoGoexit,
+		Stamp:           h.addTimestamp,
+		NoteRestore:     h.restores.Store,
+		NeededAfter:     h.keyspaces.LogNeededAfter,
+		MayRefer:        func(id GroupID) bool { return h.repairer.MayRefer(id) },
 	})
 	if err != nil {
 		return err
 	}
+
 	h.repairer = h.newRepairer()
 	h.catalogSync = catalogsync.New(catalogsync.Config{
-		Self: h.identity.NodeID, ElectionTimeout: h.cfg.ElectionTimeout, Engine: h.engine, Courier: h.courier, Calls: h.calls,
-		Peers: h.connected, Log: h.log,
+		Self:            h.identity.NodeID,
+		ElectionTimeout: h.cfg.ElectionTimeout,
+		Engine:          h.engine,
+		Courier:         h.courier,
+		Calls:           h.calls,
+		Peers:           h.connected,
+		Log:             h.log,
 	}, h.calls)
-	h.steward, h.scrub = h.newSteward(), h.newScrubber() // before groups are added: restoring group 0 wakes the reconciler
+	// before groups are added: restoring group 0 wakes the reconciler
+	h.steward, h.scrub = h.newSteward(), h.newScrubber()
 	for _, g := range h.store.Groups() {
 		c := h.groupConfig(h.catalogGroup(g.Group))
 		if risksDataLoss(c.Fault) && !errors.Is(c.Fault, errMayBeOwn) && h.neverParticipated() {
@@ -513,6 +578,7 @@ func (h *Host) startUp(context.Context) error {
 	if asks {
 		h.beginAsking()
 	}
+
 	if err := h.transport.Start(inbound{h.engine, h}); err != nil {
 		return err
 	}
@@ -535,6 +601,7 @@ func (h *Host) startWork(stewardCtx context.Context) {
 	if why := h.starts.Err(); why != nil { // before a group with a single voter can elect it
 		h.quarantineAll(why)
 	}
+
 	h.started.Store(true)
 	h.engine.Start()
 	h.tasks.Go(h.watchPauses)
@@ -548,14 +615,23 @@ func (h *Host) startWork(stewardCtx context.Context) {
 	if h.bootstrapping.Load() {
 		h.tasks.Go(h.awaitInitialMembers)
 	}
+
 	h.tasks.Go(func() { h.guard.Keep(h.ctx, "the scrub", func() { h.scrub.Run(h.ctx) }) })
 	h.tasks.Go(func() { h.checker.Run(stewardCtx) })
 	reclaimer := &reclaim.Reclaimer{
-		Dir: h.logPath(), Log: h.store, Snapshots: h.snapshotFiles, Reader: h.snapshotStore, Engine: h.engine,
-		SizesIfLowOnSpace: h.keyspaces.ShortOfRoom, Advance: h.keyspaces.Advance, Reverted: h.starts.Err,
-		Deleted: func(id GroupID) bool { return h.catalogGroup(id).Deleted },
+		Dir:               h.logPath(),
+		Log:               h.store,
+		Snapshots:         h.snapshotFiles,
+		Reader:            h.snapshotStore,
+		Engine:            h.engine,
+		SizesIfLowOnSpace: h.keyspaces.ShortOfRoom,
+		Advance:           h.keyspaces.Advance,
+		Reverted:          h.starts.Err,
+		Deleted:           func(id GroupID) bool { return h.catalogGroup(id).Deleted },
 	}
-	h.tasks.Go(func() { h.guard.Keep(stewardCtx, "freeing disk space", func() { reclaimer.Run(stewardCtx) }) })
+	h.tasks.Go(func() {
+		h.guard.Keep(stewardCtx, "freeing disk space", func() { reclaimer.Run(stewardCtx) })
+	})
 	h.tasks.Go(h.watchSplitBrain)
 	h.tasks.Go(h.watchInitialStates)
 	if h.cfg.EtcdAddr != "" {
@@ -588,6 +664,7 @@ func (h *Host) stop(ctx context.Context, abruptly bool) error {
 				}
 			}
 		}
+
 		h.disk.wait()
 		h.bursts.Flush()
 		h.events.Close()

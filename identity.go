@@ -56,6 +56,7 @@ func (h *Host) identify(ctx context.Context, view *catalog.View) error {
 	case h.cfg.NodeID == wire.NoNode:
 		return &ConfigError{Text: "no node id: the first start needs one"}
 	}
+
 	h.cfg = h.cfg.withDefaults()
 	var err error
 	h.tls, err = h.openCertificate(ctx, !view.Born && len(h.cfg.Join) == 0)
@@ -72,8 +73,13 @@ func (h *Host) identify(ctx context.Context, view *catalog.View) error {
 func (h *Host) bootstrapConfig() *birth.Given {
 	c := &h.cfg
 	return &birth.Given{
-		Node: c.NodeID, Cluster: c.Cluster, Advertise: c.Advertise, Groups: c.Groups, Replication: c.Replication,
-		Nodes: c.InitialCluster, Bootstrap: c.Bootstrap,
+		Node:        c.NodeID,
+		Cluster:     c.Cluster,
+		Advertise:   c.Advertise,
+		Groups:      c.Groups,
+		Replication: c.Replication,
+		Nodes:       c.InitialCluster,
+		Bootstrap:   c.Bootstrap,
 	}
 }
 
@@ -88,6 +94,7 @@ func (h *Host) bootstrapOrJoin(ctx context.Context) error {
 		}
 		return h.checkInitialCluster()
 	}
+
 	h.firstStart = true
 	if err := h.checkNoKeyspaces(); err != nil {
 		return err
@@ -97,10 +104,12 @@ func (h *Host) bootstrapOrJoin(ctx context.Context) error {
 		h.identity = id
 		return err
 	}
+
 	plan := bootstrapConfig.Plan(ca, h.cfg.Listen)
 	if err := plan.CheckSelf(h.cfg.NodeID, h.cfg.Advertise); err != nil {
 		return err
 	}
+
 	b := plan.Of(h.cfg.NodeID)
 	if err := birth.CreateLogs(h.store, h.cfg.NodeID, b.Groups); err != nil {
 		return err
@@ -149,12 +158,15 @@ func (h *Host) awaitInitialMembers() {
 	remind := time.NewTicker(bootstrapReminder)
 	defer poll.Stop()
 	defer remind.Stop()
+
 	for len(h.neverConnected()) > 0 || h.starts.Save() != nil {
 		select {
 		case <-poll.C:
 		case <-remind.C:
 			h.log.Warn("the first start waits for every node of the initial cluster", "missing", h.neverConnected(),
-				"next", "start them with the same list and CA; "+correctFirstStart+"; to enter a cluster that has run before, join it instead")
+				"next",
+				"start them with the same list and CA; "+correctFirstStart+
+					"; to enter a cluster that has run before, join it instead")
 		case <-h.ctx.Done():
 			return
 		}
@@ -183,13 +195,16 @@ func (h *Host) undoBootstrap(ctx context.Context) error {
 		return nil
 	}
 	if !birth.Untouched(h.store) { // a group with a single voter needs no other initial member
-		h.log.Warn("join is ignored: this directory was started with an initial cluster and may hold writes", "next", "to join, use an empty directory")
+		h.log.Warn("join is ignored: this directory was started with an initial cluster and may hold writes",
+			"next", "to join, use an empty directory")
 		return nil
 	}
+
 	h.log.Warn("this directory never took part in its initial cluster: it starts over and joins")
 	if err := os.Remove(h.catalogPath()); err != nil {
 		return err
 	}
+
 	old := h.catalog
 	if err := h.openCatalog(ctx); err != nil {
 		h.catalog = old // for Open to close
@@ -208,7 +223,10 @@ func (h *Host) abandonDirectory(why error) {
 			h.stopSteward()
 		}
 		if errors.As(why, new(*UnsafeError)) && h.meta.generation(h.identity.NodeID) != h.identity.Generation {
-			why = errors.Join(fmt.Errorf("node %d: %w", h.identity.NodeID, ErrSuperseded), birth.MarkSuperseded(h.cfg.Dir, h.meta.View()))
+			why = errors.Join(
+				fmt.Errorf("node %d: %w", h.identity.NodeID, ErrSuperseded),
+				birth.MarkSuperseded(h.cfg.Dir, h.meta.View()),
+			)
 		}
 		h.fail(why)
 	})
@@ -217,10 +235,18 @@ func (h *Host) abandonDirectory(why error) {
 // startOver empties a directory that is marked as superseded, and sets the Config up to join. The cluster does not count on its
 // data.
 func (h *Host) startOver(context.Context) error {
-	if id, cluster := birth.MarkedNode(h.cfg.Dir); id != wire.NoNode { // a restart need not name them, and the catalog is about to go
+	// a restart need not name them, and the catalog is about to go
+	if id, cluster := birth.MarkedNode(h.cfg.Dir); id != wire.NoNode {
 		h.cfg.NodeID, h.cfg.Cluster = cmp.Or(h.cfg.NodeID, id), cmp.Or(h.cfg.Cluster, cluster)
 	}
-	data := append(h.cfg.keyspaceDirs(), h.catalogPath(), h.logPath(), filepath.Join(h.cfg.Dir, "snap"), filepath.Join(h.cfg.Dir, "recv"))
+
+	data := append(
+		h.cfg.keyspaceDirs(),
+		h.catalogPath(),
+		h.logPath(),
+		filepath.Join(h.cfg.Dir, "snap"),
+		filepath.Join(h.cfg.Dir, "recv"),
+	)
 	self, members, err := birth.StartOver(h.cfg.Dir, data...)
 	if len(members) > 0 {
 		h.cfg.Join = append(h.cfg.Join, members...)
@@ -234,8 +260,15 @@ func (h *Host) startOver(context.Context) error {
 // joiner returns the steward.Joiner with which this node joins the cluster.
 func (h *Host) joiner() *steward.Joiner {
 	return &steward.Joiner{
-		Node: h.cfg.NodeID, Cluster: h.cfg.Cluster, Generation: birth.NewGeneration(), Addr: cmp.Or(h.cfg.Advertise, h.cfg.Listen),
-		Version: catalog.MarkVersion(h.cfg.Version), Members: h.cfg.Join, Keyspaces: h.cfg.Keyspaces, Conn: h.cfg.Conn, EtcdAddr: h.cfg.EtcdAddr,
+		Node:       h.cfg.NodeID,
+		Cluster:    h.cfg.Cluster,
+		Generation: birth.NewGeneration(),
+		Addr:       cmp.Or(h.cfg.Advertise, h.cfg.Listen),
+		Version:    catalog.MarkVersion(h.cfg.Version),
+		Members:    h.cfg.Join,
+		Keyspaces:  h.cfg.Keyspaces,
+		Conn:       h.cfg.Conn,
+		EtcdAddr:   h.cfg.EtcdAddr,
 		Tell: func(addr string, err error) {
 			h.log.Warn("not admitted to the cluster yet", "member", addr, "error", err)
 		},
@@ -252,7 +285,8 @@ func (h *Host) handleJoin(ctx context.Context, from quictransport.Joiner, reques
 
 // joinerLogBase returns the position at which a joiner's log of group 0 begins, if its catalog starts as view.
 func (h *Host) joinerLogBase(view *catalog.View) (steward.Base, error) {
-	s, _ := h.engine.GroupStatus(wire.MetadataGroup) // after view was taken: changes take effect before the machine goes on
+	// after view was taken: changes take effect before the machine goes on
+	s, _ := h.engine.GroupStatus(wire.MetadataGroup)
 	if s.Members.Index > view.Applied || s.Members.Joint() {
 		return steward.Base{}, errors.New("the members of group 0 are changing")
 	}
@@ -263,10 +297,13 @@ func (h *Host) joinerLogBase(view *catalog.View) (steward.Base, error) {
 // checkInitialCluster checks the InitialCluster of a restart, and takes new addresses from it.
 func (h *Host) checkInitialCluster() (err error) {
 	view := h.catalog.View()
-	h.addrChange, err = h.bootstrapConfig().Move(view, birth.AuthorityOf(h.tls.Current()), h.store, h.cfg.Dir, h.cfg.Listen)
+	h.addrChange, err = h.bootstrapConfig().Move(
+		view, birth.AuthorityOf(h.tls.Current()), h.store, h.cfg.Dir, h.cfg.Listen,
+	)
 	for _, n := range view.Topology.Nodes {
 		if addr := h.addrChange.Addr(n); addr != n.Addr {
-			h.log.Warn("the initial cluster gives a node a new address", "member", n.ID, "registered", n.Addr, "listed", addr)
+			h.log.Warn("the initial cluster gives a node a new address",
+				"member", n.ID, "registered", n.Addr, "listed", addr)
 		}
 	}
 	return err
@@ -282,13 +319,21 @@ func (h *Host) checkAddress() {
 	if h.cfg.Advertise != "" || !birth.Elsewhere(h.cfg.Listen, h.addrChange.Addr(self)) {
 		return
 	}
+
 	ctx, cancel := context.WithTimeout(h.ctx, h.cfg.ElectionTimeout)
 	defer cancel()
 	_ = h.meta.CatchUp(ctx) // if it fails, the catalog here is the best information available
 	self, _ = h.catalog.View().Topology.Find(h.identity.NodeID)
 	if h.ctx.Err() == nil && birth.Elsewhere(h.cfg.Listen, h.addrChange.Addr(self)) {
-		h.log.Warn("this node does not listen on its registered address", "listen", h.cfg.Listen, "registered", self.Addr,
-			"next", "listen there; if that address is forwarded to this node, advertise the registered address; if the nodes have moved, "+
-				"give each the new list as its initial cluster")
+		h.log.Warn(
+			"this node does not listen on its registered address",
+			"listen",
+			h.cfg.Listen,
+			"registered",
+			self.Addr,
+			"next",
+			"listen there; if that address is forwarded to this node, advertise the registered address; if the nodes have moved, "+
+				"give each the new list as its initial cluster",
+		)
 	}
 }

@@ -130,7 +130,10 @@ func (h *Host) checkNoKeyspaces() error {
 	for _, dir := range h.cfg.keyspaceDirs() {
 		files, _ := os.ReadDir(dir)
 		if slices.ContainsFunc(files, func(f os.DirEntry) bool { return !f.IsDir() }) {
-			return &UnsafeError{What: dir + " holds keyspaces, but the catalog is gone", Next: "move that directory away, or start with an empty data directory"}
+			return &UnsafeError{
+				What: dir + " holds keyspaces, but the catalog is gone",
+				Next: "move that directory away, or start with an empty data directory",
+			}
 		}
 	}
 	return nil

@@ -37,7 +37,9 @@ func (g *Group) leader(ctx context.Context) (NodeID, error) {
 	case g.host.closing.Load():
 		return wire.NoNode, &Error{Code: CodeStopped, Group: g.id}
 	case !here || s.Err != nil:
-		return tryOtherMembers(g, func(at NodeID) (NodeID, error) { return at, g.host.engine.LeadsAt(ctx, at, g.id) })
+		return tryOtherMembers(g, func(at NodeID) (NodeID, error) {
+			return at, g.host.engine.LeadsAt(ctx, at, g.id)
+		})
 	case s.Leader == wire.NoNode:
 		return wire.NoNode, &Error{Code: CodeNoLeader, Group: g.id}
 	default:
@@ -83,7 +85,9 @@ func (h *Host) barredLeaders(s GroupStatus) []NodeID {
 		return nil
 	}
 	allowed, self := stored.([]NodeID), h.identity.NodeID
-	barred := slices.DeleteFunc(slices.Clone(s.Voters), func(n NodeID) bool { return n == self || slices.Contains(allowed, n) })
+	barred := slices.DeleteFunc(slices.Clone(s.Voters), func(n NodeID) bool {
+		return n == self || slices.Contains(allowed, n)
+	})
 	node, _ := h.View().Topology.Find(self)
 	if node.State == catalog.NodeDraining && len(barred) == len(s.Voters)-1 {
 		return nil

@@ -33,6 +33,7 @@ func (h hostGauge) Ask(ctx context.Context, node NodeID, request []byte) ([]byte
 }
 
 func (h hostGauge) Relieved(r placement.Relief) {
-	h.log.Info("moving replicas and leaders to balance the load", "replicas_for_room", r.ForRoom, "replicas_for_work", r.ForWork,
+	h.log.Info("moving replicas and leaders to balance the load",
+		"replicas_for_room", r.ForRoom, "replicas_for_work", r.ForWork,
 		"replicas_for_bytes", r.ForBytes, "leaders_for_work", r.Leaders)
 }

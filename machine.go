@@ -100,6 +100,7 @@ func (h *Host) createMachine(c *multiraft.GroupConfig, kind string) error {
 	if err != nil {
 		return err
 	}
+
 	c.MaxCommand = h.cfg.maxCommand(kind)
 	var m StateMachine
 	err = h.callMachine(c.ID, "constructor", func() (err error) {
@@ -121,14 +122,17 @@ func (h *Host) createMachine(c *multiraft.GroupConfig, kind string) error {
 	} else if err != nil {
 		return err
 	}
+
 	h.warnOfMethods(c.ID, m)
 	if err := h.admitMachine(c, kind, m); err != nil {
 		h.machineUsers.remove(c.ID)
-		if risksDataLoss(err) && h.alertLog != h.log { // a program with a Logger gets this from the engine
+		// a program with a Logger gets this from the engine
+		if risksDataLoss(err) && h.alertLog != h.log {
 			h.alertLog.Error("a state machine is refused", "group", c.ID, "error", err)
 		}
 		return err
 	}
+
 	c.Vet = k.Vet
 	if own, has := m.(interface{ Vet(command []byte) error }); has && k.Vet == nil && h.cfg.isKeyspace(kind) {
 		c.Vet = own.Vet // unlike that of the kind, it knows its group
@@ -148,6 +152,7 @@ func (h *Host) admitMachine(c *multiraft.GroupConfig, kind string, m StateMachin
 	if keyspace {
 		c.Machine = m
 	}
+
 	shared := !keyspace && h.registerMachine(c.ID, m)
 	var applied Index
 	if d, durable := m.(Durable); durable {
@@ -177,6 +182,7 @@ func (h *Host) warnOfMethods(id GroupID, m StateMachine) {
 	if t.Kind() != reflect.Pointer { // methods with a pointer receiver are what a value lacks
 		t = reflect.PointerTo(t)
 	}
+
 	_, freezes := t.MethodByName("Freeze")
 	_, restores := t.MethodByName("Restore")
 	_, applied := t.MethodByName("Applied")
@@ -197,7 +203,9 @@ func (h *Host) warnOfMethods(id GroupID, m StateMachine) {
 // callMachine runs f, which calls a machine that the engine does not have yet. If f takes long, the log names it.
 func (h *Host) callMachine(id GroupID, method string, f func() error) error {
 	stuck := multiraft.MachineStuck{Group: id, Method: method, For: 2 * h.cfg.ElectionTimeout}
-	defer time.AfterFunc(stuck.For, func() { eventlog.Write(h.log, slog.LevelWarn, "raft", stuck) }).Stop()
+	defer time.AfterFunc(stuck.For, func() {
+		eventlog.Write(h.log, slog.LevelWarn, "raft", stuck)
+	}).Stop()
 	if err := guard.Call(f); err != nil {
 		return fmt.Errorf("the state machine's %s: %w", method, err)
 	}
@@ -206,7 +214,11 @@ func (h *Host) callMachine(id GroupID, method string, f func() error) error {
 
 // groupConfig returns the engine's configuration of g, with a new machine if g is a data group.
 func (h *Host) groupConfig(g *catalog.Group) multiraft.GroupConfig {
-	c := multiraft.GroupConfig{ID: g.ID, Since: g.ReplicaSince(h.identity.NodeID), Restored: h.restores.Of(g.ID)}
+	c := multiraft.GroupConfig{
+		ID:       g.ID,
+		Since:    g.ReplicaSince(h.identity.NodeID),
+		Restored: h.restores.Of(g.ID),
+	}
 	c.Campaign = placement.FirstLeader(h.catalog.View(), g) == h.identity.NodeID
 	if g.ID == wire.MetadataGroup {
 		c.Machine, c.Vet, c.Applied = h.meta, h.validateMetadata, h.meta.Applied()
@@ -215,12 +227,15 @@ func (h *Host) groupConfig(g *catalog.Group) multiraft.GroupConfig {
 	if slices.Contains(h.cfg.LeaveClosed, g.Name) {
 		h.guard.LeaveClosed(g.ID)
 	}
+
 	// The store of keyspaces is asked even for one that is left closed. It opens nothing then, but learns that it must keep the file.
 	c.Fault = h.createMachine(&c, g.Kind)
 	if h.guard.LeftClosed(g.ID) {
 		c.Fault = guard.ErrLeftClosed
 	}
-	if c.Fault == nil && h.checker.IsMarked(g.ID, c.Since) { // it has a machine all the same, whose Close removes the state
+
+	// it has a machine all the same, whose Close removes the state
+	if c.Fault == nil && h.checker.IsMarked(g.ID, c.Since) {
 		c.Fault = errDiverged
 	}
 	if h.cfg.isKeyspace(g.Kind) {
@@ -256,7 +271,8 @@ func (h *Host) leaveClosed() {
 			}
 		}
 		if !found {
-			h.log.Warn("a keyspace that is to be left closed is not known here", "keyspace", name, "next", "check its spelling")
+			h.log.Warn("a keyspace that is to be left closed is not known here",
+				"keyspace", name, "next", "check its spelling")
 		}
 		return found
 	})

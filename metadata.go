@@ -74,6 +74,7 @@ func (m *metadata) onChange(before *catalog.View) {
 		m.host.steward.Wake()
 		m.host.views.Publish(now)
 	}
+
 	if self, _ := now.Topology.Find(m.host.identity.NodeID); self.State == catalog.NodeRemoved {
 		m.host.stopRemoved(fmt.Errorf("node %d: %w", self.ID, ErrRemoved))
 	}
@@ -141,7 +142,12 @@ func (m *metadata) ProposeMeta(ctx context.Context, command []byte) ([]byte, err
 		return nil, err
 	}
 	if err := meta.Wait(ctx, result.Index); err != nil {
-		return nil, &wire.Error{Code: wire.CodeUnknownOutcome, Group: wire.MetadataGroup, Cause: err, Detail: "committed, but not yet applied on this node"}
+		return nil, &wire.Error{
+			Code:   wire.CodeUnknownOutcome,
+			Group:  wire.MetadataGroup,
+			Cause:  err,
+			Detail: "committed, but not yet applied on this node",
+		}
 	}
 	return result.Value, nil
 }

@@ -97,8 +97,13 @@ func (g *Group) queryAt(ctx context.Context, at NodeID, request []byte, stale bo
 		result.Index, result.Term = p.Applied, p.Term
 	}
 	if stale && result.Index < floor {
-		return nil, &Error{Code: CodeUnreachable, Group: g.id, Detail: "the replica on node " + at.String() + " is behind what this node has already served"}
+		return nil, &Error{
+			Code:   CodeUnreachable,
+			Group:  g.id,
+			Detail: "the replica on node " + at.String() + " is behind what this node has already served",
+		}
 	}
+
 	g.seen.raise(result.Index, result.Term)
 	if stale { // that index is from before the answer, which may show more
 		p, err := g.positionAt(ctx, at)

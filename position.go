@@ -22,7 +22,9 @@ type positionReply struct {
 }
 
 // positionService asks a node for the position of its replica of a group.
-var positionService = peerrpc.NewService("flotilla.position", peerrpc.GroupID, peerrpc.Record[positionReply](new(record.Codec)))
+var positionService = peerrpc.NewService(
+	"flotilla.position", peerrpc.GroupID, peerrpc.Record[positionReply](new(record.Codec)),
+)
 
 // Position returns the position of this node's replica. If none serves here, it asks a member. It wakes no sleeping group.
 func (g *Group) Position(ctx context.Context) (Position, error) {

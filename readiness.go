@@ -31,10 +31,16 @@ func (h *Host) watchReadiness() {
 	pollInterval := h.cfg.Heartbeat
 	ready, reminded := false, time.Now()
 	votes := voteCount{
-		view: &catalog.View{}, voting: map[GroupID]bool{}, stoppedTicks: stoppedElections * h.cfg.electionTicks(), noStateSource: h.repairer.FetchFailed,
+		view:          &catalog.View{},
+		voting:        map[GroupID]bool{},
+		stoppedTicks:  stoppedElections * h.cfg.electionTicks(),
+		noStateSource: h.repairer.FetchFailed,
 	}
 	lagging := lagTracker{
-		self: h.identity.NodeID, firstStart: h.bootstrapped, election: h.cfg.ElectionTimeout, since: map[GroupID]time.Time{},
+		self:            h.identity.NodeID,
+		firstStart:      h.bootstrapped,
+		election:        h.cfg.ElectionTimeout,
+		since:           map[GroupID]time.Time{},
 		leaderlessTicks: leaderlessElections * h.cfg.electionTicks(),
 	}
 	servedTicks := 0
@@ -47,12 +53,15 @@ func (h *Host) watchReadiness() {
 		if !ready && h.Serving() {
 			servedTicks++
 		}
+
 		awaited := behind
 		if !h.catalogLeaderless() { // only group 0 can give a vote back
 			awaited = slices.Concat(missing, behind)
 		}
+
 		switch {
-		case noLeader && len(awaited) == 0 && servedTicks <= h.cfg.electionTicks(): // a group that has a leader hears it within that time
+		case noLeader && len(awaited) == 0 && servedTicks <= h.cfg.electionTicks():
+			// a group that has a leader hears it within that time
 		case len(awaited) == 0:
 			reminded = time.Now()
 			if !ready && h.Serving() {
@@ -62,8 +71,10 @@ func (h *Host) watchReadiness() {
 			}
 		case time.Since(reminded) >= remindInterval:
 			reminded = time.Now()
-			h.log.Warn("not ready: replicas on this node do not vote yet, or are behind", "groups", len(awaited), "first", awaited[0],
-				"next", "keep the other nodes running; a group needs a leader to take a replica back, and this node needs disk space for it")
+			h.log.Warn("not ready: replicas on this node do not vote yet, or are behind",
+				"groups", len(awaited), "first", awaited[0],
+				"next",
+				"keep the other nodes running; a group needs a leader to take a replica back, and this node needs disk space for it")
 		}
 		if ticks.Sleep(h.ctx, pollInterval) != nil {
 			return
@@ -90,7 +101,12 @@ type voteCount struct {
 
 // update returns the groups whose vote is missing. changed are those whose replica has changed since the last call. A ready node counts as
 // missing only the votes that it held: when a dead node is removed, all others get new replicas at once, and they must not all turn unready.
-func (c *voteCount) update(view *catalog.View, changed []GroupID, local func(GroupID) (GroupStatus, bool), ready bool) (missing []GroupID) {
+func (c *voteCount) update(
+	view *catalog.View,
+	changed []GroupID,
+	local func(GroupID) (GroupStatus, bool),
+	ready bool,
+) (missing []GroupID) {
 	ids := slices.Concat(changed, c.recheck)
 	for g := range view.ChangedSince(c.view) {
 		ids = append(ids, g.ID)
@@ -98,6 +114,7 @@ func (c *voteCount) update(view *catalog.View, changed []GroupID, local func(Gro
 			delete(c.voting, g.ID)
 		}
 	}
+
 	slices.Sort(ids)
 	c.view, c.recheck = view, nil
 	for g := range view.Only(slices.Compact(ids)).Live() {
@@ -139,10 +156,13 @@ func lacksVote(view *catalog.View, g *catalog.Group, replica *GroupStatus) bool 
 		return false // its machine failed, and waiting does not fix that
 	case !votes:
 		// A replica that only moves here is not missed: the voter that it replaces stays until it votes.
-		intact := slices.DeleteFunc(slices.Clone(g.Members.Voters), func(n NodeID) bool { return slices.Contains(g.Lost, n) })
+		intact := slices.DeleteFunc(slices.Clone(g.Members.Voters), func(n NodeID) bool {
+			return slices.Contains(g.Lost, n)
+		})
 		return len(intact) < len(g.Voters)
 	case replica.Err != nil:
-		return view.DecidesWithout(g, self, func(NodeID) bool { return true }) // otherwise it is never rebuilt
+		// otherwise it is never rebuilt
+		return view.DecidesWithout(g, self, func(NodeID) bool { return true })
 	}
 	// A new replica replays old memberships, so its own view of the membership counts only from the index at which it was added.
 	since := g.SinceOf(self)
@@ -155,7 +175,10 @@ func (h *Host) whyUnready() string {
 	case health.Disk != nil:
 		return health.Disk.Error()
 	case len(health.Awaited) > 0:
-		why := []string{fmt.Sprintf("the first start waits for nodes %v, which need the same list and CA (%s)", health.Awaited, correctFirstStart)}
+		why := []string{
+			fmt.Sprintf("the first start waits for nodes %v, which need the same list and CA (%s)",
+				health.Awaited, correctFirstStart),
+		}
 		for _, p := range h.transport.Peers() {
 			if slices.Contains(health.Awaited, p.ID) && p.LastError != nil {
 				why = append(why, fmt.Sprintf("node %d: %v", p.ID, p.LastError))

@@ -43,7 +43,12 @@ func TestMissingVotes(t *testing.T) {
 		var view catalog.View
 		view.Identity.NodeID, view.Groups = 1, []catalog.Group{c.group}
 		voting := map[GroupID]bool{}
-		count := voteCount{view: &catalog.View{}, voting: voting, stoppedTicks: 50, noStateSource: func(GroupID) bool { return true }}
+		count := voteCount{
+			view:          &catalog.View{},
+			voting:        voting,
+			stoppedTicks:  50,
+			noStateSource: func(GroupID) bool { return true },
+		}
 		missing := count.update(&view, nil, func(GroupID) (GroupStatus, bool) { return c.replica, true }, c.newHere)
 		if (len(missing) > 0) != c.missing || voting[0] != (c.missing || c.group.Members.IsVoter(1)) {
 			t.Errorf("%s: missing %v, held %v", name, missing, voting)
@@ -56,12 +61,20 @@ func TestVoteCountFollowsChanges(t *testing.T) {
 	for id := range GroupID(100) {
 		view.Groups = append(view.Groups, catalog.Group{ID: id, Voters: []NodeID{1, 2, 3}}.Founded())
 	}
+
 	count := voteCount{view: &catalog.View{}, voting: map[GroupID]bool{}}
 	for i, c := range []struct {
 		changed         []GroupID
 		fault           error
 		visits, missing int
-	}{{visits: 100}, {}, {[]GroupID{5}, errors.New("not judged yet"), 1, 0}, {nil, snapshotstream.ErrCorrupt, 1, 1}, {visits: 1}, {}} {
+	}{
+		{visits: 100},
+		{},
+		{[]GroupID{5}, errors.New("not judged yet"), 1, 0},
+		{nil, snapshotstream.ErrCorrupt, 1, 1},
+		{visits: 1},
+		{},
+	} {
 		visits := 0
 		missing := count.update(view, c.changed, func(GroupID) (GroupStatus, bool) {
 			visits++
@@ -71,6 +84,7 @@ func TestVoteCountFollowsChanges(t *testing.T) {
 			t.Errorf("step %d: %d visits, missing %v", i, visits, missing)
 		}
 	}
+
 	swept := &catalog.View{Identity: view.Identity, Groups: view.Groups[:10], Spent: 100}
 	count.update(swept, nil, nil, true)
 	if len(count.voting) != 10 {

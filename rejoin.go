@@ -57,19 +57,30 @@ var ErrReverted = starts.ErrReverted
 // openStarts adds this start to the directory's history of process starts, before any peer can hear of it.
 func (h *Host) openStarts(context.Context) (err error) {
 	h.starts, err = starts.Open(starts.Config{
-		Dir: h.cfg.Dir, Generation: h.identity.Generation, Incarnation: h.incarnation, Commits: h.store.Commits, Trouble: h.logStartsError,
+		Dir:         h.cfg.Dir,
+		Generation:  h.identity.Generation,
+		Incarnation: h.incarnation,
+		Commits:     h.store.Commits,
+		Trouble:     h.logStartsError,
 	})
 	if err != nil {
 		return err
 	}
+
 	h.directory = &repair.Directory{
-		Self: h.identity.NodeID, Addr: h.cfg.Listen, ElectionTimeout: h.cfg.ElectionTimeout, Starts: h.starts, View: h.catalog.View,
-		Node: rejoiner{h}, Log: h.log,
+		Self:            h.identity.NodeID,
+		Addr:            h.cfg.Listen,
+		ElectionTimeout: h.cfg.ElectionTimeout,
+		Starts:          h.starts,
+		View:            h.catalog.View,
+		Node:            rejoiner{h},
+		Log:             h.log,
 	}
 	if why := h.starts.Err(); why != nil && len(h.members()) == 0 {
 		return errors.Join(why, &UnsafeError{
 			What: "no other node has what is missing",
-			Next: fmt.Sprintf("put the newer files back if there are any, then remove the file %q from the directory to go on with what is there", starts.FileName),
+			Next: fmt.Sprintf("put the newer files back if there are any, then remove the file %q from the directory to go on with what is there",
+				starts.FileName),
 		})
 	}
 	return nil
@@ -127,11 +138,20 @@ func (h *Host) openRecovery(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	h.transport.ShutOut(gone)
 	survivor := &recovery.Survivor{
-		Engine: h.engine, Log: h.store, Fence: h.fence, View: h.catalog.View, Gone: gone, Propose: h.meta.ProposeMeta, Top: probe.From(ctx).TopLevel,
+		Engine:    h.engine,
+		Log:       h.store,
+		Fence:     h.fence,
+		View:      h.catalog.View,
+		Gone:      gone,
+		Propose:   h.meta.ProposeMeta,
+		Top:       probe.From(ctx).TopLevel,
 		Connected: func() []NodeID { return slices.Collect(maps.Keys(h.connected())) },
-		Starting:  func() bool { return time.Since(h.began) < peerContactElections*h.cfg.ElectionTimeout },
+		Starting: func() bool {
+			return time.Since(h.began) < peerContactElections*h.cfg.ElectionTimeout
+		},
 		Store: func(gone []NodeID) error {
 			if err := recovery.StoreGone(h.cfg.Dir, h.identity.Generation, gone); err != nil {
 				return err

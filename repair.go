@@ -40,8 +40,13 @@ func (h *Host) quarantine(id GroupID, cause error) {
 
 func (h *Host) newScrubber() *scrub.Scrubber {
 	return scrub.New(scrub.Config{
-		Interval: h.cfg.ScrubInterval, Log: h.store, Snapshots: h.snapshotFiles, Keyspaces: h.keyspaces.Scrub, Busy: h.engine.Busy,
-		Catalog: h.catalog.Scrub, Damaged: h.quarantine,
+		Interval:  h.cfg.ScrubInterval,
+		Log:       h.store,
+		Snapshots: h.snapshotFiles,
+		Keyspaces: h.keyspaces.Scrub,
+		Busy:      h.engine.Busy,
+		Catalog:   h.catalog.Scrub,
+		Damaged:   h.quarantine,
 		Remake: func(ctx context.Context, g GroupID) error {
 			_, err := h.engine.MakeAnySnapshot(ctx, g)
 			return err
@@ -53,9 +58,23 @@ func (h *Host) newScrubber() *scrub.Scrubber {
 func (h *Host) newRepairer() *repair.Repairer {
 	node := repairHost{h}
 	return repair.New(h.ctx, repair.Config{
-		Self: h.identity.NodeID, Heartbeat: h.cfg.Heartbeat, ElectionTimeout: h.cfg.ElectionTimeout, Rate: h.cfg.SnapshotRate,
-		Busy: h.engine.Busy, Log: h.log, Replicas: h.engine, Snapshots: h.engine, SnapshotReader: h.snapshotStore, Catalog: node, Peers: node, Node: node,
-		LogBounds: h.store.Bounds, Staged: h.snapshotFiles.Staged, Send: h.courier.Send, Files: h.keyspaces.Mender(), Guard: h.guard,
+		Self:            h.identity.NodeID,
+		Heartbeat:       h.cfg.Heartbeat,
+		ElectionTimeout: h.cfg.ElectionTimeout,
+		Rate:            h.cfg.SnapshotRate,
+		Busy:            h.engine.Busy,
+		Log:             h.log,
+		Replicas:        h.engine,
+		Snapshots:       h.engine,
+		SnapshotReader:  h.snapshotStore,
+		Catalog:         node,
+		Peers:           node,
+		Node:            node,
+		LogBounds:       h.store.Bounds,
+		Staged:          h.snapshotFiles.Staged,
+		Send:            h.courier.Send,
+		Files:           h.keyspaces.Mender(),
+		Guard:           h.guard,
 	})
 }
 
@@ -63,9 +82,11 @@ func (h *Host) newRepairer() *repair.Repairer {
 type repairHost struct{ *Host }
 
 func (h repairHost) Entry(id GroupID) *catalog.Group { return h.catalogGroup(id) }
-func (h repairHost) IsKeyspace(id GroupID) bool      { return h.cfg.isKeyspace(h.catalogGroup(id).Kind) }
-func (h repairHost) Connected(peer NodeID) bool      { return h.isConnected(peer) }
-func (h repairHost) WakeSteward()                    { h.steward.Wake() }
+func (h repairHost) IsKeyspace(id GroupID) bool {
+	return h.cfg.isKeyspace(h.catalogGroup(id).Kind)
+}
+func (h repairHost) Connected(peer NodeID) bool { return h.isConnected(peer) }
+func (h repairHost) WakeSteward()               { h.steward.Wake() }
 
 func (h repairHost) AppliedAt(ctx context.Context, peer NodeID, id GroupID) (Index, error) {
 	p, err := h.Group(id).positionAt(ctx, peer)

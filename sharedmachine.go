@@ -69,7 +69,8 @@ func (h *Host) registerMachine(id GroupID, m StateMachine) bool {
 	other, others := h.machineUsers.add(id, object)
 	if _, meant := m.(Shared); others == 1 && !meant {
 		h.alertLog.Error("one state machine was returned for several groups: they call it concurrently, and a snapshot of one replaces the state of all",
-			"groups", []GroupID{other, id}, "type", fmt.Sprintf("%T", m), "next", sharedMachineAdvice+"; if it is made to be shared, implement flotilla.Shared")
+			"groups", []GroupID{other, id}, "type", fmt.Sprintf("%T", m), "next",
+			sharedMachineAdvice+"; if it is made to be shared, implement flotilla.Shared")
 	}
 	return others > 0
 }
@@ -106,7 +107,8 @@ func objectOf(v reflect.Value, depth int) any {
 			if key := objectOf(field, depth-1); key != nil && v.NumField() == 1 {
 				return key
 			} else if key != nil && v.CanInterface() && v.Comparable() {
-				return v.Interface() // another field, such as the group's id, may tell two machines apart
+				// another field, such as the group's id, may tell two machines apart
+				return v.Interface()
 			}
 		}
 	}

@@ -14,10 +14,15 @@ import (
 
 // openSnapshots opens the snapshot store, which finishes or removes what the previous process left half done.
 func (h *Host) openSnapshots(context.Context) (err error) {
-	h.snapshotFiles, err = snapshotstream.Open(snapshotstream.Config{Dir: h.cfg.Dir, ChunkSize: uint32(h.cfg.SnapshotChunk), Admit: h.admitSnapshot})
+	h.snapshotFiles, err = snapshotstream.Open(snapshotstream.Config{
+		Dir:       h.cfg.Dir,
+		ChunkSize: uint32(h.cfg.SnapshotChunk),
+		Admit:     h.admitSnapshot,
+	})
 	if err != nil {
 		return err
 	}
+
 	for _, s := range h.snapshotFiles.Recovered() {
 		level := slog.LevelInfo
 		if s.Err != nil {
@@ -25,6 +30,7 @@ func (h *Host) openSnapshots(context.Context) (err error) {
 		}
 		h.log.Log(context.Background(), level, "snapshots: "+s.String())
 	}
+
 	h.snapshotStore = snapshotstream.NewShelf(h.snapshotFiles, snapshotstream.ShelfConfig{
 		Rate: h.cfg.SnapshotRate, Busy: func() bool { return h.engine.Busy() },
 		Epoch: func() snapshotstream.Epoch { return h.fence.Applied() },
@@ -38,14 +44,27 @@ func (h *Host) openCourier(context.Context) error {
 	if h.yieldToClients {
 		yield = func() bool { return h.engine.Yielding() }
 	}
+
 	h.courier = courier.New(courier.Config{
-		Store: h.snapshotFiles, Fence: h.fence, Rate: h.cfg.SnapshotRate, Busy: func() bool { return h.engine.Busy() },
-		Open:  func(ctx context.Context, to NodeID) (courier.Stream, error) { return h.transport.OpenSnapshot(ctx, to) },
-		Offer: func(ctx context.Context, m wire.Message) error { return h.repairer.OfferSnapshot(ctx, m) },
-		Install: func(ctx context.Context, id GroupID, s wire.Snapshot) error {
-			return h.guard.Do(id, "installing a snapshot", func() error { return h.repairer.InstallSnapshot(ctx, id, s) })
+		Store: h.snapshotFiles,
+		Fence: h.fence,
+		Rate:  h.cfg.SnapshotRate,
+		Busy:  func() bool { return h.engine.Busy() },
+		Open: func(ctx context.Context, to NodeID) (courier.Stream, error) {
+			return h.transport.OpenSnapshot(ctx, to)
 		},
-		Events: h.courierEvent, Hurry: h.mayExceedRate, Yield: yield, Guard: h.guard,
+		Offer: func(ctx context.Context, m wire.Message) error {
+			return h.repairer.OfferSnapshot(ctx, m)
+		},
+		Install: func(ctx context.Context, id GroupID, s wire.Snapshot) error {
+			return h.guard.Do(id, "installing a snapshot", func() error {
+				return h.repairer.InstallSnapshot(ctx, id, s)
+			})
+		},
+		Events: h.courierEvent,
+		Hurry:  h.mayExceedRate,
+		Yield:  yield,
+		Guard:  h.guard,
 	})
 	return nil
 }
@@ -67,17 +86,25 @@ const exportTries = 3
 // Errors are *Error or come from w; discard the output then. With CodeNotLeader, Error.Leader is the node to ask next.
 func (g *Group) Export(ctx context.Context, w io.Writer) (snapshotstream.Header, error) {
 	if !g.local() {
-		return snapshotstream.Header{}, &Error{Code: CodeNotLeader, Group: g.id, Leader: g.likelyLeader(), Detail: "this node has no " +
-			"replica, and can only guess the leader"}
+		return snapshotstream.Header{}, &Error{
+			Code:   CodeNotLeader,
+			Group:  g.id,
+			Leader: g.likelyLeader(),
+			Detail: "this node has no " +
+				"replica, and can only guess the leader",
+		}
 	}
+
 	// Once the barrier is applied here, so is everything acknowledged before the call.
-	if g.id == wire.MetadataGroup && catalogsync.IsBestEffort(ctx) { // without a leader, the newest reachable catalog will do
+	// without a leader, the newest reachable catalog will do
+	if g.id == wire.MetadataGroup && catalogsync.IsBestEffort(ctx) {
 		if err := g.host.meta.CatchUp(ctx); err != nil {
 			return snapshotstream.Header{}, err
 		}
 	} else if _, err := g.host.engine.Barrier(ctx, g.id); err != nil {
 		return snapshotstream.Header{}, err
 	}
+
 	var h snapshotstream.Header
 	err := snapshotstream.ErrNotHeld
 	for try := 0; try < exportTries && errors.Is(err, snapshotstream.ErrNotHeld) && h.Index == 0; try++ {
@@ -88,7 +115,12 @@ func (g *Group) Export(ctx context.Context, w io.Writer) (snapshotstream.Header,
 		h, err = g.host.snapshotStore.Export(ctx, g.id, s.Index, w)
 	}
 	if errors.Is(err, snapshotstream.ErrCorrupt) || errors.Is(err, snapshotstream.ErrNotHeld) {
-		err = &Error{Code: wire.CodeStorage, Group: g.id, Cause: err, Detail: "its snapshot cannot be read here"}
+		err = &Error{
+			Code:   wire.CodeStorage,
+			Group:  g.id,
+			Cause:  err,
+			Detail: "its snapshot cannot be read here",
+		}
 	}
 	return h, err
 }

@@ -47,7 +47,8 @@ func (h *Host) beginAsking() {
 func (h *Host) finishAsking() {
 	silent := h.answers.Wait(h.ctx, h.cfg.ElectionTimeout)
 	if len(silent) > 0 && h.ctx.Err() == nil && h.Err() == nil {
-		h.log.Info("some peers have not said whether this node is still a member: it goes on without their answer", "peers", silent)
+		h.log.Info("some peers have not said whether this node is still a member: it goes on without their answer",
+			"peers", silent)
 	}
 	h.checkRemovalReports()
 	h.presence.Confirm()
@@ -79,7 +80,8 @@ func (h *Host) noteAnswer(e quictransport.Event) {
 	case quictransport.ReasonShutOut, quictransport.ReasonRemoved:
 		h.answers.Note(e.Peer)
 		h.toNotify.Note(e.Peer)
-	case quictransport.ReasonDuplicate, quictransport.ReasonShutdown, quictransport.ReasonOverload: // the next attempt decides
+	case quictransport.ReasonDuplicate, quictransport.ReasonShutdown, quictransport.ReasonOverload:
+		// the next attempt decides
 	default:
 		if e.Kind == quictransport.EventConnected || e.Kind == quictransport.EventRefused {
 			h.answers.Note(e.Peer)
@@ -106,7 +108,9 @@ func (h *Host) handleBan(e quictransport.Event) {
 // checkRemovalReports believes a removal that most members report, or that no quorum of group 0 contradicts by accepting this node.
 func (h *Host) checkRemovalReports() {
 	e, self, view := h.lastRemovalReport.Load(), h.identity.NodeID, h.catalog.View()
-	if e != nil && (h.removalReports.Reached(self, view) || h.removalReports.Unopposed(self, view, slices.Collect(maps.Keys(h.connected())))) {
+	if e != nil &&
+		(h.removalReports.Reached(self, view) ||
+			h.removalReports.Unopposed(self, view, slices.Collect(maps.Keys(h.connected())))) {
 		h.stopRefused(*e)
 	}
 }
@@ -115,7 +119,11 @@ func (h *Host) checkRemovalReports() {
 // node that has failed. The node fails before it stores the refusal, since its disk may hang.
 func (h *Host) stopRefused(e quictransport.Event) {
 	h.refusedOnce.Do(func() {
-		refusal := birth.Refusal{Peer: e.Peer, Addr: e.Addr, ShutOut: e.Said() == quictransport.ReasonShutOut}
+		refusal := birth.Refusal{
+			Peer:    e.Peer,
+			Addr:    e.Addr,
+			ShutOut: e.Said() == quictransport.ReasonShutOut,
+		}
 		why := fmt.Errorf("node %d: %w", h.identity.NodeID, refusal.Err(h.cfg.Dir))
 		h.quarantineAll(why)
 		h.forwardRefusal(e)
@@ -140,7 +148,9 @@ func (h *Host) stopRemoved(why error) {
 
 // forwardRefusal refuses the other nodes that the refusal e names, for the same reason. They may be unable to reach its sender.
 func (h *Host) forwardRefusal(e quictransport.Event) {
-	others := slices.DeleteFunc(h.members(), func(id NodeID) bool { return id == e.Peer || !slices.Contains(e.Banned(), id) })
+	others := slices.DeleteFunc(h.members(), func(id NodeID) bool {
+		return id == e.Peer || !slices.Contains(e.Banned(), id)
+	})
 	h.toNotify.Begin(others)
 	if e.Said() == quictransport.ReasonShutOut {
 		h.transport.ShutOut(others)
@@ -185,6 +195,7 @@ func (h *Host) watchSplitBrain() {
 	} else {
 		h.tasks.Go(h.registerAndServe)
 	}
+
 	for {
 		select {
 		case <-waited:

@@ -51,8 +51,12 @@ type NodeStatus struct {
 func (h *Host) Status() Status {
 	view, epochs := h.catalog.View(), h.fence.Stamp()
 	s := Status{
-		Cluster: h.identity.ClusterName, ClusterID: h.identity.ClusterID.String(), Node: h.identity.NodeID,
-		Epoch: epochs.Applied, Observed: epochs.Observed, Serving: h.Serving(),
+		Cluster:   h.identity.ClusterName,
+		ClusterID: h.identity.ClusterID.String(),
+		Node:      h.identity.NodeID,
+		Epoch:     epochs.Applied,
+		Observed:  epochs.Observed,
+		Serving:   h.Serving(),
 		Transfers: h.Transfers(),
 	}
 	up := h.Reached()
@@ -61,13 +65,26 @@ func (h *Host) Status() Status {
 		if n.State == catalog.NodeActive {
 			state = map[bool]string{true: "up", false: "down"}[slices.Contains(up, n.ID)]
 		}
-		s.Nodes = append(s.Nodes, NodeStatus{ID: n.ID, Address: n.Addr, HTTP: n.HTTP, Version: n.Version, State: state, Zone: n.Zone})
+		s.Nodes = append(s.Nodes, NodeStatus{
+			ID:      n.ID,
+			Address: n.Addr,
+			HTTP:    n.HTTP,
+			Version: n.Version,
+			State:   state,
+			Zone:    n.Zone,
+		})
 	}
+
 	s.Groups = make([]GroupStatus, 0, len(view.Groups))
 	for g := range view.Live() {
 		local, here := h.engine.GroupStatus(g.ID)
 		if !here {
-			local = GroupStatus{ID: g.ID, Voters: g.Members.Voters, Learners: g.Members.Learners, Members: g.Members}
+			local = GroupStatus{
+				ID:       g.ID,
+				Voters:   g.Members.Voters,
+				Learners: g.Members.Learners,
+				Members:  g.Members,
+			}
 		}
 		s.Groups = append(s.Groups, local)
 	}
@@ -120,8 +137,14 @@ type Stats struct {
 // Stats returns the counters.
 func (h *Host) Stats() Stats {
 	s := Stats{
-		Epoch: h.fence.Stamp(), Engine: h.engine.Stats(), Transport: h.transport.Stats(), Log: h.store.Stats(),
-		Scrub: h.scrub.Stats(), Checks: h.checker.Stats(), Snapshots: h.courier.Stats(), CommitTimes: h.commitTimes.Counts(),
+		Epoch:       h.fence.Stamp(),
+		Engine:      h.engine.Stats(),
+		Transport:   h.transport.Stats(),
+		Log:         h.store.Stats(),
+		Scrub:       h.scrub.Stats(),
+		Checks:      h.checker.Stats(),
+		Snapshots:   h.courier.Stats(),
+		CommitTimes: h.commitTimes.Counts(),
 	}
 	s.Proposals.Applied, s.Proposals.NotApplied, s.Proposals.Unknown = h.applied.Load(), h.notApplied.Load(), h.unknown.Load()
 	return s

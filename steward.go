@@ -22,16 +22,37 @@ import (
 func (h *Host) newSteward() *steward.Steward {
 	h.changed = h.engine.Follow()
 	closer := &closing.Closer{
-		Heartbeat: h.cfg.Heartbeat, ElectionTimeout: h.cfg.ElectionTimeout, Engine: h.engine, Peers: h.calls, View: h.catalog.View,
+		Heartbeat:       h.cfg.Heartbeat,
+		ElectionTimeout: h.cfg.ElectionTimeout,
+		Engine:          h.engine,
+		Peers:           h.calls,
+		View:            h.catalog.View,
 	}
 	closer.Serve(h.calls)
 	s := steward.New(steward.Config{
-		Self: h.identity.NodeID, Engine: stewardHost{h}, Meta: h.meta, Peers: h.connected, Administrable: h.fence.Administrable,
-		Base: h.joinerLogBase, TLS: h.tls, Replace: h.replaceDisk, Authority: h.loadCA, Imports: stewardHost{h}, Events: h.stepEvent,
-		Silence: h.cfg.ElectionTimeout, Keyspaces: h.keyspaceHost(), EtcdFiles: h.cfg.EtcdFiles,
-		Close: h.afterBackup(closer.Close), AdmitKeyspace: h.keyspaces.AdmitKeyspace, Full: h.keyspaces.FullNodes, Overdue: h.logOverdue, Raised: h.logRaised,
-		Upgraded:     func(n catalog.Node) bool { return h.profileOf(n).Upgraded },
-		TopLevel:     func(n catalog.Node) catalog.Level { return catalog.Level(h.profileOf(n).Level) },
+		Self:          h.identity.NodeID,
+		Engine:        stewardHost{h},
+		Meta:          h.meta,
+		Peers:         h.connected,
+		Administrable: h.fence.Administrable,
+		Base:          h.joinerLogBase,
+		TLS:           h.tls,
+		Replace:       h.replaceDisk,
+		Authority:     h.loadCA,
+		Imports:       stewardHost{h},
+		Events:        h.stepEvent,
+		Silence:       h.cfg.ElectionTimeout,
+		Keyspaces:     h.keyspaceHost(),
+		EtcdFiles:     h.cfg.EtcdFiles,
+		Close:         h.afterBackup(closer.Close),
+		AdmitKeyspace: h.keyspaces.AdmitKeyspace,
+		Full:          h.keyspaces.FullNodes,
+		Overdue:       h.logOverdue,
+		Raised:        h.logRaised,
+		Upgraded:      func(n catalog.Node) bool { return h.profileOf(n).Upgraded },
+		TopLevel: func(n catalog.Node) catalog.Level {
+			return catalog.Level(h.profileOf(n).Level)
+		},
 		Incarnations: h.incarnations,
 		StageState:   stewardHost{h}.StageState,
 		Gauge:        hostGauge{h},
@@ -75,10 +96,18 @@ func (h stewardHost) HasSnapshot(id GroupID) bool {
 func (h stewardHost) Replica(id GroupID) (steward.Replica, bool) {
 	s, here := h.engine.GroupStatus(id)
 	return steward.Replica{
-		Group: s.ID, Leads: s.Leader == h.identity.NodeID, Members: s.Members, Out: s.Err != nil, Damaged: s.Err != nil && repair.Damaged(s.Err), Refusing: s.Refusing,
-		Unfit: slices.Concat(s.Unfit, h.barredLeaders(s)), Behind: s.Behind, Leaderless: s.Leader == wire.NoNode,
-		Closed: errors.Is(s.Err, multiraft.ErrGroupClosed), Stateless: errors.Is(s.Err, multiraft.ErrNoState),
-		Settled: s.SteadyTicks > h.electionsUntilStable()*h.cfg.electionTicks(),
+		Group:      s.ID,
+		Leads:      s.Leader == h.identity.NodeID,
+		Members:    s.Members,
+		Out:        s.Err != nil,
+		Damaged:    s.Err != nil && repair.Damaged(s.Err),
+		Refusing:   s.Refusing,
+		Unfit:      slices.Concat(s.Unfit, h.barredLeaders(s)),
+		Behind:     s.Behind,
+		Leaderless: s.Leader == wire.NoNode,
+		Closed:     errors.Is(s.Err, multiraft.ErrGroupClosed),
+		Stateless:  errors.Is(s.Err, multiraft.ErrNoState),
+		Settled:    s.SteadyTicks > h.electionsUntilStable()*h.cfg.electionTicks(),
 	}, here
 }
 
@@ -121,17 +150,23 @@ func (h stewardHost) newReplicaConfig(g *catalog.Group) (multiraft.GroupConfig, 
 			return multiraft.GroupConfig{}, fmt.Errorf("create a replica of group %d: %w", g.ID, err)
 		}
 	}
+
 	c := h.groupConfig(g)
 	if !hasLog && c.Applied > 0 {
 		if m, ok := c.Machine.(io.Closer); ok {
 			if err := h.callMachine(g.ID, "Close", m.Close); err != nil {
-				return c, fmt.Errorf("create a replica of group %d: remove its machine's state from an earlier replica: %w", g.ID, err)
+				return c, fmt.Errorf("create a replica of group %d: remove its machine's state from an earlier replica: %w",
+					g.ID, err)
 			}
 			c = h.groupConfig(g)
 		}
 		if c.Applied > 0 {
-			return c, fmt.Errorf("create a replica of group %d: its machine has kept the state at %d of an earlier one, whose log is gone: remove that, "+
-				"and have Close remove it when a replica ends", g.ID, c.Applied)
+			return c, fmt.Errorf(
+				"create a replica of group %d: its machine has kept the state at %d of an earlier one, whose log is gone: remove that, "+
+					"and have Close remove it when a replica ends",
+				g.ID,
+				c.Applied,
+			)
 		}
 	}
 	return c, nil
@@ -146,14 +181,17 @@ func (h stewardHost) Remove(ctx context.Context, g GroupID) error {
 	if h.catalogGroup(g).Deleted {
 		h.allowedLeaders.Delete(g)
 	}
-	if !here || s.Err != nil && !errors.Is(s.Err, multiraft.ErrGroupClosed) { // there may have been no machine to close, so the state may still be there
+	// there may have been no machine to close, so the state may still be there
+	if !here || s.Err != nil && !errors.Is(s.Err, multiraft.ErrGroupClosed) {
 		return nil
 	}
 	return machinestate.OwnershipIn(h.cfg.Dir).Release(g)
 }
 
 func (h stewardHost) Change(ctx context.Context, g GroupID, set wire.ChangeSet) error {
-	err := h.guard.Do(g, "a change of its members", func() error { return h.repairer.PrepareLastVoter(ctx, g, set) })
+	err := h.guard.Do(g, "a change of its members", func() error {
+		return h.repairer.PrepareLastVoter(ctx, g, set)
+	})
 	if err != nil {
 		return err
 	}
@@ -168,7 +206,9 @@ func (h stewardHost) Barrier(ctx context.Context, g GroupID) error {
 // Transfer implements steward.Engine. If no replica serves here, it forwards the request to a member.
 func (h stewardHost) Transfer(ctx context.Context, g GroupID, to NodeID) error {
 	if group := h.Group(g); !group.inService() {
-		_, err := tryOtherMembers(group, func(at NodeID) (struct{}, error) { return struct{}{}, h.engine.TransferLeaderAt(ctx, at, g, to) })
+		_, err := tryOtherMembers(group, func(at NodeID) (struct{}, error) {
+			return struct{}{}, h.engine.TransferLeaderAt(ctx, at, g, to)
+		})
 		return group.confirmUnknown(ctx, err)
 	}
 	return h.engine.TransferLeader(ctx, g, to)
@@ -193,11 +233,22 @@ func (h stewardHost) Make(ctx context.Context, i *catalog.Import, state steward.
 		return err
 	}
 	if c.Fault != nil {
-		return &Error{Code: CodeBadRequest, Group: i.ID, Cause: c.Fault, Detail: "its state machine could not be created"}
+		return &Error{
+			Code:   CodeBadRequest,
+			Group:  i.ID,
+			Cause:  c.Fault,
+			Detail: "its state machine could not be created",
+		}
 	}
+
 	if _, can := c.Machine.(Snapshotter); !can {
-		return &Error{Code: CodeBadRequest, Group: i.ID, Detail: "its state machine cannot load a state: implement Snapshotter to import"}
+		return &Error{
+			Code:   CodeBadRequest,
+			Group:  i.ID,
+			Detail: "its state machine cannot load a state: implement Snapshotter to import",
+		}
 	}
+
 	s, err := state.Adopt(i.ID)
 	if err == nil {
 		err = h.engine.LayGroup(ctx, i.ID, s)
@@ -206,7 +257,12 @@ func (h stewardHost) Make(ctx context.Context, i *catalog.Import, state steward.
 		err = h.engine.CreateGroup(ctx, c, s.Membership)
 	}
 	if made, _ := h.engine.GroupStatus(i.ID); err == nil && made.Err != nil {
-		err = &Error{Code: CodeBadRequest, Group: i.ID, Cause: made.Err, Detail: "its state machine rejects this state"}
+		err = &Error{
+			Code:   CodeBadRequest,
+			Group:  i.ID,
+			Cause:  made.Err,
+			Detail: "its state machine rejects this state",
+		}
 	}
 	return err
 }

@@ -15,7 +15,12 @@ type UpgradeStatus = steward.UpgradeStatus
 
 // profile returns what a node that knows the levels up to top advertises to its peers about its program.
 func (c *Config) profile(top level.Level) framing.Profile {
-	return framing.Profile{Keyspaces: c.Keyspaces, EtcdAddr: c.EtcdAddr, Upgraded: top >= level.Tenants, Level: uint8(top)}
+	return framing.Profile{
+		Keyspaces: c.Keyspaces,
+		EtcdAddr:  c.EtcdAddr,
+		Upgraded:  top >= level.Tenants,
+		Level:     uint8(top),
+	}
 }
 
 // profileOf returns what n advertised about its program when it last connected from its registered data directory.
@@ -40,12 +45,17 @@ func (h *Host) logLevel(message string) {
 	at := h.catalog.View().Level()
 	args := []any{"upgrade_level", at, "oldest_version", at.Release()}
 	if at < level.Top {
-		args = append(args, "next", "once all nodes are upgraded and none is to go back, run `"+level.FinalizeCommand+"`")
+		args = append(
+			args,
+			"next",
+			"once all nodes are upgraded and none is to go back, run `"+level.FinalizeCommand+"`",
+		)
 	}
 	h.log.Info(message, args...)
 }
 
 // logRaised is steward.Config.Raised.
 func (h *Host) logRaised(to catalog.Level, cause string) {
-	h.log.Warn("this node has raised the cluster's upgrade level: older versions cannot return", "upgrade_level", to, "cause", cause)
+	h.log.Warn("this node has raised the cluster's upgrade level: older versions cannot return",
+		"upgrade_level", to, "cause", cause)
 }

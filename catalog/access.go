@@ -95,7 +95,9 @@ func (c Distrust) apply(s *pendingView, _ wire.Term) Result {
 		named := func(ca Authority) bool {
 			return len(c.Fingerprints) == 0 || slices.Contains(c.Fingerprints, ca.Fingerprint())
 		}
-		a.Authorities, a.Issuers = without(a.Authorities, named), without(a.Issuers, func(i Issuer) bool { return named(i.CA) })
+		a.Authorities, a.Issuers = without(a.Authorities, named), without(a.Issuers, func(i Issuer) bool {
+			return named(i.CA)
+		})
 	})
 }
 
@@ -109,6 +111,7 @@ func (s *pendingView) changeAccess(id wire.GroupID, edit func(*Access)) Result {
 	if g.Name == "" {
 		return Result{RefusedUnknown, uint64(id)}
 	}
+
 	was := g.Access
 	edit(&g.Access)
 	switch {

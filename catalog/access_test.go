@@ -30,15 +30,40 @@ func TestAccessIsKeptWithItsKeyspaceAndEndsWithIt(t *testing.T) {
 		wantRoundTrips(t, c, path)
 		c = open(t, path, Options{})
 	}
-	wantOutcomes(t, apply(t, c, 1, keyspace("a"), SetOpen{3, true}, Upgrade{Seen: nodes(1, 2, 3)}, SetOpen{1, true}), Done, RefusedInvalid, Done, RefusedUnknown)
-	wantOutcomes(t, apply(t, c, 1, Trust{3, []Authority{"y", "x", "y"}}, Trust{3, []Authority{"x"}}, SetOpen{3, true}), Done, Unchanged, Done)
+	wantOutcomes(
+		t,
+		apply(t, c, 1, keyspace("a"), SetOpen{3, true}, Upgrade{Seen: nodes(1, 2, 3)}, SetOpen{1, true}),
+		Done,
+		RefusedInvalid,
+		Done,
+		RefusedUnknown,
+	)
+	wantOutcomes(
+		t,
+		apply(t, c, 1, Trust{3, []Authority{"y", "x", "y"}}, Trust{3, []Authority{"x"}}, SetOpen{3, true}),
+		Done,
+		Unchanged,
+		Done,
+	)
 	apply(t, c, 1, PlaceGroup{ID: 3, Voters: nodes(2)})
 	wantAccess(3, Access{Open: true, Authorities: []Authority{"x", "y"}})
 	apply(t, c, 1, Distrust{3, [][32]byte{Authority("x").Fingerprint()}}, SetOpen{3, false})
 	wantAccess(3, Access{Authorities: []Authority{"y"}})
-	wantOutcomes(t, apply(t, c, 1, DeleteGroup{ID: 3}, keyspace("a"), Trust{3, []Authority{"late"}}), Done, Done, RefusedUnknown)
+	wantOutcomes(
+		t,
+		apply(t, c, 1, DeleteGroup{ID: 3}, keyspace("a"), Trust{3, []Authority{"late"}}),
+		Done,
+		Done,
+		RefusedUnknown,
+	)
 	wantAccess(4, Access{})
-	wantOutcomes(t, apply(t, c, 1, Trust{4, []Authority{"x", "y"}}, Distrust{ID: 4}, Distrust{ID: 4}), Done, Done, Unchanged)
+	wantOutcomes(
+		t,
+		apply(t, c, 1, Trust{4, []Authority{"x", "y"}}, Distrust{ID: 4}, Distrust{ID: 4}),
+		Done,
+		Done,
+		Unchanged,
+	)
 	wantAccess(4, Access{})
 }
 
@@ -48,17 +73,25 @@ func TestTrustIsBounded(t *testing.T) {
 	for i := range MaxAuthorities {
 		atLimit = append(atLimit, Authority(fmt.Sprintf("%*d", MaxAuthorityBytes, i)))
 	}
+
 	const fit = MaxTrustBytes / MaxAuthorities / MaxAuthorityBytes
 	changes := []Change{Upgrade{Seen: nodes(1, 2, 3)}, keyspace("last")}
 	for i := range wire.GroupID(fit) {
 		changes = append(changes, keyspace(fmt.Sprint("k", uint64(i))), Trust{4 + i, atLimit})
 	}
+
 	apply(t, c, 1, changes...)
-	wantResults(t, apply(t, c, 1, Trust{4, []Authority{"x"}}, Trust{3, []Authority{"x"}}), Result{RefusedInvalid, MaxAuthorities}, Result{RefusedInvalid, MaxTrustBytes})
+	wantResults(
+		t,
+		apply(t, c, 1, Trust{4, []Authority{"x"}}, Trust{3, []Authority{"x"}}),
+		Result{RefusedInvalid, MaxAuthorities},
+		Result{RefusedInvalid, MaxTrustBytes},
+	)
 	wantOutcomes(t, apply(t, c, 1, DeleteGroup{ID: 4}, Trust{3, atLimit}), Done, Done)
 	if _, err := ReadShared(c.View().AppendShared(nil)); err != nil {
 		t.Errorf("a joiner cannot be told a full catalog: %v", err)
 	}
+
 	for _, a := range []Authority{"", Authority(strings.Repeat("x", MaxAuthorityBytes+1))} {
 		if _, err := Encode(Trust{3, []Authority{a}}); err == nil {
 			t.Errorf("a CA of %d bytes was encoded", len(a))
@@ -68,7 +101,9 @@ func TestTrustIsBounded(t *testing.T) {
 
 func TestStoredAccess(t *testing.T) {
 	for stored, want := range map[string]Change{
-		"\x94\x01\x17\x03\x91\xc4\x01x": Trust{3, []Authority{"x"}}, "\x94\x01\x18\x03\x90": Distrust{ID: 3}, "\x94\x01\x19\x03\xc3": SetOpen{3, true},
+		"\x94\x01\x17\x03\x91\xc4\x01x": Trust{3, []Authority{"x"}},
+		"\x94\x01\x18\x03\x90":          Distrust{ID: 3},
+		"\x94\x01\x19\x03\xc3":          SetOpen{3, true},
 	} {
 		got, err := ParseChange([]byte(stored))
 		if written := want.Append(nil); err != nil || !cmp.Equal(got, want) || string(written) != stored {

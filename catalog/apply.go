@@ -51,10 +51,12 @@ func (s *View) after(d *pendingView, through wire.Index, cmds []Command) (View, 
 	if through <= s.Applied {
 		return next, results, nil
 	}
+
 	last := wire.Index(0)
 	d.View = &next
 	for i, cmd := range cmds {
-		assert.That(last <= cmd.Index && cmd.Index <= through, "catalog: command at %d after %d, through %d", cmd.Index, last, through)
+		assert.That(last <= cmd.Index && cmd.Index <= through, "catalog: command at %d after %d, through %d",
+			cmd.Index, last, through)
 		last = cmd.Index
 		if cmd.Index <= s.Applied {
 			continue

@@ -25,6 +25,7 @@ func apply(t testing.TB, c *Catalog, term wire.Term, changes ...Change) []Result
 		must(t, err)
 		cmds = append(cmds, Command{Index: index, Term: term, Data: data})
 	}
+
 	raw, err := c.Apply(index, cmds)
 	must(t, err)
 	var results []Result
@@ -50,7 +51,8 @@ func TestEpochCountsTerms(t *testing.T) {
 	wantResults(t, apply(t, c, 3, EpochBump{3}, EpochBump{3}), Result{Done, 1}, Result{Unchanged, 1})
 	wantResults(t, apply(t, c, 5, EpochBump{3}, EpochBump{5}, EpochBump{4}, EpochBump{5}),
 		Result{RefusedTerm, 5}, Result{Done, 2}, Result{RefusedTerm, 5}, Result{Unchanged, 2})
-	wantResults(t, apply(t, c, 4, EpochBump{4}), Result{Unchanged, 2}) // cannot happen in a log: terms never fall
+	// cannot happen in a log: terms never fall
+	wantResults(t, apply(t, c, 4, EpochBump{4}), Result{Unchanged, 2})
 	if s := c.View(); s.Epoch != 2 || s.EpochTerm != 5 {
 		t.Errorf("epoch %d of term %d", s.Epoch, s.EpochTerm)
 	}
@@ -78,7 +80,9 @@ func TestReplayIsIdempotent(t *testing.T) {
 	for i := wire.Index(1); i <= 6; i++ {
 		cmds = append(cmds, Command{Index: i, Term: wire.Term(i), Data: EpochBump{wire.Term(i)}.Append(nil)})
 	}
-	cmds = append(cmds, Command{Index: 6, Term: 6, Data: ListNode{ID: 9, Addr: "n:9"}.Append(nil)}) // same entry as the last
+
+	// same entry as the last
+	cmds = append(cmds, Command{Index: 6, Term: 6, Data: ListNode{ID: 9, Addr: "n:9"}.Append(nil)})
 	_, err := c.Apply(4, cmds[:4])
 	must(t, err)
 	must(t, c.Close())
@@ -91,6 +95,7 @@ func TestReplayIsIdempotent(t *testing.T) {
 			t.Errorf("command %d answered % x", i, r)
 		}
 	}
+
 	want := c.View()
 	if want.Epoch != 6 || want.Applied != 6 {
 		t.Errorf("epoch %d, applied %d", want.Epoch, want.Applied)
@@ -98,6 +103,7 @@ func TestReplayIsIdempotent(t *testing.T) {
 	if _, ok := want.Topology.Find(9); !ok {
 		t.Error("the second command of an entry was lost")
 	}
+
 	_, err = c.Apply(6, cmds)
 	must(t, err)
 	if c.View() != want {
@@ -124,7 +130,8 @@ func TestFirstGenerationWins(t *testing.T) {
 	wiped := RegisterNode{ID: 2, Generation: 78, Addr: "b:1"}
 	moved := RegisterNode{ID: 2, Generation: 77, Addr: "c:1"}
 	wantResults(t, apply(t, c, 1, first, wiped, first, moved, wiped),
-		Result{Done, 77}, Result{RefusedGeneration, 77}, Result{Unchanged, 77}, Result{Done, 77}, Result{RefusedGeneration, 77})
+		Result{Done, 77}, Result{RefusedGeneration, 77}, Result{Unchanged, 77}, Result{Done, 77},
+		Result{RefusedGeneration, 77})
 	n, _ := c.View().Topology.Find(2)
 	if want := (Node{ID: 2, Addr: "c:1", Generation: 77, State: NodeActive}); n != want {
 		t.Errorf("got %+v", n)
@@ -141,17 +148,25 @@ func TestRemovedStaysRemoved(t *testing.T) {
 	must(t, c.Close())
 	c = open(t, path, Options{})
 	wantResults(t, apply(t, c, 1,
-		RegisterNode{ID: 3, Generation: 5, Addr: "a:1"}, ListNode{ID: 3, Addr: "a:1"}, SetNodeState{ID: 3, State: NodeActive},
+		RegisterNode{ID: 3, Generation: 5, Addr: "a:1"}, ListNode{ID: 3, Addr: "a:1"},
+		SetNodeState{ID: 3, State: NodeActive},
 		SetNodeState{ID: 3, State: NodeRemoved}, CreateGroup{ID: 7, Voters: []wire.NodeID{1, 3}}),
-		Result{RefusedRemoved, 3}, Result{RefusedRemoved, 3}, Result{RefusedRemoved, 3}, Result{Unchanged, 3}, Result{RefusedUnknown, 3})
+		Result{RefusedRemoved, 3}, Result{RefusedRemoved, 3}, Result{RefusedRemoved, 3},
+		Result{Unchanged, 3}, Result{RefusedUnknown, 3})
 }
 
 // A restart of a draining node does not end the drain.
 func TestRegisteringKeepsDrain(t *testing.T) {
 	c, _ := bootstrapped(t)
 	reg := RegisterNode{ID: 3, Generation: 5, Addr: "a:1"}
-	wantResults(t, apply(t, c, 1, SetNodeState{ID: 3, State: NodeDraining}, reg, SetNodeState{ID: 3, State: NodeDraining}, reg),
-		Result{RefusedInvalid, uint64(NodeListed)}, Result{Done, 5}, Result{Done, 3}, Result{Unchanged, 5})
+	wantResults(
+		t,
+		apply(t, c, 1, SetNodeState{ID: 3, State: NodeDraining}, reg, SetNodeState{ID: 3, State: NodeDraining}, reg),
+		Result{RefusedInvalid, uint64(NodeListed)},
+		Result{Done, 5},
+		Result{Done, 3},
+		Result{Unchanged, 5},
+	)
 	if n, _ := c.View().Topology.Find(3); n.State != NodeDraining {
 		t.Errorf("state %v", n.State)
 	}
@@ -219,7 +234,10 @@ func TestRefusals(t *testing.T) {
 func TestUnknownCommandStops(t *testing.T) {
 	bump := EpochBump{1}.Append(nil)
 	for name, bad := range map[string][]byte{
-		"kind of the future":    wire.AppendUint(wire.AppendUint(wire.AppendArray(nil, 2), commandVersion), slices.Max(slices.Collect(maps.Keys(readers)))+1),
+		"kind of the future": wire.AppendUint(
+			wire.AppendUint(wire.AppendArray(nil, 2), commandVersion),
+			slices.Max(slices.Collect(maps.Keys(readers)))+1,
+		),
 		"reserved kind":         {0x92, commandVersion, kindReserved},
 		"kind 0":                wire.AppendUint(wire.AppendUint(wire.AppendArray(nil, 2), commandVersion), 0),
 		"version of the future": append([]byte{0x93, commandVersion + 1}, bump[2:]...),
@@ -241,12 +259,14 @@ func TestUnknownCommandStops(t *testing.T) {
 		if c.View() != before {
 			t.Errorf("%s: half of the batch was applied", name)
 		}
+
 		must(t, c.Close())
 		again := open(t, path, Options{})
 		if got := again.View(); got.Applied != 0 || got.Epoch != 0 {
 			t.Errorf("%s: applied %d, epoch %d on disk", name, got.Applied, got.Epoch)
 		}
-		_, err = again.Apply(1, []Command{{Index: 1, Term: 1, Data: bump}}) // nothing is halted by it
+		// nothing is halted by it
+		_, err = again.Apply(1, []Command{{Index: 1, Term: 1, Data: bump}})
 		must(t, err)
 	}
 }
@@ -271,7 +291,12 @@ func TestDigestIsOfTheCluster(t *testing.T) {
 	birth := testBootstrap()
 	birth.Identity.NodeID, birth.Identity.Generation = 2, 4711
 	must(t, b.Bootstrap(birth))
-	changes := []Change{EpochBump{1}, RegisterNode{ID: 2, Generation: 4711, Addr: "x:1"}, AssignShards{Claims: []Claim{{3, 9, 2}}}, ListNode{5, "n:5"}}
+	changes := []Change{
+		EpochBump{1},
+		RegisterNode{ID: 2, Generation: 4711, Addr: "x:1"},
+		AssignShards{Claims: []Claim{{3, 9, 2}}},
+		ListNode{5, "n:5"},
+	}
 	apply(t, a, 1, changes...)
 	for i, ch := range changes {
 		if a.View().Digest() == b.View().Digest() {
@@ -289,11 +314,21 @@ func TestViewIsImmutable(t *testing.T) {
 	c, _ := bootstrapped(t)
 	old := c.View()
 	digest := old.Digest()
-	apply(t, c, 1, EpochBump{1}, RegisterNode{ID: 1, Generation: 1, Addr: "z:1"}, ListNode{9, "n:9"}, SetNodeState{ID: 1, State: NodeDraining},
-		PlaceGroup{ID: 1, Voters: nodes(2)}, AssignShards{Claims: []Claim{{0, 9, 2}}})
+	apply(
+		t,
+		c,
+		1,
+		EpochBump{1},
+		RegisterNode{ID: 1, Generation: 1, Addr: "z:1"},
+		ListNode{9, "n:9"},
+		SetNodeState{ID: 1, State: NodeDraining},
+		PlaceGroup{ID: 1, Voters: nodes(2)},
+		AssignShards{Claims: []Claim{{0, 9, 2}}},
+	)
 	if old.Digest() != digest || old.Epoch != epoch.Epoch(0) {
 		t.Error("an old view changed")
 	}
+
 	birth := testBootstrap()
 	other := open(t, filepath.Join(t.TempDir(), "catalog.db"), Options{})
 	must(t, other.Bootstrap(birth))

@@ -33,8 +33,15 @@ func (b Backup) IsZero() bool { return b.Equal(Backup{}) }
 
 // Equal reports whether b and o are alike.
 func (b Backup) Equal(o Backup) bool {
-	return b.To == o.To && b.Endpoint == o.Endpoint && b.Region == o.Region && b.Credentials == o.Credentials && b.Life == o.Life &&
-		equalLists(b.Recipients, o.Recipients) && b.KeepSeconds == o.KeepSeconds && b.EverySeconds == o.EverySeconds && b.Series == o.Series
+	return b.To == o.To &&
+		b.Endpoint == o.Endpoint &&
+		b.Region == o.Region &&
+		b.Credentials == o.Credentials &&
+		b.Life == o.Life &&
+		equalLists(b.Recipients, o.Recipients) &&
+		b.KeepSeconds == o.KeepSeconds &&
+		b.EverySeconds == o.EverySeconds &&
+		b.Series == o.Series
 }
 
 // Backup returns where the cluster's backup goes.

@@ -48,14 +48,32 @@ func (s *View) validate() error {
 
 // validateShared is validate for what all nodes share.
 func (s *View) validateShared() error {
-	return errors.Join(validSettings(s.Settings), validTopology(&s.Topology), validGroups(s.Groups), validRouting(s), validTokens(s.Tokens), validImports(s), validNames(s),
-		validAccess(s), validZonesAndSettings(s), validSwaps(s), validBackup(s), validMissing(s), validTenants(s), validStandby(s))
+	return errors.Join(
+		validSettings(s.Settings),
+		validTopology(&s.Topology),
+		validGroups(s.Groups),
+		validRouting(s),
+		validTokens(s.Tokens),
+		validImports(s),
+		validNames(s),
+		validAccess(s),
+		validZonesAndSettings(s),
+		validSwaps(s),
+		validBackup(s),
+		validMissing(s),
+		validTenants(s),
+		validStandby(s),
+	)
 }
 
 // view is the state right after bootstrap. It shares nothing with b.
 func (b *Birth) view() View {
 	s := View{
-		Born: true, Identity: b.Identity, Settings: b.Settings, Groups: slices.Clone(b.Groups), Routing: b.Routing,
+		Born:     true,
+		Identity: b.Identity,
+		Settings: b.Settings,
+		Groups:   slices.Clone(b.Groups),
+		Routing:  b.Routing,
 		Topology: Topology{Version: b.Topology.Version, Nodes: slices.Clone(b.Topology.Nodes)},
 	}
 	for i, g := range s.Groups {
@@ -99,7 +117,11 @@ func validTopology(t *Topology) error {
 		if n.ID <= last || n.ID > wire.MaxNodeID {
 			return fmt.Errorf("topology: node %d after node %d", n.ID, last)
 		}
-		if !n.State.Valid() || !validText(n.Addr) || len(n.HTTP) > maxText || !ValidVersion(n.Version) || (n.Generation == 0) != (n.State == NodeListed) && n.State != NodeRemoved {
+		if !n.State.Valid() ||
+			!validText(n.Addr) ||
+			len(n.HTTP) > maxText ||
+			!ValidVersion(n.Version) ||
+			(n.Generation == 0) != (n.State == NodeListed) && n.State != NodeRemoved {
 			return fmt.Errorf("topology: node %d at %q is %s with generation %d", n.ID, n.Addr, n.State, n.Generation)
 		}
 		last = n.ID
@@ -138,6 +160,7 @@ func validGroup(g *Group) error {
 	if !isStableMembership(&g.Origin) || g.Origin.Index != 0 || !isStableMembership(&g.Members) {
 		return fmt.Errorf("group %d: origin or members are invalid", g.ID)
 	}
+
 	last := wire.NoNode
 	for _, s := range g.Since {
 		if s.Node <= last || !g.Members.Contains(s.Node) || s.Index == 0 || s.Index > g.Members.Index {
@@ -145,18 +168,25 @@ func validGroup(g *Group) error {
 		}
 		last = s.Node
 	}
+
 	last = wire.NoNode
 	for _, s := range g.Left {
-		if s.Node <= last || s.Index == 0 || s.Index > max(g.Members.Index, 1) || g.ID == wire.MetadataGroup || g.Hosted(s.Node) {
+		if s.Node <= last ||
+			s.Index == 0 ||
+			s.Index > max(g.Members.Index, 1) ||
+			g.ID == wire.MetadataGroup ||
+			g.Hosted(s.Node) {
 			return fmt.Errorf("group %d: node %d left at %d", g.ID, s.Node, s.Index)
 		}
 		last = s.Node
 	}
+
 	for _, n := range g.Members.Members() {
 		if g.SinceOf(n) == 0 && !g.Origin.Contains(n) {
 			return fmt.Errorf("group %d: nobody knows since when node %d is a member", g.ID, n)
 		}
 	}
+
 	for i, n := range g.Lost {
 		if i > 0 && n <= g.Lost[i-1] || !g.Members.Contains(n) {
 			return fmt.Errorf("group %d: node %d is lost and no member", g.ID, n)
@@ -167,9 +197,15 @@ func validGroup(g *Group) error {
 
 // isEmpty reports whether all fields of g but ID and Deleted are empty.
 func (g *Group) isEmpty() bool {
-	isEmptyMembership := func(m *wire.Membership) bool { return m.Index == 0 && len(m.Members())+len(m.Demoted) == 0 }
-	return g.Kind == "" && g.Name == "" && g.Leader == wire.NoNode && len(g.Voters)+len(g.Learners)+len(g.Since)+len(g.Lost)+len(g.Left) == 0 &&
-		isEmptyMembership(&g.Origin) && isEmptyMembership(&g.Members)
+	isEmptyMembership := func(m *wire.Membership) bool {
+		return m.Index == 0 && len(m.Members())+len(m.Demoted) == 0
+	}
+	return g.Kind == "" &&
+		g.Name == "" &&
+		g.Leader == wire.NoNode &&
+		len(g.Voters)+len(g.Learners)+len(g.Since)+len(g.Lost)+len(g.Left) == 0 &&
+		isEmptyMembership(&g.Origin) &&
+		isEmptyMembership(&g.Members)
 }
 
 // isStableMembership reports whether m is well formed, has voters and is not joint. The catalog stores no other memberships.
@@ -179,12 +215,18 @@ func isStableMembership(m *wire.Membership) bool {
 
 // validWanted checks what placement says of a group.
 func validWanted(g *Group) error {
-	if g.ID > wire.MaxNumber || len(g.Voters) == 0 || len(g.Voters)+len(g.Learners) > wire.MaxMembers || len(g.Kind) > maxKind || !ValidVersion(g.Kind) {
-		return fmt.Errorf("group %d of kind %q with %d voters and %d learners", g.ID, g.Kind, len(g.Voters), len(g.Learners))
+	if g.ID > wire.MaxNumber ||
+		len(g.Voters) == 0 ||
+		len(g.Voters)+len(g.Learners) > wire.MaxMembers ||
+		len(g.Kind) > maxKind ||
+		!ValidVersion(g.Kind) {
+		return fmt.Errorf("group %d of kind %q with %d voters and %d learners",
+			g.ID, g.Kind, len(g.Voters), len(g.Learners))
 	}
 	if g.Leader != wire.NoNode && !slices.Contains(g.Voters, g.Leader) {
 		return fmt.Errorf("group %d: node %d is to lead and no voter", g.ID, g.Leader)
 	}
+
 	for _, list := range [][]wire.NodeID{g.Voters, g.Learners} {
 		last := wire.NoNode
 		for _, id := range list {
@@ -194,6 +236,7 @@ func validWanted(g *Group) error {
 			last = id
 		}
 	}
+
 	for _, id := range g.Learners {
 		if slices.Contains(g.Voters, id) {
 			return fmt.Errorf("group %d: node %d is voter and learner", g.ID, id)

@@ -57,6 +57,7 @@ func Open(path string, opts Options) (*Catalog, error) {
 	if opts.FreeBytes == nil {
 		opts.FreeBytes = fileutil.FreeSpace
 	}
+
 	if err := createFile(path, currentFormat); err != nil {
 		return nil, fmt.Errorf("create catalog %s: %w", path, err)
 	}
@@ -64,10 +65,12 @@ func Open(path string, opts Options) (*Catalog, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open catalog: %w", withPath(err, path))
 	}
+
 	onDisk, s, err := readFile(db)
 	if err := errors.Join(err, removeTempFiles(path)); err != nil {
 		return nil, errors.Join(fmt.Errorf("open catalog: %w", withPath(err, path)), db.Close())
 	}
+
 	c := &Catalog{path: path, opts: opts}
 	c.mu.db, c.mu.file, c.mu.stored = db, file, onDisk
 	c.view.Store(s)
@@ -194,11 +197,13 @@ func (c *Catalog) changeLocked(step func(View) (View, error)) error {
 	if c.mu.halted != nil {
 		return c.mu.halted
 	}
+
 	was := c.view.Load()
 	now, err := step(*was)
 	if err != nil {
 		return err
 	}
+
 	assertRises(was, &now)
 	now.Format = now.formatOr(currentFormat)
 	if err := c.write(c.mu.stored.updateTo(was, &now).withPages(c.mu.stored, was, &now)); err != nil {
@@ -211,10 +216,21 @@ func (c *Catalog) changeLocked(step func(View) (View, error)) error {
 // assertRises asserts that no version, epoch, index or incarnation falls, and that the identity stays.
 func assertRises(was, now *View) {
 	assert.That(now.Topology.Version >= was.Topology.Version && now.Routing.Version >= was.Routing.Version,
-		"catalog: topology %d to %d, routing %d to %d", was.Topology.Version, now.Topology.Version, was.Routing.Version, now.Routing.Version)
-	assert.That(now.Epoch >= was.Epoch && now.EpochTerm >= was.EpochTerm && now.Applied >= was.Applied && now.Incarnation >= was.Incarnation,
+		"catalog: topology %d to %d, routing %d to %d", was.Topology.Version, now.Topology.Version,
+		was.Routing.Version, now.Routing.Version)
+	assert.That(
+		now.Epoch >= was.Epoch &&
+			now.EpochTerm >= was.EpochTerm &&
+			now.Applied >= was.Applied &&
+			now.Incarnation >= was.Incarnation,
 		"catalog: epoch %d to %d, applied %d to %d, incarnation %d to %d",
-		was.Epoch, now.Epoch, was.Applied, now.Applied, was.Incarnation, now.Incarnation)
+		was.Epoch,
+		now.Epoch,
+		was.Applied,
+		now.Applied,
+		was.Incarnation,
+		now.Incarnation,
+	)
 	assert.That(!was.Born || now.Identity == was.Identity, "catalog: node %d changes its identity", was.Identity.NodeID)
 }
 

@@ -28,8 +28,13 @@ func testBootstrap() Birth {
 		Routing:  Routing{Version: 1},
 	}
 	for id := wire.NodeID(1); id <= 3; id++ {
-		b.Topology.Nodes = append(b.Topology.Nodes, Node{ID: id, Addr: "127.0.0.1:740" + id.String(), State: NodeListed})
+		b.Topology.Nodes = append(b.Topology.Nodes, Node{
+			ID:    id,
+			Addr:  "127.0.0.1:740" + id.String(),
+			State: NodeListed,
+		})
 	}
+
 	for g := wire.GroupID(0); g <= 2; g++ {
 		b.Groups = append(b.Groups, Group{ID: g, Voters: []wire.NodeID{1, 2, 3}})
 	}
@@ -86,6 +91,7 @@ func TestBootstrapSurvivesRestart(t *testing.T) {
 	if n, err := c.NextIncarnation(); n != 1 || err != nil {
 		t.Fatalf("incarnation %d, %v", n, err)
 	}
+
 	want := c.View()
 	must(t, c.Close())
 
@@ -93,6 +99,7 @@ func TestBootstrapSurvivesRestart(t *testing.T) {
 	if diff := cmp.Diff(want, again.View()); diff != "" {
 		t.Error(diff)
 	}
+
 	id, ok := again.View().Identity, again.View().Born
 	b := testBootstrap()
 	if !ok || id != b.Identity || again.View().Routing != b.Routing || !cmp.Equal(again.View().Topology, b.Topology) {
@@ -132,15 +139,17 @@ func TestBeforeBootstrap(t *testing.T) {
 
 func TestBootstrapValidates(t *testing.T) {
 	for name, damage := range map[string]func(*Birth){
-		"cluster id":           func(b *Birth) { b.Identity.ClusterID = wire.ClusterID{} },
-		"generation":           func(b *Birth) { b.Identity.Generation = 0 },
-		"name":                 func(b *Birth) { b.Identity.ClusterName = "" },
-		"node 0":               func(b *Birth) { b.Identity.NodeID = 0 },
-		"unknown node":         func(b *Birth) { b.Identity.NodeID = 9 },
-		"no groups":            func(b *Birth) { b.Settings.Groups = 0 },
-		"no replication":       func(b *Birth) { b.Settings.Replication = 0 },
-		"topology version":     func(b *Birth) { b.Topology.Version = 0 },
-		"nodes unsorted":       func(b *Birth) { b.Topology.Nodes[0], b.Topology.Nodes[1] = b.Topology.Nodes[1], b.Topology.Nodes[0] },
+		"cluster id":       func(b *Birth) { b.Identity.ClusterID = wire.ClusterID{} },
+		"generation":       func(b *Birth) { b.Identity.Generation = 0 },
+		"name":             func(b *Birth) { b.Identity.ClusterName = "" },
+		"node 0":           func(b *Birth) { b.Identity.NodeID = 0 },
+		"unknown node":     func(b *Birth) { b.Identity.NodeID = 9 },
+		"no groups":        func(b *Birth) { b.Settings.Groups = 0 },
+		"no replication":   func(b *Birth) { b.Settings.Replication = 0 },
+		"topology version": func(b *Birth) { b.Topology.Version = 0 },
+		"nodes unsorted": func(b *Birth) {
+			b.Topology.Nodes[0], b.Topology.Nodes[1] = b.Topology.Nodes[1], b.Topology.Nodes[0]
+		},
 		"address":              func(b *Birth) { b.Topology.Nodes[1].Addr = "" },
 		"active, not known":    func(b *Birth) { b.Topology.Nodes[1].State = NodeActive },
 		"state":                func(b *Birth) { b.Topology.Nodes[1].State = 0 },
@@ -158,6 +167,7 @@ func TestBootstrapValidates(t *testing.T) {
 			t.Errorf("%s: taken", name)
 		}
 	}
+
 	b := testBootstrap()
 	must(t, b.Validate())
 	b.Identity.NodeID, b.Routing.Version = 0, 0
@@ -209,6 +219,7 @@ func TestInUseByAnotherProcess(t *testing.T) {
 		must(t, c.Close())
 		return
 	}
+
 	path := filepath.Join(t.TempDir(), "catalog.db")
 	child := exec.Command(os.Args[0], "-test.run=^TestInUseByAnotherProcess$")
 	child.Env = append(os.Environ(), env+"="+path)
@@ -220,6 +231,7 @@ func TestInUseByAnotherProcess(t *testing.T) {
 	if line, err := bufio.NewReader(out).ReadString('\n'); line != "held\n" {
 		t.Fatalf("child says %q, %v", line, err)
 	}
+
 	_, err = Open(path, Options{LockTimeout: 10 * time.Millisecond})
 	var inUse *InUseError
 	if !errors.As(err, &inUse) || inUse.PID != child.Process.Pid && inUse.PID != 0 {
@@ -330,7 +342,8 @@ func TestConcurrentViews(t *testing.T) {
 			var last *View
 			for {
 				s := c.View()
-				if last != nil && (s.Applied < last.Applied || s.Epoch < last.Epoch || s.Topology.Version < last.Topology.Version) {
+				if last != nil &&
+					(s.Applied < last.Applied || s.Epoch < last.Epoch || s.Topology.Version < last.Topology.Version) {
 					t.Error("a later view shows an earlier state")
 				}
 				n, ok := s.Topology.Find(2)
@@ -346,6 +359,7 @@ func TestConcurrentViews(t *testing.T) {
 			}
 		})
 	}
+
 	for i := wire.Index(1); i <= 60; i++ {
 		cmd := RegisterNode{ID: 2, Generation: 7, Addr: "a:1", HTTP: "h:" + wire.NodeID(i).String()}
 		_, err := c.Apply(i, []Command{{Index: i, Term: 1, Data: cmd.Append(nil)}})

@@ -68,20 +68,46 @@ const (
 
 // readers has the function that decodes each kind.
 var readers = map[uint64]func(*wire.Reader, int) Change{
-	kindEpochBump: read[EpochBump], kindAssignShards: read[AssignShards],
-	kindListNode: read[ListNode], kindRegisterNode: read[RegisterNode], kindSetNodeState: read[SetNodeState],
-	kindAdmitNode: read[AdmitNode], kindReplaceNode: read[ReplaceNode], kindMoveNode: read[MoveNode],
-	kindCreateGroup: read[CreateGroup], kindCreateKeyspace: read[CreateGroup], kindDeleteGroup: read[DeleteGroup], kindPlaceGroup: read[PlaceGroup],
-	kindReportMembers: read[ReportMembers], kindReplicaEnded: read[ReplicaEnded], kindReplicaBroken: read[ReplicaBroken],
-	kindPutToken: read[PutToken], kindSpendToken: read[SpendToken],
-	kindBeginImport: read[BeginImport], kindImportKeyspace: read[BeginImport], kindEndImport: read[EndImport],
-	kindUpgrade: read[Upgrade], kindTrust: read[Trust], kindDistrust: read[Distrust], kindSetOpen: read[SetOpen],
-	kindSetWishes: read[SetWishes], kindSetZone: read[SetZone],
-	kindRevoke: read[Revoke], kindUnrevoke: read[Unrevoke], kindSetSuspended: read[SetSuspended],
-	kindPrepareSwap: read[PrepareSwap], kindSwap: read[Swap], kindSetBackup: read[SetBackup], kindDiscard: read[Discard],
-	kindRaiseLevel: read[RaiseLevel], kindRecover: read[Recover], kindShutOut: read[ShutOut], kindSetMissing: read[SetMissing],
-	kindSetTenant:  read[SetTenant],
-	kindSetStandby: read[SetStandby], kindSetIssuers: read[SetIssuers],
+	kindEpochBump:      read[EpochBump],
+	kindAssignShards:   read[AssignShards],
+	kindListNode:       read[ListNode],
+	kindRegisterNode:   read[RegisterNode],
+	kindSetNodeState:   read[SetNodeState],
+	kindAdmitNode:      read[AdmitNode],
+	kindReplaceNode:    read[ReplaceNode],
+	kindMoveNode:       read[MoveNode],
+	kindCreateGroup:    read[CreateGroup],
+	kindCreateKeyspace: read[CreateGroup],
+	kindDeleteGroup:    read[DeleteGroup],
+	kindPlaceGroup:     read[PlaceGroup],
+	kindReportMembers:  read[ReportMembers],
+	kindReplicaEnded:   read[ReplicaEnded],
+	kindReplicaBroken:  read[ReplicaBroken],
+	kindPutToken:       read[PutToken],
+	kindSpendToken:     read[SpendToken],
+	kindBeginImport:    read[BeginImport],
+	kindImportKeyspace: read[BeginImport],
+	kindEndImport:      read[EndImport],
+	kindUpgrade:        read[Upgrade],
+	kindTrust:          read[Trust],
+	kindDistrust:       read[Distrust],
+	kindSetOpen:        read[SetOpen],
+	kindSetWishes:      read[SetWishes],
+	kindSetZone:        read[SetZone],
+	kindRevoke:         read[Revoke],
+	kindUnrevoke:       read[Unrevoke],
+	kindSetSuspended:   read[SetSuspended],
+	kindPrepareSwap:    read[PrepareSwap],
+	kindSwap:           read[Swap],
+	kindSetBackup:      read[SetBackup],
+	kindDiscard:        read[Discard],
+	kindRaiseLevel:     read[RaiseLevel],
+	kindRecover:        read[Recover],
+	kindShutOut:        read[ShutOut],
+	kindSetMissing:     read[SetMissing],
+	kindSetTenant:      read[SetTenant],
+	kindSetStandby:     read[SetStandby],
+	kindSetIssuers:     read[SetIssuers],
 }
 
 // Change is one metadata command, a type of this package.
@@ -129,6 +155,7 @@ func ParseChange(b []byte) (Change, error) {
 	if version != commandVersion || readers[kind] == nil {
 		return nil, fmt.Errorf("%w: version %d, kind %d", errUnknownCommand, version, kind)
 	}
+
 	change := readers[kind](r, fields-2)
 	if len(b) > wire.MaxEntryData {
 		r.Fail("command", wire.ErrLimit)

@@ -88,10 +88,19 @@ func (c CreateGroup) apply(s *pendingView, _ wire.Term) Result {
 	if id == wire.MetadataGroup {
 		id = s.nextGroupID()
 	}
-	g := Group{ID: id, Kind: c.Kind, Name: c.Name, Voters: c.Voters, Learners: c.Learners, Leader: c.Leader}.Founded()
+
+	g := Group{
+		ID:       id,
+		Kind:     c.Kind,
+		Name:     c.Name,
+		Voters:   c.Voters,
+		Learners: c.Learners,
+		Leader:   c.Leader,
+	}.Founded()
 	if r, ok := s.placeable(&g); !ok {
 		return r
 	}
+
 	if i, found := s.searchGroup(id); found {
 		old := &s.Groups[i]
 		if !old.Deleted && old.Kind == g.Kind && old.Name == g.Name && old.Origin.Equal(&g.Origin) {
@@ -118,6 +127,7 @@ func (c DeleteGroup) apply(s *pendingView, _ wire.Term) Result {
 		s.finishImport(i, false)
 		return Result{Done, s.Topology.Version}
 	}
+
 	i, found := s.searchGroup(c.ID)
 	switch {
 	case !found && !s.Swept(c.ID):
@@ -143,6 +153,7 @@ func (c PlaceGroup) apply(s *pendingView, _ wire.Term) Result {
 	if !found || s.Groups[i].Deleted {
 		return Result{RefusedUnknown, uint64(c.ID)}
 	}
+
 	g := s.Groups[i]
 	same := slices.Equal(g.Voters, c.Voters) && slices.Equal(g.Learners, c.Learners) && g.Leader == c.Leader
 	g.Voters = c.Voters
@@ -166,12 +177,15 @@ func (c ReportMembers) apply(s *pendingView, _ wire.Term) Result {
 	case !isStableMembership(&c.Members):
 		return Result{RefusedInvalid, uint64(c.Members.Index)}
 	}
+
 	g := s.Groups[i]
 	if g.Deleted || c.Members.Index <= g.Members.Index {
 		return Result{Unchanged, uint64(g.Members.Index)}
 	}
+
 	g = g.withMembers(c.Members)
-	for _, left := range g.Left { // a removed node reports nothing any more, and is never added again
+	// a removed node reports nothing any more, and is never added again
+	for _, left := range g.Left {
 		if n, _ := s.Topology.Find(left.Node); n.State == NodeRemoved {
 			g = g.withReplicaDestroyed(left.Node)
 		}
@@ -229,6 +243,7 @@ func (c AssignShards) apply(s *pendingView, _ wire.Term) Result {
 			next.Shards[shard] = assignment.Group
 		}
 	}
+
 	if next == s.Routing {
 		return Result{Unchanged, s.Routing.Version}
 	}

@@ -58,6 +58,7 @@ func (c RegisterNode) apply(s *pendingView, _ wire.Term) Result {
 	case n.Generation != 0 && n.Generation != c.Generation:
 		return Result{RefusedGeneration, uint64(n.Generation)}
 	}
+
 	was := n
 	n.Generation = c.Generation
 	n.Addr = c.Addr
@@ -98,6 +99,7 @@ func (c SetNodeState) apply(s *pendingView, _ wire.Term) Result {
 	case !c.State.Valid() || c.State == NodeListed || n.State == NodeListed && c.State != NodeRemoved:
 		return Result{RefusedInvalid, uint64(n.State)}
 	}
+
 	n.State = c.State
 	if n.State == NodeRemoved { // it never comes back
 		s.forgetRemovedReplicas(n.ID)
@@ -122,7 +124,11 @@ func (c AdmitNode) Append(dst []byte) []byte { return appendChange(dst, kindAdmi
 func (c AdmitNode) apply(s *pendingView, _ wire.Term) Result {
 	n, found := s.Topology.Find(c.ID)
 	switch {
-	case c.ID == wire.NoNode || c.Generation == 0 || !validText(c.Addr) || len(c.HTTP) > maxText || !ValidVersion(c.Version):
+	case c.ID == wire.NoNode ||
+		c.Generation == 0 ||
+		!validText(c.Addr) ||
+		len(c.HTTP) > maxText ||
+		!ValidVersion(c.Version):
 		return Result{RefusedInvalid, uint64(c.Generation)}
 	case s.Bars(c.Version):
 		return Result{RefusedVersion, uint64(c.Generation)}
@@ -135,6 +141,7 @@ func (c AdmitNode) apply(s *pendingView, _ wire.Term) Result {
 	case !found && len(s.Topology.Nodes) >= maxNodes:
 		return Result{RefusedInvalid, maxNodes}
 	}
+
 	if !found || n.State == NodeListed {
 		n.State = NodeActive
 	}

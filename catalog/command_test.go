@@ -27,13 +27,28 @@ func group(t *testing.T, c *Catalog, id wire.GroupID) Group {
 func TestReadmittedNodeHasLostItsReplicas(t *testing.T) {
 	c, _ := bootstrapped(t)
 	wiped := AdmitNode{ID: 3, Generation: 78, Old: 77, Addr: "a:3"}
-	wantResults(t, apply(t, c, 1, RegisterNode{ID: 3, Generation: 77, Addr: "a:3"}, AdmitNode{ID: 3, Generation: 79, Old: 76, Addr: "a:3"}, wiped, wiped),
-		Result{Done, 77}, Result{RefusedGeneration, 77}, Result{Done, 78}, Result{Unchanged, 78})
+	wantResults(
+		t,
+		apply(
+			t,
+			c,
+			1,
+			RegisterNode{ID: 3, Generation: 77, Addr: "a:3"},
+			AdmitNode{ID: 3, Generation: 79, Old: 76, Addr: "a:3"},
+			wiped,
+			wiped,
+		),
+		Result{Done, 77},
+		Result{RefusedGeneration, 77},
+		Result{Done, 78},
+		Result{Unchanged, 78},
+	)
 	for id := wire.GroupID(0); id <= 2; id++ {
 		if g := group(t, c, id); !cmp.Equal(g.Lost, nodes(3)) || g.Hosted(3) || !g.Hosted(1) {
 			t.Errorf("group %d: %+v", id, g)
 		}
 	}
+
 	report := func(i wire.Index, voters, learners []wire.NodeID) ReportMembers {
 		return ReportMembers{ID: 1, Members: wire.Membership{Index: i, Voters: voters, Learners: learners}}
 	}
@@ -41,10 +56,12 @@ func TestReadmittedNodeHasLostItsReplicas(t *testing.T) {
 	if g := group(t, c, 1); g.Hosted(3) || len(g.Lost) != 1 {
 		t.Errorf("a report that still has the lost member makes it a member again: %+v", g)
 	}
+
 	apply(t, c, 1, report(10, nodes(1, 2), nil), report(11, nodes(1, 2), nodes(3)))
 	if g := group(t, c, 1); !g.Hosted(3) || g.SinceOf(3) != 11 || g.SinceOf(1) != 0 {
 		t.Errorf("removed and added again: %+v", g)
 	}
+
 	apply(t, c, 1, report(12, nodes(1, 2, 3), nil))
 	if g := group(t, c, 1); g.SinceOf(3) != 11 {
 		t.Errorf("a promoted member counts from its promotion: %+v", g)
@@ -57,8 +74,20 @@ func TestReadmittedNodeHasLostItsReplicas(t *testing.T) {
 func TestRemovedNodeLeavesNothingToWaitFor(t *testing.T) {
 	c, _ := bootstrapped(t)
 	without := ReportMembers{ID: 1, Members: wire.Membership{Index: 9, Voters: nodes(1, 2)}}
-	wantResults(t, apply(t, c, 1, RegisterNode{ID: 3, Generation: 77, Addr: "a:3"}, SetNodeState{ID: 3, State: NodeRemoved}, without),
-		Result{Done, 77}, Result{Done, c.View().Topology.Version - 1}, Result{Done, 9})
+	wantResults(
+		t,
+		apply(
+			t,
+			c,
+			1,
+			RegisterNode{ID: 3, Generation: 77, Addr: "a:3"},
+			SetNodeState{ID: 3, State: NodeRemoved},
+			without,
+		),
+		Result{Done, 77},
+		Result{Done, c.View().Topology.Version - 1},
+		Result{Done, 9},
+	)
 	if g := group(t, c, 1); len(g.Left) != 0 {
 		t.Errorf("a removed node is to tell that its replica has ended: %+v", g.Left)
 	}
@@ -69,10 +98,22 @@ func TestAdmitNewNode(t *testing.T) {
 	c, _ := bootstrapped(t)
 	join := AdmitNode{ID: 9, Generation: 5, Addr: "n:9"}
 	listed := AdmitNode{ID: 8, Generation: 6, Addr: "n:8"}
-	wantResults(t, apply(t, c, 1, join, join, ListNode{ID: 8, Addr: "somewhere:1"}, listed, AdmitNode{ID: 8, Generation: 7, Addr: "n:8"}),
-		Result{Done, 5}, Result{Unchanged, 5}, Result{Done, 3}, Result{Done, 6}, Result{RefusedGeneration, 6})
+	wantResults(
+		t,
+		apply(t, c, 1, join, join, ListNode{ID: 8, Addr: "somewhere:1"}, listed, AdmitNode{
+			ID:         8,
+			Generation: 7,
+			Addr:       "n:8",
+		}),
+		Result{Done, 5},
+		Result{Unchanged, 5},
+		Result{Done, 3},
+		Result{Done, 6},
+		Result{RefusedGeneration, 6},
+	)
 	for id, want := range map[wire.NodeID]Node{
-		9: {ID: 9, Addr: "n:9", Generation: 5, State: NodeActive}, 8: {ID: 8, Addr: "n:8", Generation: 6, State: NodeActive},
+		9: {ID: 9, Addr: "n:9", Generation: 5, State: NodeActive},
+		8: {ID: 8, Addr: "n:8", Generation: 6, State: NodeActive},
 	} {
 		if n, _ := c.View().Topology.Find(id); n != want {
 			t.Errorf("got %+v, want %+v", n, want)
@@ -89,7 +130,11 @@ func TestAdmittingKeepsDrain(t *testing.T) {
 	for i, state := range []NodeState{NodeDraining, NodeLeaving} {
 		gen := wire.Generation(i + 5)
 		apply(t, c, 1, RegisterNode{ID: 3, Generation: gen, Addr: "a:3"}, SetNodeState{ID: 3, State: state})
-		wantResults(t, apply(t, c, 1, AdmitNode{ID: 3, Generation: gen + 1, Old: gen, Addr: "b:3"}), Result{Done, uint64(gen + 1)})
+		wantResults(
+			t,
+			apply(t, c, 1, AdmitNode{ID: 3, Generation: gen + 1, Old: gen, Addr: "b:3"}),
+			Result{Done, uint64(gen + 1)},
+		)
 		if n, _ := c.View().Topology.Find(3); n.State != state || n.Addr != "b:3" {
 			t.Errorf("%+v, want it %s", n, state)
 		}
@@ -104,8 +149,19 @@ func TestReportsRise(t *testing.T) {
 	}
 	joint := at(20, 1, 2)
 	joint.Members.Outgoing = nodes(1, 3)
-	wantResults(t, apply(t, c, 1, at(5, 1, 2), at(4, 1, 2, 3), at(5, 1), joint, at(7, 1), ReportMembers{ID: 99, Members: at(5, 1).Members}),
-		Result{Done, 5}, Result{Unchanged, 5}, Result{Unchanged, 5}, Result{RefusedInvalid, 20}, Result{Done, 7}, Result{RefusedUnknown, 99})
+	wantResults(
+		t,
+		apply(t, c, 1, at(5, 1, 2), at(4, 1, 2, 3), at(5, 1), joint, at(7, 1), ReportMembers{
+			ID:      99,
+			Members: at(5, 1).Members,
+		}),
+		Result{Done, 5},
+		Result{Unchanged, 5},
+		Result{Unchanged, 5},
+		Result{RefusedInvalid, 20},
+		Result{Done, 7},
+		Result{RefusedUnknown, 99},
+	)
 	g := group(t, c, 2)
 	if !cmp.Equal(g.Members, wire.Membership{Index: 7, Voters: nodes(1)}) || g.Hosted(2) || g.Settled() {
 		t.Errorf("%+v", g)
@@ -124,34 +180,49 @@ func TestAddedAgainAfterItsReplicaEnded(t *testing.T) {
 	if g := group(t, c, 1); g.LeftAt(3) != 10 || g.LeftAt(1) != 0 {
 		t.Errorf("removed: %+v", g)
 	}
+
 	apply(t, c, 1, report(11, nodes(1, 2), 3))
 	if g := group(t, c, 1); g.Hosted(3) || !cmp.Equal(g.Lost, nodes(3)) || g.LeftAt(3) != 10 {
 		t.Errorf("added again too early: %+v", g)
 	}
+
 	nonMember := ended(10)
 	nonMember.Generation++
-	wantResults(t, apply(t, c, 1, ended(11), nonMember, ended(0), ended(10), ended(10), ReplicaEnded{ID: 77, Node: 3, Index: 1}),
-		Result{Unchanged, 11}, Result{RefusedGeneration, 7}, Result{Unchanged, 0}, Result{Done, 10}, Result{Unchanged, 10}, Result{RefusedUnknown, 77})
+	wantResults(
+		t,
+		apply(t, c, 1, ended(11), nonMember, ended(0), ended(10), ended(10), ReplicaEnded{ID: 77, Node: 3, Index: 1}),
+		Result{Unchanged, 11},
+		Result{RefusedGeneration, 7},
+		Result{Unchanged, 0},
+		Result{Done, 10},
+		Result{Unchanged, 10},
+		Result{RefusedUnknown, 77},
+	)
 	if g := group(t, c, 1); g.Hosted(3) {
 		t.Errorf("a replica that was ended under way is at home: %+v", g)
 	}
+
 	apply(t, c, 1, report(12, nodes(1, 2)), report(13, nodes(1, 2), 3))
 	if g := group(t, c, 1); !g.Hosted(3) || g.SinceOf(3) != 13 || len(g.Left)+len(g.Lost) != 0 {
 		t.Errorf("removed again, and added: %+v", g)
 	}
+
 	// The node is removed again, and confirms the first removal late. Then it loses its disk, or leaves the cluster.
 	apply(t, c, 1, report(14, nodes(1, 2)), ended(10))
 	if g := group(t, c, 1); g.LeftAt(3) != 14 {
 		t.Errorf("told of an earlier time: %+v", g)
 	}
+
 	apply(t, c, 1, AdmitNode{ID: 3, Generation: 8, Old: 7, Addr: "a:3"}, report(15, nodes(1, 2), 3))
 	if g := group(t, c, 1); !g.Hosted(3) {
 		t.Errorf("with another disk: %+v", g)
 	}
+
 	apply(t, c, 1, report(16, nodes(1, 2)), SetNodeState{ID: 3, State: NodeRemoved})
 	if g := group(t, c, 1); len(g.Left) != 0 {
 		t.Errorf("removed: %+v", g)
 	}
+
 	apply(t, c, 1, ReportMembers{ID: 0, Members: wire.Membership{Index: 9, Voters: nodes(1, 2)}})
 	if g := group(t, c, 0); len(g.Left) != 0 {
 		t.Errorf("group 0, whose replicas stay: %+v", g)
@@ -197,13 +268,16 @@ func TestDeletedGroupStaysDeleted(t *testing.T) {
 		CreateGroup{Voters: nodes(3)}, make4, make4, CreateGroup{ID: 4, Voters: nodes(1, 2)},
 		DeleteGroup{ID: 4}, DeleteGroup{ID: 4}, DeleteGroup{ID: 1}, DeleteGroup{ID: 0}, DeleteGroup{ID: 50}),
 		Result{Done, 3}, Result{Done, 4}, Result{Unchanged, 4}, Result{RefusedInvalid, 4},
-		Result{Done, 4}, Result{Unchanged, 4}, Result{RefusedInvalid, 1}, Result{RefusedInvalid, 0}, Result{RefusedUnknown, 50})
+		Result{Done, 4}, Result{Unchanged, 4}, Result{RefusedInvalid, 1}, Result{RefusedInvalid, 0},
+		Result{RefusedUnknown, 50})
 	must(t, c.Close())
 	c = open(t, path, Options{})
 	wantResults(t, apply(t, c, 1,
 		make4, CreateGroup{Voters: nodes(1)}, PlaceGroup{ID: 4, Voters: nodes(1)},
-		ReportMembers{ID: 4, Members: wire.Membership{Index: 9, Voters: nodes(1)}}, AssignShards{Claims: []Claim{{0, 1, 4}}}),
-		Result{RefusedInvalid, 4}, Result{Done, 5}, Result{RefusedUnknown, 4}, Result{Unchanged, 0}, Result{RefusedUnknown, 4})
+		ReportMembers{ID: 4, Members: wire.Membership{Index: 9, Voters: nodes(1)}},
+		AssignShards{Claims: []Claim{{0, 1, 4}}}),
+		Result{RefusedInvalid, 4}, Result{Done, 5}, Result{RefusedUnknown, 4}, Result{Unchanged, 0},
+		Result{RefusedUnknown, 4})
 	if g := group(t, c, 4); !cmp.Equal(g, Group{ID: 4, Deleted: true}) {
 		t.Errorf("%+v", g)
 	}
@@ -213,8 +287,24 @@ func TestDeletedGroupStaysDeleted(t *testing.T) {
 func TestNextGroup(t *testing.T) {
 	c, _ := bootstrapped(t)
 	anywhere := CreateGroup{Voters: nodes(1)}
-	wantResults(t, apply(t, c, 1, CreateGroup{ID: wire.MaxNumber, Voters: nodes(1)}, anywhere, CreateGroup{ID: 5, Voters: nodes(1)}, anywhere, anywhere),
-		Result{Done, wire.MaxNumber}, Result{Done, 3}, Result{Done, 5}, Result{Done, 4}, Result{Done, 6})
+	wantResults(
+		t,
+		apply(
+			t,
+			c,
+			1,
+			CreateGroup{ID: wire.MaxNumber, Voters: nodes(1)},
+			anywhere,
+			CreateGroup{ID: 5, Voters: nodes(1)},
+			anywhere,
+			anywhere,
+		),
+		Result{Done, wire.MaxNumber},
+		Result{Done, 3},
+		Result{Done, 5},
+		Result{Done, 4},
+		Result{Done, 6},
+	)
 	var got []wire.GroupID
 	apply(t, c, 1, DeleteGroup{ID: 4})
 	for g := range c.View().Live() {
@@ -254,7 +344,9 @@ func TestSharedValidated(t *testing.T) {
 		"import of no process": func(s *View) { s.Imports = []Import{{ID: 4, Node: 1}} },
 		"import of a group":    func(s *View) { s.Imports = []Import{{ID: 3, Node: 1, Token: 1}} },
 		"import of group 0":    func(s *View) { s.Imports = []Import{{ID: 0, Node: 1, Token: 1}} },
-		"imports unsorted":     func(s *View) { s.Imports = []Import{{ID: 5, Node: 1, Token: 1}, {ID: 4, Node: 1, Token: 2}} },
+		"imports unsorted": func(s *View) {
+			s.Imports = []Import{{ID: 5, Node: 1, Token: 1}, {ID: 4, Node: 1, Token: 2}}
+		},
 		"shard of a tombstone": func(s *View) { s.Routing.Shards[5] = 9 },
 		"no settings":          func(s *View) { s.Settings = Settings{} },
 	} {
@@ -267,10 +359,12 @@ func TestSharedValidated(t *testing.T) {
 			t.Errorf("%s: taken from a file", name)
 		}
 	}
+
 	s := populatedView()
 	if _, err := ReadShared(s.AppendShared(nil)); err != nil {
 		t.Errorf("without damage: %v", err)
 	}
+
 	newer := append([]byte{0x98, byte(newestFormat() + 1)}, s.AppendShared(nil)[2:]...)
 	if _, err := ReadShared(newer); !errors.Is(err, ErrNewerFormat) {
 		t.Errorf("of a newer version: %v", err)
@@ -290,8 +384,14 @@ func TestSharedStateFitsItsLimit(t *testing.T) {
 		g.Since = []Since{{1004, 1 << 40}, {1005, 1 << 40}, {1006, 1 << 40}}
 		s.Groups = append(s.Groups, g)
 	}
+
 	for id := wire.NodeID(1000); id < 1064; id++ {
-		s.Topology.Nodes = append(s.Topology.Nodes, Node{ID: id, Addr: strings.Repeat("a", 100), HTTP: strings.Repeat("a", 100), Version: strings.Repeat("v", maxVersion)})
+		s.Topology.Nodes = append(s.Topology.Nodes, Node{
+			ID:      id,
+			Addr:    strings.Repeat("a", 100),
+			HTTP:    strings.Repeat("a", 100),
+			Version: strings.Repeat("v", maxVersion),
+		})
 	}
 	if n := len(s.AppendShared(nil)); n > maxOldShared/5 {
 		t.Errorf("%d bytes", n)
@@ -302,8 +402,22 @@ func TestSharedStateFitsItsLimit(t *testing.T) {
 func TestMoveNodeKeepsItsState(t *testing.T) {
 	c, _ := bootstrapped(t)
 	apply(t, c, 1, RegisterNode{ID: 3, Generation: 5, Addr: "a:1"}, SetNodeState{ID: 3, State: NodeLeaving})
-	wantResults(t, apply(t, c, 1, MoveNode{ID: 3, Addr: "b:1"}, MoveNode{ID: 3, Addr: "b:1"}, MoveNode{ID: 9, Addr: "b:1"}, MoveNode{ID: 3}),
-		Result{Done, 4}, Result{Unchanged, 4}, Result{RefusedUnknown, 9}, Result{RefusedInvalid, 4})
+	wantResults(
+		t,
+		apply(
+			t,
+			c,
+			1,
+			MoveNode{ID: 3, Addr: "b:1"},
+			MoveNode{ID: 3, Addr: "b:1"},
+			MoveNode{ID: 9, Addr: "b:1"},
+			MoveNode{ID: 3},
+		),
+		Result{Done, 4},
+		Result{Unchanged, 4},
+		Result{RefusedUnknown, 9},
+		Result{RefusedInvalid, 4},
+	)
 	if n, _ := c.View().Topology.Find(3); n.Addr != "b:1" || n.State != NodeLeaving {
 		t.Errorf("%+v", n)
 	}
@@ -315,24 +429,40 @@ func TestTokens(t *testing.T) {
 	hash := func(i int) [32]byte { return [32]byte{byte(i)} }
 	wantResults(t, apply(t, c, 1,
 		PutToken{hash(1), 100, 10}, PutToken{hash(2), 200, 10}, PutToken{hash(3), 10, 10},
-		SpendToken{hash(1), 100, 7}, SpendToken{hash(9), 11, 7}, SpendToken{hash(2), 199, 7}, SpendToken{hash(2), 199, 7}),
+		SpendToken{hash(1), 100, 7}, SpendToken{hash(9), 11, 7}, SpendToken{hash(2), 199, 7},
+		SpendToken{hash(2), 199, 7}),
 		Result{Done, 1}, Result{Done, 2}, Result{RefusedInvalid, 2},
 		Result{RefusedUnknown, 7}, Result{RefusedUnknown, 7}, Result{Done, 7}, Result{RefusedUnknown, 7})
 	for i := range maxTokens {
-		apply(t, c, 1, PutToken{hash(10 + i), 1000, 150}) // the first one forgets the token that is out of date
+		// the first one forgets the token that is out of date
+		apply(t, c, 1, PutToken{hash(10 + i), 1000, 150})
 	}
+
 	wantResults(t, apply(t, c, 1, PutToken{hash(8), 1000, 150}), Result{RefusedInvalid, maxTokens})
 	wantResults(t, apply(t, c, 1, PutToken{hash(10), 1000, 150}), Result{Unchanged, maxTokens})
 	must(t, c.Close())
 	c = open(t, path, Options{})
-	wantResults(t, apply(t, c, 1, SpendToken{hash(10), 999, 7}, SpendToken{hash(11), 1000, 7}), Result{Done, 7}, Result{RefusedUnknown, 7})
+	wantResults(
+		t,
+		apply(t, c, 1, SpendToken{hash(10), 999, 7}, SpendToken{hash(11), 1000, 7}),
+		Result{Done, 7},
+		Result{RefusedUnknown, 7},
+	)
 }
 
 // A joiner begins with all of group 0's state, in one transaction, and never twice.
 func TestJoin(t *testing.T) {
 	c, _ := bootstrapped(t)
-	apply(t, c, 3, EpochBump{3}, AdmitNode{ID: 9, Generation: 5, Addr: "n:9"}, CreateGroup{Voters: nodes(1)}, PutToken{[32]byte{1}, 100, 10},
-		ReportMembers{ID: 1, Members: wire.Membership{Index: 4, Voters: nodes(1, 2, 3), Learners: nodes(9)}})
+	apply(
+		t,
+		c,
+		3,
+		EpochBump{3},
+		AdmitNode{ID: 9, Generation: 5, Addr: "n:9"},
+		CreateGroup{Voters: nodes(1)},
+		PutToken{[32]byte{1}, 100, 10},
+		ReportMembers{ID: 1, Members: wire.Membership{Index: 4, Voters: nodes(1, 2, 3), Learners: nodes(9)}},
+	)
 	b := c.View().AppendShared(nil)
 	shared, err := ReadShared(b)
 	must(t, err)
@@ -340,9 +470,11 @@ func TestJoin(t *testing.T) {
 	id := Identity{ClusterID: wire.ClusterID{1, 2, 3}, ClusterName: "flotilla", NodeID: 9, Generation: 5}
 	must(t, joiner.Join(id, &shared))
 	got, want := joiner.View(), c.View()
-	if got.Digest() != want.Digest() || got.Applied != want.Applied || got.Epoch != 1 || got.Identity != id || got.Incarnation != 0 {
+	if got.Digest() != want.Digest() || got.Applied != want.Applied || got.Epoch != 1 || got.Identity != id ||
+		got.Incarnation != 0 {
 		t.Errorf("joined as %+v", got)
 	}
+
 	if err := joiner.Join(id, &shared); err == nil {
 		t.Error("joined twice")
 	}
@@ -352,7 +484,9 @@ func TestJoin(t *testing.T) {
 		"a node that was never admitted":          func(id *Identity) { id.NodeID = 2 },
 		"another directory than the admitted one": func(id *Identity) { id.Generation++ },
 		"no cluster": func(id *Identity) { id.ClusterID = wire.ClusterID{} },
-		"a node that was removed in the meantime": func(*Identity) { shared.Topology.put(Node{ID: 9, Generation: 5, Addr: "n:9", State: NodeRemoved}) },
+		"a node that was removed in the meantime": func(*Identity) {
+			shared.Topology.put(Node{ID: 9, Generation: 5, Addr: "n:9", State: NodeRemoved})
+		},
 	} {
 		wrong, was := id, shared
 		change(&wrong)
@@ -361,6 +495,7 @@ func TestJoin(t *testing.T) {
 		}
 		shared = was
 	}
+
 	for i := range b {
 		if _, err := ReadShared(b[:i]); err == nil {
 			t.Fatalf("%d of %d bytes were read", i, len(b))
@@ -405,31 +540,73 @@ func TestBrokenReplica(t *testing.T) {
 	for n := wire.NodeID(1); n <= 3; n++ {
 		apply(t, c, 1, RegisterNode{ID: n, Generation: wire.Generation(n), Addr: "a:1"})
 	}
+
 	nonMember := broken(3, 0)
 	nonMember.Generation++
-	wantResults(t, apply(t, c, 1, nonMember, broken(3, 4), ReplicaBroken{ID: 77}, ReplicaBroken{ID: 0, Node: 3, Generation: 3}, broken(3, 0), broken(3, 0), broken(2, 0)),
-		Result{RefusedGeneration, 3}, Result{Unchanged, 4}, Result{RefusedUnknown, 77}, Result{RefusedInvalid, 0}, Result{Done, 0}, Result{Unchanged, 0}, Result{RefusedQuorum, 0})
+	wantResults(
+		t,
+		apply(
+			t,
+			c,
+			1,
+			nonMember,
+			broken(3, 4),
+			ReplicaBroken{ID: 77},
+			ReplicaBroken{ID: 0, Node: 3, Generation: 3},
+			broken(3, 0),
+			broken(3, 0),
+			broken(2, 0),
+		),
+		Result{RefusedGeneration, 3},
+		Result{Unchanged, 4},
+		Result{RefusedUnknown, 77},
+		Result{RefusedInvalid, 0},
+		Result{Done, 0},
+		Result{Unchanged, 0},
+		Result{RefusedQuorum, 0},
+	)
 	g := group(t, c, 1)
-	if !cmp.Equal(g.Lost, nodes(3)) || g.Hosted(3) || !g.Hosted(2) || g.LeftAt(3) != 1 || g.ReplicaSince(3) != 0 || g.Settled() {
+	if !cmp.Equal(g.Lost, nodes(3)) || g.Hosted(3) || !g.Hosted(2) || g.LeftAt(3) != 1 ||
+		g.ReplicaSince(3) != 0 || g.Settled() {
 		t.Errorf("broken: %+v", g)
 	}
+
 	apply(t, c, 1, report(10, nodes(1, 2)))
 	if g := group(t, c, 1); len(g.Lost) != 0 || g.LeftAt(3) != 1 {
 		t.Errorf("removed: %+v", g)
 	}
-	wantResults(t, apply(t, c, 1, broken(3, 0), broken(2, 0), ReplicaEnded{ID: 1, Node: 3, Generation: 3, Index: 1}, report(11, nodes(1, 2), 3)),
-		Result{Unchanged, 0}, Result{RefusedQuorum, 0}, Result{Done, 1}, Result{Done, 11})
+
+	wantResults(
+		t,
+		apply(
+			t,
+			c,
+			1,
+			broken(3, 0),
+			broken(2, 0),
+			ReplicaEnded{ID: 1, Node: 3, Generation: 3, Index: 1},
+			report(11, nodes(1, 2), 3),
+		),
+		Result{Unchanged, 0},
+		Result{RefusedQuorum, 0},
+		Result{Done, 1},
+		Result{Done, 11},
+	)
 	if g := group(t, c, 1); !g.Hosted(3) || g.SinceOf(3) != 11 || len(g.Left) != 0 {
 		t.Errorf("added again: %+v", g)
 	}
-	wantResults(t, apply(t, c, 1, broken(3, 0), broken(3, 11)), Result{Unchanged, 0}, Result{Done, 11}) // a learner is never missed
+
+	// a learner is never missed
+	wantResults(t, apply(t, c, 1, broken(3, 0), broken(3, 11)), Result{Unchanged, 0}, Result{Done, 11})
 	if g := group(t, c, 1); g.LeftAt(3) != 11 {
 		t.Errorf("broken again: %+v", g)
 	}
+
 	apply(t, c, 1, AdmitNode{ID: 3, Generation: 30, Old: 3, Addr: "a:3"})
 	if g := group(t, c, 1); len(g.Left) != 0 || !cmp.Equal(g.Lost, nodes(3)) {
 		t.Errorf("another disk: %+v", g)
 	}
+
 	must(t, c.Close())
 	if c, err := Open(path, Options{}); err != nil {
 		t.Error(err)

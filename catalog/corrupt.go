@@ -29,14 +29,17 @@ func (c ReplicaBroken) apply(s *pendingView, _ wire.Term) Result {
 	switch {
 	case !found:
 		return Result{RefusedUnknown, uint64(c.ID)}
-	case c.ID == wire.MetadataGroup: // group 0 is repaired by replacing the whole disk (ReplaceNode)
+	case c.ID == wire.MetadataGroup:
+		// group 0 is repaired by replacing the whole disk (ReplaceNode)
 		return Result{RefusedInvalid, uint64(c.ID)}
 	case n.Generation != c.Generation:
 		return Result{RefusedGeneration, uint64(n.Generation)}
 	}
+
 	g := s.Groups[i]
 	switch {
-	case !g.Hosted(c.Node) || g.SinceOf(c.Node) != c.Since: // a late report about a replica that was already marked lost
+	case !g.Hosted(c.Node) || g.SinceOf(c.Node) != c.Since:
+		// a late report about a replica that was already marked lost
 		return Result{Unchanged, uint64(c.Since)}
 	case !s.DecidesWithout(&g, c.Node, func(wire.NodeID) bool { return true }):
 		return Result{RefusedQuorum, uint64(c.Since)}
@@ -66,7 +69,8 @@ func (c ReplaceNode) apply(s *pendingView, term wire.Term) Result {
 // withCorruptReplica returns g with the replica of member n marked as lost. The node must destroy it before it can be added again.
 func (g Group) withCorruptReplica(n wire.NodeID) Group {
 	g = g.withLost(n)
-	if g.LeftAt(n) == 0 { // record the removal index, which is unique: a node that is added again is reported at a higher one
+	// record the removal index, which is unique: a node that is added again is reported at a higher one
+	if g.LeftAt(n) == 0 {
 		g.Left = insertNodeIndex(g.Left, Since{n, max(g.Members.Index, 1)})
 	}
 	return g

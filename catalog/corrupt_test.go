@@ -44,11 +44,13 @@ func TestFlippedBits(t *testing.T) {
 	file, want := catalogFile(t)
 	rng := rand.New(rand.NewPCG(1, 2))
 	found, tries := 0, 0
-	path := filepath.Join(t.TempDir(), "catalog.db") // one path for all tries: a failed Open must release the file
+	// one path for all tries: a failed Open must release the file
+	path := filepath.Join(t.TempDir(), "catalog.db")
 	must(t, os.WriteFile(path, file, 0o600))
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	must(t, err)
 	defer f.Close()
+
 	try := func(off int, bit byte) {
 		tries++
 		_, err := f.WriteAt([]byte{file[off] ^ bit}, int64(off))
@@ -70,11 +72,14 @@ func TestFlippedBits(t *testing.T) {
 			try(off+i, 1<<rng.IntN(8))
 		}
 	}
-	for page := metaPageCount * 4096; page < len(file); page += 4096 { // and of what bbolt trusts without checking
+
+	// and of what bbolt trusts without checking
+	for page := metaPageCount * 4096; page < len(file); page += 4096 {
 		for i := range 32 {
 			try(page+i, 1<<rng.IntN(8))
 		}
 	}
+
 	for range 150 {
 		try(rng.IntN(len(file)), 1<<rng.IntN(8))
 	}
@@ -159,6 +164,7 @@ func TestRecordsOfDifferentTimes(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
+
 	// A catalog without any record must not look like a new node.
 	_, err := openImage(t, edit(t, file, func(b *bbolt.Bucket) {
 		must(t, b.ForEach(func(k, _ []byte) error { return b.Delete(bytes.Clone(k)) }))
@@ -210,13 +216,15 @@ func TestNewerFormatRefused(t *testing.T) {
 	for range 2 {
 		_, err = Open(path, Options{})
 		var format *FormatError
-		if !errors.Is(err, ErrNewerFormat) || !errors.As(err, &format) || format.Found != newestFormat()+1 || format.Known != newestFormat() {
+		if !errors.Is(err, ErrNewerFormat) || !errors.As(err, &format) || format.Found != newestFormat()+1 ||
+			format.Known != newestFormat() {
 			t.Fatalf("got %v", err)
 		}
 		if s := err.Error(); !strings.Contains(s, path) || !strings.Contains(s, "start the newer version") {
 			t.Errorf("the error is %q", s)
 		}
 	}
+
 	after, err := os.ReadFile(path)
 	must(t, err)
 	if !bytes.Equal(before, after) {
@@ -230,7 +238,8 @@ func TestUnreleasedFormatRefused(t *testing.T) {
 		must(t, createFile(path, old))
 		_, err := Open(path, Options{})
 		e, ok := errors.AsType[*FormatError](err)
-		if !ok || e.Found != old || errors.Is(err, ErrNewerFormat) || !strings.Contains(err.Error(), "before the first release") {
+		if !ok || e.Found != old || errors.Is(err, ErrNewerFormat) ||
+			!strings.Contains(err.Error(), "before the first release") {
 			t.Errorf("format %d: %v", old, err)
 		}
 	}
@@ -246,7 +255,12 @@ func TestFormat3Bytes(t *testing.T) {
 		return "\x9b" + id + "\xa0" + three + "\x90\x00" + m + m + "\x90\x90\x90\xc2"
 	}
 	for key, want := range map[string]string{
-		keyFormat: "\x03", keyTokens: "\x90", keyImports: "\x91\x94\x03\xa1q\x02\xcd\xfe\xed", keyNode: "\x91\x02", keySettings: "\x92\x02\x03", keyProgress: "\x93\x04\x05\x06",
+		keyFormat:   "\x03",
+		keyTokens:   "\x90",
+		keyImports:  "\x91\x94\x03\xa1q\x02\xcd\xfe\xed",
+		keyNode:     "\x91\x02",
+		keySettings: "\x92\x02\x03",
+		keyProgress: "\x93\x04\x05\x06",
 		keyIdentity: "\x94\xc4\x10\x01\x02\x03\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\xa8flotilla\x01\xcd\xfe\xed",
 		keyTopology: "\x92\x01\x93\x96\x01\xae127.0.0.1:7401\xa0\x00\x01\xa0\x96\x02\xae127.0.0.1:7402\xa0\x00\x01\xa0\x96\x03\xae127.0.0.1:7403\xa0\x00\x01\xa0",
 		keyGroups:   "\x93" + group("\x00") + group("\x01") + group("\x02"),
@@ -256,6 +270,7 @@ func TestFormat3Bytes(t *testing.T) {
 			t.Errorf("%s: got %q, want %q", key, got, want)
 		}
 	}
+
 	got := frame("node", []byte("\x91\x02"))
 	if binary.BigEndian.Uint32(got) != checksum("node", []byte("\x91\x02")) || len(got) != 6 {
 		t.Errorf("frame % x", got)
@@ -273,6 +288,7 @@ func TestInspect(t *testing.T) {
 	if _, err := Inspect(path, 10*time.Millisecond); !errors.Is(err, ErrInUse) {
 		t.Errorf("while it is in use: %v", err)
 	}
+
 	must(t, c.Close())
 	before, err := os.ReadFile(path)
 	must(t, err)
@@ -280,11 +296,13 @@ func TestInspect(t *testing.T) {
 	if err != nil || !cmp.Equal(s, c.View()) {
 		t.Errorf("%v %s", err, cmp.Diff(c.View(), s))
 	}
+
 	after, err := os.ReadFile(path)
 	must(t, err)
 	if !bytes.Equal(before, after) {
 		t.Error("inspecting wrote to the file")
 	}
+
 	missing := filepath.Join(t.TempDir(), "catalog.db")
 	if _, err := Inspect(missing, time.Second); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("got %v", err)

@@ -32,6 +32,7 @@ func crashImages(before, after []byte) (old, new [][]byte) {
 			data = append(data, off)
 		}
 	}
+
 	at := func(image []byte, off, n int) []byte {
 		image = bytes.Clone(image)
 		copy(image[off:off+n], after[off:off+n])
@@ -44,6 +45,7 @@ func crashImages(before, after []byte) (old, new [][]byte) {
 		forth, back = at(forth, data[i], page), at(back, data[len(data)-1-i], page)
 		old = append(old, forth, back)
 	}
+
 	for _, off := range metas {
 		for n := sector; n <= page; n += sector {
 			new = append(new, at(forth, off, n))
@@ -80,6 +82,7 @@ func TestKillAtEveryWrite(t *testing.T) {
 	for g := wire.GroupID(10); g < 400; g++ {
 		wide = append(wide, CreateGroup{ID: g, Voters: []wire.NodeID{1, 2, 3}})
 	}
+
 	total := 0
 	for _, step := range []struct {
 		name string
@@ -92,7 +95,15 @@ func TestKillAtEveryWrite(t *testing.T) {
 		}},
 		{"epoch bump", func() { apply(t, c, 1, EpochBump{1}) }},
 		{"batch of everything", func() {
-			apply(t, c, 2, EpochBump{2}, RegisterNode{ID: 1, Generation: 0xfeed, Addr: "a:1"}, ListNode{4, "n:4"}, AssignShards{Claims: []Claim{{0, 99, 2}}})
+			apply(
+				t,
+				c,
+				2,
+				EpochBump{2},
+				RegisterNode{ID: 1, Generation: 0xfeed, Addr: "a:1"},
+				ListNode{4, "n:4"},
+				AssignShards{Claims: []Claim{{0, 99, 2}}},
+			)
 		}},
 		{"400 groups", func() { apply(t, c, 2, wide...) }},
 		{"epoch bump after it", func() { apply(t, c, 3, EpochBump{3}) }},
@@ -108,6 +119,7 @@ func TestKillAtEveryWrite(t *testing.T) {
 		if len(old) < 4 || len(new) != 8 {
 			t.Fatalf("%s: %d and %d images: the commit is not what this test thinks", step.name, len(old), len(new))
 		}
+
 		for i, image := range append(old, new...) {
 			want := was
 			if i >= len(old) {
@@ -164,6 +176,7 @@ func TestJoinKilledAtEveryWrite(t *testing.T) {
 	if len(old) < 4 || len(new) != 8 {
 		t.Fatalf("%d and %d images: the commit is not what this test thinks", len(old), len(new))
 	}
+
 	for i, image := range append(old, new...) {
 		path := filepath.Join(t.TempDir(), "catalog.db")
 		must(t, os.WriteFile(path, image, 0o600))
@@ -177,6 +190,7 @@ func TestJoinKilledAtEveryWrite(t *testing.T) {
 			}
 			continue
 		}
+
 		if s := c.View(); s.Born || len(s.Groups) > 0 || s.Applied > 0 {
 			t.Errorf("killed at write %d: half a join: %+v", i, s)
 		}
@@ -204,6 +218,7 @@ func TestFencedAfterFailedCommit(t *testing.T) {
 	if _, err := c.Apply(2, []Command{bump}); !errors.Is(err, ErrFenced) || !errors.Is(err, fail) {
 		t.Errorf("got %v", err)
 	}
+
 	fail = nil
 	if _, err := c.Apply(2, []Command{bump}); !errors.Is(err, ErrFenced) {
 		t.Errorf("goes on after a failed commit: %v", err)
@@ -214,6 +229,7 @@ func TestFencedAfterFailedCommit(t *testing.T) {
 	if c.View() != before {
 		t.Error("the view shows what is not known to be on disk")
 	}
+
 	must(t, c.Close())
 	c = open(t, path, Options{})
 	if _, err := c.Apply(2, []Command{bump}); err != nil || c.View().Epoch != 2 {

@@ -32,22 +32,26 @@ func createFile(path string, format uint64) error {
 	if err != nil {
 		return err
 	}
+
 	tmp := f.Name()
 	defer os.Remove(tmp)
 	if err := f.Close(); err != nil {
 		return err
 	}
+
 	db, err := bbolt.Open(tmp, 0o600, &bbolt.Options{Timeout: time.Second})
 	if err != nil {
 		return err
 	}
+
 	empty := stateRecords(&View{Format: format})
 	err = db.Update(func(tx *bbolt.Tx) error { return empty.store(tx, nil) })
 	if err := errors.Join(err, db.Close()); err != nil {
 		return err
 	}
 	if err := os.Link(tmp, path); err != nil {
-		if _, raced := os.Lstat(path); raced != nil { // else another was faster: its file serves as well
+		// else another was faster: its file serves as well
+		if _, raced := os.Lstat(path); raced != nil {
 			return err
 		}
 	}
@@ -98,6 +102,7 @@ func openFile(path string, timeout time.Duration, a access) (db *bbolt.DB, file 
 	if err == nil {
 		return db, file, nil
 	}
+
 	var corrupt *CorruptionError
 	switch {
 	case file != nil && errors.As(err, &corrupt): // bbolt has panicked and has closed nothing
@@ -105,11 +110,13 @@ func openFile(path string, timeout time.Duration, a access) (db *bbolt.DB, file 
 	case errors.Is(err, bbolterrors.ErrTimeout):
 		return nil, nil, &InUseError{Path: path, PID: holderOf(path)}
 	case errors.As(err, &corrupt):
-		if pid := holderOf(path); pid != 0 { // the check ran before the lock was taken, so it may have seen a write in progress
+		// the check ran before the lock was taken, so it may have seen a write in progress
+		if pid := holderOf(path); pid != 0 {
 			return nil, nil, &InUseError{Path: path, PID: pid}
 		}
 		return nil, nil, corrupt
-	case errors.Is(err, bbolterrors.ErrInvalid), errors.Is(err, bbolterrors.ErrChecksum), errors.Is(err, bbolterrors.ErrVersionMismatch):
+	case errors.Is(err, bbolterrors.ErrInvalid), errors.Is(err, bbolterrors.ErrChecksum),
+		errors.Is(err, bbolterrors.ErrVersionMismatch):
 		return nil, nil, &CorruptionError{Reason: "it is not a bbolt file", Cause: err}
 	}
 	return nil, nil, err
@@ -158,12 +165,15 @@ func checkLength(f *os.File) error {
 	if info.Size() > maxFileBytes {
 		return &CorruptionError{Reason: fmt.Sprintf("it has %d bytes, %d at most", info.Size(), int64(maxFileBytes))}
 	}
+
 	pageSize, needed := int64(0), int64(0)
 	for i := range int64(metaPageCount) {
 		m, err := boltfile.ReadMeta(f, i*pageSize)
 		switch {
 		case errors.Is(err, io.EOF):
-			return &CorruptionError{Reason: fmt.Sprintf("it has %d bytes and is cut off before meta page %d ends", info.Size(), i)}
+			return &CorruptionError{
+				Reason: fmt.Sprintf("it has %d bytes and is cut off before meta page %d ends", info.Size(), i),
+			}
 		case errors.Is(err, boltfile.ErrBadMeta): // reported below
 		case err != nil:
 			return err
@@ -176,13 +186,17 @@ func checkLength(f *os.File) error {
 		pageSize = m.PageSize
 		needed = max(needed, int64(m.Pages))
 	}
+
 	// Stat again: another process may have grown the file and then written a meta page.
 	info, err = f.Stat()
 	if err != nil {
 		return err
 	}
 	if needed > maxFileBytes/pageSize || info.Size() < needed*pageSize {
-		return &CorruptionError{Reason: fmt.Sprintf("it has %d bytes, but its meta pages declare %d pages of %d", info.Size(), needed, pageSize)}
+		return &CorruptionError{
+			Reason: fmt.Sprintf("it has %d bytes, but its meta pages declare %d pages of %d",
+				info.Size(), needed, pageSize),
+		}
 	}
 	// bbolt reads through a mapping, where a read that the disk fails would look like a damaged page.
 	_, err = io.Copy(io.Discard, io.NewSectionReader(f, 0, needed*pageSize))

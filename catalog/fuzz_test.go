@@ -66,14 +66,17 @@ func FuzzParseChange(f *testing.F) {
 			}
 			return
 		}
+
 		out, err := Encode(c)
 		if err != nil || len(out) > len(in) {
 			t.Fatalf("%d bytes became %d, %v", len(in), len(out), err)
 		}
+
 		again, err := ParseChange(out)
 		if err != nil || !cmp.Equal(c, again) {
 			t.Fatalf("%v %s", err, cmp.Diff(c, again))
 		}
+
 		before := populatedView()
 		now := before
 		r := c.apply(&pendingView{View: &now}, 70000)
@@ -93,7 +96,11 @@ func FuzzParseChange(f *testing.F) {
 func populatedView() View {
 	s := testBootstrap().viewForTest()
 	s.Topology.Nodes[2].Generation, s.Topology.Nodes[2].State = 4, NodeActive
-	s.Groups[1] = s.Groups[1].withMembers(wire.Membership{Index: 4, Voters: nodes(1, 2), Learners: nodes(3)}).withLost(2)
+	s.Groups[1] = s.Groups[1].withMembers(wire.Membership{
+		Index:    4,
+		Voters:   nodes(1, 2),
+		Learners: nodes(3),
+	}).withLost(2)
 	s.Groups[2] = s.Groups[2].withMembers(wire.Membership{Index: 6, Voters: nodes(1, 2)})
 	s.Groups = append(s.Groups, Group{ID: 3, Kind: "queue", Voters: nodes(1, 2)}.Founded(), Group{ID: 9, Deleted: true})
 	s.Tokens = []Token{{[32]byte{1}, 20}, {[32]byte{2}, 70000}}
@@ -119,13 +126,17 @@ func FuzzParseResult(f *testing.F) {
 // FuzzParseState reads one record of a state as any bytes, the others being good.
 func FuzzParseState(f *testing.F) {
 	s := populatedView()
-	keys := []string{keyIdentity, keyNode, keySettings, keyTopology, keyGroups, keyRouting, keyProgress, keyFormat, keyTokens, keyImports}
+	keys := []string{
+		keyIdentity, keyNode, keySettings, keyTopology, keyGroups, keyRouting, keyProgress, keyFormat,
+		keyTokens, keyImports,
+	}
 	for i, key := range keys {
 		b := stateRecords(&s)[key]
 		f.Add(uint8(i), b)
 		f.Add(uint8(i), b[:len(b)/2])
 		f.Add(uint8(i), []byte{0xdd, 0xff, 0xff, 0xff, 0xff})
 	}
+
 	f.Fuzz(func(t *testing.T, which uint8, body []byte) {
 		key := keys[int(which)%len(keys)]
 		r := stateRecords(&s)

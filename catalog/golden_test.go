@@ -43,15 +43,39 @@ func TestGoldenCommands(t *testing.T) {
 
 // goldenView has every field set that 0.2 knows, and elements with none set.
 func goldenView() *View {
-	joint := wire.Membership{Index: 300, Voters: nodes(1, 2), Learners: nodes(5), Outgoing: nodes(1, 3), Demoted: nodes(3)}
+	joint := wire.Membership{
+		Index:    300,
+		Voters:   nodes(1, 2),
+		Learners: nodes(5),
+		Outgoing: nodes(1, 3),
+		Demoted:  nodes(3),
+	}
 	return &View{
 		Format: currentFormat, Born: true, Incarnation: 70_000,
-		Identity: Identity{ClusterID: wire.ClusterID{1, 2}, ClusterName: "alpha", NodeID: wire.MaxNodeID, Generation: math.MaxUint64},
+		Identity: Identity{
+			ClusterID:   wire.ClusterID{1, 2},
+			ClusterName: "alpha",
+			NodeID:      wire.MaxNodeID,
+			Generation:  math.MaxUint64,
+		},
 		Settings: Settings{Groups: 300, Replication: 3},
-		Topology: Topology{Version: 1 << 40, Nodes: []Node{{ID: 2, Addr: "a", HTTP: "b", Generation: 3, State: 4, Version: "c"}, {}}},
+		Topology: Topology{
+			Version: 1 << 40,
+			Nodes:   []Node{{ID: 2, Addr: "a", HTTP: "b", Generation: 3, State: 4, Version: "c"}, {}},
+		},
 		Groups: []Group{{
-			ID: 1, Kind: "a", Voters: nodes(2), Learners: nodes(3), Leader: 4, Origin: wire.Membership{Voters: nodes(6)}, Members: joint,
-			Since: []Since{{7, 8}}, Lost: nodes(9), Left: []Since{{10, 11}}, Name: "b", Spreading: true,
+			ID:        1,
+			Kind:      "a",
+			Voters:    nodes(2),
+			Learners:  nodes(3),
+			Leader:    4,
+			Origin:    wire.Membership{Voters: nodes(6)},
+			Members:   joint,
+			Since:     []Since{{7, 8}},
+			Lost:      nodes(9),
+			Left:      []Since{{10, 11}},
+			Name:      "b",
+			Spreading: true,
 		}, {ID: 2, Name: "c"}, {ID: 4, Deleted: true}, {}},
 		Routing: Routing{Version: 1, Shards: [wire.Shards]wire.GroupID{2, 300}},
 		Tokens:  []Token{{[32]byte{1}, 1 << 40}, {}},

@@ -82,7 +82,8 @@ func (g *Group) SinceOf(n wire.NodeID) wire.Index { return indexOf(g.Since, n) }
 // until its removal: if it runs, the damage has passed, and the group may need its vote.
 func (g *Group) ReplicaSince(n wire.NodeID) wire.Index {
 	known := g.Deleted || len(g.Members.Voters) > 0
-	reported := g.Members.Contains(n) && g.LeftAt(n) >= max(g.SinceOf(n), 1) // an earlier index is that of a removal
+	// an earlier index is that of a removal
+	reported := g.Members.Contains(n) && g.LeftAt(n) >= max(g.SinceOf(n), 1)
 	if known && g.ID != wire.MetadataGroup && !g.Hosted(n) && !reported {
 		return wire.MaxNumber
 	}
@@ -103,7 +104,8 @@ func indexOf(list []Since, n wire.NodeID) wire.Index {
 
 // Settled reports whether the group has converged to the members that placement wants, as far as is known.
 func (g *Group) Settled() bool {
-	return g.Deleted || len(g.Lost) == 0 && slices.Equal(g.Members.Voters, g.Voters) && slices.Equal(g.Members.Learners, g.Learners)
+	return g.Deleted ||
+		len(g.Lost) == 0 && slices.Equal(g.Members.Voters, g.Voters) && slices.Equal(g.Members.Learners, g.Learners)
 }
 
 // withMembers returns g after members were reported.

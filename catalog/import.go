@@ -55,7 +55,9 @@ func (c BeginImport) apply(s *pendingView, _ wire.Term) Result {
 	id := s.nextGroupID()
 	begun := Import{ID: id, Kind: c.Kind, Node: c.Node, Token: c.Token, Name: c.Name}
 	holder, taken := s.NameHolder(c.Name)
-	same := slices.IndexFunc(s.Imports, func(i Import) bool { return i.Node == c.Node && i.Token == c.Token })
+	same := slices.IndexFunc(s.Imports, func(i Import) bool {
+		return i.Node == c.Node && i.Token == c.Token
+	})
 	switch {
 	case !found:
 		return Result{RefusedUnknown, uint64(c.Node)}
@@ -68,6 +70,7 @@ func (c BeginImport) apply(s *pendingView, _ wire.Term) Result {
 	case len(s.Imports) >= maxImports || !s.ensureCapacity():
 		return Result{RefusedInvalid, uint64(len(s.Imports))}
 	}
+
 	at, _ := s.searchImport(id)
 	s.Imports = slices.Insert(slices.Clone(s.Imports), at, begun)
 	s.UsesKeyspaces = s.UsesKeyspaces || c.Name != ""
@@ -98,9 +101,16 @@ func (s *pendingView) finishImport(i Import, created bool) {
 	if len(s.Imports) == 0 {
 		s.Imports = nil
 	}
+
 	g := Group{ID: i.ID, Deleted: true}
 	if created {
-		g = Group{ID: i.ID, Kind: i.Kind, Name: i.Name, Spreading: i.Name != "", Voters: []wire.NodeID{i.Node}}.Founded()
+		g = Group{
+			ID:        i.ID,
+			Kind:      i.Kind,
+			Name:      i.Name,
+			Spreading: i.Name != "",
+			Voters:    []wire.NodeID{i.Node},
+		}.Founded()
 		g.Tenant = s.newTenant(&g)
 	}
 	s.putGroup(g)
@@ -125,11 +135,19 @@ func (s *View) FindImport(id wire.GroupID) (Import, bool) {
 }
 
 func (s *View) searchImport(id wire.GroupID) (int, bool) {
-	return slices.BinarySearchFunc(s.Imports, id, func(i Import, id wire.GroupID) int { return cmp.Compare(i.ID, id) })
+	return slices.BinarySearchFunc(s.Imports, id, func(i Import, id wire.GroupID) int {
+		return cmp.Compare(i.ID, id)
+	})
 }
 
 func validImport(i *Import) error {
-	if i.ID == wire.MetadataGroup || i.ID > wire.MaxNumber || len(i.Kind) > maxKind || !ValidVersion(i.Kind) || i.Node == wire.NoNode || i.Node > wire.MaxNodeID || i.Token == 0 {
+	if i.ID == wire.MetadataGroup ||
+		i.ID > wire.MaxNumber ||
+		len(i.Kind) > maxKind ||
+		!ValidVersion(i.Kind) ||
+		i.Node == wire.NoNode ||
+		i.Node > wire.MaxNodeID ||
+		i.Token == 0 {
 		return fmt.Errorf("import of group %d of kind %q by node %d is invalid", i.ID, i.Kind, i.Node)
 	}
 	return validName(i.Name, i.Kind)

@@ -21,7 +21,8 @@ type Keyspace struct {
 func CheckKeyspaceName(name string) error {
 	foreign := func(r rune) bool { return (r < 'a' || r > 'z') && (r < '0' || r > '9') && r != '-' }
 	if name == "" || len(name) > maxName || strings.ContainsFunc(name, foreign) || strings.Trim(name, "-") != name {
-		return fmt.Errorf("keyspace name %+.64q: use 1 to %d of a-z, 0-9 and '-', with no '-' at either end", name, maxName)
+		return fmt.Errorf("keyspace name %+.64q: use 1 to %d of a-z, 0-9 and '-', with no '-' at either end",
+			name, maxName)
 	}
 	return nil
 }
@@ -72,7 +73,9 @@ func (s *View) AwaitsVoters(g *Group) bool {
 }
 
 func (s *View) searchName(name string) (int, bool) {
-	return slices.BinarySearchFunc(s.Names, name, func(k Keyspace, name string) int { return strings.Compare(k.Name, name) })
+	return slices.BinarySearchFunc(s.Names, name, func(k Keyspace, name string) int {
+		return strings.Compare(k.Name, name)
+	})
 }
 
 // namesOf returns View.Names for a table of groups.
@@ -98,6 +101,7 @@ func (s *pendingView) indexName(g *Group) {
 	if i, found := s.searchName(old.Name); found {
 		s.Names = slices.Delete(s.Names, i, i+1)
 	}
+
 	i, _ := s.searchName(g.Name)
 	if g.Name != "" {
 		s.Names = slices.Insert(s.Names, i, Keyspace{g.Name, g.ID})
@@ -125,6 +129,7 @@ func validNames(s *View) error {
 	for _, k := range namesOf(s.Groups) {
 		names = append(names, k.Name)
 	}
+
 	for _, i := range s.Imports {
 		if i.Name != "" {
 			names = append(names, i.Name)
@@ -133,6 +138,7 @@ func validNames(s *View) error {
 	if !s.UsesKeyspaces && (len(names) > 0 || s.Spent > 0) {
 		return fmt.Errorf("%d names and %d spent ids in a cluster without keyspaces", len(names), s.Spent)
 	}
+
 	slices.Sort(names)
 	if twice := len(names) - len(slices.Compact(names)); twice > 0 {
 		return fmt.Errorf("%d keyspaces have the name of another", twice)

@@ -20,8 +20,18 @@ func keyspace(name string) CreateGroup {
 
 func TestCheckKeyspaceName(t *testing.T) {
 	for name, valid := range map[string]bool{
-		"a": true, "0-a--b": true, strings.Repeat("x", 63): true,
-		"": false, "-a": false, "a-": false, "A": false, "a.b": false, "a_b": false, "ä": false, "\x1b[2J": false, strings.Repeat("x", 64): false,
+		"a":                     true,
+		"0-a--b":                true,
+		strings.Repeat("x", 63): true,
+		"":                      false,
+		"-a":                    false,
+		"a-":                    false,
+		"A":                     false,
+		"a.b":                   false,
+		"a_b":                   false,
+		"ä":                     false,
+		"\x1b[2J":               false,
+		strings.Repeat("x", 64): false,
 	} {
 		err := CheckKeyspaceName(name)
 		if (err == nil) != valid || strings.Contains(fmt.Sprint(err), "\x1b") {
@@ -52,19 +62,48 @@ func TestKeyspaces(t *testing.T) {
 	begin := func(name string, token uint64) Change {
 		return BeginImport{Kind: KeyspaceKind, Node: 1, Token: token, Name: name}
 	}
-	wantResults(t, apply(t, c, 1, keyspace("B"), CreateGroup{Name: "b", Voters: nodes(1)}), Result{RefusedInvalid, 3}, Result{RefusedInvalid, 3})
+	wantResults(
+		t,
+		apply(t, c, 1, keyspace("B"), CreateGroup{Name: "b", Voters: nodes(1)}),
+		Result{RefusedInvalid, 3},
+		Result{RefusedInvalid, 3},
+	)
 	if c.View().UsesKeyspaces {
 		t.Error("a refusal has changed the format")
 	}
-	wantResults(t, apply(t, c, 1, keyspace("b"), keyspace("b"), begin("b", 1), begin("a", 2), begin("a", 2), begin("a", 3), keyspace("a")),
-		Result{Done, 3}, Result{RefusedName, 3}, Result{RefusedName, 3}, Result{Done, 4}, Result{Unchanged, 4}, Result{RefusedName, 4}, Result{RefusedName, 4})
+
+	wantResults(
+		t,
+		apply(
+			t,
+			c,
+			1,
+			keyspace("b"),
+			keyspace("b"),
+			begin("b", 1),
+			begin("a", 2),
+			begin("a", 2),
+			begin("a", 3),
+			keyspace("a"),
+		),
+		Result{Done, 3},
+		Result{RefusedName, 3},
+		Result{RefusedName, 3},
+		Result{Done, 4},
+		Result{Unchanged, 4},
+		Result{RefusedName, 4},
+		Result{RefusedName, 4},
+	)
 	wantResults(t, apply(t, c, 1, AssignShards{Claims: []Claim{{0, 9, 3}}}), Result{RefusedInvalid, 3})
 	before := c.View()
 	apply(t, c, 1, DeleteGroup{ID: 3}, EndImport{ID: 4, Token: 2, Made: true}, keyspace("b"), begin("c", 4))
-	diff := cmp.Diff([][]Keyspace{{{"b", 3}}, {{"a", 4}, {"b", 5}}}, [][]Keyspace{before.Keyspaces(), c.View().Keyspaces()})
+	diff := cmp.Diff([][]Keyspace{{{"b", 3}}, {{"a", 4}, {"b", 5}}}, [][]Keyspace{
+		before.Keyspaces(), c.View().Keyspaces(),
+	})
 	if diff != "" {
 		t.Error(diff)
 	}
+
 	if g, _ := c.View().FindGroup(4); !c.View().AwaitsVoters(&g) {
 		t.Errorf("an import is open with one voter: %+v", g)
 	}
@@ -73,12 +112,14 @@ func TestKeyspaces(t *testing.T) {
 	if v, err := ReadState(1, bytes.NewReader(stored)); err != nil || v.Digest() != c.View().Digest() {
 		t.Errorf("the stored state of format 4 differs: %v", err)
 	}
+
 	stored, err = os.ReadFile("testdata/keyspaces.state")
 	must(t, err)
 	v, err := ReadState(1, bytes.NewReader(stored))
 	if err != nil || !slices.Equal(v.Names, c.View().Names) || v.Groups[4].Spreading {
 		t.Errorf("the stored state without the mark of an import differs: %v", err)
 	}
+
 	twice := *c.View()
 	twice.Imports = []Import{{ID: 9, Kind: KeyspaceKind, Node: 1, Token: 1, Name: "a"}}
 	if _, err := ReadShared(twice.AppendShared(nil)); err == nil {
@@ -91,30 +132,58 @@ func TestKeyspaces(t *testing.T) {
 func TestTombstonesAreGarbageCollected(t *testing.T) {
 	c, path := bootstrapped(t)
 	const far = wire.GroupID(maxGroups + 500)
-	apply(t, c, 1, RegisterNode{ID: 1, Generation: 5, Addr: "a:1"}, keyspace("stays"), keyspace("goes"), BeginImport{Node: 1, Token: 1},
-		CreateGroup{ID: far, Voters: nodes(1)}, DeleteGroup{ID: far})
+	apply(
+		t,
+		c,
+		1,
+		RegisterNode{ID: 1, Generation: 5, Addr: "a:1"},
+		keyspace("stays"),
+		keyspace("goes"),
+		BeginImport{Node: 1, Token: 1},
+		CreateGroup{ID: far, Voters: nodes(1)},
+		DeleteGroup{ID: far},
+	)
 	before, next := c.View(), wire.GroupID(6)
 	churn := []Change{DeleteGroup{ID: 4}}
 	for ; next < maxGroups+100; next++ {
 		churn = append(churn, keyspace("tenant"), DeleteGroup{ID: next})
 	}
+
 	i := slices.IndexFunc(apply(t, c, 1, churn...), func(r Result) bool { return r.Outcome != Done })
 	if i >= 0 {
 		t.Fatalf("%+v was not done", churn[i])
 	}
+
 	v := c.View()
 	g, _ := v.FindGroup(4)
 	if !g.Deleted || v.Swept(3) || v.Swept(5) || len(v.Groups) > 200 || v.RoomForGroups() != before.RoomForGroups()+1 {
 		t.Errorf("group 4 is %+v, in %d rows with space for %d", g, len(v.Groups), v.RoomForGroups())
 	}
-	if !slices.ContainsFunc(slices.Collect(v.ChangedSince(before)), func(g *Group) bool { return g.ID == 4 && g.Deleted }) {
+	if !slices.ContainsFunc(slices.Collect(v.ChangedSince(before)), func(g *Group) bool {
+		return g.ID == 4 && g.Deleted
+	}) {
 		t.Error("a node that has skipped the tombstone does not learn of the deletion")
 	}
+
 	if only := v.Only([]wire.GroupID{4}); len(only.Groups) != 1 || only.Swept(3) {
 		t.Errorf("only group 4: %+v", only.Groups)
 	}
-	wantResults(t, apply(t, c, 1, DeleteGroup{ID: 4}, CreateGroup{ID: 4, Voters: nodes(1)}, CreateGroup{ID: far, Voters: nodes(1)}, keyspace("tenant")),
-		Result{Unchanged, v.Topology.Version}, Result{RefusedInvalid, 4}, Result{RefusedInvalid, uint64(far)}, Result{Done, uint64(next)})
+	wantResults(
+		t,
+		apply(
+			t,
+			c,
+			1,
+			DeleteGroup{ID: 4},
+			CreateGroup{ID: 4, Voters: nodes(1)},
+			CreateGroup{ID: far, Voters: nodes(1)},
+			keyspace("tenant"),
+		),
+		Result{Unchanged, v.Topology.Version},
+		Result{RefusedInvalid, 4},
+		Result{RefusedInvalid, uint64(far)},
+		Result{Done, uint64(next)},
+	)
 	apply(t, c, 1, EndImport{ID: 5, Token: 1, Made: true})
 	wantRoundTrips(t, c, path)
 }
@@ -132,11 +201,13 @@ func TestTombstonesGoEarlyFromLevel5(t *testing.T) {
 		for id := first; id < first+past; id += 2 {
 			apply(t, c, 1, DeleteGroup{ID: id}, keyspace("tenant"), DeleteGroup{ID: id + 1}, keyspace("tenant"))
 		}
+
 		v := c.View()
 		tombstones := len(v.Groups) - len(before.Groups)
 		if swept && tombstones > sweepEvery || !swept && tombstones != past {
 			t.Errorf("level %d: %d tombstones after %d deletions", at, tombstones, past)
 		}
+
 		wantResults(t, apply(t, c, 1, CreateGroup{ID: first, Voters: nodes(1)}, keyspace("next")),
 			Result{RefusedInvalid, uint64(first)}, Result{Done, uint64(first + past + 1)})
 		wantRoundTrips(t, c, path)
@@ -152,7 +223,12 @@ func TestTombstonesGoEarlyFromLevel5(t *testing.T) {
 func TestStoredKeyspaceCommands(t *testing.T) {
 	for stored, want := range map[string]Change{
 		"\x98\x01\x14\x00\xa8keyspace\x91\x01\x90\x00\xa1a": keyspace("a"),
-		"\x96\x01\x15\xa8keyspace\x01\x02\xa1a":             BeginImport{Kind: KeyspaceKind, Node: 1, Token: 2, Name: "a"},
+		"\x96\x01\x15\xa8keyspace\x01\x02\xa1a": BeginImport{
+			Kind:  KeyspaceKind,
+			Node:  1,
+			Token: 2,
+			Name:  "a",
+		},
 	} {
 		got, err := ParseChange([]byte(stored))
 		if written := want.Append(nil); err != nil || !cmp.Equal(got, want) || string(written) != stored {

@@ -95,10 +95,30 @@ const (
 
 // codec encodes the commands and the state. Their structs are the format: fields keep their order, and tags name these limits.
 var codec = record.Codec{Limits: record.Limits{
-	"text": maxText, "version": maxVersion, "kind": maxKind, "name": maxName, "spent": maxUsedID, "nodes": maxNodes,
-	"members": wire.MaxMembers, "shards": wire.Shards, "claims": maxAssignments, "authorities": MaxAuthorities, "authority": MaxAuthorityBytes,
-	"zones": MaxLeaderZones, "zone": maxName, "seconds": Never, "recipients": MaxRecipients, "recipient": maxRecipient,
-	"revocations": MaxRevocations, "revoked": maxRevoked, "note": MaxRevocationNote, "former": maxFormerNames, "page": maxPageBytes,
-	"missing": maxMissing, "hint": maxHint, "urls": maxURLs, "patterns": maxPatterns,
-	"level": uint64(level.Top), // a higher one is a command that this version cannot apply
+	"text":        maxText,
+	"version":     maxVersion,
+	"kind":        maxKind,
+	"name":        maxName,
+	"spent":       maxUsedID,
+	"nodes":       maxNodes,
+	"members":     wire.MaxMembers,
+	"shards":      wire.Shards,
+	"claims":      maxAssignments,
+	"authorities": MaxAuthorities,
+	"authority":   MaxAuthorityBytes,
+	"zones":       MaxLeaderZones,
+	"zone":        maxName,
+	"seconds":     Never,
+	"recipients":  MaxRecipients,
+	"recipient":   maxRecipient,
+	"revocations": MaxRevocations,
+	"revoked":     maxRevoked,
+	"note":        MaxRevocationNote,
+	"former":      maxFormerNames,
+	"page":        maxPageBytes,
+	"missing":     maxMissing,
+	"hint":        maxHint,
+	"urls":        maxURLs,
+	"patterns":    maxPatterns,
+	"level":       uint64(level.Top), // a higher one is a command that this version cannot apply
 }}

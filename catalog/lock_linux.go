@@ -53,7 +53,8 @@ func holderIn(locks io.Reader, file os.FileInfo) int {
 func hasOpen(pid int, file os.FileInfo) bool {
 	descriptors, _ := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", pid))
 	return slices.ContainsFunc(descriptors, func(fd string) bool {
-		if name, _ := os.Readlink(fd); filepath.Base(name) != file.Name() { // a stat of any other file could hang on its disk
+		// a stat of any other file could hang on its disk
+		if name, _ := os.Readlink(fd); filepath.Base(name) != file.Name() {
 			return false
 		}
 		open, err := os.Stat(fd)

@@ -81,7 +81,9 @@ func (c SetMissing) apply(s *pendingView, _ wire.Term) Result {
 // forgetMissing removes the records of a keyspace that is deleted, so that a later one of that name starts without them.
 func (s *pendingView) forgetMissing(keyspace string) {
 	meta, _ := s.FindGroup(wire.MetadataGroup)
-	kept := without(meta.Missing, func(m Missing) bool { return keyspace != "" && m.Keyspace == keyspace })
+	kept := without(meta.Missing, func(m Missing) bool {
+		return keyspace != "" && m.Keyspace == keyspace
+	})
 	if len(kept) < len(meta.Missing) {
 		meta.Missing = kept
 		s.putGroup(meta)
@@ -91,8 +93,12 @@ func (s *pendingView) forgetMissing(keyspace string) {
 func validMissing(s *View) error {
 	for i := range s.Groups {
 		g := &s.Groups[i]
-		if len(g.Missing) > 0 && (g.ID != wire.MetadataGroup || s.Level() < level.Version05 || !slices.IsSortedFunc(g.Missing, Missing.compare)) {
-			return fmt.Errorf("group %d lists what is missing, but out of order, or is not group 0 of a cluster at level 5", g.ID)
+		if len(g.Missing) > 0 &&
+			(g.ID != wire.MetadataGroup ||
+				s.Level() < level.Version05 ||
+				!slices.IsSortedFunc(g.Missing, Missing.compare)) {
+			return fmt.Errorf("group %d lists what is missing, but out of order, or is not group 0 of a cluster at level 5",
+				g.ID)
 		}
 	}
 	return nil

@@ -16,7 +16,14 @@ func TestWhatIsMissingIsStoredUntilItIsBack(t *testing.T) {
 	linkOfA := Missing{"a", property.Link, "url"}
 	linkOfB := Missing{"b", property.Link, "url"}
 	set := SetMissing{Missing: []Missing{linkOfB, linkOfA, keysOfB, keysOfA, backup}}
-	wantOutcomes(t, apply(t, c, 1, set, RaiseLevel{To: level.Version05, Founders: nodes(1, 2, 3)}, set, set), RefusedInvalid, Done, Done, Unchanged)
+	wantOutcomes(
+		t,
+		apply(t, c, 1, set, RaiseLevel{To: level.Version05, Founders: nodes(1, 2, 3)}, set, set),
+		RefusedInvalid,
+		Done,
+		Done,
+		Unchanged,
+	)
 	want := func(missing ...Missing) {
 		t.Helper()
 		if got := c.View().Missing(); !slices.Equal(got, missing) {
@@ -24,7 +31,9 @@ func TestWhatIsMissingIsStoredUntilItIsBack(t *testing.T) {
 		}
 	}
 	want(backup, keysOfA, keysOfB)
-	apply(t, c, 1, RegisterNode{ID: 1, Generation: 5, Addr: "a:1"}, keyspace("a"), SetMissing{Back: []Missing{{Name: property.Backup}}})
+	apply(t, c, 1, RegisterNode{ID: 1, Generation: 5, Addr: "a:1"}, keyspace("a"), SetMissing{
+		Back: []Missing{{Name: property.Backup}},
+	})
 	want(linkOfA, keysOfB)
 	apply(t, c, 1, DeleteGroup{ID: 3})
 	want(keysOfB)

@@ -51,11 +51,13 @@ func (u pageUpdate) store(tx *bbolt.Tx) error {
 	if err != nil {
 		return err
 	}
+
 	for _, page := range u.dropped {
 		if err := b.Delete([]byte(firstName(page))); err != nil {
 			return err
 		}
 	}
+
 	for _, page := range u.added {
 		if err := b.Put([]byte(firstName(page)), frame(firstName(page), []byte(page))); err != nil {
 			return err
@@ -73,6 +75,7 @@ func (s *stored) loadPages(tx *bbolt.Tx) (pages RevokedNames, _ error) {
 	if b == nil {
 		return nil, &CorruptionError{Key: keyPages, Reason: "their bucket is missing"}
 	}
+
 	size, c := 0, b.Cursor()
 	for k, v := c.First(); k != nil; k, v = c.Next() {
 		size += len(v)
@@ -83,12 +86,14 @@ func (s *stored) loadPages(tx *bbolt.Tx) (pages RevokedNames, _ error) {
 		if err != nil {
 			return nil, err
 		}
-		if !bytes.Equal(b.Get(k), v) { // with a damaged branch page, the next write would store the page twice
+		// with a damaged branch page, the next write would store the page twice
+		if !bytes.Equal(b.Get(k), v) {
 			return nil, &CorruptionError{Key: string(k), Reason: "the record is not found by its key"}
 		}
 		pages = append(pages, string(body))
 		s.pageSum += uint64(binary.BigEndian.Uint32(v))
 	}
+
 	if !bytes.Equal(s.records[keyPages], tableSeal(len(pages), s.pageSum)) {
 		return nil, &CorruptionError{Key: keyPages, Reason: "the records are not those that were written together"}
 	}
@@ -104,8 +109,12 @@ func parseFile(whole records, pages RevokedNames) (*View, error) {
 		return s, err
 	}
 	if !s.Born {
-		return nil, &CorruptionError{Key: keyPages, Reason: fmt.Sprintf("%d pages in a catalog without an identity", len(pages))}
+		return nil, &CorruptionError{
+			Key:    keyPages,
+			Reason: fmt.Sprintf("%d pages in a catalog without an identity", len(pages)),
+		}
 	}
+
 	meta := &s.Groups[wire.MetadataGroup]
 	meta.Access.RevokedNames = pages
 	if err := validClusterAccess(s, meta.Access); err != nil {

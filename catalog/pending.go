@@ -56,6 +56,7 @@ func (s *View) ChangedSince(was *View) iter.Seq[*Group] {
 		if extends(now, old) {
 			now, old = now[len(old):], nil
 		}
+
 		for i := range now {
 			g := &now[i]
 			for len(old) > 0 && old[0].ID < g.ID {
@@ -68,6 +69,7 @@ func (s *View) ChangedSince(was *View) iter.Seq[*Group] {
 		if s.Spent == was.Spent {
 			return
 		}
+
 		for g := range was.Live() {
 			if s.Swept(g.ID) && !yield(&Group{ID: g.ID, Deleted: true}) {
 				return
@@ -77,11 +79,27 @@ func (s *View) ChangedSince(was *View) iter.Seq[*Group] {
 }
 
 func (g *Group) equal(o *Group) bool {
-	return g.ID == o.ID && g.Kind == o.Kind && g.Name == o.Name && g.Leader == o.Leader && g.Deleted == o.Deleted && g.Spreading == o.Spreading &&
-		equalLists(g.Voters, o.Voters) && equalLists(g.Learners, o.Learners) && equalMembers(&g.Origin, &o.Origin) &&
-		equalMembers(&g.Members, &o.Members) && equalLists(g.Since, o.Since) && equalLists(g.Lost, o.Lost) && equalLists(g.Left, o.Left) &&
-		g.Access.Equal(o.Access) && g.Wishes.Equal(o.Wishes) && g.Until == o.Until && g.Backup.Equal(o.Backup) &&
-		g.FormerName == o.FormerName && g.Recovery.equal(&o.Recovery) && equalLists(g.Missing, o.Missing) && g.Tenant == o.Tenant &&
+	return g.ID == o.ID &&
+		g.Kind == o.Kind &&
+		g.Name == o.Name &&
+		g.Leader == o.Leader &&
+		g.Deleted == o.Deleted &&
+		g.Spreading == o.Spreading &&
+		equalLists(g.Voters, o.Voters) &&
+		equalLists(g.Learners, o.Learners) &&
+		equalMembers(&g.Origin, &o.Origin) &&
+		equalMembers(&g.Members, &o.Members) &&
+		equalLists(g.Since, o.Since) &&
+		equalLists(g.Lost, o.Lost) &&
+		equalLists(g.Left, o.Left) &&
+		g.Access.Equal(o.Access) &&
+		g.Wishes.Equal(o.Wishes) &&
+		g.Until == o.Until &&
+		g.Backup.Equal(o.Backup) &&
+		g.FormerName == o.FormerName &&
+		g.Recovery.equal(&o.Recovery) &&
+		equalLists(g.Missing, o.Missing) &&
+		g.Tenant == o.Tenant &&
 		g.Standby.Equal(o.Standby)
 }
 

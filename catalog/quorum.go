@@ -35,7 +35,11 @@ func (s *View) QuorumWithout(g *Group, n wire.NodeID, how Absence, alive func(wi
 			return voters.Facts{Lost: true}
 		}
 		node, _ := s.Topology.Find(x)
-		return voters.Facts{Removed: node.State == NodeRemoved, Lost: slices.Contains(g.Lost, x), Down: !alive(x)}
+		return voters.Facts{
+			Removed: node.State == NodeRemoved,
+			Lost:    slices.Contains(g.Lost, x),
+			Down:    !alive(x),
+		}
 	}
 	members := g.Members
 	if how != Wiped {

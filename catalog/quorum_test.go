@@ -59,7 +59,11 @@ func TestQuorumWithoutAnswersAsVersion03Does(t *testing.T) {
 					others++
 				}
 			}
-			for how, want := range []bool{Wiped: 2*others > size, Departed: 2*others > size-1 || size == 1 && faults(1) == 0} {
+
+			for how, want := range []bool{
+				Wiped:    2*others > size,
+				Departed: 2*others > size-1 || size == 1 && faults(1) == 0,
+			} {
 				got := v.QuorumWithout(&g, 1, Absence(how), func(n wire.NodeID) bool { return faults(n)&down == 0 })
 				if got != want {
 					t.Fatalf("%d voters with the faults %o, absence %d: %t", size, all, how, got)

@@ -98,6 +98,7 @@ func loadRecords(tx *bbolt.Tx) (records, error) {
 	if b == nil {
 		return nil, &CorruptionError{Reason: "its bucket is missing"}
 	}
+
 	all := records{}
 	c := b.Cursor()
 	for k, v := c.First(); k != nil; k, v = c.Next() {
@@ -111,6 +112,7 @@ func loadRecords(tx *bbolt.Tx) (records, error) {
 		}
 		all[key] = slices.Clone(body)
 	}
+
 	seal, found := all[keySeal]
 	delete(all, keySeal)
 	if !found {
@@ -118,7 +120,9 @@ func loadRecords(tx *bbolt.Tx) (records, error) {
 	}
 	if want := all.seal(); !slices.Equal(seal, want) {
 		return nil, &CorruptionError{
-			Key: keySeal, Want: crc32.Checksum(seal, castagnoli), Got: crc32.Checksum(want, castagnoli),
+			Key:    keySeal,
+			Want:   crc32.Checksum(seal, castagnoli),
+			Got:    crc32.Checksum(want, castagnoli),
 			Reason: "the records are not those that were written together",
 		}
 	}

@@ -35,12 +35,18 @@ type Fork struct {
 }
 
 func (r *Recovery) equal(o *Recovery) bool {
-	return r.Index == o.Index && r.Epoch == o.Epoch && r.FirstFree == o.FirstFree && slices.Equal(r.Gone, o.Gone) && slices.Equal(r.Forks, o.Forks)
+	return r.Index == o.Index &&
+		r.Epoch == o.Epoch &&
+		r.FirstFree == o.FirstFree &&
+		slices.Equal(r.Gone, o.Gone) &&
+		slices.Equal(r.Forks, o.Forks)
 }
 
 // skipped reports whether id is in a range that a recovery has skipped. An older group with an explicit id may be there too.
 func (s *View) skipped(id wire.GroupID) bool {
-	return slices.ContainsFunc(s.Recovery().Forks, func(f Fork) bool { return f.FirstSkipped <= id && id < f.FirstFree })
+	return slices.ContainsFunc(s.Recovery().Forks, func(f Fork) bool {
+		return f.FirstSkipped <= id && id < f.FirstFree
+	})
 }
 
 // Recovery returns the record of the recoveries.
@@ -79,6 +85,7 @@ func (c Recover) apply(s *pendingView, term wire.Term) Result {
 			repeated = false
 		}
 	}
+
 	s.setLevel(max(s.Level(), level.Numbered))
 	s.Epoch = max(s.Epoch+recoveryEpochJump, c.Observed+1)
 	s.Topology.Version += recoveryTopologyJump
@@ -90,6 +97,7 @@ func (c Recover) apply(s *pendingView, term wire.Term) Result {
 	if !repeated { // after an interruption, the histories have still parted at the first command
 		r.Index, r.Epoch = s.index, s.Epoch
 	}
+
 	highest := free
 	for _, id := range c.Unknown {
 		_, found := s.FindGroup(id)
@@ -97,6 +105,7 @@ func (c Recover) apply(s *pendingView, term wire.Term) Result {
 			highest = max(highest, id)
 		}
 	}
+
 	r.FirstFree = min(highest+recoveryGroupJump, maxUsedID)
 	r.Gone = slices.Compact(slices.Sorted(slices.Values(slices.Concat(r.Gone, c.Gone))))
 	r.Forks = append(slices.Clip(r.Forks), Fork{r.Epoch, c.Applied, free, r.FirstFree})
@@ -120,11 +129,13 @@ func (c ShutOut) apply(s *pendingView, term wire.Term) Result {
 	} else if len(gone) == len(before) {
 		return Result{Outcome: Unchanged}
 	}
+
 	for _, id := range c.Gone {
 		if _, found := s.Topology.Find(id); !found {
 			return Result{RefusedUnknown, uint64(id)}
 		}
 	}
+
 	for _, id := range c.Gone {
 		SetNodeState{ID: id, State: NodeRemoved}.apply(s, term)
 	}

@@ -43,11 +43,17 @@ func (o Outcome) String() string {
 		return fmt.Sprintf("outcome %d", uint8(o))
 	}
 	return [...]string{
-		Done: "done", Unchanged: "unchanged", RefusedGeneration: "refused: another data directory holds this node's identity",
-		RefusedUnknown: "refused: no such node or group, or not any more", RefusedRemoved: "refused: the node was removed from the cluster",
-		RefusedVersion: "refused: a concurrent change came first", RefusedTerm: "refused: proposed in another term", RefusedInvalid: "refused: invalid",
-		RefusedQuorum: "refused: too few voters of the group would be left", RefusedName: "refused: the name is taken",
-		RefusedSkipped: "refused: a recovery of group 0 has skipped this id, because the lost nodes may have used it",
+		Done:              "done",
+		Unchanged:         "unchanged",
+		RefusedGeneration: "refused: another data directory holds this node's identity",
+		RefusedUnknown:    "refused: no such node or group, or not any more",
+		RefusedRemoved:    "refused: the node was removed from the cluster",
+		RefusedVersion:    "refused: a concurrent change came first",
+		RefusedTerm:       "refused: proposed in another term",
+		RefusedInvalid:    "refused: invalid",
+		RefusedQuorum:     "refused: too few voters of the group would be left",
+		RefusedName:       "refused: the name is taken",
+		RefusedSkipped:    "refused: a recovery of group 0 has skipped this id, because the lost nodes may have used it",
 	}[o]
 }
 

@@ -47,7 +47,8 @@ func (r Revocation) Validate() error {
 		return fmt.Errorf("the note of a revocation has %d bytes at most", MaxRevocationNote)
 	case r.Kind == RevokedKeyspace:
 		return CheckKeyspaceName(r.Name)
-	case r.Kind == RevokedSerial && hex && (r.Name == "0" || r.Name[0] != '0'), r.Kind == RevokedForeign && hex && len(r.Name) == maxRevoked:
+	case r.Kind == RevokedSerial && hex && (r.Name == "0" || r.Name[0] != '0'),
+		r.Kind == RevokedForeign && hex && len(r.Name) == maxRevoked:
 		return nil
 	}
 	return fmt.Errorf("%.90q names no certificate: use serial:HEX or keyspace:NAME", r.String())
@@ -134,6 +135,7 @@ func (c Revoke) apply(s *pendingView, _ wire.Term) Result {
 	if r.Validate() != nil {
 		return Result{RefusedInvalid, 0}
 	}
+
 	a.Revoked = without(a.Revoked, func(old Revocation) bool { return expired(old.Until, r.At) })
 	a.RevokedNames = a.RevokedNames.withoutExpired(r.At)
 	switch i, found := slices.BinarySearchFunc(a.Revoked, r, Revocation.Compare); {
@@ -151,6 +153,7 @@ func (c Revoke) apply(s *pendingView, _ wire.Term) Result {
 	default:
 		a.Revoked = slices.Insert(a.Revoked, i, r)
 	}
+
 	if r.Kind == RevokedKeyspace {
 		a.Former = without(a.Former, func(name string) bool { return name == r.Name })
 	}
@@ -175,14 +178,18 @@ func expired(until, now uint64) bool { return until+revocationMargin < now }
 // Packed returns the Access of group 0 in a cluster below upgrade level 5 as that level stores it: the revocations of keyspaces
 // are in RevokedNames. It is exported for flotilla's own packages.
 func (a Access) Packed() Access {
-	a.RevokedNames = packNames(without(a.Revoked, func(r Revocation) bool { return r.Kind != RevokedKeyspace }))
+	a.RevokedNames = packNames(without(a.Revoked, func(r Revocation) bool {
+		return r.Kind != RevokedKeyspace
+	}))
 	a.Revoked = without(a.Revoked, func(r Revocation) bool { return r.Kind == RevokedKeyspace })
 	return a
 }
 
 func (c Unrevoke) apply(s *pendingView, _ wire.Term) Result {
 	a := s.accessOf(wire.MetadataGroup)
-	a.Revoked = without(a.Revoked, func(r Revocation) bool { return r.Kind == c.Kind && r.Name == c.Name })
+	a.Revoked = without(a.Revoked, func(r Revocation) bool {
+		return r.Kind == c.Kind && r.Name == c.Name
+	})
 	if c.Kind == RevokedKeyspace {
 		a.RevokedNames = a.RevokedNames.without(c.Name)
 	}

@@ -20,9 +20,28 @@ func TestRevocationsAreKeptUntilTheirCertificatesEnd(t *testing.T) {
 			t.Error(diff)
 		}
 	}
-	wantOutcomes(t, apply(t, c, 1, Revoke{serial}, Upgrade{Seen: nodes(1, 2, 3)}, Revoke{serial}, Revoke{serial}, Revoke{tenant}, Revoke{Revocation{Kind: RevokedSerial, Name: "01F"}}),
-		RefusedInvalid, Done, Done, Unchanged, Done, RefusedInvalid)
-	apply(t, c, 1, Revoke{Revocation{Kind: RevokedKeyspace, Name: "a", At: 5, Until: 6}}) // it was delayed, and must not revoke less
+	wantOutcomes(
+		t,
+		apply(
+			t,
+			c,
+			1,
+			Revoke{serial},
+			Upgrade{Seen: nodes(1, 2, 3)},
+			Revoke{serial},
+			Revoke{serial},
+			Revoke{tenant},
+			Revoke{Revocation{Kind: RevokedSerial, Name: "01F"}},
+		),
+		RefusedInvalid,
+		Done,
+		Done,
+		Unchanged,
+		Done,
+		RefusedInvalid,
+	)
+	// it was delayed, and must not revoke less
+	apply(t, c, 1, Revoke{Revocation{Kind: RevokedKeyspace, Name: "a", At: 5, Until: 6}})
 	want(tenant, serial)
 	tenant.At = serial.Until + revocationMargin
 	apply(t, c, 1, Revoke{tenant})
@@ -36,13 +55,25 @@ func TestRevocationsAreKeptUntilTheirCertificatesEnd(t *testing.T) {
 
 func TestDeletedNamesAreRememberedUntilTheyAreRevoked(t *testing.T) {
 	c, path := bootstrapped(t)
-	apply(t, c, 1, keyspace("early"), keyspace("a"), keyspace("b"), DeleteGroup{ID: 3}, Upgrade{Seen: nodes(1, 2, 3)}, SetSuspended{4, true})
+	apply(
+		t,
+		c,
+		1,
+		keyspace("early"),
+		keyspace("a"),
+		keyspace("b"),
+		DeleteGroup{ID: 3},
+		Upgrade{Seen: nodes(1, 2, 3)},
+		SetSuspended{4, true},
+	)
 	if v := c.View(); !v.IsSuspended(4) || v.IsSuspended(5) {
 		t.Errorf("suspended: %v and %v", v.IsSuspended(4), v.IsSuspended(5))
 	}
+
 	apply(t, c, 1, DeleteGroup{ID: 4}, DeleteGroup{ID: 5}, Revoke{Revocation{Kind: RevokedKeyspace, Name: "b"}})
 	wantRoundTrips(t, c, path)
-	for name, want := range map[string]bool{"early": false, "a": true, "b": false} { // version 0.2 may have applied the first deletion too
+	// version 0.2 may have applied the first deletion too
+	for name, want := range map[string]bool{"early": false, "a": true, "b": false} {
 		if got := c.View().HadTenant(name); got != want {
 			t.Errorf("%s: %v", name, got)
 		}
@@ -55,8 +86,17 @@ func TestRevocationsAndNamesAreBounded(t *testing.T) {
 	v := *c.View()
 	var a Access
 	for i := range MaxRevocations {
-		a.Revoked = append(a.Revoked, Revocation{RevokedForeign, fmt.Sprintf("%064x", i), 1 << 33, 1 << 33, 0, strings.Repeat("x", MaxRevocationNote), 1 << 63})
+		a.Revoked = append(a.Revoked, Revocation{
+			RevokedForeign,
+			fmt.Sprintf("%064x", i),
+			1 << 33,
+			1 << 33,
+			0,
+			strings.Repeat("x", MaxRevocationNote),
+			1 << 63,
+		})
 	}
+
 	for i := range maxFormerNames {
 		a.Former = append(a.Former, fmt.Sprintf("%063d", i))
 	}
@@ -68,6 +108,7 @@ func TestRevocationsAndNamesAreBounded(t *testing.T) {
 	if !v.HadTenant("last") || v.HadTenant(a.Former[0]) {
 		t.Error("the oldest name has not made space for the latest")
 	}
+
 	shared := v.AppendShared(nil)
 	if _, err := ReadShared(shared); err != nil || len(shared) > maxOldShared-maxOldShared/5-MaxTrustBytes {
 		t.Errorf("with all groups and CAs, a joiner cannot be told these %d bytes: %v", len(shared), err)

@@ -116,12 +116,15 @@ func (t RevokedNames) withoutExpired(now uint64) (kept RevokedNames) {
 	if !slices.ContainsFunc(t, hasExpired) {
 		return t
 	}
+
 	for i, page := range t {
 		if !hasExpired(page) {
 			kept = append(kept, page)
 			continue
 		}
-		left := slices.DeleteFunc(slices.Collect(t[i:i+1].All()), func(r Revocation) bool { return expired(r.Until, now) })
+		left := slices.DeleteFunc(slices.Collect(t[i:i+1].All()), func(r Revocation) bool {
+			return expired(r.Until, now)
+		})
 		kept = append(kept, packNames(left)...)
 	}
 	return kept

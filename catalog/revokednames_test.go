@@ -54,7 +54,8 @@ func TestFinalizingMakesRoomInAFullList(t *testing.T) {
 	c = open(t, path, Options{})
 	leaked, tenant := Revocation{Kind: RevokedSerial, Name: "1f", Until: 1 << 40}, revokedName("z", 5)
 	refused := Result{RefusedInvalid, MaxRevocations}
-	wantResults(t, apply(t, c, 1, Revoke{leaked}, Revoke{tenant}), refused, refused) // as at a node of version 0.4
+	// as at a node of version 0.4
+	wantResults(t, apply(t, c, 1, Revoke{leaked}, Revoke{tenant}), refused, refused)
 	wantOutcomes(t, apply(t, c, 1, finalize, Revoke{leaked}, Revoke{tenant}), Done, Done, Done)
 	v := c.View()
 	if !slices.Equal(v.Revocations(), append(full, tenant, leaked)) || v.Usage(time.Unix(0, 0)).Revocations.Used != 1 {
@@ -67,6 +68,7 @@ func TestFinalizingMakesRoomInAFullList(t *testing.T) {
 	if pages := after.TxStats.GetPageCount() - before.TxStats.GetPageCount(); pages > 8 {
 		t.Errorf("one more name has written %d pages of the file", pages)
 	}
+
 	n := testing.AllocsPerRun(10, func() { c.View().FindRevocation(RevokedKeyspace, "tenant-09000") })
 	if n > 0 {
 		t.Errorf("a lookup makes %v allocations", n)
@@ -91,10 +93,13 @@ func TestRevokedNamesBehaveAsTheList(t *testing.T) {
 			case 1:
 				r.Until = r.At
 			case 2:
-				r.Node, r.Origin, r.Note = wire.NodeID(rand.IntN(2)), rand.Uint64(), strings.Repeat("n", rand.IntN(MaxRevocationNote+1))
+				r.Node, r.Origin, r.Note = wire.NodeID(rand.IntN(2)), rand.Uint64(), strings.Repeat(
+					"n", rand.IntN(MaxRevocationNote+1),
+				)
 			}
 			changes = append(changes, Revoke{r})
 		}
+
 		want := apply(t, model, 1, changes...)
 		for i, got := range apply(t, c, 1, changes...) {
 			if got.Outcome != want[i].Outcome {
@@ -105,6 +110,7 @@ func TestRevokedNamesBehaveAsTheList(t *testing.T) {
 			t.Fatal(cmp.Diff(want, got))
 		}
 	}
+
 	for i := range names {
 		got, found := c.View().FindRevocation(RevokedKeyspace, numbered(i))
 		want, wanted := model.View().FindRevocation(RevokedKeyspace, numbered(i))
@@ -112,6 +118,7 @@ func TestRevokedNamesBehaveAsTheList(t *testing.T) {
 			t.Errorf("%+v, want %+v", got, want)
 		}
 	}
+
 	wantRoundTrips(t, c, path)
 	c = open(t, path, Options{})
 	apply(t, c, 1, Revoke{Revocation{Kind: RevokedSerial, Name: "1", At: 1 << 40, Until: 1 << 40}})
@@ -132,11 +139,15 @@ func TestBytesOfAPastTenant(t *testing.T) {
 	if got := packNames(pastTenants(n, numbered)).Bytes(); got > n*8 {
 		t.Errorf("%d numbered names take %d bytes", n, got)
 	}
+
 	largest := pastTenants(namesPerPage, longest)
 	for i := range largest {
 		r := &largest[i]
-		r.At, r.Until, r.Node, r.Origin, r.Note = uint64(i%2)*wire.MaxNumber, wire.MaxNumber, wire.MaxNodeID, ^uint64(i), strings.Repeat("n", MaxRevocationNote)
+		r.At, r.Until, r.Node, r.Origin, r.Note = uint64(i%2)*wire.MaxNumber, wire.MaxNumber, wire.MaxNodeID, ^uint64(i), strings.Repeat(
+			"n", MaxRevocationNote,
+		)
 	}
+
 	pages := packNames(largest)
 	if len(pages[0]) > maxPageBytes || !slices.Equal(slices.Collect(pages.All()), largest) {
 		t.Errorf("the largest page has %d bytes, or is read differently", len(pages[0]))
@@ -146,31 +157,48 @@ func TestBytesOfAPastTenant(t *testing.T) {
 func TestRevokedNamesAreBounded(t *testing.T) {
 	const limit = maxRevokedNamesBytes + revokedNamesReserve
 	page := packNames(pastTenants(namesPerPage, numbered))
-	v := View{Groups: []Group{{Access: Access{RevokedNames: slices.Repeat(page, limit/page.Bytes()+1)}}}, Upgraded: true, Finalized: level.Version05}
+	v := View{
+		Groups:    []Group{{Access: Access{RevokedNames: slices.Repeat(page, limit/page.Bytes()+1)}}},
+		Upgraded:  true,
+		Finalized: level.Version05,
+	}
 	d := &pendingView{View: &v}
 	wantResults(t, []Result{Revoke{revokedName("new", 1)}.apply(d, 1)}, Result{RefusedInvalid, limit})
 	wantOutcomes(t, []Result{
-		Revoke{revokedName(numbered(1), 1_900_000_000)}.apply(d, 1), Revoke{Revocation{Kind: RevokedSerial, Name: "1"}}.apply(d, 1),
+		Revoke{revokedName(numbered(1), 1_900_000_000)}.apply(d, 1),
+		Revoke{Revocation{Kind: RevokedSerial, Name: "1"}}.apply(d, 1),
 	}, Done, Done)
 }
 
-const storedPage = "\x00\x00\x00\x00\x00\x00\x00\x09" + "\x80\x02ab\x0a\x09\x00\x00\x00" + "\x01\x01c\x01" + "\x80\x01d\x00\x0a\x03\x07\x01n"
+const storedPage = "\x00\x00\x00\x00\x00\x00\x00\x09" + "\x80\x02ab\x0a\x09\x00\x00\x00" + "\x01\x01c\x01" +
+	"\x80\x01d\x00\x0a\x03\x07\x01n"
 
 func TestStoredRevokedNames(t *testing.T) {
-	list := []Revocation{{RevokedKeyspace, "ab", 5, 9, 0, "", 0}, {RevokedKeyspace, "ac", 4, 9, 0, "", 0}, {RevokedKeyspace, "d", 4, 10, 3, "n", 7}}
+	list := []Revocation{
+		{RevokedKeyspace, "ab", 5, 9, 0, "", 0},
+		{RevokedKeyspace, "ac", 4, 9, 0, "", 0},
+		{RevokedKeyspace, "d", 4, 10, 3, "n", 7},
+	}
 	got := string(codec.Marshal(&Access{RevokedNames: packNames(list)}))
 	if got != "\x97\xc2\x90\xc2\x90\x90\x90\x91\xc4\x1e"+storedPage {
 		t.Errorf("they are written as %q", got)
 	}
+
 	for name, pages := range map[string]RevokedNames{
-		"twice": {storedPage, storedPage}, "cut": {storedPage[:len(storedPage)-1]}, "no entry": {storedPage[:pageHeaderBytes]},
-		"no name": packNames([]Revocation{revokedName("-", 1)}), "wrong expiry": {"\x01" + storedPage[1:]},
+		"twice":        {storedPage, storedPage},
+		"cut":          {storedPage[:len(storedPage)-1]},
+		"no entry":     {storedPage[:pageHeaderBytes]},
+		"no name":      packNames([]Revocation{revokedName("-", 1)}),
+		"wrong expiry": {"\x01" + storedPage[1:]},
 	} {
 		if pages.validate() == nil {
 			t.Errorf("%s is valid", name)
 		}
 	}
-	if validClusterAccess(&View{Upgraded: true, Finalized: level.Numbered}, Access{RevokedNames: packNames(list)}) == nil {
+	if validClusterAccess(
+		&View{Upgraded: true, Finalized: level.Numbered},
+		Access{RevokedNames: packNames(list)},
+	) == nil {
 		t.Error("version 0.4 would be given pages")
 	}
 }
@@ -219,11 +247,22 @@ func TestFullTablesFitAJoiner(t *testing.T) {
 	name := strings.Repeat("n", maxName)
 	text := strings.Repeat("t", 260)
 	members := nodes(1001, 1002, 1003, 1004, 1005, 1006, 1007, 1008, 1009)
-	g := Group{ID: 1 << 40, Kind: KeyspaceKind, Name: name, Voters: members, Learners: members, Leader: 1001, Tenant: 1 << 63}.Founded()
-	g.Since, g.Wishes.LeaderZones = slices.Repeat([]Since{{1001, 1 << 40}}, 18), slices.Repeat([]string{name}, MaxLeaderZones)
+	g := Group{
+		ID:       1 << 40,
+		Kind:     KeyspaceKind,
+		Name:     name,
+		Voters:   members,
+		Learners: members,
+		Leader:   1001,
+		Tenant:   1 << 63,
+	}.Founded()
+	g.Since, g.Wishes.LeaderZones = slices.Repeat([]Since{{1001, 1 << 40}}, 18), slices.Repeat(
+		[]string{name}, MaxLeaderZones,
+	)
 	r := Revocation{RevokedForeign, name + "n", 1 << 33, 1 << 33, 0, name[:MaxRevocationNote], 1 << 63}
 	size := func(rows int, row any) int { return rows * len(codec.Marshal(row)) }
-	all := size(maxGroups, &g) + size(maxNodes, &Node{Addr: text, HTTP: text, Version: name, Zone: name}) + size(MaxRevocations, &r) +
+	all := size(maxGroups, &g) + size(maxNodes, &Node{Addr: text, HTTP: text, Version: name, Zone: name}) +
+		size(MaxRevocations, &r) +
 		size(maxMissing, &Missing{name, name, strings.Repeat("h", maxHint)}) + maxFormerNames*(maxName+2) +
 		MaxTrustBytes + maxRevokedNamesBytes + revokedNamesReserve
 	if all > maxShared/2 {

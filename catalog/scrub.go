@@ -37,6 +37,7 @@ func (c *Catalog) replaceIfDamaged() (replaced bool, _ error) {
 	if c.mu.halted != nil {
 		return false, c.mu.halted
 	}
+
 	err := checkLength(c.mu.file)
 	if err == nil {
 		_, _, err = readFile(c.mu.db)
@@ -57,10 +58,12 @@ func (c *Catalog) replaceFile() error {
 	if err := removeTempFiles(c.path); err != nil {
 		return err
 	}
+
 	fresh, err := Open(path, c.opts)
 	if err != nil {
 		return err
 	}
+
 	err = fresh.changeLocked(func(View) (View, error) { return *c.View(), nil })
 	if err == nil {
 		_, _, err = readFile(fresh.mu.db)
@@ -74,12 +77,14 @@ func (c *Catalog) replaceFile() error {
 	if err != nil {
 		return errors.Join(err, fresh.Close(), os.Remove(path))
 	}
+
 	_ = abandon(c.mu.file) // bbolt may have panicked in it, and nothing in it is needed
 	c.mu.db = fresh.mu.db
 	c.mu.file = fresh.mu.file
 	c.mu.stored = fresh.mu.stored
 	if err := fileutil.SyncDir(filepath.Dir(c.path)); err != nil {
-		c.mu.halted = fmt.Errorf("%w: %w", ErrFenced, err) // a power cut could bring back the old file, without later changes
+		// a power cut could bring back the old file, without later changes
+		c.mu.halted = fmt.Errorf("%w: %w", ErrFenced, err)
 		return c.mu.halted
 	}
 	return nil

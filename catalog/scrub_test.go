@@ -45,6 +45,7 @@ func TestScrubReplacesADamagedCatalog(t *testing.T) {
 		_, err = c.NextIncarnation()
 		must(t, err)
 	}
+
 	if _, err := Inspect(path, time.Millisecond); !errors.As(err, new(*InUseError)) {
 		t.Errorf("the new file is not locked: %v", err)
 	}

@@ -45,9 +45,15 @@ func (w Wishes) IsZero() bool { return w.Equal(Wishes{}) }
 
 // Equal reports whether w and o have the same settings.
 func (w Wishes) Equal(o Wishes) bool {
-	return w.Replication == o.Replication && w.ReadReplicas == o.ReadReplicas && w.ReplaceAfter == o.ReplaceAfter && w.CountOnly == o.CountOnly &&
-		equalLists(w.LeaderZones, o.LeaderZones) && equalLists(w.Maintenance, o.Maintenance) && w.AuditWrites == o.AuditWrites &&
-		w.HistorySeconds == o.HistorySeconds && w.HistoryRevisions == o.HistoryRevisions
+	return w.Replication == o.Replication &&
+		w.ReadReplicas == o.ReadReplicas &&
+		w.ReplaceAfter == o.ReplaceAfter &&
+		w.CountOnly == o.CountOnly &&
+		equalLists(w.LeaderZones, o.LeaderZones) &&
+		equalLists(w.Maintenance, o.Maintenance) &&
+		w.AuditWrites == o.AuditWrites &&
+		w.HistorySeconds == o.HistorySeconds &&
+		w.HistoryRevisions == o.HistoryRevisions
 }
 
 // Wishes returns the settings for the whole cluster.
@@ -65,10 +71,14 @@ func (s *View) AuditsWrites(id wire.GroupID) bool {
 }
 
 // Replication returns how many voters a data group is to have unless it has a setting of its own.
-func (s *View) Replication() uint64 { return cmp.Or(s.Wishes().Replication, s.Settings.Replication) }
+func (s *View) Replication() uint64 {
+	return cmp.Or(s.Wishes().Replication, s.Settings.Replication)
+}
 
 // ReplicationOf returns how many voters the data group g is to have.
-func (s *View) ReplicationOf(g *Group) uint64 { return cmp.Or(g.Wishes.Replication, s.Replication()) }
+func (s *View) ReplicationOf(g *Group) uint64 {
+	return cmp.Or(g.Wishes.Replication, s.Replication())
+}
 
 // ReplaceAfter returns how long a node may be down before its replicas are rebuilt elsewhere, or 0 for never. The
 // default is never in a cluster that version 0.2 or older has bootstrapped, because its operators do not expect it.
@@ -90,7 +100,8 @@ var zoneName = regexp.MustCompile(`^[A-Za-z0-9]([-_.A-Za-z0-9]*[A-Za-z0-9])?$`)
 // settings use for an empty list are no names.
 func CheckZone(zone string) error {
 	if len(zone) > maxName || !zoneName.MatchString(zone) || zone == "none" || zone == "default" {
-		return fmt.Errorf("zone %.80q: up to %d letters, digits, '-', '_' and '.', with a letter or digit at either end, and neither none nor default", zone, maxName)
+		return fmt.Errorf("zone %.80q: up to %d letters, digits, '-', '_' and '.', with a letter or digit at either end, and neither none nor default",
+			zone, maxName)
 	}
 	return nil
 }
@@ -127,7 +138,9 @@ func (c SetWishes) apply(s *pendingView, _ wire.Term) Result {
 	case s.validGroupSettings(&g) != nil:
 		return Result{RefusedInvalid, uint64(c.ID)}
 	}
-	if was.ReadReplicas > 0 && c.Wishes.ReadReplicas == 0 { // or they would stay, as if they had been placed by hand
+
+	// or they would stay, as if they had been placed by hand
+	if was.ReadReplicas > 0 && c.Wishes.ReadReplicas == 0 {
 		g.Learners = nil
 	}
 	s.putGroup(g)
@@ -184,11 +197,15 @@ func (s *View) validGroupSettings(g *Group) error {
 		return nil
 	case !s.Upgraded || !cluster && g.Name == "":
 		return fmt.Errorf("group %d has settings, but is neither group 0 nor a keyspace of an upgraded cluster", g.ID)
-	case cluster && (w.ReadReplicas > 0 || w.AuditWrites), !cluster && (w.ReplaceAfter > 0 || len(w.Maintenance) > 0 || w.CountOnly):
+	case cluster && (w.ReadReplicas > 0 || w.AuditWrites),
+		!cluster && (w.ReplaceAfter > 0 || len(w.Maintenance) > 0 || w.CountOnly):
 		return fmt.Errorf("group %d has a setting that does not apply to it", g.ID)
 	case w.HistorySeconds > 0 && w.HistoryRevisions > 0:
 		return fmt.Errorf("group %d is to be compacted both by age and by revisions", g.ID)
-	case !slices.IsSorted(w.LeaderZones) || slices.ContainsFunc(w.LeaderZones, func(zone string) bool { return CheckZone(zone) != nil }):
+	case !slices.IsSorted(w.LeaderZones) ||
+		slices.ContainsFunc(w.LeaderZones, func(zone string) bool {
+			return CheckZone(zone) != nil
+		}):
 		return fmt.Errorf("group %d: its leader zones are out of order, or have invalid names", g.ID)
 	}
 	return nil

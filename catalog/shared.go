@@ -27,6 +27,7 @@ func ReadShared(b []byte) (View, error) {
 	if len(b) > maxShared {
 		r.Fail("shared state", wire.ErrLimit)
 	}
+
 	fields, format := r.ArrayLen(maxRecords), r.Uint()
 	s.setLevelByFormat(format)
 	s.UsesKeyspaces = format == formatWithKeyspaces || s.Upgraded && fields > 1+len(s.sharedRecords())
@@ -36,6 +37,7 @@ func ReadShared(b []byte) (View, error) {
 	if fields != 1+len(s.sharedRecords()) {
 		r.Fail("shared state", wire.ErrInvalid)
 	}
+
 	for _, key := range s.sharedRecords() {
 		s.readRecord(r, key)
 	}

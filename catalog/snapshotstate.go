@@ -21,8 +21,11 @@ func (s *View) WriteState(w io.Writer) (int64, error) {
 	if s.UsesKeyspaces {
 		version = formatWithKeyspaces
 	} else if len(s.Imports) == 0 && !s.Upgraded { // released nodes write the same bytes
-		version, keys = formatWithoutImports, slices.DeleteFunc(keys, func(key string) bool { return key == keyImports })
+		version, keys = formatWithoutImports, slices.DeleteFunc(keys, func(key string) bool {
+			return key == keyImports
+		})
 	}
+
 	b := wire.AppendUint(wire.AppendArray(nil, 1+2*len(keys)), s.formatOr(uint64(version)))
 	for _, key := range keys {
 		b = wire.AppendBytes(wire.AppendString(b, key), shared.appendRecord(nil, key))
@@ -66,6 +69,7 @@ func ReadState(at wire.Index, state io.Reader) (*View, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	noNode := View{Born: true}
 	s, err := decodeRecords(noNode.withOwnRecords(all))
 	if err != nil {
@@ -74,6 +78,7 @@ func ReadState(at wire.Index, state io.Reader) (*View, error) {
 	if err := s.validateShared(); err != nil {
 		return nil, withPath(&CorruptionError{Reason: "it is invalid", Cause: err}, stateName)
 	}
+
 	s.Born = false
 	s.Identity = Identity{}
 	s.Incarnation = 0
@@ -87,10 +92,12 @@ func readState(state io.Reader) (records, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	r := wire.NewReader(b)
 	if len(b) > MaxState {
 		r.Fail("state of group 0", wire.ErrLimit)
 	}
+
 	n := r.ArrayLen(1 + 2*maxRecords)
 	all := records{}
 	last := ""
@@ -105,6 +112,7 @@ func readState(state io.Reader) (records, error) {
 	if n%2 == 0 {
 		r.Fail("records", wire.ErrInvalid)
 	}
+
 	if format == formatWithoutImports {
 		format, all[keyImports] = sharedFormat, wire.AppendArray(nil, 0)
 	}
@@ -148,7 +156,8 @@ func (s *View) checkNewerThan(was *View) error {
 	}
 	if s.Applied <= was.Applied || s.Epoch < was.Epoch || s.EpochTerm < was.EpochTerm ||
 		s.Topology.Version < was.Topology.Version || s.Routing.Version < was.Routing.Version {
-		return fmt.Errorf("%w: applied %d, epoch %d of term %d, topology %d, routing %d; here %d, %d of %d, %d, %d", ErrOlder,
+		return fmt.Errorf("%w: applied %d, epoch %d of term %d, topology %d, routing %d; here %d, %d of %d, %d, %d",
+			ErrOlder,
 			s.Applied, s.Epoch, s.EpochTerm, s.Topology.Version, s.Routing.Version,
 			was.Applied, was.Epoch, was.EpochTerm, was.Topology.Version, was.Routing.Version)
 	}

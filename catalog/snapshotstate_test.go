@@ -50,8 +50,16 @@ func applyEveryKind(t testing.TB, c *Catalog) {
 	t.Helper()
 	apply(t, c, 1, EpochBump{1}, RegisterNode{ID: 2, Generation: 2, Addr: "a:1", Version: "v1"}, ListNode{4, "n:4"})
 	apply(t, c, 4, EpochBump{4}, CreateGroup{ID: 7, Voters: nodes(1, 2, 3)}, AssignShards{Claims: []Claim{{0, 99, 7}}})
-	apply(t, c, 4, AdmitNode{ID: 9, Generation: 5, Addr: "n:9"}, PutToken{[32]byte{1}, 100, 10}, SetNodeState{ID: 3, State: NodeRemoved},
-		ReportMembers{ID: 7, Members: wire.Membership{Index: 4, Voters: nodes(1, 2), Learners: nodes(9)}}, DeleteGroup{ID: 2})
+	apply(
+		t,
+		c,
+		4,
+		AdmitNode{ID: 9, Generation: 5, Addr: "n:9"},
+		PutToken{[32]byte{1}, 100, 10},
+		SetNodeState{ID: 3, State: NodeRemoved},
+		ReportMembers{ID: 7, Members: wire.Membership{Index: 4, Voters: nodes(1, 2), Learners: nodes(9)}},
+		DeleteGroup{ID: 2},
+	)
 }
 
 // After a restore the catalog has the snapshot's shared state and keeps the node's own records, also after a restart. It
@@ -75,16 +83,24 @@ func TestRestoreReplacesTheState(t *testing.T) {
 	if diff := cmp.Diff(&want, c.View()); diff != "" || commits != 1 {
 		t.Errorf("%d commits of %s", commits, diff)
 	}
+
 	must(t, c.Close())
 	c = open(t, path, Options{})
 	if diff := cmp.Diff(&want, c.View()); diff != "" {
 		t.Errorf("after a restart: %s", diff)
 	}
-	further := []Change{EpochBump{5}, SpendToken{Hash: [32]byte{1}, Now: 11, Node: 9}, CreateGroup{Voters: nodes(1, 2)}, RegisterNode{ID: 3, Generation: 9, Addr: "x:1"}}
+
+	further := []Change{
+		EpochBump{5},
+		SpendToken{Hash: [32]byte{1}, Now: 11, Node: 9},
+		CreateGroup{Voters: nodes(1, 2)},
+		RegisterNode{ID: 3, Generation: 9, Addr: "x:1"},
+	}
 	diff := cmp.Diff(apply(t, source, 5, further...), apply(t, c, 5, further...))
 	if diff != "" || source.View().Digest() != c.View().Digest() {
 		t.Errorf("goes on otherwise: %s", diff)
 	}
+
 	pure, err := was.Restored(50, bytes.NewReader(stateOf(t, &want)))
 	must(t, err)
 	if diff := cmp.Diff(want, pure); diff != "" {
@@ -100,7 +116,8 @@ func TestEqualStatesAreEqualBytes(t *testing.T) {
 	applyEveryKind(t, a)
 	applyEveryKind(t, b)
 	must(t, c.Restore(999, bytes.NewReader(stateOf(t, a.View()))))
-	if !bytes.Equal(stateOf(t, a.View()), stateOf(t, b.View())) || !bytes.Equal(stateOf(t, a.View()), stateOf(t, c.View())) {
+	if !bytes.Equal(stateOf(t, a.View()), stateOf(t, b.View())) ||
+		!bytes.Equal(stateOf(t, a.View()), stateOf(t, c.View())) {
 		t.Error("equal states, different bytes")
 	}
 }
@@ -122,11 +139,13 @@ func TestRestoreNeverGoesBack(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
+
 	for _, at := range []wire.Index{0, 1, before.Applied} {
 		if err := c.Restore(at, bytes.NewReader(stateOf(t, before))); !errors.Is(err, ErrOlder) {
 			t.Errorf("applied index %d: %v", at, err)
 		}
 	}
+
 	s := *before
 	s.Settings.Groups++
 	if err := c.Restore(before.Applied+1, bytes.NewReader(stateOf(t, &s))); err == nil {
@@ -135,6 +154,7 @@ func TestRestoreNeverGoesBack(t *testing.T) {
 	if c.View() != before || !bytes.Equal(fileBytes(t, path), file) {
 		t.Error("a refusal changed something")
 	}
+
 	empty := open(t, filepath.Join(t.TempDir(), "catalog.db"), Options{})
 	if err := empty.Restore(99, bytes.NewReader(stateOf(t, before))); !errors.Is(err, ErrUnborn) {
 		t.Errorf("an unborn catalog: %v", err)
@@ -224,6 +244,7 @@ func TestRestoreKilledAtEveryWrite(t *testing.T) {
 	if len(old) < 4 || len(new) != 8 {
 		t.Fatalf("%d and %d images: the commit is not what this test thinks", len(old), len(new))
 	}
+
 	for i, image := range append(old, new...) {
 		path := filepath.Join(t.TempDir(), "catalog.db")
 		must(t, os.WriteFile(path, image, 0o600))
@@ -259,18 +280,21 @@ func TestRestoreRefuses(t *testing.T) {
 	for n := range state {
 		wantRefused("half a state", bytes.NewReader(state[:n]))
 	}
+
 	wantRefused("a state that goes on", io.MultiReader(bytes.NewReader(state), strings.NewReader("x")))
 	lost := errors.New("the stream cannot be trusted")
 	err := wantRefused("a stream that fails", io.MultiReader(bytes.NewReader(state), iotest.ErrReader(lost)))
 	if !errors.Is(err, lost) {
 		t.Errorf("got %v", err)
 	}
+
 	newer := bytes.Clone(state)
 	newer[1] = byte(newestFormat() + 1)
 	err = wantRefused("a newer format", bytes.NewReader(newer))
 	if !errors.Is(err, ErrNewerFormat) || !strings.Contains(err.Error(), stateName) {
 		t.Errorf("got %v", err)
 	}
+
 	for name, change := range map[string]func(*View){
 		"without groups":       func(s *View) { s.Groups = nil },
 		"without this node":    func(s *View) { s.Topology.Nodes = s.Topology.Nodes[:1] },
@@ -283,6 +307,7 @@ func TestRestoreRefuses(t *testing.T) {
 		change(&s)
 		wantRefused(name, bytes.NewReader(stateOf(t, &s)))
 	}
+
 	own := wire.AppendUint(wire.AppendArray(nil, 3), sharedFormat)
 	own = wire.AppendBytes(wire.AppendString(own, keyIdentity), good.appendRecord(nil, keyIdentity))
 	wantRefused("another node's identity", bytes.NewReader(own))
@@ -310,8 +335,10 @@ func TestStatesOfOldFormats(t *testing.T) {
 	source, _ := bootstrapped(t)
 	applyEveryKind(t, source)
 	if written := stateOf(t, source.View()); !bytes.Equal(two, written) {
-		t.Errorf("a state without imports is written otherwise than in format 2; a new form needs a new format\n%x", written)
+		t.Errorf("a state without imports is written otherwise than in format 2; a new form needs a new format\n%x",
+			written)
 	}
+
 	got, err := now.Restored(99, bytes.NewReader(two))
 	if err != nil || got.Digest() != source.View().Digest() {
 		t.Errorf("format 2: %v", err)
@@ -327,6 +354,7 @@ func FuzzRestore(f *testing.F) {
 	for i := 0; i < len(state); i += 7 {
 		f.Add(append(bytes.Clone(state[:i]), 0xdd, 0xff, 0xff, 0xff, 0xff))
 	}
+
 	b := testBootstrap()
 	was := b.view()
 	f.Fuzz(func(t *testing.T, in []byte) {

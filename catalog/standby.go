@@ -31,7 +31,11 @@ func (s Standby) IsZero() bool { return s.Equal(Standby{}) }
 
 // Equal reports whether s and o are alike.
 func (s Standby) Equal(o Standby) bool {
-	return equalLists(s.Of, o.Of) && s.Credentials == o.Credentials && equalLists(s.Keyspaces, o.Keyspaces) && equalLists(s.Except, o.Except) && s.Life == o.Life
+	return equalLists(s.Of, o.Of) &&
+		s.Credentials == o.Credentials &&
+		equalLists(s.Keyspaces, o.Keyspaces) &&
+		equalLists(s.Except, o.Except) &&
+		s.Life == o.Life
 }
 
 // Covers reports whether the source's keyspace of this name is to be followed.
@@ -40,7 +44,9 @@ func (s Standby) Covers(name string) bool {
 		matched, _ := path.Match(pattern, name) // Check allows no malformed pattern
 		return matched
 	}
-	return len(s.Of) > 0 && (len(s.Keyspaces) == 0 || slices.ContainsFunc(s.Keyspaces, matches)) && !slices.ContainsFunc(s.Except, matches)
+	return len(s.Of) > 0 &&
+		(len(s.Keyspaces) == 0 || slices.ContainsFunc(s.Keyspaces, matches)) &&
+		!slices.ContainsFunc(s.Except, matches)
 }
 
 // Check returns why s cannot be stored, or nil.
@@ -52,12 +58,15 @@ func (s Standby) Check() error {
 		return fmt.Errorf("name 1 to %d etcd ports of the source", maxURLs)
 	case len(s.Keyspaces) > maxPatterns || len(s.Except) > maxPatterns:
 		return fmt.Errorf("a list has %d patterns at most", maxPatterns)
-	case len(s.Credentials) > maxText || slices.ContainsFunc(s.Of, func(url string) bool { return url == "" || len(url) > maxText }):
+	case len(s.Credentials) > maxText ||
+		slices.ContainsFunc(s.Of, func(url string) bool { return url == "" || len(url) > maxText }):
 		return fmt.Errorf("a URL or a path has 1 to %d bytes", maxText)
 	}
+
 	for _, pattern := range slices.Concat(s.Keyspaces, s.Except) {
 		if CheckKeyspaceName(strings.NewReplacer("*", "x", "?", "x").Replace(pattern)) != nil {
-			return fmt.Errorf("the pattern %+.64q can match no keyspace: use a name, with * for any characters and ? for one", pattern)
+			return fmt.Errorf("the pattern %+.64q can match no keyspace: use a name, with * for any characters and ? for one",
+				pattern)
 		}
 	}
 	return nil

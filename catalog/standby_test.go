@@ -8,10 +8,23 @@ import (
 
 func TestStandbyAndIssuersAreStoredFromLevel5(t *testing.T) {
 	c, path := bootstrapped(t)
-	first := Standby{Of: []string{"https://a:2379"}, Credentials: "/a", Keyspaces: []string{"prod-*"}, Except: []string{"prod-?"}, Life: 1 << 63}
+	first := Standby{
+		Of:          []string{"https://a:2379"},
+		Credentials: "/a",
+		Keyspaces:   []string{"prod-*"},
+		Except:      []string{"prod-?"},
+		Life:        1 << 63,
+	}
 	declare := SetStandby{Standby: first}
 	issuers := SetIssuers{3, []Issuer{{"a", "one"}, {"a", "two"}}}
-	wantOutcomes(t, apply(t, c, 1, declare, RaiseLevel{To: level.Version05, Founders: nodes(1, 2, 3)}, declare, declare), RefusedInvalid, Done, Done, Unchanged)
+	wantOutcomes(
+		t,
+		apply(t, c, 1, declare, RaiseLevel{To: level.Version05, Founders: nodes(1, 2, 3)}, declare, declare),
+		RefusedInvalid,
+		Done,
+		Done,
+		Unchanged,
+	)
 	late := SetStandby{Standby: Standby{Of: []string{"b"}}}
 	malformed := SetStandby{first, Standby{Of: []string{"b"}, Except: []string{"["}}}
 	wantOutcomes(t, apply(t, c, 1, late, malformed), RefusedVersion, RefusedInvalid)
@@ -22,7 +35,13 @@ func TestStandbyAndIssuersAreStoredFromLevel5(t *testing.T) {
 	}
 
 	apply(t, c, 1, RegisterNode{ID: 1, Generation: 5, Addr: "a:1"}, keyspace("a"))
-	wantOutcomes(t, apply(t, c, 1, issuers, SetIssuers{ID: 0}, Distrust{3, [][32]byte{Authority("one").Fingerprint()}}), Done, RefusedUnknown, Done)
+	wantOutcomes(
+		t,
+		apply(t, c, 1, issuers, SetIssuers{ID: 0}, Distrust{3, [][32]byte{Authority("one").Fingerprint()}}),
+		Done,
+		RefusedUnknown,
+		Done,
+	)
 	if got := c.View().Issuers("a"); len(got) != 1 || got[0].CA != "two" || c.View().Issuers("b") != nil {
 		t.Errorf("the issuers are %v", got)
 	}

@@ -69,6 +69,7 @@ func decodeRecords(r records) (*View, error) {
 	if len(r) != len(keys) {
 		return nil, &CorruptionError{Reason: fmt.Sprintf("it holds %d records, want %d", len(r), len(keys))}
 	}
+
 	for _, key := range keys {
 		in := wire.NewReader(r[key])
 		s.readRecord(in, key)

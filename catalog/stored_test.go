@@ -14,11 +14,23 @@ func TestStoredRecords(t *testing.T) {
 		Format: 1, Born: true, Incarnation: 2,
 		Identity: Identity{ClusterID: wire.ClusterID{1}, ClusterName: "a", NodeID: 2, Generation: 3},
 		Settings: Settings{Groups: 1, Replication: 2},
-		Topology: Topology{Version: 1, Nodes: []Node{{ID: 2, Addr: "a", HTTP: "b", Generation: 3, State: 4, Version: "c"}}},
+		Topology: Topology{
+			Version: 1,
+			Nodes:   []Node{{ID: 2, Addr: "a", HTTP: "b", Generation: 3, State: 4, Version: "c"}},
+		},
 		Groups: []Group{{
-			ID: 1, Kind: "a", Voters: []wire.NodeID{2}, Learners: []wire.NodeID{3}, Leader: 4,
-			Origin: wire.Membership{Index: 5}, Members: wire.Membership{Index: 6},
-			Since: []Since{{Node: 7, Index: 8}}, Lost: []wire.NodeID{9}, Left: []Since{{Node: 10, Index: 11}}, Name: "b", Spreading: true,
+			ID:        1,
+			Kind:      "a",
+			Voters:    []wire.NodeID{2},
+			Learners:  []wire.NodeID{3},
+			Leader:    4,
+			Origin:    wire.Membership{Index: 5},
+			Members:   wire.Membership{Index: 6},
+			Since:     []Since{{Node: 7, Index: 8}},
+			Lost:      []wire.NodeID{9},
+			Left:      []Since{{Node: 10, Index: 11}},
+			Name:      "b",
+			Spreading: true,
 		}},
 		Routing: Routing{Version: 1, Shards: [wire.Shards]wire.GroupID{2, 3}},
 		Tokens:  []Token{{Hash: [32]byte{1}, Expires: 2}},
@@ -39,6 +51,7 @@ func TestStoredRecords(t *testing.T) {
 			t.Errorf("%s is written as %s, files hold %s", key, got, stored)
 		}
 	}
+
 	if got := crc32.ChecksumIEEE(s.AppendShared(nil)); got != 0x5bc0ec4e {
 		t.Errorf("the state for a joiner has changed: checksum %#x", got)
 	}

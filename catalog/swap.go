@@ -54,6 +54,7 @@ func (c PrepareSwap) apply(s *pendingView, _ wire.Term) Result {
 	case g.Until == 0:
 		return Result{RefusedInvalid, uint64(c.ID)}
 	}
+
 	id, found := s.Keyspace(c.Name)
 	old, _ := s.FindGroup(id)
 	successor := g
@@ -95,9 +96,14 @@ func (c Swap) apply(s *pendingView, _ wire.Term) Result {
 		return Result{RefusedVersion, s.Topology.Version}
 	case oldNameTaken || holder != 0 && old.Name == "": // the second is an import
 		return Result{RefusedName, uint64(holder)}
-	case g.Until == 0 || c.Until <= 0 || CheckKeyspaceName(c.Name) != nil || CheckKeyspaceName(c.OldName) != nil || c.Name == c.OldName:
+	case g.Until == 0 ||
+		c.Until <= 0 ||
+		CheckKeyspaceName(c.Name) != nil ||
+		CheckKeyspaceName(c.OldName) != nil ||
+		c.Name == c.OldName:
 		return Result{RefusedInvalid, uint64(c.ID)}
 	}
+
 	g.Access = (Access{})
 	if holder != 0 {
 		property.Tenant.Carry(property.OverLive, &g, nil, &old)

@@ -12,7 +12,12 @@ import (
 func withSuccessor(t *testing.T) (*Catalog, string) {
 	t.Helper()
 	c, path := bootstrapped(t)
-	apply(t, c, 1, RegisterNode{ID: 1, Generation: 5, Addr: "a:1"}, keyspace("a"), BeginImport{Kind: KeyspaceKind, Node: 1, Token: 1, Name: "next"})
+	apply(t, c, 1, RegisterNode{ID: 1, Generation: 5, Addr: "a:1"}, keyspace("a"), BeginImport{
+		Kind:  KeyspaceKind,
+		Node:  1,
+		Token: 1,
+		Name:  "next",
+	})
 	end := EndImport{ID: 4, Token: 1, Made: true, Until: 100}
 	wantOutcomes(t, apply(t, c, 1, end, Upgrade{Seen: nodes(1, 2, 3)}, end), RefusedInvalid, Done, Done)
 	return c, path
@@ -30,18 +35,36 @@ func TestAccessAndSettingsFollowTheNameAtASwap(t *testing.T) {
 	wantSetAside(t, c, 4, "next", 100) // from its first moment, since its node may die at any time
 	wishes := Wishes{ReadReplicas: 1, AuditWrites: true}
 	swap := Swap{4, 3, "a", "was", 200}
-	wantOutcomes(t, apply(t, c, 1, SetWishes{ID: 3, Wishes: Wishes{ReadReplicas: 1}}, PrepareSwap{4, "a"}, PrepareSwap{4, "a"}), Done, Done, Unchanged)
+	wantOutcomes(
+		t,
+		apply(t, c, 1, SetWishes{ID: 3, Wishes: Wishes{ReadReplicas: 1}}, PrepareSwap{4, "a"}, PrepareSwap{4, "a"}),
+		Done,
+		Done,
+		Unchanged,
+	)
 	if g := group(t, c, 4); g.Wishes.ReadReplicas != 1 {
 		t.Errorf("the successor has the wishes %+v", g.Wishes)
 	}
-	apply(t, c, 1, Trust{3, []Authority{"x"}}, SetOpen{3, true}, SetSuspended{3, true}, SetWishes{3, Wishes{ReadReplicas: 1}, wishes})
+
+	apply(
+		t,
+		c,
+		1,
+		Trust{3, []Authority{"x"}},
+		SetOpen{3, true},
+		SetSuspended{3, true},
+		SetWishes{3, Wishes{ReadReplicas: 1}, wishes},
+	)
 	before := c.View()
 	wantOutcomes(t, apply(t, c, 1, swap, swap, PrepareSwap{4, "a"}), Done, Unchanged, Unchanged)
 	wantSetAside(t, c, 3, "was", 200)
 	g := group(t, c, 4)
-	if g.Until != 0 || !g.Wishes.Equal(wishes) || !g.Access.Equal(Access{Open: true, Authorities: []Authority{"x"}, Suspended: true}) {
+	if g.Until != 0 ||
+		!g.Wishes.Equal(wishes) ||
+		!g.Access.Equal(Access{Open: true, Authorities: []Authority{"x"}, Suspended: true}) {
 		t.Errorf("the successor has become %+v", g)
 	}
+
 	was, now := before.Keyspaces(), c.View().Keyspaces()
 	if !slices.Equal(was, []Keyspace{{"a", 3}, {"next", 4}}) || !slices.Equal(now, []Keyspace{{"a", 4}, {"was", 3}}) {
 		t.Errorf("the names were %v and are %v", was, now)
@@ -55,8 +78,10 @@ func TestASwapTakesOnlyWhatItWasMeantFor(t *testing.T) {
 	before := c.View().Topology.Version
 	wantOutcomes(t, apply(t, c, 1,
 		Swap{4, 0, "a", "was", 1}, Swap{4, 5, "a", "was", 1}, Swap{4, 3, "a", "b", 1}, Swap{4, 6, "coming", "was", 1},
-		Swap{5, 3, "a", "was", 1}, PrepareSwap{5, "a"}, Swap{4, 3, "a", "was", 0}, Swap{4, 3, "a", "-", 1}, Swap{1, 3, "a", "was", 1},
-	), RefusedVersion, RefusedVersion, RefusedName, RefusedName, RefusedInvalid, RefusedInvalid, RefusedInvalid, RefusedInvalid, RefusedUnknown)
+		Swap{5, 3, "a", "was", 1}, PrepareSwap{5, "a"}, Swap{4, 3, "a", "was", 0}, Swap{4, 3, "a", "-", 1},
+		Swap{1, 3, "a", "was", 1},
+	), RefusedVersion, RefusedVersion, RefusedName, RefusedName, RefusedInvalid, RefusedInvalid,
+		RefusedInvalid, RefusedInvalid, RefusedUnknown)
 	if c.View().Topology.Version != before {
 		t.Error("a refusal has changed the catalog")
 	}
@@ -68,8 +93,26 @@ func TestASwapTakesOnlyWhatItWasMeantFor(t *testing.T) {
 
 func TestDiscardKeepsWhatHasTheRealName(t *testing.T) {
 	c, _ := withSuccessor(t)
-	wantOutcomes(t, apply(t, c, 1, Discard{3, "a"}, Swap{4, 3, "a", "was", 200}, Discard{4, "next"}, Discard{4, "a"}, Discard{3, "a"}, Discard{3, "was"}),
-		RefusedVersion, Done, RefusedVersion, RefusedVersion, RefusedVersion, Done)
+	wantOutcomes(
+		t,
+		apply(
+			t,
+			c,
+			1,
+			Discard{3, "a"},
+			Swap{4, 3, "a", "was", 200},
+			Discard{4, "next"},
+			Discard{4, "a"},
+			Discard{3, "a"},
+			Discard{3, "was"},
+		),
+		RefusedVersion,
+		Done,
+		RefusedVersion,
+		RefusedVersion,
+		RefusedVersion,
+		Done,
+	)
 	v := c.View()
 	if !slices.Equal(v.Keyspaces(), []Keyspace{{"a", 4}}) || v.HadTenant("was") || v.HadTenant("a") {
 		t.Errorf("the keyspaces are %v, and the former ones %v", v.Keyspaces(), v.accessOf(0).Former)
@@ -96,8 +139,16 @@ func TestTheBackupIsKeptAtLevel3(t *testing.T) {
 }
 
 func TestGoldenSwapsAndBackup(t *testing.T) {
-	checkGoldenChanges(t, "commands-swap", EndImport{ID: 4, Token: 1, Made: true, Until: 100}, PrepareSwap{4, "a"}, Swap{4, 3, "a", "was", 200},
-		Discard{3, "was"}, SetBackup{someBackup()}, SetBackup{})
+	checkGoldenChanges(
+		t,
+		"commands-swap",
+		EndImport{ID: 4, Token: 1, Made: true, Until: 100},
+		PrepareSwap{4, "a"},
+		Swap{4, 3, "a", "was", 200},
+		Discard{3, "was"},
+		SetBackup{someBackup()},
+		SetBackup{},
+	)
 	s := goldenView()
 	s.Format, s.Upgraded = formatUpgraded, true
 	s.Groups[0].Until, s.Groups[1].Backup = 200, someBackup()

@@ -32,9 +32,13 @@ func TestSyncs(t *testing.T) {
 		}
 		return
 	}
+
 	counts := map[int]int{}
 	for _, n := range []int{10, 60} {
-		env := []string{"CATALOG_TEST_SYNC_PATH=" + filepath.Join(t.TempDir(), "catalog.db"), fmt.Sprint("CATALOG_TEST_SYNC_CHANGES=", n)}
+		env := []string{
+			"CATALOG_TEST_SYNC_PATH=" + filepath.Join(t.TempDir(), "catalog.db"),
+			fmt.Sprint("CATALOG_TEST_SYNC_CHANGES=", n),
+		}
 		calls := testenv.Strace(t, env, "-e", "trace=fsync,fdatasync")
 		counts[n] = bytes.Count(calls, []byte("sync("))
 	}

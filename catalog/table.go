@@ -47,6 +47,7 @@ func (s stored) updateTo(was, now *View) update {
 	if was.Spent != now.Spent {
 		u.removeSwept(was, now)
 	}
+
 	count := len(was.Groups) - len(u.swept)
 	for g := range now.ChangedSince(was) {
 		if now.Swept(g.ID) {
@@ -61,6 +62,7 @@ func (s stored) updateTo(was, now *View) update {
 		u.groups[key] = marshalRow(*g)
 		u.sum += uint64(checksum(key, u.groups[key]))
 	}
+
 	if count != len(now.Groups) { // a restored state lacks a group
 		return s.updateTo(&View{}, now)
 	}
@@ -87,7 +89,8 @@ func (u *update) size(pageSize int) (n int64) {
 	for _, body := range u.groups {
 		n += int64(len(body))
 	}
-	return n + int64(u.pages.added.Bytes()) + min(int64((len(u.groups)+len(u.swept)+len(u.pages.added))*pageSize), reserveBytes)
+	return n + int64(u.pages.added.Bytes()) +
+		min(int64((len(u.groups)+len(u.swept)+len(u.pages.added))*pageSize), reserveBytes)
 }
 
 // store writes u within tx. old are the records that the file holds.
@@ -97,15 +100,18 @@ func (u *update) store(tx *bbolt.Tx, old records) error {
 			return err
 		}
 	}
+
 	b, err := tx.CreateBucketIfNotExists(tableBucket)
 	if err != nil {
 		return err
 	}
+
 	for _, key := range u.swept {
 		if err := b.Delete([]byte(key)); err != nil {
 			return err
 		}
 	}
+
 	for _, key := range slices.Sorted(maps.Keys(u.groups)) {
 		if err := b.Put([]byte(key), frame(key, u.groups[key])); err != nil {
 			return err
@@ -123,10 +129,12 @@ func load(tx *bbolt.Tx) (s stored, whole records, err error) {
 	if err != nil || s.records[keyGroups] == nil || wire.NewReader(s.records[keyFormat]).Uint() < currentFormat {
 		return s, s.records, err
 	}
+
 	b := tx.Bucket(tableBucket)
 	if b == nil {
 		return s, nil, &CorruptionError{Key: keyGroups, Reason: "their bucket is missing"}
 	}
+
 	var bodies []byte
 	count, c := 0, b.Cursor()
 	for k, v := c.First(); k != nil; k, v = c.Next() {
@@ -138,12 +146,14 @@ func load(tx *bbolt.Tx) (s stored, whole records, err error) {
 		if err != nil {
 			return s, nil, err
 		}
-		if !bytes.Equal(b.Get(k), v) { // with a damaged branch page, the next write would store the group twice
+		// with a damaged branch page, the next write would store the group twice
+		if !bytes.Equal(b.Get(k), v) {
 			return s, nil, &CorruptionError{Key: string(k), Reason: "the record is not found by its key"}
 		}
 		bodies = append(bodies, body...)
 		s.sum += uint64(binary.BigEndian.Uint32(v))
 	}
+
 	if !bytes.Equal(s.records[keyGroups], tableSeal(count, s.sum)) {
 		return s, nil, &CorruptionError{Key: keyGroups, Reason: "the records are not those that were written together"}
 	}

@@ -40,7 +40,18 @@ func TestOnlyChangedGroupsAreWritten(t *testing.T) {
 // A field that equal overlooked would never reach the disk.
 func TestEveryFieldOfAGroupIsCompared(t *testing.T) {
 	members, since := wire.Membership{Index: 1}, []Since{{1, 1}}
-	full := reflect.ValueOf(Group{1, "k", nodes(1), nodes(1), 1, members, members, since, nodes(1), since, true, "name", true, Access{Open: true}, Wishes{Replication: 5}, 1, Backup{To: "/b"}, "was", Recovery{Index: 1}, []Missing{{Name: "backup"}}, 1, Standby{Life: 1}})
+	full := reflect.ValueOf(Group{
+		1, "k", nodes(1), nodes(1), 1, members, members, since, nodes(1), since, true, "name", true,
+		Access{Open: true},
+		Wishes{Replication: 5},
+		1,
+		Backup{To: "/b"},
+		"was",
+		Recovery{Index: 1},
+		[]Missing{{Name: "backup"}},
+		1,
+		Standby{Life: 1},
+	})
 	for i := range full.NumField() {
 		var g Group
 		reflect.ValueOf(&g).Elem().Field(i).Set(full.Field(i))
@@ -62,10 +73,12 @@ func TestFormat3IsConverted(t *testing.T) {
 	if _, err := cut.NextIncarnation(); !errors.Is(err, ErrFenced) {
 		t.Fatalf("a conversion that is cut off: %v", err)
 	}
+
 	must(t, cut.Close())
 	if v, err := Inspect(path, time.Second); err != nil || v.Digest() != old.Digest() {
 		t.Fatalf("inspected %+v: %v", v, err)
 	}
+
 	c := open(t, path, Options{})
 	for _, format := range []uint64{3, 4} {
 		v := c.View()
@@ -110,9 +123,13 @@ func TestNewGroupsShareTheTable(t *testing.T) {
 		if !extends(c.View().Groups, was.Groups) {
 			copies++
 		}
-		_, _, err := was.After(was.Applied+1, []Command{{Index: was.Applied + 1, Data: CreateGroup{Voters: nodes(2)}.Append(nil)}})
+		_, _, err := was.After(was.Applied+1, []Command{{
+			Index: was.Applied + 1,
+			Data:  CreateGroup{Voters: nodes(2)}.Append(nil),
+		}})
 		must(t, err)
 	}
+
 	was := c.View()
 	apply(t, c, 1, CreateGroup{Voters: nodes(1)}, DeleteGroup{ID: 5}, CreateGroup{Voters: nodes(1)})
 	if copies > 5 || was.Groups[5].Deleted {

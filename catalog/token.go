@@ -52,7 +52,9 @@ func (c PutToken) apply(s *pendingView, _ wire.Term) Result {
 	if slices.Contains(s.Tokens, Token{Hash: c.Hash, Expires: c.Expires}) && c.Expires > c.Now {
 		return Result{Unchanged, uint64(len(s.Tokens))}
 	}
-	kept := slices.DeleteFunc(slices.Clone(s.Tokens), func(t Token) bool { return t.Expires <= c.Now || t.Hash == c.Hash })
+	kept := slices.DeleteFunc(slices.Clone(s.Tokens), func(t Token) bool {
+		return t.Expires <= c.Now || t.Hash == c.Hash
+	})
 	if c.Expires <= c.Now || len(kept) >= maxTokens {
 		return Result{RefusedInvalid, uint64(len(kept))}
 	}

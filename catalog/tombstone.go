@@ -53,7 +53,10 @@ func (s *View) sweepDue() bool {
 		return s.RoomForGroups() > 0
 	}
 	next := s.nextGroupID() // Spent must rise, because that is how ChangedSince notices a sweep
-	return s.Level() >= level.Version05 && next%sweepEvery == 0 && next > s.Spent && s.collectableRows()*sweepShare >= len(s.Groups)
+	return s.Level() >= level.Version05 &&
+		next%sweepEvery == 0 &&
+		next > s.Spent &&
+		s.collectableRows()*sweepShare >= len(s.Groups)
 }
 
 func (s *View) freeRows() int { return maxGroups - len(s.Groups) - len(s.Imports) }
@@ -63,7 +66,9 @@ func (s *pendingView) ensureCapacity() bool {
 	if s.sweepDue() {
 		s.Spent = s.nextGroupID()
 		s.ownGroups()
-		s.Groups = slices.Clip(slices.DeleteFunc(s.Groups, func(g Group) bool { return s.collectable(&g) && g.ID < s.Spent }))
+		s.Groups = slices.Clip(slices.DeleteFunc(s.Groups, func(g Group) bool {
+			return s.collectable(&g) && g.ID < s.Spent
+		}))
 	}
 	return s.freeRows() > 0
 }

@@ -18,6 +18,7 @@ func TestCloseAfterAFaultInTheMetaPages(t *testing.T) {
 	if err := c.write(update{}); !errors.Is(err, ErrFenced) {
 		t.Fatalf("got %v, want ErrFenced", err)
 	}
+
 	closed := make(chan error, 1)
 	go func() { closed <- c.Close() }()
 	select {
@@ -25,6 +26,7 @@ func TestCloseAfterAFaultInTheMetaPages(t *testing.T) {
 	case <-time.After(30 * time.Second):
 		t.Fatal("Close hangs")
 	}
+
 	must(t, errors.Join(err, os.WriteFile(path, whole, 0o600)))
 	c, err = Open(path, Options{})
 	if err != nil {

@@ -43,7 +43,8 @@ func (s *View) Require(needed Level, what string) error {
 func LevelOf(c Change) (needed Level, what string) {
 	name := reflect.Indirect(reflect.ValueOf(c)).Type().Name()
 	switch c.(type) {
-	case Upgrade, RaiseLevel: // they lead to their level, so the reconciler checks the nodes instead
+	case Upgrade, RaiseLevel:
+		// they lead to their level, so the reconciler checks the nodes instead
 	default:
 		needed, _ = level.OfCommand(name)
 	}
@@ -101,10 +102,14 @@ func (c RaiseLevel) apply(s *pendingView, _ wire.Term) Result {
 	case c.To <= s.Level(), len(c.Founders) > 0 && s.AnyRegistered():
 		return Result{Unchanged, 0}
 	}
-	old := s.Doubtful(func(n Node) bool { return n.Level() >= c.To || slices.Contains(c.Founders, n.ID) })
+
+	old := s.Doubtful(func(n Node) bool {
+		return n.Level() >= c.To || slices.Contains(c.Founders, n.ID)
+	})
 	if len(old) > 0 {
 		return Result{RefusedVersion, uint64(old[0])}
 	}
+
 	was := s.Level()
 	s.setLevel(c.To)
 	if was < level.Version05 && c.To >= level.Version05 {

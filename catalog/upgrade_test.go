@@ -22,10 +22,17 @@ func TestUpgradeWaitsForEveryNodeAndRejectsOlderOnes(t *testing.T) {
 	c, _ := bootstrapped(t)
 	later := MarkVersion("v3")
 	apply(t, c, 1, register(1, later), register(2, later), register(2, "v2"), ListNode{ID: 9, Addr: "a:9"})
-	wantResults(t, apply(t, c, 1, Upgrade{}, register(2, later), Upgrade{}), Result{RefusedVersion, 2}, Result{Done, 5}, Result{RefusedVersion, 3})
+	wantResults(
+		t,
+		apply(t, c, 1, Upgrade{}, register(2, later), Upgrade{}),
+		Result{RefusedVersion, 2},
+		Result{Done, 5},
+		Result{RefusedVersion, 3},
+	)
 	if v := c.View(); v.Upgraded || v.Format != currentFormat || v.Topology.Nodes[0].Version != "v3" {
 		t.Fatalf("before the gate: upgraded %v, format %d, %+v", v.Upgraded, v.Format, v.Topology.Nodes[0])
 	}
+
 	wantResults(t, apply(t, c, 1, Upgrade{Seen: nodes(3)}, Upgrade{}), Result{Done, 0}, Result{Unchanged, 0})
 	joiner := AdmitNode{ID: 9, Generation: 5, Addr: "a:9", Version: "v2"}
 	refused := Result{RefusedVersion, 5}
@@ -51,9 +58,12 @@ func wantFormatAfter(t *testing.T, rise Change, to Level, want uint64) {
 		must(t, err)
 		saved, err := ReadState(v.Applied, bytes.NewReader(state))
 		must(t, err)
-		if joined.Level() != to || saved.Level() != to || joined.Digest() != v.Digest() || saved.Digest() != v.Digest() {
-			t.Errorf("after %T: level for a joiner: %v, in a snapshot: %v, or a digest differs", change, joined.Level(), saved.Level())
+		if joined.Level() != to || saved.Level() != to || joined.Digest() != v.Digest() ||
+			saved.Digest() != v.Digest() {
+			t.Errorf("after %T: level for a joiner: %v, in a snapshot: %v, or a digest differs",
+				change, joined.Level(), saved.Level())
 		}
+
 		for _, b := range [][]byte{shared, state} {
 			r := wire.NewReader(b)
 			r.ArrayLen(maxText)
@@ -82,7 +92,11 @@ func TestCatalogOfVersion04KeepsItsFormatUntilTheLevelRises(t *testing.T) {
 		change Change
 		level  Level
 		format uint64
-	}{{RaiseLevel{To: level.Version05}, level.Numbered, 6}, {upgraded, level.Numbered, 6}, {RaiseLevel{To: level.Version05}, level.Version05, 7}} {
+	}{
+		{RaiseLevel{To: level.Version05}, level.Numbered, 6},
+		{upgraded, level.Numbered, 6},
+		{RaiseLevel{To: level.Version05}, level.Version05, 7},
+	} {
 		apply(t, c, 1, step.change)
 		v := c.View()
 		if _, found := v.Keyspace("team"); !found || v.Level() != step.level || v.Format != step.format {
@@ -104,7 +118,14 @@ func wantRaiseLevelToReject(t *testing.T, older string) {
 	apply(t, c, 1, register(1, this), register(2, this), register(3, this), register(2, older))
 	wantResults(t, apply(t, c, 1, raise, register(2, this)), Result{RefusedVersion, 2}, Result{Done, 5})
 	lateBootstrap := RaiseLevel{To: level.Top, Founders: nodes(1, 2, 3)}
-	wantResults(t, apply(t, c, 1, lateBootstrap, raise, raise, Upgrade{}), Result{Unchanged, 0}, Result{Done, 0}, Result{Unchanged, 0}, Result{Unchanged, 0})
+	wantResults(
+		t,
+		apply(t, c, 1, lateBootstrap, raise, raise, Upgrade{}),
+		Result{Unchanged, 0},
+		Result{Done, 0},
+		Result{Unchanged, 0},
+		Result{Unchanged, 0},
+	)
 	joiner := AdmitNode{ID: 9, Generation: 5, Addr: "a:9", Version: older}
 	refused := Result{RefusedVersion, 5}
 	wantResults(t, apply(t, c, 1, register(3, older), joiner, ReplaceNode{joiner}), refused, refused, refused)
@@ -140,7 +161,8 @@ func TestEveryCommandAndFieldNamesItsLevel(t *testing.T) {
 		case reflect.Struct:
 			for field := range record.Fields() {
 				if _, listed := level.OfField(record, field); !listed {
-					t.Errorf("the field %s.%s has no level in internal/format/level/table.go", record.Name(), field.Name)
+					t.Errorf("the field %s.%s has no level in internal/format/level/table.go",
+						record.Name(), field.Name)
 				}
 				visit(field.Type)
 			}
@@ -151,6 +173,7 @@ func TestEveryCommandAndFieldNamesItsLevel(t *testing.T) {
 	for _, key := range state.allRecords() {
 		visit(reflect.TypeOf(state.part(key)))
 	}
+
 	for _, read := range readers {
 		command := reflect.TypeOf(read(wire.NewReader(nil), 0))
 		if _, listed := level.OfCommand(command.Name()); !listed {

@@ -44,6 +44,7 @@ func (s *View) Usage(now time.Time) Usage {
 			u.Revocations.Used++
 		}
 	}
+
 	for _, t := range s.Tokens {
 		if t.Expires > now.Unix() {
 			u.Tokens.Used++

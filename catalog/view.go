@@ -50,7 +50,13 @@ func (s NodeState) String() string {
 	if !s.Valid() {
 		return "unknown"
 	}
-	return [...]string{NodeListed: "listed", NodeActive: "active", NodeDraining: "draining", NodeRemoved: "removed", NodeLeaving: "leaving"}[s]
+	return [...]string{
+		NodeListed:   "listed",
+		NodeActive:   "active",
+		NodeDraining: "draining",
+		NodeRemoved:  "removed",
+		NodeLeaving:  "leaving",
+	}[s]
 }
 
 // Node is one node of the topology.
@@ -89,7 +95,9 @@ func (t *Topology) Find(id wire.NodeID) (Node, bool) {
 }
 
 func (t *Topology) search(id wire.NodeID) (int, bool) {
-	return slices.BinarySearchFunc(t.Nodes, id, func(n Node, id wire.NodeID) int { return cmp.Compare(n.ID, id) })
+	return slices.BinarySearchFunc(t.Nodes, id, func(n Node, id wire.NodeID) int {
+		return cmp.Compare(n.ID, id)
+	})
 }
 
 // Routing maps each shard to a group. Version rises by one with each change.
@@ -165,10 +173,12 @@ func (s *View) FindGroup(id wire.GroupID) (Group, bool) {
 }
 
 func (s *View) searchGroup(id wire.GroupID) (int, bool) {
-	if id < wire.GroupID(len(s.Groups)) && s.Groups[id].ID == id { // ids have no gaps before the first sweep
+	// ids have no gaps before the first sweep
+	if id < wire.GroupID(len(s.Groups)) && s.Groups[id].ID == id {
 		return int(id), true
 	}
-	return sort.Find(len(s.Groups), func(i int) int { return cmp.Compare(id, s.Groups[i].ID) }) // by index, because a Group is large
+	// by index, because a Group is large
+	return sort.Find(len(s.Groups), func(i int) int { return cmp.Compare(id, s.Groups[i].ID) })
 }
 
 // Digest is a checksum of group 0's state but for the applied index: nodes that applied the same commands

@@ -21,7 +21,10 @@ type KeyspaceAccess struct {
 // KeyspaceAccess returns the access rules of a keyspace. If there is none of that name, the error is ErrNotFound.
 func (c *Client) KeyspaceAccess(ctx context.Context, name string) (KeyspaceAccess, error) {
 	op := ops.ReadAccess.Action
-	r, err := c.read(ctx, nil, &protocol.Request{Kind: protocol.KindKeyspace, Keyspace: protocol.Keyspace{Op: protocol.KeyspaceAccess, Name: name}})
+	r, err := c.read(ctx, nil, &protocol.Request{
+		Kind:     protocol.KindKeyspace,
+		Keyspace: protocol.Keyspace{Op: protocol.KeyspaceAccess, Name: name},
+	})
 	access := KeyspaceAccess{Open: r.Open, Suspended: r.Suspended}
 	switch {
 	case err != nil:
@@ -68,10 +71,22 @@ func (c *Client) SetKeyspaceOpen(ctx context.Context, name string, open bool) er
 }
 
 func (c *Client) changeAccess(ctx context.Context, what protocol.KeyspaceOp, name string, value []byte) error {
-	q := protocol.Request{Kind: protocol.KindKeyspace, Keyspace: protocol.Keyspace{Op: what, Name: name}, Value: value}
+	q := protocol.Request{
+		Kind:     protocol.KindKeyspace,
+		Keyspace: protocol.Keyspace{Op: what, Name: name},
+		Value:    value,
+	}
 	if len(value) > protocol.MaxPieceBytes {
 		op := operationOf(&q).Action
-		return &Error{Op: op, Key: name, Problem: protocol.Problem{Code: codeBadFile, Class: protocol.ClassUsage, Message: "too many CAs"}}
+		return &Error{
+			Op:  op,
+			Key: name,
+			Problem: protocol.Problem{
+				Code:    codeBadFile,
+				Class:   protocol.ClassUsage,
+				Message: "too many CAs",
+			},
+		}
 	}
 	_, err := c.sendKeyspaceChange(ctx, &q)
 	return err

@@ -55,9 +55,15 @@ func (c *Client) JoinToken(ctx context.Context) (string, error) {
 	if !errors.Is(err, ErrUsage) {
 		return r.Text, err
 	}
+
 	for _, addr := range c.routes.Load().allAddrs {
 		attempt, cancel := context.WithTimeoutCause(ctx, tokenTimeout, protocol.NoAnswer(tokenTimeout))
-		r, uncertain, refused := c.try(attempt, c.peer(addr), wire.MetadataGroup, &protocol.Request{Kind: protocol.KindAdmin, Admin: request})
+		r, uncertain, refused := c.try(
+			attempt,
+			c.peer(addr),
+			wire.MetadataGroup,
+			&protocol.Request{Kind: protocol.KindAdmin, Admin: request},
+		)
 		cancel()
 		if refused == nil && r.Kind == protocol.ReplyAdmin {
 			return r.Text, nil
@@ -72,7 +78,11 @@ func (c *Client) JoinToken(ctx context.Context) (string, error) {
 // CreateGroup creates a group on voters, or on the nodes with the fewest replicas if voters is empty. kind names its state
 // machine, "" for the default.
 func (c *Client) CreateGroup(ctx context.Context, kind string, voters []wire.NodeID) (wire.GroupID, error) {
-	r, err := c.Administer(ctx, protocol.Admin{Op: protocol.OpCreateGroup, Text: kind, Voters: voters})
+	r, err := c.Administer(ctx, protocol.Admin{
+		Op:     protocol.OpCreateGroup,
+		Text:   kind,
+		Voters: voters,
+	})
 	return r.Group, err
 }
 
@@ -132,6 +142,7 @@ func (c *Client) change(ctx context.Context, q *protocol.Request, want protocol.
 		if q.Kind == protocol.KindCommand && lacksCommand(&r) {
 			peer, r, unknown, err = c.tryNewerNodes(ctx, peer, q)
 		}
+
 		switch {
 		case err == nil && r.Kind == want:
 			if !reads {
@@ -147,12 +158,14 @@ func (c *Client) change(ctx context.Context, q *protocol.Request, want protocol.
 		case unknown && !reads && uncertain == nil:
 			uncertain = err
 		}
+
 		end := c.awaitRetry(ctx, wire.MetadataGroup, &p, err)
 		deadline, ok := ctx.Deadline()
 		if ok && end == nil && uncertain == nil && time.Until(deadline) < minTryTime {
 			<-ctx.Done()
 			end = wrapEnd(ctx, context.Cause(ctx), err)
 		}
+
 		switch {
 		case end == nil:
 		case uncertain == nil:

@@ -82,8 +82,17 @@ func newClient(cfg Config) (*Client, error) {
 		if cfg.Conn != nil {
 			err = errors.Join(err, ignoreClosed(cfg.Conn.Close()))
 		}
-		return nil, &Error{Op: "dial", Err: err, Problem: protocol.Problem{Code: "usage", Class: protocol.ClassUsage, Message: err.Error()}}
+		return nil, &Error{
+			Op:  "dial",
+			Err: err,
+			Problem: protocol.Problem{
+				Code:    "usage",
+				Class:   protocol.ClassUsage,
+				Message: err.Error(),
+			},
+		}
 	}
+
 	socket := cfg.Conn
 	if socket == nil {
 		var err error
@@ -92,9 +101,14 @@ func newClient(cfg Config) (*Client, error) {
 			return nil, noEffectError("dial", nil, err)
 		}
 	}
+
 	c := &Client{
-		endpoints: cfg.Endpoints, tls: cfg.TLS.Clone(), socket: socket, transport: &quic.Transport{Conn: socket},
-		stale: make(chan struct{}, 1), otherCluster: make(chan struct{}, 1),
+		endpoints:    cfg.Endpoints,
+		tls:          cfg.TLS.Clone(),
+		socket:       socket,
+		transport:    &quic.Transport{Conn: socket},
+		stale:        make(chan struct{}, 1),
+		otherCluster: make(chan struct{}, 1),
 	}
 	c.tls.NextProtos = []string{protocol.ALPN}
 	c.ctx, c.end = context.WithCancelCause(context.Background())
@@ -120,7 +134,9 @@ func (c *Client) withRefusal(w error) error {
 
 // refusedByAll reports whether the last attempt at every endpoint failed because of certificates.
 func (c *Client) refusedByAll() bool {
-	return !slices.ContainsFunc(c.endpoints, func(addr string) bool { return !isAuth(c.failureAt(addr)) })
+	return !slices.ContainsFunc(c.endpoints, func(addr string) bool {
+		return !isAuth(c.failureAt(addr))
+	})
 }
 
 // spawn runs fn in a goroutine that Close joins; it refuses when the client is closed.
@@ -150,7 +166,8 @@ func (c *Client) Close() error {
 				cn.fail(ErrClosed)
 			}
 		}
-		c.tasks.Wait() // a pending dial is cancelled by c.ctx, and cannot start a connection once closed is set
+		// a pending dial is cancelled by c.ctx, and cannot start a connection once closed is set
+		c.tasks.Wait()
 		c.names.Close()
 		c.err = errors.Join(c.transport.Close(), ignoreClosed(c.socket.Close()))
 	})

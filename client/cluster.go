@@ -36,7 +36,8 @@ func (c *Client) checkCluster(addr, cluster string) error {
 		return nil
 	}
 	syncutil.Notify(c.otherCluster)
-	return fmt.Errorf("%w: the node at %s belongs to %s, this client to %s", ErrOtherCluster, addr, cluster, c.clusterID())
+	return fmt.Errorf("%w: the node at %s belongs to %s, this client to %s",
+		ErrOtherCluster, addr, cluster, c.clusterID())
 }
 
 // checkSameCluster fails an operation of several requests that began in a cluster which the client has left.
@@ -89,11 +90,13 @@ func (c *Client) successor() (next probeResult) {
 	if slices.ContainsFunc(known.allAddrs, func(addr string) bool { return c.peer(addr).connected() != nil }) {
 		return probeResult{}
 	}
+
 	seen := make([]probeResult, len(known.allAddrs))
 	var asking sync.WaitGroup
 	for i, addr := range known.allAddrs {
 		asking.Go(func() { seen[i] = c.probe(addr) })
 	}
+
 	asking.Wait()
 	seen = slices.DeleteFunc(seen, func(s probeResult) bool { return s.cluster == "" })
 	for _, s := range seen {
@@ -116,7 +119,8 @@ func (c *Client) probe(addr string) probeResult {
 		return probeResult{}
 	}
 	defer l.close()
-	r, _ := l.roundTrip(ctx, protocol.KindRoutes) // a node that gives no routes still shows that its cluster runs
+	// a node that gives no routes still shows that its cluster runs
+	r, _ := l.roundTrip(ctx, protocol.KindRoutes)
 	return probeResult{l.cluster, r.Routes}
 }
 

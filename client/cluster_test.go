@@ -11,21 +11,33 @@ import (
 )
 
 // startMember starts a node of a cluster that has been through so many restores. Its values name the cluster, and its scans never end.
-func (s *fakeCluster) startMember(id wire.NodeID, version protocol.Version, cluster string, restores uint64) (stop func()) {
-	return s.startAs(protocol.Welcome{Version: version, Node: id, ClusterID: cluster}, func(n wire.NodeID, q *protocol.Request) *protocol.Reply {
-		r := success(n, 2, q)
-		switch q.Kind {
-		case protocol.KindRoutes:
-			r.Routes.Version = restores*1_000_000 + uint64(id)
-		case protocol.KindStatus:
-			r.Status.ClusterID = cluster
-		case protocol.KindGet:
-			r.Value = []byte(cluster)
-		case protocol.KindScan:
-			r = &protocol.Reply{Kind: protocol.ReplyPage, More: true, Items: []protocol.Item{{Key: []byte("k"), Value: []byte(cluster)}}}
-		}
-		return r
-	})
+func (s *fakeCluster) startMember(
+	id wire.NodeID,
+	version protocol.Version,
+	cluster string,
+	restores uint64,
+) (stop func()) {
+	return s.startAs(
+		protocol.Welcome{Version: version, Node: id, ClusterID: cluster},
+		func(n wire.NodeID, q *protocol.Request) *protocol.Reply {
+			r := success(n, 2, q)
+			switch q.Kind {
+			case protocol.KindRoutes:
+				r.Routes.Version = restores*1_000_000 + uint64(id)
+			case protocol.KindStatus:
+				r.Status.ClusterID = cluster
+			case protocol.KindGet:
+				r.Value = []byte(cluster)
+			case protocol.KindScan:
+				r = &protocol.Reply{
+					Kind:  protocol.ReplyPage,
+					More:  true,
+					Items: []protocol.Item{{Key: []byte("k"), Value: []byte(cluster)}},
+				}
+			}
+			return r
+		},
+	)
 }
 
 func (s *fakeCluster) wantCluster(c *Client, want string) {
@@ -41,19 +53,25 @@ func (s *fakeCluster) wantCluster(c *Client, want string) {
 
 func TestOneClusterAtATime(t *testing.T) {
 	for _, version := range []protocol.Version{protocol.VersionSurvey - 1, protocol.VersionMax} {
-		withFakeCluster(t, fmt.Sprint("a restore is followed once the old nodes are gone, version ", version), 0, nil, func(s *fakeCluster) {
-			stop := s.startMember(1, version, "old", 0)
-			s.startMember(2, protocol.VersionMax, "restored", 1)
-			c := s.dial(1)
-			s.wantCluster(c, "old")
-			for it, err := range c.Scan(s.ctxWithTimeout(time.Minute), nil, ScanOptions{}) {
-				stop()
-				if string(it.Value) != "old" && !errors.Is(err, ErrOtherCluster) {
-					s.Fatalf("the scan went on in %q: %v", it.Value, err)
+		withFakeCluster(
+			t,
+			fmt.Sprint("a restore is followed once the old nodes are gone, version ", version),
+			0,
+			nil,
+			func(s *fakeCluster) {
+				stop := s.startMember(1, version, "old", 0)
+				s.startMember(2, protocol.VersionMax, "restored", 1)
+				c := s.dial(1)
+				s.wantCluster(c, "old")
+				for it, err := range c.Scan(s.ctxWithTimeout(time.Minute), nil, ScanOptions{}) {
+					stop()
+					if string(it.Value) != "old" && !errors.Is(err, ErrOtherCluster) {
+						s.Fatalf("the scan went on in %q: %v", it.Value, err)
+					}
 				}
-			}
-			s.wantCluster(c, "restored")
-		})
+				s.wantCluster(c, "restored")
+			},
+		)
 	}
 	for name, restores := range map[string]uint64{"old": 0, "unrelated": 1} {
 		withFakeCluster(t, "no move to the "+name+" cluster", 0, nil, func(s *fakeCluster) {

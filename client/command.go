@@ -26,7 +26,12 @@ func (c *Client) Command(ctx context.Context, name string, request []byte) ([]by
 		err := c.runLongOp(ctx, m)
 		return m.reply.Value, err
 	}
-	r, err := c.change(ctx, &protocol.Request{Kind: protocol.KindCommand, Command: name, Value: request}, protocol.ReplyCommand)
+
+	r, err := c.change(
+		ctx,
+		&protocol.Request{Kind: protocol.KindCommand, Command: name, Value: request},
+		protocol.ReplyCommand,
+	)
 	if err != nil {
 		return nil, plainUsage(err)
 	}
@@ -41,11 +46,16 @@ func lacksCommand(r *protocol.Reply) bool {
 // tryNewerNodes continues a try of the command q after the node old has turned out to lack it. It returns the first node that does not
 // lack it, with the results of Client.try there. All nodes are dialled at once, so that a dead one delays no other. They are asked one
 // at a time, so that at most one carries the command out.
-func (c *Client) tryNewerNodes(ctx context.Context, old *peer, q *protocol.Request) (_ *peer, _ protocol.Reply, uncertain bool, _ error) {
+func (c *Client) tryNewerNodes(
+	ctx context.Context,
+	old *peer,
+	q *protocol.Request,
+) (_ *peer, _ protocol.Reply, uncertain bool, _ error) {
 	var dials sync.WaitGroup
 	defer dials.Wait()
 	dialling, stop := context.WithCancel(ctx)
 	defer stop()
+
 	allAddrs, pending := c.routes.Load().allAddrs, 0
 	dialled := make(chan *peer, len(allAddrs))
 	for _, addr := range allAddrs {
@@ -57,6 +67,7 @@ func (c *Client) tryNewerNodes(ctx context.Context, old *peer, q *protocol.Reque
 			})
 		}
 	}
+
 	var unreached []string
 	for range pending {
 		p := <-dialled
@@ -76,7 +87,8 @@ func allTooOld(unreached []string) error {
 	detail := "the nodes are too old for this command: upgrade them"
 	if len(unreached) > 0 {
 		slices.Sort(unreached)
-		detail = "the nodes that answered are too old for this command: upgrade them; no answer from " + strings.Join(unreached, ", ")
+		detail = "the nodes that answered are too old for this command: upgrade them; no answer from " +
+			strings.Join(unreached, ", ")
 	}
 	return &wire.Error{Code: wire.CodeBadRequest, Detail: detail}
 }

@@ -62,6 +62,7 @@ func (l *link) handshake(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	deadline, _ := ctx.Deadline()
 	_ = stream.SetDeadline(deadline) // fails only on a dead stream, which the next call reports
 	hello := protocol.AppendFrame(nil, func(dst []byte) []byte {
@@ -70,11 +71,13 @@ func (l *link) handshake(ctx context.Context) error {
 	if _, err := stream.Write(hello); err != nil {
 		return err
 	}
+
 	frames := protocol.NewFrameReader(stream)
 	body, err := frames.Next()
 	if err != nil {
 		return err
 	}
+
 	welcome, err := protocol.DecodeWelcome(body)
 	if err != nil {
 		return err
@@ -82,6 +85,7 @@ func (l *link) handshake(ctx context.Context) error {
 	if welcome.Version < protocol.VersionMin || welcome.Version > protocol.VersionMax {
 		return fmt.Errorf("the node speaks no version of %s that this client does", protocol.ALPN)
 	}
+
 	l.stream = stream
 	l.frames = frames
 	l.version = welcome.Version
@@ -129,7 +133,9 @@ func (c *conn) deliver(body []byte, reply *protocol.Reply) {
 	if w == nil {
 		return
 	}
-	if reply.Kind == protocol.ReplyPage { // copy what aliases the frame: the next frame overwrites it
+
+	// copy what aliases the frame: the next frame overwrites it
+	if reply.Kind == protocol.ReplyPage {
 		w.err = protocol.DecodeReply(bytes.Clone(body), &w.reply)
 	} else {
 		w.reply = *reply
@@ -146,7 +152,9 @@ func (c *conn) fail(err error) {
 		c.mu.Unlock()
 		return
 	}
-	err = cmp.Or(context.Cause(c.qc.Context()), err) // the connection knows the reason better than the stream
+
+	// the connection knows the reason better than the stream
+	err = cmp.Or(context.Cause(c.qc.Context()), err)
 	c.mu.err = err
 	calls := c.mu.calls
 	c.mu.calls = nil
@@ -170,6 +178,7 @@ func (c *conn) call(ctx context.Context, g wire.GroupID, q *protocol.Request) (_
 		c.mu.Unlock()
 		return protocol.Reply{}, false, err
 	}
+
 	c.mu.last++
 	q.ID = c.mu.last
 	c.mu.calls[q.ID] = w
@@ -178,6 +187,7 @@ func (c *conn) call(ctx context.Context, g wire.GroupID, q *protocol.Request) (_
 		c.abandon(q.ID, w)
 		return protocol.Reply{}, false, err
 	}
+
 	select {
 	case <-w.done:
 	case <-ctx.Done():

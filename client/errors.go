@@ -88,7 +88,9 @@ func (e *Error) ExitCode() int { return e.Class.ExitCode() }
 
 // Retryable reports whether the same call may succeed later. After Ambiguous a repeated write may happen twice.
 func (e *Error) Retryable() bool {
-	return e.Class == protocol.ClassUnavailable || e.Class == protocol.ClassOutcomeUnknown || e.Class == protocol.ClassFenced
+	return e.Class == protocol.ClassUnavailable ||
+		e.Class == protocol.ClassOutcomeUnknown ||
+		e.Class == protocol.ClassFenced
 }
 
 // Ambiguous reports whether the write may have happened.
@@ -109,7 +111,12 @@ const (
 
 // noEffectError makes the error of an operation that had no effect; err is its last failure.
 func noEffectError(op string, key []byte, err error) *Error {
-	e := &Error{Op: op, Key: string(key), Err: err, Problem: protocol.Problem{Class: protocol.ClassUnavailable, Message: err.Error()}}
+	e := &Error{
+		Op:      op,
+		Key:     string(key),
+		Err:     err,
+		Problem: protocol.Problem{Class: protocol.ClassUnavailable, Message: err.Error()},
+	}
 	var w *wire.Error
 	switch {
 	case ofOtherCall(err):
@@ -173,8 +180,19 @@ func plainUsage(err error) error {
 }
 
 // refused makes the error for an outcome other than OK. require is the request's precondition.
-func refused(op string, key []byte, o protocol.Outcome, present protocol.Revision, require protocol.Precondition) *Error {
-	e := &Error{Op: op, Key: string(key), Revision: present, Problem: protocol.Problem{Class: protocol.ClassPrecondition}}
+func refused(
+	op string,
+	key []byte,
+	o protocol.Outcome,
+	present protocol.Revision,
+	require protocol.Precondition,
+) *Error {
+	e := &Error{
+		Op:       op,
+		Key:      string(key),
+		Revision: present,
+		Problem:  protocol.Problem{Class: protocol.ClassPrecondition},
+	}
 	switch o {
 	case protocol.OutcomeConflict:
 		e.Code, e.Message = codeConflict, fmt.Sprintf("the key's revision is %d", present)
@@ -194,7 +212,10 @@ func refused(op string, key []byte, o protocol.Outcome, present protocol.Revisio
 		e.Problem = protocol.ProblemOf(&wire.Error{Code: wire.CodeTooLarge})
 		e.Message = "refused by the state machine: key or value over a limit"
 	default:
-		e.Problem = protocol.ProblemOf(&wire.Error{Code: wire.CodeInternal, Detail: fmt.Sprintf("unexpected outcome %d", o)})
+		e.Problem = protocol.ProblemOf(&wire.Error{
+			Code:   wire.CodeInternal,
+			Detail: fmt.Sprintf("unexpected outcome %d", o),
+		})
 	}
 	return e
 }

@@ -18,6 +18,7 @@ func Example() {
 	if err != nil {
 		log.Fatal(err)
 	}
+
 	c, err := client.Dial(ctx, client.Config{
 		Endpoints: []string{"127.0.0.1:7400"},
 		TLS:       certs.DialNode(pki.ClientProtocol, 0), // 0 accepts any node of the cluster
@@ -26,6 +27,7 @@ func Example() {
 		log.Fatal(err)
 	}
 	defer c.Close()
+
 	if _, err := c.Put(ctx, []byte("greeting"), []byte("hello")); err != nil {
 		log.Fatal(err) // only after client.ErrOutcomeUnknown may the write have happened
 	}

@@ -38,16 +38,24 @@ func (links exportLinks) close() {
 }
 
 // export is Export over links. likely is a guess at the leader, or NoNode.
-func (c *Client) export(ctx context.Context, links exportLinks, g wire.GroupID, likely wire.NodeID, consume func(io.Reader) error) error {
+func (c *Client) export(
+	ctx context.Context,
+	links exportLinks,
+	g wire.GroupID,
+	likely wire.NodeID,
+	consume func(io.Reader) error,
+) error {
 	op := "export group " + g.String()
 	if g == ops.NewestReachableCatalog {
 		op = "export the catalog"
 	}
+
 	ctx, onData, end, err := c.beginTransfer(ctx)
 	if err != nil {
 		return noEffectError(op, nil, err)
 	}
 	defer end()
+
 	p := newBackoff()
 	for begun := 0; ; {
 		gotData, at := false, c.exporter(g, likely, err)
@@ -66,8 +74,10 @@ func (c *Client) export(ctx context.Context, links exportLinks, g wire.GroupID, 
 			begun++
 			p = newBackoff()
 		}
+
 		if begun >= exportTries {
-			return noEffectError(op, nil, fmt.Errorf("%d snapshot transfers were interrupted, the last one: %w", begun, err))
+			return noEffectError(op, nil, fmt.Errorf("%d snapshot transfers were interrupted, the last one: %w",
+				begun, err))
 		}
 		if err := c.awaitRetry(ctx, g, &p, err); err != nil {
 			return noEffectError(op, nil, err)
@@ -110,7 +120,14 @@ func (c *Client) beginTransfer(ctx context.Context) (_ context.Context, onData, 
 
 // exportOnce makes one attempt at p. It uses a separate connection so that a slow reader delays no other request. It calls
 // onData for each chunk. final says that err is consume's own, which ends the export.
-func (c *Client) exportOnce(ctx context.Context, links exportLinks, p *peer, g wire.GroupID, onData func(), consume func(io.Reader) error) (final bool, err error) {
+func (c *Client) exportOnce(
+	ctx context.Context,
+	links exportLinks,
+	p *peer,
+	g wire.GroupID,
+	onData func(),
+	consume func(io.Reader) error,
+) (final bool, err error) {
 	l := links[p]
 	delete(links, p)
 	if l == nil {
@@ -119,7 +136,12 @@ func (c *Client) exportOnce(ctx context.Context, links exportLinks, p *peer, g w
 			return false, err
 		}
 	}
-	chunks, detach := &chunkReader{ctx: ctx, link: l, onData: onData}, context.AfterFunc(ctx, l.close)
+
+	chunks, detach := &chunkReader{
+		ctx:    ctx,
+		link:   l,
+		onData: onData,
+	}, context.AfterFunc(ctx, l.close)
 	defer func() {
 		if detach() && chunks.last {
 			links[p] = l
@@ -127,6 +149,7 @@ func (c *Client) exportOnce(ctx context.Context, links exportLinks, p *peer, g w
 			l.close()
 		}
 	}()
+
 	if err := l.send(ctx, &protocol.Request{Kind: protocol.KindExport, ID: 1, Group: g}); err != nil {
 		return false, err
 	}
@@ -136,7 +159,8 @@ func (c *Client) exportOnce(ctx context.Context, links exportLinks, p *peer, g w
 	} else if chunks.err == nil && !errors.Is(err, snapshotstream.ErrCorrupt) {
 		return true, err
 	}
-	return false, cmp.Or(chunks.err, err) // if the stream failed, consume's error is only a consequence
+	// if the stream failed, consume's error is only a consequence
+	return false, cmp.Or(chunks.err, err)
 }
 
 // connectExport makes a new connection to p.

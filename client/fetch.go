@@ -56,7 +56,9 @@ func (f *fetcher) export(ctx context.Context, v *catalog.View, id wire.GroupID, 
 	if v == nil {
 		return f.c.export(ctx, f.workers[0], id, wire.NoNode, consume)
 	}
-	at, _ := slices.BinarySearchFunc(v.Groups, id, func(g catalog.Group, id wire.GroupID) int { return cmp.Compare(g.ID, id) })
+	at, _ := slices.BinarySearchFunc(v.Groups, id, func(g catalog.Group, id wire.GroupID) int {
+		return cmp.Compare(g.ID, id)
+	})
 	if len(v.Groups) > minPrefetchGroups && id > f.through {
 		f.prefetch(ctx, v.Groups[at:min(at+prefetchGroups, len(v.Groups))])
 	}
@@ -77,8 +79,13 @@ func (f *fetcher) prefetch(ctx context.Context, groups []catalog.Group) {
 			var err error
 			for i := 0; i < len(groups) && err == nil; i++ {
 				g := &groups[i]
-				if !g.Deleted && g.ID != f.skipped && int(g.Leader%prefetchLeaders) == worker%prefetchLeaders && !started[i].Swap(true) {
-					err = f.c.export(ctx, f.workers[worker], g.ID, g.Leader, func(r io.Reader) error { return f.cache(g.ID, r) })
+				if !g.Deleted &&
+					g.ID != f.skipped &&
+					int(g.Leader%prefetchLeaders) == worker%prefetchLeaders &&
+					!started[i].Swap(true) {
+					err = f.c.export(ctx, f.workers[worker], g.ID, g.Leader, func(r io.Reader) error {
+						return f.cache(g.ID, r)
+					})
 				}
 			}
 		})

@@ -28,6 +28,7 @@ func TestGroupThatWasNotPrefetchedIsStreamed(t *testing.T) {
 		for id := range wire.GroupID(minPrefetchGroups + 1) {
 			v.Groups = append(v.Groups, catalog.Group{ID: id, Leader: wire.NodeID(id), Deleted: id > 2})
 		}
+
 		f := newFetcher(s.dial(1))
 		defer f.close()
 		for id := wire.GroupID(1); id <= 2; id++ {

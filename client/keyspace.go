@@ -19,7 +19,10 @@ func (c *Client) CreateKeyspace(ctx context.Context, name string) (wire.GroupID,
 // Keyspaces returns all keyspaces, sorted by name. It sees every creation and deletion that was acknowledged before the call.
 // It wakes no keyspace.
 func (c *Client) Keyspaces(ctx context.Context) ([]protocol.KeyspaceStatus, error) {
-	r, err := c.read(ctx, nil, &protocol.Request{Kind: protocol.KindKeyspace, Keyspace: protocol.Keyspace{Op: protocol.KeyspaceList}})
+	r, err := c.read(ctx, nil, &protocol.Request{
+		Kind:     protocol.KindKeyspace,
+		Keyspace: protocol.Keyspace{Op: protocol.KeyspaceList},
+	})
 	if err == nil && r.Status == nil {
 		err = errUnexpected
 	}
@@ -44,7 +47,11 @@ func (c *Client) ForceDeleteKeyspace(ctx context.Context, name string) error {
 
 // SetKeyspaceQuota limits the size of a keyspace. If there is none of that name, the error is ErrNotFound.
 func (c *Client) SetKeyspaceQuota(ctx context.Context, name string, bytes int64) error {
-	_, err := c.changeKeyspace(ctx, protocol.Keyspace{Op: protocol.KeyspaceQuota, Name: name, Quota: bytes})
+	_, err := c.changeKeyspace(ctx, protocol.Keyspace{
+		Op:    protocol.KeyspaceQuota,
+		Name:  name,
+		Quota: bytes,
+	})
 	return err
 }
 
@@ -93,7 +100,12 @@ func keyspaceOutcome(op, name string, r *protocol.Reply) error {
 		p.Code = codeConflict
 		p.Message = "a keyspace of this name exists"
 	case protocol.OutcomeInvalid:
-		p = protocol.Problem{Code: codeBadFile, Class: protocol.ClassUsage, Message: r.Text, Hint: "nothing was imported; make the file with: etcdctl snapshot save"}
+		p = protocol.Problem{
+			Code:    codeBadFile,
+			Class:   protocol.ClassUsage,
+			Message: r.Text,
+			Hint:    "nothing was imported; make the file with: etcdctl snapshot save",
+		}
 	default:
 		return aboutKeyspace(name, uncertainChange(op, errUnexpected))
 	}

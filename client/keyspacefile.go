@@ -27,7 +27,11 @@ type Imported struct {
 // After an error there is no new keyspace, except perhaps with ErrOutcomeUnknown. A taken name is ErrPrecondition, a damaged or
 // foreign file ErrBadFile, and data beyond the quota ErrUsage. An error of r is returned unchanged.
 func (c *Client) ImportKeyspace(ctx context.Context, name string, r io.Reader, quota int64) (Imported, error) {
-	m := &longOp{keyspaceOp: protocol.Keyspace{Op: protocol.KeyspaceImport, Name: name, Quota: quota}, from: r, to: io.Discard}
+	m := &longOp{
+		keyspaceOp: protocol.Keyspace{Op: protocol.KeyspaceImport, Name: name, Quota: quota},
+		from:       r,
+		to:         io.Discard,
+	}
 	return c.makeKeyspace(ctx, m)
 }
 
@@ -65,9 +69,19 @@ type longOp struct {
 
 func (m *longOp) request() *protocol.Request {
 	if m.command != "" {
-		return &protocol.Request{Kind: protocol.KindCommand, ID: 1, Command: m.command, Value: m.value}
+		return &protocol.Request{
+			Kind:    protocol.KindCommand,
+			ID:      1,
+			Command: m.command,
+			Value:   m.value,
+		}
 	}
-	return &protocol.Request{Kind: protocol.KindKeyspace, ID: 1, Keyspace: m.keyspaceOp, Value: m.value}
+	return &protocol.Request{
+		Kind:     protocol.KindKeyspace,
+		ID:       1,
+		Keyspace: m.keyspaceOp,
+		Value:    m.value,
+	}
 }
 
 func (m *longOp) operation() *ops.Op { return operationOf(m.request()) }
@@ -76,7 +90,10 @@ func (m *longOp) operation() *ops.Op { return operationOf(m.request()) }
 // waited and retried at the node already, so another try would only delay the message.
 func (m *longOp) isFinal(refusal *wire.Error) bool {
 	return m.command != "" && refusal != nil &&
-		!slices.Contains([]wire.Code{wire.CodeNoLeader, wire.CodeStopped, wire.CodeStaleEpoch, wire.CodeOverloaded}, refusal.Code)
+		!slices.Contains(
+			[]wire.Code{wire.CodeNoLeader, wire.CodeStopped, wire.CodeStaleEpoch, wire.CodeOverloaded},
+			refusal.Code,
+		)
 }
 
 // runLongOp tries nodes until one begins m.
@@ -87,12 +104,14 @@ func (c *Client) runLongOp(ctx context.Context, m *longOp) error {
 		return noEffectError(op, nil, err)
 	}
 	defer end()
+
 	diskFaults := map[*peer]int{}
 	for p, began := newBackoff(), time.Now(); ; {
 		at := c.anyPeer()
 		m.sent = false
 		err := c.tryLongOp(ctx, at, m, onData)
-		refusal := m.reply.Err // not taken from err: the cause of ctx may be the refusal of another call
+		// not taken from err: the cause of ctx may be the refusal of another call
+		refusal := m.reply.Err
 		switch {
 		case m.localErr != nil:
 			return m.localErr
@@ -103,6 +122,7 @@ func (c *Client) runLongOp(ctx context.Context, m *longOp) error {
 		case at != nil:
 			at.avoid()
 		}
+
 		if refusal != nil && refusal.Code == wire.CodeStorage {
 			diskFaults[at]++
 		}
@@ -121,6 +141,7 @@ func (c *Client) tryLongOp(ctx context.Context, p *peer, m *longOp, onData func(
 	if err != nil {
 		return err
 	}
+
 	var sending sync.WaitGroup
 	defer sending.Wait()
 	defer l.close()
@@ -128,10 +149,12 @@ func (c *Client) tryLongOp(ctx context.Context, p *peer, m *longOp, onData func(
 	if !m.operation().AllowedIn(uint16(l.version)) {
 		return tooOld(p, 0)
 	}
+
 	m.sent = m.operation().Retry == ops.Once // the request alone makes the change
 	if err := l.send(ctx, m.request()); err != nil {
 		return err
 	}
+
 	for ; ; onData() {
 		m.reply, err = l.receive(ctx)
 		switch r := &m.reply; {

@@ -9,9 +9,15 @@ import (
 
 // ShowKeyspace returns the figures of one keyspace with its history, and the status of its group. If there is none of that name, the
 // error is ErrNotFound. It needs no quorum and wakes no keyspace.
-func (c *Client) ShowKeyspace(ctx context.Context, name string) (k protocol.KeyspaceStatus, g protocol.GroupStatus, _ error) {
+func (c *Client) ShowKeyspace(
+	ctx context.Context,
+	name string,
+) (k protocol.KeyspaceStatus, g protocol.GroupStatus, _ error) {
 	op := ops.ShowKeyspace.Action
-	r, err := c.read(ctx, nil, &protocol.Request{Kind: protocol.KindKeyspace, Keyspace: protocol.Keyspace{Op: protocol.KeyspaceShow, Name: name}})
+	r, err := c.read(ctx, nil, &protocol.Request{
+		Kind:     protocol.KindKeyspace,
+		Keyspace: protocol.Keyspace{Op: protocol.KeyspaceShow, Name: name},
+	})
 	switch {
 	case err != nil:
 	case r.Status != nil && len(r.Status.Keyspaces) == 1 && len(r.Status.Groups) == 1:

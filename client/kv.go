@@ -34,7 +34,12 @@ func (c *Client) Put(ctx context.Context, key, value []byte) (Result, error) {
 // PutIf sets key to value if the key's revision is expected, 0 meaning that it must not exist. Otherwise it fails with
 // ErrPrecondition and the present revision in the *Error.
 func (c *Client) PutIf(ctx context.Context, key, value []byte, expected Revision) (Result, error) {
-	return c.write(ctx, "put", protocol.Request{Kind: protocol.KindPut, Key: key, Value: value, Require: protocol.AtRevision(expected)})
+	return c.write(ctx, "put", protocol.Request{
+		Kind:    protocol.KindPut,
+		Key:     key,
+		Value:   value,
+		Require: protocol.AtRevision(expected),
+	})
 }
 
 // Delete removes key; ErrNotFound if it does not exist. Errors are *Error.
@@ -44,7 +49,11 @@ func (c *Client) Delete(ctx context.Context, key []byte) (Result, error) {
 
 // DeleteIf removes key if its revision is expected, like PutIf.
 func (c *Client) DeleteIf(ctx context.Context, key []byte, expected Revision) (Result, error) {
-	return c.write(ctx, "delete", protocol.Request{Kind: protocol.KindDelete, Key: key, Require: protocol.AtRevision(expected)})
+	return c.write(ctx, "delete", protocol.Request{
+		Kind:    protocol.KindDelete,
+		Key:     key,
+		Require: protocol.AtRevision(expected),
+	})
 }
 
 // Get reads key linearizably: it sees every write acknowledged before the call. ErrNotFound if it does not exist.
@@ -61,7 +70,11 @@ func (c *Client) get(ctx context.Context, key []byte, consistency protocol.Consi
 	if err := checkKey("get", key); err != nil {
 		return Item{}, err
 	}
-	r, err := c.read(ctx, key, &protocol.Request{Kind: protocol.KindGet, Key: key, Consistency: consistency})
+	r, err := c.read(ctx, key, &protocol.Request{
+		Kind:        protocol.KindGet,
+		Key:         key,
+		Consistency: consistency,
+	})
 	switch {
 	case err != nil:
 		return Item{}, noEffectError("get", key, err)
@@ -94,6 +107,7 @@ func (c *Client) write(ctx context.Context, op string, q protocol.Request) (Resu
 	if len(q.Value) > protocol.MaxValueBytes {
 		return Result{}, tooLarge(op, q.Key, fmt.Sprintf("value of %d bytes", len(q.Value)))
 	}
+
 	p := newBackoff()
 	for {
 		q.Group = c.groupOf(q.Key)
@@ -116,7 +130,14 @@ var errNewTicket = errors.New("the write needs a new ticket")
 
 // writeOnce tries q under ticket t until the outcome is known or ctx ends. All tries use the same sequence, which the group
 // applies at most once. After a try of unknown outcome, only the group's answer is conclusive; a later refusal is not.
-func (c *Client) writeOnce(ctx context.Context, op string, s *session, t ticket, p *backoff, q *protocol.Request) (Result, error) {
+func (c *Client) writeOnce(
+	ctx context.Context,
+	op string,
+	s *session,
+	t ticket,
+	p *backoff,
+	q *protocol.Request,
+) (Result, error) {
 	unknown := false // some try may have been applied
 	for {
 		q.Session, q.Sequence, q.Acked = t.id, t.seq, s.ackedBelow(t)
@@ -128,7 +149,8 @@ func (c *Client) writeOnce(ctx context.Context, op string, s *session, t ticket,
 			return Result{}, uncertainWrite(op, q.Key, errUnexpected)
 		case r.Outcome == protocol.OutcomeOK:
 			return Result{Revision: r.Revision, Group: r.Group, Epoch: r.Epoch}, nil
-		case r.Outcome == protocol.OutcomeSessionExpired, r.Outcome == protocol.OutcomeAcknowledged, r.Outcome == protocol.OutcomeWindow:
+		case r.Outcome == protocol.OutcomeSessionExpired, r.Outcome == protocol.OutcomeAcknowledged,
+			r.Outcome == protocol.OutcomeWindow:
 			s.expire(t) // the session is gone, or another client has it
 			if unknown {
 				return Result{}, uncertainWrite(op, q.Key, errors.New("the session expired meanwhile"))
@@ -143,6 +165,7 @@ func (c *Client) writeOnce(ctx context.Context, op string, s *session, t ticket,
 				return Result{}, errNewTicket
 			}
 		}
+
 		if err := c.awaitRetry(ctx, q.Group, p, err); err != nil {
 			if unknown {
 				return Result{}, uncertainWrite(op, q.Key, err)

@@ -126,6 +126,7 @@ func (c *Client) connection(ctx context.Context, p *peer) (*conn, error) {
 		p.mu.Unlock()
 		return nil, err
 	}
+
 	ended := p.mu.dialing
 	p.mu.Unlock()
 	select {
@@ -133,6 +134,7 @@ func (c *Client) connection(ctx context.Context, p *peer) (*conn, error) {
 	case <-ctx.Done():
 		return nil, fmt.Errorf("connect to %s: %w", p.addr, context.Cause(ctx))
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if cn := p.live(); cn != nil {
@@ -168,6 +170,7 @@ func (c *Client) dial(p *peer) {
 			cn.fail(ErrClosed) // Close ran before this connection was recorded
 		}
 	}()
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.mu.conn, p.mu.failed = cn, err
@@ -207,11 +210,15 @@ type link struct {
 }
 
 // close ends the connection.
-func (l *link) close() { _ = l.qc.CloseWithError(quic.ApplicationErrorCode(protocol.CloseDone), "") }
+func (l *link) close() {
+	_ = l.qc.CloseWithError(quic.ApplicationErrorCode(protocol.CloseDone), "")
+}
 
 // send writes one request on a link that no conn uses.
 func (l *link) send(ctx context.Context, q *protocol.Request) error {
-	l.frame = protocol.AppendFrame(l.frame[:0], func(dst []byte) []byte { return protocol.AppendRequest(dst, q) })
+	l.frame = protocol.AppendFrame(l.frame[:0], func(dst []byte) []byte {
+		return protocol.AppendRequest(dst, q)
+	})
 	if _, err := l.stream.Write(l.frame); err != nil {
 		return l.explain(ctx, err)
 	}
@@ -257,7 +264,11 @@ func (c *Client) connect(ctx context.Context, addr string) (*link, error) {
 }
 
 // dialAny dials the addresses of HOST:PORT and keeps the first link.
-func (c *Client) dialAny(ctx context.Context, addr string, dial func(context.Context, *net.UDPAddr) (*link, error)) (*link, error) {
+func (c *Client) dialAny(
+	ctx context.Context,
+	addr string,
+	dial func(context.Context, *net.UDPAddr) (*link, error),
+) (*link, error) {
 	return dnscache.Dial(ctx, &c.names, c.socket.LocalAddr(), addr, dial, (*link).close)
 }
 
@@ -269,13 +280,15 @@ func (c *Client) connectTo(ctx context.Context, addr *net.UDPAddr) (*link, error
 	if err != nil {
 		return nil, err
 	}
+
 	l := &link{qc: qc}
 	err = l.handshake(ctx)
 	if err == nil && !c.anyCluster {
 		err = l.identify(ctx)
 	}
 	if err != nil {
-		err = cmp.Or(context.Cause(qc.Context()), err) // a refused certificate shows only now: TLS 1.3 clients finish first
+		// a refused certificate shows only now: TLS 1.3 clients finish first
+		err = cmp.Or(context.Cause(qc.Context()), err)
 		l.close()
 		return nil, err
 	}

@@ -40,7 +40,8 @@ func TestEveryOperationNumberIsSentAsReleased(t *testing.T) {
 			Kind: protocol.KindAdmin, Admin: protocol.Admin{Op: a, Node: 2, Group: 3, Text: "t"},
 			Keyspace: protocol.Keyspace{Op: k, Name: "a", Quota: 4}, Value: []byte("v"),
 		}
-		fmt.Fprintf(&got, "%d: admin %x in %s %q repeatable=%v local=%v", n, protocol.AppendRequest(nil, &q), versions(a.AllowedIn), a.Action(), a.Repeatable(), a.Local())
+		fmt.Fprintf(&got, "%d: admin %x in %s %q repeatable=%v local=%v",
+			n, protocol.AppendRequest(nil, &q), versions(a.AllowedIn), a.Action(), a.Repeatable(), a.Local())
 		q.Kind = protocol.KindKeyspace
 		fmt.Fprintf(&got, "; keyspace %x in %s\n", protocol.AppendRequest(nil, &q), versions(k.AllowedIn))
 	}
@@ -74,6 +75,7 @@ func TestEveryOperationIsRetriedAsReleased(t *testing.T) {
 		for op := range protocol.OpRevocations + 2 {
 			record(c.Administer(ctx, protocol.Admin{Op: op, Node: 1}))
 		}
+
 		record(c.Settings(ctx))
 		record(c.Set(ctx, "n", "v"))
 		record(c.Revocations(ctx))

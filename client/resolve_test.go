@@ -15,6 +15,7 @@ func TestSilentNameService(t *testing.T) {
 	defer cancel()
 	system := net.DefaultResolver
 	defer func() { net.DefaultResolver = system }()
+
 	net.DefaultResolver = &net.Resolver{PreferGo: true, Dial: func(context.Context, string, string) (net.Conn, error) {
 		cancel()
 		<-t.Context().Done()
@@ -23,11 +24,13 @@ func TestSilentNameService(t *testing.T) {
 	c := &Client{socket: quictest.Loopback(t)}
 	defer c.socket.Close()
 	defer c.names.Close()
+
 	c.ctx, c.end = context.WithCancelCause(context.Background())
 	c.mu.peers = make(map[string]*peer)
 	if _, err := c.connection(ctx, c.peer("node.example:7400")); !errors.Is(err, context.Canceled) {
 		t.Errorf("connection: %v", err)
 	}
+
 	c.end(ErrClosed)
 	c.tasks.Wait()
 	if _, err := c.establish("node.example:7400"); !errors.Is(err, context.Canceled) {

@@ -38,8 +38,14 @@ type RestoreOptions struct {
 func (c *Client) RestoreKeyspace(ctx context.Context, name string, r io.Reader, o RestoreOptions) (Imported, error) {
 	return c.makeKeyspace(ctx, &longOp{
 		keyspaceOp: protocol.Keyspace{Op: protocol.KeyspaceRestore, Name: name, Quota: o.Quota},
-		value:      protocol.Restoring{State: o.State, Replace: o.Replace, Bump: max(o.Bump, 0), Renumber: o.Renumber, Recover: o.Recover}.Marshal(),
-		from:       r, to: io.Discard,
+		value: protocol.Restoring{
+			State:    o.State,
+			Replace:  o.Replace,
+			Bump:     max(o.Bump, 0),
+			Renumber: o.Renumber,
+			Recover:  o.Recover,
+		}.Marshal(),
+		from: r, to: io.Discard,
 	})
 }
 
@@ -48,7 +54,8 @@ func (c *Client) RestoreKeyspace(ctx context.Context, name string, r io.Reader, 
 func (c *Client) CopyKeyspace(ctx context.Context, from, name string, revision int64) (Imported, error) {
 	made, err := c.makeKeyspace(ctx, &longOp{
 		keyspaceOp: protocol.Keyspace{Op: protocol.KeyspaceCopy, Name: name},
-		value:      protocol.Restoring{From: from, Revision: max(revision, 0)}.Marshal(), to: io.Discard,
+		value:      protocol.Restoring{From: from, Revision: max(revision, 0)}.Marshal(),
+		to:         io.Discard,
 	})
 	if e, ok := errors.AsType[*Error](err); ok && errors.Is(err, ErrNotFound) {
 		e.Key = from
@@ -80,7 +87,11 @@ func (c *Client) BackupSettings(ctx context.Context) (b catalog.Backup, err erro
 // there. With a Series of 0, the backup goes on if its place and keys stay; with any other, every keyspace gets a new base.
 func (c *Client) ConfigureBackup(ctx context.Context, b catalog.Backup) error {
 	value, _ := json.Marshal(b) // it has only texts and numbers
-	return c.runLongOp(ctx, &longOp{keyspaceOp: protocol.Keyspace{Op: protocol.KeyspaceSetBackup}, value: value, to: io.Discard})
+	return c.runLongOp(ctx, &longOp{
+		keyspaceOp: protocol.Keyspace{Op: protocol.KeyspaceSetBackup},
+		value:      value,
+		to:         io.Discard,
+	})
 }
 
 func (c *Client) fetchJSON(ctx context.Context, ask protocol.Keyspace, into any) error {

@@ -56,32 +56,43 @@ func asRefusal(err error) error {
 
 // try makes one attempt at one peer. A typed refusal of the server is an error too: a *wire.Error. g is the group whose leader is
 // wanted, or MetadataGroup if any node can answer. uncertain says that the attempt failed, but may have been carried out.
-func (c *Client) try(ctx context.Context, p *peer, g wire.GroupID, q *protocol.Request) (r protocol.Reply, uncertain bool, err error) {
+func (c *Client) try(
+	ctx context.Context,
+	p *peer,
+	g wire.GroupID,
+	q *protocol.Request,
+) (r protocol.Reply, uncertain bool, err error) {
 	if p == nil {
 		return r, false, errors.New("no address to try")
 	}
 	if err := ctx.Err(); err != nil {
 		return r, false, context.Cause(ctx)
 	}
+
 	cn, err := c.connection(ctx, p)
 	if err != nil {
 		return r, false, err
 	}
-	if err := c.checkCluster(p.addr, cn.cluster); err != nil { // the client may have moved since the dial
+
+	// the client may have moved since the dial
+	if err := c.checkCluster(p.addr, cn.cluster); err != nil {
 		cn.fail(err)
 		return r, false, err
 	}
+
 	q.Timeout = attemptTimeout
 	switch op := operationOf(q); {
 	case op == nil:
 	case !op.AllowedIn(uint16(cn.version)):
-		if q.Kind == protocol.KindCommand { // stands for the answer of a newer node that lacks the command
+		// stands for the answer of a newer node that lacks the command
+		if q.Kind == protocol.KindCommand {
 			return protocol.Reply{Kind: protocol.ReplyCommand, Outcome: protocol.OutcomeInvalid}, false, nil
 		}
 		return r, false, tooOld(p, q.Admin.Group)
 	case op.Has(ops.LongTimeout):
 		q.Timeout = protocol.MaxTimeout
 	}
+
 	if deadline, ok := ctx.Deadline(); ok {
 		q.Timeout = min(q.Timeout, max(time.Until(deadline), time.Millisecond))
 	}
@@ -92,11 +103,16 @@ func (c *Client) try(ctx context.Context, p *peer, g wire.GroupID, q *protocol.R
 	if isTransient(r.Err) {
 		p.avoid()
 	}
-	return r, r.Err.Ambiguous() || r.Err.Code == wire.CodeInternal, r.Err // an internal error may have come after the effect
+	// an internal error may have come after the effect
+	return r, r.Err.Ambiguous() || r.Err.Code == wire.CodeInternal, r.Err
 }
 
 func tooOld(p *peer, g wire.GroupID) error {
-	return &wire.Error{Code: wire.CodeBadRequest, Group: g, Detail: "the node at " + p.addr + " is too old for this operation: upgrade it"}
+	return &wire.Error{
+		Code:   wire.CodeBadRequest,
+		Group:  g,
+		Detail: "the node at " + p.addr + " is too old for this operation: upgrade it",
+	}
 }
 
 // isTransient reports whether another node, or the same one later, may answer differently.
@@ -120,6 +136,7 @@ func (c *Client) awaitRetry(ctx context.Context, g wire.GroupID, p *backoff, err
 		p.refusal = nil
 		return nil // the new leader is known, and the call has waited already
 	}
+
 	w, refused := errors.AsType[*wire.Error](err)
 	if refused {
 		if !isTransient(w) {
@@ -157,17 +174,24 @@ func (c *Client) read(ctx context.Context, key []byte, q *protocol.Request) (pro
 }
 
 // readObserved is read. It passes the outcome of each try to tried, unless the end of ctx has cut that try off.
-func (c *Client) readObserved(ctx context.Context, key []byte, q *protocol.Request, tried func(error)) (protocol.Reply, error) {
+func (c *Client) readObserved(
+	ctx context.Context,
+	key []byte,
+	q *protocol.Request,
+	tried func(error),
+) (protocol.Reply, error) {
 	p := newBackoff()
 	for tries := 0; ; tries++ {
 		g := q.Group
 		if key != nil {
 			g = c.groupOf(key)
 		}
+
 		peer := c.target(g)
 		if q.Consistency == protocol.Stale && tries == 0 {
 			peer = c.anyPeer() // spreads the load
 		}
+
 		r, _, err := c.try(ctx, peer, g, q)
 		if !endedBy(ctx, err) {
 			tried(err)

@@ -20,6 +20,7 @@ func TestEndOfTimeout(t *testing.T) {
 	defer cancel()
 	plain, cancelPlain := context.WithDeadline(context.Background(), time.Unix(0, 0))
 	defer cancelPlain()
+
 	for name, c := range map[string]struct {
 		ctx  context.Context
 		last error

@@ -19,7 +19,10 @@ import (
 // cluster, or of a CA that a keyspace trusts. See Revoke for the errors.
 func (c *Client) RevokeCertificate(ctx context.Context, cert *x509.Certificate) error {
 	if cert.IsCA {
-		return badRevocation(protocol.OpRevoke, errors.New("it is a CA: use `flotilla keyspace distrust`, or replace the cluster's CA"))
+		return badRevocation(
+			protocol.OpRevoke,
+			errors.New("it is a CA: use `flotilla keyspace distrust`, or replace the cluster's CA"),
+		)
 	}
 	return c.Revoke(ctx, certauth.RevocationOf(cert))
 }
@@ -40,11 +43,21 @@ func (c *Client) changeRevocation(ctx context.Context, op protocol.AdminOp, r ca
 	if err := r.Validate(); err != nil {
 		return badRevocation(op, err)
 	}
-	return c.adminChange(ctx, protocol.Admin{Op: op, Text: base64.StdEncoding.EncodeToString(certauth.EncodeRevocations(r))})
+	return c.adminChange(ctx, protocol.Admin{
+		Op:   op,
+		Text: base64.StdEncoding.EncodeToString(certauth.EncodeRevocations(r)),
+	})
 }
 
 func badRevocation(op protocol.AdminOp, why error) error {
-	return &Error{Op: op.Action(), Problem: protocol.Problem{Code: "bad_request", Class: protocol.ClassUsage, Message: why.Error()}}
+	return &Error{
+		Op: op.Action(),
+		Problem: protocol.Problem{
+			Code:    "bad_request",
+			Class:   protocol.ClassUsage,
+			Message: why.Error(),
+		},
+	}
 }
 
 // Revocations lists those of unexpired certificates, sorted. It sees every change that was acknowledged before the call.
@@ -62,7 +75,10 @@ func (c *Client) RevocationsInUse(ctx context.Context, deleted ...string) ([]cat
 }
 
 func (c *Client) revocations(ctx context.Context, filter string) (list []catalog.Revocation, _ error) {
-	r, err := c.read(ctx, nil, &protocol.Request{Kind: protocol.KindAdmin, Admin: protocol.Admin{Op: protocol.OpRevocations, Text: filter}})
+	r, err := c.read(ctx, nil, &protocol.Request{
+		Kind:  protocol.KindAdmin,
+		Admin: protocol.Admin{Op: protocol.OpRevocations, Text: filter},
+	})
 	if err == nil {
 		list, err = certauth.DecodeRevocations(r.Value)
 	}
@@ -71,10 +87,13 @@ func (c *Client) revocations(ctx context.Context, filter string) (list []catalog
 	} else if len(list) < catalog.MaxRevocations {
 		return list, nil
 	}
+
 	names, err := c.revokedNames(ctx)
-	if err != nil && !errors.Is(err, ErrUsage) { // nodes that lack the command have sent all that they have
+	// nodes that lack the command have sent all that they have
+	if err != nil && !errors.Is(err, ErrUsage) {
 		return nil, err
 	}
+
 	list = slices.DeleteFunc(list, func(r catalog.Revocation) bool {
 		_, found := certauth.Revocations(names).Find(r.Kind, r.Name)
 		return found

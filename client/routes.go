@@ -26,12 +26,16 @@ type routes struct {
 // newRoutes combines what a node said with the endpoints given.
 func newRoutes(t *protocol.Routes, endpoints []string) *routes {
 	r := &routes{
-		version: t.Version, shards: t.Shards, allAddrs: slices.Clone(endpoints),
-		leaders: make(map[wire.GroupID]wire.NodeID, len(t.Leaders)), addrs: make(map[wire.NodeID]string, len(t.Nodes)),
+		version:  t.Version,
+		shards:   t.Shards,
+		allAddrs: slices.Clone(endpoints),
+		leaders:  make(map[wire.GroupID]wire.NodeID, len(t.Leaders)),
+		addrs:    make(map[wire.NodeID]string, len(t.Nodes)),
 	}
 	for _, l := range t.Leaders {
 		r.leaders[l.Group] = l.Node
 	}
+
 	for _, n := range t.Nodes {
 		r.addrs[n.Node] = n.Address
 		if !slices.Contains(r.allAddrs, n.Address) && len(r.allAddrs) < maxPeers {
@@ -43,7 +47,9 @@ func newRoutes(t *protocol.Routes, endpoints []string) *routes {
 }
 
 // groupOf returns the group of key.
-func (c *Client) groupOf(key []byte) wire.GroupID { return c.routes.Load().shards[wire.ShardOf(key)] }
+func (c *Client) groupOf(key []byte) wire.GroupID {
+	return c.routes.Load().shards[wire.ShardOf(key)]
+}
 
 // learnLeader records a hint about g's leader. NoNode forgets the leader.
 func (c *Client) learnLeader(g wire.GroupID, leader wire.NodeID) {
@@ -105,6 +111,7 @@ func (c *Client) anyPeer() *peer {
 			best, bestRank, bestSince = p, s, since
 		}
 	}
+
 	if bestRank == rankAvoided {
 		c.ensureDialing(fallback)
 	}

@@ -21,13 +21,17 @@ func TestAddressesAreForgotten(t *testing.T) {
 	var last *peer
 	for i := range 3 * maxPeers {
 		addr := fmt.Sprintf("node-%d:1", i)
-		c.routes.Store(newRoutes(&protocol.Routes{Nodes: []protocol.NodeAddress{{Node: wire.NodeID(i + 1), Address: addr}}}, c.endpoints))
+		c.routes.Store(newRoutes(
+			&protocol.Routes{Nodes: []protocol.NodeAddress{{Node: wire.NodeID(i + 1), Address: addr}}},
+			c.endpoints,
+		))
 		c.forgetPeers()
 		if c.peer("endpoint:1") == nil || c.peer(addr) == nil {
 			t.Fatalf("no peer for address %d beside %d", i, len(c.mu.peers))
 		}
 		last = c.peer(addr)
 	}
+
 	if c.peer("busy:1") != busy {
 		t.Error("an address was forgotten while it was dialled")
 	}
@@ -43,7 +47,10 @@ func TestOlderRoutesAreIgnored(t *testing.T) {
 	c := &Client{}
 	c.routes.Store(newRoutes(&protocol.Routes{}, nil))
 	install := func(version uint64, leader wire.NodeID) wire.NodeID {
-		c.setRoutes(newRoutes(&protocol.Routes{Version: version, Leaders: []protocol.GroupLeader{{Group: 1, Node: leader}}}, nil))
+		c.setRoutes(newRoutes(
+			&protocol.Routes{Version: version, Leaders: []protocol.GroupLeader{{Group: 1, Node: leader}}},
+			nil,
+		))
 		return c.routes.Load().leaders[1]
 	}
 	for _, step := range []struct {
@@ -65,7 +72,11 @@ func TestHintToUnknownNode(t *testing.T) {
 		fresh  int
 	}{1: {1, 0}, 9: {wire.NoNode, 1}} {
 		p := newBackoff()
-		testenv.NoError(t, c.awaitRetry(t.Context(), 3, &p, &wire.Error{Code: wire.CodeNotLeader, Group: 3, Leader: leader}))
+		testenv.NoError(t, c.awaitRetry(t.Context(), 3, &p, &wire.Error{
+			Code:   wire.CodeNotLeader,
+			Group:  3,
+			Leader: leader,
+		}))
 		if got := c.routes.Load().leaders[3]; got != want.leader || len(c.stale) != want.fresh {
 			t.Errorf("hint to %d: goes to %d, asks for routes %d times; want %+v", leader, got, len(c.stale), want)
 		}

@@ -38,14 +38,22 @@ func (c *Client) Save(ctx context.Context, f *archive.File, progress func(Saving
 // For group 0, the archive gets the newest catalog that a node can reach, which may lack the last changes. And the keys of kv must be
 // routed somewhere, so if all their groups are among ids, one of those stays as an empty group of package kv.
 // It fails if ids has every data group.
-func (c *Client) SaveWithout(ctx context.Context, f *archive.File, ids []wire.GroupID, progress func(Saving)) ([]snapshotstream.Header, error) {
+func (c *Client) SaveWithout(
+	ctx context.Context,
+	f *archive.File,
+	ids []wire.GroupID,
+	progress func(Saving),
+) ([]snapshotstream.Header, error) {
 	s := &saveRun{file: f, progress: progress, current: Saving{Of: 1}, without: ids}
 	emptied := wire.MetadataGroup
 	routed := c.routes.Load().groups
 	if len(routed) > 0 && !slices.ContainsFunc(routed, func(g wire.GroupID) bool { return !slices.Contains(ids, g) }) {
 		emptied = routed[0]
-		s.without = slices.DeleteFunc(slices.Clone(ids), func(g wire.GroupID) bool { return g == emptied })
+		s.without = slices.DeleteFunc(slices.Clone(ids), func(g wire.GroupID) bool {
+			return g == emptied
+		})
 	}
+
 	cluster, fetch := c.clusterID(), newFetcher(c)
 	defer fetch.close()
 	fetch.skipped = emptied
@@ -56,6 +64,7 @@ func (c *Client) SaveWithout(ctx context.Context, f *archive.File, ids []wire.Gr
 		if g != wire.MetadataGroup { // the catalog comes first
 			s.current.Keyspace = f.Catalog().NameOf(g)
 		}
+
 		s.report()
 		var err error
 		switch {
@@ -71,6 +80,7 @@ func (c *Client) SaveWithout(ctx context.Context, f *archive.File, ids []wire.Gr
 			return nil, err
 		}
 	}
+
 	if !hasData && len(ids) > 0 {
 		return nil, errors.New("every group with data would be left out, so nothing was saved: start the nodes that are down")
 	}
@@ -99,19 +109,23 @@ func (s *saveRun) addSnapshot(r io.Reader) (err error) {
 			return err
 		}
 	}
+
 	var headerBytes bytes.Buffer
 	d, err := snapshotstream.NewDecoder(io.TeeReader(r, &headerBytes)) // the header gives the size
 	if err != nil {
 		return err
 	}
+
 	current := &s.current
 	current.Header, current.Done = d.Header(), s.done
 	size := current.Header.FileSize()
-	current.Total = (s.done + size) * int64(current.Of) / int64(current.Nth) // assumes groups of similar size
+	// assumes groups of similar size
+	current.Total = (s.done + size) * int64(current.Of) / int64(current.Nth)
 	h, err := s.file.Add(io.TeeReader(io.MultiReader(&headerBytes, r), s))
 	if err != nil {
 		return err
 	}
+
 	s.groups, s.done = append(s.groups, h), s.done+size
 	if h.Group == wire.MetadataGroup {
 		current.Of = len(slices.Collect(s.file.Catalog().Live()))
@@ -127,7 +141,13 @@ const emptyKV = "\x95\x01\x00\x00\x00\x00"
 // addEmpty adds g to the file as a group of kv without keys.
 func (s *saveRun) addEmpty(g wire.GroupID) error {
 	meta := s.groups[0] // a restore replaces the members
-	at := snapshotstream.State{Group: g, Index: 1, Term: 1, Epoch: meta.Epoch, Membership: wire.Membership{Voters: meta.Membership.Voters}}
+	at := snapshotstream.State{
+		Group:      g,
+		Index:      1,
+		Term:       1,
+		Epoch:      meta.Epoch,
+		Membership: wire.Membership{Voters: meta.Membership.Voters},
+	}
 	var snapshot bytes.Buffer
 	if err := archive.Encode(&snapshot, at, strings.NewReader(emptyKV)); err != nil {
 		return err

@@ -35,6 +35,7 @@ func (c *Client) Scan(ctx context.Context, prefix []byte, o ScanOptions) iter.Se
 			yield(Item{}, noEffectError("scan", prefix, err))
 			return
 		}
+
 		for n := 0; o.Limit <= 0 || n < o.Limit; n++ {
 			smallest := minCursor(cursors)
 			if smallest == nil {
@@ -66,13 +67,23 @@ type cursor struct {
 func (c *Client) cursors(ctx context.Context, prefix []byte, o ScanOptions) ([]*cursor, error) {
 	cluster, groups := c.clusterID(), c.routes.Load().groups
 	cursors := make([]*cursor, len(groups))
-	asking, ctx := errgroup.WithContext(ctx) // after an error, the remaining groups do not each wait for a timeout of their own
+	// after an error, the remaining groups do not each wait for a timeout of their own
+	asking, ctx := errgroup.WithContext(ctx)
 	asking.SetLimit(firstPages)
 	for i, g := range groups {
-		cursors[i] = &cursor{client: c, cluster: cluster, timeout: o.PageTimeout, request: protocol.Request{
-			Kind: protocol.KindScan, Group: g, Consistency: o.Consistency, Key: prefix, After: o.After,
-			Limit: min(max(o.Limit, 0), protocol.MaxPageItems),
-		}}
+		cursors[i] = &cursor{
+			client:  c,
+			cluster: cluster,
+			timeout: o.PageTimeout,
+			request: protocol.Request{
+				Kind:        protocol.KindScan,
+				Group:       g,
+				Consistency: o.Consistency,
+				Key:         prefix,
+				After:       o.After,
+				Limit:       min(max(o.Limit, 0), protocol.MaxPageItems),
+			},
+		}
 		asking.Go(func() error { return cursors[i].fetch(ctx) })
 	}
 	return cursors, asking.Wait()
@@ -85,6 +96,7 @@ func (k *cursor) fetch(ctx context.Context) error {
 		ctx, cancel = context.WithTimeoutCause(ctx, k.timeout, protocol.NoAnswer(k.timeout))
 		defer cancel()
 	}
+
 	r, err := k.client.read(ctx, nil, &k.request)
 	if err != nil {
 		return err

@@ -38,7 +38,8 @@ func addressOf(n wire.NodeID) string { return fmt.Sprintf("127.0.0.%d:7400", n) 
 // withFakeCluster runs test in simulated time with nodes 1 to n. All other addresses are dead.
 func withFakeCluster(t *testing.T, name string, n wire.NodeID, answer script, test func(*fakeCluster)) {
 	t.Run(name, func(t *testing.T) {
-		defer func() { callPool = sync.Pool{New: callPool.New} }() // the channel of a pooled call belongs to one bubble
+		// the channel of a pooled call belongs to one bubble
+		defer func() { callPool = sync.Pool{New: callPool.New} }()
 		testenv.Bubble(t, func(t *testing.T) {
 			s := &fakeCluster{t, quictest.NewNetwork(time.Millisecond), must(pki.CreateCA("test"))}
 			t.Cleanup(s.net.Close)
@@ -82,6 +83,7 @@ func (answer script) serve(welcome protocol.Welcome, qc *quic.Conn) {
 	if err != nil {
 		return
 	}
+
 	frames := protocol.NewFrameReader(stream)
 	send := func(body func([]byte) []byte) { _, _ = stream.Write(protocol.AppendFrame(nil, body)) }
 	_, _ = frames.Next() // the hello
@@ -102,7 +104,10 @@ func (answer script) serve(welcome protocol.Welcome, qc *quic.Conn) {
 
 func (s *fakeCluster) config(endpoints ...wire.NodeID) Config {
 	credentials := must(must(s.ca.IssueClient("test", time.Hour)).Credentials())
-	cfg := Config{TLS: pki.NewSource(credentials).DialNode(protocol.ALPN, wire.NoNode), Conn: s.net.Listen(s, "127.0.1.1:1")}
+	cfg := Config{
+		TLS:  pki.NewSource(credentials).DialNode(protocol.ALPN, wire.NoNode),
+		Conn: s.net.Listen(s, "127.0.1.1:1"),
+	}
 	for _, n := range endpoints {
 		cfg.Endpoints = append(cfg.Endpoints, addressOf(n))
 	}
@@ -144,7 +149,10 @@ func success(node, leader wire.NodeID, q *protocol.Request) *protocol.Reply {
 		}
 		return &protocol.Reply{Kind: protocol.ReplyRoutes, Routes: r}
 	case protocol.KindStatus:
-		return &protocol.Reply{Kind: protocol.ReplyStatus, Status: &Status{Node: node, Groups: []GroupStatus{{Leader: leader}}}}
+		return &protocol.Reply{
+			Kind:   protocol.ReplyStatus,
+			Status: &Status{Node: node, Groups: []GroupStatus{{Leader: leader}}},
+		}
 	case protocol.KindGet:
 		return &protocol.Reply{Kind: protocol.ReplyValue, Outcome: protocol.OutcomeOK}
 	case protocol.KindExport:

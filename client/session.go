@@ -70,6 +70,7 @@ func (c *Client) acquireTicket(ctx context.Context, s *session) (ticket, error) 
 			}
 			continue
 		}
+
 		changed := s.mu.changed
 		s.mu.Unlock()
 		select {
@@ -100,14 +101,20 @@ func (s *session) timeoutError(ctx context.Context) error {
 // hold. If two clients of session 7 both started at 1, each would get the stored results of the other's writes. With random
 // starts they are far apart, and the group refuses the lower one, which then opens a new session.
 func (c *Client) open(ctx context.Context, s *session) error {
-	r, err := c.readObserved(ctx, nil, &protocol.Request{Kind: protocol.KindOpenSession, Group: s.group}, func(err error) {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		s.mu.refusal = asRefusal(err)
-	})
+	r, err := c.readObserved(
+		ctx,
+		nil,
+		&protocol.Request{Kind: protocol.KindOpenSession, Group: s.group},
+		func(err error) {
+			s.mu.Lock()
+			defer s.mu.Unlock()
+			s.mu.refusal = asRefusal(err)
+		},
+	)
 	if err == nil && (r.Outcome != protocol.OutcomeOK || r.Session == protocol.NoSession) {
 		err = fmt.Errorf("open a session in group %d: %w", s.group, errUnexpected)
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if err == nil {
@@ -183,7 +190,11 @@ func (c *Client) closeSessions() {
 		}
 		wg.Go(func() {
 			// If this fails, the group evicts the session eventually.
-			_, _, _ = c.try(ctx, p, wire.MetadataGroup, &protocol.Request{Kind: protocol.KindCloseSession, Group: s.group, Session: id})
+			_, _, _ = c.try(ctx, p, wire.MetadataGroup, &protocol.Request{
+				Kind:    protocol.KindCloseSession,
+				Group:   s.group,
+				Session: id,
+			})
 		})
 	}
 	wg.Wait()

@@ -10,7 +10,10 @@ import (
 
 // Settings returns the settings of the cluster by name, as Set takes them. It sees every change that was acknowledged before the call.
 func (c *Client) Settings(ctx context.Context) (map[string]string, error) {
-	r, err := c.read(ctx, nil, &protocol.Request{Kind: protocol.KindAdmin, Admin: protocol.Admin{Op: protocol.OpSettings}})
+	r, err := c.read(ctx, nil, &protocol.Request{
+		Kind:  protocol.KindAdmin,
+		Admin: protocol.Admin{Op: protocol.OpSettings},
+	})
 	if err != nil {
 		return nil, noEffectError(protocol.OpSettings.Action(), nil, err)
 	}
@@ -32,7 +35,10 @@ func (c *Client) Set(ctx context.Context, name, value string) error {
 // KeyspaceSettings is Settings for one keyspace. If there is none of that name, the error is ErrNotFound.
 func (c *Client) KeyspaceSettings(ctx context.Context, keyspace string) (map[string]string, error) {
 	op := ops.KeyspaceSettings.Action
-	r, err := c.read(ctx, nil, &protocol.Request{Kind: protocol.KindKeyspace, Keyspace: protocol.Keyspace{Op: protocol.KeyspaceSettings, Name: keyspace}})
+	r, err := c.read(ctx, nil, &protocol.Request{
+		Kind:     protocol.KindKeyspace,
+		Keyspace: protocol.Keyspace{Op: protocol.KeyspaceSettings, Name: keyspace},
+	})
 	if err != nil {
 		return nil, aboutKeyspace(keyspace, noEffectError(op, nil, err))
 	}
@@ -48,7 +54,11 @@ func (c *Client) SetKeyspace(ctx context.Context, keyspace, name, value string) 
 	if err != nil {
 		return err
 	}
-	q := protocol.Request{Kind: protocol.KindKeyspace, Keyspace: protocol.Keyspace{Op: protocol.KeyspaceSet, Name: keyspace}, Value: []byte(text)}
+	q := protocol.Request{
+		Kind:     protocol.KindKeyspace,
+		Keyspace: protocol.Keyspace{Op: protocol.KeyspaceSet, Name: keyspace},
+		Value:    []byte(text),
+	}
 	_, err = c.sendKeyspaceChange(ctx, &q)
 	return err
 }
@@ -57,8 +67,15 @@ func (c *Client) SetKeyspace(ctx context.Context, keyspace, name, value string) 
 func settingText(op, name, value string) (string, error) {
 	text := name + "=" + value
 	if len(text) > protocol.MaxTextBytes || strings.Contains(name, "=") {
-		return "", &Error{Op: op, Problem: protocol.Problem{Code: "bad_request", Class: protocol.ClassUsage, Message: "the setting's name is " +
-			"unknown, or its value is too long"}}
+		return "", &Error{
+			Op: op,
+			Problem: protocol.Problem{
+				Code:  "bad_request",
+				Class: protocol.ClassUsage,
+				Message: "the setting's name is " +
+					"unknown, or its value is too long",
+			},
+		}
 	}
 	return text, nil
 }

@@ -26,7 +26,9 @@ func Reports(ctx context.Context, cfg Config) ([]Report, error) {
 	reports := make([]Report, len(cfg.Endpoints))
 	var asking sync.WaitGroup
 	for i, addr := range cfg.Endpoints {
-		asking.Go(func() { reports[i].Status, reports[i].Err = c.statusAt(ctx, c.peer(addr), protocol.KindReport) })
+		asking.Go(func() {
+			reports[i].Status, reports[i].Err = c.statusAt(ctx, c.peer(addr), protocol.KindReport)
+		})
 	}
 	asking.Wait()
 	_ = c.Close() // it does not change the answers

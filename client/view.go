@@ -74,7 +74,9 @@ func hasLeader(view *protocol.Reply) bool {
 	if view.Kind == protocol.ReplyStatus {
 		return view.Status.Led()
 	}
-	return slices.ContainsFunc(view.Routes.Leaders, func(l protocol.GroupLeader) bool { return l.Group == wire.MetadataGroup })
+	return slices.ContainsFunc(view.Routes.Leaders, func(l protocol.GroupLeader) bool {
+		return l.Group == wire.MetadataGroup
+	})
 }
 
 // firstView asks the endpoints until one gives a view. Refused certificates end it once all refuse.
@@ -91,8 +93,10 @@ func (c *Client) firstView(ctx context.Context, kind protocol.Kind) (protocol.Re
 		if isAuth(err) && c.refusedByAll() || wire.CodeOf(err) == wire.CodeForbidden {
 			return r, err
 		}
+
 		p.avoid()
-		for _, addr := range c.endpoints { // all at once: waiting for each dead one in turn would use up the caller's time
+		// all at once: waiting for each dead one in turn would use up the caller's time
+		for _, addr := range c.endpoints {
 			c.ensureDialing(c.peer(addr))
 		}
 		if w := delay.wait(ctx, err); w != nil {
@@ -111,6 +115,7 @@ func (c *Client) bestView(ctx context.Context, kind protocol.Kind, view protocol
 	if deadline, ok := ctx.Deadline(); ok {
 		timeout = min(timeout, time.Until(deadline)/4)
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	var (

@@ -14,7 +14,12 @@ func TestStatusOfPrefersANodeWithALeader(t *testing.T) {
 	for _, c := range []struct {
 		endpoints []wire.NodeID
 		want      wire.NodeID
-	}{{[]wire.NodeID{1, 2}, 2}, {[]wire.NodeID{2, 1}, 2}, {[]wire.NodeID{1}, 1}, {[]wire.NodeID{1, 3, 4, 5, 6, 7, 8}, 1}} {
+	}{
+		{[]wire.NodeID{1, 2}, 2},
+		{[]wire.NodeID{2, 1}, 2},
+		{[]wire.NodeID{1}, 1},
+		{[]wire.NodeID{1, 3, 4, 5, 6, 7, 8}, 1},
+	} {
 		withFakeCluster(t, fmt.Sprint(c.endpoints), 2, cutOff(wire.CodeNoLeader), func(s *fakeCluster) {
 			st, err := StatusOf(s.ctxWithTimeout(2*time.Second), s.config(c.endpoints...))
 			if err != nil || st.Node != c.want {
@@ -33,7 +38,11 @@ func TestScanTimesEachPage(t *testing.T) {
 		case len(q.After) == 50:
 			return nil
 		}
-		return &protocol.Reply{Kind: protocol.ReplyPage, More: true, Items: []protocol.Item{{Key: make([]byte, len(q.After)+1), Revision: 1}}}
+		return &protocol.Reply{
+			Kind:  protocol.ReplyPage,
+			More:  true,
+			Items: []protocol.Item{{Key: make([]byte, len(q.After)+1), Revision: 1}},
+		}
 	}, func(s *fakeCluster) {
 		var errs []error
 		for _, err := range s.dial(1).Scan(s.Context(), nil, ScanOptions{PageTimeout: 30 * time.Millisecond}) {

@@ -28,6 +28,7 @@ func (c *Client) watch() {
 			return
 		case <-ticker.C:
 		}
+
 		now := time.Now()
 		conns := c.slowConns(now)
 		if len(conns) == 0 {
@@ -37,6 +38,7 @@ func (c *Client) watch() {
 		if now.Before(next) {
 			continue
 		}
+
 		delay = min(max(2*delay, watchInterval), maxBackoff)
 		next = now.Add(delay)
 		if c.refresh(slowAfter) != nil {

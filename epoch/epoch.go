@@ -56,7 +56,8 @@ type BehindError struct{ Applied, Observed Epoch }
 
 // Error names both epochs.
 func (e *BehindError) Error() string {
-	return fmt.Sprintf("this node has applied epoch %d but observed %d: retry when it has caught up", e.Applied, e.Observed)
+	return fmt.Sprintf("this node has applied epoch %d but observed %d: retry when it has caught up",
+		e.Applied, e.Observed)
 }
 
 // Stamp is the epoch header of a frame: the sender's observed epoch, and its applied one which authorizes administration.

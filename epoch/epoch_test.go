@@ -63,7 +63,8 @@ func TestRefusedSenderCatchesUpInOneRoundTrip(t *testing.T) {
 
 	err := current.Admit(paused.Stamp())
 	wantStale(t, err, StaleError{Claimed: 7, Current: 8})
-	if err := paused.Admit(current.Stamp()); err != nil { // the typed refusal is itself a stamped frame
+	// the typed refusal is itself a stamped frame
+	if err := paused.Admit(current.Stamp()); err != nil {
 		t.Fatalf("the refusal was refused: %v", err)
 	}
 	if err := current.Admit(paused.Stamp()); err != nil {
@@ -109,16 +110,19 @@ func TestAdministrationWaits(t *testing.T) {
 	if err := h.Administrable(); err != nil {
 		t.Errorf("nothing observed: %v", err)
 	}
+
 	must(t, h.Admit(Stamp{Observed: 6, Applied: 6}))
 	var behind *BehindError
 	err := h.Administrable()
 	if !errors.As(err, &behind) || *behind != (BehindError{Applied: 3, Observed: 6}) {
 		t.Fatalf("got %v", err)
 	}
+
 	s := err.Error()
 	if !strings.Contains(s, "3") || !strings.Contains(s, "6") || !strings.Contains(s, "retry") {
 		t.Errorf("the error is %q", s)
 	}
+
 	h.Apply(6)
 	if err := h.Administrable(); err != nil {
 		t.Errorf("caught up: %v", err)
@@ -240,6 +244,7 @@ func TestConcurrentUse(t *testing.T) {
 			}
 		})
 	}
+
 	wg.Wait()
 	if h.Stamp() != (Stamp{Observed: top + 3, Applied: top}) {
 		t.Errorf("ended at %+v", h.Stamp())
@@ -260,6 +265,7 @@ func TestOnlyOneObserverSeesTheRise(t *testing.T) {
 			}
 		})
 	}
+
 	wg.Wait()
 	total := 0
 	for _, n := range rises {

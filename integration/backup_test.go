@@ -84,6 +84,7 @@ func TestSaveUnderLoadAndRestore(t *testing.T) {
 	before.Fill(t.Context(), stores, *workers, "before", 1000)
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
+
 	var load sync.WaitGroup
 	load.Go(func() { during.Fill(ctx, stores, *workers, "during", 0) })
 	old.awaitWrites(t, during, 1)
@@ -96,9 +97,11 @@ func TestSaveUnderLoadAndRestore(t *testing.T) {
 	if acked != 1000 || unknown != 0 || written == 0 || len(s.Groups) != 5 {
 		t.Fatalf("%d acknowledged before, %d unknown, %d meanwhile, %+v", acked, unknown, written, s)
 	}
+
 	old.Kill()
 
-	now := restoredFrom(t, old, s.File, 3, old.Endpoints()...) // the same list: only the archive tells the two apart
+	// the same list: only the archive tells the two apart
+	now := restoredFrom(t, old, s.File, 3, old.Endpoints()...)
 	fresh := now.stores(t)
 	testenv.NoError(t, before.Verify(t.Context(), fresh[0]))
 	if n := now.checkConcurrentWrites(t, during); n == 0 {
@@ -107,6 +110,7 @@ func TestSaveUnderLoadAndRestore(t *testing.T) {
 	if got := now.lowestEpoch(t); got <= epoch || got <= s.Epoch {
 		t.Errorf("epoch %d after %d", got, epoch)
 	}
+
 	after := new(WriteLoad)
 	after.Fill(t.Context(), fresh, *workers, "after", 200)
 	if acked, _, _ := after.Counts(); acked != 200 {
@@ -132,6 +136,7 @@ func TestSaveUnderLoadAndRestore(t *testing.T) {
 	})
 	refused, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 	defer cancel()
+
 	if err := old.nodes[2].WaitReady(refused); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("the old cluster's node 3 among the new one's nodes: %v", err)
 	}

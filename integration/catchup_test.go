@@ -26,6 +26,7 @@ func TestCatchUpBySnapshot(t *testing.T) {
 	if !long {
 		flags = append(flags, "--snapshot-threshold", "1MiB")
 	}
+
 	c := startCluster(t, flags...)
 	leader := c.leaderOf(t, 1)
 	victim := leader%c.Size() + 1
@@ -40,6 +41,7 @@ func TestCatchUpBySnapshot(t *testing.T) {
 	} else {
 		c.writeUntilCompacted(t, stores[0], victim)
 	}
+
 	t.Logf("snapshots settled after another %v", time.Since(began).Round(time.Second))
 
 	// A chosen leader stays. Otherwise placement may hand the group to the node that returns, which raises the term.
@@ -72,8 +74,10 @@ func TestCatchUpBySnapshot(t *testing.T) {
 		}
 		time.Sleep(20 * time.Millisecond)
 	}
+
 	during := load.take()
-	t.Logf("transfer of %v, installed after %v", arrived.Round(time.Millisecond), time.Since(began).Round(time.Millisecond))
+	t.Logf("transfer of %v, installed after %v",
+		arrived.Round(time.Millisecond), time.Since(began).Round(time.Millisecond))
 	load.stop()
 	c.caughtUp(t, victim)
 	after := c.status(t, leader)
@@ -82,6 +86,7 @@ func TestCatchUpBySnapshot(t *testing.T) {
 			missedTiming(t, "group %d: term %d, %d before: there was an election", g.ID, after.Groups[i].Term, g.Term)
 		}
 	}
+
 	t.Logf("writes: p99 %v of %d before, %v of %d during; memory of the sender at most %d MiB more, of the receiver %d to %d MiB while receiving",
 		latency.Quantile(quiet, 0.99), len(quiet), latency.Quantile(during, 0.99), len(during),
 		sender.maximum>>20, receiver.minimum>>20, receiver.maximum>>20)

@@ -58,7 +58,12 @@ func NewCluster(dir, certDir string, n int, serveFlags ...string) (*Cluster, err
 		return nil, err
 	}
 	c := &Cluster{bin: bin, extra: serveFlags}
-	c.Cluster, err = testbed.New(context.Background(), testbed.Config{Dir: dir, CertDir: certDir, Bin: bin, HTTPTimeout: waitTimeout})
+	c.Cluster, err = testbed.New(context.Background(), testbed.Config{
+		Dir:         dir,
+		CertDir:     certDir,
+		Bin:         bin,
+		HTTPTimeout: waitTimeout,
+	})
 	for err == nil && c.Size() < n {
 		err = c.Prepare(testbed.Found)
 	}
@@ -125,7 +130,9 @@ func (c *Cluster) Start(id int, env ...string) error {
 
 // Kill is testbed.Kill of the given nodes, or of all if none is given.
 func (c *Cluster) Kill(ids ...int) {
-	testbed.Kill(slices.DeleteFunc(c.Members(), func(n *testbed.Node) bool { return len(ids) > 0 && !slices.Contains(ids, n.ID) })...)
+	testbed.Kill(slices.DeleteFunc(c.Members(), func(n *testbed.Node) bool {
+		return len(ids) > 0 && !slices.Contains(ids, n.ID)
+	})...)
 }
 
 // Signal sends sig to node id.

@@ -21,6 +21,7 @@ func TestDisasters(t *testing.T) {
 	if !testenv.Quick() {
 		ways["tenants"] = (*disasters).restoreTenants
 	}
+
 	for name, restore := range ways {
 		t.Run(name, func(t *testing.T) {
 			d := startDisasters(t)
@@ -36,8 +37,11 @@ func TestDisasters(t *testing.T) {
 					t.Fatalf("loss %d has changed trust, settings or revocations:\n%s\nwant:\n%s", life, got, access)
 				}
 			}
+
 			d.writeAndBackUp(3)
-			lives := regexp.MustCompile(`"life":"([^"]*)"`).FindAllStringSubmatch(d.offline("backup", "lives", "--from", d.bucket, "-o", "json"), -1)
+			lives := regexp.MustCompile(`"life":"([^"]*)"`).FindAllStringSubmatch(
+				d.offline("backup", "lives", "--from", d.bucket, "-o", "json"), -1,
+			)
 			if len(lives) != 3 {
 				t.Fatalf("the bucket has the lives %v, want 3", lives)
 			}
@@ -64,7 +68,14 @@ func startDisasters(t *testing.T) *disasters {
 	for _, n := range c.nodes {
 		n.etcd = n.Addr
 	}
-	d := &disasters{testCluster: c, t: t, bucket: c.Path("bucket"), times: map[string]string{}, keys: map[string]string{}}
+
+	d := &disasters{
+		testCluster: c,
+		t:           t,
+		bucket:      c.Path("bucket"),
+		times:       map[string]string{},
+		keys:        map[string]string{},
+	}
 	d.offline("cert", "init", "--out", d.Path("their-ca"))
 	stolen, err := d.Certificate(t.Context(), "stolen", "--keyspace", "a")
 	must(t, err)
@@ -92,7 +103,8 @@ func (d *disasters) admin(args ...string) string {
 func (d *disasters) inKeyspace(name string, args ...string) string {
 	d.t.Helper()
 	return d.offline(append(append([]string{"etcd"}, args...),
-		"--keyspace", name, "--etcd-endpoints", d.nodes[0].Addr, "--tls-dir", d.AdminCertificate(), "--timeout", waitTimeout.String())...)
+		"--keyspace", name, "--etcd-endpoints", d.nodes[0].Addr, "--tls-dir", d.AdminCertificate(),
+		"--timeout", waitTimeout.String())...)
 }
 
 func (d *disasters) readKeys(name string) string {

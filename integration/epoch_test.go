@@ -29,8 +29,10 @@ func TestPausedMetadataLeader(t *testing.T) {
 	for refused() == before {
 		pauses++
 		if pauses > *maxPauses {
-			t.Fatalf("no frame of a paused leader was refused in %d pauses: %s stayed at %v", *maxPauses, refusedFrames, before)
+			t.Fatalf("no frame of a paused leader was refused in %d pauses: %s stayed at %v",
+				*maxPauses, refusedFrames, before)
 		}
+
 		c.pauseMetadataLeader(t)
 		c.eventually(t, "the epoch rose by exactly one for each acquisition of metadata leadership", func() error {
 			st, err := c.Status(1)
@@ -41,7 +43,8 @@ func TestPausedMetadataLeader(t *testing.T) {
 			if float64(st.Epoch) > won {
 				t.Fatalf("epoch %d after only %v acquisitions of metadata leadership", st.Epoch, won)
 			}
-			if *timing && float64(st.Epoch) < won { // on a busy machine a leader can be deposed before its epoch commits
+			// on a busy machine a leader can be deposed before its epoch commits
+			if *timing && float64(st.Epoch) < won {
 				return fmt.Errorf("epoch %d after %v acquisitions", st.Epoch, won)
 			}
 			return nil
@@ -59,6 +62,7 @@ func (c *testCluster) pauseMetadataLeader(t *testing.T) {
 	before := c.termsAndEpoch(t).epoch
 	must(t, c.Signal(old, syscall.SIGSTOP))
 	defer func() { _ = c.Signal(old, syscall.SIGCONT) }() // whatever fails, it can be killed then
+
 	c.eventually(t, "another metadata leader, its epoch applied", func() error {
 		leader, _, err := c.Leader(witness, 0)
 		if err != nil || leader == 0 || leader == old {

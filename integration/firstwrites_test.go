@@ -21,6 +21,7 @@ func TestFirstWrites(t *testing.T) {
 	for id := range c.Size() {
 		must(t, c.Start(id+1))
 	}
+
 	web := c.nodes[1].HTTP
 	c.poll(t, "node 2 is ready", 20*time.Millisecond, func() error {
 		resp, err := http.Get("http://" + web + "/readyz")
@@ -34,7 +35,12 @@ func TestFirstWrites(t *testing.T) {
 		return nil
 	})
 	for i := range 6 {
-		r, err := http.NewRequestWithContext(t.Context(), http.MethodPut, fmt.Sprintf("http://%s/v1/kv/first-%d", web, i), strings.NewReader("x"))
+		r, err := http.NewRequestWithContext(
+			t.Context(),
+			http.MethodPut,
+			fmt.Sprintf("http://%s/v1/kv/first-%d", web, i),
+			strings.NewReader("x"),
+		)
 		must(t, err)
 		began := time.Now()
 		resp, err := http.DefaultClient.Do(r)

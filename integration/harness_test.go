@@ -176,6 +176,7 @@ func (c *testCluster) dial(t *testing.T, endpoints ...string) Store {
 	if err != nil {
 		t.Fatalf("client certificate: %v", err)
 	}
+
 	conf := source.DialNode(pki.ClientProtocol, wire.NoNode)
 	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
@@ -183,6 +184,7 @@ func (c *testCluster) dial(t *testing.T, endpoints ...string) Store {
 	if err != nil {
 		t.Fatalf("dial %v: %v", endpoints, err)
 	}
+
 	t.Cleanup(func() {
 		if err := cl.Close(); err != nil {
 			t.Errorf("close the client of %v: %v", endpoints, err)
@@ -225,7 +227,8 @@ func (c *testCluster) firstWrite(t *testing.T, s Store, key string) time.Duratio
 // mebibyte returns the key and the value of large value number i. Random bytes keep the backup from shrinking it.
 func mebibyte(i int) (key, value []byte) {
 	value = make([]byte, 1<<20)
-	_, _ = rand.NewChaCha8([32]byte{byte(i), byte(i >> 8), byte(i >> 16)}).Read(value) // it never fails
+	// it never fails
+	_, _ = rand.NewChaCha8([32]byte{byte(i), byte(i >> 8), byte(i >> 16)}).Read(value)
 	return fmt.Append(nil, "app/large/", i), value
 }
 

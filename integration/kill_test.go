@@ -73,13 +73,15 @@ func TestLeaderKilled(t *testing.T) {
 		wg.Wait()
 		c.startAll(t)
 	}
+
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	must(t, writes.Verify(ctx, c.stores(t)[0]))
 	slices.Sort(gaps)
 	total, unknown, refused := writes.Counts()
 	t.Logf("%d leaders killed; next acknowledged write after p50 %v, max %v; %d acknowledged writes there, %d unknown, %d refused",
-		*tries, gaps[len(gaps)/2].Round(time.Millisecond), gaps[len(gaps)-1].Round(time.Millisecond), total, unknown, refused)
+		*tries, gaps[len(gaps)/2].Round(time.Millisecond), gaps[len(gaps)-1].Round(time.Millisecond), total,
+		unknown, refused)
 	slow := 0
 	for _, gap := range gaps {
 		if gap > 3*time.Second {

@@ -19,6 +19,7 @@ func TestKillAllAtOnce(t *testing.T) {
 	if acked, _, refused := writes.Counts(); acked < *puts*99/100 {
 		t.Fatalf("only %d of %d writes acknowledged before any fault, %d refused", acked, *puts, refused)
 	}
+
 	for round := range *rounds {
 		before := c.termsAndEpoch(t)
 		load, stop := context.WithCancel(t.Context())
@@ -39,6 +40,7 @@ func TestKillAllAtOnce(t *testing.T) {
 		if err != nil {
 			t.Fatalf("round %d: %v", round, err)
 		}
+
 		after := c.termsAndEpoch(t)
 		after.mustFollow(t, before)
 		total, unsure, refused := writes.Counts()

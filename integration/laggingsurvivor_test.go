@@ -21,6 +21,7 @@ func TestCommandsForOneKeyspaceFindTheEarlierLife(t *testing.T) {
 		d.inKeyspace(name, "put", "key/late", "v")
 		d.keys[name] = d.inKeyspace(name, "get", "key/late")
 	}
+
 	d.admin("backup", "verify", "--latest") // it waits until all is shipped
 	d.nodes[0], d.nodes[1] = d.nodes[1], d.nodes[0]
 	d.Kill()
@@ -31,6 +32,7 @@ func TestCommandsForOneKeyspaceFindTheEarlierLife(t *testing.T) {
 	if err == nil {
 		t.Fatalf("a recovery that cannot read the backup succeeds: %s", out)
 	}
+
 	d.eventually(t, "a new life", func() error {
 		lives := d.offline("backup", "lives", "--from", d.bucket, "-o", "json")
 		if strings.Count(lives, `"life"`) != 2 {
@@ -38,12 +40,16 @@ func TestCommandsForOneKeyspaceFindTheEarlierLife(t *testing.T) {
 		}
 		return nil
 	})
-	for _, args := range [][]string{{"export", "a", d.Path("a.db"), "--stale"}, {"restore", "a", "--from", d.Path("a.db"), "--yes"}} {
+	for _, args := range [][]string{
+		{"export", "a", d.Path("a.db"), "--stale"},
+		{"restore", "a", "--from", d.Path("a.db"), "--yes"},
+	} {
 		out := d.offline(atSurvivor(append([]string{"keyspace"}, append(args, "-o", "json")...)...)...)
 		if !strings.Contains(out, "has later writes") {
 			t.Errorf("keyspace %s says nothing of the backup: %s", args[0], out)
 		}
 	}
+
 	for _, name := range []string{"b", "newcomer"} {
 		out := d.offline(atSurvivor("keyspace", "restore", name, "--yes", "-o", "json")...)
 		got := d.inKeyspace(name, "get", "key/late")

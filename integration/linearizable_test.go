@@ -31,6 +31,7 @@ func TestLinearizableUnderKills(t *testing.T) {
 	h := NewHistory()
 	load, stop := context.WithCancel(t.Context())
 	defer stop()
+
 	stores := c.stores(t)
 	done := make(chan struct{})
 	go func() {
@@ -46,9 +47,11 @@ func TestLinearizableUnderKills(t *testing.T) {
 		select {
 		case <-done:
 			alive = false
-		case <-time.After(time.Duration(1+rand.IntN(3)) * time.Second): // spaces the kills; no check depends on it
+		case <-time.After(time.Duration(1+rand.IntN(3)) * time.Second):
+			// spaces the kills; no check depends on it
 		}
 	}
+
 	recorded, unsure, failed := h.Counts()
 	t.Logf("%d operations, %d writes unknown, %d failed for certain, %d kills", recorded, unsure, failed, kills)
 	if recorded < int(*operations)*9/10 {
@@ -65,9 +68,16 @@ func TestLinearizableUnderKills(t *testing.T) {
 func TestStaleReadsAreFound(t *testing.T) {
 	c := startCluster(t)
 	h := NewHistory()
-	runHistory(t.Context(), h, c.stores(t), *staleReads, 0, func(s Store, ctx context.Context, key string) ([]byte, uint64, bool, error) {
-		return s.(staleReader).GetStale(ctx, key)
-	})
+	runHistory(
+		t.Context(),
+		h,
+		c.stores(t),
+		*staleReads,
+		0,
+		func(s Store, ctx context.Context, key string) ([]byte, uint64, bool, error) {
+			return s.(staleReader).GetStale(ctx, key)
+		},
+	)
 	if recorded, _, _ := h.Counts(); recorded < int(*staleReads)*9/10 {
 		t.Fatalf("only %d of %d operations succeeded: this was no load", recorded, *staleReads)
 	}
@@ -97,6 +107,7 @@ func runHistory(ctx context.Context, h *History, stores []Store, n int64, pause 
 				if i > n {
 					return
 				}
+
 				// Four keys at a time, each for a stretch of the history.
 				key := fmt.Sprintf("h-%d-%d", i/(4*opsPerKey), rand.IntN(4))
 				attempt, cancel := context.WithTimeout(ctx, waitTimeout)

@@ -38,20 +38,25 @@ func TestManual(t *testing.T) {
 		t.Run(page, func(t *testing.T) {
 			text, first := readSource(t, page), slices.Contains(firstPages, page)
 			if testenv.Quick() {
-				text = regexp.MustCompile(`\b1000\b`).ReplaceAllString(text, "10") // the tutorial's tenants
+				// the tutorial's tenants
+				text = regexp.MustCompile(`\b1000\b`).ReplaceAllString(text, "10")
 			}
+
 			blocks := blocksToRun(t, page, text)
 			switch {
 			case first && len(blocks) == 0:
 				t.Fatal("the page has no commands")
-			case page == "docs/backup.md", !slices.ContainsFunc(blocks, func(b block) bool { return b.language != "yaml" }):
+			case page == "docs/backup.md",
+				!slices.ContainsFunc(blocks, func(b block) bool { return b.language != "yaml" }):
 				return
 			}
+
 			t.Parallel()
 			r := newPageRunner(t)
 			if !first && page != "docs/install.md" {
 				r.runBlocks(blocksToRun(t, "docs/install.md", readSource(t, "docs/install.md")))
 			}
+
 			switch page {
 			case "docs/migrate-from-etcd.md", "docs/migrate-offline.md":
 				r.migrate(blocks)
@@ -89,7 +94,8 @@ func readSource(t *testing.T, path string) string {
 // readScript returns scripts/NAME.sh together with its parts in scripts/NAME.
 func readScript(t *testing.T, name string) string {
 	texts := []string{readSource(t, "scripts/"+name)}
-	parts, _ := filepath.Glob("../scripts/" + strings.TrimSuffix(name, ".sh") + "/*.sh") // the pattern is valid
+	// the pattern is valid
+	parts, _ := filepath.Glob("../scripts/" + strings.TrimSuffix(name, ".sh") + "/*.sh")
 	for _, part := range parts {
 		texts = append(texts, readSource(t, strings.TrimPrefix(part, "../")))
 	}

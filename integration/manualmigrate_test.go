@@ -33,16 +33,19 @@ func (r *pageRunner) migrate(blocks []block) {
 	case <-time.After(waitTimeout):
 		r.t.Fatal("etcd takes no writes")
 	}
+
 	r.running["node forgotten"] = &job{kill: stop}
 	r.runBlocks(blocks)
 	stop()
 
-	r.must("flotilla keyspace resume prod; flotilla cluster confirm") // a page may end with the way back
+	// a page may end with the way back
+	r.must("flotilla keyspace resume prod; flotilla cluster confirm")
 	moved := strings.Fields(r.must("etcdctl get forgotten/ --prefix --keys-only"))
 	acknowledged := <-written
 	lost := slices.DeleteFunc(slices.Clone(acknowledged), func(key string) bool { return slices.Contains(moved, key) })
 	if len(lost) > 0 {
-		r.t.Errorf("%d of %d acknowledged writes were left behind, the first being %s", len(lost), len(acknowledged), lost[0])
+		r.t.Errorf("%d of %d acknowledged writes were left behind, the first being %s",
+			len(lost), len(acknowledged), lost[0])
 	}
 	r.t.Logf("etcd acknowledged %d writes", len(acknowledged))
 }
@@ -98,11 +101,20 @@ func (r *pageRunner) oldEtcdClient() *http.Client {
 	must(r.t, err)
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM([]byte(r.must("cat etcd/ca.crt")))
-	return &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{certificate}}}}
+	return &http.Client{
+		Transport: &http.Transport{
+			TLSClientConfig: &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{certificate}},
+		},
+	}
 }
 
 // keepPutting puts new keys until ctx ends, and returns those that were acknowledged. It closes began after the first 50.
-func keepPutting(ctx context.Context, client *http.Client, address string, began chan<- struct{}) (acknowledged []string) {
+func keepPutting(
+	ctx context.Context,
+	client *http.Client,
+	address string,
+	began chan<- struct{},
+) (acknowledged []string) {
 	for i := 0; ctx.Err() == nil; i++ {
 		time.Sleep(10 * time.Millisecond)
 		key := fmt.Sprint("forgotten/", i)

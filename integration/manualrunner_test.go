@@ -40,7 +40,8 @@ func newPageRunner(t *testing.T) *pageRunner {
 	must(t, err)
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
 	r := &pageRunner{t: t, dir: dir, port: testenv.PortBlock(t), running: map[string]*job{}}
-	r.write(".variables", `etcdctl() { command etcdctl --dial-timeout 30s --command-timeout 30s "$@"; }`) // for a busy machine
+	// for a busy machine
+	r.write(".variables", `etcdctl() { command etcdctl --dial-timeout 30s --command-timeout 30s "$@"; }`)
 	must(r.t, os.Mkdir(r.path("bin"), 0o700))
 	must(r.t, os.Mkdir(r.path("mnt"), 0o700))
 	program, err := testbed.Flotilla.Path()
@@ -78,17 +79,53 @@ func (r *pageRunner) localize(text string) string {
 			must(r.t, testenv.BuildPackage("flotilla/examples/"+m[1], r.path("bin/"+m[1])))
 		}
 	}
+
 	pairs := []string{
-		"go run ./examples/service", fmt.Sprint("service -port ", r.port), "go run ./examples/", "", "go run ./cmd/", "",
-		"/etc/flotilla", r.path("machine-1"), "/mnt/", r.path("mnt") + "/", "old-etcd:2379", r.address(oldEtcdPorts),
-		"etcd-1:2379", r.address(oldEtcdPorts), "etcd-2:2379", r.address(oldEtcdPorts + 1), "etcd-3:2379", r.address(oldEtcdPorts + 2),
-		"127.0.0.1:2379", r.address(0), "127.0.0.1:2380", r.address(1), "127.0.0.1:2381", r.address(2), // those of dev
-		"site-a:2379", r.address(oldEtcdPorts), "site-a:7400", r.address(oldEtcdPorts + 1),
+		"go run ./examples/service",
+		fmt.Sprint("service -port ", r.port),
+		"go run ./examples/",
+		"",
+		"go run ./cmd/",
+		"",
+		"/etc/flotilla",
+		r.path("machine-1"),
+		"/mnt/",
+		r.path("mnt") + "/",
+		"old-etcd:2379",
+		r.address(oldEtcdPorts),
+		"etcd-1:2379",
+		r.address(oldEtcdPorts),
+		"etcd-2:2379",
+		r.address(oldEtcdPorts + 1),
+		"etcd-3:2379",
+		r.address(oldEtcdPorts + 2),
+		// those of dev
+		"127.0.0.1:2379",
+		r.address(0),
+		"127.0.0.1:2380",
+		r.address(1),
+		"127.0.0.1:2381",
+		r.address(2),
+		"site-a:2379",
+		r.address(oldEtcdPorts),
+		"site-a:7400",
+		r.address(oldEtcdPorts + 1),
 	}
 	for id := 1; id <= 9; id++ {
 		host := fmt.Sprint("10.0.0.", id)
-		pairs = append(pairs, host+":7400", r.address(id), host+":2379", r.address(10+id), host+":7480", r.address(20+id),
-			host, "127.0.0.1", fmt.Sprint("127.0.0.1:840", id), r.address(id))
+		pairs = append(
+			pairs,
+			host+":7400",
+			r.address(id),
+			host+":2379",
+			r.address(10+id),
+			host+":7480",
+			r.address(20+id),
+			host,
+			"127.0.0.1",
+			fmt.Sprint("127.0.0.1:840", id),
+			r.address(id),
+		)
 	}
 	return strings.NewReplacer(pairs...).Replace(text)
 }
@@ -166,7 +203,10 @@ func (r *pageRunner) controlNodes(command string) bool {
 			if !r.has("machine-" + id) {
 				r.installNode(id)
 			}
-			r.running["node "+id] = r.start(fmt.Sprintf("flotilla serve --config machine-%[1]s/flotilla.yaml --tls-dir machine-%[1]s/tls", id))
+			r.running["node "+id] = r.start(fmt.Sprintf(
+				"flotilla serve --config machine-%[1]s/flotilla.yaml --tls-dir machine-%[1]s/tls",
+				id,
+			))
 		}
 		for _, id := range ids {
 			r.await(step{command, "ready ..."}, r.running["node "+id].output)
@@ -188,14 +228,22 @@ func (r *pageRunner) installNode(id string) {
 		if id <= "3" {
 			peers = r.must("grep initial-cluster node-1.yaml")
 		}
-		r.write(file, r.localize(fmt.Sprintf("node-id: %[1]s\nlisten: 10.0.0.%[1]s:7400\netcd-listen: 10.0.0.%[1]s:2379\n%s", id, peers)))
+		r.write(file, r.localize(fmt.Sprintf(
+			"node-id: %[1]s\nlisten: 10.0.0.%[1]s:7400\netcd-listen: 10.0.0.%[1]s:2379\n%s",
+			id,
+			peers,
+		)))
 	}
-	r.must(`mkdir machine-%[1]s; cp -Rp tls-%[1]s machine-%[1]s/tls; cat node-%[1]s.yaml - >machine-%[1]s/flotilla.yaml <<END
+
+	r.must(
+		`mkdir machine-%[1]s; cp -Rp tls-%[1]s machine-%[1]s/tls; cat node-%[1]s.yaml - >machine-%[1]s/flotilla.yaml <<END
 data: $PWD/machine-%[1]s/data
 tls-dir: $PWD/machine-%[1]s/tls
 http: 10.0.0.%[1]s:7480
 etcd-tls: true
-END`, id)
+END`,
+		id,
+	)
 }
 
 // curl stands in for the program, which a machine with only Go lacks.

@@ -102,6 +102,7 @@ func TestMembersUnderKills(t *testing.T) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer stop()
+
 	stores := paced(c.dialAll(t))
 	wg.Go(func() { writes.Fill(load, stores, 4, "kills", 0) })
 	all := killPoints()
@@ -114,6 +115,7 @@ func TestMembersUnderKills(t *testing.T) {
 		if !p.leaves {
 			c.killAt(t, p, id)
 		}
+
 		c.awaitSettled(t, 3, 1, 2, 3, id)
 		joined := time.Since(began)
 		removal := make(chan error, 1)
@@ -124,14 +126,19 @@ func TestMembersUnderKills(t *testing.T) {
 		if p.leaves {
 			c.killAt(t, p, id)
 		}
-		if err := <-removal; err != nil { // the metadata leader may have been killed during the command, so repeat it
+
+		// the metadata leader may have been killed during the command, so repeat it
+		if err := <-removal; err != nil {
 			_, err := c.Command("member", "remove", strconv.Itoa(id))
 			must(t, err)
 		}
+
 		c.awaitSettled(t, 3, 1, 2, 3)
 		c.expectExit(t, id, 10)
-		t.Logf("%s: joined after %v, gone after %v", p.name, joined.Round(time.Millisecond), time.Since(began).Round(time.Millisecond))
+		t.Logf("%s: joined after %v, gone after %v",
+			p.name, joined.Round(time.Millisecond), time.Since(began).Round(time.Millisecond))
 	}
+
 	stop()
 	wg.Wait()
 	acked, unsure, refused := writes.Counts()

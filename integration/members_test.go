@@ -28,10 +28,12 @@ func (c *testCluster) settled(voters int, members ...int) error {
 	if len(at) == 0 {
 		return errors.New("no node runs")
 	}
+
 	st, err := c.Status(at[0])
 	if err != nil {
 		return err
 	}
+
 	up := map[int]bool{}
 	for _, n := range st.Nodes {
 		up[n.ID] = n.State == "up"
@@ -39,11 +41,13 @@ func (c *testCluster) settled(voters int, members ...int) error {
 			return fmt.Errorf("node %d is %s", n.ID, n.State)
 		}
 	}
+
 	for _, id := range members {
 		if !up[id] {
 			return fmt.Errorf("node %d is not up", id)
 		}
 	}
+
 	for _, g := range st.Groups {
 		if g.Moving || len(g.Voters) != voters && g.ID != 0 {
 			return fmt.Errorf("group %d: voters %v, learners %v, moving %v", g.ID, g.Voters, g.Learners, g.Moving)
@@ -59,7 +63,9 @@ func (c *testCluster) settled(voters int, members ...int) error {
 
 func (c *testCluster) awaitSettled(t *testing.T, voters int, members ...int) {
 	t.Helper()
-	c.eventually(t, fmt.Sprintf("%d voters each on nodes %v", voters, members), func() error { return c.settled(voters, members...) })
+	c.eventually(t, fmt.Sprintf("%d voters each on nodes %v", voters, members), func() error {
+		return c.settled(voters, members...)
+	})
 }
 
 // TestMembersUnderLoad takes a cluster from one node to three, to five and back to three, while clients write and read: no
@@ -71,6 +77,7 @@ func TestMembersUnderLoad(t *testing.T) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer stop()
+
 	stores := []Store{c.dialAll(t), c.dialAll(t)}
 	wg.Go(func() { writes.Fill(load, paced(stores...), 4, "member", 0) })
 	wg.Go(func() { runHistory(load, h, stores, 1<<40, pace(), Store.Get) })
@@ -82,7 +89,8 @@ func TestMembersUnderLoad(t *testing.T) {
 		if gap := writes.TakeGap(); gap > time.Second {
 			missedTiming(t, "%s: %v without an acknowledged write", what, gap)
 		} else {
-			t.Logf("%s: %v, at most %v without an acknowledged write", what, time.Since(began).Round(time.Millisecond), gap.Round(time.Millisecond))
+			t.Logf("%s: %v, at most %v without an acknowledged write",
+				what, time.Since(began).Round(time.Millisecond), gap.Round(time.Millisecond))
 		}
 	}
 	step("1 to 3", func() {
@@ -103,7 +111,8 @@ func TestMembersUnderLoad(t *testing.T) {
 		}
 		c.awaitSettled(t, 3, 2, 3, 5)
 	})
-	c.eventually(t, "a load worth the name", func() error { // on a machine that is slow or busy it has to last longer
+	// on a machine that is slow or busy it has to last longer
+	c.eventually(t, "a load worth the name", func() error {
 		acked, _, _ := writes.Counts()
 		if recorded, _, _ := h.Counts(); acked < 300 || recorded < 1000 {
 			return fmt.Errorf("%d writes acknowledged, history of %d operations", acked, recorded)
@@ -114,11 +123,13 @@ func TestMembersUnderLoad(t *testing.T) {
 	wg.Wait()
 	acked, unsure, refused := writes.Counts()
 	recorded, unknownWrites, failed := h.Counts()
-	t.Logf("%d writes acknowledged, %d unknown, %d refused; history of %d operations, %d writes unknown, %d failed", acked, unsure, refused, recorded, unknownWrites, failed)
+	t.Logf("%d writes acknowledged, %d unknown, %d refused; history of %d operations, %d writes unknown, %d failed",
+		acked, unsure, refused, recorded, unknownWrites, failed)
 	ends := 4 + 2**workers // requests that the end of the load cut off
 	if unsure+refused > ends || unknownWrites+failed > ends {
 		t.Error("requests failed that no client should have seen fail")
 	}
+
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	must(t, writes.Verify(ctx, c.dial(t, c.Endpoints()[4])))
@@ -153,6 +164,7 @@ func TestWipedNodeRejoins(t *testing.T) {
 	if took := time.Since(began); took > 30*time.Second {
 		missedTiming(t, "node 3 needed %v to vote again", took)
 	}
+
 	refused := 0.0
 	for _, id := range []int{1, 2} {
 		n, err := c.Metric(id, "flotilla_transport_closed_total", `reason="generation"`)
@@ -163,6 +175,7 @@ func TestWipedNodeRejoins(t *testing.T) {
 	if refused == 0 {
 		t.Error("nobody refused the new directory under the old identity")
 	}
+
 	c.Kill(1) // now a quorum needs the node that came back
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -201,6 +214,7 @@ func TestCopiedDirectory(t *testing.T) {
 	if out, err := exec.Command("cp", "-a", c.DataDir(3), copied).CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
+
 	c.startNode(t, 3)
 	c.awaitSettled(t, 3, 1, 2, 3)
 	peer, err := c.ReservePort("udp")
@@ -210,6 +224,7 @@ func TestCopiedDirectory(t *testing.T) {
 		"serve", "--data", copied, "--tls-dir", c.nodes[2].TLSDir, "--listen", peer, "--http", "127.0.0.1:0")
 	must(t, err)
 	defer func() { _ = second.Kill() }()
+
 	c.eventually(t, "the copy logs why it is refused", func() error {
 		raw, err := os.ReadFile(log)
 		if err == nil && !strings.Contains(string(raw), "the data directory is an older copy or a clone") {
@@ -219,6 +234,7 @@ func TestCopiedDirectory(t *testing.T) {
 	})
 	short, cancelShort := context.WithTimeout(t.Context(), 3*time.Second)
 	defer cancelShort()
+
 	if err := second.WaitReady(short); err == nil {
 		t.Error("the copy serves")
 	}

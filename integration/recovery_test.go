@@ -58,11 +58,13 @@ func TestOneCommandRecoversAll(t *testing.T) {
 			if !c.restart && len(l.withQuorum) == 0 {
 				t.Fatal("no tenant would keep its quorum: raise -recovery-tenants")
 			}
+
 			l.loseNodes()
 			stopWriters := l.startWriters()
 			if c.restart {
 				l.stage("restart the survivor", func() { l.restart(l.survivors...) })
 			}
+
 			l.recoverOnce()
 			l.stage("check the recovered tenants", func() { l.verify(l.withoutQuorum) })
 			l.replaceNodes(c.lost)
@@ -94,6 +96,7 @@ func startLoss(t *testing.T, c *testCluster, tenants, mebibytes int) *loss {
 	for _, n := range c.nodes {
 		n.etcd = n.Addr
 	}
+
 	c.startAll(t)
 	create := []string{"keyspace", "create"}
 	for i := range tenants {
@@ -101,6 +104,7 @@ func startLoss(t *testing.T, c *testCluster, tenants, mebibytes int) *loss {
 		t.Cleanup(w.close)
 		l.tenants, create = append(l.tenants, w), append(create, w.name)
 	}
+
 	l.tenants[0].mebibytes = mebibytes
 	l.stage(fmt.Sprintf("set up %d tenants, one of %d MiB", tenants, mebibytes), func() {
 		l.admin(create...)
@@ -126,7 +130,11 @@ func (l *loss) stage(name string, do func()) {
 
 // clientArgs completes a command for the nodes that run.
 func (l *loss) clientArgs(args ...string) []string {
-	return l.ClientArgs(testbed.Map(l.Running(), func(id int) string { return l.nodes[id-1].Peer }), stageTimeout, args...)
+	return l.ClientArgs(
+		testbed.Map(l.Running(), func(id int) string { return l.nodes[id-1].Peer }),
+		stageTimeout,
+		args...,
+	)
 }
 
 func (l *loss) admin(args ...string) {
@@ -179,7 +187,8 @@ func (l *loss) awaitShipped(tenants []*witness) {
 		}
 		i := slices.IndexFunc(tenants, func(w *witness) bool { return shipped[w.name] < w.last })
 		if err == nil && i >= 0 {
-			err = fmt.Errorf("it has revision %d of %s, want %d", shipped[tenants[i].name], tenants[i].name, tenants[i].last)
+			err = fmt.Errorf("it has revision %d of %s, want %d",
+				shipped[tenants[i].name], tenants[i].name, tenants[i].last)
 		}
 		return err
 	})
@@ -214,6 +223,7 @@ func (l *loss) chooseGone(count int) {
 	for _, g := range l.awaitHealthy().Groups {
 		voters[g.Keyspace] = g.Voters
 	}
+
 	var best [3][]*witness // by the replicas left: none, one, or a quorum
 	kinds := func(left [3][]*witness) int {
 		return min(len(left[0]), 1) + min(len(left[1]), 1) + min(len(left[2]), 1)
@@ -222,7 +232,9 @@ func (l *loss) chooseGone(count int) {
 		isGone := func(id int) bool { return set&(1<<(id-1)) != 0 }
 		var left [3][]*witness
 		for _, w := range l.tenants {
-			n := min(2, len(slices.DeleteFunc(slices.Clone(voters[w.name]), func(id wire.NodeID) bool { return isGone(int(id)) })))
+			n := min(2, len(slices.DeleteFunc(slices.Clone(voters[w.name]), func(id wire.NodeID) bool {
+				return isGone(int(id))
+			})))
 			left[n] = append(left[n], w)
 		}
 		if bits.OnesCount(set) == count && slices.Contains(left[1], l.tenants[0]) && kinds(left) > kinds(best) {
@@ -230,8 +242,10 @@ func (l *loss) chooseGone(count int) {
 			l.gone = slices.DeleteFunc(l.Running(), func(id int) bool { return !isGone(id) })
 		}
 	}
+
 	l.withQuorum, l.withoutQuorum = best[2], slices.Concat(best[0], best[1])
-	l.t.Logf("without nodes %v, %d tenants keep their quorum, %d one replica, and %d none", l.gone, len(best[2]), len(best[1]), len(best[0]))
+	l.t.Logf("without nodes %v, %d tenants keep their quorum, %d one replica, and %d none",
+		l.gone, len(best[2]), len(best[1]), len(best[0]))
 	l.connect(l.survivors)
 }
 
@@ -299,9 +313,11 @@ func (l *loss) startWriters() (stop func()) {
 				switch err := w.writeOnce(context.WithoutCancel(ctx)); status.Code(err) {
 				case codes.OK:
 				case codes.Unavailable, codes.DeadlineExceeded:
-					missedTiming(l.t, "%s has kept its quorum, but a write of %s fails: %v", w.name, began.Format(time.StampMilli), err)
+					missedTiming(l.t, "%s has kept its quorum, but a write of %s fails: %v",
+						w.name, began.Format(time.StampMilli), err)
 				default:
-					l.t.Errorf("%s has kept its quorum, but refuses a write of %s: %v", w.name, began.Format(time.StampMilli), err)
+					l.t.Errorf("%s has kept its quorum, but refuses a write of %s: %v",
+						w.name, began.Format(time.StampMilli), err)
 					return
 				}
 				mu.Lock()
@@ -310,6 +326,7 @@ func (l *loss) startWriters() (stop func()) {
 			}
 		})
 	}
+
 	stop = sync.OnceFunc(func() {
 		cancel()
 		writers.Wait()
@@ -320,7 +337,15 @@ func (l *loss) startWriters() (stop func()) {
 }
 
 func (l *loss) recoverArgs() []string {
-	return l.clientArgs("cluster", "recover", "--gone", strings.Join(testbed.Map(l.gone, strconv.Itoa), ","), "--identity", l.identity, "--yes")
+	return l.clientArgs(
+		"cluster",
+		"recover",
+		"--gone",
+		strings.Join(testbed.Map(l.gone, strconv.Itoa), ","),
+		"--identity",
+		l.identity,
+		"--yes",
+	)
 }
 
 // recoverOnce gives the command, while the tenants without a quorum try to write.
@@ -347,7 +372,11 @@ func (l *loss) recoverOnce() {
 func (l *loss) verify(tenants []*witness) {
 	l.t.Helper()
 	l.each(tenants, func(w *witness, ctx context.Context) error {
-		return errors.Join(w.write(ctx), w.verify(ctx), testbed.Retry(ctx, waitTimeout, 500*time.Millisecond, w.briefLeaseEnded))
+		return errors.Join(
+			w.write(ctx),
+			w.verify(ctx),
+			testbed.Retry(ctx, waitTimeout, 500*time.Millisecond, w.briefLeaseEnded),
+		)
 	})
 }
 

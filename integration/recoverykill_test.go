@@ -21,7 +21,9 @@ const killedTenants = 12
 // TestKilledWhileRecovering kills the command or the survivors at each step of a recovery. The command is then given again, and must
 // bring back all that one run would have.
 func TestKilledWhileRecovering(t *testing.T) {
-	imports := []crashpoint.Point{crashpoint.ImportStaged, crashpoint.ImportReserved, crashpoint.ImportMade, crashpoint.ImportEnded}
+	imports := []crashpoint.Point{
+		crashpoint.ImportStaged, crashpoint.ImportReserved, crashpoint.ImportMade, crashpoint.ImportEnded,
+	}
 	for _, point := range slices.Concat(crashpoint.RecoveryAtNode(), imports) {
 		t.Run("survivor/"+string(point), func(t *testing.T) {
 			l := loseThreeOfFive(t)
@@ -29,6 +31,7 @@ func TestKilledWhileRecovering(t *testing.T) {
 			l.finishRecovery()
 		})
 	}
+
 	for _, point := range crashpoint.RecoveryAtCommand() {
 		t.Run("command/"+string(point), func(t *testing.T) {
 			l := loseThreeOfFive(t)
@@ -69,6 +72,7 @@ func (l *loss) killSurvivorsAt(point crashpoint.Point) {
 	for _, id := range l.survivors {
 		must(l.t, l.nodes[id-1].CrashAt(point))
 	}
+
 	args, ended := l.recoverArgs(), make(chan error, 1)
 	go func() { ended <- errorOf(l.Run(l.t.Context(), args...)) }()
 	deaths := 0
@@ -88,6 +92,7 @@ func (l *loss) killSurvivorsAt(point crashpoint.Point) {
 		case <-time.After(20 * time.Millisecond):
 		}
 	}
+
 	for _, id := range l.survivors {
 		_ = l.nodes[id-1].CrashAt("") // one that has just died is started below
 	}
@@ -107,7 +112,8 @@ func (l *loss) finishRecovery() {
 	must(l.t, err)
 	l.each(l.tenants, func(w *witness, ctx context.Context) error {
 		before := w.last
-		if err := w.write(ctx); err != nil || w.last < before+100 { // a write that timed out may have been repeated
+		// a write that timed out may have been repeated
+		if err := w.write(ctx); err != nil || w.last < before+100 {
 			return err
 		}
 		return errors.New("a command after the end of the recovery has changed the revision")

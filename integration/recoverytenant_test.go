@@ -37,7 +37,8 @@ const (
 
 // passwordHash has the lowest cost, so that thousands of logins take little processor time.
 var passwordHash = sync.OnceValue(func() string {
-	hash, _ := bcrypt.GenerateFromPassword([]byte(tenantPassword), bcrypt.MinCost) // it fails only for a long password
+	// it fails only for a long password
+	hash, _ := bcrypt.GenerateFromPassword([]byte(tenantPassword), bcrypt.MinCost)
 	return base64.StdEncoding.EncodeToString(hash)
 })
 
@@ -70,9 +71,17 @@ type onlyOnce struct{}
 
 // repeatIfUnavailable gets the set-up and the checks through the elections of a busy machine. What a repetition finds to exist, the
 // first try has made.
-func repeatIfUnavailable(ctx context.Context, method string, request, reply any, conn *grpc.ClientConn, send grpc.UnaryInvoker, o ...grpc.CallOption) error {
+func repeatIfUnavailable(
+	ctx context.Context,
+	method string,
+	request, reply any,
+	conn *grpc.ClientConn,
+	send grpc.UnaryInvoker,
+	o ...grpc.CallOption,
+) error {
 	err := send(ctx, method, request, reply, conn, o...)
-	for tries := 1; tries < 10 && ctx.Value(onlyOnce{}) == nil && status.Code(err) == codes.Unavailable && testbed.Sleep(ctx, time.Second); tries++ {
+	for tries := 1; tries < 10 && ctx.Value(onlyOnce{}) == nil && status.Code(err) == codes.Unavailable &&
+		testbed.Sleep(ctx, time.Second); tries++ {
 		err = send(ctx, method, request, reply, conn, o...)
 		if strings.HasSuffix(fmt.Sprint(err), "already exists") {
 			return nil
@@ -95,7 +104,10 @@ func (w *witness) asApp(ctx context.Context, do func(context.Context) error) (er
 			return err
 		}
 	}
-	login, err := pb.NewAuthClient(w.conn).Authenticate(ctx, &pb.AuthenticateRequest{Name: "app", Password: tenantPassword})
+	login, err := pb.NewAuthClient(w.conn).Authenticate(ctx, &pb.AuthenticateRequest{
+		Name:     "app",
+		Password: tenantPassword,
+	})
 	w.token = login.GetToken()
 	if err != nil {
 		return fmt.Errorf("log in: %w", err)
@@ -111,7 +123,10 @@ func (w *witness) furnish(ctx context.Context) error {
 	rights := &authpb.Permission{PermType: authpb.Permission_READWRITE, Key: []byte("app/"), RangeEnd: []byte("app0")}
 	return errors.Join(
 		w.fill(ctx),
-		errorOf(auth.UserAdd(ctx, &pb.AuthUserAddRequest{Name: "root", Options: &authpb.UserAddOptions{NoPassword: true}})),
+		errorOf(auth.UserAdd(ctx, &pb.AuthUserAddRequest{
+			Name:    "root",
+			Options: &authpb.UserAddOptions{NoPassword: true},
+		})),
 		errorOf(auth.UserGrantRole(ctx, &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"})),
 		errorOf(auth.RoleAdd(ctx, &pb.AuthRoleAddRequest{Name: "app"})),
 		errorOf(auth.RoleGrantPermission(ctx, &pb.AuthRoleGrantPermissionRequest{Name: "app", Perm: rights})),
@@ -132,7 +147,10 @@ func (w *witness) addApp(ctx context.Context) error {
 	hashing <- struct{}{}
 	_, err := auth.UserAdd(ctx, &pb.AuthUserAddRequest{Name: "app", Password: "first"})
 	<-hashing
-	return errors.Join(err, errorOf(auth.UserChangePassword(ctx, &pb.AuthUserChangePasswordRequest{Name: "app", HashedPassword: passwordHash()})))
+	return errors.Join(err, errorOf(auth.UserChangePassword(
+		ctx,
+		&pb.AuthUserChangePasswordRequest{Name: "app", HashedPassword: passwordHash()},
+	)))
 }
 
 func (w *witness) fill(ctx context.Context) error {
@@ -199,21 +217,32 @@ func (w *witness) write(ctx context.Context) error {
 func (w *witness) verify(ctx context.Context) error {
 	w.token = "" // the password must work too
 	return w.asApp(ctx, func(ctx context.Context) error {
-		return errors.Join(w.verifyKeys(ctx), w.verifyLargeValues(ctx), w.verifyLease(ctx), w.verifyRights(ctx), w.verifyHistory(ctx))
+		return errors.Join(
+			w.verifyKeys(ctx),
+			w.verifyLargeValues(ctx),
+			w.verifyLease(ctx),
+			w.verifyRights(ctx),
+			w.verifyHistory(ctx),
+		)
 	})
 }
 
 func (w *witness) verifyKeys(ctx context.Context) error {
-	small, err := pb.NewKVClient(w.conn).Range(ctx, &pb.RangeRequest{Key: []byte("app/"), RangeEnd: []byte("app/large/")})
+	small, err := pb.NewKVClient(w.conn).Range(ctx, &pb.RangeRequest{
+		Key:      []byte("app/"),
+		RangeEnd: []byte("app/large/"),
+	})
 	if err != nil {
 		return err
 	}
+
 	found := map[string]int64{}
 	for _, kv := range small.Kvs {
 		if bytes.Equal(kv.Key, kv.Value) {
 			found[string(kv.Key)] = kv.ModRevision
 		}
 	}
+
 	for key, revision := range w.revisions {
 		if found[key] != revision {
 			return fmt.Errorf("%s was acknowledged at revision %d, and is found at %d", key, revision, found[key])
@@ -235,7 +264,9 @@ func (w *witness) verifyLargeValues(ctx context.Context) error {
 
 func (w *witness) verifyLease(ctx context.Context) error {
 	lease, err := pb.NewLeaseClient(w.conn).LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: heldLease, Keys: true})
-	if err == nil && (lease.TTL <= 0 || lease.GrantedTTL != heldSeconds || len(lease.Keys) != 1 || string(lease.Keys[0]) != "app/held") {
+	if err == nil &&
+		(lease.TTL <= 0 || lease.GrantedTTL != heldSeconds || len(lease.Keys) != 1 ||
+			string(lease.Keys[0]) != "app/held") {
 		err = fmt.Errorf("the lease has changed: %v", lease)
 	}
 	return err

@@ -26,7 +26,11 @@ import (
 var (
 	scaleGroups = flag.Int("scale-groups", 0, "data groups of TestScale (default 60, or 300 with the tag long)")
 	scaleIdle   = flag.Duration("scale-idle", time.Second, "how long TestScale watches the idle cluster")
-	scaleStages = flag.String("scale-stages", "idle,crash,restart,kill,join,save", "what TestScale does after creating the groups")
+	scaleStages = flag.String(
+		"scale-stages",
+		"idle,crash,restart,kill,join,save",
+		"what TestScale does after creating the groups",
+	)
 )
 
 const (
@@ -48,12 +52,18 @@ func TestScale(t *testing.T) {
 	if *scaleGroups < keyedGroups {
 		t.Fatalf("-scale-groups must be at least %d", keyedGroups)
 	}
+
 	f := fleet{startCluster(t, "--groups", strconv.Itoa(keyedGroups), "--debug"), t}
 	empty := f.memory()
 	f.stage("create", f.create)
 	f.stage("  then at rest", func() { f.await(1, isBalanced) })
 	stages := map[string]func(){
-		"idle": func() { f.idle(empty) }, "crash": f.crash, "restart": f.restart, "kill": f.kill, "join": f.join, "save": f.save,
+		"idle":    func() { f.idle(empty) },
+		"crash":   f.crash,
+		"restart": f.restart,
+		"kill":    f.kill,
+		"join":    f.join,
+		"save":    f.save,
 	}
 	for name := range strings.SplitSeq(*scaleStages, ",") {
 		if stages[name] == nil {
@@ -94,7 +104,8 @@ func (f fleet) stage(name string, do func()) time.Duration {
 	began, used := time.Now(), f.cpu()
 	do()
 	took := time.Since(began)
-	fmt.Printf("%-28s %6.1f s  (%.1f s of processor in the running nodes)\n", name, took.Seconds(), max(f.cpu()-used, 0).Seconds())
+	fmt.Printf("%-28s %6.1f s  (%.1f s of processor in the running nodes)\n",
+		name, took.Seconds(), max(f.cpu()-used, 0).Seconds())
 	return took
 }
 
@@ -170,12 +181,14 @@ func (f fleet) kill() {
 			other = g
 		}
 	}
+
 	key := f.probeKey(f.t, store, uint64(other.ID), "other")
 	time.Sleep(sleepDelay)
 	var stall time.Duration
 	var writing sync.WaitGroup
 	ctx, cancel := context.WithCancel(f.t.Context())
 	defer cancel()
+
 	writing.Go(func() {
 		for ; ctx.Err() == nil; time.Sleep(5 * time.Millisecond) {
 			began := time.Now()
@@ -198,7 +211,8 @@ func (f fleet) kill() {
 	})
 	cancel()
 	writing.Wait()
-	fmt.Printf("  it led %d groups; longest write to another group: %v\n", s.Nodes[2].Leads, stall.Round(time.Millisecond))
+	fmt.Printf("  it led %d groups; longest write to another group: %v\n",
+		s.Nodes[2].Leads, stall.Round(time.Millisecond))
 	f.resume("restart it until ready")
 }
 

@@ -52,7 +52,8 @@ func (c *testCluster) writeWhileDown(t *testing.T, writes *WriteLoad, id, n int,
 func (c *testCluster) writeUntilCompacted(t *testing.T, s Store, down int) {
 	t.Helper()
 	value := make([]byte, 64<<10)
-	write := func() { // the same keys each time: the state does not grow, and a window of it is some chunks
+	// the same keys each time: the state does not grow, and a window of it is some chunks
+	write := func() {
 		ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 		defer cancel()
 		for i := range 20 {
@@ -99,7 +100,8 @@ func (c *testCluster) lastSnapshot(t *testing.T, id int, group uint64, verb stri
 	log := c.readLog(t, id)
 	prefix := fmt.Sprintf(`"raft: snapshot %s" group=%d snapshot.index=`, verb, group)
 	if at := strings.LastIndex(log, prefix); at >= 0 {
-		_, _ = fmt.Sscan(log[at+len(prefix):], &index) // fails only on a line that is still being written
+		// fails only on a line that is still being written
+		_, _ = fmt.Sscan(log[at+len(prefix):], &index)
 	}
 	return index
 }
@@ -116,6 +118,7 @@ func (c *testCluster) caughtUp(t *testing.T, id int) {
 			want = g.Commit
 		}
 	}
+
 	c.eventually(t, fmt.Sprintf("node %d has caught up", id), func() error {
 		st, err := c.Status(id)
 		if err != nil {
@@ -173,6 +176,7 @@ func digest(t *testing.T, file string, group wire.GroupID) (sum [sha256.Size]byt
 	f, err := os.Open(file)
 	must(t, err)
 	defer f.Close()
+
 	r, err := archive.NewReader(f)
 	must(t, err)
 	for {
@@ -218,6 +222,7 @@ func TestKilledWhileInstalling(t *testing.T) {
 			})
 			c.caughtUp(t, victim)
 		}
+
 		for id := 1; id <= c.Size(); id++ {
 			c.caughtUp(t, id)
 			must(t, writes.verifyAt(c, id))
@@ -225,6 +230,7 @@ func TestKilledWhileInstalling(t *testing.T) {
 		c.sameState(t, 1)
 		t.Logf("round %d of %d: killed at all steps, the same state on all nodes", round+1, *installs)
 	}
+
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	must(t, writes.Verify(ctx, stores[0]))
@@ -239,11 +245,13 @@ func TestDiskStaysBounded(t *testing.T) {
 	stores := c.stores(t)
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
+
 	var wg sync.WaitGroup
 	keys, size := 1000, 1000
 	if *soak == 0 { // the same state from fewer requests
 		keys, size, stores = 125, 8000, paced(stores...)
 	}
+
 	value := []byte(strings.Repeat("v", size))
 	for w := range *workers {
 		wg.Go(func() { // the same keys again and again: the state does not grow
@@ -252,7 +260,9 @@ func TestDiskStaysBounded(t *testing.T) {
 			}
 		})
 	}
-	const state = 16 * 1000 * 1100 // keys and values of all writers, and what a tree takes for an item
+
+	// keys and values of all writers, and what a tree takes for an item
+	const state = 16 * 1000 * 1100
 	const gone = 1
 	var maxUsed int64
 	began := time.Now()
@@ -269,12 +279,15 @@ func TestDiskStaysBounded(t *testing.T) {
 			oldest = min(oldest, oldestLogFile(t, c.DataDir(id)))
 		}
 	}
+
 	stop()
 	wg.Wait()
 	made := c.sum(t, "flotilla_snapshot_made_total")
-	t.Logf("%d MiB at most after %v, %v snapshots made; four times the state are %d MiB", maxUsed>>20, time.Since(began).Round(time.Second), made, 4*state>>20)
+	t.Logf("%d MiB at most after %v, %v snapshots made; four times the state are %d MiB",
+		maxUsed>>20, time.Since(began).Round(time.Second), made, 4*state>>20)
 	if maxUsed > 4*state+diskFloor {
-		t.Errorf("a node took %d MiB, more than four times its state of %d MiB and %d for the log", maxUsed>>20, state>>20, diskFloor>>20)
+		t.Errorf("a node took %d MiB, more than four times its state of %d MiB and %d for the log",
+			maxUsed>>20, state>>20, diskFloor>>20)
 	}
 	if made < 6 {
 		t.Errorf("%v snapshots were made: this was no load", made)

@@ -42,6 +42,7 @@ func TestRollingUpgrade(t *testing.T) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer stop()
+
 	stores := paced(c.dialAll(t))
 	wg.Go(func() { writes.Fill(load, stores, 4, "upgrade", 0) })
 	c.awaitWrites(t, writes, 100)
@@ -66,6 +67,7 @@ func TestRollingUpgrade(t *testing.T) {
 			}
 			c.startBehind(t, id, groups)
 		}
+
 		t.Logf("%d upgraded: all nodes are killed", upgraded)
 		before := c.termsAndEpoch(t)
 		c.Kill()
@@ -73,6 +75,7 @@ func TestRollingUpgrade(t *testing.T) {
 		c.awaitWrites(t, writes, 20)
 		c.termsAndEpoch(t).mustFollow(t, before)
 	}
+
 	stop()
 	wg.Wait()
 
@@ -94,7 +97,8 @@ func (c *testCluster) surveysAll(t *testing.T, id int) {
 	t.Helper()
 	c.eventually(t, "a healthy survey", func() error {
 		body, err := c.Get(id, "/v1/status")
-		if err == nil && (!strings.Contains(body, `"verdict":"healthy"`) || strings.Contains(body, `"state":"unknown"`)) {
+		if err == nil &&
+			(!strings.Contains(body, `"verdict":"healthy"`) || strings.Contains(body, `"state":"unknown"`)) {
 			err = fmt.Errorf("node %d says %s", id, body)
 		}
 		return err
@@ -126,10 +130,12 @@ func (c *testCluster) leadInTurn(t *testing.T, writes *WriteLoad) {
 func (c *testCluster) fillMetadata(t *testing.T) {
 	t.Helper()
 	admin := c.dialAll(t).(kvStore).c
-	var running []wire.NodeID // a group with a replica at the dead node would take an election timeout
+	// a group with a replica at the dead node would take an election timeout
+	var running []wire.NodeID
 	for _, id := range c.Running() {
 		running = append(running, wire.NodeID(id))
 	}
+
 	for range 2 { // the log behind the first snapshot may be kept as its tail
 		c.snapshotPastCommit(t, 0, func() {
 			ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)

@@ -34,7 +34,12 @@ func TestAuthBesideOlderNodes(t *testing.T) {
 		{"maintenance/defragment", `{}`, `{}`},
 		{"maintenance/snapshot", `{}`, `"blob"`},
 	} {
-		r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://"+c.nodes[0].etcd+"/v3/"+x[0], strings.NewReader(x[1]))
+		r, err := http.NewRequestWithContext(
+			t.Context(),
+			http.MethodPost,
+			"http://"+c.nodes[0].etcd+"/v3/"+x[0],
+			strings.NewReader(x[1]),
+		)
 		must(t, err)
 		r.Host, r.Close = k.name+".localhost", true
 		response, err := (&http.Client{Timeout: waitTimeout, Transport: &http.Transport{}}).Do(r)

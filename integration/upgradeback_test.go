@@ -33,6 +33,7 @@ func TestUpgradeCanBeUndone(t *testing.T) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer stop()
+
 	kv := c.dialAll(t)
 	wg.Go(func() { keys.Fill(load, []Store{tenant}, 3, "app/key", 0) })
 	wg.Go(func() { plain.Fill(load, paced(kv), 1, "plain", 0) })
@@ -53,6 +54,7 @@ func TestUpgradeCanBeUndone(t *testing.T) {
 				c.rejoinEmpty(t, id)
 			}
 		}
+
 		c.bin = bin
 		c.useFeatures(t, tenant, round)
 		verify(tenant)
@@ -61,6 +63,7 @@ func TestUpgradeCanBeUndone(t *testing.T) {
 		}
 		c.surveysAll(t, 1)
 	}
+
 	c.finalizeForAnotherLife(t)
 	c.compactBySetting(t, keyspace{name: "round-2"})
 	c.awaitWrites(t, keys, 30)
@@ -136,18 +139,22 @@ func (c *testCluster) useFeatures(t *testing.T, tenant *loggedInTenant, round in
 			t.Errorf("%s was restored with %v", earlier, got)
 		}
 	}
+
 	k := c.newKeyspace(t, fmt.Sprint("round-", round))
 	c.etcd(t, 1, k, "kv/put", fields{"key": []byte("k")})
 	c.etcd(t, 1, k, "kv/put", fields{"key": []byte("k"), "ignore_value": true})
 	c.mustCommand(t, "keyspace", "set", k.name, "audit-writes", "on")
 	if oldKnowsLevel4(t) {
 		c.mustCommand(t, "keyspace", "set", k.name, "compaction", "7h")
-	} else if out, err := c.Command("keyspace", "set", k.name, "compaction", "1s"); err == nil || c.bin != *oldBinary && !strings.Contains(out+err.Error(), "--finalize") {
+	} else if out, err := c.Command("keyspace", "set", k.name, "compaction", "1s"); err == nil ||
+		c.bin != *oldBinary && !strings.Contains(out+err.Error(), "--finalize") {
 		t.Errorf("the setting compaction before the upgrade is finalized: %s, %v", out, err)
 	}
+
 	c.mustCommand(t, "keyspace", "copy", k.name, "doomed")
 	c.mustCommand(t, "keyspace", "delete", "doomed", "--revoke", "--yes")
-	c.mustCommand(t, "backup", "configure", "--to", c.Path("backup")) // from 0.4 on, this stores an entry and asks for an audit
+	// from 0.4 on, this stores an entry and asks for an audit
+	c.mustCommand(t, "backup", "configure", "--to", c.Path("backup"))
 	c.mustCommand(t, "snapshot", "save", c.Path(k.name+".snap"))
 	c.mustCommand(t, "group", "snapshot", strconv.FormatUint(k.group, 10))
 	tenant.addUser(t, k.name)
@@ -159,7 +166,9 @@ func (c *testCluster) compactBySetting(t *testing.T, k keyspace) {
 	t.Helper()
 	c.etcd(t, 1, k, "kv/range", fields{"key": []byte("k"), "revision": 2})
 	size := func() string {
-		return regexp.MustCompile(`"size_bytes":\d+`).FindString(c.mustCommand(t, "keyspace", "show", k.name, "-o", "json"))
+		return regexp.MustCompile(`"size_bytes":\d+`).FindString(
+			c.mustCommand(t, "keyspace", "show", k.name, "-o", "json"),
+		)
 	}
 	before := size()
 	c.mustCommand(t, "keyspace", "set", k.name, "compaction", "default")
@@ -214,7 +223,9 @@ func (c *testCluster) finalize(t *testing.T) {
 // restoredTenant makes a new keyspace of the backup of tenant, once that has all its writes.
 func (c *testCluster) restoredTenant(t *testing.T, tenant *loggedInTenant, name string) *loggedInTenant {
 	t.Helper()
-	revision, _ := strconv.ParseInt(tenant.must(t, "root", "kv/put", fields{"key": []byte("last")}).Header.Revision, 10, 64)
+	revision, _ := strconv.ParseInt(
+		tenant.must(t, "root", "kv/put", fields{"key": []byte("last")}).Header.Revision, 10, 64,
+	)
 	c.eventually(t, "the backup catches up", func() error {
 		time.Sleep(500 * time.Millisecond)
 		list := c.mustCommand(t, "backup", "list", tenant.name, "-o", "json")
@@ -226,5 +237,10 @@ func (c *testCluster) restoredTenant(t *testing.T, tenant *loggedInTenant, name 
 		return fmt.Errorf("revision %d is not in %s", revision, list)
 	})
 	c.mustCommand(t, "keyspace", "restore", tenant.name, "--as", name)
-	return &loggedInTenant{keyspace: keyspace{name: name}, ports: tenant.ports, users: tenant.users, mebibytes: tenant.mebibytes}
+	return &loggedInTenant{
+		keyspace:  keyspace{name: name},
+		ports:     tenant.ports,
+		users:     tenant.users,
+		mebibytes: tenant.mebibytes,
+	}
 }

@@ -37,6 +37,7 @@ func TestUpgradeGate(t *testing.T) {
 	for id := 1; id <= 3; id++ {
 		restart(id, c.bin, false)
 	}
+
 	putAgain()
 	restart(3, *oldBinary, false)
 	putAgain()

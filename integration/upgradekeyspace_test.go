@@ -17,9 +17,19 @@ func TestFirstKeyspaceWaitsForTheUpgrade(t *testing.T) {
 	if _, err := c.Command("keyspace", "list"); err == nil {
 		t.Fatal("this test is for version 0.1, but the older program has keyspaces")
 	}
+
 	create := func(name string, wants ...string) {
 		c.eventually(t, "the answer to a creation", func() error {
-			_, err := run(newBinary, "keyspace", "create", name, "--endpoints", c.Endpoints()[0], "--tls-dir", c.AdminCertificate())
+			_, err := run(
+				newBinary,
+				"keyspace",
+				"create",
+				name,
+				"--endpoints",
+				c.Endpoints()[0],
+				"--tls-dir",
+				c.AdminCertificate(),
+			)
 			said := fmt.Sprint(err)
 			for _, want := range wants {
 				if strings.Contains(said, want) {

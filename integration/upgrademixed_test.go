@@ -43,6 +43,7 @@ func TestKeyspacesDuringUpgrade(t *testing.T) {
 		c.etcd(t, 1, k, "kv/put", fields{"key": []byte("first"), "value": []byte(k.name)})
 		c.mustCommand(t, "group", "snapshot", strconv.FormatUint(k.group, 10))
 	}
+
 	for upgraded := 1; upgraded <= c.Size(); upgraded++ {
 		c.stopAndIdentify(t, upgraded)
 		c.nodes[upgraded-1].bin = c.bin
@@ -60,6 +61,7 @@ func TestKeyspacesDuringUpgrade(t *testing.T) {
 			c.deleteInMixedCluster(t, upgraded)
 		}
 	}
+
 	for _, k := range spaces {
 		got := c.etcd(t, 1, k, "kv/range", fields{"key": []byte("first")}).Kvs
 		if len(got) != 1 || string(got[0].Value) != k.name {
@@ -82,6 +84,7 @@ func (c *testCluster) newKeyspace(t *testing.T, name string) keyspace {
 	if json.Unmarshal([]byte(out), &made) != nil || made.Group == 0 {
 		t.Fatalf("keyspace create printed %s", out)
 	}
+
 	k := keyspace{name: name, group: made.Group}
 	c.eventually(t, "the voters of "+name, func() error {
 		st, err := c.Status(1)
@@ -126,7 +129,10 @@ func (c *testCluster) lead(t *testing.T, group uint64, id int) {
 func (c *testCluster) fillLarge(t *testing.T, k keyspace) {
 	t.Helper()
 	for i := range largeKeys {
-		c.etcd(t, i+1, k, "kv/put", fields{"key": fmt.Append(nil, "large/", i), "value": bytes.Repeat([]byte("v"), largeValue)})
+		c.etcd(t, i+1, k, "kv/put", fields{
+			"key":   fmt.Append(nil, "large/", i),
+			"value": bytes.Repeat([]byte("v"), largeValue),
+		})
 	}
 }
 
@@ -136,14 +142,22 @@ func (c *testCluster) useAtEveryNode(t *testing.T, k keyspace) {
 	for id := 1; id <= c.Size(); id++ {
 		key := fmt.Append(nil, "small/", id)
 		put := c.etcd(t, id, k, "kv/put", fields{"key": key})
-		events := c.etcd(t, id, k, "watch", fields{"create_request": fields{"key": key, "start_revision": put.Header.Revision}}).Events
+		events := c.etcd(t, id, k, "watch", fields{
+			"create_request": fields{"key": key, "start_revision": put.Header.Revision},
+		}).Events
 		if len(events) != 1 || !bytes.Equal(events[0].Kv.Key, key) {
 			t.Fatalf("node %d, %s: the watch of a put has %v", id, k.name, events)
 		}
+
 		for _, serializable := range []bool{false, true} {
-			got := c.etcd(t, id, k, "kv/range", fields{"key": []byte("large/"), "range_end": []byte("large0"), "serializable": serializable}).Kvs
+			got := c.etcd(t, id, k, "kv/range", fields{
+				"key":          []byte("large/"),
+				"range_end":    []byte("large0"),
+				"serializable": serializable,
+			}).Kvs
 			// A serializable read may come from a replica that has not applied the last puts.
-			if !serializable && len(got) != largeKeys || slices.ContainsFunc(got, func(r record) bool { return len(r.Value) != largeValue }) {
+			if !serializable && len(got) != largeKeys ||
+				slices.ContainsFunc(got, func(r record) bool { return len(r.Value) != largeValue }) {
 				t.Fatalf("node %d, %s: a range has %d keys, or a value of the wrong size", id, k.name, len(got))
 			}
 		}
@@ -157,8 +171,10 @@ func (c *testCluster) watchLargeRevision(t *testing.T, k keyspace) {
 	span["start_revision"], span["prev_kv"] = c.etcd(t, 1, k, "kv/deleterange", span).Header.Revision, true
 	for id := 1; id <= c.Size(); id++ {
 		events := c.etcd(t, id, k, "watch", fields{"create_request": span}).Events
-		if len(events) != largeKeys || slices.ContainsFunc(events, func(e event) bool { return len(e.Prev.Value) != largeValue }) {
-			t.Fatalf("node %d, %s: the watch of a large revision has %d events, or lacks a previous value", id, k.name, len(events))
+		if len(events) != largeKeys ||
+			slices.ContainsFunc(events, func(e event) bool { return len(e.Prev.Value) != largeValue }) {
+			t.Fatalf("node %d, %s: the watch of a large revision has %d events, or lacks a previous value",
+				id, k.name, len(events))
 		}
 	}
 	c.fillLarge(t, k)
@@ -175,12 +191,15 @@ func (c *testCluster) deleteInMixedCluster(t *testing.T, upgraded int) {
 				t.Logf("%d upgraded: node %d is asked to %v, led by node %d", upgraded, asked, args, leader)
 				c.lead(t, group, leader)
 				deleted = append(deleted, group)
-				_, err := run(c.bin, append(args, "--endpoints", c.nodes[asked-1].Peer, "--tls-dir", c.AdminCertificate())...)
+				_, err := run(c.bin, append(
+					args, "--endpoints", c.nodes[asked-1].Peer, "--tls-dir", c.AdminCertificate(),
+				)...)
 				must(t, err)
 			}
 			k := c.newKeyspace(t, "doomed") // the name is free again each time
 			c.etcd(t, k.voters[0], k, "kv/put", fields{"key": []byte("k")})
-			c.mustCommand(t, "group", "snapshot", strconv.FormatUint(k.group, 10)) // so that there are files to remove
+			// so that there are files to remove
+			c.mustCommand(t, "group", "snapshot", strconv.FormatUint(k.group, 10))
 			remove(k.group, k.voters[place], "keyspace", "delete", k.name, "--yes")
 
 			var made struct{ ID uint64 }
@@ -191,6 +210,7 @@ func (c *testCluster) deleteInMixedCluster(t *testing.T, upgraded int) {
 			remove(made.ID, []int{1, 2, 4}[place], "group", "delete", strconv.FormatUint(made.ID, 10))
 		}
 	}
+
 	for id := 1; id <= c.Size(); id++ {
 		c.eventually(t, fmt.Sprintf("node %d is ready and rid of the deleted replicas", id), func() error {
 			if n, err := c.Metric(id, "flotilla_quarantined_groups"); err != nil || n != 0 {
@@ -249,10 +269,12 @@ func callEtcd(ctx context.Context, addr, keyspace, token, path string, request f
 	if err != nil {
 		return etcdAnswer{}, err
 	}
+
 	r.Host, r.Close = keyspace+".localhost", true
 	if token != "" {
 		r.Header.Set("Authorization", token)
 	}
+
 	response, err := (&http.Client{Timeout: waitTimeout, Transport: &http.Transport{}}).Do(r)
 	if err != nil {
 		return etcdAnswer{}, err
@@ -262,6 +284,7 @@ func callEtcd(ctx context.Context, addr, keyspace, token, path string, request f
 		said, _ := io.ReadAll(response.Body)
 		return etcdAnswer{}, fmt.Errorf("%s: %s", response.Status, said)
 	}
+
 	for decoder := json.NewDecoder(response.Body); ; {
 		var message struct {
 			etcdAnswer

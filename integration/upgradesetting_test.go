@@ -26,19 +26,35 @@ func buildWithNovelSetting(t *testing.T) string {
 	for file, edits := range map[string]*strings.Replacer{
 		"../internal/format/level/table.go": strings.NewReplacer(`3: "DeleteRange",`, "", `15: "SetQuota",`, ""),
 		"../catalog/settings.go": strings.NewReplacer(
-			"AuditWrites bool", "AuditWrites, Novel bool", "w.AuditWrites == o.AuditWrites", "w.AuditWrites == o.AuditWrites && w.Novel == o.Novel"),
+			"AuditWrites bool",
+			"AuditWrites, Novel bool",
+			"w.AuditWrites == o.AuditWrites",
+			"w.AuditWrites == o.AuditWrites && w.Novel == o.Novel",
+		),
 		"../catalog/steward/settings.go": strings.NewReplacer(
-			`"audit-writes": `, `"novel": boolSetting("novel", wordOff, wordOn, func(w *catalog.Wishes) *bool { return &w.Novel }), "audit-writes": `),
+			`"audit-writes": `,
+			`"novel": boolSetting("novel", wordOff, wordOn, func(w *catalog.Wishes) *bool { return &w.Novel }), "audit-writes": `,
+		),
 	} {
 		source, err := os.ReadFile(file)
 		must(err)
 		replaced[file] = filepath.Join(dir, filepath.Base(filepath.Dir(file))+"-"+filepath.Base(file))
 		must(os.WriteFile(replaced[file], []byte(edits.Replace(string(source))), 0o600))
 	}
+
 	overlay, err := json.Marshal(fields{"Replace": replaced})
 	must(err)
 	must(os.WriteFile(filepath.Join(dir, "overlay.json"), overlay, 0o600))
-	build := exec.CommandContext(t.Context(), "go", "build", "-overlay", filepath.Join(dir, "overlay.json"), "-o", dir, "../cmd/flotilla")
+	build := exec.CommandContext(
+		t.Context(),
+		"go",
+		"build",
+		"-overlay",
+		filepath.Join(dir, "overlay.json"),
+		"-o",
+		dir,
+		"../cmd/flotilla",
+	)
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
@@ -67,6 +83,7 @@ func TestNewSettingIsRefusedBesideOlderNodes(t *testing.T) {
 	if !strings.Contains(fmt.Sprint(err), "--finalize") {
 		t.Fatalf("a new operation at the etcd port: %v", err)
 	}
+
 	atNode1("nodes [2 3]", finalize...)
 	atNode1("<nil>", "keyspace", "set", k.name, "audit-writes", "on")
 	for id := 2; id <= 3; id++ {
@@ -74,8 +91,10 @@ func TestNewSettingIsRefusedBesideOlderNodes(t *testing.T) {
 		c.surveysAll(t, id)
 		c.changeProgram(t, id, novel)
 	}
+
 	atNode1("flotilla cluster upgrade --finalize", set...)
-	atNode1("--finalize", "keyspace", "quota", k.name, "1GiB", "--timeout", "8s") // only the leader checks this one
+	// only the leader checks this one
+	atNode1("--finalize", "keyspace", "quota", k.name, "1GiB", "--timeout", "8s")
 	atNode1("<nil>", finalize...)
 	atNode1("<nil>", "keyspace", "quota", k.name, "1GiB")
 	atNode1("<nil>", set...)

@@ -38,11 +38,15 @@ func (c *testCluster) newTenant(t *testing.T, name string) *loggedInTenant {
 	for _, node := range c.nodes {
 		n.ports = append(n.ports, node.etcd)
 	}
+
 	n.must(t, "", "auth/user/add", fields{"name": "root", "password": "secret of root"})
 	n.must(t, "", "auth/user/grant", fields{"user": "root", "role": "root"})
 	n.must(t, "", "auth/enable", fields{})
 	n.must(t, "root", "auth/role/add", fields{"name": "app"})
-	n.must(t, "root", "auth/role/grant", fields{"name": "app", "perm": fields{"permType": "READWRITE", "key": []byte("app/"), "range_end": []byte("app0")}})
+	n.must(t, "root", "auth/role/grant", fields{
+		"name": "app",
+		"perm": fields{"permType": "READWRITE", "key": []byte("app/"), "range_end": []byte("app0")},
+	})
 	n.addUser(t, "app")
 	n.grow(t, 20)
 	n.must(t, "app", "lease/grant", fields{"ID": tenantLease, "TTL": tenantLeaseSeconds})
@@ -61,7 +65,11 @@ func (n *loggedInTenant) call(ctx context.Context, user, path string, request fi
 			return answer, err
 		}
 	}
-	login, err := callEtcd(ctx, port, n.name, "", "auth/authenticate", fields{"name": user, "password": "secret of " + user})
+
+	login, err := callEtcd(ctx, port, n.name, "", "auth/authenticate", fields{
+		"name":     user,
+		"password": "secret of " + user,
+	})
 	if err != nil {
 		return login, err
 	}
@@ -137,6 +145,7 @@ func (n *loggedInTenant) verify(t *testing.T, writes *WriteLoad) {
 			t.Errorf("%s reads beyond its role: %v", user, err)
 		}
 	}
+
 	if err := writes.Verify(t.Context(), n); err != nil {
 		t.Fatalf("%s: %v", n.name, err)
 	}

@@ -87,6 +87,7 @@ func DecodeCommand(b []byte) (Command, error) {
 	if r.Err() == nil && version != commandVersion {
 		r.Fail(fmt.Sprintf("command of version %d", version), wire.ErrInvalid)
 	}
+
 	c := Command{Op: Op(r.UintMax(math.MaxUint8))}
 	switch {
 	case c.Op == OpPut && n == 8:
@@ -100,6 +101,7 @@ func DecodeCommand(b []byte) (Command, error) {
 	default:
 		r.Fail("command", wire.ErrInvalid)
 	}
+
 	if err := r.Done(); err != nil {
 		return Command{}, err
 	}

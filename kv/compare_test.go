@@ -24,11 +24,13 @@ func TestComparedStateKeepsItsFormat(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	frozen, format, err := m.FreezeToCompare()
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer frozen.Close()
+
 	sum := sha256.New()
 	_, err = frozen.WriteTo(sum)
 	const want = "kv 1: 1e3ec2baaa224fda5349e9242d60b357c4a743ad2a5a678da555dc2c790f9030"

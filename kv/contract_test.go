@@ -13,7 +13,8 @@ func TestContract(t *testing.T) {
 	machinetest.Run(t, machinetest.Harness{
 		New: func(testing.TB) multiraft.Snapshotter { return New() },
 		Command: func(rng *rand.Rand) []byte {
-			c := (&traffic{rng: rng, opened: 150}).next() // sessions that are not open yet are expired
+			// sessions that are not open yet are expired
+			c := (&traffic{rng: rng, opened: 150}).next()
 			return AppendCommand(nil, &c)
 		},
 		Query: func(rng *rand.Rand) []byte {

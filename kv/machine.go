@@ -33,7 +33,8 @@ func New() *Machine {
 // may mean something to a replica of a newer version, and skipping it would make the two differ.
 func (m *Machine) Apply(batch []multiraft.Command) ([][]byte, error) {
 	results := make([][]byte, len(batch))
-	buf := make([]byte, 0, len(batch)*resultBytes) // one allocation for all; it never grows, so slices of it stay
+	// one allocation for all; it never grows, so slices of it stay
+	buf := make([]byte, 0, len(batch)*resultBytes)
 	for i := range batch {
 		c, err := DecodeCommand(batch[i].Data)
 		if err != nil {
@@ -78,6 +79,7 @@ func (m *Machine) writeOnce(c *Command) Result {
 	case c.Sequence == 0 || c.Acked > c.Sequence:
 		return Result{Status: StatusInvalid}
 	}
+
 	m.sessions.acknowledge(s, c.Acked)
 	switch {
 	case c.Sequence < s.acked:
@@ -85,6 +87,7 @@ func (m *Machine) writeOnce(c *Command) Result {
 	case c.Sequence-s.acked >= MaxWindow:
 		return Result{Status: StatusWindow}
 	}
+
 	m.sessions.fit(s, c.Sequence)
 	kept := *s.at(c.Sequence)
 	if kept.status == 0 {

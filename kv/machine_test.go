@@ -24,10 +24,12 @@ func apply(t testing.TB, m *Machine, cs ...Command) []Result {
 	for i := range cs {
 		batch[i] = multiraft.Command{Index: wire.Index(i + 1), Term: 1, Data: AppendCommand(nil, &cs[i])}
 	}
+
 	raw, err := m.Apply(batch)
 	if err != nil {
 		t.Fatalf("Apply: %v", err)
 	}
+
 	results := make([]Result, len(raw))
 	for i := range raw {
 		results[i], err = DecodeResult(raw[i])
@@ -111,6 +113,7 @@ func TestMachineAgainstMap(t *testing.T) {
 		if rng.IntN(2) == 0 {
 			c.Require = AtRevision(old.revision + Revision(rng.IntN(2)))
 		}
+
 		want := Result{Status: StatusOK}
 		switch required, conditional := c.Require.Revision(); {
 		case conditional && required != old.revision:
@@ -126,6 +129,7 @@ func TestMachineAgainstMap(t *testing.T) {
 			want.Revision = revision
 			model[key] = entry{string(c.Value), revision}
 		}
+
 		if got := apply(t, m, c)[0]; got != want {
 			t.Fatalf("%+v: got %+v, want %+v", c, got, want)
 		}
@@ -134,14 +138,17 @@ func TestMachineAgainstMap(t *testing.T) {
 			t.Fatalf("get %s: got %+v %v, want %+v %v", key, it, ok, e, exists)
 		}
 	}
+
 	var want []Item
 	for _, key := range slices.Sorted(maps.Keys(model)) {
 		want = append(want, Item{Key: []byte(key), Value: []byte(model[key].value), Revision: model[key].revision})
 	}
+
 	got, _ := scanAll(t, m, "", 7)
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Fatalf("scan differs (-want +got):\n%s", diff)
 	}
+
 	size := 0
 	for key, e := range model {
 		size += len(key) + len(e.value)
@@ -187,6 +194,7 @@ func TestInvalidWritesChangeNothing(t *testing.T) {
 	if m.Hash() != h {
 		t.Error("a refused command changed the state")
 	}
+
 	ok := []Command{{Op: OpPut, Key: make([]byte, MaxKeyBytes), Value: make([]byte, MaxValueBytes)}}
 	if got := apply(t, m, ok...)[0]; got.Status != StatusOK {
 		t.Errorf("at the limits: %+v", got)
@@ -234,11 +242,13 @@ func TestScanPages(t *testing.T) {
 	for i := range 10 {
 		apply(t, m, put(fmt.Sprintf("big/%d", i), big))
 	}
+
 	apply(t, m, put("bih", ""), put("max", strings.Repeat("y", MaxValueBytes)), put("max2", "z"))
 	items, pages := scanAll(t, m, "big/", 0)
 	if len(items) != 10 || pages != 4 {
 		t.Errorf("10 quarter pages: %d items in %d pages, want 3 a page", len(items), pages)
 	}
+
 	raw, err := m.Query(AppendScan(nil, Scan{Prefix: []byte("max")}))
 	if err != nil {
 		t.Fatal(err)
@@ -249,6 +259,7 @@ func TestScanPages(t *testing.T) {
 	if items, _ := scanAll(t, m, "", 1); len(items) != 13 {
 		t.Errorf("one by one: %d items", len(items))
 	}
+
 	for i := range 3 * MaxPageItems {
 		apply(t, m, put(fmt.Sprintf("n/%05d", i), "v"))
 	}
@@ -297,6 +308,7 @@ func BenchmarkApplyPut(b *testing.B) {
 		c.Key = fmt.Appendf(nil, "key-%06d", i)
 		batch[i].Data = AppendCommand(nil, &c)
 	}
+
 	b.ReportAllocs()
 	for b.Loop() {
 		for i := range batch {

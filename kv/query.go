@@ -64,6 +64,7 @@ func (m *Machine) Query(request []byte) ([]byte, error) {
 	if version := r.Uint(); r.Err() == nil && version != commandVersion {
 		r.Fail("query version", wire.ErrInvalid)
 	}
+
 	switch op := r.UintMax(math.MaxUint8); {
 	case op == queryGet && n == 3:
 		key := r.Bytes()
@@ -78,8 +79,13 @@ func (m *Machine) Query(request []byte) ([]byte, error) {
 	case op == queryStats && n == 2 && r.Done() == nil:
 		return m.stats(), nil
 	}
+
 	r.Fail("query", wire.ErrInvalid) // an earlier failure stays
-	return nil, &wire.Error{Code: wire.CodeBadRequest, Detail: "query not understood", Cause: r.Err()}
+	return nil, &wire.Error{
+		Code:   wire.CodeBadRequest,
+		Detail: "query not understood",
+		Cause:  r.Err(),
+	}
 }
 
 // get answers [status, revision, value].
@@ -103,6 +109,7 @@ func (m *Machine) scan(s Scan) []byte {
 	if len(s.After) > 0 {
 		from = max(prefix, string(s.After)+"\x00") // the least key after After
 	}
+
 	var body []byte
 	count, more := 0, false
 	m.tree.Ascend(from, func(key string, it item) bool {
@@ -162,8 +169,13 @@ func DecodePage(b []byte) (Page, error) {
 	if n > 1 {
 		p.Items = make([]Item, 0, n/3)
 	}
+
 	for range n / 3 {
-		p.Items = append(p.Items, Item{Key: r.Bytes(), Value: r.Bytes(), Revision: Revision(r.Uint())})
+		p.Items = append(p.Items, Item{
+			Key:      r.Bytes(),
+			Value:    r.Bytes(),
+			Revision: Revision(r.Uint()),
+		})
 	}
 	if err := r.Done(); err != nil {
 		return Page{}, err
@@ -176,7 +188,13 @@ func DecodeStats(b []byte) (Stats, error) {
 	var r wire.Reader
 	r.Reset(b)
 	r.Array(5)
-	s := Stats{Keys: r.Uint(), Bytes: r.Uint(), Revision: Revision(r.Uint()), Sessions: r.Uint(), Results: r.Uint()}
+	s := Stats{
+		Keys:     r.Uint(),
+		Bytes:    r.Uint(),
+		Revision: Revision(r.Uint()),
+		Sessions: r.Uint(),
+		Results:  r.Uint(),
+	}
 	if err := r.Done(); err != nil {
 		return Stats{}, err
 	}

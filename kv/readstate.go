@@ -42,6 +42,7 @@ func (m *Machine) read(s *stateReader) error {
 			m.sessions.pushBack(next)
 		}
 	}
+
 	last := ""
 	for ; err == nil && items > 0; items-- {
 		var key, value []byte
@@ -76,8 +77,12 @@ func (m *Machine) readSession(r *wire.Reader) *session {
 	if size > 0 {
 		s.ring = make([]outcome, size)
 	}
+
 	for i := range kept {
-		o := outcome{status: Status(r.UintMax(uint64(StatusInvalid))), revision: Revision(r.UintMax(uint64(m.revision)))}
+		o := outcome{
+			status:   Status(r.UintMax(uint64(StatusInvalid))),
+			revision: Revision(r.UintMax(uint64(m.revision))),
+		}
 		if o.status == 0 && (o.revision != 0 || i == kept-1) {
 			r.Fail("result of a session", wire.ErrInvalid)
 		}
@@ -91,7 +96,8 @@ func (m *Machine) readItem(r *wire.Reader, last string) (key, value []byte, revi
 	r.Array(3)
 	key, value = r.Bytes(), r.Bytes()
 	revision = Revision(r.UintMax(uint64(m.revision)))
-	if r.Err() == nil && (len(key) > MaxKeyBytes || len(value) > MaxValueBytes || revision == 0 || string(key) <= last) {
+	if r.Err() == nil &&
+		(len(key) > MaxKeyBytes || len(value) > MaxValueBytes || revision == 0 || string(key) <= last) {
 		r.Fail("item", wire.ErrInvalid)
 	}
 	return key, value, revision

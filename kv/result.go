@@ -25,7 +25,11 @@ func DecodeResult(b []byte) (Result, error) {
 	var r wire.Reader
 	r.Reset(b)
 	r.Array(3)
-	res := Result{Status: Status(r.UintMax(math.MaxUint8)), Revision: Revision(r.Uint()), Session: SessionID(r.Uint())}
+	res := Result{
+		Status:   Status(r.UintMax(math.MaxUint8)),
+		Revision: Revision(r.Uint()),
+		Session:  SessionID(r.Uint()),
+	}
 	if err := r.Done(); err != nil {
 		return Result{}, err
 	}

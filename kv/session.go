@@ -72,7 +72,8 @@ func (t *sessions) pushBack(s *session) {
 	s.place = t.byUse.PushBack(s)
 	t.byID[s.id] = s
 	t.results += len(s.ring)
-	assert.That(len(t.byID) <= MaxSessions && t.results <= MaxResults, "%d sessions with %d results", len(t.byID), t.results)
+	assert.That(len(t.byID) <= MaxSessions && t.results <= MaxResults, "%d sessions with %d results",
+		len(t.byID), t.results)
 }
 
 // fit grows s's ring to cover sequence q, which lies within MaxWindow of the mark. If that would exceed MaxResults, the least
@@ -82,10 +83,12 @@ func (t *sessions) fit(s *session, q Sequence) {
 	if need <= len(s.ring) {
 		return
 	}
+
 	size := max(firstResults, len(s.ring))
 	for size < need {
 		size *= 2
 	}
+
 	for t.results+size-len(s.ring) > MaxResults && t.oldest() != s {
 		t.drop(t.oldest())
 	}

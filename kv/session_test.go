@@ -32,6 +32,7 @@ func TestRepeatedSequenceAppliesOnce(t *testing.T) {
 	if got := apply(t, m, in(first, s, 1, 1))[0]; got != (Result{Status: StatusOK, Revision: 1}) {
 		t.Fatalf("first: %+v", got)
 	}
+
 	apply(t, m, in(put("a", "2"), s, 2, 1))
 	h := m.Hash()
 	if got := apply(t, m, in(first, s, 1, 1))[0]; got != (Result{Status: StatusOK, Revision: 1}) {
@@ -43,6 +44,7 @@ func TestRepeatedSequenceAppliesOnce(t *testing.T) {
 	if m.Hash() != h {
 		t.Error("a repeated sequence changed the state")
 	}
+
 	failed := put("a", "3")
 	failed.Require = AtRevision(99)
 	want := Result{Status: StatusConflict, Revision: 2}
@@ -76,6 +78,7 @@ func TestSessionRefusals(t *testing.T) {
 			t.Errorf("%s: %+v, want status %d", name, got, c.want)
 		}
 	}
+
 	if got := stats(t, m).Revision; got != before {
 		t.Errorf("refused commands raised the revision from %d to %d", before, got)
 	}
@@ -96,11 +99,13 @@ func TestSessionsAreBounded(t *testing.T) {
 	for i := range ids {
 		ids[i] = both(Command{Op: OpOpen}).Session
 	}
+
 	both(in(put("keep", "1"), ids[0], 1, 1)) // used: now ids[1] is the oldest
 	newest := both(Command{Op: OpOpen}).Session
 	if got := both(in(put("x", "1"), ids[1], 1, 1)); got.Status != StatusSessionExpired {
 		t.Errorf("oldest session: %+v", got)
 	}
+
 	for _, s := range []SessionID{ids[0], ids[2], newest} {
 		if got := both(in(put("y", "1"), s, 2, 2)); got.Status != StatusOK {
 			t.Errorf("session %d: %+v", s, got)
@@ -150,15 +155,23 @@ func TestExactlyOnceUnderRepetition(t *testing.T) {
 		}
 		clients := make([]client, 5)
 		for i := range clients {
-			clients[i] = client{id: open(t, m), next: 1, low: 1, done: map[Sequence]Result{}, reordering: 1 + rng.IntN(40)}
+			clients[i] = client{
+				id:         open(t, m),
+				next:       1,
+				low:        1,
+				done:       map[Sequence]Result{},
+				reordering: 1 + rng.IntN(40),
+			}
 			log = append(log, Command{Op: OpOpen})
 		}
+
 		for range 3000 {
 			c := &clients[rng.IntN(len(clients))]
 			if int(c.next-c.low) < c.reordering {
 				c.late = append(c.late, in(put(fmt.Sprintf("%d/%d", c.id, c.next), "x"), c.id, c.next, c.low))
 				c.next++
 			}
+
 			at := rng.IntN(len(c.late))
 			cmd := c.late[at]
 			log = append(log, cmd)
@@ -176,6 +189,7 @@ func TestExactlyOnceUnderRepetition(t *testing.T) {
 			case !seen && got.Status != StatusOK:
 				t.Fatalf("seed %d: sequence %d: %+v", seed, cmd.Sequence, got)
 			}
+
 			c.done[cmd.Sequence] = got
 			if rng.IntN(3) == 0 {
 				for c.done[c.low].Status != 0 {
@@ -183,6 +197,7 @@ func TestExactlyOnceUnderRepetition(t *testing.T) {
 				}
 			}
 		}
+
 		applied := 0
 		for _, c := range clients {
 			applied += len(c.done)
@@ -190,6 +205,7 @@ func TestExactlyOnceUnderRepetition(t *testing.T) {
 		if got := stats(t, m); got.Revision != Revision(applied) || got.Keys != uint64(applied) {
 			t.Fatalf("seed %d: %d sequences made %d writes of %d keys", seed, applied, got.Revision, got.Keys)
 		}
+
 		for len(log) > 0 { // the twin sees other batches
 			n := min(1+rng.IntN(50), len(log))
 			apply(t, twin, log[:n]...)
@@ -213,6 +229,7 @@ func FuzzApply(f *testing.F) {
 	} {
 		f.Add(AppendCommand(nil, &c), AppendScan(nil, Scan{Prefix: []byte("a"), After: []byte("a"), Limit: 3}))
 	}
+
 	f.Add([]byte{0xdd, 0xff, 0xff, 0xff, 0xff}, []byte{0xc6, 0xff, 0xff, 0xff, 0xff})
 	f.Fuzz(func(t *testing.T, data, query []byte) {
 		m, twin := New(), New()
@@ -241,6 +258,7 @@ func FuzzDecodeAnswers(f *testing.F) {
 		}
 		f.Add(answer)
 	}
+
 	f.Add([]byte{0xdd, 0x00, 0x00, 0x0b, 0xb9, 0xc3})
 	f.Fuzz(func(t *testing.T, b []byte) {
 		_, _ = DecodeResult(b)

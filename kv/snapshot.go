@@ -28,7 +28,12 @@ type frozen struct {
 // nodes and session results that they touch.
 func (m *Machine) Freeze() (multiraft.Frozen, error) {
 	t := m.sessions
-	f := &frozen{tree: m.tree.Copy(), revision: m.revision, last: t.last, sessions: make([]session, 0, len(t.byID))}
+	f := &frozen{
+		tree:     m.tree.Copy(),
+		revision: m.revision,
+		last:     t.last,
+		sessions: make([]session, 0, len(t.byID)),
+	}
 	for e := t.byUse.Front(); e != nil; e = e.Next() {
 		s := e.Value.(*session)
 		f.sessions = append(f.sessions, session{id: s.id, acked: s.acked, ring: s.ring})
@@ -71,6 +76,7 @@ func (f *frozen) WriteTo(w io.Writer) (int64, error) {
 		b = appendSession(b[:0], &f.sessions[i])
 		put(b)
 	}
+
 	f.tree.Scan(func(key string, it item) bool {
 		b = appendText(appendText(wire.AppendArray(b[:0], 3), key), it.value)
 		b = wire.AppendUint(b, uint64(it.revision))

@@ -70,6 +70,7 @@ func (g *traffic) next() Command {
 	if g.rng.IntN(3) == 0 {
 		c.Require = AtRevision(Revision(g.rng.IntN(2000)))
 	}
+
 	if g.rng.IntN(5) > 0 {
 		low := Sequence(1 + g.rng.IntN(8))
 		c = in(c, g.some(), low+Sequence(g.rng.IntN(1<<g.rng.IntN(11))), low)
@@ -104,10 +105,12 @@ func TestSnapshotGoesOnAlike(t *testing.T) {
 		if s := stats(t, m); n == 20_000 && (s.Sessions != MaxSessions || s.Results < 2*MaxSessions) {
 			t.Fatalf("the traffic has become too tame: %+v", s)
 		}
+
 		twin := restored(t, stateOf(t, m))
 		if m.Hash() != twin.Hash() || stats(t, m) != stats(t, twin) {
 			t.Fatalf("%d commands: the restored machine differs: %+v, %+v", n, stats(t, m), stats(t, twin))
 		}
+
 		again := append(before[max(0, n-2000):], g.commands(5000)...)
 		if diff := cmp.Diff(apply(t, m, again...), apply(t, twin, again...)); diff != "" {
 			t.Fatalf("%d commands: the restored machine answers otherwise (-was +restored):\n%s", n, diff)
@@ -173,8 +176,16 @@ func TestEqualStatesAreEqualBytes(t *testing.T) {
 func small(t testing.TB) *Machine {
 	m := New()
 	first, second := open(t, m), open(t, m)
-	apply(t, m, in(put("a", "1"), first, 1, 1), in(put("b", ""), first, 9, 2), in(put("key", strings.Repeat("x", 300)), second, 1, 1),
-		Command{Op: OpDelete, Key: []byte("a")}, in(put("c", "3"), first, 11, 4), Command{Op: OpOpen})
+	apply(
+		t,
+		m,
+		in(put("a", "1"), first, 1, 1),
+		in(put("b", ""), first, 9, 2),
+		in(put("key", strings.Repeat("x", 300)), second, 1, 1),
+		Command{Op: OpDelete, Key: []byte("a")},
+		in(put("c", "3"), first, 11, 4),
+		Command{Op: OpOpen},
+	)
 	return m
 }
 
@@ -195,6 +206,7 @@ func TestRestoreIsAllOrNothing(t *testing.T) {
 	for n := range state {
 		refused(fmt.Sprintf("cut off at %d", n), bytes.NewReader(state[:n]))
 	}
+
 	refused("goes on", bytes.NewReader(append(bytes.Clone(state), 0)))
 	refused("goes on later", io.MultiReader(bytes.NewReader(state), bytes.NewReader([]byte{0xc0})))
 	lost := errors.New("the stream cannot be trusted")
@@ -203,11 +215,13 @@ func TestRestoreIsAllOrNothing(t *testing.T) {
 	if !errors.Is(err, lost) {
 		t.Errorf("the stream's own error is hidden: %v", err)
 	}
+
 	var bad *wire.DecodeError
 	err = m.Restore(3, bytes.NewReader(state[:40]))
 	if !errors.As(err, &bad) || !errors.Is(err, wire.ErrShort) {
 		t.Errorf("cut off: %v", err)
 	}
+
 	for i := range state {
 		for bit := range 8 {
 			damaged := bytes.Clone(state)
@@ -220,6 +234,7 @@ func TestRestoreIsAllOrNothing(t *testing.T) {
 			apply(t, victim, in(put("z", "1"), 1, 12, 4), in(put("z", "1"), 2, 1<<40, 1<<39), Command{Op: OpOpen})
 		}
 	}
+
 	for name, r := range map[string]io.Reader{
 		"one by one":      iotest.OneByteReader(bytes.NewReader(state)),
 		"error with data": iotest.DataErrReader(bytes.NewReader(state)),
@@ -280,6 +295,7 @@ func TestRestoreIsStrict(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
+
 	full := make([][]byte, 0, MaxSessions)
 	full = append(full, record(1, 5, 9000, MaxResults/MaxWindow+1, 0))
 	for i := range MaxResults/MaxWindow + 1 {
@@ -298,6 +314,7 @@ func TestRestoreNeedsLittleMore(t *testing.T) {
 	for i := range 32 << 10 {
 		apply(t, m, put(fmt.Sprintf("k%06d", i), value))
 	}
+
 	state := stateOf(t, m)
 	twin := New()
 	var before, after runtime.MemStats
@@ -305,6 +322,7 @@ func TestRestoreNeedsLittleMore(t *testing.T) {
 	if err := twin.Restore(1, bytes.NewReader(state)); err != nil {
 		t.Fatal(err)
 	}
+
 	runtime.ReadMemStats(&after)
 	if used := after.TotalAlloc - before.TotalAlloc; used > uint64(len(state))*3/2+8<<20 {
 		t.Errorf("restoring %d bytes allocated %d in all", len(state), used)
@@ -386,6 +404,7 @@ func FuzzRestore(f *testing.F) {
 	for i := range state {
 		f.Add(append(bytes.Clone(state[:i]), 0xdd, 0xff, 0xff, 0xff, 0xff))
 	}
+
 	f.Fuzz(func(t *testing.T, b []byte) {
 		m := New()
 		if err := m.Restore(1, bytes.NewReader(b)); err != nil {
@@ -394,11 +413,20 @@ func FuzzRestore(f *testing.F) {
 			}
 			return
 		}
+
 		again := stateOf(t, m)
 		if len(again) > len(b) || restored(t, again).Hash() != m.Hash() {
 			t.Fatalf("%x came back as %x", b, again)
 		}
-		apply(t, m, in(put("a", "0"), 1, 2, 1), in(put("b", "0"), 1, 1<<63, 1<<62), Command{Op: OpDelete, Key: []byte("a")}, Command{Op: OpOpen})
+
+		apply(
+			t,
+			m,
+			in(put("a", "0"), 1, 2, 1),
+			in(put("b", "0"), 1, 1<<63, 1<<62),
+			Command{Op: OpDelete, Key: []byte("a")},
+			Command{Op: OpOpen},
+		)
 		if restored(t, stateOf(t, m)).Hash() != m.Hash() {
 			t.Fatal("what was taken does not go on")
 		}
@@ -415,6 +443,7 @@ func BenchmarkFreeze(b *testing.B) {
 	if now := stats(b, m); now.Sessions != MaxSessions || now.Results != MaxResults {
 		b.Fatalf("%+v", now)
 	}
+
 	for i := range 1_000_000 {
 		apply(b, m, put(fmt.Sprintf("k%07d", i), "v"))
 	}

@@ -53,6 +53,7 @@ func TestAListOfALargeFileIsCachedWhenItIsRepeated(t *testing.T) {
 	if reads, leaves := r.cost(list); reads > keys+5 || leaves > 5 {
 		t.Errorf("the first list has read %d nodes and cached %d leaves", reads, leaves)
 	}
+
 	allocations := testing.AllocsPerRun(5, func() {
 		first += keys
 		list()
@@ -60,6 +61,7 @@ func TestAListOfALargeFileIsCachedWhenItIsRepeated(t *testing.T) {
 	if allocations > keys {
 		t.Errorf("a first list of %d keys allocates %.0f times", keys, allocations)
 	}
+
 	for range 3 { // a few keys are forgotten before their next use
 		list()
 	}
@@ -101,6 +103,7 @@ func TestReadsOfLargeValuesShareABuffer(t *testing.T) {
 	for i := range 4 {
 		r.apply(put(string(objectKey(i)), size))
 	}
+
 	must(t, r.Flush())
 	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // a collection would free the buffer
 	var before, after runtime.MemStats
@@ -108,6 +111,7 @@ func TestReadsOfLargeValuesShareABuffer(t *testing.T) {
 	for range reads {
 		r.listKeys(2, 3)
 	}
+
 	runtime.ReadMemStats(&after)
 	// Under the race detector, a sync.Pool drops buffers at random.
 	if copies := float64(after.TotalAlloc-before.TotalAlloc) / size / reads; copies > 1.5 && !testenv.Race() {

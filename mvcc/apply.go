@@ -55,6 +55,7 @@ func (m *Machine) applyBatch(batch []flotilla.Command, meter Meter, large bool) 
 		return nil, err
 	}
 	defer d.end()
+
 	before := d.Revision
 	d.meter, d.progress = meter, &m.progress
 	d.overflow.limit = d.data.Recent.Bytes + overfullShare*m.store.options.FlushBytes
@@ -63,6 +64,7 @@ func (m *Machine) applyBatch(batch []flotilla.Command, meter Meter, large bool) 
 	if large {
 		d.overflow.to = m.store
 	}
+
 	results := d.applyAll(batch, m.store.batchResponses)
 	if large {
 		m.commitLarge(d)
@@ -71,10 +73,12 @@ func (m *Machine) applyBatch(batch []flotilla.Command, meter Meter, large bool) 
 		m.forgetDraft()
 		return nil, m.handleFileError(d.data.Stored.File, d.data.Err)
 	}
+
 	if err := m.publish(&view{head: d.head, data: d.data.Map, sweep: d.sweep}); err != nil {
 		return nil, err
 	}
-	m.store.notifyApplied(m.group, before, d.Revision, d.leaseEvents) // wakes the watches; see Observer
+	// wakes the watches; see Observer
+	m.store.notifyApplied(m.group, before, d.Revision, d.leaseEvents)
 	return results, nil
 }
 
@@ -98,7 +102,8 @@ func (d *draft) applyAll(batch []flotilla.Command, maxResponses int) [][]byte {
 		}
 		if err == nil && d.refusesRenewal(c.Data) {
 			err = mvccwire.ErrCorrupt
-		} else if err == nil && (d.skipped > 0 || len(d.out) > smallResponse && d.kept+int64(len(d.out)) > int64(maxResponses)) {
+		} else if err == nil &&
+			(d.skipped > 0 || len(d.out) > smallResponse && d.kept+int64(len(d.out)) > int64(maxResponses)) {
 			err = mvccwire.ErrAnswerDropped
 		}
 		results[i] = d.endResponse(err)
@@ -124,6 +129,7 @@ func (d *draft) apply(c flotilla.Command) error {
 			err = d.recordDivergence(reason, c.Data)
 		}
 	}
+
 	d.changes = 0
 	d.undo = d.undo[:0]
 	d.overflow.before = nil
@@ -147,6 +153,7 @@ func (d *draft) command(c flotilla.Command) error {
 			return mvccwire.ErrRetired
 		}
 	}
+
 	if err := d.checkLinkedCommand(op, message); err != nil {
 		return err
 	}
@@ -156,13 +163,19 @@ func (d *draft) command(c flotilla.Command) error {
 	if op == mvccwire.OpAuth { // neither an alarm nor the quota keeps anybody from changing rights
 		return d.serveAuth(message)
 	}
-	if d.alarmed(alarmCorrupt) && op != mvccwire.OpAlarm && op != mvccwire.OpLeaseRenew && op != mvccwire.OpSetQuota && op != mvccwire.OpRetire {
+	if d.alarmed(alarmCorrupt) &&
+		op != mvccwire.OpAlarm &&
+		op != mvccwire.OpLeaseRenew &&
+		op != mvccwire.OpSetQuota &&
+		op != mvccwire.OpRetire {
 		return mvccwire.ErrCorrupt
 	}
+
 	if op == mvccwire.OpPut || op == mvccwire.OpDeleteRange || op == mvccwire.OpTxn {
 		d.exact = isExact(c.Data)
 		return d.writeKeys(op, message)
 	}
+
 	n, err := parseNumbers(message)
 	if err != nil {
 		return err
@@ -170,6 +183,7 @@ func (d *draft) command(c flotilla.Command) error {
 	if err := d.permitOther(op, n); err != nil {
 		return err
 	}
+
 	switch op {
 	case mvccwire.OpCompact:
 		return d.compact(n[etcdfield.CompactionRequestRevision])
@@ -202,7 +216,8 @@ func (d *draft) command(c flotilla.Command) error {
 // an empty lease renewal, which marks a place in the log.
 func isClientWrite(op mvccwire.Op, message []byte) bool {
 	switch op {
-	case mvccwire.OpPut, mvccwire.OpDeleteRange, mvccwire.OpTxn, mvccwire.OpLeaseGrant, mvccwire.OpLeaseRevoke, mvccwire.OpAuth:
+	case mvccwire.OpPut, mvccwire.OpDeleteRange, mvccwire.OpTxn, mvccwire.OpLeaseGrant,
+		mvccwire.OpLeaseRevoke, mvccwire.OpAuth:
 		return true
 	case mvccwire.OpLeaseRenew:
 		n, _ := parseNumbers(message)
@@ -225,6 +240,7 @@ func (d *draft) writeKeys(op mvccwire.Op, message []byte) error {
 		}
 		return d.deleteRange(&r)
 	}
+
 	t, err := parseTxn(message, MaxTxnOps)
 	if err != nil {
 		return err

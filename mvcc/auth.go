@@ -32,9 +32,12 @@ func parseAuth(message []byte) (r authRequest, err error) {
 	if !f.Next() || f.Bytes == nil || mvccwire.Decode(f.Bytes, nil, b[:]) != nil {
 		return r, mvccwire.ErrMalformed
 	}
-	if after := f; after.Next() || after.Err != nil { // only the leader's time may follow, which Next skips
+
+	// only the leader's time may follow, which Next skips
+	if after := f; after.Next() || after.Err != nil {
 		return r, mvccwire.ErrMalformed
 	}
+
 	r.call = mvccwire.AuthCall(f.Number)
 	r.name = string(b[etcdfield.AnyAuthRequestName])
 	var password []byte
@@ -59,7 +62,8 @@ func parseAuth(message []byte) (r authRequest, err error) {
 		}
 	case mvccwire.RoleRevokePermission:
 		r.permission = &state.Permission{
-			Key: b[etcdfield.AuthRoleRevokePermissionRequestKey], End: b[etcdfield.AuthRoleRevokePermissionRequestRangeEnd],
+			Key: b[etcdfield.AuthRoleRevokePermissionRequestKey],
+			End: b[etcdfield.AuthRoleRevokePermissionRequestRangeEnd],
 		}
 	case mvccwire.AuthEnable, mvccwire.AuthDisable, mvccwire.UserDelete, mvccwire.RoleAdd, mvccwire.RoleDelete:
 	default:
@@ -67,6 +71,7 @@ func parseAuth(message []byte) (r authRequest, err error) {
 			err = mvccwire.ErrMalformed
 		}
 	}
+
 	// A password must stay out of the log. A name that is not UTF-8 would make the list of names unreadable for clients.
 	if len(password) > 0 || (r.call == mvccwire.UserAdd || r.call == mvccwire.RoleAdd) && !utf8.ValidString(r.name) {
 		err = mvccwire.ErrMalformed
@@ -91,11 +96,14 @@ func (d *draft) serveAuth(message []byte) error {
 	if err != nil || r.isQuery() != d.isQuery {
 		return mvccwire.ErrMalformed
 	}
+
 	// Everybody may ask whether Auth is on, and a user may read itself and its roles.
-	own := r.call == mvccwire.UserGet && r.name != "" && r.name == d.caller.name || r.call == mvccwire.RoleGet && d.caller.hasRole(r.name)
+	own := r.call == mvccwire.UserGet && r.name != "" && r.name == d.caller.name ||
+		r.call == mvccwire.RoleGet && d.caller.hasRole(r.name)
 	if err := d.permitAdmin(); err != nil && !own && r.call != mvccwire.AuthStatus {
 		return err
 	}
+
 	switch r.call {
 	case mvccwire.AuthEnable:
 		return d.enableAuth()
@@ -105,7 +113,8 @@ func (d *draft) serveAuth(message []byte) error {
 			d.Auth.Revision = d.Auth.Revision + 1
 		}
 		return nil
-	case mvccwire.UserAdd, mvccwire.UserDelete, mvccwire.UserChangePassword, mvccwire.UserGrantRole, mvccwire.UserRevokeRole:
+	case mvccwire.UserAdd, mvccwire.UserDelete, mvccwire.UserChangePassword, mvccwire.UserGrantRole,
+		mvccwire.UserRevokeRole:
 		err = d.changeUser(&r)
 	case mvccwire.RoleAdd, mvccwire.RoleDelete, mvccwire.RoleGrantPermission, mvccwire.RoleRevokePermission:
 		err = d.changeRole(&r)
@@ -145,6 +154,7 @@ func (d *draft) changeUser(r *authRequest) error {
 	if r.call == mvccwire.UserGrantRole && isMember && (r.role == state.Root || d.hasRole(r.role)) {
 		return nil
 	}
+
 	d.Auth.Revision = d.authRevision() + 1
 	switch keepsRoot := d.Auth.Enabled && r.name == state.Root; {
 	case r.call == mvccwire.UserAdd && r.name == "":
@@ -161,7 +171,8 @@ func (d *draft) changeUser(r *authRequest) error {
 		return d.setUser(r.name, nil)
 	case r.call == mvccwire.UserChangePassword:
 		return d.setPassword(&u, r.hash)
-	case r.call == mvccwire.UserGrantRole && r.role != state.Root && !d.hasRole(r.role): // root can be granted without being added
+	case r.call == mvccwire.UserGrantRole && r.role != state.Root && !d.hasRole(r.role):
+		// root can be granted without being added
 		return mvccwire.ErrRoleNotFound
 	case r.call == mvccwire.UserGrantRole:
 		u.Roles = slices.Insert(u.Roles, at, r.role)
@@ -209,7 +220,9 @@ func (d *draft) changeRole(r *authRequest) error {
 		role.Permissions = withPermission(role.Permissions, *r.permission)
 	default:
 		count := len(role.Permissions)
-		role.Permissions = slices.DeleteFunc(role.Permissions, func(p state.Permission) bool { return sameRange(p, *r.permission) })
+		role.Permissions = slices.DeleteFunc(role.Permissions, func(p state.Permission) bool {
+			return sameRange(p, *r.permission)
+		})
 		if len(role.Permissions) == count {
 			return mvccwire.ErrPermissionNotGranted
 		}
@@ -224,7 +237,9 @@ func sameRange(a, b state.Permission) bool {
 // withPermission adds p to a list that is sorted by key. As in etcd, p replaces a permission for the same range only if that is the
 // first one with its key.
 func withPermission(list []state.Permission, p state.Permission) []state.Permission {
-	at, _ := slices.BinarySearchFunc(list, p, func(a, b state.Permission) int { return bytes.Compare(a.Key, b.Key) })
+	at, _ := slices.BinarySearchFunc(list, p, func(a, b state.Permission) int {
+		return bytes.Compare(a.Key, b.Key)
+	})
 	if at < len(list) && sameRange(list[at], p) {
 		list[at] = p
 		return list
@@ -248,6 +263,7 @@ func (d *draft) revokeFromAll(role string) error {
 		if !isMember || d.data.Err != nil {
 			return nil
 		}
+
 		u.Roles = slices.Delete(u.Roles, at, at+1)
 		from = u.Name + "\x00"
 		d.stage(int(u.Size()))

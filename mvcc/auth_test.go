@@ -49,7 +49,10 @@ func grantRole(user, role string) []byte {
 }
 
 func allow(role string, kind authpb.Permission_Type, key, end string) []byte {
-	return auth(&pb.AuthRoleGrantPermissionRequest{Name: role, Perm: &authpb.Permission{PermType: kind, Key: []byte(key), RangeEnd: []byte(end)}})
+	return auth(&pb.AuthRoleGrantPermissionRequest{
+		Name: role,
+		Perm: &authpb.Permission{PermType: kind, Key: []byte(key), RangeEnd: []byte(end)},
+	})
 }
 
 var (
@@ -151,10 +154,17 @@ func TestTheAuthServiceAnswersAsEtcd(t *testing.T) {
 
 func TestUsersAndRolesAreDescribedAsInEtcd(t *testing.T) {
 	r := start(t, mvcc.Options{}).enableAuthForAnn()
-	r.apply(addRole("root"), addRole("gone"), grantRole("ann", "gone"), grantRole("root", "gone"), auth(&pb.AuthRoleDeleteRequest{Role: "gone"}),
-		allow("app", authpb.Permission_WRITE, "0", ""), allow("app", authpb.Permission_READ, "a", "b"),
+	r.apply(
+		addRole("root"),
+		addRole("gone"),
+		grantRole("ann", "gone"),
+		grantRole("root", "gone"),
+		auth(&pb.AuthRoleDeleteRequest{Role: "gone"}),
+		allow("app", authpb.Permission_WRITE, "0", ""),
+		allow("app", authpb.Permission_READ, "a", "b"),
 		auth(&pb.AuthUserAddRequest{Name: "cert", Options: &authpb.UserAddOptions{NoPassword: true}}),
-		auth(&pb.AuthUserChangePasswordRequest{Name: "cert", HashedPassword: hashed("x")}))
+		auth(&pb.AuthUserChangePasswordRequest{Name: "cert", HashedPassword: hashed("x")}),
+	)
 	for _, c := range [][2]proto.Message{
 		{&pb.AuthUserListRequest{}, &pb.AuthUserListResponse{Users: []string{"ann", "cert", "root"}}},
 		{&pb.AuthRoleListRequest{}, &pb.AuthRoleListResponse{Roles: []string{"app", "root"}}},
@@ -170,6 +180,7 @@ func TestUsersAndRolesAreDescribedAsInEtcd(t *testing.T) {
 			t.Errorf("%T %v: %v, want %v", c[0], c[0], got, c[1])
 		}
 	}
+
 	a, c := r.credentials("ann"), r.credentials("cert")
 	if string(a.Hash) != "#ann" || a.NoPassword || !a.Enabled || c.Hash != nil || !c.NoPassword {
 		t.Errorf("credentials: %+v and %+v", a, c)
@@ -188,17 +199,42 @@ func TestWhatEachCallerMayDo(t *testing.T) {
 	for minCaller, requests := range [][][]byte{
 		{auth(&pb.AuthStatusRequest{})},
 		{
-			put("a", 1), mvccwire.Exact(put("a", 1)), plain(mvccwire.OpSummary), plain(mvccwire.OpAlarm), plain(mvccwire.OpLeases), grant(1),
-			auth(&pb.AuthUserGetRequest{Name: "ann"}), auth(&pb.AuthRoleGetRequest{Role: "app"}),
-			permit(mvccwire.NeedUser, "", ""), permit(mvccwire.NeedRead, "a", "b"), permit(mvccwire.NeedWrite, "a1", ""),
+			put("a", 1),
+			mvccwire.Exact(put("a", 1)),
+			plain(mvccwire.OpSummary),
+			plain(mvccwire.OpAlarm),
+			plain(mvccwire.OpLeases),
+			grant(1),
+			auth(&pb.AuthUserGetRequest{Name: "ann"}),
+			auth(&pb.AuthRoleGetRequest{Role: "app"}),
+			permit(mvccwire.NeedUser, "", ""),
+			permit(mvccwire.NeedRead, "a", "b"),
+			permit(mvccwire.NeedWrite, "a1", ""),
 		},
 		{
-			put("b", 1), mvccwire.Exact(put("b", 1)), mvccwire.Exact(txn(&pb.PutRequest{Key: []byte("b")})), request(mvccwire.OpRangeChunk, everything(0)),
-			compact(2), plain(mvccwire.OpHash), plain(mvccwire.OpHashKV), request(mvccwire.OpAlarm, &pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE}),
-			auth(&pb.AuthUserGetRequest{Name: "root"}), auth(&pb.AuthRoleGetRequest{Role: "other"}), auth(&pb.AuthUserListRequest{}), auth(&pb.AuthRoleListRequest{}),
-			addUser("new"), addRole("new"), grantRole("new", "new"), allow("new", 0, "k", ""), enable,
-			auth(&pb.AuthUserChangePasswordRequest{Name: "ann"}), auth(&pb.AuthRoleDeleteRequest{Role: "new"}), auth(&pb.AuthUserDeleteRequest{Name: "new"}),
-			permit(mvccwire.NeedAdmin, "", ""), permit(mvccwire.NeedRead, "", "b"), permit(mvccwire.NeedWrite, "a", "\x00"),
+			put("b", 1),
+			mvccwire.Exact(put("b", 1)),
+			mvccwire.Exact(txn(&pb.PutRequest{Key: []byte("b")})),
+			request(mvccwire.OpRangeChunk, everything(0)),
+			compact(2),
+			plain(mvccwire.OpHash),
+			plain(mvccwire.OpHashKV),
+			request(mvccwire.OpAlarm, &pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE}),
+			auth(&pb.AuthUserGetRequest{Name: "root"}),
+			auth(&pb.AuthRoleGetRequest{Role: "other"}),
+			auth(&pb.AuthUserListRequest{}),
+			auth(&pb.AuthRoleListRequest{}),
+			addUser("new"),
+			addRole("new"),
+			grantRole("new", "new"),
+			allow("new", 0, "k", ""),
+			enable,
+			auth(&pb.AuthUserChangePasswordRequest{Name: "ann"}),
+			auth(&pb.AuthRoleDeleteRequest{Role: "new"}),
+			auth(&pb.AuthUserDeleteRequest{Name: "new"}),
+			permit(mvccwire.NeedAdmin, "", ""),
+			permit(mvccwire.NeedRead, "", "b"),
+			permit(mvccwire.NeedWrite, "a", "\x00"),
 			as(root, put("b", 1)), // a caller that the client has written does not count
 		},
 		{mvccwire.AskCredentials("ann"), mvccwire.SetQuota(1), mvccwire.Expire(1, 1)},
@@ -266,6 +302,7 @@ func TestBeforeTheFirstUserCommandsIgnoreTheCallerAndFormatsStay(t *testing.T) {
 	if err != mvccwire.ErrUserEmpty || formats() != "1 false" {
 		t.Errorf("a query: %v; formats %s", err, formats())
 	}
+
 	r.apply(addRole("first"), auth(&pb.AuthRoleDeleteRequest{Role: "first"}))
 	r.expect(mvccwire.ErrUserEmpty, as(anonymous, put("a", 1)))
 	r.expect(nil, as(ann, put("a", 1)))
@@ -280,11 +317,17 @@ func TestGrowthAndClaimMarksAreReadBehindACaller(t *testing.T) {
 	if size, kept := mvcc.Growth(as(ann, keep)); size != want || len(kept) != 1 {
 		t.Errorf("growth of %d bytes and %q, want %d", size, kept, want)
 	}
+
 	marked := mvccwire.Request(mvccwire.OpTxn, mvccwire.ClaimMark{Request: 7}.Append(nil))
 	if mark, found := mvccwire.ReadClaimMark(as(ann, marked)); !found || mark.Request != 7 {
 		t.Errorf("the claim's mark: %+v", mark)
 	}
-	for _, bad := range [][]byte{auth(&pb.AuthUserListRequest{}), auth(&pb.AuthUserChangePasswordRequest{Password: "x"}), mvccwire.AskCredentials("")} {
+
+	for _, bad := range [][]byte{
+		auth(&pb.AuthUserListRequest{}),
+		auth(&pb.AuthUserChangePasswordRequest{Password: "x"}),
+		mvccwire.AskCredentials(""),
+	} {
 		if mvcc.Vet(as(root, bad)) == nil {
 			t.Errorf("%q may enter the log", bad)
 		}
@@ -299,13 +342,18 @@ func TestRightsChangeInAFullKeyspaceAndCountInItsSize(t *testing.T) {
 	if r.Summary().NoSpace {
 		t.Error("a put without the right has raised the alarm")
 	}
+
 	r.expect(mvccwire.ErrNoSpace, as(ann, put("a", 1)))
-	r.expect(nil, request(mvccwire.OpAlarm, &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, Alarm: pb.AlarmType_CORRUPT}))
+	r.expect(nil, request(mvccwire.OpAlarm, &pb.AlarmRequest{
+		Action: pb.AlarmRequest_ACTIVATE,
+		Alarm:  pb.AlarmType_CORRUPT,
+	}))
 	r.expect(nil, as(root, addUser("bob")))
 	grown := r.Summary().Size
 	if got := r.AuthBytes(); got <= grown-before || got > grown {
 		t.Errorf("users and roles take %d bytes of %d, and the last user %d", got, grown, grown-before)
 	}
+
 	r.expect(nil, as(root, auth(&pb.AuthUserDeleteRequest{Name: "bob"})))
 	if size, _ := mvcc.Growth(addUser("bob")); size != 0 || grown <= before || r.Summary().Size != before {
 		t.Errorf("size %d, then %d, then %d; growth %d", before, grown, r.Summary().Size, size)
@@ -316,12 +364,16 @@ func TestUsersAndRolesAreBounded(t *testing.T) {
 	r := start(t, mvcc.Options{})
 	r.expect(mvccwire.ErrAuthTooLarge, addUser(strings.Repeat("n", state.MaxName+1)))
 	r.expect(mvccwire.ErrAuthTooLarge, addRole(strings.Repeat("n", state.MaxName+1)))
-	r.expect(mvccwire.ErrAuthTooLarge, auth(&pb.AuthUserAddRequest{Name: "u", HashedPassword: hashed(strings.Repeat("p", state.MaxUser))}))
+	r.expect(mvccwire.ErrAuthTooLarge, auth(&pb.AuthUserAddRequest{
+		Name:           "u",
+		HashedPassword: hashed(strings.Repeat("p", state.MaxUser)),
+	}))
 	long := strings.Repeat("k", state.MaxRole-1000)
 	for i := range state.MaxAuth / state.MaxRole {
 		r.apply(addRole(fmt.Sprint(i)))
 		r.expect(nil, allow(fmt.Sprint(i), -1, long, ""))
 	}
+
 	r.expect(mvccwire.ErrAuthTooLarge, allow("0", -1, long[:1000], ""))
 	r.apply(addRole("last"))
 	r.expect(mvccwire.ErrAuthTooLarge, allow("last", -1, long, ""))
@@ -368,6 +420,7 @@ func TestUsersCountInTheHashAndSurviveSalvageAndBump(t *testing.T) {
 	if bytes.Equal(hash, r.query(mvccwire.Request(mvccwire.OpHash, nil))) {
 		t.Error("a new user leaves the hash as it was")
 	}
+
 	must(t, r.Flush())
 	var salvaged, bumped bytes.Buffer
 	file := mvcc.File{Path: r.path(), Group: 1}
@@ -386,6 +439,7 @@ func TestUsersCountInTheHashAndSurviveSalvageAndBump(t *testing.T) {
 	if !errors.Is(w.Close(), state.ErrInvalid) {
 		t.Error("a copy without the users passes")
 	}
+
 	old := slices.Concat([]byte("FLKS\x01"), r.state()[5:])
 	if !errors.Is(restored.Restore(9, bytes.NewReader(old)), state.ErrInvalid) {
 		t.Error("users in format 1 pass")

@@ -61,10 +61,12 @@ func intervalsOf(permissions []state.Permission, a access) (merged []interval) {
 		} else if string(p.End) == "\x00" {
 			i.end = nil
 		}
-		if (p.Type == int32(a) || p.Type == readWrite) && validRange(p) { // an old etcd has stored ranges that are not valid
+		// an old etcd has stored ranges that are not valid
+		if (p.Type == int32(a) || p.Type == readWrite) && validRange(p) {
 			all = append(all, i)
 		}
 	}
+
 	slices.SortFunc(all, func(a, b interval) int { return bytes.Compare(a.begin, b.begin) })
 	for _, i := range all {
 		switch last := len(merged) - 1; {
@@ -139,6 +141,7 @@ func (d *draft) setRole(name string, r *state.Role) error {
 	if found {
 		d.authBytes -= old.Size()
 	}
+
 	var value []byte
 	var permissions []state.Permission
 	if r != nil {
@@ -148,10 +151,15 @@ func (d *draft) setRole(name string, r *state.Role) error {
 		}
 		value, permissions = r.Append(nil), r.Permissions
 	}
+
 	d.stage(len(value))
 	d.set(roleKey(d.key[:0], name), value)
 	for _, a := range [...]access{reading, writing} {
-		d.replaceIntervals(intervalsKey(nil, []byte(name), a), intervalsOf(old.Permissions, a), intervalsOf(permissions, a))
+		d.replaceIntervals(
+			intervalsKey(nil, []byte(name), a),
+			intervalsOf(old.Permissions, a),
+			intervalsOf(permissions, a),
+		)
 	}
 	return nil
 }
@@ -165,7 +173,9 @@ func (d *draft) replaceIntervals(prefix []byte, old, next []interval) {
 		return append(append(append(d.key[:0], prefix...), endsAt), i.end...)
 	}
 	lacks := func(list []interval, i interval) bool {
-		at, found := slices.BinarySearchFunc(list, i, func(a, b interval) int { return bytes.Compare(a.begin, b.begin) })
+		at, found := slices.BinarySearchFunc(list, i, func(a, b interval) int {
+			return bytes.Compare(a.begin, b.begin)
+		})
 		return !found || !bytes.Equal(list[at].end, i.end)
 	}
 	for _, i := range old {
@@ -173,6 +183,7 @@ func (d *draft) replaceIntervals(prefix []byte, old, next []interval) {
 			d.set(key(i), nil)
 		}
 	}
+
 	for _, i := range next {
 		if lacks(old, i) {
 			d.set(key(i), i.begin)

@@ -19,7 +19,8 @@ func (m *Machine) room() int64 {
 // behind reports whether a flush should have begun long ago, as when Tick is busy with other keyspaces.
 func (m *Machine) behind() bool {
 	o, own := &m.store.options, m.view.Load().dirty()
-	return own >= m.flushBytes()+o.FlushBytes || own >= o.FlushBytes/smallFlushPart && m.store.dirty.Load() > o.MaxDirtyBytes-o.MaxDirtyBytes/8
+	return own >= m.flushBytes()+o.FlushBytes ||
+		own >= o.FlushBytes/smallFlushPart && m.store.dirty.Load() > o.MaxDirtyBytes-o.MaxDirtyBytes/8
 }
 
 // startMaintenance does in a goroutine what Tick would do for an urgent machine, and reports whether anybody works on the file now.
@@ -29,13 +30,15 @@ func (m *Machine) startMaintenance() bool {
 		return true
 	}
 	now, isDue := max(m.store.ticks.Load(), 1), false
-	if !m.store.lowSpace.Load() { // as in Tick, parallel maintenance would count on the same free space
+	// as in Tick, parallel maintenance would count on the same free space
+	if !m.store.lowSpace.Load() {
 		m.runGuarded(func() { isDue = m.failure() == nil && m.schedule(now, true) })
 	}
 	if !isDue {
 		m.fileMu.Unlock()
 		return false
 	}
+
 	go func() {
 		defer m.fileMu.Unlock()
 		m.runGuarded(func() { m.doMaintenance(now) })

@@ -56,8 +56,20 @@ func withDeadBlock(t *testing.T, dir string, block int, cached bool) string {
 		truncate -s -4096 "$2"
 		losetup -c "$(findmnt -no SOURCE "$3")"`
 	mounted := t.TempDir()
-	defer func() { _ = exec.Command("umount", "--lazy", mounted).Run() }() // the descriptor keeps the file system
-	out, err := exec.Command("sh", "-ec", script, "sh", dir, t.TempDir()+"/image", mounted, fmt.Sprint(block), fmt.Sprint(cached)).CombinedOutput()
+	// the descriptor keeps the file system
+	defer func() { _ = exec.Command("umount", "--lazy", mounted).Run() }()
+
+	out, err := exec.Command(
+		"sh",
+		"-ec",
+		script,
+		"sh",
+		dir,
+		t.TempDir()+"/image",
+		mounted,
+		fmt.Sprint(block),
+		fmt.Sprint(cached),
+	).CombinedOutput()
 	testenv.Require(t, err == nil, "root, e2fsprogs and loop devices: %v: %s", err, out)
 	root, err := os.Open(mounted)
 	must(t, err)
@@ -70,6 +82,7 @@ func TestDeadSectorEndsWithAnIntactReplica(t *testing.T) {
 	if !testenv.Quick() {
 		places = append(places, "header", "branch", "cached leaf")
 	}
+
 	for _, place := range places {
 		t.Run(place, func(t *testing.T) {
 			place, cached := strings.CutPrefix(place, "cached ")
@@ -80,9 +93,12 @@ func TestDeadSectorEndsWithAnIntactReplica(t *testing.T) {
 			r.dir = withDeadBlock(t, r.dir, at/4096, cached)
 			file := mvcc.File{Path: r.path(), Group: 1}
 			err := file.Verify()
-			if !errors.Is(err, syscall.EIO) || errors.Is(err, flotilla.ErrDamaged) || strings.Contains(err.Error(), "damaged") {
+			if !errors.Is(err, syscall.EIO) ||
+				errors.Is(err, flotilla.ErrDamaged) ||
+				strings.Contains(err.Error(), "damaged") {
 				t.Fatalf("offline, a failed read is: %v", err)
 			}
+
 			r.store, err = mvcc.Open(r.dir, mvcc.Options{NoSync: true, FreeSpace: ampleSpace})
 			must(t, err)
 			t.Cleanup(r.store.Abandon)
@@ -90,16 +106,20 @@ func TestDeadSectorEndsWithAnIntactReplica(t *testing.T) {
 				_, _, err = r.store.Scrub(func(int) error { return nil })
 				must(t, err)
 			}
+
 			r.make(1)
 			must(t, c.repair(repairapi.FileRepairer.Patch))
 			if r.index != 0 {
 				t.Fatal("the file with the dead sector is in use")
 			}
-			if place == "header" { // nothing leads to the nodes, so the replica has to fetch the state from a peer
+
+			// nothing leads to the nodes, so the replica has to fetch the state from a peer
+			if place == "header" {
 				must(t, r.Restore(c.logStart[1], bytes.NewReader(c.replicas[1].state())))
 			} else {
 				must(t, c.repair(repairapi.FileRepairer.Stitch))
 			}
+
 			must(t, file.Verify())
 			if !bytes.Equal(r.state(), c.want) {
 				t.Error("the new file has another state")

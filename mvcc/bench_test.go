@@ -50,6 +50,7 @@ func BenchmarkKeyspace(b *testing.B) {
 		q := request(mvccwire.OpRange, &pb.RangeRequest{Key: objectKey(0), RangeEnd: objectKey(n)})
 		b.Run(fmt.Sprint("range", n), func(b *testing.B) { measure(b, func(int) { r.query(q) }) })
 	}
+
 	page := everything(0)
 	page.Limit = 500
 	b.Run("page", func(b *testing.B) { measure(b, func(int) { r.query(request(mvccwire.OpRange, page)) }) })
@@ -65,7 +66,9 @@ func BenchmarkKeyspace(b *testing.B) {
 			})
 		})
 	}
-	b.Run("putAndList", func(b *testing.B) { // each list finds a key among the recent changes that no scan has seen
+
+	// each list finds a key among the recent changes that no scan has seen
+	b.Run("putAndList", func(b *testing.B) {
 		list := request(mvccwire.OpRange, &pb.RangeRequest{Key: objectKey(0), RangeEnd: objectKey(10)})
 		measure(b, func(i int) {
 			r.apply(puts[i%len(puts)])
@@ -81,8 +84,12 @@ func BenchmarkSnapshot(b *testing.B) {
 	for _, size := range []int{256, 4096} {
 		r, _ := filled(b, 64<<20/size, size)
 		state := r.state()
-		b.Run(fmt.Sprint("write", size), func(b *testing.B) { measure(b, func(int) { must(b, r.WriteState(io.Discard)) }) })
-		b.Run(fmt.Sprint("restore", size), func(b *testing.B) { measure(b, func(int) { must(b, r.Restore(1, bytes.NewReader(state))) }) })
+		b.Run(fmt.Sprint("write", size), func(b *testing.B) {
+			measure(b, func(int) { must(b, r.WriteState(io.Discard)) })
+		})
+		b.Run(fmt.Sprint("restore", size), func(b *testing.B) {
+			measure(b, func(int) { must(b, r.Restore(1, bytes.NewReader(state))) })
+		})
 	}
 }
 
@@ -95,6 +102,7 @@ func BenchmarkFleet(b *testing.B) {
 		must(b, r.make(g+1).Restore(0, bytes.NewReader(state)))
 		fleet = append(fleet, *r)
 	}
+
 	measure(b, func(second int) {
 		for i := range 3 * len(fleet) {
 			r := &fleet[i%len(fleet)]

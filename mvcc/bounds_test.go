@@ -31,10 +31,12 @@ func TestShortCommandsWithLargeEffectsStayOutOfMemory(t *testing.T) {
 	for i, batch := range [][][]byte{
 		{put("large", 10_000)},
 		slices.Repeat([][]byte{txn(touch)}, 100),
-		{put("before", 1), txn(all, touch), put("after", 1)}, // the transaction is refused at its end
+		// the transaction is refused at its end
+		{put("before", 1), txn(all, touch), put("after", 1)},
 		{txn(all)},
 	} {
-		if !slices.EqualFunc(r.apply(batch...), reference.apply(batch...), bytes.Equal) || !bytes.Equal(r.state(), reference.state()) {
+		if !slices.EqualFunc(r.apply(batch...), reference.apply(batch...), bytes.Equal) ||
+			!bytes.Equal(r.state(), reference.state()) {
 			t.Fatalf("batch %d: the answers or states differ", i)
 		}
 		if dirty := r.store.Load()[2]; dirty > 8*flushBytes {

@@ -17,12 +17,21 @@ import (
 
 func TestBumpKeepsKeysAndDropsHistory(t *testing.T) {
 	old, r := start(t, mvcc.Options{}), start(t, mvcc.Options{})
-	old.apply(grant(7), put("a", 1), put("a", 2), put("b", 3), txn(&pb.PutRequest{Key: []byte("c"), Lease: 7}), txn(&pb.DeleteRangeRequest{Key: []byte("b")}))
+	old.apply(
+		grant(7),
+		put("a", 1),
+		put("a", 2),
+		put("b", 3),
+		txn(&pb.PutRequest{Key: []byte("c"), Lease: 7}),
+		txn(&pb.DeleteRangeRequest{Key: []byte("b")}),
+	)
 	var bumped bytes.Buffer
 	must(t, state.Bump(&bumped, bytes.NewReader(old.state()), 1000))
 	must(t, r.Restore(1, &bumped))
 	keys := func(r *replica) *pb.RangeResponse {
-		return &pb.RangeResponse{Kvs: response(t, r.query(request(mvccwire.OpRange, everything(0))), new(pb.RangeResponse)).Kvs}
+		return &pb.RangeResponse{
+			Kvs: response(t, r.query(request(mvccwire.OpRange, everything(0))), new(pb.RangeResponse)).Kvs,
+		}
 	}
 	for range 2 { // before and after the sweep
 		if s := r.Summary(); s.Revision != 1006 || s.Compacted != 1006 || !proto.Equal(keys(r), keys(old)) {
@@ -30,10 +39,12 @@ func TestBumpKeepsKeysAndDropsHistory(t *testing.T) {
 		}
 		r.tick(tickUntilIdle)
 	}
+
 	r.make(1).apply(request(mvccwire.OpLeaseRevoke, &pb.LeaseRevokeRequest{ID: 7}), put("a", 1))
 	if left := keys(r).Kvs; len(left) != 1 || left[0].ModRevision != 1008 {
 		t.Errorf("after a revocation and a put: %v", left)
 	}
+
 	err := state.Bump(io.Discard, bytes.NewReader(old.state()), math.MaxInt64)
 	if !errors.Is(err, state.ErrInvalid) {
 		t.Errorf("past the last revision: %v", err)

@@ -13,7 +13,8 @@ type Event struct {
 	Revision int64
 	Deleted  bool
 	KV       []byte // an mvccpb.KeyValue; for a deletion, key and revision
-	Prev     []byte // the pair at the revision before; nil if there was none, it is compacted, or nobody asked
+	// the pair at the revision before; nil if there was none, it is compacted, or nobody asked
+	Prev []byte
 }
 
 // eventOverhead is what an Event takes in a list that grows, besides its records.
@@ -117,6 +118,7 @@ func (m *Machine) Slice(q SliceQuery) (Slice, error) {
 		if q.Skip > 0 {
 			through = from
 		}
+
 		s.Through = through
 		var found []position
 		if len(q.Ranges) > 0 && q.Skip == 0 {
@@ -125,6 +127,7 @@ func (m *Machine) Slice(q SliceQuery) (Slice, error) {
 				q.MaxBytes = min(q.MaxBytes, fallbackBytes)
 			}
 		}
+
 		bytesLeft := q.MaxBytes
 		scan := scanFactor * min(q.MaxBytes, math.MaxInt/scanFactor)
 		add := func(r record) bool {
@@ -134,11 +137,13 @@ func (m *Machine) Slice(q SliceQuery) (Slice, error) {
 				s.cutBefore(r.position, from)
 				return false
 			}
+
 			kv := r.decode()
 			wanted, withPrev := q.Wants(kv.Key, r.deleted)
 			if !wanted || !d.survives(r, oldest) {
 				return true
 			}
+
 			e := d.peekEvent(r, kv, withPrev && r.revision > oldest)
 			size := eventOverhead + len(e.KV) + len(e.Prev)
 			bytesLeft -= size
@@ -176,7 +181,11 @@ func (s *Slice) cutBefore(p position, from int64) {
 }
 
 // readHistory has fill read the events, unless revision from is in the future or before the oldest one.
-func (m *Machine) readHistory(from int64, oldest func(*draft) int64, fill func(d *draft, s *Slice, from, oldest int64)) (s Slice, err error) {
+func (m *Machine) readHistory(
+	from int64,
+	oldest func(*draft) int64,
+	fill func(d *draft, s *Slice, from, oldest int64),
+) (s Slice, err error) {
 	if now := m.view.Load().Revision; from > now {
 		return Slice{Changes: Changes{Through: now, Revision: now}}, m.failure()
 	}
@@ -207,6 +216,7 @@ func (d *draft) peekEvent(r record, kv mvccwire.KeyValue, withPrev bool) Event {
 	if !withPrev || kv.CreateRevision == r.revision {
 		return e
 	}
+
 	for r.previous.revision == e.Revision {
 		r = d.peekRecord(r.previous)
 	}

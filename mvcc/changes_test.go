@@ -15,6 +15,7 @@ func TestSlicesAreBoundedAndAddUpToTheHistory(t *testing.T) {
 	for i := range 200 {
 		r.apply(put(i, 10*i))
 	}
+
 	r.apply(request(mvccwire.OpDeleteRange, &pb.DeleteRangeRequest{Key: []byte{0}, RangeEnd: []byte{0}}), put("a", 1))
 	want, err := r.Tail(2, 1<<30, true)
 	must(t, err)

@@ -25,7 +25,8 @@ func (d *draft) compact(revision int64) error {
 
 // sweep records how far compacted history has been removed from the file. It differs between replicas, and affects no response.
 type sweep struct {
-	goal    int64    // the compact revision that it works towards or has reached; the history after it is whole
+	// the compact revision that it works towards or has reached; the history after it is whole
+	goal    int64
 	next    position // the first record that it has not dealt with
 	running bool
 	// removed is the part of head.obsolete that has left the file. It is not stored, so after a start it is too high until the next slice.
@@ -84,6 +85,7 @@ func (m *Machine) sweepSlice(goal int64) (work int64, err error) {
 				after.next, after.running = r.position, true
 				return false
 			}
+
 			work += int64(len(r.pair)) + recordOverhead
 			after.removed = r.obsolete
 			key := r.decode().Key
@@ -103,6 +105,7 @@ func (m *Machine) sweepSlice(goal int64) (work int64, err error) {
 		if d.data.Err != nil {
 			return nil // read reports it
 		}
+
 		if !after.running && goal == m.stored.Compacted {
 			after.removed = m.stored.reclaimed
 		}

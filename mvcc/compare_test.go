@@ -16,7 +16,11 @@ import (
 func TestComparedStateKeepsItsFormat(t *testing.T) {
 	r := start(t, mvcc.Options{})
 	r.apply(put("a", 3), put("b", 0), put("a", 200), grant(7), mvccwire.SetQuota(1<<20))
-	r.apply(txn(&pb.DeleteRangeRequest{Key: []byte("b")}, &pb.PutRequest{Key: []byte("c"), Lease: 7}), compact(5), put("a", 1))
+	r.apply(
+		txn(&pb.DeleteRangeRequest{Key: []byte("b")}, &pb.PutRequest{Key: []byte("c"), Lease: 7}),
+		compact(5),
+		put("a", 1),
+	)
 	r.apply(addUser("u"), addRole("r"), grantRole("u", "r"), allow("r", 0, "a", "b"), mvccwire.RaiseCorrupt())
 	r.expect(mvccwire.ErrCorrupt, put("d", 1))
 	frozen, format, err := r.FreezeToCompare()

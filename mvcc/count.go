@@ -25,7 +25,8 @@ const (
 type rangeCount struct {
 	end      string // as in a span
 	revision int64
-	past     bool // it has served a read at an older revision than the newest, as the later pages of a list are
+	// it has served a read at an older revision than the newest, as the later pages of a list are
+	past bool
 	milestones
 }
 
@@ -82,11 +83,15 @@ func (d *draft) countCached(s span, revision int64) int64 {
 	if i < len(t.keys) {
 		s.end, beyond = t.keys[i], t.left[i]
 	}
+
 	count, added := d.sampleMilestones(s, revision, beyond)
 	if len(added.keys) > 0 {
-		t.keys, t.left = slices.Concat(t.keys[:i], added.keys, t.keys[i:]), slices.Concat(t.left[:i], added.left, t.left[i:])
+		t.keys, t.left = slices.Concat(
+			t.keys[:i], added.keys, t.keys[i:],
+		), slices.Concat(t.left[:i], added.left, t.left[i:])
 		known = nil
 	}
+
 	t.past = revision < d.Revision
 	if len(t.keys) > 0 && d.data.Err == nil {
 		d.counts.keep(t, known)
@@ -118,6 +123,7 @@ func (d *draft) sampleMilestones(s span, revision, beyond int64) (count int64, s
 		keys.Once = true
 		keys.Scan(latestKey(nil, sampled.keys[0]), s.tableEnd(), visit)
 	}
+
 	if d.data.Err == nil {
 		d.data.Err = keys.Err
 	}
@@ -132,17 +138,25 @@ func (d *draft) sampleMilestones(s span, revision, beyond int64) (count int64, s
 func (d *draft) rangeCountAt(end []byte, revision int64) (t rangeCount, known *cachedCount) {
 	var nearest *cachedCount
 	for _, k := range d.counts.kept {
-		if k.end == string(end) && k.revision >= d.Compacted && (nearest == nil || k.distance(revision) < nearest.distance(revision)) {
+		if k.end == string(end) &&
+			k.revision >= d.Compacted &&
+			(nearest == nil || k.distance(revision) < nearest.distance(revision)) {
 			nearest = k
 		}
 	}
+
 	switch {
 	case nearest == nil:
 		return rangeCount{end: string(end), revision: revision}, nil
 	case nearest.revision == revision:
 		return nearest.rangeCount, nearest
 	}
-	return rangeCount{end: nearest.end, revision: revision, milestones: d.milestonesAt(&nearest.rangeCount, revision)}, nil
+
+	return rangeCount{
+		end:        nearest.end,
+		revision:   revision,
+		milestones: d.milestonesAt(&nearest.rangeCount, revision),
+	}, nil
 }
 
 func (t *rangeCount) distance(revision int64) int64 {
@@ -156,14 +170,20 @@ func (d *draft) milestonesAt(t *rangeCount, revision int64) milestones {
 	if t.distance(revision) > steps/recordSteps {
 		return milestones{}
 	}
-	gains := make([]int64, 1+len(t.keys)) // net new keys between milestones, indexed by rangeCount.next; gains[0] is ignored
-	var slot int                          // the index in gains of the last record's key
-	var obsolete int64                    // head.obsolete after the last record, if that has replaced no pair
+
+	// net new keys between milestones, indexed by rangeCount.next; gains[0] is ignored
+	gains := make([]int64, 1+len(t.keys))
+	var slot int // the index in gains of the last record's key
+	// head.obsolete after the last record, if that has replaced no pair
+	var obsolete int64
 	// A record changes the count by +1 if its key exists afterwards, and by -1 if it existed before. The pair's version does not show
 	// the latter, because an imported history may have gaps. But draft.index raises head.obsolete when it replaces a pair, and each
 	// record has the value from before its change. So subtractReplaced makes the subtraction one record late, when that value is known.
-	subtractReplaced := func(after int64) { gains[slot], slot = gains[slot]-boolToInt(after > obsolete), 0 }
+	subtractReplaced := func(after int64) {
+		gains[slot], slot = gains[slot]-boolToInt(after > obsolete), 0
+	}
 	defer func(once bool) { d.data.Once = once }(d.data.Once)
+
 	d.data.Once = true
 	d.eachRecord(position{min(t.revision, revision) + 1, 0}, d.Revision, func(r record) bool {
 		subtractReplaced(r.obsolete)
@@ -181,6 +201,7 @@ func (d *draft) milestonesAt(t *rangeCount, revision int64) milestones {
 	if steps < 0 {
 		return milestones{}
 	}
+
 	left, gain := gains[1:], int64(0) // each gain is read before a count takes its place
 	for i := range slices.Backward(left) {
 		if revision > t.revision {

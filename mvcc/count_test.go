@@ -82,15 +82,26 @@ func TestCachedCountsAgreeWithAPlainCount(t *testing.T) {
 					oldest = 1
 				}
 			case 3, 4:
-				r.apply(txn(&pb.DeleteRangeRequest{Key: key(i), RangeEnd: key(i + 12)}, countAll(0), &pb.PutRequest{Key: key(i + 20)}))
+				r.apply(txn(
+					&pb.DeleteRangeRequest{Key: key(i), RangeEnd: key(i + 12)},
+					countAll(0),
+					&pb.PutRequest{Key: key(i + 20)},
+				))
 			case 5:
-				r.apply(grant(1), txn(&pb.PutRequest{Key: key(i), Lease: 1}), request(mvccwire.OpLeaseRevoke, &pb.LeaseRevokeRequest{ID: 1}))
+				r.apply(
+					grant(1),
+					txn(&pb.PutRequest{Key: key(i), Lease: 1}),
+					request(mvccwire.OpLeaseRevoke, &pb.LeaseRevokeRequest{ID: 1}),
+				)
 			default:
 				r.apply(churn(d.Rand, keys))
 			}
 			r.checkCount(&pb.RangeRequest{
-				Key: key(d.IntN(keys)), RangeEnd: [][]byte{{0}, key(150), key(280)}[d.IntN(3)], Limit: 1 + d.Int64N(3), CountOnly: d.one(3),
-				Revision: d.Int64N(2) * max(oldest, r.Summary().Revision-d.Int64N(40)),
+				Key:       key(d.IntN(keys)),
+				RangeEnd:  [][]byte{{0}, key(150), key(280)}[d.IntN(3)],
+				Limit:     1 + d.Int64N(3),
+				CountOnly: d.one(3),
+				Revision:  d.Int64N(2) * max(oldest, r.Summary().Revision-d.Int64N(40)),
 			})
 		}
 	}
@@ -106,12 +117,15 @@ func TestCachedCountsOfLongKeysHoldUnderConcurrentReaders(t *testing.T) {
 		got, want := r.query(request(mvccwire.OpRange, q)), r.query(txn(q))
 		_, err := mvccwire.ReadAnswer(want)
 		if err != mvccwire.ErrCompacted &&
-			response(t, got, new(pb.RangeResponse)).Count != response(t, want, new(pb.TxnResponse)).Responses[0].GetResponseRange().Count {
+			response(t, got, new(pb.RangeResponse)).Count != response(
+				t, want, new(pb.TxnResponse),
+			).Responses[0].GetResponseRange().Count {
 			t.Errorf("%v: the counts differ", q)
 		}
 	}
 	var readers sync.WaitGroup
 	defer readers.Wait()
+
 	for i := range 600 {
 		r.apply(put(string(key(random.IntN(300))), 10), txn(&pb.DeleteRangeRequest{Key: key(random.IntN(300))}))
 		r.tick(1)
@@ -138,6 +152,7 @@ func TestCachedCountsDoNotTrustImportedVersions(t *testing.T) {
 		}
 		must(t, w.Record(state.Record{Revision: revision, Deleted: kv.Version == 0, KV: kv.Append(nil)}))
 	}
+
 	must(t, w.Close())
 	r := start(t, mvcc.Options{})
 	r.store.LimitCachedCounts(4, 1<<20)
@@ -242,6 +257,7 @@ func TestCachedCountsAreBoundedAndLeaveWithTheirKeyspace(t *testing.T) {
 			}
 		}
 	}
+
 	for g := range flotilla.GroupID(10) {
 		must(t, r.store.Lookup(g+1).Close())
 	}
@@ -259,6 +275,7 @@ func BenchmarkList(b *testing.B) {
 			for _, i := range random.Perm(keys) {
 				r.apply(put(fmt.Sprintf("%06d", i), 256))
 			}
+
 			var paged, streamed, first, counted time.Duration
 			ask := func(op mvccwire.Op, q *pb.RangeRequest, took *time.Duration) *pb.RangeResponse {
 				began := time.Now()
@@ -291,6 +308,7 @@ func BenchmarkList(b *testing.B) {
 					r.apply(churn(random, keys))
 				}
 			}
+
 			b.ReportMetric(float64(paged.Microseconds())/float64(b.N*keys/500), "µs/page")
 			b.ReportMetric(float64(first.Microseconds())/float64(b.N*100), "µs/first-page")
 			b.ReportMetric(float64(counted.Microseconds())/float64(b.N*100), "µs/count")

@@ -74,12 +74,14 @@ func (ts *countSnapshot) keep(t rangeCount, known *cachedCount) {
 		known.used.Store(c.uses.Add(1))
 		return
 	}
+
 	k := c.fit(t)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if k == nil || s.generation != ts.generation {
 		return
 	}
+
 	// A count at the newest revision replaces the last such count of its range. Otherwise a client that counts after each write would
 	// push out the cached counts of paged lists that are under way.
 	c.setLocked(s, append(slices.DeleteFunc(slices.Clone(s.list()), func(old *cachedCount) bool {
@@ -123,8 +125,12 @@ func (c *countCache) victimLocked(s *countList) *countList {
 
 // evictLocked drops the cached count of s that has been unused for longest.
 func (c *countCache) evictLocked(s *countList) {
-	oldest := slices.MinFunc(s.list(), func(a, b *cachedCount) int { return cmp.Compare(a.used.Load(), b.used.Load()) })
-	c.setLocked(s, slices.DeleteFunc(slices.Clone(s.list()), func(k *cachedCount) bool { return k == oldest }))
+	oldest := slices.MinFunc(s.list(), func(a, b *cachedCount) int {
+		return cmp.Compare(a.used.Load(), b.used.Load())
+	})
+	c.setLocked(s, slices.DeleteFunc(slices.Clone(s.list()), func(k *cachedCount) bool {
+		return k == oldest
+	}))
 }
 
 func (c *countCache) setLocked(s *countList, kept []*cachedCount) {

@@ -80,7 +80,8 @@ func (m *Machine) stopForFile(f *tree.File, why error) {
 	if !current {
 		return
 	}
-	m.store.options.Logger.Error("a keyspace's file has failed: it is checked, and rebuilt if it is damaged", "group", m.group, "file", m.path(), "error", why)
+	m.store.options.Logger.Error("a keyspace's file has failed: it is checked, and rebuilt if it is damaged",
+		"group", m.group, "file", m.path(), "error", why)
 	if notify := m.store.options.Damaged; notify != nil {
 		notify(m.group, why)
 	}
@@ -110,13 +111,18 @@ func (m *Machine) guardPanic(work string, f func() error) error {
 	if !guard.Aborted(panicErr) {
 		return panicErr
 	}
+
 	first := false
 	_ = o.Guard.Do(m.group, "closing the file", func() error {
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		first = m.err == nil
 		if first {
-			m.failLocked(&flotilla.Error{Code: flotilla.CodeQuarantined, Group: m.group, Cause: panicErr})
+			m.failLocked(&flotilla.Error{
+				Code:  flotilla.CodeQuarantined,
+				Group: m.group,
+				Cause: panicErr,
+			})
 		}
 		return nil
 	})

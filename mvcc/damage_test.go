@@ -20,6 +20,7 @@ func TestScrubFindsDamageAndTheFileIsKept(t *testing.T) {
 	for i := range 200 {
 		r.apply(put(i, 5000))
 	}
+
 	must(t, r.Flush())
 	whole, err := os.ReadFile(r.path())
 	must(t, err)
@@ -39,11 +40,13 @@ func TestScrubFindsDamageAndTheFileIsKept(t *testing.T) {
 	if r.make(1).index != applied {
 		t.Fatal("an error that has passed cost the file")
 	}
+
 	scrub()
 	r.make(1)
 	if kept, _ := os.ReadFile(r.path() + ".damaged"); r.index != 0 || !bytes.Equal(kept, flipped) {
 		t.Fatalf("the machine begins at %d, and %d bytes are set aside", r.index, len(kept))
 	}
+
 	must(t, r.store.DropLeftovers(1, r.Machine))
 	if files, _ := os.ReadDir(r.dir); len(files) != 0 {
 		t.Fatalf("left: %v", files)
@@ -65,6 +68,7 @@ func TestOldFileGetsItsOwnerAndServesNoOther(t *testing.T) {
 	if r.make(3).index == 0 {
 		t.Fatal("the file was named before a replica had matched it with its log")
 	}
+
 	first.Attach(func() func() { return func() {} })
 	r.tick(1)
 	named, err := os.ReadFile(r.path())
@@ -74,6 +78,7 @@ func TestOldFileGetsItsOwnerAndServesNoOther(t *testing.T) {
 	if other := r.make(2).index; own == 0 || other != 0 {
 		t.Fatalf("its own group begins at %d, another at %d", own, other)
 	}
+
 	r.store.Identify(wire.ClusterID{2})
 	r.make(1)
 	if kept, _ := filepath.Glob(filepath.Join(r.dir, "*.foreign-*")); r.index != 0 || len(kept) != 2 {
@@ -86,6 +91,7 @@ func TestReadsOfTheFileAreReportedToTheEngine(t *testing.T) {
 	for i := range 20 {
 		r.apply(put(i, 5000))
 	}
+
 	for _, file := range []string{"new", "loaded"} {
 		var begun, ended int
 		r.Attach(func() func() {

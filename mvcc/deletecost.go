@@ -23,7 +23,9 @@ func (m *Machine) DeleteCost(ctx context.Context, command []byte, limit int64) (
 		}
 		spans, lease := deleteTargets(command)
 		for i := 0; i < len(spans) && t.cost() <= limit && ctx.Err() == nil; i++ {
-			d.eachKey(spans[i], d.Revision, func(key []byte, v version) bool { return count(key, v.lease != 0) })
+			d.eachKey(spans[i], d.Revision, func(key []byte, v version) bool {
+				return count(key, v.lease != 0)
+			})
 		}
 		if lease != 0 {
 			d.eachAttached(lease, nil, func(key []byte) bool { return count(key, true) })

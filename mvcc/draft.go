@@ -29,10 +29,11 @@ type draft struct {
 	// The whole batch or query.
 	responseBuilder
 	metering
-	overflow     overflow
-	counts       countSnapshot
-	leaseEvents  []leaseEvent                      // for the observers, once the draft is published
-	progress     *atomic.Uint64                    // the machine's while the draft applies commands, else nil
+	overflow    overflow
+	counts      countSnapshot
+	leaseEvents []leaseEvent // for the observers, once the draft is published
+	// the machine's while the draft applies commands, else nil
+	progress     *atomic.Uint64
 	lastReadable *atomic.Pointer[readableInterval] // the machine's during a query, else nil
 
 	// Scratch, which any method may overwrite.
@@ -186,7 +187,13 @@ func (d *draft) survives(r record, revision int64) bool {
 
 // index makes v the latest version of key in place of old, and returns the record that the caller must store.
 func (d *draft) index(key []byte, old, v version, pair []byte) record {
-	r := record{position: v.position, deleted: !v.exists(), previous: old.position, obsolete: d.obsolete, pair: pair}
+	r := record{
+		position: v.position,
+		deleted:  !v.exists(),
+		previous: old.position,
+		obsolete: d.obsolete,
+		pair:     pair,
+	}
 	v.size = int64(len(pair))
 	d.written += v.size + recordOverhead
 	d.keys += boolToInt(v.exists()) - boolToInt(old.exists())
@@ -196,10 +203,12 @@ func (d *draft) index(key []byte, old, v version, pair []byte) record {
 	if r.deleted {
 		d.obsolete += v.size + recordOverhead
 	}
+
 	if old.revision != 0 {
 		d.value = old.append(d.value[:0])
 		d.set(historyKey(d.key[:0], key, old.position), d.value)
 	}
+
 	d.value = v.append(d.value[:0])
 	d.set(latestKey(d.key[:0], key), d.value)
 	if old.lease != v.lease && old.lease != 0 {
@@ -216,7 +225,12 @@ func (d *draft) change(old version, kv mvccwire.KeyValue) {
 	if d.data.Err != nil {
 		return
 	}
-	v := version{position: position{d.Revision + 1, d.changes}, count: kv.Version, created: kv.CreateRevision, lease: kv.Lease}
+	v := version{
+		position: position{d.Revision + 1, d.changes},
+		count:    kv.Version,
+		created:  kv.CreateRevision,
+		lease:    kv.Lease,
+	}
 	d.changes++
 	d.stage(len(kv.Key) + len(kv.Value))
 	d.pair = kv.Append(d.pair[:0])

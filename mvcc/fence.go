@@ -19,11 +19,13 @@ func (d *draft) checkFencedQuery(op mvccwire.Op, message []byte) error {
 	case op == mvccwire.OpLeaseInfo:
 	case !d.metLease:
 		return nil
-	case op != mvccwire.OpTxn: // one that only compares counts as serializable, and is how a client asks whether it holds a lock
+	case op != mvccwire.OpTxn:
+		// one that only compares counts as serializable, and is how a client asks whether it holds a lock
 		if r, _ := parseRange(message); r.serializable { // the query has run, so it is well-formed
 			return nil
 		}
 	}
+
 	if _, inspects := linkwire.ReadBarrier(message); inspects {
 		return nil
 	}

@@ -26,8 +26,13 @@ func TestAFencedKeyspaceConfirmsNoLease(t *testing.T) {
 	read := request(mvccwire.OpRange, &pb.RangeRequest{Key: lock})
 	ttl := request(mvccwire.OpLeaseInfo, lease)
 	confirming := [][]byte{
-		request(mvccwire.OpLeaseRenew, lease), request(mvccwire.OpMayRenew, lease), ttl, read,
-		request(mvccwire.OpRange, &pb.RangeRequest{Key: lock, CountOnly: true}), request(mvccwire.OpRangeChunk, everything(0)), txn(everything(0)),
+		request(mvccwire.OpLeaseRenew, lease),
+		request(mvccwire.OpMayRenew, lease),
+		ttl,
+		read,
+		request(mvccwire.OpRange, &pb.RangeRequest{Key: lock, CountOnly: true}),
+		request(mvccwire.OpRangeChunk, everything(0)),
+		txn(everything(0)),
 		request(mvccwire.OpTxn, &pb.TxnRequest{Compare: []*pb.Compare{{Key: lock, Target: pb.Compare_CREATE}}}),
 	}
 	expect := func(when string, want error, requests ...[]byte) {
@@ -42,9 +47,17 @@ func TestAFencedKeyspaceConfirmsNoLease(t *testing.T) {
 	expect("with replicas that disagree", nil, confirming...)
 	r.apply(corruptAlarm(pb.AlarmRequest_DEACTIVATE, 0), corruptAlarm(pb.AlarmRequest_ACTIVATE, 7))
 	expect("fenced", mvccwire.ErrCorrupt, confirming...)
-	expect("fenced", nil, request(mvccwire.OpRange, &pb.RangeRequest{Key: []byte("a")}), request(mvccwire.OpRange, everything(3)),
-		request(mvccwire.OpRange, &pb.RangeRequest{Key: lock, Serializable: true}), linkwire.Inspect(read), linkwire.Inspect(ttl),
-		mvccwire.Request(mvccwire.OpLeases, nil), mvccwire.Request(mvccwire.OpLeaseRenew, nil))
+	expect(
+		"fenced",
+		nil,
+		request(mvccwire.OpRange, &pb.RangeRequest{Key: []byte("a")}),
+		request(mvccwire.OpRange, everything(3)),
+		request(mvccwire.OpRange, &pb.RangeRequest{Key: lock, Serializable: true}),
+		linkwire.Inspect(read),
+		linkwire.Inspect(ttl),
+		mvccwire.Request(mvccwire.OpLeases, nil),
+		mvccwire.Request(mvccwire.OpLeaseRenew, nil),
+	)
 	r.apply(corruptAlarm(pb.AlarmRequest_DEACTIVATE, 7))
 	expect("after an aborted switch", nil, confirming...)
 }

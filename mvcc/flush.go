@@ -42,6 +42,7 @@ func (m *Machine) flushNext() (all bool, err error) {
 	if !m.unflushed() && m.pendingFreeze.Load() == nil {
 		return true, m.failure()
 	}
+
 	// The changes after a frozen view get a layer of their own. They can be many, so most are copied before Apply has to wait.
 	var copied, later tree.Layer
 	early := m.pendingFreeze.Load()
@@ -49,12 +50,14 @@ func (m *Machine) flushNext() (all bool, err error) {
 		copied = m.view.Load().data.Recent
 		later = copied.Since(early.at.data.Recent)
 	}
+
 	var freeze *freezeRequest
 	err = m.updateView(func(v *view) {
 		at := *v
 		freeze = m.pendingFreeze.Swap(nil)
 		if freeze != nil {
-			at, freeze.at = *freeze.at, nil // its sealed layer, which is in the file by now, can be freed
+			// its sealed layer, which is in the file by now, can be freed
+			at, freeze.at = *freeze.at, nil
 		}
 		if early == nil {
 			copied = at.data.Recent
@@ -64,6 +67,7 @@ func (m *Machine) flushNext() (all bool, err error) {
 	if err == nil {
 		err = m.commitSealed()
 	}
+
 	if freeze == nil {
 		return true, err
 	}
@@ -134,12 +138,14 @@ func (m *Machine) commit(base tree.Version, l tree.Layer, h head, s sweep) (err 
 		}
 		defer m.discard(base.File)
 	}
+
 	changes := l.Changes()
 	next, err := m.store.merge(base, changes, l.Bytes)
 	if err != nil {
 		m.dropRewrite() // its disk space may be what is missing
 		return err
 	}
+
 	crashpoint.Here(crashpoint.FlushMerged)
 	update := func(v *view) { v.data.Stored, v.sweep = next, s }
 	if first {
@@ -172,6 +178,7 @@ func (m *Machine) create() (tree.Version, error) {
 		}
 		s.dirMade.Store(true)
 	}
+
 	v, err := m.store.pool.Create(m.newPath())
 	if err != nil {
 		m.store.dirMade.Store(false) // somebody may have removed it
@@ -201,12 +208,17 @@ func (m *Machine) install(next tree.Version, h head, s sweep, update func(*view)
 	if err := m.rename(next.File, update); err != nil {
 		return err
 	}
+
 	m.stored = h
 	crashpoint.Here(crashpoint.RewriteRenamed)
 	if err := m.store.syncDir(m.store.dir); err != nil {
 		// A crash may bring either file back, so no later commit could be called durable.
 		failed := m.store.hidePath(fmt.Errorf("sync %s: %v", m.store.dir, err), flotilla.ErrReopen)
-		m.stopForFile(next.File, &flotilla.Error{Code: flotilla.CodeQuarantined, Group: m.group, Cause: failed})
+		m.stopForFile(next.File, &flotilla.Error{
+			Code:  flotilla.CodeQuarantined,
+			Group: m.group,
+			Cause: failed,
+		})
 		return m.failure()
 	}
 	return nil

@@ -27,7 +27,8 @@ func (m *Machine) flushBytes() int64 {
 // readyToFlush reports whether the changes are enough for a flush.
 func (m *Machine) readyToFlush() bool {
 	v, minBytes := m.view.Load(), m.store.options.FlushBytes
-	return v.dirty() >= minBytes && (v.dirty() >= m.flushBytes() || int64(v.data.Recent.Keys())*minKeyBytes >= maxFlushFactor*minBytes)
+	return v.dirty() >= minBytes &&
+		(v.dirty() >= m.flushBytes() || int64(v.data.Recent.Keys())*minKeyBytes >= maxFlushFactor*minBytes)
 }
 
 // learnFromFlush sets the size of the next flush from the last one, which wrote flushed bytes of changes and turned garbage bytes of

@@ -48,7 +48,8 @@ func TestScatteredPutsWriteLittleAtAnySize(t *testing.T) {
 		index, live := r.index, r.Live()
 		flushed = 0
 		r.putFlushes(c.keys/flushScale*115/100, 256, next)
-		garbage := flushed - (r.Live() - live) // some rewrite will copy a byte for each of these, at most
+		// some rewrite will copy a byte for each of these, at most
+		garbage := flushed - (r.Live() - live)
 		each := int(flushed+garbage) / int(r.index-index)
 		t.Logf("%d keys: %d bytes", c.keys, each)
 		if each > c.maxBytes {

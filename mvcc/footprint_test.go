@@ -33,13 +33,18 @@ func onSmallDisk(t *testing.T, keyBytes, valueBytes int, flushBytes int64) *smal
 	for _, n := range rand.New(rand.NewPCG(1, 2)).Perm(1 << 20 / (keyBytes + valueBytes + 80)) {
 		source.apply(put(fmt.Sprintf("%d%-*d", n%10, keyBytes-1, n), valueBytes))
 	}
+
 	d.replica = start(t, mvcc.Options{FlushBytes: flushBytes, FreeSpace: func(dir string) (int64, error) {
 		d.peak = max(d.peak, bytesIn(dir))
 		return storeReserve + d.size - bytesIn(dir), nil
 	}})
 	d.index = source.index
 	must(t, d.Restore(d.index, bytes.NewReader(source.state())))
-	if !bytes.Equal(d.state(), source.state()) || !bytes.Equal(d.query(request(mvccwire.OpRange, everything(0))), source.query(request(mvccwire.OpRange, everything(0)))) {
+	if !bytes.Equal(d.state(), source.state()) ||
+		!bytes.Equal(
+			d.query(request(mvccwire.OpRange, everything(0))),
+			source.query(request(mvccwire.OpRange, everything(0))),
+		) {
 		t.Fatal("the restored state differs")
 	}
 	return d

@@ -37,6 +37,7 @@ func (m *Machine) FreezeBeside(resume func(progress *atomic.Uint64)) (flotilla.F
 		defer m.fileMu.Unlock()
 		return m.freeze()
 	}
+
 	request := new(freezeRequest)
 	guard.Locked(&m.writeMu, func() {
 		request.at = m.view.Load()
@@ -52,6 +53,7 @@ func (m *Machine) FreezeBeside(resume func(progress *atomic.Uint64)) (flotilla.F
 		})
 		m.pendingFreeze.Store(nil) // a flush that fails early leaves it there
 	}
+
 	if request.state == nil {
 		return nil, cmp.Or(request.err, m.failure(), errRestored)
 	}

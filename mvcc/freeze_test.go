@@ -67,12 +67,14 @@ func TestAFreezeCommitsItsOwnStateWhateverFollows(t *testing.T) {
 				t.Fatalf("round %d: the file ends before the frozen state", round)
 			}
 		}
+
 		r.tick(random.IntN(30))
 		must(t, r.Flush())
 		if random.IntN(2) == 0 {
 			r.crash()
 		}
-		if !bytes.Equal(r.state(), model.state()) || !bytes.Equal(r.query(txn(everything(0))), model.query(txn(everything(0)))) {
+		if !bytes.Equal(r.state(), model.state()) ||
+			!bytes.Equal(r.query(txn(everything(0))), model.query(txn(everything(0)))) {
 			t.Fatalf("round %d: the state differs from the model", round)
 		}
 	}

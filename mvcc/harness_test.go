@@ -218,7 +218,12 @@ func (d requestGen) read() *pb.RangeRequest {
 
 func (d requestGen) txn() *pb.TxnRequest {
 	t := &pb.TxnRequest{
-		Compare: []*pb.Compare{{Key: d.key(), RangeEnd: d.end(), Target: pb.Compare_CompareTarget(d.IntN(5)), Result: pb.Compare_CompareResult(d.IntN(4))}},
+		Compare: []*pb.Compare{{
+			Key:      d.key(),
+			RangeEnd: d.end(),
+			Target:   pb.Compare_CompareTarget(d.IntN(5)),
+			Result:   pb.Compare_CompareResult(d.IntN(4)),
+		}},
 		Success: ops(d.put(), d.delete(), d.read(), d.put()), Failure: ops(d.put(), d.put()),
 	}
 	if d.one(4) {
@@ -252,7 +257,10 @@ func (d requestGen) query() []byte {
 	case 1:
 		return request(mvccwire.OpLeaseInfo, &pb.LeaseTimeToLiveRequest{ID: d.lease(), Keys: true})
 	case 2:
-		return mvccwire.Request([]mvccwire.Op{mvccwire.OpHash, mvccwire.OpLeases, mvccwire.OpAlarm, mvccwire.OpSummary}[d.IntN(4)], nil)
+		return mvccwire.Request(
+			[]mvccwire.Op{mvccwire.OpHash, mvccwire.OpLeases, mvccwire.OpAlarm, mvccwire.OpSummary}[d.IntN(4)],
+			nil,
+		)
 	}
 	return request(mvccwire.OpRange, d.read())
 }

@@ -28,6 +28,7 @@ func (d *draft) hashKV(revision int64) error {
 			return err
 		}
 	}
+
 	d.data.Once = true
 	liveAt := d.Compacted
 	d.eachKey(span{end: []byte{0}}, revision, func([]byte, version) bool {

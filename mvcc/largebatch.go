@@ -53,15 +53,19 @@ func (m *Machine) applyLarge(batch []flotilla.Command, meter Meter) ([][]byte, e
 	if err := m.catchUp(); err != nil {
 		return nil, err
 	}
+
 	for m.rewrite != nil { // its copy would miss the batch
 		_ = m.rewriteSlice() // a failure ends it too, and Tick begins another
 	}
 	if v := m.view.Load(); v.data.Stored.File == nil {
-		err := m.withFile(func(*draft) error { return m.commit(tree.Version{}, tree.Layer{}, v.head, v.sweep) })
+		err := m.withFile(func(*draft) error {
+			return m.commit(tree.Version{}, tree.Layer{}, v.head, v.sweep)
+		})
 		if err != nil {
 			return nil, err
 		}
 	}
+
 	// The node tries again with each tick. Each failed attempt would fill the disk once more, and stop the log of all other keyspaces.
 	if err := m.store.checkFreeSpace(m.plan.largeNeeds); err != nil {
 		return nil, m.classify(err)
@@ -104,10 +108,12 @@ func (d *draft) spillLayer() {
 		d.data.Err = errOverflow
 		return
 	}
+
 	stored, err := o.to.merge(d.data.Stored, layer.Changes(), layer.Bytes)
 	if err == nil {
 		err = stored.SyncAndVerify() // one large sync at the end would delay the syncs of the log
 	}
+
 	o.before = new(d.beforeCommand())
 	o.written = o.written + layer.Bytes
 	o.last = layer.Bytes

@@ -26,10 +26,12 @@ func withMillionKeys(b *testing.B) *replica {
 	if r.dir == "" {
 		r.dir = b.TempDir()
 	}
+
 	r.open()
 	if r.index == million {
 		return r
 	}
+
 	var batch [][]byte
 	for _, i := range rand.New(rand.NewPCG(1, 2)).Perm(million)[r.index:] {
 		batch = append(batch, put(string(objectKey(i)), 256))
@@ -79,7 +81,11 @@ func BenchmarkListsOfAMillionKeys(b *testing.B) {
 		{"pages62500", func() { r.listInPages(62_500, 500) }},
 		{"pagesAll", func() { r.listInPages(million, 500) }},
 		{"streamAll", func() {
-			must(b, mvcc.StreamRange(request(mvccwire.OpRange, everything(0))[1:], r.Query, func(mvccwire.Answer, bool) error { return nil }))
+			must(b, mvcc.StreamRange(
+				request(mvccwire.OpRange, everything(0))[1:],
+				r.Query,
+				func(mvccwire.Answer, bool) error { return nil },
+			))
 		}},
 	} {
 		b.Run("first/"+c.name, func(b *testing.B) {

@@ -127,7 +127,13 @@ func (r record) append(b []byte) []byte {
 }
 
 func readRecord(key []byte, b numbers) record {
-	r := record{position{readOrdered(key[1:]), readOrdered(key[9:])}, b.next() != 0, position{b.next(), b.next()}, b.next(), nil}
+	r := record{
+		position{readOrdered(key[1:]), readOrdered(key[9:])},
+		b.next() != 0,
+		position{b.next(), b.next()},
+		b.next(),
+		nil,
+	}
 	r.pair = b
 	return r
 }
@@ -159,7 +165,14 @@ func appendMetadata(b []byte, h head, s sweep) []byte {
 }
 
 func readMetadata(b numbers) (h head, s sweep, err error) {
-	h = head{applied: b.next(), keys: b.next(), leases: b.next(), written: b.next(), obsolete: b.next(), reclaimed: b.next()}
+	h = head{
+		applied:   b.next(),
+		keys:      b.next(),
+		leases:    b.next(),
+		written:   b.next(),
+		obsolete:  b.next(),
+		reclaimed: b.next(),
+	}
 	s = sweep{b.next(), position{b.next(), b.next()}, b.next() != 0, h.reclaimed}
 	h.Head, err = state.ReadHead(b)
 	err = cmp.Or(err, h.readOrigin(b), h.decodeLink())

@@ -45,6 +45,7 @@ func (d *draft) findChanges(ranges []KeyRange, from int64, maxBytes int) (found 
 	if keysLeft < maxLeapKeys && d.peek(recordKey(d.key[:0], position{from, manyChanges})) != nil {
 		keysLeft = maxLeapKeys
 	}
+
 	maxFound := min(minLeapChanges+len(ranges)+saved/revisionsPerChange, maxLeapChanges, maxBytes/bytesPerFound)
 	affordable := func() bool { return keysLeft >= 0 && len(found) <= maxFound }
 	add := func(_, value []byte) bool {
@@ -56,7 +57,9 @@ func (d *draft) findChanges(ranges []KeyRange, from int64, maxBytes int) (found 
 		d.data.Scan(latestKey(nil, keys.key), keys.tableEnd(), func(key, value []byte) bool {
 			keysLeft -= 1 + len(key)/keyBytesPerKey
 			if latest := readVersion(value); latest.revision >= first && add(key, value) {
-				d.key, d.value = historyKey(d.key[:0], key[1:], latest.position), historyKey(d.value[:0], key[1:], endOf(first-1))
+				d.key, d.value = historyKey(d.key[:0], key[1:], latest.position), historyKey(
+					d.value[:0], key[1:], endOf(first-1),
+				)
 				d.data.Scan(d.key, d.value, add)
 			}
 			return affordable()
@@ -65,7 +68,10 @@ func (d *draft) findChanges(ranges []KeyRange, from int64, maxBytes int) (found 
 			return nil, false
 		}
 	}
-	slices.SortFunc(found, func(a, b position) int { return cmp.Or(cmp.Compare(a.revision, b.revision), cmp.Compare(a.sub, b.sub)) })
+
+	slices.SortFunc(found, func(a, b position) int {
+		return cmp.Or(cmp.Compare(a.revision, b.revision), cmp.Compare(a.sub, b.sub))
+	})
 	return slices.Compact(found), true // ranges may overlap
 }
 

@@ -18,12 +18,17 @@ func wantsAll([]byte, bool) (event, prev bool) { return true, true }
 
 // resume returns, by watch, what a stream gets until it has caught up, and how many of its slices have leapt. plan is Stream.PlanLeap,
 // or returns nil for a plain walk.
-func (r *replica) resume(requests []watch.Request, maxBytes int, plan func(*watch.Stream) *watch.Leap) (got map[int64][]string, leaps int) {
+func (r *replica) resume(
+	requests []watch.Request,
+	maxBytes int,
+	plan func(*watch.Stream) *watch.Leap,
+) (got map[int64][]string, leaps int) {
 	now := r.Summary()
 	stream := watch.NewHub(now.Revision).Open(1<<20, func() {})
 	for _, request := range requests {
 		stream.Create(request, watch.Position{})
 	}
+
 	for from, behind := stream.Behind(); behind; from, behind = stream.Behind() {
 		q, l := mvcc.SliceQuery{From: from, MaxBytes: maxBytes, Wants: wantsAll}, plan(stream)
 		if l != nil {
@@ -32,6 +37,7 @@ func (r *replica) resume(requests []watch.Request, maxBytes int, plan func(*watc
 				q.Ranges = append(q.Ranges, mvcc.KeyRange(keys))
 			}
 		}
+
 		s, err := r.Slice(q)
 		must(r.t, err)
 		b := watch.Batch{From: q.From, Through: s.Through, Compacted: now.Compacted}
@@ -39,6 +45,7 @@ func (r *replica) resume(requests []watch.Request, maxBytes int, plan func(*watc
 		for _, e := range s.Events {
 			b.Events = append(b.Events, watch.Event(e))
 		}
+
 		switch {
 		case large:
 			maxBytes *= 2
@@ -53,13 +60,16 @@ func (r *replica) resume(requests []watch.Request, maxBytes int, plan func(*watc
 			stream.Walk(l)
 		}
 	}
+
 	got = map[int64][]string{}
 	for _, response := range stream.Take() {
 		if response.Canceled {
 			got[response.ID] = append(got[response.ID], fmt.Sprint("canceled at ", response.Compacted))
 		}
 		for e := range response.Events() {
-			got[response.ID] = append(got[response.ID], fmt.Sprint(e.Revision, e.Deleted, string(e.KV), "after", string(e.Prev)))
+			got[response.ID] = append(got[response.ID], fmt.Sprint(
+				e.Revision, e.Deleted, string(e.KV), "after", string(e.Prev),
+			))
 		}
 	}
 	return got, leaps
@@ -75,18 +85,26 @@ func TestLeapingWatchGetsWhatAWalkGets(t *testing.T) {
 				r.apply(d.command())
 				d.revision = r.Summary().Revision
 			}
+
 			r.tick(d.IntN(9))
 			if d.one(30) {
 				must(t, r.Restore(r.index, bytes.NewReader(r.state())))
 			}
+
 			var requests []watch.Request
 			for range 1 + d.IntN(3) {
 				options := watch.Options{PrevKV: d.one(2), NoPut: d.one(6), NoDelete: d.one(6)}
-				requests = append(requests, watch.Request{Key: d.key(), End: d.end(), Start: max(d.recent(), 1), Options: options})
+				requests = append(requests, watch.Request{
+					Key:     d.key(),
+					End:     d.end(),
+					Start:   max(d.recent(), 1),
+					Options: options,
+				})
 			}
 			if d.one(2) {
 				requests[0].Start = max(r.Summary().Compacted, 1)
 			}
+
 			want, _ := r.resume(requests, 1<<20, func(*watch.Stream) *watch.Leap { return nil })
 			got, n := r.resume(requests, 256<<d.IntN(8), (*watch.Stream).PlanLeap)
 			leaps += n
@@ -106,6 +124,7 @@ func TestLeapGivesUpOnManyKeysOrChanges(t *testing.T) {
 	for i := range 300 {
 		commands = append(commands, put(fmt.Sprintf("wide/%01000d", i), 1))
 	}
+
 	for range 300 {
 		commands = append(commands, put("hot", 1))
 	}
@@ -117,7 +136,12 @@ func TestLeapGivesUpOnManyKeysOrChanges(t *testing.T) {
 		{Key: "quiet", From: 400}:         true,
 		{Key: "quiet", From: 600}:         false,
 	} {
-		s, err := r.Slice(mvcc.SliceQuery{From: keys.From, MaxBytes: 1 << 20, Wants: wantsAll, Ranges: []mvcc.KeyRange{keys}})
+		s, err := r.Slice(mvcc.SliceQuery{
+			From:     keys.From,
+			MaxBytes: 1 << 20,
+			Wants:    wantsAll,
+			Ranges:   []mvcc.KeyRange{keys},
+		})
 		must(t, err)
 		if s.Leapt != leaps || leaps && (len(s.Events) != 1 || s.Through != 602) || len(s.Events) > 4 {
 			t.Errorf("%+v: leapt %v, with %d events up to revision %d", keys, s.Leapt, len(s.Events), s.Through)
@@ -131,9 +155,15 @@ func TestLeapOverALargeRevisionMayPassManyKeys(t *testing.T) {
 	for i := range 2100 {
 		commands = append(commands, put(fmt.Sprint("jobs/", i), 1), put(fmt.Sprint("wide/", i), 1))
 	}
+
 	r.apply(commands...)
 	r.apply(request(mvccwire.OpDeleteRange, &pb.DeleteRangeRequest{Key: []byte("j"), RangeEnd: []byte("k")}))
-	s, err := r.Slice(mvcc.SliceQuery{From: r.Summary().Revision, MaxBytes: 4 << 10, Wants: wantsAll, Ranges: []mvcc.KeyRange{{Key: "w"}}})
+	s, err := r.Slice(mvcc.SliceQuery{
+		From:     r.Summary().Revision,
+		MaxBytes: 4 << 10,
+		Wants:    wantsAll,
+		Ranges:   []mvcc.KeyRange{{Key: "w"}},
+	})
 	must(t, err)
 	if !s.Leapt || s.Through != s.Revision {
 		t.Errorf("leapt %v, up to revision %d of %d", s.Leapt, s.Through, s.Revision)
@@ -144,7 +174,12 @@ func TestLeapOverALargeRevisionMayPassManyKeys(t *testing.T) {
 func TestLeapStopsAtSkippedRevisions(t *testing.T) {
 	r := start(t, mvcc.Options{})
 	r.apply(put("a", 1), put("b", 1), mvccwire.Request(mvccwire.OpRecover, nil), put("a", 1))
-	s, err := r.Slice(mvcc.SliceQuery{From: 2, MaxBytes: 1 << 20, Wants: wantsAll, Ranges: []mvcc.KeyRange{{Key: "a", End: "b"}}})
+	s, err := r.Slice(mvcc.SliceQuery{
+		From:     2,
+		MaxBytes: 1 << 20,
+		Wants:    wantsAll,
+		Ranges:   []mvcc.KeyRange{{Key: "a", End: "b"}},
+	})
 	must(t, err)
 	if s.Through != 3 || s.Revision < 1000 {
 		t.Errorf("the slice goes up to revision %d of %d, want 3", s.Through, s.Revision)

@@ -44,6 +44,7 @@ func (d *draft) grant(id, ttl int64) error {
 	case found:
 		return mvccwire.ErrLeaseExists
 	}
+
 	d.leases++
 	ttl = max(ttl, 1)
 	d.restampLease(Lease{ID: id, TTL: ttl})
@@ -88,6 +89,7 @@ func (d *draft) revoke(id int64) error {
 	if !found {
 		return mvccwire.ErrLeaseNotFound
 	}
+
 	var keys [][]byte
 	for next := []byte{}; next != nil && d.data.Err == nil; {
 		first := next
@@ -104,6 +106,7 @@ func (d *draft) revoke(id int64) error {
 			d.change(d.latest(key), mvccwire.KeyValue{Key: key})
 		}
 	}
+
 	d.set(leaseKey(d.key[:0], id), nil)
 	d.leases--
 	d.leaseEvents = append(d.leaseEvents, leaseEvent{Lease: l, ended: true})
@@ -122,7 +125,9 @@ func (d *draft) leaseInfo(id int64, withKeys bool) error {
 	if !withKeys {
 		return nil
 	}
-	return d.appendList(etcdfield.LeaseTimeToLiveResponseKeys, func(yield func([]byte) bool) { d.eachAttached(id, nil, yield) })
+	return d.appendList(etcdfield.LeaseTimeToLiveResponseKeys, func(yield func([]byte) bool) {
+		d.eachAttached(id, nil, yield)
+	})
 }
 
 func (d *draft) listLeases() error {

@@ -95,6 +95,7 @@ func (h *head) checkLinkedQuery(op mvccwire.Op, message []byte) error {
 	default:
 		return nil
 	}
+
 	switch barrier, inspects := linkwire.ReadBarrier(message); {
 	case inspects:
 	case !h.link.Replays() || barrier == 0 && !stale:
@@ -113,6 +114,7 @@ func (d *draft) linkCommand(c flotilla.Command) error {
 	if err := mvccwire.Decode(message, n[:], b[:]); err != nil {
 		return err
 	}
+
 	switch term := flotilla.Term(n[linkwire.ItemTerm]); {
 	case term != 0 && term != c.Term:
 		return mvccwire.ErrLinkChanged
@@ -122,6 +124,7 @@ func (d *draft) linkCommand(c flotilla.Command) error {
 	case op == mvccwire.OpReplay:
 		return d.replay(message)
 	}
+
 	change, err := linkwire.ReadChange(message)
 	if err == nil {
 		err = d.changeLink(change)
@@ -133,7 +136,8 @@ func (d *draft) linkCommand(c flotilla.Command) error {
 func (d *draft) changeLink(c linkwire.Change) error {
 	before := d.currentLink()
 	next, err := before.After(c, d.Revision)
-	switch takesOver := next.State != before.State && (c.Step == linkwire.Begin || c.Step == linkwire.Commit || c.Step == linkwire.Promote); {
+	switch takesOver := next.State != before.State &&
+		(c.Step == linkwire.Begin || c.Step == linkwire.Commit || c.Step == linkwire.Promote); {
 	case err != nil:
 		return err
 	case !takesOver:
@@ -146,6 +150,7 @@ func (d *draft) changeLink(c linkwire.Change) error {
 			return err
 		}
 	}
+
 	d.setLink(next)
 	if d.link != nil && !next.Replays() {
 		d.dropParts()
@@ -161,6 +166,7 @@ func (d *draft) answerMayWrite(message []byte) error {
 	if _, _, found := mvccwire.CutCaller(request); found && !d.caller.limited {
 		err = cmp.Or(err, d.identify(op, request))
 	}
+
 	switch {
 	case err != nil:
 		return err
@@ -190,7 +196,8 @@ func (d *draft) permitRequest(op mvccwire.Op, message []byte) error {
 			return err
 		}
 		return d.permitTxn(&t)
-	case mvccwire.OpCompact, mvccwire.OpLeaseGrant, mvccwire.OpLeaseRevoke, mvccwire.OpLeaseRenew, mvccwire.OpLeaseInfo, mvccwire.OpLeases:
+	case mvccwire.OpCompact, mvccwire.OpLeaseGrant, mvccwire.OpLeaseRevoke, mvccwire.OpLeaseRenew,
+		mvccwire.OpLeaseInfo, mvccwire.OpLeases:
 		n, err := parseNumbers(message)
 		return cmp.Or(err, d.permitOther(op, n))
 	}

@@ -40,7 +40,8 @@ func TestWhatALinkedKeyspaceRefuses(t *testing.T) {
 	read := request(mvccwire.OpRange, everything(0))
 	stale := request(mvccwire.OpRange, &pb.RangeRequest{Key: []byte("a"), Serializable: true})
 	lease := &pb.LeaseRevokeRequest{ID: 1}
-	for s, want := range map[linkwire.State][3]error{ // for the source's requests, stale reads, and reads that are ahead
+	// for the source's requests, stale reads, and reads that are ahead
+	for s, want := range map[linkwire.State][3]error{
 		linkwire.Copying:   {mvccwire.ErrCopying, mvccwire.ErrCopying, mvccwire.ErrCopying},
 		linkwire.Following: {mvccwire.ErrFollowing, nil, mvccwire.ErrBehindSource},
 		linkwire.Switching: {mvccwire.ErrFollowing, nil, mvccwire.ErrBehindSource},
@@ -57,14 +58,40 @@ func TestWhatALinkedKeyspaceRefuses(t *testing.T) {
 				}
 			}
 		}
-		expect(want[0], put("b", 1), mvccwire.Exact(put("b", 1)), linkwire.Inspect(put("b", 1)), txn(&pb.PutRequest{Key: []byte("c")}),
-			request(mvccwire.OpDeleteRange, &pb.DeleteRangeRequest{Key: []byte("a")}), compact(2), grant(3), mvccwire.Expire(2, 2),
-			request(mvccwire.OpLeaseRenew, lease), request(mvccwire.OpMayRenew, lease), request(mvccwire.OpLeaseInfo, lease),
-			request(mvccwire.OpLeaseRevoke, lease), read, txn(everything(0)), request(mvccwire.OpRangeChunk, everything(0)))
-		expect(want[1], stale, linkwire.AfterBarrier(read, 2), linkwire.AfterBarrier(txn(everything(0)), 2), linkwire.MayWrite(put("b", 1)))
+		expect(
+			want[0],
+			put("b", 1),
+			mvccwire.Exact(put("b", 1)),
+			linkwire.Inspect(put("b", 1)),
+			txn(&pb.PutRequest{Key: []byte("c")}),
+			request(mvccwire.OpDeleteRange, &pb.DeleteRangeRequest{Key: []byte("a")}),
+			compact(2),
+			grant(3),
+			mvccwire.Expire(2, 2),
+			request(mvccwire.OpLeaseRenew, lease),
+			request(mvccwire.OpMayRenew, lease),
+			request(mvccwire.OpLeaseInfo, lease),
+			request(mvccwire.OpLeaseRevoke, lease),
+			read,
+			txn(everything(0)),
+			request(mvccwire.OpRangeChunk, everything(0)),
+		)
+		expect(
+			want[1],
+			stale,
+			linkwire.AfterBarrier(read, 2),
+			linkwire.AfterBarrier(txn(everything(0)), 2),
+			linkwire.MayWrite(put("b", 1)),
+		)
 		expect(want[2], linkwire.AfterBarrier(read, 3))
 		expect(mvccwire.ErrUsersLinked, addUser("ann"))
-		expect(nil, linkwire.Inspect(read), linkwire.InfoQuery(), mvccwire.SetQuota(0), mvccwire.Request(mvccwire.OpLeaseRenew, nil))
+		expect(
+			nil,
+			linkwire.Inspect(read),
+			linkwire.InfoQuery(),
+			mvccwire.SetQuota(0),
+			mvccwire.Request(mvccwire.OpLeaseRenew, nil),
+		)
 		if s != linkwire.Switched && !bytes.Equal(r.state(), before) {
 			t.Errorf("%v: the state has changed", s)
 		}
@@ -86,17 +113,39 @@ func TestALinkChangesOnlyFromTheExpectedState(t *testing.T) {
 		}
 	}
 	takes(linkStep(linkwire.Seal, 9, 0), linkwire.Following,
-		linkStep(linkwire.Begin, 1, 0), linkStep(linkwire.Promote, 1, 0), linkStep(linkwire.Seal, 8, 0), linkStep(linkwire.Unseal, 8, 0))
+		linkStep(linkwire.Begin, 1, 0), linkStep(linkwire.Promote, 1, 0), linkStep(linkwire.Seal, 8, 0),
+		linkStep(linkwire.Unseal, 8, 0))
 	takes(linkStep(linkwire.Unseal, 9, 0), linkwire.Following,
-		linkwire.InTerm(linkStep(linkwire.Begin, 1, 0), 2), linkwire.InTerm(linkwire.Compact(1), 2), linkStep(linkwire.Finish, 0, 0))
-	takes(linkwire.InTerm(linkStep(linkwire.Begin, 1, 0), 1), linkwire.Switching, linkStep(linkwire.Begin, 2, 0), linkStep(linkwire.Abort, 2, 0),
-		linkStep(linkwire.Commit, 2, 1), linkStep(linkwire.Commit, 1, 2), linkStep(linkwire.Seal, 9, 0))
-	takes(linkStep(linkwire.Abort, 1, 0), linkwire.Following, linkStep(linkwire.Commit, 1, 1), linkStep(linkwire.Begin, 1, 0))
+		linkwire.InTerm(linkStep(linkwire.Begin, 1, 0), 2), linkwire.InTerm(linkwire.Compact(1), 2),
+		linkStep(linkwire.Finish, 0, 0))
+	takes(
+		linkwire.InTerm(linkStep(linkwire.Begin, 1, 0), 1),
+		linkwire.Switching,
+		linkStep(linkwire.Begin, 2, 0),
+		linkStep(linkwire.Abort, 2, 0),
+		linkStep(linkwire.Commit, 2, 1),
+		linkStep(linkwire.Commit, 1, 2),
+		linkStep(linkwire.Seal, 9, 0),
+	)
+	takes(
+		linkStep(linkwire.Abort, 1, 0),
+		linkwire.Following,
+		linkStep(linkwire.Commit, 1, 1),
+		linkStep(linkwire.Begin, 1, 0),
+	)
 	takes(linkStep(linkwire.Abort, 2, 0), linkwire.Following, linkStep(linkwire.Begin, 2, 0))
 	takes(linkStep(linkwire.Lifted, 1, 0), linkwire.Following)
 	takes(linkStep(linkwire.Begin, 3, 0), linkwire.Switching)
-	takes(linkStep(linkwire.Commit, 3, 1), linkwire.Switched, linkStep(linkwire.Abort, 3, 0), linkStep(linkwire.Diverge, 0, 0),
-		linkStep(linkwire.Promote, 4, 0), linkStep(linkwire.Seal, 9, 0), linkStep(linkwire.Finish, 2, 0), linkwire.Compact(1))
+	takes(
+		linkStep(linkwire.Commit, 3, 1),
+		linkwire.Switched,
+		linkStep(linkwire.Abort, 3, 0),
+		linkStep(linkwire.Diverge, 0, 0),
+		linkStep(linkwire.Promote, 4, 0),
+		linkStep(linkwire.Seal, 9, 0),
+		linkStep(linkwire.Finish, 2, 0),
+		linkwire.Compact(1),
+	)
 	if l := r.Link(); !slices.Equal(l.Unlifted, []uint64{2}) || !l.Fenced || l.Final != 1 {
 		t.Errorf("%+v", l)
 	}
@@ -125,14 +174,35 @@ func TestPromotionBumpsOnceAndEndsEveryWatch(t *testing.T) {
 func TestTheLargestLinkFitsInTheHeader(t *testing.T) {
 	const maxUint = math.MaxUint64
 	r := start(t, mvcc.Options{}).enableAuthForAnn().linkedCopy(linkwire.Link{
-		Source: linkwire.Source{Endpoints: []string{strings.Repeat("e", linkwire.MaxSource-3)}}, State: linkwire.Switched,
-		ClusterID: maxUint, AuthRevision: maxUint, Attempt: maxUint, Successor: maxUint, Final: -1, Since: -1, Compared: -1, ComparedAt: -1,
-		Unlifted: slices.Repeat([]uint64{maxUint}, linkwire.MaxUnlifted),
+		Source:       linkwire.Source{Endpoints: []string{strings.Repeat("e", linkwire.MaxSource-3)}},
+		State:        linkwire.Switched,
+		ClusterID:    maxUint,
+		AuthRevision: maxUint,
+		Attempt:      maxUint,
+		Successor:    maxUint,
+		Final:        -1,
+		Since:        -1,
+		Compared:     -1,
+		ComparedAt:   -1,
+		Unlifted:     slices.Repeat([]uint64{maxUint}, linkwire.MaxUnlifted),
 	})
-	r.expect(nil, linkwire.Change{Step: linkwire.Breach, Attempt: maxUint, Cause: strings.Repeat("c", 5000), Reason: strings.Repeat("€", 5000)}.Command())
+	r.expect(
+		nil,
+		linkwire.Change{
+			Step:    linkwire.Breach,
+			Attempt: maxUint,
+			Cause:   strings.Repeat("c", 5000),
+			Reason:  strings.Repeat("€", 5000),
+		}.Command(),
+	)
 	for i := range uint64(state.MaxAlarms) {
-		r.expect(nil, request(mvccwire.OpAlarm, &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, MemberID: maxUint - i, Alarm: -1}))
+		r.expect(nil, request(mvccwire.OpAlarm, &pb.AlarmRequest{
+			Action:   pb.AlarmRequest_ACTIVATE,
+			MemberID: maxUint - i,
+			Alarm:    -1,
+		}))
 	}
+
 	before := r.state()
 	must(t, r.Flush())
 	r.crash()
@@ -147,9 +217,13 @@ func TestMayWriteChecksRightsAsTheWriteDoes(t *testing.T) {
 	r := source.follower()
 	for _, caller := range []mvccwire.Caller{{}, {User: "ann", Login: 1}, ann, root} {
 		for _, command := range [][]byte{
-			put("a", 1), put("b", 1), compact(1), request(mvccwire.OpLeaseRenew, &pb.LeaseKeepAliveRequest{ID: 1}),
+			put("a", 1),
+			put("b", 1),
+			compact(1),
+			request(mvccwire.OpLeaseRenew, &pb.LeaseKeepAliveRequest{ID: 1}),
 			request(mvccwire.OpDeleteRange, &pb.DeleteRangeRequest{Key: []byte("a"), RangeEnd: []byte("c")}),
-			txn(&pb.TxnRequest{Failure: ops(&pb.PutRequest{Key: []byte("b")})}), request(mvccwire.OpLeaseRevoke, &pb.LeaseRevokeRequest{ID: 1}),
+			txn(&pb.TxnRequest{Failure: ops(&pb.PutRequest{Key: []byte("b")})}),
+			request(mvccwire.OpLeaseRevoke, &pb.LeaseRevokeRequest{ID: 1}),
 		} {
 			got := r.serve(linkwire.MayWrite(as(caller, command)))
 			want := source.serve(as(caller, command))

@@ -23,8 +23,10 @@ func (m *Machine) load() error {
 		return err
 	}
 	if repaired, err := s.pool.RepairHeaders(m.path()); repaired || err != nil {
-		s.options.Logger.Warn("a header of a keyspace's file has flipped bits, and is written again", "group", m.group, "error", err)
+		s.options.Logger.Warn("a header of a keyspace's file has flipped bits, and is written again",
+			"group", m.group, "error", err)
 	}
+
 	suspect := s.suspectReason(m.group)
 	v, err := m.readFile(*own, suspect)
 	foreign, isForeign := errors.AsType[*foreignError](err)
@@ -42,6 +44,7 @@ func (m *Machine) load() error {
 	if err != nil {
 		return err
 	}
+
 	if v == nil {
 		v = &view{head: head{Head: state.Head{Revision: 1, Compacted: -1}, owner: own}}
 	}
@@ -50,6 +53,7 @@ func (m *Machine) load() error {
 	if v.owner == nil || *v.owner != *own && own.cluster != (fileOwner{}).cluster {
 		v.owner, m.ownerMissing = own, true
 	}
+
 	m.view.Store(v)
 	m.expectGarbage(math.Inf(1)) // so that applying the log again waits for no flush
 	m.active = m.unflushed() || m.hasMuchGarbage() || !m.view.Load().sweep.reached(m.stored.Compacted)
@@ -63,6 +67,7 @@ func (m *Machine) readFile(own fileOwner, suspect error) (*view, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	stored.File.BeginRead = m.beginRead
 	stored.File.Advanced = m.fileAdvanced
 	v := &view{data: tree.Map{Stored: stored}}
@@ -73,6 +78,7 @@ func (m *Machine) readFile(own fileOwner, suspect error) (*view, error) {
 	if err := v.owner.check(m.path(), own); err != nil || suspect == nil {
 		return v, err
 	}
+
 	if err := tree.Recheck(m.path(), suspect); err != nil {
 		return nil, err
 	}

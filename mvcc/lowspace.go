@@ -31,12 +31,18 @@ func (m *Machine) sweepByCopy(now int64) (goal int64) {
 	if !due(p.sweep, now) || m.stored.Compacted < p.sweepGoal || now < p.retryRewrite {
 		return 0
 	}
+
 	live := v.data.Stored.Live
-	keptBytes := int64(float64(live) * float64(m.stored.written-m.stored.reclaimed) / float64(max(m.stored.written-v.sweep.removed, 1)))
+	keptBytes := int64(
+		float64(live) * float64(
+			m.stored.written-m.stored.reclaimed,
+		) / float64(max(m.stored.written-v.sweep.removed, 1)),
+	)
 	// One slice of a sweep writes the content again at most.
 	if m.fileBytes()-keptBytes <= keptBytes/lowSpaceGarbageShare || m.store.checkFreeSpace(2*live) == nil {
 		return 0
 	}
+
 	goal = p.sweepGoal
 	if goal <= p.shortfall.goal { // only a later compaction can help
 		goal = m.stored.Compacted

@@ -214,6 +214,7 @@ func (m *Machine) begin() (*draft, error) {
 	} else if err != nil {
 		return nil, m.handleFileError(v.data.Stored.File, err)
 	}
+
 	d := drafts.Get().(*draft)
 	d.head = v.head
 	d.data.Map = v.data
@@ -226,7 +227,14 @@ func (d *draft) end() {
 	d.data.Stored.File.Release()
 	const maxScratch = 64 << 10
 	if len(d.undo) == 0 && cap(d.key)+cap(d.value)+cap(d.pair)+cap(d.undo)+cap(d.hits) <= maxScratch {
-		*d = draft{data: d.data.Emptied(), key: d.key, value: d.value, pair: d.pair, undo: d.undo, hits: d.hits}
+		*d = draft{
+			data:  d.data.Emptied(),
+			key:   d.key,
+			value: d.value,
+			pair:  d.pair,
+			undo:  d.undo,
+			hits:  d.hits,
+		}
 		drafts.Put(d)
 	}
 }

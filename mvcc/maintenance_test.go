@@ -17,6 +17,7 @@ func TestSweepKeepsItsPaceInFewCommits(t *testing.T) {
 	for i := range ticks * perTick / size {
 		r.apply(put(i%100, size))
 	}
+
 	r.fill(4, 1<<20) // so that no rewrite is due
 	r.apply(compact(r.Summary().Revision - 4))
 	must(t, r.Flush())
@@ -65,7 +66,8 @@ func TestRewriteDoesNotGatherWhatItCopies(t *testing.T) {
 	runtime.ReadMemStats(&after)
 	allocated := after.TotalAlloc - before.TotalAlloc
 	if r.fileSize() > hasMuchGarbage/2 || allocated > keys*size/2 {
-		t.Errorf("the file went from %d to %d bytes, which took %d bytes of memory", hasMuchGarbage, r.fileSize(), allocated)
+		t.Errorf("the file went from %d to %d bytes, which took %d bytes of memory",
+			hasMuchGarbage, r.fileSize(), allocated)
 	}
 }
 
@@ -73,11 +75,14 @@ func TestSweepOnAFullDiskWarnsOnce(t *testing.T) {
 	var log bytes.Buffer
 	free := int64(1 << 40)
 	r := start(t, mvcc.Options{
-		FlushBytes: 64 << 10, Logger: slog.New(slog.NewTextHandler(&log, nil)), FreeSpace: func(string) (int64, error) { return free, nil },
+		FlushBytes: 64 << 10,
+		Logger:     slog.New(slog.NewTextHandler(&log, nil)),
+		FreeSpace:  func(string) (int64, error) { return free, nil },
 	})
 	for i := range 1000 {
 		r.apply(put(i, 1000))
 	}
+
 	r.apply(compact(r.Summary().Revision))
 	must(t, r.Flush())
 	free = 0
@@ -85,6 +90,7 @@ func TestSweepOnAFullDiskWarnsOnce(t *testing.T) {
 	if n := strings.Count(log.String(), "cannot be written"); n != 1 {
 		t.Errorf("%d warnings in a minute, want 1", n)
 	}
+
 	free = 1 << 40
 	r.tick(tickUntilIdle)
 	if !r.Swept() {
@@ -96,7 +102,10 @@ func TestSweepOnAFullDiskWarnsOnce(t *testing.T) {
 func TestRewriteNeedsSpaceOnlyForItsCopy(t *testing.T) {
 	const keys, size, slice, reserve = 110, 10_000, 1 << 20, 48 << 20
 	disk := int64(1 << 40)
-	r := start(t, mvcc.Options{FlushBytes: slice, FreeSpace: func(dir string) (int64, error) { return disk - bytesIn(dir), nil }})
+	r := start(t, mvcc.Options{
+		FlushBytes: slice,
+		FreeSpace:  func(dir string) (int64, error) { return disk - bytesIn(dir), nil },
+	})
 	r.fillWithGarbage(t, keys, size)
 	hasMuchGarbage := r.fileSize()
 	disk = hasMuchGarbage + reserve + keys*size + slice/4

@@ -25,7 +25,8 @@ func TestTheLeadersTimeChangesNoCommand(t *testing.T) {
 			command = as(root, command)
 		}
 		stamped := mvccwire.AppendTime(slices.Clone(command), int64(i))
-		if !bytes.Equal(plain.apply(command)[0], timed.apply(stamped)[0]) || (mvcc.Vet(command) == nil) != (mvcc.Vet(stamped) == nil) {
+		if !bytes.Equal(plain.apply(command)[0], timed.apply(stamped)[0]) ||
+			(mvcc.Vet(command) == nil) != (mvcc.Vet(stamped) == nil) {
 			t.Fatalf("%q has another outcome with a time", command)
 		}
 	}
@@ -48,6 +49,7 @@ func TestMayRenewAnswersAsARenewalAndChangesNothing(t *testing.T) {
 			t.Errorf("lease %d: got %x, want %x", lease, got, want)
 		}
 	}
+
 	r.apply(mvccwire.Retire(true))
 	_, err := mvccwire.ReadAnswer(r.query(request(mvccwire.OpMayRenew, &pb.LeaseKeepAliveRequest{ID: 1})))
 	if err != mvccwire.ErrRetired {

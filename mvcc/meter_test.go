@@ -100,7 +100,8 @@ func TestChangesAreCountedAndGoToTheFileWithoutMemory(t *testing.T) {
 		results, err := r.ApplyMetered([]flotilla.Command{{Index: r.index + 1, Term: 1, Data: all}}, meter)
 		must(t, err)
 		if meter.staged < c.minStaged || meter.staged > c.maxStaged {
-			t.Errorf("with %d bytes of memory, a delete has %d bytes of changes at a time, want %d to %d", c.memory, meter.staged, c.minStaged, c.maxStaged)
+			t.Errorf("with %d bytes of memory, a delete has %d bytes of changes at a time, want %d to %d",
+				c.memory, meter.staged, c.minStaged, c.maxStaged)
 		}
 		states[i] = append(r.state(), results[0]...)
 	}

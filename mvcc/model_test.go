@@ -74,16 +74,21 @@ func (h history) check(t *testing.T, r *replica, revision int64) {
 	for _, key := range slices.Sorted(maps.Keys(h[revision])) {
 		want = mvccwire.AppendBytes(want, etcdfield.RangeResponseKvs, []byte(h[revision][key]))
 	}
+
 	want = mvccwire.AppendInt(want, etcdfield.RangeResponseCount, int64(len(h[revision])))
 	got := r.query(request(mvccwire.OpRange, everything(revision)))
 	if !bytes.Equal(got[mvccwire.AnswerHead:], want) {
 		t.Fatalf("the pairs at %d are not those of the events", revision)
 	}
+
 	page := everything(revision)
 	page.Limit = 1
-	if got := response(t, r.query(request(mvccwire.OpRange, page)), &pb.RangeResponse{}).Count; got != int64(len(h[revision])) {
+	if got := response(
+		t, r.query(request(mvccwire.OpRange, page)), &pb.RangeResponse{},
+	).Count; got != int64(len(h[revision])) {
 		t.Fatalf("a page at %d counts %d keys, want %d", revision, got, len(h[revision]))
 	}
+
 	size := 64 * s.Leases
 	for _, pair := range h[s.Revision] {
 		size += int64(len(pair)) + 64
@@ -104,15 +109,18 @@ func playSeed(t *testing.T, seed uint64) {
 	d, tight := requestGen{Rand: rand.New(rand.NewPCG(seed, 0))}, false
 	var reference, stressed *replica
 	lowSpace := false // a rewrite then takes the place of the sweep
-	reference, stressed = start(t, mvcc.Options{}), start(t, mvcc.Options{FlushBytes: 512 << (seed % 6), FreeSpace: func(string) (int64, error) {
-		if tight && d.one(3) {
-			return 0, nil
-		}
-		if lowSpace {
-			return storeReserve + 2*stressed.Live() - 1, nil
-		}
-		return 1 << 40, nil
-	}})
+	reference, stressed = start(t, mvcc.Options{}), start(
+		t,
+		mvcc.Options{FlushBytes: 512 << (seed % 6), FreeSpace: func(string) (int64, error) {
+			if tight && d.one(3) {
+				return 0, nil
+			}
+			if lowSpace {
+				return storeReserve + 2*stressed.Live() - 1, nil
+			}
+			return 1 << 40, nil
+		}},
+	)
 	var log, results [][]byte
 	model := history{{}, {}}
 	for range 300 {
@@ -122,6 +130,7 @@ func playSeed(t *testing.T, seed uint64) {
 			model.follow(t, reference)
 			d.revision = reference.Summary().Revision
 		}
+
 		switch d.IntN(50) {
 		case 0:
 			must(t, stressed.store.Close())
@@ -132,6 +141,7 @@ func playSeed(t *testing.T, seed uint64) {
 			must(t, stressed.Restore(reference.index, bytes.NewReader(reference.state())))
 			stressed.index = reference.index
 		}
+
 		if from := stressed.index; !slices.EqualFunc(stressed.apply(log[from:]...), results[from:], bytes.Equal) {
 			t.Fatalf("the results after %d differ", from)
 		}
@@ -139,6 +149,7 @@ func playSeed(t *testing.T, seed uint64) {
 			must(t, stressed.Flush())
 			lowSpace = true
 		}
+
 		tight = d.one(30)
 		stressed.tick(d.IntN(9))
 		tight, lowSpace = false, false
@@ -146,12 +157,14 @@ func playSeed(t *testing.T, seed uint64) {
 		if q := d.query(); !bytes.Equal(reference.query(q), stressed.query(q)) {
 			t.Fatalf("the answers to %q differ", q)
 		}
+
 		from := d.recent()
 		want, _ := reference.Changes(from, 2000, true)
 		if got, err := stressed.Changes(from, 2000, true); err != nil || !reflect.DeepEqual(got, want) {
 			t.Fatalf("the changes from %d differ: %v", from, err)
 		}
-		if reference.Summary() != stressed.Summary() || d.one(5) && !bytes.Equal(reference.state(), stressed.compared()) {
+		if reference.Summary() != stressed.Summary() ||
+			d.one(5) && !bytes.Equal(reference.state(), stressed.compared()) {
 			t.Fatalf("the states differ: %+v and %+v", reference.Summary(), stressed.Summary())
 		}
 	}
@@ -165,10 +178,12 @@ func TestReadersSeeWholeTransactionsWhileFilesChange(t *testing.T) {
 	frozen, err := r.Freeze()
 	must(t, err)
 	defer frozen.Close()
+
 	var others sync.WaitGroup
 	var done atomic.Bool
 	defer others.Wait()
 	defer done.Store(true)
+
 	for range 3 {
 		others.Go(func() {
 			for !done.Load() {
@@ -185,12 +200,14 @@ func TestReadersSeeWholeTransactionsWhileFilesChange(t *testing.T) {
 			}
 		})
 	}
+
 	for i := range int64(1000) {
 		r.apply(both, compact(i))
 		if i%300 == 0 {
 			must(t, r.Restore(r.index, bytes.NewReader(r.state())))
 		}
 	}
+
 	var got bytes.Buffer
 	if _, err := frozen.WriteTo(&got); err != nil || !bytes.Equal(got.Bytes(), want) {
 		t.Fatalf("the frozen state has changed: %v", err)
@@ -205,6 +222,7 @@ func FuzzMachine(f *testing.F) {
 		f.Add(d.command())
 		f.Add(d.query())
 	}
+
 	f.Add(r.state())
 	r.apply(mvccwire.SetQuota(0))
 	r.enableAuthForAnn()
@@ -213,6 +231,7 @@ func FuzzMachine(f *testing.F) {
 		f.Add(as(root, d.authCommand()))
 		f.Add(as(ann, d.command()))
 	}
+
 	f.Add(addUser("bob"))
 	f.Add(mvccwire.AskCredentials("ann"))
 	f.Add(mvccwire.RequestAs(mvccwire.OpPermit, ann, mvccwire.Permit(mvccwire.NeedRead, d.key(), d.end())))

@@ -47,7 +47,10 @@ func (f File) checkIndex(applied int64) error {
 func offlineError(err error) error {
 	switch {
 	case errors.Is(err, syscall.EIO):
-		return &fileError{text: strings.ReplaceAll(err.Error(), tree.ErrDamaged.Error(), "could not read"), causes: []error{syscall.EIO}}
+		return &fileError{
+			text:   strings.ReplaceAll(err.Error(), tree.ErrDamaged.Error(), "could not read"),
+			causes: []error{syscall.EIO},
+		}
 	case errors.Is(err, tree.ErrDamaged) || errors.As(err, new(*foreignError)):
 		return &fileError{text: err.Error(), causes: []error{flotilla.ErrDamaged, err}}
 	}
@@ -63,7 +66,12 @@ func Files(dir string, cluster wire.ClusterID) ([]File, error) {
 	var files []File
 	for _, e := range entries {
 		if g, suffix, ours := parseName(e.Name()); ours && suffix != newSuffix {
-			files = append(files, File{Path: filepath.Join(dir, e.Name()), Group: g, Aside: suffix != "", cluster: cluster})
+			files = append(files, File{
+				Path:    filepath.Join(dir, e.Name()),
+				Group:   g,
+				Aside:   suffix != "",
+				cluster: cluster,
+			})
 		}
 	}
 	return files, err
@@ -77,6 +85,7 @@ func (f File) inspect(use func(*draft) error) (err error) {
 		return err
 	}
 	defer stored.File.Release()
+
 	stored.File.Retire()
 	d := &draft{}
 	d.head, d.sweep, err = readMetadata(metadata)
@@ -86,6 +95,7 @@ func (f File) inspect(use func(*draft) error) (err error) {
 	if err := d.owner.check(f.Path, fileOwner{f.cluster, f.Group}); err != nil {
 		return err
 	}
+
 	if h := f.newestCommit(); h != nil && h.applied > d.applied {
 		return fmt.Errorf("%w: the newest header of %s has flipped bits", tree.ErrDamaged, f.Path)
 	}

@@ -30,7 +30,11 @@ func (h *head) appendOrigin(b []byte) []byte {
 	if h.owner == nil {
 		return b
 	}
-	return mvccwire.AppendBytes(mvccwire.AppendInt(b, metadataGroup, int64(h.owner.group)), metadataCluster, h.owner.cluster[:])
+	return mvccwire.AppendBytes(
+		mvccwire.AppendInt(b, metadataGroup, int64(h.owner.group)),
+		metadataCluster,
+		h.owner.cluster[:],
+	)
 }
 
 // readOrigin reads what appendOrigin wrote. The owner stays nil in the file of an earlier version.
@@ -63,7 +67,8 @@ func (e *foreignError) Error() string {
 // check returns a *foreignError unless the file at path, which has the owner n, may be that of want. A nil owner passes.
 func (n *fileOwner) check(path string, want fileOwner) error {
 	var anyCluster wire.ClusterID
-	if n == nil || n.group == want.group && (n.cluster == want.cluster || n.cluster == anyCluster || want.cluster == anyCluster) {
+	if n == nil ||
+		n.group == want.group && (n.cluster == want.cluster || n.cluster == anyCluster || want.cluster == anyCluster) {
 		return nil
 	}
 	return &foreignError{path: path, found: *n, want: want}

@@ -62,6 +62,7 @@ func (m *Machine) Pace() {
 	if m.pacer == nil {
 		m.pacer = new(pacer)
 	}
+
 	p := m.pacer
 	p.charge(time.Now(), m.view.Load().dirty(), max(m.room(), m.store.options.FlushBytes/lastRoomPart, 1))
 	for m.fileIsBusy() {

@@ -62,12 +62,15 @@ func TestASlowFileSlowsWritesDownEvenly(t *testing.T) {
 			slowest, dirty = max(slowest, took), max(dirty, int(r.store.DirtyBytes()))
 			time.Sleep(10 * time.Millisecond)
 		}
+
 		took, file := time.Since(began), r.Live()
 		ended.Store(true)
 		ticker.Wait()
 		time.Sleep(time.Minute) // for maintenance that Pace has started
-		t.Logf("%v in all, %v of pauses, the slowest %v; %d bytes in memory, %d in the file", took, r.store.Paused(), slowest, dirty, file)
-		if slowest > 200*time.Millisecond || dirty > pacedLimit || file > puts*pacedValue/2 || r.store.Paused() < took/2 {
+		t.Logf("%v in all, %v of pauses, the slowest %v; %d bytes in memory, %d in the file",
+			took, r.store.Paused(), slowest, dirty, file)
+		if slowest > 200*time.Millisecond || dirty > pacedLimit || file > puts*pacedValue/2 ||
+			r.store.Paused() < took/2 {
 			t.Error("a put has waited too long, the changes or the history have piled up, or the disk was not the limit")
 		}
 		if n := strings.Count(log.String(), "writes are slowed down"); n == 0 || n > 1+int(took/time.Minute) {
@@ -112,6 +115,7 @@ func TestAHungFileStopsWritesUntilItGoesOn(t *testing.T) {
 		if dirty := r.store.DirtyBytes(); r.Progress().Load() != before || dirty > 5*pacedFlush {
 			t.Errorf("the engine would not find the replica stuck, or %d bytes are too many", dirty)
 		}
+
 		close(disk)
 		writer.Wait()
 		synctest.Wait()

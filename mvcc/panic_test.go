@@ -26,6 +26,7 @@ func TestAPanicInAFlushEndsOnlyItsMachine(t *testing.T) {
 	})
 	must(t, err)
 	defer store.Abandon()
+
 	open := func(id flotilla.GroupID) *mvcc.Machine {
 		m, err := store.Machine(id)
 		must(t, err)
@@ -48,18 +49,22 @@ func TestAPanicInAFlushEndsOnlyItsMachine(t *testing.T) {
 	if reported != nil {
 		t.Fatalf("a suspended keyspace was flushed: %v", reported)
 	}
+
 	suspended = false
 	tick()
 	err = apply(m, 3)
-	if len(reported) != 1 || g.Total() != 1 || !guard.Aborted(err) || errors.Is(err, flotilla.ErrDamaged) || errors.Is(err, flotilla.ErrReopen) {
+	if len(reported) != 1 || g.Total() != 1 || !guard.Aborted(err) || errors.Is(err, flotilla.ErrDamaged) ||
+		errors.Is(err, flotilla.ErrReopen) {
 		t.Fatalf("%d panics, the reported errors are %v, and Apply returns %v", g.Total(), reported, err)
 	}
+
 	planted = false
 	must(t, apply(other, 1))
 	tick()
 	if other.Applied() != 1 {
 		t.Error("the other keyspace is not flushed")
 	}
+
 	must(t, open(1).WriteState(&reopened))
 	if !bytes.Equal(reopened.Bytes(), flushed.Bytes()) {
 		t.Error("the file lacks the state of the last flush")

@@ -75,7 +75,8 @@ func (k *disk) syncFile(fd *os.File) error {
 	}
 	if k.one(15) {
 		f.synced = k.writeBack(f, k.tear)
-		_, err := fd.WriteAt(f.synced, 0) // as in Linux, no later sync writes what a failed one has dropped
+		// as in Linux, no later sync writes what a failed one has dropped
+		_, err := fd.WriteAt(f.synced, 0)
 		must(k.t, err)
 		return syscall.ENOSPC
 	}
@@ -117,7 +118,13 @@ func TestPowerLossAndFailedSyncsLeaveAnEarlierState(t *testing.T) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			reference := start(t, mvcc.Options{})
 			r := start(t, mvcc.Options{FlushBytes: 512 << (seed % 3)})
-			k := &disk{requestGen: requestGen{Rand: rand.New(rand.NewPCG(seed, 1))}, t: t, r: r, after: start(t, mvcc.Options{}), states: [][]byte{reference.state()}}
+			k := &disk{
+				requestGen: requestGen{Rand: rand.New(rand.NewPCG(seed, 1))},
+				t:          t,
+				r:          r,
+				after:      start(t, mvcc.Options{}),
+				states:     [][]byte{reference.state()},
+			}
 			r.store.ReplaceSyncs(k.syncFile, k.syncDir)
 			for range 30 {
 				batch := make([][]byte, 1+k.IntN(4))
@@ -135,6 +142,7 @@ func TestPowerLossAndFailedSyncsLeaveAnEarlierState(t *testing.T) {
 						return err
 					})
 				}
+
 				r.tick(k.IntN(20))
 				if k.one(4) {
 					k.retry(r.Flush)

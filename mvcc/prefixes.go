@@ -74,6 +74,7 @@ func (d *draft) usageOf(key []byte, latest version, steps int64) diagnose.Usage 
 	if !latest.exists() {
 		u.Add(diagnose.Usage{Versions: 1, HistoryBytes: latest.size + recordOverhead})
 	}
+
 	d.work += seekSteps
 	d.key, d.value = historyKey(d.key[:0], key, latest.position), historyKey(d.value[:0], key, position{})
 	d.data.Scan(d.key, d.value, func(_, value []byte) bool {
@@ -111,8 +112,10 @@ func (d *draft) sampleRecords(samples int) (sample []sampledRecord) {
 		latest := readVersion(d.peek(latestKey(d.key[:0], key)))
 		if r.revision > d.Compacted || !r.deleted && d.versionAt(key, latest, d.Compacted).position == r.position {
 			sample = append(sample, sampledRecord{
-				key: bytes.Clone(key[:min(len(key), diagnose.MaxLength)]), live: !r.deleted && latest.position == r.position,
-				count: weight, bytes: weight * float64(len(r.pair)+recordOverhead),
+				key:   bytes.Clone(key[:min(len(key), diagnose.MaxLength)]),
+				live:  !r.deleted && latest.position == r.position,
+				count: weight,
+				bytes: weight * float64(len(r.pair)+recordOverhead),
 			})
 		}
 	})
@@ -127,6 +130,7 @@ func (d *draft) estimatePrefixes(samples int) []diagnose.PrefixRow {
 	for _, s := range sample {
 		sampled[s.live] += s.bytes
 	}
+
 	known := map[bool]int64{true: d.written - d.obsolete, false: d.obsolete - d.reclaimed}
 	f := diagnose.NewPrefixFinder(d.written - d.reclaimed)
 	var carried float64 // rounding each count by itself would add up to a bias
@@ -141,6 +145,7 @@ func (d *draft) estimatePrefixes(samples int) []diagnose.PrefixRow {
 			f.Add(s.key, diagnose.Usage{Versions: int64(count), HistoryBytes: size})
 		}
 	}
+
 	rows := f.Rows()
 	for i := range rows {
 		r := &rows[i]
@@ -151,5 +156,7 @@ func (d *draft) estimatePrefixes(samples int) []diagnose.PrefixRow {
 		}
 	}
 	// In a thin sample, one small key may have stood for many others.
-	return slices.DeleteFunc(rows, func(r diagnose.PrefixRow) bool { return r.Bytes()*100 < d.written-d.reclaimed })
+	return slices.DeleteFunc(rows, func(r diagnose.PrefixRow) bool {
+		return r.Bytes()*100 < d.written-d.reclaimed
+	})
 }

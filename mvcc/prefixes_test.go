@@ -20,12 +20,14 @@ func TestPrefixesAddUpToTheSizeAndToWhatACompactionFrees(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	for round := range 100 {
 		for range 12 {
-			key := fmt.Sprintf("%0*d", 1+random.IntN(2)*200, random.IntN(4)) // the history has only the hash of a long key
+			// the history has only the hash of a long key
+			key := fmt.Sprintf("%0*d", 1+random.IntN(2)*200, random.IntN(4))
 			r.apply(put(key, random.IntN(100)))
 			if random.IntN(3) == 0 {
 				r.apply(txn(&pb.DeleteRangeRequest{Key: []byte(key)}))
 			}
 		}
+
 		r.apply(compact(r.Summary().Revision - random.Int64N(30)))
 		r.tick(random.IntN(20))
 		got, before := r.UsageOfAllKeys(), r.Summary()
@@ -35,7 +37,8 @@ func TestPrefixesAddUpToTheSizeAndToWhatACompactionFrees(t *testing.T) {
 		if round%10 == 0 {
 			r.apply(compact(before.Revision))
 			if before.Size-r.Summary().Size != got.HistoryBytes {
-				t.Fatalf("round %d: %d bytes were freed, and not %d", round, before.Size-r.Summary().Size, got.HistoryBytes)
+				t.Fatalf("round %d: %d bytes were freed, and not %d",
+					round, before.Size-r.Summary().Size, got.HistoryBytes)
 			}
 		}
 	}
@@ -56,23 +59,29 @@ func TestAnEstimateOfThePrefixesIsCloseToTheCount(t *testing.T) {
 			r.tick(1)
 		}
 	}
+
 	r.apply(txn(&pb.DeleteRangeRequest{Key: []byte("/n/"), RangeEnd: []byte("/n0")}), compact(3000))
 	exact, err := r.LargestPrefixes(nil)
 	if err != nil || exact.Provisional || exact.Estimated || len(exact.Rows) != 4 {
 		t.Fatalf("counted %+v, %v", exact, err)
 	}
+
 	estimate, err := r.LargestPrefixesWithin(4000, 1500)
 	if err != nil || !estimate.Provisional || !estimate.Estimated {
 		t.Fatalf("estimated %+v, %v", estimate, err)
 	}
+
 	near := func(a, b int64) bool { return math.Abs(float64(a-b)) < 0.03*float64(exact.TotalBytes) }
 	for _, want := range exact.Rows {
 		if !slices.ContainsFunc(estimate.Rows, func(got diagnose.PrefixRow) bool {
-			return string(got.Prefix) == string(want.Prefix) && near(got.LiveBytes, want.LiveBytes) && near(got.HistoryBytes, want.HistoryBytes)
+			return string(got.Prefix) == string(want.Prefix) &&
+				near(got.LiveBytes, want.LiveBytes) &&
+				near(got.HistoryBytes, want.HistoryBytes)
 		}) {
 			t.Errorf("%s has %+v, but the estimate is %+v", want.Prefix, want.Usage, estimate.Rows)
 		}
 	}
+
 	if _, err := r.LargestPrefixes(endingMeter{}); !errors.Is(err, context.Canceled) {
 		t.Errorf("a count without time has ended with %v", err)
 	}
@@ -96,6 +105,7 @@ func BenchmarkLargestPrefixes(b *testing.B) {
 				r.apply(batch...)
 				r.tick(1)
 			}
+
 			exact, err := r.LargestPrefixesWithin(math.MaxInt64, 0)
 			must(b, err)
 			var got diagnose.PrefixListing
@@ -103,10 +113,12 @@ func BenchmarkLargestPrefixes(b *testing.B) {
 				got, err = r.LargestPrefixes(nil)
 				must(b, err)
 			}
+
 			off, worst := map[string]int64{}, 0.0
 			for _, row := range got.Rows {
 				off[string(row.Prefix)] = row.Bytes()
 			}
+
 			for _, row := range exact.Rows {
 				worst = max(worst, math.Abs(float64(off[string(row.Prefix)]-row.Bytes())))
 			}

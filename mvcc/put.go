@@ -47,12 +47,20 @@ func (d *draft) replaced(key []byte) version {
 // put carries out a request that has passed checkPut.
 func (d *draft) put(p *putRequest) error {
 	old, revision := d.replaced(p.key), d.Revision+1
-	kv := mvccwire.KeyValue{Key: p.key, Value: p.value, Lease: p.lease, CreateRevision: revision, ModRevision: revision, Version: old.count + 1}
+	kv := mvccwire.KeyValue{
+		Key:            p.key,
+		Value:          p.value,
+		Lease:          p.lease,
+		CreateRevision: revision,
+		ModRevision:    revision,
+		Version:        old.count + 1,
+	}
 	if old.exists() {
 		kv.CreateRevision = old.created
 	} else if p.ignoreValue || p.ignoreLease {
 		return mvccwire.ErrKeyNotFound // the same transaction has deleted it
 	}
+
 	if p.ignoreLease {
 		kv.Lease = old.lease
 	}
@@ -64,6 +72,7 @@ func (d *draft) put(p *putRequest) error {
 	if p.ignoreValue {
 		kv.Value = d.record(old.position).decode().Value
 	}
+
 	d.change(old, kv)
 	if d.exact && d.head.freeBytes() < 0 {
 		return mvccwire.ErrNoSpace

@@ -71,7 +71,9 @@ func (d *draft) answerQuery(op mvccwire.Op, message []byte) error {
 // responseLimit returns the size that a query's response may have. A Range or Txn can lower it by mvccwire.Within.
 func responseLimit(op mvccwire.Op, message []byte) int {
 	var n [mvccwire.WithinField + 1]int64
-	if (op == mvccwire.OpRange || op == mvccwire.OpTxn) && mvccwire.Decode(message, n[:], nil) == nil && n[mvccwire.WithinField] > 0 {
+	if (op == mvccwire.OpRange || op == mvccwire.OpTxn) &&
+		mvccwire.Decode(message, n[:], nil) == nil &&
+		n[mvccwire.WithinField] > 0 {
 		return int(min(n[mvccwire.WithinField], maxQueryResponse))
 	}
 	return maxQueryResponse
@@ -112,10 +114,12 @@ func (d *draft) query(op mvccwire.Op, message []byte) error {
 		}
 		return d.txn(&t)
 	}
+
 	n, err := parseNumbers(message)
 	if err == nil {
 		err = d.permitOther(op, n)
 	}
+
 	switch {
 	case err != nil:
 		return err

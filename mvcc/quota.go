@@ -26,15 +26,25 @@ const (
 // ownAlarm is the one that a keyspace raises and clears itself.
 var ownAlarm = state.Alarm{Type: alarmNoSpace}
 
-func (h *head) size() int64      { return h.written - h.reclaimed + h.leases*leaseOverhead + h.authBytes }
+func (h *head) size() int64 {
+	return h.written - h.reclaimed + h.leases*leaseOverhead + h.authBytes
+}
 func (h *head) quota() int64     { return cmp.Or(h.Quota, mvccwire.DefaultQuota) }
 func (h *head) freeBytes() int64 { return h.quota() - h.size() }
 
 func (h *head) summary() mvccwire.Summary {
 	return mvccwire.Summary{
-		Revision: h.Revision, Compacted: max(h.Compacted, 0), Size: h.size(), SizeInUse: h.size() - (h.obsolete - h.reclaimed),
-		Quota: h.quota(), Keys: h.keys, Leases: h.leases, Writes: h.Revision - 1, NoSpace: h.alarmed(alarmNoSpace),
-		AuthEnabled: h.Auth.Enabled, AuthRevision: int64(h.Auth.Revision),
+		Revision:     h.Revision,
+		Compacted:    max(h.Compacted, 0),
+		Size:         h.size(),
+		SizeInUse:    h.size() - (h.obsolete - h.reclaimed),
+		Quota:        h.quota(),
+		Keys:         h.keys,
+		Leases:       h.leases,
+		Writes:       h.Revision - 1,
+		NoSpace:      h.alarmed(alarmNoSpace),
+		AuthEnabled:  h.Auth.Enabled,
+		AuthRevision: int64(h.Auth.Revision),
 	}
 }
 
@@ -77,7 +87,9 @@ func (h *head) updateAlarm(freeBefore int64, outcome error) {
 }
 
 func (d *draft) alarm(action int64, a state.Alarm) error {
-	answer := func(a state.Alarm) { d.out = mvccwire.AppendBytes(d.out, etcdfield.AlarmResponseAlarms, a.Append(nil)) }
+	answer := func(a state.Alarm) {
+		d.out = mvccwire.AppendBytes(d.out, etcdfield.AlarmResponseAlarms, a.Append(nil))
+	}
 	switch action {
 	case alarmGet:
 		for _, raised := range d.Alarms {

@@ -81,7 +81,11 @@ func (d *draft) endRange(more bool, count int64) {
 
 // appendMoreAndCount appends the fields of a RangeResponse that follow its pairs.
 func appendMoreAndCount(b []byte, more bool, count int64) []byte {
-	return mvccwire.AppendInt(mvccwire.AppendBool(b, etcdfield.RangeResponseMore, more), etcdfield.RangeResponseCount, count)
+	return mvccwire.AppendInt(
+		mvccwire.AppendBool(b, etcdfield.RangeResponseMore, more),
+		etcdfield.RangeResponseCount,
+		count,
+	)
 }
 
 // rangeStats is what a first pass over a range finds out. The candidates are the keys among which the response is chosen: those
@@ -105,6 +109,7 @@ func (d *draft) firstPass(r *rangeRequest, revision int64, count counter) rangeS
 	if !r.keysOnly {
 		s.responseSize = noPairs
 	}
+
 	needsAll := r.limit <= 0 || r.ordered() || r.filtered() && r.target != byKey
 	d.eachKey(r.span, revision, func(key []byte, v version) bool {
 		d.noteLease(v, r.revision)
@@ -131,10 +136,12 @@ func (d *draft) addCandidate(r *rangeRequest, s *rangeStats, h hit) {
 	if r.target != byKey {
 		d.work += lookupSteps + boolToInt(r.target == byValue)*h.valueSteps()
 	}
+
 	size := h.size
 	if r.keysOnly {
 		size = int64(len(d.keyPair(r, h)))
 	}
+
 	s.smallest = min(s.smallest, size)
 	s.largest = max(s.largest, size)
 	s.keyBytes = s.keyBytes + int64(len(h.key))
@@ -208,7 +215,12 @@ func (d *draft) appendHits(r *rangeRequest, hits []hit) error {
 
 // keyPair returns a pair without its value. It is valid until the next use of d.pair.
 func (d *draft) keyPair(r *rangeRequest, h hit) []byte {
-	kv := mvccwire.KeyValue{Key: h.key, CreateRevision: h.created, ModRevision: h.revision, Version: h.count}
+	kv := mvccwire.KeyValue{
+		Key:            h.key,
+		CreateRevision: h.created,
+		ModRevision:    h.revision,
+		Version:        h.count,
+	}
 	if r.target == byValue { // only then does etcd read the records, which have the lease
 		kv.Lease = h.lease
 	}

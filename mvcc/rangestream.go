@@ -16,6 +16,7 @@ func (d *draft) rangeChunk(r *rangeRequest) error {
 	if err != nil {
 		return err
 	}
+
 	hits, size, more := d.hits[:0], int64(0), false
 	d.eachKey(r.span, revision, func(key []byte, v version) bool {
 		d.noteLease(v, r.revision)
@@ -39,7 +40,11 @@ func (d *draft) rangeChunk(r *rangeRequest) error {
 // StreamRange serves etcd's RangeStream for a RangeRequest. It calls ask with one query for each chunk, so it works on any node,
 // and a slow client holds nothing. All chunks are read at one revision, and a compaction past it ends the stream with ErrCompacted.
 // Only the last chunk has more and count, and should get a header.
-func StreamRange(message []byte, query func(query []byte) ([]byte, error), send func(chunk mvccwire.Answer, last bool) error) error {
+func StreamRange(
+	message []byte,
+	query func(query []byte) ([]byte, error),
+	send func(chunk mvccwire.Answer, last bool) error,
+) error {
 	r, err := parseRange(message)
 	switch {
 	case err != nil:
@@ -56,6 +61,7 @@ func StreamRange(message []byte, query func(query []byte) ([]byte, error), send 
 		}
 		return send(mvccwire.Answer{Revision: c.revision, Message: appendMoreAndCount(c.pairs, c.more, c.count)}, true)
 	}
+
 	var first, count int64
 	for {
 		c, err := queryChunk(&r, query)
@@ -68,6 +74,7 @@ func StreamRange(message []byte, query func(query []byte) ([]byte, error), send 
 		if r.revision <= 0 {
 			r.revision = first
 		}
+
 		count = count + c.count
 		r.key = c.next
 		r.limit = r.limit - c.count
@@ -102,6 +109,7 @@ func queryChunk(r *rangeRequest, query func([]byte) ([]byte, error)) (c chunk, e
 	if r.countOnly || r.sorts() {
 		op = mvccwire.OpRange
 	}
+
 	q := mvccwire.AppendBytes([]byte{byte(op)}, etcdfield.RangeRequestKey, r.key)
 	q = mvccwire.AppendBytes(q, etcdfield.RangeRequestRangeEnd, r.end)
 	q = mvccwire.AppendInt(q, etcdfield.RangeRequestLimit, max(r.limit, 0))
@@ -113,10 +121,12 @@ func queryChunk(r *rangeRequest, query func([]byte) ([]byte, error)) (c chunk, e
 	if err != nil {
 		return c, err
 	}
+
 	a, err := mvccwire.ReadAnswer(b)
 	if err != nil {
 		return c, err
 	}
+
 	var last []byte
 	f := mvccwire.Fields{Rest: a.Message}
 	for f.Next() {

@@ -21,6 +21,7 @@ func (d *draft) recover(message []byte) error {
 	if err != nil {
 		return err
 	}
+
 	crashpoint.Here(crashpoint.RescueBumped)
 	// A token names the Auth revision of its login. One from the lost history would count again once that revision is reached, for
 	// whoever has the user's name by then.
@@ -28,13 +29,16 @@ func (d *draft) recover(message []byte) error {
 		d.Auth.Revision += lostAuthChanges
 		d.Auth.EnabledAt = d.Auth.Revision
 	}
-	if l := d.currentLink(); l.Follows() { // its revisions are those of the source, which it copies again
+
+	// its revisions are those of the source, which it copies again
+	if l := d.currentLink(); l.Follows() {
 		d.setLink(l.InPlace(n[ownfield.RecoverTime]))
 		if !d.link.Replays() {
 			d.dropParts()
 		}
 		return nil
 	}
+
 	if target := n[ownfield.RecoverRevision]; target > d.Revision {
 		return d.bump(target - d.Revision)
 	}

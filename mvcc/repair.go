@@ -29,15 +29,22 @@ func (s storeRepairer) openFiles(g flotilla.GroupID, since flotilla.Index, mode 
 	own, path := fileOwner{s.cluster, g}, s.path(g)
 	s.createMu.Unlock()
 	h := openSalvageSet(own, mode, path, path+damagedAgainSuffix, path+damagedSuffix)
-	h.all = slices.DeleteFunc(h.all, func(r *salvagedCommit) bool { return r.path != path && r.applied < int64(since) })
+	h.all = slices.DeleteFunc(h.all, func(r *salvagedCommit) bool {
+		return r.path != path && r.applied < int64(since)
+	})
 	return h
 }
 
 // Testify implements repairapi.FileRepairer. It reads the files and not the machine, so damage that it meets takes no replica out of service.
 func (s storeRepairer) Testify(g flotilla.GroupID, since flotilla.Index, encoded []byte) ([]byte, error) {
 	if s.options.Guard.LeftClosed(g) {
-		return nil, &flotilla.Error{Code: flotilla.CodeQuarantined, Group: g, Cause: guard.ErrLeftClosed}
+		return nil, &flotilla.Error{
+			Code:  flotilla.CodeQuarantined,
+			Group: g,
+			Cause: guard.ErrLeftClosed,
+		}
 	}
+
 	var q fragmentQuery
 	err := fragmentCodec.Unmarshal(encoded, &q)
 	requester, _, malformed := readMetadata(q.Metadata)
@@ -45,6 +52,7 @@ func (s storeRepairer) Testify(g flotilla.GroupID, since flotilla.Index, encoded
 	if err != nil {
 		return nil, &flotilla.Error{Code: flotilla.CodeBadRequest, Group: g, Cause: err}
 	}
+
 	// A Stitch here holds the lock while it queries the requesting peer, so waiting for it would block both.
 	if m := s.Lookup(g); m != nil && m.fileMu.TryLock() {
 		if m.stored.applied < requester.applied {
@@ -76,6 +84,7 @@ func (s storeRepairer) tryCommits(job repairapi.Job, mode int, method func(*Mach
 	if machine == nil {
 		return repairapi.ErrNoUsableFile
 	}
+
 	h := s.openFiles(job.Group, job.Since, mode)
 	defer h.close()
 	failures := h.err
@@ -83,11 +92,16 @@ func (s storeRepairer) tryCommits(job repairapi.Job, mode int, method func(*Mach
 		if at := flotilla.Index(base.applied); at < job.Least || at <= machine.Applied() {
 			break
 		}
-		others := salvageSet{all: slices.DeleteFunc(slices.Clone(h.all), func(r *salvagedCommit) bool { return r == base })}
+		others := salvageSet{
+			all: slices.DeleteFunc(slices.Clone(h.all), func(r *salvagedCommit) bool {
+				return r == base
+			}),
+		}
 		m := &repairer{base: base, donors: []donor{others.serve}, wait: job.Wait}
 		for _, ask := range job.Peers {
 			m.donors = append(m.donors, peerDonor(ask))
 		}
+
 		if err := method(machine, m); err == nil {
 			return nil
 		} else if err != repairapi.ErrNoUsableFile {
@@ -109,6 +123,7 @@ func (s storeRepairer) Patch(job repairapi.Job) error {
 		} else if left > 0 {
 			return errors.Join(fmt.Errorf("%d tree nodes are repaired, and %d are not", repaired, left), m.base.ReadErr)
 		}
+
 		if _, err := s.pool.RepairHeaders(m.base.path); err != nil {
 			return err
 		}
@@ -118,10 +133,12 @@ func (s storeRepairer) Patch(job repairapi.Job) error {
 		} else if err := v.File.RefreshHeaders(); err != nil {
 			return err
 		}
+
 		if err := machine.replaceFile(m.base.path); err != nil {
 			return err
 		}
-		s.options.Logger.Info("a keyspace's file is intact, and is used again", "group", job.Group, "file", m.base.path, "mended", repaired)
+		s.options.Logger.Info("a keyspace's file is intact, and is used again",
+			"group", job.Group, "file", m.base.path, "mended", repaired)
 		return nil
 	})
 }
@@ -134,8 +151,13 @@ func (m *Machine) replaceFile(path string) error {
 	m.mu.Lock()
 	closed := m.err == ErrClosed
 	if !closed {
-		m.failLocked(&flotilla.Error{Code: flotilla.CodeQuarantined, Group: m.group, Cause: flotilla.ErrReopen})
+		m.failLocked(&flotilla.Error{
+			Code:  flotilla.CodeQuarantined,
+			Group: m.group,
+			Cause: flotilla.ErrReopen,
+		})
 	}
+
 	m.mu.Unlock()
 	if closed {
 		return ErrClosed
@@ -143,7 +165,8 @@ func (m *Machine) replaceFile(path string) error {
 	if err := os.Rename(path, m.path()); err != nil {
 		return err
 	}
-	m.store.setSuspect(m.group, errors.New("it was repaired")) // this replaces any suspicion of the earlier file, and has load sync the directory
+	// this replaces any suspicion of the earlier file, and has load sync the directory
+	m.store.setSuspect(m.group, errors.New("it was repaired"))
 	return nil
 }
 
@@ -157,18 +180,22 @@ func (s storeRepairer) Stitch(job repairapi.Job) error {
 		if err := m.writeComplete(io.Discard); err != nil {
 			return err
 		}
+
 		r, w := io.Pipe()
 		defer r.Close() // in case Restore panics
 		written := make(chan struct{})
 		go func() {
 			defer close(written)
-			w.CloseWithError(s.options.Guard.Do(job.Group, "repairing the file", func() error { return m.writeComplete(w) }))
+			w.CloseWithError(s.options.Guard.Do(job.Group, "repairing the file", func() error {
+				return m.writeComplete(w)
+			}))
 		}()
 		err := machine.Restore(flotilla.Index(m.base.applied), r)
 		r.CloseWithError(err)
 		<-written
 		if err == nil {
-			s.options.Logger.Info("a keyspace's file is rebuilt from the intact pieces of its replicas", "group", job.Group, "index", m.base.applied)
+			s.options.Logger.Info("a keyspace's file is rebuilt from the intact pieces of its replicas",
+				"group", job.Group, "index", m.base.applied)
 		}
 		return err
 	})

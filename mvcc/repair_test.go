@@ -47,6 +47,7 @@ func newReplicaSet(t *testing.T, random *rand.Rand, lag int) *replicaSet {
 		c.log = append(c.log, command, mvccwire.SetQuota(0))
 		model.apply(c.log[len(c.log)-2:]...)
 	}
+
 	c.want = model.state()
 	for i := range c.replicas {
 		r := start(t, mvcc.Options{FlushBytes: 16 << 10})
@@ -110,8 +111,11 @@ func (c *replicaSet) repair(methods ...func(repairapi.FileRepairer, repairapi.Jo
 		r := c.replicas[i%3]
 		job := repairapi.Job{Group: 1, Least: c.logStart[i%3], Wait: func(int) error { return nil }}
 		for _, peer := range []*replica{c.replicas[(i+1)%3], c.replicas[(i+2)%3]} {
-			job.Peers = append(job.Peers, func(q []byte) ([]byte, error) { return peer.store.Mender().Testify(1, 0, q) })
+			job.Peers = append(job.Peers, func(q []byte) ([]byte, error) {
+				return peer.store.Mender().Testify(1, 0, q)
+			})
 		}
+
 		for _, method := range methods {
 			if r.index < job.Least {
 				failures = errors.Join(failures, method(r.store.Mender(), job))
@@ -121,6 +125,7 @@ func (c *replicaSet) repair(methods ...func(repairapi.FileRepairer, repairapi.Jo
 		if r.index < job.Least {
 			continue
 		}
+
 		if rest := c.log[r.index:]; len(rest) > 0 {
 			r.apply(rest...)
 		}
@@ -129,6 +134,7 @@ func (c *replicaSet) repair(methods ...func(repairapi.FileRepairer, repairapi.Jo
 			c.t.Fatalf("replica %d has a wrong state", i%3)
 		}
 	}
+
 	if whole {
 		return nil
 	}
@@ -168,6 +174,7 @@ func TestReplicasRepairEachOther(t *testing.T) {
 			}
 		})
 	}
+
 	t.Logf("%d of %d states came back after lost sectors", back, *repairRounds)
 	if back < int(*repairRounds)*9/10 {
 		t.Error("that is too few")
@@ -244,7 +251,11 @@ func TestReplicaServesFragmentsWhileItStitches(t *testing.T) {
 		}
 		return peer.Testify(1, 0, q)
 	}
-	must(t, own.Stitch(repairapi.Job{Group: 1, Wait: func(int) error { return nil }, Peers: []func([]byte) ([]byte, error){ask}}))
+	must(t, own.Stitch(repairapi.Job{
+		Group: 1,
+		Wait:  func(int) error { return nil },
+		Peers: []func([]byte) ([]byte, error){ask},
+	}))
 }
 
 func TestRescueNamesTheKeysThatAreGone(t *testing.T) {
@@ -257,6 +268,7 @@ func TestRescueNamesTheKeysThatAreGone(t *testing.T) {
 	if c.repair(repairapi.FileRepairer.Stitch) == nil {
 		t.Fatal("a replica serves without a record")
 	}
+
 	path := func(i int) string { return c.replicas[i].path() + ".damaged" }
 	var state bytes.Buffer
 	loss, err := mvcc.File{Path: path(0), Group: 1}.Rescue(&state, []string{path(1), path(2)})
@@ -264,13 +276,17 @@ func TestRescueNamesTheKeysThatAreGone(t *testing.T) {
 	if fmt.Sprintf("%s", loss.Keys) != "[k50]" {
 		t.Errorf("gone are %s: %q", loss.Keys, loss.Notes)
 	}
+
 	r := start(t, mvcc.Options{})
 	must(t, r.Restore(c.logStart[0], &state))
 	r.index = c.logStart[0]
-	secondVersion := &pb.TxnRequest{Compare: []*pb.Compare{{Key: []byte("k50"), TargetUnion: &pb.Compare_Version{Version: 2}}}}
+	secondVersion := &pb.TxnRequest{
+		Compare: []*pb.Compare{{Key: []byte("k50"), TargetUnion: &pb.Compare_Version{Version: 2}}},
+	}
 	if !response(t, r.apply(request(mvccwire.OpTxn, secondVersion))[0], new(pb.TxnResponse)).Succeeded {
 		t.Error("a later command of the log takes another branch than it did")
 	}
+
 	r.apply(loss.Finish...)
 	got := response(t, r.query(request(mvccwire.OpRange, everything(0))), new(pb.RangeResponse))
 	if got.Count != 99 {
@@ -312,6 +328,7 @@ func TestNothingIsReplacedBeforeItWasReadBack(t *testing.T) {
 			t.Errorf("a %s that the disk has garbled ends with %v at %d", what, err, r.Applied())
 		}
 	}
+
 	faulty = false
 	must(t, r.Flush())
 	r.crash()
@@ -327,12 +344,14 @@ func FuzzTestify(f *testing.F) {
 	requester := start(f, mvcc.Options{})
 	file, err := os.ReadFile(r.path() + ".damaged")
 	must(f, errors.Join(err, os.WriteFile(requester.path()+".damaged", file[:8192], 0o600)))
-	must(f, requester.store.Mender().Stitch(repairapi.Job{Group: 1, Wait: func(int) error { return nil }, Peers: []func([]byte) ([]byte, error){
-		func(q []byte) ([]byte, error) {
-			f.Add(q)
-			return r.store.Mender().Testify(1, 0, q)
-		},
-	}}))
+	must(f, requester.store.Mender().Stitch(
+		repairapi.Job{Group: 1, Wait: func(int) error { return nil }, Peers: []func([]byte) ([]byte, error){
+			func(q []byte) ([]byte, error) {
+				f.Add(q)
+				return r.store.Mender().Testify(1, 0, q)
+			},
+		}},
+	))
 	f.Fuzz(func(t *testing.T, q []byte) {
 		_, err := r.store.Mender().Testify(1, 0, q)
 		if err != nil && flotilla.CodeOf(err) != flotilla.CodeBadRequest {

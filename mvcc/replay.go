@@ -27,7 +27,12 @@ func (d *draft) diverges(key []byte, what string) error {
 func (d *draft) recordDivergence(reason divergence, command []byte) error {
 	var n [linkwire.ItemTime + 1]int64
 	_ = mvccwire.Decode(command[1:], n[:], nil) // linkCommand has checked it
-	c := linkwire.Change{Step: linkwire.Diverge, Cause: linkwire.CauseReplay, Reason: string(reason), Time: n[linkwire.ItemTime]}
+	c := linkwire.Change{
+		Step:   linkwire.Diverge,
+		Cause:  linkwire.CauseReplay,
+		Reason: string(reason),
+		Time:   n[linkwire.ItemTime],
+	}
 	_ = d.changeLink(c) // a link that replays can always diverge
 	return mvccwire.ErrDiverged
 }
@@ -39,6 +44,7 @@ func (d *draft) replay(message []byte) (err error) {
 	} else if d.alarmed(alarmCorrupt) {
 		return mvccwire.ErrCorrupt
 	}
+
 	for f := (mvccwire.Fields{Rest: message}); err == nil && d.data.Err == nil && f.Next(); {
 		switch f.Number {
 		case linkwire.ItemTerm, linkwire.ItemTime:
@@ -95,6 +101,7 @@ func (d *draft) replayChunk(item mvccwire.Fields) error {
 	if item.Number == linkwire.ItemWhole {
 		return apply(fieldsOf(p.Body))
 	}
+
 	if err := d.addPart(p); err != nil || !p.Last {
 		return err
 	}
@@ -141,8 +148,13 @@ func (d *draft) replayPut(kv mvccwire.KeyValue) error {
 		created = old.created
 	}
 	if kv.Version != old.count+1 || kv.CreateRevision != created {
-		return d.diverges(kv.Key, fmt.Sprintf("has version %d and create revision %d at the source, and would have %d and %d in the copy",
-			kv.Version, kv.CreateRevision, old.count+1, created))
+		return d.diverges(kv.Key, fmt.Sprintf(
+			"has version %d and create revision %d at the source, and would have %d and %d in the copy",
+			kv.Version,
+			kv.CreateRevision,
+			old.count+1,
+			created,
+		))
 	}
 	if kv.Lease != 0 {
 		if _, found := d.lease(kv.Lease); !found {
@@ -150,6 +162,7 @@ func (d *draft) replayPut(kv mvccwire.KeyValue) error {
 			d.restampLease(Lease{ID: kv.Lease, TTL: linkwire.PlaceholderTTL})
 		}
 	}
+
 	d.change(old, kv)
 	if d.head.freeBytes() < 0 {
 		return mvccwire.ErrNoSpace

@@ -69,11 +69,13 @@ func TestReplayKeepsACopyEqual(t *testing.T) {
 				d.revision = source.Summary().Revision
 				source.apply(d.command())
 			}
+
 			commands := source.replayFrom(r.Summary().Revision + 1 - d.Int64N(3))
 			earlier = append(earlier, commands...)
 			if len(earlier) > 0 {
 				r.replayAll(append(commands, earlier[d.IntN(len(earlier))]))
 			}
+
 			r.replayAll(linkwire.Leases(source.grantedLeases(), []int64{-1, 1, 2}))
 			hash := response(t, source.query(mvccwire.Request(mvccwire.OpHashKV, nil)), new(pb.HashKVResponse))
 			r.expect(nil, linkwire.Compact(hash.CompactRevision))
@@ -93,10 +95,13 @@ func TestALargeRevisionAppearsAtOnce(t *testing.T) {
 	for i := range 600 {
 		source.apply(request(mvccwire.OpPut, &pb.PutRequest{Key: fmt.Appendf(nil, "k%2000d", i), Lease: int64(i % 2)}))
 	}
+
 	r := source.follower()
 	for _, command := range [][]byte{
 		request(mvccwire.OpLeaseRevoke, &pb.LeaseRevokeRequest{ID: 1}),
-		txn(&pb.DeleteRangeRequest{Key: []byte("k"), RangeEnd: []byte{0}}, &pb.PutRequest{Key: fmt.Appendf(nil, "k%2000d", 0)}),
+		txn(&pb.DeleteRangeRequest{Key: []byte("k"), RangeEnd: []byte{0}}, &pb.PutRequest{
+			Key: fmt.Appendf(nil, "k%2000d", 0),
+		}),
 		put("a", 1100<<10),
 	} {
 		source.expect(nil, command)
@@ -107,16 +112,19 @@ func TestALargeRevisionAppearsAtOnce(t *testing.T) {
 			r.expect(mvccwire.ErrOutOfOrder, last)
 			r.replayAll([][]byte{part, part})
 		}
+
 		must(t, r.Restore(r.index, bytes.NewReader(r.state())))
 		var rescued bytes.Buffer
 		loss, err := mvcc.File{Group: 1, Path: r.path()}.Rescue(&rescued, nil)
 		if err != nil || loss.Notes != nil || !bytes.Equal(rescued.Bytes(), r.state()) {
 			t.Fatalf("the state that repair reads from the file differs: %v, %v", loss.Notes, err)
 		}
+
 		r.crash()
 		if r.Summary() != before || r.Link().Staged.Parts == 0 || len(last) > flotilla.MaxKeyspaceCommand/4 {
 			t.Fatalf("before the last part: %+v, %+v", r.Summary(), r.Link())
 		}
+
 		r.replayAll(slices.Concat([][]byte{last}, parts, linkwire.Leases(nil, []int64{1})))
 		r.expectCopyOf(source)
 		if r.Link().Staged.Parts != 0 {
@@ -135,7 +143,13 @@ func replayOf(pairs ...mvccwire.KeyValue) []byte {
 }
 
 func replayed(key string, created, revision, version int64) mvccwire.KeyValue {
-	return mvccwire.KeyValue{Key: []byte(key), CreateRevision: created, ModRevision: revision, Version: version, Lease: 7}
+	return mvccwire.KeyValue{
+		Key:            []byte(key),
+		CreateRevision: created,
+		ModRevision:    revision,
+		Version:        version,
+		Lease:          7,
+	}
 }
 
 func TestAnEventThatDoesNotFitIsDivergence(t *testing.T) {
@@ -145,7 +159,9 @@ func TestAnEventThatDoesNotFitIsDivergence(t *testing.T) {
 		r.expect(mvccwire.ErrDiverged, replayOf(replayed("a", 2, 2, 1), bad))
 		r.expect(mvccwire.ErrLinkChanged, linkStep(linkwire.Commit, 1, 1))
 		l := r.Link()
-		if !strings.Contains(l.Reason, fmt.Sprintf("revision 3 the key %q", bad.Key)) || len(l.Unlifted) != 1 || r.Summary().Size != 0 {
+		if !strings.Contains(l.Reason, fmt.Sprintf("revision 3 the key %q", bad.Key)) ||
+			len(l.Unlifted) != 1 ||
+			r.Summary().Size != 0 {
 			t.Errorf("%+v, %+v", l, r.Summary())
 		}
 	}
@@ -188,15 +204,23 @@ func TestReplacingUsersEndsOnlyTheLoginsOfChangedPasswords(t *testing.T) {
 	first := source.usersToReplay()
 	r.replayAll(first)
 	login := r.credentials("").Revision
-	source.apply(allow("app", authpb.Permission_WRITE, "z", strings.Repeat("z", 600<<10)), auth(&pb.AuthUserDeleteRequest{Name: "bob"}),
-		auth(&pb.AuthUserChangePasswordRequest{Name: "root", HashedPassword: hashed("new")}))
+	source.apply(
+		allow("app", authpb.Permission_WRITE, "z", strings.Repeat("z", 600<<10)),
+		auth(&pb.AuthUserDeleteRequest{Name: "bob"}),
+		auth(&pb.AuthUserChangePasswordRequest{Name: "root", HashedPassword: hashed("new")}),
+	)
 	r.replayAll(slices.Concat(source.usersToReplay(), source.usersToReplay(), first))
-	for user, want := range map[string]error{"ann": nil, "root": mvccwire.ErrInvalidAuthToken, "bob": mvccwire.ErrInvalidAuthToken} {
+	for user, want := range map[string]error{
+		"ann":  nil,
+		"root": mvccwire.ErrInvalidAuthToken,
+		"bob":  mvccwire.ErrInvalidAuthToken,
+	} {
 		err := r.serve(linkwire.MayWrite(as(mvccwire.Caller{User: user, Login: login}, put("z", 1))))
 		if err != want {
 			t.Errorf("%s: %v, want %v", user, err, want)
 		}
 	}
+
 	r.expect(mvccwire.ErrRootRoleMissing, linkwire.Users(0, true, nil, nil)[0])
 	r.expectCopyOf(source)
 	if !slices.EqualFunc(r.usersToReplay(), source.usersToReplay(), bytes.Equal) {
@@ -209,10 +233,22 @@ func FuzzReplay(f *testing.F) {
 	f.Add(replayOf(replayed("a", 2, 2, 1), replayed("a", 0, 2, 0), replayed("a", 3, 3, 1)), linkwire.Compact(3))
 	f.Add(linkStep(linkwire.Begin, 1, 0), linkStep(linkwire.Promote, 2, 0))
 	f.Add(linkwire.Leases([]linkwire.Lease{{ID: 1, TTL: 5}}, []int64{7})[0], linkwire.MayWrite(put("a", 1)))
-	f.Add(linkwire.Users(3, true, [][]byte{state.User{Name: "root", Roles: []string{"root"}}.Append(nil)}, [][]byte{state.Role{Name: "r"}.Append(nil)})[0],
-		linkwire.Change{Step: linkwire.Configure, Source: linkwire.Source{Endpoints: []string{"e"}}}.Command())
-	part := linkwire.Chunk{Revision: 2, Body: mvccwire.AppendBytes(nil, linkwire.EventPut, replayed("a", 2, 2, 1).Append(nil))}
-	staged := mvccwire.AppendBytes(mvccwire.AppendInt(mvccwire.AppendInt(nil, 1, 2), 4, int64(part.SumAfter(0))), 6, part.Body)
+	f.Add(
+		linkwire.Users(
+			3,
+			true,
+			[][]byte{state.User{Name: "root", Roles: []string{"root"}}.Append(nil)},
+			[][]byte{state.Role{Name: "r"}.Append(nil)},
+		)[0],
+		linkwire.Change{Step: linkwire.Configure, Source: linkwire.Source{Endpoints: []string{"e"}}}.Command(),
+	)
+	part := linkwire.Chunk{
+		Revision: 2,
+		Body:     mvccwire.AppendBytes(nil, linkwire.EventPut, replayed("a", 2, 2, 1).Append(nil)),
+	}
+	staged := mvccwire.AppendBytes(
+		mvccwire.AppendInt(mvccwire.AppendInt(nil, 1, 2), 4, int64(part.SumAfter(0))), 6, part.Body,
+	)
 	f.Add(mvccwire.AppendBytes([]byte{byte(mvccwire.OpReplay)}, linkwire.ItemPart, staged),
 		mvccwire.AppendBytes([]byte{byte(mvccwire.OpReplay)}, linkwire.ItemPart, mvccwire.AppendBool(staged, 5, true)))
 	f.Fuzz(func(t *testing.T, first, second []byte) {

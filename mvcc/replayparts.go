@@ -24,17 +24,24 @@ func (d *draft) addPart(p linkwire.Chunk) error {
 	} else if p.Index == 0 {
 		d.dropParts()
 	}
+
 	s := d.link.Staged
 	if p.Index != s.Parts || p.Sum != p.SumAfter(s.Sum) {
 		return mvccwire.ErrOutOfOrder
 	}
+
 	// Parts do not count towards the quota, or a full keyspace could not delete. No message that could be applied is this large.
 	if s.Bytes-state.MaxAuth > max(d.quota(), d.size()) {
 		return mvccwire.ErrNoSpace
 	}
+
 	d.stage(len(p.Body))
 	d.set(partKey(d.key[:0], p.Index), p.Body)
-	d.setStaged(linkwire.Staged{Parts: s.Parts + 1, Bytes: s.Bytes + int64(len(p.Body)), Sum: p.Sum})
+	d.setStaged(linkwire.Staged{
+		Parts: s.Parts + 1,
+		Bytes: s.Bytes + int64(len(p.Body)),
+		Sum:   p.Sum,
+	})
 	return nil
 }
 
@@ -64,6 +71,7 @@ func (d *draft) stagedFields(use func(mvccwire.Fields) error) error {
 		}
 		buffer = append(buffer[:0], rest...)
 	}
+
 	if len(buffer) > 0 {
 		return mvccwire.ErrMalformed
 	}

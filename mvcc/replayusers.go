@@ -42,6 +42,7 @@ func (s *sourceUsers) add(f mvccwire.Fields) error {
 	default:
 		valid = false
 	}
+
 	if !valid {
 		return mvccwire.ErrMalformed
 	} else if s.size > state.MaxAuth {
@@ -62,6 +63,7 @@ func (d *draft) replaceUsers(fields fieldSource) error {
 	case s.revision != 0 && s.revision < d.link.AuthRevision:
 		return nil
 	}
+
 	next := max(d.Auth.Revision+1, s.revision)
 	for name, u := range s.users {
 		u.Since = next
@@ -71,6 +73,7 @@ func (d *draft) replaceUsers(fields fieldSource) error {
 		}
 		s.users[name] = u
 	}
+
 	// All removals come first, so that the limit of the size holds at every step.
 	removed := removeOutdated(d, tableUsers, s.users, d.setUser) + removeOutdated(d, tableRoles, s.roles, d.setRole)
 	if err := cmp.Or(storeAll(d, s.users, d.setUser), storeAll(d, s.roles, d.setRole)); err != nil {
@@ -82,6 +85,7 @@ func (d *draft) replaceUsers(fields fieldSource) error {
 	if s.enabled && !d.Auth.Enabled {
 		d.Auth.EnabledAt = d.Auth.Revision
 	}
+
 	l := *d.link
 	d.Auth.Enabled = s.enabled
 	l.AuthRevision = max(l.AuthRevision, s.revision)
@@ -90,7 +94,12 @@ func (d *draft) replaceUsers(fields fieldSource) error {
 }
 
 // removeOutdated removes the entries of a table that differ from those wanted, and counts them. It takes the equal ones out of wanted.
-func removeOutdated[T interface{ Append([]byte) []byte }](d *draft, table byte, wanted map[string]T, set func(string, *T) error) int {
+func removeOutdated[T interface{ Append([]byte) []byte }](
+	d *draft,
+	table byte,
+	wanted map[string]T,
+	set func(string, *T) error,
+) int {
 	var outdated []string
 	d.eachEntry(table, "", func(name, value []byte) bool {
 		if entry, found := wanted[string(name)]; found && bytes.Equal(entry.Append(nil), value) {

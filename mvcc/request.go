@@ -34,11 +34,14 @@ func Check(request []byte, maxTxnOps int) (Traits, error) {
 		r, err := parseAuth(message)
 		return Traits{ReadOnly: r.isQuery()}, err
 	}
+
 	if !isCommand(op) && !isQuery(op) {
 		return Traits{}, mvccwire.ErrMalformed
 	}
 	n, err := parseNumbers(message)
-	return Traits{ReadOnly: !isCommand(op) || op == mvccwire.OpAlarm && n[etcdfield.AlarmRequestAction] == alarmGet}, err
+	return Traits{
+		ReadOnly: !isCommand(op) || op == mvccwire.OpAlarm && n[etcdfield.AlarmRequestAction] == alarmGet,
+	}, err
 }
 
 // Vet validates a proposal, so that anything but a well-formed command stays out of the log. It is meant for flotilla.Kind.
@@ -49,7 +52,8 @@ func Vet(command []byte) error {
 	}
 	if op == mvccwire.OpAuth {
 		if r, err := parseAuth(message); err != nil || r.isQuery() {
-			return fmt.Errorf("%w: it is no change of users or roles, or has a password that is not hashed", mvccwire.ErrMalformed)
+			return fmt.Errorf("%w: it is no change of users or roles, or has a password that is not hashed",
+				mvccwire.ErrMalformed)
 		}
 	}
 	return mvccwire.Decode(message, nil, nil)
@@ -77,13 +81,24 @@ func isExact(command []byte) bool {
 }
 
 func isCommand(op mvccwire.Op) bool {
-	return op >= mvccwire.OpPut && op <= mvccwire.OpLeaseExpire || op == mvccwire.OpAlarm || op == mvccwire.OpSetQuota || op == mvccwire.OpAuth ||
-		op == mvccwire.OpRetire || op == mvccwire.OpLink || op == mvccwire.OpReplay || op == mvccwire.OpRecover
+	return op >= mvccwire.OpPut && op <= mvccwire.OpLeaseExpire ||
+		op == mvccwire.OpAlarm ||
+		op == mvccwire.OpSetQuota ||
+		op == mvccwire.OpAuth ||
+		op == mvccwire.OpRetire ||
+		op == mvccwire.OpLink ||
+		op == mvccwire.OpReplay ||
+		op == mvccwire.OpRecover
 }
 
 func isQuery(op mvccwire.Op) bool {
-	return op == mvccwire.OpTxn || op == mvccwire.OpAlarm || op >= mvccwire.OpAuth && op <= mvccwire.OpPermit || op == mvccwire.OpMayRenew ||
-		op == mvccwire.OpLinkInfo || op == mvccwire.OpMayWrite || op >= mvccwire.OpRange && op <= mvccwire.OpRangeChunk && !isCommand(op)
+	return op == mvccwire.OpTxn ||
+		op == mvccwire.OpAlarm ||
+		op >= mvccwire.OpAuth && op <= mvccwire.OpPermit ||
+		op == mvccwire.OpMayRenew ||
+		op == mvccwire.OpLinkInfo ||
+		op == mvccwire.OpMayWrite ||
+		op >= mvccwire.OpRange && op <= mvccwire.OpRangeChunk && !isCommand(op)
 }
 
 // numberFields has the fields of a request that consists of up to three numbers, such as a LeaseGrantRequest or an AlarmRequest.

@@ -34,11 +34,13 @@ func TestRefusedCommandChangesNothing(t *testing.T) {
 	for i := range 65 {
 		r.apply(put(i, 1<<10))
 	}
+
 	before, putB := r.state(), &pb.PutRequest{Key: b, Lease: 1}
 	deep := &pb.TxnRequest{}
 	for range 300 {
 		deep = &pb.TxnRequest{Success: ops(deep)}
 	}
+
 	for want, commands := range map[error][][]byte{
 		mvccwire.ErrMalformed:      {nil, {200}, {byte(mvccwire.OpPut), 10, 5}, {byte(mvccwire.OpHash)}, mvccwire.SetQuota(-1)},
 		mvccwire.ErrEmptyKey:       {put("", 1), txn(putB, &pb.RangeRequest{})},
@@ -61,6 +63,7 @@ func TestRefusedCommandChangesNothing(t *testing.T) {
 			}
 		}
 	}
+
 	got := response(t, r.query(request(mvccwire.OpRange, everything(0))), &pb.RangeResponse{})
 	if got.Count != 66 {
 		t.Fatalf("%d keys", got.Count)
@@ -98,6 +101,7 @@ func TestStreamIsTheRangeAtOneRevision(t *testing.T) {
 	for i := range 7 {
 		r.apply(put(i, 400<<10))
 	}
+
 	for _, limit := range []int64{0, -1, 4, 5, 7} {
 		q := everything(0)
 		q.Limit = limit
@@ -147,7 +151,11 @@ func TestNoSpaceClearsItself(t *testing.T) {
 	r.expect(nil, compact(4))
 	r.expect(nil, put("c", 1000))
 	for _, remedy := range [][]byte{
-		request(mvccwire.OpAlarm, &pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE, MemberID: 3, Alarm: pb.AlarmType_NOSPACE}),
+		request(mvccwire.OpAlarm, &pb.AlarmRequest{
+			Action:   pb.AlarmRequest_DEACTIVATE,
+			MemberID: 3,
+			Alarm:    pb.AlarmType_NOSPACE,
+		}),
 		mvccwire.SetQuota(0),
 	} {
 		r.expect(mvccwire.ErrNoSpace, put("d", 1000))
@@ -172,7 +180,11 @@ func TestObserverFollowsALease(t *testing.T) {
 		Replaced:   func(flotilla.GroupID) { events = append(events, "replaced") },
 		Ended:      func(flotilla.GroupID) { events = append(events, "ended") },
 	})
-	r.apply(grant(7), txn(&pb.PutRequest{Key: []byte("a"), Lease: 7}, &pb.PutRequest{Key: []byte("b"), Lease: 7}), put("b", 1))
+	r.apply(
+		grant(7),
+		txn(&pb.PutRequest{Key: []byte("a"), Lease: 7}, &pb.PutRequest{Key: []byte("b"), Lease: 7}),
+		put("b", 1),
+	)
 	r.apply(request(mvccwire.OpLeaseRenew, &pb.LeaseKeepAliveRequest{ID: 7}), mvccwire.Expire(7, 1))
 	must(t, r.Restore(r.index, bytes.NewReader(r.state())))
 	r.apply(mvccwire.Expire(7, 2))

@@ -55,9 +55,15 @@ func (l lostKey) placeholder() state.Record {
 // deletePlaceholder returns a command that deletes key if it has lostValue.
 func (h *head) deletePlaceholder(key []byte) []byte {
 	const targetValue = 3 // etcd's Compare.VALUE
-	compare := mvccwire.AppendBytes(mvccwire.AppendInt(nil, etcdfield.CompareTarget, targetValue), etcdfield.CompareKey, key)
+	compare := mvccwire.AppendBytes(
+		mvccwire.AppendInt(nil, etcdfield.CompareTarget, targetValue), etcdfield.CompareKey, key,
+	)
 	compare = mvccwire.AppendBytes(compare, etcdfield.CompareValue, []byte(lostValue))
-	op := mvccwire.AppendBytes(nil, etcdfield.RequestOpRequestDeleteRange, mvccwire.AppendBytes(nil, etcdfield.DeleteRangeRequestKey, key))
+	op := mvccwire.AppendBytes(
+		nil,
+		etcdfield.RequestOpRequestDeleteRange,
+		mvccwire.AppendBytes(nil, etcdfield.DeleteRangeRequestKey, key),
+	)
 	txn := mvccwire.AppendBytes(nil, etcdfield.TxnRequestCompare, compare)
 	txn = mvccwire.AppendBytes(txn, etcdfield.TxnRequestSuccess, op)
 	if h.link != nil {
@@ -76,8 +82,16 @@ func (f File) Rescue(to io.Writer, others []string) (Loss, error) {
 		if !r.newest {
 			continue
 		}
-		rest := salvageSet{all: slices.DeleteFunc(slices.Clone(h.all), func(other *salvagedCommit) bool { return other == r })}
-		each := &repairer{base: r, donors: []donor{rest.serve}, wait: func(int) error { return nil }}
+		rest := salvageSet{
+			all: slices.DeleteFunc(slices.Clone(h.all), func(other *salvagedCommit) bool {
+				return other == r
+			}),
+		}
+		each := &repairer{
+			base:   r,
+			donors: []donor{rest.serve},
+			wait:   func(int) error { return nil },
+		}
 		if _, _, err := each.patch(nil); err != nil {
 			return Loss{}, err
 		}
@@ -85,6 +99,7 @@ func (f File) Rescue(to io.Writer, others []string) (Loss, error) {
 			m = each
 		}
 	}
+
 	if m == nil {
 		return Loss{}, cmp.Or(offlineError(h.err), os.ErrNotExist)
 	}
@@ -96,10 +111,12 @@ func (f File) Rescue(to io.Writer, others []string) (Loss, error) {
 	} else if !errors.Is(err, errIncomplete) {
 		return Loss{}, err
 	}
+
 	loss, err := m.writePartial(to)
 	if errors.Is(h.err, syscall.EIO) {
 		loss.Unread = offlineError(h.err)
 	}
+
 	for _, r := range h.all {
 		if r.ReadErr != nil && r.newest {
 			loss.Unread = r.ReadErr
@@ -110,7 +127,8 @@ func (f File) Rescue(to io.Writer, others []string) (Loss, error) {
 
 // writePartial writes a state that is not complete.
 func (m *repairer) writePartial(to io.Writer) (Loss, error) {
-	for i, ask := range m.donors { // what a later state has removed would be missing without a gap, and so without a name
+	// what a later state has removed would be missing without a gap, and so without a name
+	for i, ask := range m.donors {
 		m.donors[i] = func(q fragmentQuery) []fragment {
 			return slices.DeleteFunc(ask(q), func(p fragment) bool { return p.Ahead > 0 })
 		}
@@ -118,11 +136,13 @@ func (m *repairer) writePartial(to io.Writer) (Loss, error) {
 	if err := m.writeState(state.NewWriter(io.Discard, m.base.Head), nil); err != nil {
 		return Loss{}, err
 	}
+
 	missing := m.missing()
 	loss, lost, err := m.describeLoss()
 	if err != nil {
 		return Loss{}, err
 	}
+
 	w := state.NewWriter(to, m.base.Head)
 	if err := m.writeState(w, lost); err != nil {
 		return Loss{}, err
@@ -135,7 +155,9 @@ func (m *repairer) writePartial(to io.Writer) (Loss, error) {
 
 // describeLoss describes what writeState has not found. The table of latest versions shows which keys' records lay in the gaps.
 func (m *repairer) describeLoss() (loss Loss, lost []lostKey, err error) {
-	addNote := func(format string, args ...any) { loss.Notes = append(loss.Notes, fmt.Sprintf(format, args...)) }
+	addNote := func(format string, args ...any) {
+		loss.Notes = append(loss.Notes, fmt.Sprintf(format, args...))
+	}
 	loss.Share = float64(m.missing()) / float64(max(m.base.size(), 1))
 	addNote("%d of %d bytes are intact in no file", m.missing(), m.base.size())
 	if n := m.base.leases - m.leases; n > 0 {
@@ -147,21 +169,28 @@ func (m *repairer) describeLoss() (loss Loss, lost []lostKey, err error) {
 	if m.authBytes != m.base.authBytes {
 		addNote("some users or roles are gone")
 	}
+
 	gaps := slices.DeleteFunc(m.gaps, func(gap span) bool { return gap.key[0] != tableRecords })
 	m.gaps = nil
 	if len(gaps) == 0 {
 		return loss, nil, nil
 	}
+
 	last := min(readOrdered(gaps[len(gaps)-1].end[1:]), m.base.Revision)
-	addNote("changes up to revision %d are missing from the history: compact it before anybody reads or watches it", last)
+	addNote("changes up to revision %d are missing from the history: compact it before anybody reads or watches it",
+		last)
 	err = m.each(tableKeys, func(key, value []byte) error {
 		v := readVersion(value)
 		at := recordKey(nil, v.position)
-		i, found := slices.BinarySearchFunc(gaps, at, func(gap span, at []byte) int { return bytes.Compare(gap.key, at) })
+		i, found := slices.BinarySearchFunc(gaps, at, func(gap span, at []byte) int {
+			return bytes.Compare(gap.key, at)
+		})
 		if found || i > 0 && bytes.Compare(at, gaps[i-1].end) < 0 {
 			lost = append(lost, lostKey{key[1:], v})
 			if v.exists() {
-				loss.Keys, loss.Finish = append(loss.Keys, key[1:]), append(loss.Finish, m.base.deletePlaceholder(key[1:]))
+				loss.Keys, loss.Finish = append(loss.Keys, key[1:]), append(
+					loss.Finish, m.base.deletePlaceholder(key[1:]),
+				)
 			}
 		}
 		return nil
@@ -171,8 +200,12 @@ func (m *repairer) describeLoss() (loss Loss, lost []lostKey, err error) {
 		if gap.end[0] == tableKeys {
 			end = fmt.Sprintf("%q", gap.end[1:])
 		}
-		addNote("the list of the keys from %q to %s is gone too: any of them may be missing, or have an earlier value", gap.key[1:], end)
+		addNote("the list of the keys from %q to %s is gone too: any of them may be missing, or have an earlier value",
+			gap.key[1:], end)
 	}
-	slices.SortFunc(lost, func(a, b lostKey) int { return cmp.Or(cmp.Compare(a.revision, b.revision), cmp.Compare(a.sub, b.sub)) })
+
+	slices.SortFunc(lost, func(a, b lostKey) int {
+		return cmp.Or(cmp.Compare(a.revision, b.revision), cmp.Compare(a.sub, b.sub))
+	})
 	return loss, lost, err
 }

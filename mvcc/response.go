@@ -32,9 +32,10 @@ const (
 // memory, it leaves its pairs out and only their length is counted. A command then takes effect without a response. A query runs a
 // second time, with a buffer of the length that the first has found.
 type responseBuilder struct {
-	out      []byte // the current response, at the start of a buffer that later responses go on using
-	outLimit int    // the length at which it is too large
-	skipped  int    // bytes that belong to it, but were left out
+	// the current response, at the start of a buffer that later responses go on using
+	out      []byte
+	outLimit int // the length at which it is too large
+	skipped  int // bytes that belong to it, but were left out
 }
 
 // length returns the length of the current response, had nothing been left out.
@@ -101,7 +102,8 @@ func (d *draft) reserveResponse(e encodedSize) (build bool, err error) {
 	case e.bytes == 0 || needed <= cap(d.out):
 		return true, nil
 	case d.isQuery && len(d.out) > maxRegrown:
-	case d.grow(max(needed+needed/128, min(2*len(d.out), d.outLimit))): // a transaction puts a few bytes around each response
+	case d.grow(max(needed+needed/128, min(2*len(d.out), d.outLimit))):
+		// a transaction puts a few bytes around each response
 		return true, nil
 	}
 	d.skipped += int(e.bytes)
@@ -138,11 +140,13 @@ func (d *draft) appendPairs(field int, hits []hit) error {
 	for i := range hits {
 		e.addPair(hits[i].size)
 	}
+
 	build, err := d.reserveResponse(e)
 	switch {
 	case !build:
 	case e.counted > chunkBytes/2:
-		d.appendManyPairs(field, len(hits), slices.Values(hits), d.peekRecord) // these would flood the cache
+		// these would flood the cache
+		d.appendManyPairs(field, len(hits), slices.Values(hits), d.peekRecord)
 	case len(hits) >= minSortedPairs:
 		d.appendManyPairs(field, len(hits), slices.Values(hits), d.record)
 	default:
@@ -169,7 +173,9 @@ func (d *draft) appendManyPairs(field, count int, hits func(yield func(hit) bool
 	}
 	gaps := make([]gap, 0, count)
 	fill := func() {
-		slices.SortFunc(gaps, func(a, b gap) int { return cmp.Or(cmp.Compare(a.revision, b.revision), cmp.Compare(a.sub, b.sub)) })
+		slices.SortFunc(gaps, func(a, b gap) int {
+			return cmp.Or(cmp.Compare(a.revision, b.revision), cmp.Compare(a.sub, b.sub))
+		})
 		for i := 0; i < len(gaps) && d.data.Err == nil; i++ {
 			copy(d.out[gaps[i].at:], read(gaps[i].position).pair)
 		}

@@ -29,21 +29,34 @@ func (m *Machine) restore(at flotilla.Index, r *state.Reader) error {
 	if err := m.failure(); err != nil {
 		return err
 	}
+
 	m.dropRewrite()
 	empty, err := m.create()
 	if err != nil {
 		return m.classify(err)
 	}
 	defer m.discard(empty.File)
-	l := loader{store: m.store, file: empty, scratch: scratchIndex{store: m.store, path: m.newPath() + ".index"}}
+
+	l := loader{
+		store:   m.store,
+		file:    empty,
+		scratch: scratchIndex{store: m.store, path: m.newPath() + ".index"},
+	}
 	defer l.scratch.close()
+
 	l.head = head{Head: r.Head(), applied: int64(at), owner: m.view.Load().owner}
 	if err := l.decodeLink(); err != nil {
 		return err
 	}
+
 	r.OnPart(l.loadPart)
 	l.sweep = sweep{goal: max(l.Compacted, 0), next: position{max(l.Compacted, 0), 0}}
-	err = r.Visit(state.Visitor{User: l.addUser, Role: l.addRole, Lease: l.addLease, Record: l.addRecord})
+	err = r.Visit(state.Visitor{
+		User:   l.addUser,
+		Role:   l.addRole,
+		Lease:  l.addLease,
+		Record: l.addRecord,
+	})
 	if err == nil {
 		err = l.finish()
 	}
@@ -98,6 +111,7 @@ func (l *loader) addRecord(c state.Record) error {
 	if err != nil {
 		return err
 	}
+
 	old := l.latest(kv.Key)
 	v := version{position: position{c.Revision, c.Sub}}
 	if !c.Deleted {
@@ -105,10 +119,12 @@ func (l *loader) addRecord(c state.Record) error {
 		v.created = kv.CreateRevision
 		v.lease = kv.Lease
 	}
+
 	r := l.index(kv.Key, old, v, c.KV)
 	if c.Revision <= l.Compacted {
 		l.reclaimed = l.obsolete
-		if old.revision != 0 || c.Deleted && c.Revision < l.Compacted { // from an etcd that had not finished its compaction
+		// from an etcd that had not finished its compaction
+		if old.revision != 0 || c.Deleted && c.Revision < l.Compacted {
 			l.sweep.next, l.sweep.running = position{}, true
 		}
 	}
@@ -150,8 +166,9 @@ func (l *loader) writeRecords(limit int64) (err error) {
 		l.unsynced += size
 	}
 	if l.unsynced > l.store.options.FlushBytes {
-		err = l.file.SyncAndVerify()  // one large sync at the end would delay the syncs of the log
-		l.file.File.Evict(l.unsynced) // or a large keyspace would push the others out of the page cache
+		err = l.file.SyncAndVerify() // one large sync at the end would delay the syncs of the log
+		// or a large keyspace would push the others out of the page cache
+		l.file.File.Evict(l.unsynced)
 		l.unsynced = 0
 	}
 	return err

@@ -10,16 +10,19 @@ import (
 // rewrite copies the live part of a file into a new one, slice by slice. Commits go on meanwhile, to both files. All of it runs
 // under m.fileMu.
 type rewrite struct {
-	copy         tree.Version
-	next         []byte // the copy has all keys below this one
-	pendingBytes int64  // bytes committed since the last slice; the next copies as many more, so that it outruns any writer
-	goal         int64  // if not 0, the copy leaves out what a compaction there has made obsolete (lowspace.go)
+	copy tree.Version
+	next []byte // the copy has all keys below this one
+	// bytes committed since the last slice; the next copies as many more, so that it outruns any writer
+	pendingBytes int64
+	// if not 0, the copy leaves out what a compaction there has made obsolete (lowspace.go)
+	goal int64
 }
 
 // hasMuchGarbage reports whether the file has more garbage than content, and enough to be worth three syncs. See Squeeze for the exception.
 func (m *Machine) hasMuchGarbage() bool {
 	stored := m.view.Load().data.Stored
-	if m.store.lowSpace.Load() && stored.Garbage() > max(stored.Live/lowSpaceGarbageShare, m.store.options.FlushBytes/8) {
+	if m.store.lowSpace.Load() &&
+		stored.Garbage() > max(stored.Live/lowSpaceGarbageShare, m.store.options.FlushBytes/8) {
 		return true
 	}
 	return stored.Garbage() > max(stored.Live, m.store.options.FlushBytes/32)
@@ -40,6 +43,7 @@ func (m *Machine) rewriteSlice() error {
 			}
 			m.rewrite = &rewrite{copy: empty, goal: goal}
 		}
+
 		r, slice := m.rewrite, m.store.options.FlushBytes
 		for r.pendingBytes += slice; r.pendingBytes >= slice; r.pendingBytes -= slice {
 			if err := r.advance(m.store, d); err != nil || d.data.Err != nil {
@@ -83,6 +87,7 @@ func (r *rewrite) advance(s *Store, d *draft) (err error) {
 	if err := s.checkFreeSpace(min(left, max(0, from.Stored.Live-r.copy.Live))); err != nil {
 		return err
 	}
+
 	r.next = nil
 	r.copy, err = r.copy.Append(func(yield func(key, value []byte) bool) {
 		from.Scan(first, []byte{0xff}, func(key, value []byte) bool {

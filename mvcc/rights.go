@@ -46,11 +46,15 @@ func (d *draft) identify(op mvccwire.Op, message []byte) error {
 	if d.Auth.Revision == 0 && !d.isQuery && op != mvccwire.OpAuth {
 		return nil
 	}
+
 	c, _, found := mvccwire.CutCaller(message)
 	switch {
 	case !found:
 		return nil
-	case op == mvccwire.OpCredentials || op == mvccwire.OpSetQuota || op == mvccwire.OpLeaseExpire || op == mvccwire.OpRetire,
+	case op == mvccwire.OpCredentials ||
+		op == mvccwire.OpSetQuota ||
+		op == mvccwire.OpLeaseExpire ||
+		op == mvccwire.OpRetire,
 		op == mvccwire.OpLink || op == mvccwire.OpReplay || op == mvccwire.OpRecover:
 		return mvccwire.ErrPermissionDenied // these ops are for the owner only
 	case !d.Auth.Enabled && !c.NeedsAuth:
@@ -65,6 +69,7 @@ func (d *draft) identify(op mvccwire.Op, message []byte) error {
 	case !d.Auth.Enabled:
 		return mvccwire.ErrInvalidAuthToken
 	}
+
 	user := d.get(userKey(d.key[:0], c.User))
 	isRoot := false
 	since := d.Auth.EnabledAt
@@ -74,6 +79,7 @@ func (d *draft) identify(op mvccwire.Op, message []byte) error {
 			since = max(since, uint64(f.Int))
 		}
 	}
+
 	// A login from a later revision reaches a replica that is behind, where the name may still be somebody else's.
 	if c.Login != 0 && (user == nil || c.Login < since || c.Login > d.Auth.Revision) {
 		return mvccwire.ErrInvalidAuthToken
@@ -121,6 +127,7 @@ func (d *draft) allowedUntil(a access, key []byte) ([]byte, error) {
 	if last.has(key) {
 		return last.end, nil
 	}
+
 	remembers := d.lastReadable != nil && a == reading
 	if remembers {
 		r := d.lastReadable.Load()
@@ -128,6 +135,7 @@ func (d *draft) allowedUntil(a access, key []byte) ([]byte, error) {
 			return r.end, nil
 		}
 	}
+
 	for role := range d.caller.roles {
 		d.step()
 		d.work += lookupSteps
@@ -137,7 +145,11 @@ func (d *draft) allowedUntil(a access, key []byte) ([]byte, error) {
 		*last = d.intervalAt(role, a, key)
 		if last.begin != nil {
 			if remembers && len(last.begin)+len(last.end) <= maxReadable {
-				d.lastReadable.Store(&readableInterval{d.Auth.Revision, d.caller.name, interval{bytes.Clone(last.begin), bytes.Clone(last.end)}})
+				d.lastReadable.Store(&readableInterval{
+					d.Auth.Revision,
+					d.caller.name,
+					interval{bytes.Clone(last.begin), bytes.Clone(last.end)},
+				})
 			}
 			return last.end, nil
 		}
@@ -207,6 +219,7 @@ func (d *draft) permitTxn(t *txnRequest) (err error) {
 			return err
 		}
 	}
+
 	for _, op := range slices.Concat(t.branches[:]...) {
 		switch op := op.(type) {
 		case *rangeRequest:
@@ -240,7 +253,10 @@ func (d *draft) permitOther(op mvccwire.Op, n numberFields) (err error) {
 			err = d.permitLease(reading, l.ID)
 			return err == nil
 		})
-	case op == mvccwire.OpLeaseGrant || op == mvccwire.OpLeaseInfo || op == mvccwire.OpSummary || op == mvccwire.OpLinkInfo:
+	case op == mvccwire.OpLeaseGrant ||
+		op == mvccwire.OpLeaseInfo ||
+		op == mvccwire.OpSummary ||
+		op == mvccwire.OpLinkInfo:
 	case op == mvccwire.OpAlarm && n[etcdfield.AlarmRequestAction] == alarmGet:
 	default:
 		return d.permitAdmin()
@@ -257,6 +273,7 @@ func (d *draft) answerPermit(message []byte) error {
 	if len(s.key) == 0 {
 		s.key = []byte{0} // the smallest key, as in a watch
 	}
+
 	switch mvccwire.Need(n[ownfield.PermitNeed]) {
 	case mvccwire.NeedUser:
 	case mvccwire.NeedRead:
@@ -288,7 +305,11 @@ func (d *draft) answerCredentials(message []byte) error {
 
 // credentials returns those of no user.
 func (d *draft) credentials() mvccwire.Credentials {
-	c := mvccwire.Credentials{Enabled: d.Auth.Enabled, Revision: d.authRevision(), HasUsers: d.Auth.Enabled}
+	c := mvccwire.Credentials{
+		Enabled:  d.Auth.Enabled,
+		Revision: d.authRevision(),
+		HasUsers: d.Auth.Enabled,
+	}
 	if !c.HasUsers && d.authBytes > 0 {
 		d.eachEntry(tableUsers, "", func(_, _ []byte) bool {
 			c.HasUsers = true

@@ -49,8 +49,13 @@ var probes = func() (keys []string) {
 
 func modelOf(r *replica) rightsModel {
 	m := rightsModel{leases: map[int64][][]byte{}}
-	for _, role := range response(r.t, r.query(auth(&pb.AuthUserGetRequest{Name: "ann"})), new(pb.AuthUserGetResponse)).Roles {
-		m.permissions = append(m.permissions, response(r.t, r.query(auth(&pb.AuthRoleGetRequest{Role: role})), new(pb.AuthRoleGetResponse)).Perm...)
+	for _, role := range response(
+		r.t, r.query(auth(&pb.AuthUserGetRequest{Name: "ann"})), new(pb.AuthUserGetResponse),
+	).Roles {
+		m.permissions = append(
+			m.permissions,
+			response(r.t, r.query(auth(&pb.AuthRoleGetRequest{Role: role})), new(pb.AuthRoleGetResponse)).Perm...,
+		)
 	}
 	for _, kv := range response(r.t, r.query(request(mvccwire.OpRange, everything(0))), new(pb.RangeResponse)).Kvs {
 		if kv.Lease != 0 {
@@ -112,6 +117,7 @@ func (d requestGen) attempt(inTxn bool) (mvccwire.Op, proto.Message) {
 	if inTxn {
 		choices = 4
 	}
+
 	switch d.IntN(choices) {
 	case 0:
 		return mvccwire.OpRange, d.read()

@@ -38,7 +38,9 @@ func openSalvageSet(own fileOwner, mode int, paths ...string) *salvageSet {
 			h.err = errors.Join(h.err, err)
 		}
 	}
-	slices.SortStableFunc(h.all, func(a, b *salvagedCommit) int { return cmp.Compare(b.applied, a.applied) })
+	slices.SortStableFunc(h.all, func(a, b *salvagedCommit) int {
+		return cmp.Compare(b.applied, a.applied)
+	})
 	return h
 }
 
@@ -47,6 +49,7 @@ func (h *salvageSet) add(own fileOwner, mode int, path string) error {
 	if err != nil {
 		return err
 	}
+
 	h.files = append(h.files, fd)
 	commits, err := tree.OpenSalvagers(fd)
 	for i, c := range commits {
@@ -100,6 +103,7 @@ func (h *salvageSet) serve(q fragmentQuery) (fragments []fragment) {
 	if err != nil || bytes.Compare(q.From, q.To) >= 0 {
 		return nil
 	}
+
 	for _, r := range h.all {
 		switch {
 		case q.RawBytes > 0 && r.newest:
@@ -134,6 +138,7 @@ func (r *salvagedCommit) read(from, to []byte, requester *head) (p fragment) {
 	if !complete {
 		p.Ahead = uint64(r.applied)
 	}
+
 	left := maxFragment
 	p.Reached, p.Resume = r.Scan(from, end, func(key, value []byte) bool {
 		if left <= 0 {
@@ -184,6 +189,7 @@ func (r *salvagedCommit) coverage(from, to []byte, requester *head) (end, resume
 		}
 		return end, to, false
 	}
+
 	if complete {
 		return to, to, true
 	}

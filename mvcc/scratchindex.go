@@ -27,10 +27,12 @@ func (x *scratchIndex) add(layer tree.Layer) (err error) {
 		x.version, err = x.store.merge(old, layer.Changes(), layer.Bytes)
 		return cmp.Or(err, old.File.Sync())
 	}
+
 	next, err := x.store.pool.Create(x.path)
 	if err != nil {
 		return err
 	}
+
 	err = os.Remove(x.path)
 	if err == nil {
 		next, err = x.copyTo(next, layer)

@@ -25,6 +25,7 @@ func (s *Store) Scrub(wait func(bytes int) error) (bytes int64, damaged int, err
 		if m == nil || m.failure() != nil {
 			continue
 		}
+
 		var stop error
 		failed := s.options.Guard.Attempt(g, "the scrub", func() error {
 			return m.scrub(func(n int64) bool {
@@ -54,6 +55,7 @@ func (m *Machine) scrub(proceed func(bytes int64) bool) error {
 		return err
 	}
 	defer m.closeIdle()
+
 	var from []byte
 	// A writer may add keys faster than they are read. What it adds is left to the next pass.
 	for left := 2*stored.Live + scrubSlice; left > 0; {

@@ -9,7 +9,11 @@ import (
 
 func TestScrubRepairsCorruptionBelowThePageCache(t *testing.T) {
 	disk := disktest.NewDisk(t)
-	r := (&replica{t: t, dir: disk.Dir + "/keyspaces", options: mvcc.Options{FreeSpace: func(string) (int64, error) { return 1 << 40, nil }}}).open()
+	r := (&replica{
+		t:       t,
+		dir:     disk.Dir + "/keyspaces",
+		options: mvcc.Options{FreeSpace: func(string) (int64, error) { return 1 << 40, nil }},
+	}).open()
 	r.apply(put("a corrupted key", 5000))
 	must(t, r.Flush())
 	for _, text := range []string{"FLKT", "a corrupted key"} {

@@ -34,7 +34,8 @@ func parseName(file string) (g flotilla.GroupID, suffix string, ours bool) {
 
 // SetAside is Close for a replica that is to be rebuilt. Its file becomes one of the Leftovers, even if that is intact.
 func (m *Machine) SetAside() error {
-	if err := m.failure(); err == nil || guard.Aborted(err) { // otherwise it is closed, or the file is suspect already
+	// otherwise it is closed, or the file is suspect already
+	if err := m.failure(); err == nil || guard.Aborted(err) {
 		m.store.setSuspect(m.group, errors.New("its replica is rebuilt"))
 	}
 	return m.Close()
@@ -55,7 +56,8 @@ func (s *Store) setAsideDamaged(g flotilla.GroupID, why error) error {
 	if tree.Incoherent(why) {
 		s.incoherent[g] = true
 	}
-	s.options.Logger.Warn("a keyspace's damaged file is set aside until its replacement is complete", "group", g, "file", to, "error", why)
+	s.options.Logger.Warn("a keyspace's damaged file is set aside until its replacement is complete",
+		"group", g, "file", to, "error", why)
 	return s.syncDir(s.dir)
 }
 
@@ -64,7 +66,8 @@ func (s *Store) setAsideForeign(e *foreignError, applied int64) error {
 	if err := os.Rename(e.path, to); err != nil {
 		return err
 	}
-	s.options.Logger.Warn("a file that is not the keyspace's own is set aside, and the keyspace is rebuilt", "group", e.want.group, "file", to, "error", e,
+	s.options.Logger.Warn("a file that is not the keyspace's own is set aside, and the keyspace is rebuilt",
+		"group", e.want.group, "file", to, "error", e,
 		"next", "remove it if nobody needs it")
 	return s.syncDir(s.dir)
 }
@@ -96,16 +99,19 @@ func (s *Store) DropLeftovers(g flotilla.GroupID, replacement *Machine) error {
 	} else if err := replacement.Flush(); err != nil {
 		return err
 	}
+
 	s.createMu.Lock()
 	defer s.createMu.Unlock()
 	if s.closed || s.Lookup(g) != replacement || replacement != nil && replacement.failure() != nil {
 		return ErrClosed
 	}
+
 	for _, path := range paths {
 		if err := removeFile(path); err != nil {
 			return err
 		}
 	}
+
 	delete(s.incoherent, g)
 	delete(s.leftovers, g)
 	if replacement == nil {

@@ -27,11 +27,16 @@ func TestTransactionThatReadsTooMuchIsRefused(t *testing.T) {
 	sorted := everything(0)
 	sorted.SortTarget, sorted.KeysOnly = pb.RangeRequest_VALUE, true
 	sorts := func(n int) []byte {
-		return txn(append([]proto.Message{&pb.PutRequest{Key: []byte("a")}}, slices.Repeat([]proto.Message{sorted}, n)...)...)
+		return txn(append(
+			[]proto.Message{&pb.PutRequest{Key: []byte("a")}},
+			slices.Repeat([]proto.Message{sorted}, n)...,
+		)...)
 	}
 	differs := &pb.Compare{Key: []byte{0}, RangeEnd: []byte{0}, Target: pb.Compare_VALUE, Result: pb.Compare_NOT_EQUAL}
 	before := r.Summary()
-	r.expect(mvccwire.ErrTooMuchWork, request(mvccwire.OpTxn, &pb.TxnRequest{Compare: slices.Repeat([]*pb.Compare{differs}, 1000)}))
+	r.expect(mvccwire.ErrTooMuchWork, request(mvccwire.OpTxn, &pb.TxnRequest{
+		Compare: slices.Repeat([]*pb.Compare{differs}, 1000),
+	}))
 	r.expect(mvccwire.ErrTooMuchWork, sorts(200))
 	if r.Summary() != before {
 		t.Fatalf("%+v, want %+v", r.Summary(), before)
@@ -63,17 +68,25 @@ func TestLongRangesAreRightInLittleMemory(t *testing.T) {
 	r := start(t, mvcc.Options{})
 	r.scatter(keys)
 	all := readRange(t, r.query(request(mvccwire.OpRange, everything(0)))).Kvs
-	if len(all) != keys || !slices.IsSortedFunc(all, func(a, b *mvccpb.KeyValue) int { return bytes.Compare(a.Key, b.Key) }) {
+	if len(all) != keys ||
+		!slices.IsSortedFunc(all, func(a, b *mvccpb.KeyValue) int { return bytes.Compare(a.Key, b.Key) }) {
 		t.Fatalf("%d keys, or not in order", len(all))
 	}
-	byMod := slices.SortedFunc(slices.Values(all), func(a, b *mvccpb.KeyValue) int { return cmp.Compare(a.ModRevision, b.ModRevision) })
+
+	byMod := slices.SortedFunc(slices.Values(all), func(a, b *mvccpb.KeyValue) int {
+		return cmp.Compare(a.ModRevision, b.ModRevision)
+	})
 	backwards := slices.Clone(all)
 	slices.Reverse(backwards)
 	for _, c := range []struct {
 		target pb.RangeRequest_SortTarget
 		order  pb.RangeRequest_SortOrder
 		want   []*mvccpb.KeyValue
-	}{{want: all}, {pb.RangeRequest_KEY, pb.RangeRequest_DESCEND, backwards}, {pb.RangeRequest_MOD, pb.RangeRequest_ASCEND, byMod}} {
+	}{
+		{want: all},
+		{pb.RangeRequest_KEY, pb.RangeRequest_DESCEND, backwards},
+		{pb.RangeRequest_MOD, pb.RangeRequest_ASCEND, byMod},
+	} {
 		for _, n := range []int{1, 6000, keys} {
 			q, meter := everything(0), &limit{bytes: 16 << 20}
 			q.SortTarget = c.target
@@ -84,10 +97,14 @@ func TestLongRangesAreRightInLittleMemory(t *testing.T) {
 			must(t, err)
 			got := readRange(t, answer)
 			same := func(a, b *mvccpb.KeyValue) bool {
-				return bytes.Equal(a.Key, b.Key) && a.ModRevision == b.ModRevision && (q.KeysOnly || bytes.Equal(a.Value, b.Value))
+				return bytes.Equal(a.Key, b.Key) &&
+					a.ModRevision == b.ModRevision &&
+					(q.KeysOnly || bytes.Equal(a.Value, b.Value))
 			}
-			if !slices.EqualFunc(got.Kvs, c.want[:n], same) || got.Count != keys || got.More != (n < keys) || meter.peak < int64(len(answer)) {
-				t.Errorf("%v: %d pairs of %d, more %t; %d bytes reserved for %d", q, len(got.Kvs), got.Count, got.More, meter.peak, len(answer))
+			if !slices.EqualFunc(got.Kvs, c.want[:n], same) || got.Count != keys || got.More != (n < keys) ||
+				meter.peak < int64(len(answer)) {
+				t.Errorf("%v: %d pairs of %d, more %t; %d bytes reserved for %d",
+					q, len(got.Kvs), got.Count, got.More, meter.peak, len(answer))
 			}
 		}
 	}
@@ -102,7 +119,10 @@ func TestOutcomeOfACommandDoesNotDependOnMemory(t *testing.T) {
 		lists      int
 		rich, poor error
 	}{{7, nil, mvccwire.ErrAnswerDropped}, {8, mvccwire.ErrAnswerTooLarge, mvccwire.ErrAnswerTooLarge}} {
-		command := txn(append([]proto.Message{&pb.PutRequest{Key: []byte("a")}}, slices.Repeat([]proto.Message{everything(0)}, c.lists)...)...)
+		command := txn(append(
+			[]proto.Message{&pb.PutRequest{Key: []byte("a")}},
+			slices.Repeat([]proto.Message{everything(0)}, c.lists)...,
+		)...)
 		rich.expect(c.rich, command)
 		poor.index++
 		meter := &limit{bytes: 1 << 20}
@@ -126,7 +146,8 @@ func TestDeletingAndCompactingFitsInTheFootprint(t *testing.T) {
 			d.expect(nil, compact(d.Summary().Revision))
 			d.tick(1000)
 			if !d.Swept() || d.fileSize() > before*4/5 {
-				t.Errorf("keys and values of %v bytes, deleted below %q: the file went from %d to %d bytes; swept: %v", shape, end, before, d.fileSize(), d.Swept())
+				t.Errorf("keys and values of %v bytes, deleted below %q: the file went from %d to %d bytes; swept: %v",
+					shape, end, before, d.fileSize(), d.Swept())
 			}
 		}
 	}
@@ -138,7 +159,10 @@ func TestRightsFollowTheModel(t *testing.T) {
 		r := start(t, mvcc.Options{}).enableAuthForAnn()
 		d := requestGen{rand.New(rand.NewPCG(seed, 22)), 1}
 		for step := range 500 {
-			r.apply(d.authCommand(), grant(d.lease()), request(mvccwire.OpPut, &pb.PutRequest{Key: d.key(), Lease: d.lease()}))
+			r.apply(d.authCommand(), grant(d.lease()), request(mvccwire.OpPut, &pb.PutRequest{
+				Key:   d.key(),
+				Lease: d.lease(),
+			}))
 			if d.one(40) {
 				before, summary := r.state(), r.Summary()
 				if d.one(2) {
@@ -150,6 +174,7 @@ func TestRightsFollowTheModel(t *testing.T) {
 					t.Fatalf("seed %d, step %d: the state has changed with a restart", seed, step)
 				}
 			}
+
 			op, message := d.attempt(false)
 			want, err := modelOf(r).allows(message), r.serve(as(ann, request(op, message)))
 			outcomes[want]++

@@ -114,18 +114,25 @@ func (d *draft) writeSegment(to io.Writer, from []byte, limit int) (next []byte,
 		from = []byte{tableLeases}
 		err = d.writeAuth(w)
 	}
+
 	visit := func(key, value []byte) bool {
 		if limit <= 0 {
 			next = bytes.Clone(key)
 			return false
 		}
+
 		limit -= len(key) + len(value)
 		if key[0] == tableLeases {
 			err = w.Lease(readLease(readOrdered(key[1:]), value))
 		} else if key[0] == tableParts {
 			err = w.Part(readOrdered(key[1:]), value)
 		} else if r := readRecord(key, value); d.survives(r, d.Compacted) {
-			err = w.Record(state.Record{Revision: r.revision, Sub: r.sub, Deleted: r.deleted, KV: r.pair})
+			err = w.Record(state.Record{
+				Revision: r.revision,
+				Sub:      r.sub,
+				Deleted:  r.deleted,
+				KV:       r.pair,
+			})
 		}
 		return err == nil
 	}
@@ -136,6 +143,7 @@ func (d *draft) writeSegment(to io.Writer, from []byte, limit int) (next []byte,
 	if err == nil && next == nil {
 		d.data.Scan(from, []byte{tableParts + 1}, visit)
 	}
+
 	err = cmp.Or(d.data.Err, err)
 	switch {
 	case err != nil:

@@ -27,7 +27,8 @@ func (d *draft) sortedRange(r *rangeRequest, s *rangeStats) error {
 	defer func() { d.scratch = 0 }()
 	each, capacity := int64(hitBytes), s.candidates
 	if r.keysOnly {
-		each += s.keyBytes/s.candidates + recordOverhead // a key keeps its node of the tree in memory
+		// a key keeps its node of the tree in memory
+		each += s.keyBytes/s.candidates + recordOverhead
 	}
 	if !s.more(r) { // all are answered, so the length of the response needs no sort
 		if err := d.checkLimit(s.responseSize); err != nil {
@@ -45,6 +46,7 @@ func (d *draft) sortedRange(r *rangeRequest, s *rangeStats) error {
 			return err
 		}
 	}
+
 	hits := make([]hit, 0, capacity)
 	for h := range d.candidatesAgain(r, s) {
 		if len(hits) == cap(hits) {
@@ -67,7 +69,8 @@ func (d *draft) sortedAtOnce(r *rangeRequest, s *rangeStats) int64 {
 	case d.isQuery || r.target == byKey:
 		return maxSortedByQuery
 	case s.smallest != s.largest && d.checkLimit(longest) != nil:
-		return s.candidates // the order of ties may decide whether the command is refused, so it must be that of every version
+		// the order of ties may decide whether the command is refused, so it must be that of every version
+		return s.candidates
 	}
 	return maxSortedByCommand
 }

@@ -33,10 +33,12 @@ func TestSourceLastsUntilItsFileIsReplaced(t *testing.T) {
 	for id := range int64(100_000) { // more than one segment
 		leases = append(leases, grant(id-50_000))
 	}
+
 	r.apply(leases...)
 	for i := range 60 {
 		r.apply(put(i%20, 100_000))
 	}
+
 	r.apply(compact(30)) // not swept yet, so segments have records to leave out
 	want, size, s := r.state(), r.Summary().Size, r.source()
 	expect := func(when string) {
@@ -62,6 +64,7 @@ func TestSourceLastsUntilItsFileIsReplaced(t *testing.T) {
 	if _, err := s.Hold(); !s.Lapsed() || !errors.Is(err, snapshotstream.ErrNotHeld) {
 		t.Errorf("after a rewrite: lapsed %v, Hold says %v", s.Lapsed(), err)
 	}
+
 	expect("held across a rewrite")
 	release()
 	if open := r.store.Load()[0]; open != 0 {

@@ -58,10 +58,16 @@ func payload(e tree.Entry) int {
 }
 
 func (m *repairer) fetchUnverified(from, to []byte, size int) iter.Seq[[]tree.Entry] {
-	q := fragmentQuery{From: from, To: minKey(to, revisionKey(m.base.Revision+1)), Metadata: m.base.Metadata, RawBytes: uint32(size + extraRawBytes)}
+	q := fragmentQuery{
+		From:     from,
+		To:       minKey(to, revisionKey(m.base.Revision+1)),
+		Metadata: m.base.Metadata,
+		RawBytes: uint32(size + extraRawBytes),
+	}
 	if parts := m.base.currentLink().Staged.Parts; parts > 0 {
 		q.To = minKey(to, partKey(nil, parts))
 	}
+
 	return func(yield func([]tree.Entry) bool) {
 		for _, ask := range m.donors {
 			for _, p := range ask(q) {
@@ -83,6 +89,7 @@ func (m *repairer) each(table byte, yield func(key, value []byte) error) error {
 	if table == tableRecords {
 		to = revisionKey(m.base.Revision + 1)
 	}
+
 	for bytes.Compare(from, to) < 0 {
 		p, size := m.next(from, to), 0
 		for _, e := range p.Entries {
@@ -105,7 +112,9 @@ func (m *repairer) each(table byte, yield func(key, value []byte) error) error {
 // next returns the best fragment that begins at from. It reaches beyond from, if only by passing a gap.
 func (m *repairer) next(from, to []byte) fragment {
 	q := fragmentQuery{From: from, To: to, Metadata: m.base.Metadata}
-	own := func(q fragmentQuery) []fragment { return []fragment{m.base.read(q.From, q.To, &m.base.head)} }
+	own := func(q fragmentQuery) []fragment {
+		return []fragment{m.base.read(q.From, q.To, &m.base.head)}
+	}
 	var partial *fragment
 	for _, ask := range append([]donor{own}, m.donors...) {
 		for _, p := range ask(q) {
@@ -122,6 +131,7 @@ func (m *repairer) next(from, to []byte) fragment {
 			}
 		}
 	}
+
 	if partial != nil { // it serves only until a better file can go on
 		return m.filter(*partial, fragmentQuery{From: from, To: to})
 	}
@@ -143,13 +153,16 @@ func (m *repairer) filter(p fragment, q fragmentQuery) fragment {
 			break
 		}
 		table := q.From[0]
-		if bytes.Compare(e.Key, q.From) < 0 || table == tableRecords && len(e.Key) != recordKeyBytes || table == tableLeases && len(e.Key) != leaseKeyBytes ||
+		if bytes.Compare(e.Key, q.From) < 0 ||
+			table == tableRecords && len(e.Key) != recordKeyBytes ||
+			table == tableLeases && len(e.Key) != leaseKeyBytes ||
 			table == tableParts && len(e.Key) != partKeyBytes {
 			return fragment{}
 		}
 		if e.Unfiltered && table == tableRecords {
 			indexed := *m.base
-			indexed.sweep.running = true // its own sweep says nothing about the record of another file
+			// its own sweep says nothing about the record of another file
+			indexed.sweep.running = true
 			if survives, known := indexed.survives(readRecord(e.Key, e.Value), indexed.Compacted); !known {
 				p.Reached, p.Resume = e.Key, append(slices.Clip(e.Key), 0)
 				break
@@ -169,7 +182,10 @@ func (m *repairer) writeComplete(to io.Writer) error {
 		return err
 	}
 	if !m.isComplete() {
-		return errors.Join(fmt.Errorf("%w: %d bytes of %d are missing", errIncomplete, m.missing(), m.base.size()), m.base.ReadErr)
+		return errors.Join(
+			fmt.Errorf("%w: %d bytes of %d are missing", errIncomplete, m.missing(), m.base.size()),
+			m.base.ReadErr,
+		)
 	}
 	return w.Close()
 }
@@ -201,17 +217,25 @@ func (m *repairer) writeState(w *state.Writer, lost []lostKey) error {
 			m.leases++
 			return w.Lease(readLease(readOrdered(key[1:]), value))
 		}
+
 		r := readRecord(key, value)
 		if !r.deleted || r.revision > m.base.Compacted {
 			m.recordBytes += int64(len(r.pair)) + recordOverhead
 		}
-		return cmp.Or(fillBelow(key), w.Record(state.Record{Revision: r.revision, Sub: r.sub, Deleted: r.deleted, KV: r.pair}))
+
+		return cmp.Or(fillBelow(key), w.Record(state.Record{
+			Revision: r.revision,
+			Sub:      r.sub,
+			Deleted:  r.deleted,
+			KV:       r.pair,
+		}))
 	}
 	for _, table := range []byte{tableUsers, tableRoles, tableLeases, tableRecords} {
 		if err := m.each(table, write); err != nil {
 			return err
 		}
 	}
+
 	if err := fillBelow([]byte{tableRecords + 1}); err != nil || m.base.currentLink().Staged.Parts == 0 {
 		return err
 	}
@@ -231,7 +255,9 @@ func (m *repairer) missing() int64 {
 func (m *repairer) isComplete() bool {
 	first := revisionKey(m.base.Compacted)
 	end := revisionKey(m.base.Compacted + 1)
-	uncounted := func(gap span) bool { return bytes.Compare(gap.key, end) < 0 && bytes.Compare(gap.end, first) > 0 }
+	uncounted := func(gap span) bool {
+		return bytes.Compare(gap.key, end) < 0 && bytes.Compare(gap.end, first) > 0
+	}
 	return m.missing() == 0 && m.leases == m.base.leases && m.parts == m.base.currentLink().Staged.Parts &&
 		(m.base.Compacted <= 0 || !slices.ContainsFunc(m.gaps, uncounted))
 }

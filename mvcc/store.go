@@ -67,9 +67,10 @@ type Options struct {
 // Store has the machines of one node and owns their directory. Its methods are safe for concurrent use.
 type Store struct {
 	// Set by Open.
-	dir            string
-	options        Options
-	helpers        int                // the goroutines that do maintenance in addition to Tick's own
+	dir     string
+	options Options
+	// the goroutines that do maintenance in addition to Tick's own
+	helpers        int
 	batchResponses int                // maxBatchResponses, except in tests
 	syncDir        func(string) error // fileutil.SyncDir, except in tests
 
@@ -111,15 +112,24 @@ func Open(dir string, o Options) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
 	o.Guard = cmp.Or(o.Guard, &guard.Guard{Log: o.Logger})
 	memory := cmp.Or(o.Memory, math.MaxInt64)
-	o.FlushBytes, o.MaxDirtyBytes = cmp.Or(o.FlushBytes, min(8<<20, memory/256+1)), cmp.Or(o.MaxDirtyBytes, min(256<<20, memory/16))
+	o.FlushBytes, o.MaxDirtyBytes = cmp.Or(o.FlushBytes, min(8<<20, memory/256+1)), cmp.Or(
+		o.MaxDirtyBytes, min(256<<20, memory/16),
+	)
 	o.FlushBytes = min(o.FlushBytes, maxFlushBytes)
 	if o.FreeSpace == nil {
 		o.FreeSpace = fileutil.FreeSpace
 	}
-	s := &Store{dir: dir, options: o, batchResponses: maxBatchResponses, machines: map[flotilla.GroupID]*Machine{}}
+
+	s := &Store{
+		dir:            dir,
+		options:        o,
+		batchResponses: maxBatchResponses,
+		machines:       map[flotilla.GroupID]*Machine{},
+	}
 	s.helpers = int(min(int64(runtime.GOMAXPROCS(0)/helperProcessors), o.Memory/helperMemory))
 	s.leftovers = map[flotilla.GroupID]bool{}
 	s.suspects = map[flotilla.GroupID]error{}
@@ -137,7 +147,12 @@ func Open(dir string, o Options) (*Store, error) {
 		s.pool.Sync = func(*os.File) error { return nil }
 		s.syncDir = func(string) error { return nil }
 	}
-	s.counts = countCache{maxBytes: s.pool.MaxCached / countCacheShare, gap: milestoneKeys, lists: map[*countList]bool{}}
+
+	s.counts = countCache{
+		maxBytes: s.pool.MaxCached / countCacheShare,
+		gap:      milestoneKeys,
+		lists:    map[*countList]bool{},
+	}
 	s.pool.MaxCached -= s.counts.maxBytes
 	s.observers.Store(new([]Observer))
 	return s, nil
@@ -150,10 +165,12 @@ func (s *Store) Machine(g flotilla.GroupID) (flotilla.StateMachine, error) {
 	if s.closed {
 		return nil, ErrClosed
 	}
+
 	earlier := s.Lookup(g)
 	if earlier != nil {
 		earlier.stop()
 	}
+
 	m := &Machine{store: s, group: g}
 	if err := s.options.Guard.Do(g, "opening the file", m.load); err != nil {
 		s.leftovers[g] = true
@@ -163,6 +180,7 @@ func (s *Store) Machine(g flotilla.GroupID) (flotilla.StateMachine, error) {
 		}
 		return nil, s.hidePath(fmt.Errorf("keyspace of group %d: %w", g, m.classify(err)))
 	}
+
 	s.mu.Lock()
 	s.machines[g] = m
 	if m.active {

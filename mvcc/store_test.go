@@ -23,10 +23,12 @@ func TestKeyspacesBecomeIdle(t *testing.T) {
 	for g := range flotilla.GroupID(40) {
 		r.make(g + 1).apply(put("a", 10))
 	}
+
 	r.tick(10)
 	if files, _ := os.ReadDir(r.dir); len(files) > 0 {
 		t.Fatalf("%d files after a second", len(files))
 	}
+
 	for range tickUntilIdle {
 		r.tick(1)
 		if r.store.Load()[0] > 3 {
@@ -36,16 +38,19 @@ func TestKeyspacesBecomeIdle(t *testing.T) {
 	if load := r.store.Load(); load != [3]int{} {
 		t.Fatalf("files, active machines and dirty bytes when idle: %v", load)
 	}
+
 	r.crash()
 	_, err := r.Changes(3, 1, true)
 	must(t, err)
 	if r.Summary().Keys != 1 || r.index != 1 || r.store.Load() != [3]int{} {
 		t.Fatalf("after a start: %+v at %d, load %v", r.Summary(), r.index, r.store.Load())
 	}
+
 	r.tick(tickUntilIdle)
 	if files, _ := os.ReadDir(r.dir); len(files) != 1 {
 		t.Fatalf("%d files are left for one machine", len(files))
 	}
+
 	must(t, r.Close())
 	if _, err := r.Query(nil); err != mvcc.ErrClosed || r.store.Lookup(1) != nil || r.make(1).index != 0 {
 		t.Fatalf("the state outlives its replica: %v", err)
@@ -57,13 +62,19 @@ func TestCompactionFreesDiskSpace(t *testing.T) {
 	for i := range 1000 {
 		r.apply(put(i%400, 500))
 	}
-	r.apply(request(mvccwire.OpDeleteRange, &pb.DeleteRangeRequest{Key: []byte{0}, RangeEnd: []byte{0}}), put("a", 1), compact(1003))
+
+	r.apply(
+		request(mvccwire.OpDeleteRange, &pb.DeleteRangeRequest{Key: []byte{0}, RangeEnd: []byte{0}}),
+		put("a", 1),
+		compact(1003),
+	)
 	r.tick(2 * mvcc.TicksPerSecond)
 	strict, _ := r.Changes(1002, 1, true)
 	tail, _ := r.Tail(1002, 1, true)
 	if strict.Compacted != 1003 || len(tail.Events) != 400 || tail.Events[0].Prev == nil {
 		t.Fatalf("two seconds after the compaction: Changes %+v, Tail has %d events", strict, len(tail.Events))
 	}
+
 	r.tick(3)
 	r.crash() // in the middle of the sweep
 	r.tick(tickUntilIdle)
@@ -77,7 +88,10 @@ func TestCompactionKeepsAKeyThatItsRevisionPutAgain(t *testing.T) {
 	r := start(t, mvcc.Options{})
 	key := []byte("k")
 	r.apply(request(mvccwire.OpPut, &pb.PutRequest{Key: key, Value: []byte("old")}))
-	r.apply(txn(&pb.DeleteRangeRequest{Key: []byte{0}, RangeEnd: []byte{0}}, &pb.PutRequest{Key: key, Value: []byte("new")}))
+	r.apply(txn(&pb.DeleteRangeRequest{Key: []byte{0}, RangeEnd: []byte{0}}, &pb.PutRequest{
+		Key:   key,
+		Value: []byte("new"),
+	}))
 	for _, revision := range []int64{3, 4} {
 		r.apply(put("other", 1), compact(revision))
 		r.tick(tickUntilIdle)
@@ -96,6 +110,7 @@ func TestFullDiskDelaysWritesAndLosesNone(t *testing.T) {
 		r.tick(1)
 		_, err = r.try(put(i, 100))
 	}
+
 	want := r.state()
 	_, freezing := r.Freeze()
 	for _, err := range []error{err, freezing, r.Restore(99, bytes.NewReader(want))} {
@@ -103,6 +118,7 @@ func TestFullDiskDelaysWritesAndLosesNone(t *testing.T) {
 			t.Fatalf("%v, want ErrNoSpace", err)
 		}
 	}
+
 	free = 1 << 40
 	r.tick(tickUntilIdle)
 	r.crash()
@@ -124,6 +140,7 @@ func TestDamageGivesNoWrongAnswer(t *testing.T) {
 			want[r.index] = r.query(all)
 		}
 	}
+
 	whole, err := os.ReadFile(r.path())
 	must(t, err)
 	for at := 0; at < len(whole); at += 101 {
@@ -143,6 +160,7 @@ func TestDamageGivesNoWrongAnswer(t *testing.T) {
 			}
 		}
 	}
+
 	must(t, os.WriteFile(r.path(), whole, 0o600))
 	must(t, os.Remove(r.make(1).path()))
 	if _, err := r.Query(all); !errors.Is(err, flotilla.ErrDamaged) || found == 0 || reported != found+1 {
@@ -175,6 +193,7 @@ func TestRestoreDropsObsoleteRecords(t *testing.T) {
 		}
 		r.tick(tickUntilIdle)
 	}
+
 	whole := clean.state()
 	for n := range whole {
 		if err := r.Restore(2, bytes.NewReader(whole[:n])); !errors.Is(err, state.ErrInvalid) {
@@ -199,11 +218,13 @@ func TestStoredFormats(t *testing.T) {
 	for f := (mvccwire.Fields{Rest: read("commands")}); f.Next(); {
 		replayed.apply(f.Bytes)
 	}
+
 	must(t, restored.Restore(replayed.index, bytes.NewReader(read("state"))))
 	must(t, os.WriteFile(opened.path(), read("1.tree"), 0o600))
 	old := request(mvccwire.OpRange, everything(replayed.Summary().Compacted))
 	for i, r := range []*replica{replayed, restored.make(1), opened.make(1)} {
-		if !bytes.Equal(r.state(), read("state")) || r.Summary() != opened.Summary() || r.index != opened.index || !bytes.Equal(r.query(old), opened.query(old)) {
+		if !bytes.Equal(r.state(), read("state")) || r.Summary() != opened.Summary() ||
+			r.index != opened.index || !bytes.Equal(r.query(old), opened.query(old)) {
 			t.Errorf("replica %d has %+v at %d, or other keys", i, r.Summary(), r.index)
 		}
 	}

@@ -12,7 +12,8 @@ import (
 const TicksPerSecond = 10
 
 const (
-	flushTicks = 30 * TicksPerSecond // a change is flushed after one to three times this, depending on its group
+	// a change is flushed after one to three times this, depending on its group
+	flushTicks = 30 * TicksPerSecond
 	idleTicks  = 5 * TicksPerSecond  // an unused file is closed after this
 	graceTicks = 2 * TicksPerSecond  // compacted history stays this long, for Tail
 	retryTicks = 5 * TicksPerSecond  // the backoff after a failure
@@ -49,6 +50,7 @@ func (s *Store) Tick() {
 	if now == pruneTick {
 		s.prune()
 	}
+
 	s.mu.Lock()
 	s.active, s.woken = append(s.active, s.woken...), nil
 	s.mu.Unlock()
@@ -64,20 +66,24 @@ func (s *Store) Tick() {
 		survived := m.runGuarded(func() {
 			dirty := m.view.Load().dirty()
 			urgent := m.readyToFlush() || dirty >= average && s.dirty.Load() > s.options.MaxDirtyBytes/2
-			needsMaintenance = m.schedule(now, urgent) && (urgent || len(served) < maxMaintainedPerTick && !m.paused()) && m.failure() == nil
+			needsMaintenance = m.schedule(now, urgent) &&
+				(urgent || len(served) < maxMaintainedPerTick && !m.paused()) &&
+				m.failure() == nil
 			leaves = needsMaintenance || m.deactivate(now)
 		})
 		if !needsMaintenance {
 			m.fileMu.Unlock()
 			return leaves || !survived
 		}
+
 		served = append(served, m)
 		maintain := func() error {
 			defer m.fileMu.Unlock()
 			m.runGuarded(func() { m.doMaintenance(now) })
 			return nil
 		}
-		if s.lowSpace.Load() || !helpers.TryGo(maintain) { // on a full disk, parallel maintenance tasks would each count on the same free space
+		// on a full disk, parallel maintenance tasks would each count on the same free space
+		if s.lowSpace.Load() || !helpers.TryGo(maintain) {
 			_ = maintain()
 		}
 		return true
@@ -147,8 +153,10 @@ func (m *Machine) doMaintenance(now int64) {
 		err = m.advanceSweep()
 	}
 	if err != nil && p.retry == 0 {
-		m.store.options.Logger.Warn("a keyspace's file cannot be written: its changes stay in memory and in the log", "group", m.group, "error", err)
+		m.store.options.Logger.Warn("a keyspace's file cannot be written: its changes stay in memory and in the log",
+			"group", m.group, "error", err)
 	}
+
 	p.retry = 0
 	if err != nil {
 		p.retry = now + retryTicks
@@ -156,10 +164,12 @@ func (m *Machine) doMaintenance(now int64) {
 	if !m.rewriteDue(now) {
 		return
 	}
+
 	err = m.rewriteSlice()
 	if err != nil && p.retryRewrite == 0 {
 		m.store.options.Logger.Warn("a keyspace's file cannot be made smaller", "group", m.group, "error", err)
 	}
+
 	p.retryRewrite = 0
 	if err != nil {
 		p.retryRewrite = now + retryTicks

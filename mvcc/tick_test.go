@@ -31,6 +31,7 @@ func TestALargeNodeFlushesSeveralKeyspacesAtOnce(t *testing.T) {
 			for g := range flotilla.GroupID(8) {
 				r.make(g + 1).apply(put("k", 20<<10))
 			}
+
 			var syncing atomic.Int32
 			disk := make(chan struct{})
 			r.store.ReplaceSyncs(func(*os.File) error {

@@ -40,10 +40,12 @@ func (d *draft) chooseBranches(t *txnRequest) (err error) {
 		}
 		t.succeeded = d.holds(&t.compares[i])
 	}
+
 	for _, op := range t.chosen() {
 		switch op := op.(type) {
 		case *rangeRequest:
-			if op.revision != 0 { // unlike a Range by itself, this one may be refused for a negative revision
+			// unlike a Range by itself, this one may be refused for a negative revision
+			if op.revision != 0 {
 				err = d.checkRevision(op.revision)
 			}
 		case *putRequest:
@@ -84,6 +86,7 @@ func (d *draft) satisfies(c *compare, v version) bool {
 	case targetLease:
 		sign = cmp.Compare(v.lease, c.number)
 	}
+
 	switch c.result {
 	case resultEqual:
 		return sign == 0

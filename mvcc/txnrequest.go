@@ -61,7 +61,8 @@ func parseTxn(message []byte, maxOps int) (t txnRequest, err error) {
 
 // parse takes one pass for each list, so that the first error is the same in whatever order the fields come.
 func (t *txnRequest) parse(message []byte, maxOps, depth int) error {
-	var counts [etcdfield.TxnRequestFailure + 1]int // of comparisons, and of the operations in each branch
+	// of comparisons, and of the operations in each branch
+	var counts [etcdfield.TxnRequestFailure + 1]int
 	f := mvccwire.Fields{Rest: message}
 	for f.Next() {
 		if f.Bytes != nil && f.Number < len(counts) {
@@ -71,10 +72,12 @@ func (t *txnRequest) parse(message []byte, maxOps, depth int) error {
 	if f.Err != nil {
 		return f.Err
 	}
+
 	maxOps -= slices.Max(counts[:])
 	if maxOps < 0 || depth > maxTxnDepth {
 		return mvccwire.ErrTooManyOps
 	}
+
 	for f.Rest = message; f.Next(); {
 		if f.Number == etcdfield.TxnRequestCompare && f.Bytes != nil {
 			c, err := parseCompare(f.Bytes)
@@ -84,6 +87,7 @@ func (t *txnRequest) parse(message []byte, maxOps, depth int) error {
 			t.compares = append(t.compares, c)
 		}
 	}
+
 	t.traits = Traits{ReadOnly: true, Serializable: true}
 	for i, branch := range [...]int{etcdfield.TxnRequestSuccess, etcdfield.TxnRequestFailure} {
 		for f.Rest = message; f.Next(); {
@@ -115,7 +119,8 @@ func (t *txnRequest) addBranchCost(branch []any) {
 		case *txnRequest:
 			writes, cost = writes+op.writes, cost+op.cost
 			if op.traits.ReadOnly {
-				t.traits.Serializable = false // etcd puts every nested transaction through its log, so its reads are linearizable
+				// etcd puts every nested transaction through its log, so its reads are linearizable
+				t.traits.Serializable = false
 				continue
 			}
 		}
@@ -135,6 +140,7 @@ func parseOp(message []byte, maxOps, depth int) (any, error) {
 	if f.Err != nil {
 		return nil, f.Err
 	}
+
 	switch field {
 	case etcdfield.RequestOpRequestRange:
 		r, err := parseRange(message)
@@ -155,10 +161,13 @@ func parseOp(message []byte, maxOps, depth int) (any, error) {
 func parseCompare(message []byte) (c compare, err error) {
 	f, operand := mvccwire.Fields{Rest: message}, int32(-1)
 	for f.Next() {
-		isBytes := f.Number == etcdfield.CompareKey || f.Number == etcdfield.CompareValue || f.Number == etcdfield.CompareRangeEnd
+		isBytes := f.Number == etcdfield.CompareKey ||
+			f.Number == etcdfield.CompareValue ||
+			f.Number == etcdfield.CompareRangeEnd
 		if isBytes != (f.Bytes != nil) {
 			continue
 		}
+
 		switch {
 		case f.Number == etcdfield.CompareResult:
 			c.result = int32(f.Int)
@@ -174,6 +183,7 @@ func parseCompare(message []byte) (c compare, err error) {
 			c.value = f.Bytes
 		}
 	}
+
 	if operand != c.target {
 		c.number, c.value = 0, nil
 	}
@@ -201,11 +211,13 @@ func writeSetOf(branch []any) (all writeSet, err error) {
 			own = append(own, op.key)
 		}
 	}
+
 	for _, op := range branch {
 		t, nested := op.(*txnRequest)
 		if !nested {
 			continue
 		}
+
 		var either writeSet
 		for _, branch := range t.branches {
 			f, err := writeSetOf(branch)
@@ -214,12 +226,14 @@ func writeSetOf(branch []any) (all writeSet, err error) {
 			}
 			either = writeSet{append(either.puts, f.puts...), append(either.deletes, f.deletes...)}
 		}
+
 		either.puts = distinct(either.puts)
 		if all.deletesAny(either.puts) {
 			return all, mvccwire.ErrDuplicateKey
 		}
 		all = writeSet{append(all.puts, either.puts...), append(all.deletes, either.deletes...)}
 	}
+
 	count := len(all.puts) + len(own)
 	all.puts = distinct(append(all.puts, own...))
 	if len(all.puts) < count || all.deletesAny(distinct(own)) {

@@ -81,12 +81,14 @@ func (t *Transport) serveClient(qc *quic.Conn) *CloseError {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	switch {
 	case t.closing:
 		return &CloseError{Reason: ReasonShutdown, Text: "node is stopping"}
 	case len(t.clients) >= t.limits.Clients:
 		return &CloseError{Reason: ReasonOverload, Text: "too many clients"}
 	}
+
 	t.clients[qc] = struct{}{}
 	t.wg.Go(func() {
 		t.cfg.ClientConn(qc)

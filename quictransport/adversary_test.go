@@ -64,6 +64,7 @@ func TestPeerWithoutStreamCredit(t *testing.T) {
 					_ = r.qt.Conn.Close()
 					continue
 				}
+
 				for _, lane := range []framing.Lane{framing.LaneControl, framing.LaneForward, framing.LaneAppend} {
 					p := r.preface(lane)
 					if s, err := qc.OpenUniStream(); err == nil {
@@ -92,7 +93,8 @@ func TestUnreadRefusalsAreBounded(t *testing.T) {
 		})
 		must(t, err)
 		p := r.preface(framing.LaneControl)
-		stamp := epoch.Stamp{Observed: 1} // has observed the epoch but not applied it, so each request is refused
+		// has observed the epoch but not applied it, so each request is refused
+		stamp := epoch.Stamp{Observed: 1}
 		r.write(qc, append(p.Append(nil), frameOf(stamp, 0, nil)...))
 		a.rec.waitPeer(t, 9, wire.PeerUp)
 		c := (*a.routes.Load())[9]
@@ -113,6 +115,7 @@ func TestUnreadRefusalsAreBounded(t *testing.T) {
 			maxSeen = max(maxSeen, c.forward.bytes)
 			c.forward.mu.Unlock()
 		}
+
 		if maxSeen > 3*lane {
 			t.Errorf("%d bytes of refusals waited for a peer that does not read, lanes hold %d", maxSeen, lane)
 		}

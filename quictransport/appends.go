@@ -41,6 +41,7 @@ func (c *conn) sendAppends(msgs []wire.Message) error {
 		}
 		size += one
 	}
+
 	set := &c.appends
 	set.mu.Lock()
 	// A batch larger than the whole bound passes when nothing else waits: it could never leave otherwise.
@@ -49,6 +50,7 @@ func (c *conn) sendAppends(msgs []wire.Message) error {
 		c.t.counters.lanes[framing.LaneAppend].dropped.Add(uint64(len(msgs)))
 		return c.overloaded("append lanes")
 	}
+
 	var touched [appendLanes]bool
 	for i := range msgs {
 		at := laneOf(msgs[i].Group)
@@ -58,6 +60,7 @@ func (c *conn) sendAppends(msgs []wire.Message) error {
 		set.bytes += box.Len() - before
 		touched[at] = true
 	}
+
 	set.mu.Unlock()
 	for i := range touched {
 		if touched[i] {

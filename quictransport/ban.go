@@ -57,7 +57,10 @@ func (t *Transport) ban(id wire.NodeID) *CloseError {
 func (t *Transport) banLocked(id wire.NodeID) *CloseError {
 	switch {
 	case slices.Contains(t.shutOut, id):
-		return &CloseError{Reason: ReasonShutOut, Text: "group 0 was recovered without that node" + bannedText(t.shutOut)}
+		return &CloseError{
+			Reason: ReasonShutOut,
+			Text:   "group 0 was recovered without that node" + bannedText(t.shutOut),
+		}
 	case t.removed[id]:
 		return t.removalLocked(id)
 	}

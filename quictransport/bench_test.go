@@ -49,6 +49,7 @@ func BenchmarkAppends(b *testing.B) {
 			for g := range groups {
 				batch = append(batch, appendOf(1, 2, wire.GroupID(g), 0, make([]byte, 128))...)
 			}
+
 			b.ReportAllocs()
 			sent := int64(0)
 			const window = 16
@@ -64,6 +65,7 @@ func BenchmarkAppends(b *testing.B) {
 					<-at.hit
 				}
 			}
+
 			b.ReportMetric(float64(sent)/b.Elapsed().Seconds(), "msgs/s")
 			s := x.Stats()
 			b.ReportMetric(float64(s.Append.SentBytes)/float64(sent), "B/msg")

@@ -13,10 +13,12 @@ func (t *Transport) checkBuffers() {
 	if !ok {
 		return // a simulated network
 	}
+
 	raw, err := sock.SyscallConn()
 	if err != nil {
 		return
 	}
+
 	granted := receiveBuffer(raw)
 	t.receiveBuffer.Store(int64(granted))
 	if granted > 0 && granted < wantBuffer {

@@ -21,17 +21,22 @@ func (t *Transport) Close(ctx context.Context) error {
 		<-t.done
 		return t.closeErr
 	}
+
 	graceCtx, cancel := context.WithTimeout(ctx, goodbyeTimeout)
 	defer cancel()
-	for _, s := range t.allStreams() { // first: a peer that receives the goodbye closes the connection
+	// first: a peer that receives the goodbye closes the connection
+	for _, s := range t.allStreams() {
 		s.Reset(ReasonShutdown)
 	}
+
 	conns := t.allConns()
 	for _, c := range conns {
 		if c.isEstablished() {
-			_ = c.sendNotice(framing.Notice{Kind: framing.NoticeGoodbye}) // the close frame says it too
+			// the close frame says it too
+			_ = c.sendNotice(framing.Notice{Kind: framing.NoticeGoodbye})
 		}
 	}
+
 	for _, c := range conns {
 		if !c.isEstablished() {
 			continue
@@ -41,11 +46,13 @@ func (t *Transport) Close(ctx context.Context) error {
 		case <-graceCtx.Done():
 		}
 	}
+
 	var closing sync.WaitGroup
 	for _, c := range conns {
 		c.fail(ReasonShutdown, "node is stopping")
 		closing.Go(func() { <-c.ctx.Done() })
 	}
+
 	for _, qc := range t.allClients() {
 		closing.Go(func() { closeWithReason(qc, ReasonShutdown, "node is stopping") })
 	}

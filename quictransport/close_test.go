@@ -22,6 +22,7 @@ func TestStartStopLeavesNothing(t *testing.T) {
 	if testenv.Quick() {
 		rounds = 20
 	}
+
 	w := realNetwork(t)
 	certs := map[wire.NodeID]*pki.Source{1: w.credentials(1), 2: w.credentials(2)}
 	round := func(i int) {
@@ -36,11 +37,13 @@ func TestStartStopLeavesNothing(t *testing.T) {
 			must(t, tr.Start(rec))
 			trs, recs = append(trs, tr), append(recs, rec)
 		}
+
 		must(t, errors.Join(trs[0].SetPeer(2, trs[1].Addr().String()), trs[1].SetPeer(1, trs[0].Addr().String())))
 		if i%2 == 0 { // else: stopped in the middle of connecting
 			recs[0].waitPeer(t, 2, wire.PeerUp)
 			recs[1].waitPeer(t, 1, wire.PeerUp)
 		}
+
 		var wg sync.WaitGroup
 		for n, tr := range trs {
 			wg.Go(func() {
@@ -85,6 +88,7 @@ func TestCloseIsIdempotentAndSeen(t *testing.T) {
 				testenv.NoError(t, a.Close(context.Background()))
 			})
 		}
+
 		wg.Wait()
 		a.Kill()
 		if err := <-inFlight; wire.CodeOf(err) != wire.CodeUnknownOutcome {
@@ -169,6 +173,7 @@ func TestSmallBufferIsReported(t *testing.T) {
 	testenv.Require(t, granted != 0, "a system that reports the sizes of its socket buffers")
 	mu.Lock()
 	defer mu.Unlock()
+
 	if small := granted < wantBuffer; small != (len(reported) == 1) {
 		t.Fatalf("granted %d bytes, reported %v", granted, reported)
 	}

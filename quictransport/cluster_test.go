@@ -102,12 +102,21 @@ func (w *testNetwork) node(id wire.NodeID, change func(*Config)) *node {
 	if w.sim != nil {
 		addr = simAddr(id)
 	}
+
 	conn := w.listen(id, addr)
 	cfg := w.config(id, conn)
 	if change != nil {
 		change(&cfg)
 	}
-	n := &node{w: w, id: id, addr: conn.LocalAddr().String(), incarnation: cfg.Incarnation, fence: cfg.Fence, rec: newRecorder()}
+
+	n := &node{
+		w:           w,
+		id:          id,
+		addr:        conn.LocalAddr().String(),
+		incarnation: cfg.Incarnation,
+		fence:       cfg.Fence,
+		rec:         newRecorder(),
+	}
 	n.Transport = boot(w.t, cfg, n.rec)
 	return n
 }
@@ -228,6 +237,7 @@ func (r *recorder) wait(t testing.TB, what string, cond func() bool) {
 		r.cond.Broadcast()
 	})
 	defer late.Stop()
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.closed = false
@@ -337,12 +347,14 @@ func TestMessagesAndForwards(t *testing.T) {
 		if err != nil || string(reply) != "echo hello" {
 			t.Fatalf("forward = %q, %v", reply, err)
 		}
+
 		a.rec.setServe(func(context.Context, wire.NodeID, []byte) ([]byte, error) {
 			return nil, &wire.Error{Code: wire.CodeNotLeader, Group: 4, Leader: 9, Detail: "ask nine"}
 		})
 		_, err = b.Forward(t.Context(), 1, nil)
 		var e *wire.Error
-		if !errors.As(err, &e) || e.Code != wire.CodeNotLeader || e.Group != 4 || e.Leader != 9 || e.Detail != "ask nine" {
+		if !errors.As(err, &e) || e.Code != wire.CodeNotLeader || e.Group != 4 || e.Leader != 9 ||
+			e.Detail != "ask nine" {
 			t.Fatalf("typed error came back as %v", err)
 		}
 	})

@@ -91,6 +91,7 @@ func (c *Config) Validate() error {
 	if c.Conn == nil {
 		errs = append(errs, errors.New("no socket"))
 	}
+
 	if c.Fence == nil {
 		errs = append(errs, errors.New("no fence"))
 	}
@@ -99,6 +100,7 @@ func (c *Config) Validate() error {
 	} else if want := pki.NodeName(c.ClusterName, c.Self); c.TLS.Current().Name != want {
 		errs = append(errs, fmt.Errorf("certificate of %s, want %s", c.TLS.Current().Name, want))
 	}
+
 	if err := c.Limits.validate(); err != nil {
 		errs = append(errs, err)
 	}
@@ -110,11 +112,14 @@ func (c *Config) Validate() error {
 
 // validate refuses what would make no sense; zero fields are defaults.
 func (l Limits) validate() error {
-	for _, v := range []int{l.LaneBytes, l.Forwards, l.ForwardBytes, l.Peers, l.Clients, l.Handshakes, l.UnvalidatedPerSecond} {
+	for _, v := range []int{
+		l.LaneBytes, l.Forwards, l.ForwardBytes, l.Peers, l.Clients, l.Handshakes, l.UnvalidatedPerSecond,
+	} {
 		if v < 0 {
 			return errors.New("a limit is negative")
 		}
 	}
+
 	d := l.withDefaults()
 	switch {
 	case d.Beacon <= 0 || d.Silence < 2*d.Beacon:

@@ -63,18 +63,28 @@ type conn struct {
 
 func newConn(t *Transport, qc *quic.Conn, peer wire.NodeID, dialed bool) *conn {
 	c := &conn{
-		t: t, qc: qc, peer: peer, dialed: dialed, ctx: qc.Context(),
-		validated: make(chan struct{}), ready: make(chan struct{}), closeRequest: make(chan CloseError, 1), seen: map[[2]uint8]bool{},
-		suspected: make(chan struct{}, 1), tail: tail{wrote: make(chan struct{}, 1)},
+		t:            t,
+		qc:           qc,
+		peer:         peer,
+		dialed:       dialed,
+		ctx:          qc.Context(),
+		validated:    make(chan struct{}),
+		ready:        make(chan struct{}),
+		closeRequest: make(chan CloseError, 1),
+		seen:         map[[2]uint8]bool{},
+		suspected:    make(chan struct{}, 1),
+		tail:         tail{wrote: make(chan struct{}, 1)},
 	}
 	c.preface = t.preface
 	if t.cfg.Starts != nil {
 		c.preface.Seen = t.cfg.Starts.Seen(peer)
 	}
+
 	c.preface.Profile = t.cfg.Profile
 	if t.cfg.Registration != nil {
 		c.preface.Registration = t.cfg.Registration(peer)
 	}
+
 	c.lastReceived.Store(int64(t.now()))
 	for i := range c.appends.lanes {
 		c.appends.lanes[i].wake = make(chan struct{}, 1)
@@ -109,11 +119,13 @@ func (c *conn) run() {
 		}
 	})
 	defer late.Stop()
+
 	select {
 	case why := <-c.closeRequest:
 		closeWithReason(c.qc, why.Reason, why.Text)
 	case <-c.ctx.Done():
 	}
+
 	<-c.ctx.Done()
 	c.t.drop(c, endOf(c.qc))
 	c.endForwards()
@@ -185,6 +197,7 @@ func (c *conn) checkHealth(now clock) {
 		c.fail(ReasonStaleEpoch, "it keeps sending frames of a stale epoch")
 		return
 	}
+
 	c.expireInbound(now, context.DeadlineExceeded)
 	timeout := max(stallTimeout, l.Silence)
 	limit := now - clock(timeout)

@@ -200,6 +200,7 @@ func TestCloneIsRefused(t *testing.T) {
 		if s := b.Stats(); s.Peers != 1 || s.Connected != 1 {
 			t.Fatalf("the clone disturbed the first: %+v", s)
 		}
+
 		// Once the first is gone, an old incarnation is accepted.
 		a.Kill()
 		b.rec.waitPeer(t, 1, wire.PeerDown)
@@ -214,7 +215,11 @@ func TestWhichConnectionIsKept(t *testing.T) {
 	low, high := &Transport{cfg: Config{Self: 1}}, &Transport{cfg: Config{Self: 2}}
 	// at returns a connection as one side sees it; the peer's process is the same unless said.
 	at := func(side *Transport, dialer wire.NodeID, incarnation wire.Incarnation, boot uint64) *conn {
-		return &conn{peer: 3 - side.cfg.Self, dialed: dialer == side.cfg.Self, hello: &framing.Preface{Incarnation: incarnation, Boot: boot}}
+		return &conn{
+			peer:   3 - side.cfg.Self,
+			dialed: dialer == side.cfg.Self,
+			hello:  &framing.Preface{Incarnation: incarnation, Boot: boot},
+		}
 	}
 	rows := []struct {
 		name     string
@@ -224,7 +229,12 @@ func TestWhichConnectionIsKept(t *testing.T) {
 		{"the lower id dialled first", func(s *Transport) *conn { return at(s, 1, 1, 9) }, func(s *Transport) *conn { return at(s, 2, 1, 9) }, true},
 		{"the lower id dialled last", func(s *Transport) *conn { return at(s, 2, 1, 9) }, func(s *Transport) *conn { return at(s, 1, 1, 9) }, false},
 		{"the lower id dialled again", func(s *Transport) *conn { return at(s, 1, 1, 9) }, func(s *Transport) *conn { return at(s, 1, 1, 9) }, false},
-		{"the higher id dialled again", func(s *Transport) *conn { return at(s, 2, 1, 9) }, func(s *Transport) *conn { return at(s, 2, 1, 9) }, false},
+		{
+			"the higher id dialled again",
+			func(s *Transport) *conn { return at(s, 2, 1, 9) },
+			func(s *Transport) *conn { return at(s, 2, 1, 9) },
+			false,
+		},
 		{"the peer restarted", func(s *Transport) *conn { return at(s, 1, 1, 9) }, func(s *Transport) *conn { return at(s, 2, 2, 8) }, false},
 		{"an old process comes late", func(s *Transport) *conn { return at(s, 1, 2, 9) }, func(s *Transport) *conn { return at(s, 1, 1, 8) }, true},
 		{"a copy", func(s *Transport) *conn { return at(s, 1, 1, 9) }, func(s *Transport) *conn { return at(s, 1, 1, 8) }, true},
@@ -256,9 +266,12 @@ func TestGenerationRegisteredLater(t *testing.T) {
 		if s := a.Stats(); s.Connected != 1 || s.Closed[ReasonGeneration] != 0 {
 			t.Fatalf("connection with the registered generation: %+v", s)
 		}
+
 		registered.Store(999)
 		must(t, a.SetPeer(2, b.addr))
-		waitFor(t, "a refusal", func() bool { return a.Stats().Closed[ReasonGeneration] > 0 && !a.Peers()[0].Connected })
+		waitFor(t, "a refusal", func() bool {
+			return a.Stats().Closed[ReasonGeneration] > 0 && !a.Peers()[0].Connected
+		})
 	})
 }
 
@@ -324,11 +337,14 @@ func TestVersionRanges(t *testing.T) {
 			t.Errorf("%v with %v = %d, %v; want %d, %v", r.a, r.b, got, ok, r.want, r.ok)
 		}
 	}
+
 	simulated(t, func(t *testing.T, w *testNetwork) {
 		a := w.node(1, nil)
 		b := w.node(2, func(c *Config) { c.versions = framing.Versions{Min: 2, Max: 3} })
 		must(t, errors.Join(a.SetPeer(2, b.addr), b.SetPeer(1, a.addr)))
-		waitFor(t, "a refusal", func() bool { return a.Stats().Closed[ReasonVersion] > 0 && b.Stats().Closed[ReasonVersion] > 0 })
+		waitFor(t, "a refusal", func() bool {
+			return a.Stats().Closed[ReasonVersion] > 0 && b.Stats().Closed[ReasonVersion] > 0
+		})
 		if a.Stats().Connected+b.Stats().Connected != 0 {
 			t.Fatal("disjoint versions were connected")
 		}
@@ -402,11 +418,15 @@ func TestConfigFaultsAreJoined(t *testing.T) {
 	if err == nil {
 		t.Fatal("an empty configuration was accepted")
 	}
-	for _, want := range []string{"cluster id", "cluster name", "node id", "incarnation", "socket", "fence", "certificates", "silence"} {
+
+	for _, want := range []string{
+		"cluster id", "cluster name", "node id", "incarnation", "socket", "fence", "certificates", "silence",
+	} {
 		if !strings.Contains(err.Error(), want) {
 			t.Errorf("no word about %s in: %v", want, err)
 		}
 	}
+
 	w := realNetwork(t)
 	cfg := w.config(1, w.listen(1, ""))
 	defer cfg.Conn.Close()
@@ -419,11 +439,19 @@ func TestConfigFaultsAreJoined(t *testing.T) {
 func TestSetPeerRefusesInvalidArguments(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
 		a := w.node(1, nil)
-		for id, addr := range map[wire.NodeID]string{0: "127.0.0.2:1", 1: "127.0.0.2:1", 2: "127.0.0.2", 3: "127.0.0.2:0", 4: ":7400", 5: "127.0.0.2:99999"} {
+		for id, addr := range map[wire.NodeID]string{
+			0: "127.0.0.2:1",
+			1: "127.0.0.2:1",
+			2: "127.0.0.2",
+			3: "127.0.0.2:0",
+			4: ":7400",
+			5: "127.0.0.2:99999",
+		} {
 			if err := a.SetPeer(id, addr); err == nil {
 				t.Errorf("set peer %d at %q: accepted", id, addr)
 			}
 		}
+
 		must(t, a.Close(context.Background()))
 		if err := a.SetPeer(2, simAddr(2)); err == nil {
 			t.Error("a closed transport took a peer")

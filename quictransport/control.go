@@ -82,6 +82,7 @@ func (c *conn) flushControl(messages int) error {
 	for i := range l.box.Frames() {
 		l.box.Sealed(i, stamp)
 	}
+
 	stats := &c.t.counters.lanes[framing.LaneControl]
 	err := l.stream.TryWriteAll(l.box.Bytes())
 	switch {

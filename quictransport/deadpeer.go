@@ -45,7 +45,8 @@ func (c *conn) probe() bool {
 	if syncutil.Sleep(c.ctx, timeout) != nil {
 		return true // the connection has ended for another reason
 	}
-	if time.Since(began) > 2*timeout { // this process was held up, and the answer may wait in the socket
+	// this process was held up, and the answer may wait in the socket
+	if time.Since(began) > 2*timeout {
 		_ = syncutil.Sleep(c.ctx, timeout)
 	}
 	return c.qc.ConnectionStats().PacketsReceived != before.PacketsReceived

@@ -69,7 +69,8 @@ func TestNewProcessRevealsPeerDeath(t *testing.T) {
 			must(t, next.SetPeer(stays.id, stays.addr))
 			ctx := testenv.Context(t, 100*time.Millisecond)
 			if stays.id < dies.id {
-				_, _ = stays.Forward(ctx, dies.id, make([]byte, 100)) // too small a packet gets no reset
+				// too small a packet gets no reset
+				_, _ = stays.Forward(ctx, dies.id, make([]byte, 100))
 			}
 			<-ctx.Done()
 			if n := stays.rec.count(dies.id, wire.PeerDied); n != 1 {

@@ -74,10 +74,12 @@ func (p *peer) keepConnected(ctx context.Context, wake <-chan struct{}) {
 			sleep(ctx, wake, nil)
 			continue
 		}
+
 		// Reset the back-off only if the connection lasted, so a peer that accepts and closes is not hammered.
 		if !up.IsZero() && time.Since(up) >= p.t.limits.Silence {
 			backoff = 0
 		}
+
 		up = time.Time{}
 		if backoff > 0 {
 			_ = syncutil.Sleep(ctx, backoff) // ctx is checked below
@@ -85,6 +87,7 @@ func (p *peer) keepConnected(ctx context.Context, wake <-chan struct{}) {
 		if p.waitsForPeer() && sleep(ctx, wake, time.After(dialTimeout)) {
 			continue
 		}
+
 		c, err := p.dialUnlessConnected(ctx, addr)
 		if ctx.Err() != nil {
 			return // the code that cancelled ctx also ends the peer's connections
@@ -166,18 +169,27 @@ func (p *peer) dial(ctx context.Context, addr string) (*conn, error) {
 	t.counters.dials.Add(1)
 	ctx, cancel := context.WithTimeout(ctx, t.limits.Dial)
 	defer cancel()
-	qc, err := dnscache.Dial(ctx, t.cfg.Names, t.Addr(), addr, func(ctx context.Context, to *net.UDPAddr) (*quic.Conn, error) {
-		t.mu.Lock()
-		t.exemptLocked(to.AddrPort())
-		t.mu.Unlock()
-		return t.qt.Dial(ctx, to, t.cfg.TLS.DialNode(pki.PeerProtocol, p.id), t.peerConfig())
-	}, closeDuplicate)
+
+	qc, err := dnscache.Dial(
+		ctx,
+		t.cfg.Names,
+		t.Addr(),
+		addr,
+		func(ctx context.Context, to *net.UDPAddr) (*quic.Conn, error) {
+			t.mu.Lock()
+			t.exemptLocked(to.AddrPort())
+			t.mu.Unlock()
+			return t.qt.Dial(ctx, to, t.cfg.TLS.DialNode(pki.PeerProtocol, p.id), t.peerConfig())
+		},
+		closeDuplicate,
+	)
 	if errors.As(err, new(*quic.ApplicationError)) {
 		err = closeErrorOf(err)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("dial %s: %w", addr, err)
 	}
+
 	c := newConn(t, qc, p.id, true)
 	if err := t.begin(c); err != nil {
 		closeWithReason(qc, err.Reason, err.Text)
@@ -211,7 +223,8 @@ func (t *Transport) exemptLocked(addr netip.AddrPort) {
 		return
 	}
 	addrs := map[netip.AddrPort]bool{key: true}
-	if len(known) <= 2*t.limits.Peers { // otherwise start afresh, to shed the old addresses of peers that moved
+	// otherwise start afresh, to shed the old addresses of peers that moved
+	if len(known) <= 2*t.limits.Peers {
 		maps.Copy(addrs, known)
 	}
 	t.peerAddrs.Store(&addrs)

@@ -54,6 +54,7 @@ func TestRefusalsAreReportedOnce(t *testing.T) {
 			cluster()
 			version(WireMax + 1)
 		}
+
 		if got := log.take(); len(got) != 2 {
 			t.Errorf("two reasons that take turns were reported %d times: %v", len(got), got)
 		}
@@ -61,11 +62,13 @@ func TestRefusalsAreReportedOnce(t *testing.T) {
 		for i := range uint64(200) {
 			version(WireMax + 2 + i)
 		}
+
 		got := len(log.take())
 		limit := maxReportedErrors + int(time.Since(start)/errorReportInterval)
 		if got > limit || got < maxReportedErrors-2 {
 			t.Errorf("200 reasons that read differently were reported %d times, %d at most", got, limit)
 		}
+
 		qc := r.mustDial(a)
 		r.join(qc, a)
 		wantEnd(t, qc, ReasonSilence) // after it has been connected that long

@@ -30,8 +30,13 @@ const (
 )
 
 var eventText = [...]string{
-	EventConnected: "connected", EventClosed: "closed", EventRefused: "refused", EventDialFailed: "dial failed",
-	EventGoodbye: "goodbye", EventStale: "stale", EventSmallBuffer: "small UDP buffer",
+	EventConnected:   "connected",
+	EventClosed:      "closed",
+	EventRefused:     "refused",
+	EventDialFailed:  "dial failed",
+	EventGoodbye:     "goodbye",
+	EventStale:       "stale",
+	EventSmallBuffer: "small UDP buffer",
 }
 
 // String returns the kind in words.

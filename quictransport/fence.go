@@ -23,12 +23,19 @@ func (c *conn) admit(s epoch.Stamp, l *laneReader) (bool, error) {
 		c.t.counters.fenceImplausible.Add(1)
 		return false, fmt.Errorf("frame of node %d: %w", c.peer, err)
 	}
+
 	c.t.counters.fenceRefused.Add(1)
 	if c.refusedSince.CompareAndSwap(0, max(1, int64(c.t.now()))) {
 		c.emit(EventStale, err)
 	}
+
 	// A refusal that does not fit into the lane is dropped: the next frame is refused too, and each beacon carries the epoch.
-	_ = c.sendNotice(framing.Notice{Kind: framing.NoticeRefused, Lane: l.kind, Index: l.index, Seq: l.seq})
+	_ = c.sendNotice(framing.Notice{
+		Kind:  framing.NoticeRefused,
+		Lane:  l.kind,
+		Index: l.index,
+		Seq:   l.seq,
+	})
 	return false, nil
 }
 

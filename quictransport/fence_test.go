@@ -23,6 +23,7 @@ func TestStaleSenderHealsInOneRoundTrip(t *testing.T) {
 		if took := time.Since(start); took > 3*time.Millisecond {
 			t.Errorf("observed after %v, the round trip takes 2 ms", took)
 		}
+
 		mustSend(t, a, 2, wire.LaneControl, heartbeat(1, 2, 2))
 		b.rec.waitContext(t, 1, 2)
 		if b.rec.saw(1, 1) {
@@ -31,6 +32,7 @@ func TestStaleSenderHealsInOneRoundTrip(t *testing.T) {
 		if a.fence.Applied() != 0 {
 			t.Error("observing moved the applied epoch")
 		}
+
 		if s := b.Stats(); s.FenceRefused != 1 {
 			t.Errorf("refused %d frames, want 1", s.FenceRefused)
 		}
@@ -72,7 +74,10 @@ func TestEpochIsStampedAtWriteTime(t *testing.T) {
 		a, b := w.connectedPair(t)
 		w.sim.Cut(a.addr, b.addr)
 		// A frame that cannot leave blocks the lane; the next one waits behind it.
-		first := append(appendOf(1, 2, 4, 1, make([]byte, 3<<20)), appendOf(1, 2, 4, 3, []byte("behind, taken with it"))...)
+		first := append(
+			appendOf(1, 2, 4, 1, make([]byte, 3<<20)),
+			appendOf(1, 2, 4, 3, []byte("behind, taken with it"))...,
+		)
 		mustSend(t, a, 2, wire.LaneAppend, first)
 		after(20 * time.Millisecond)
 		mustSend(t, a, 2, wire.LaneAppend, appendOf(1, 2, 4, 2, []byte("queued in epoch 0")))
@@ -109,6 +114,7 @@ func TestForwardNeedsAppliedEpoch(t *testing.T) {
 		if !errors.Is(err, &wire.Error{Code: wire.CodeStaleEpoch}) {
 			t.Fatalf("got %v", err)
 		}
+
 		// Refused whole once, written again with the epoch just observed, refused because that epoch is not applied: two round trips.
 		if took := time.Since(start); took > 6*time.Millisecond {
 			t.Errorf("took %v", took)
@@ -119,6 +125,7 @@ func TestForwardNeedsAppliedEpoch(t *testing.T) {
 		if s := a.Stats(); s.Resent != 1 {
 			t.Errorf("resent %d frames, want 1", s.Resent)
 		}
+
 		a.fence.Apply(5)
 		if _, err := a.Forward(t.Context(), 2, []byte("x")); err != nil || !served {
 			t.Fatalf("with the epoch applied: %v", err)

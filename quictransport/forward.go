@@ -65,6 +65,7 @@ func (c *conn) request(ctx context.Context, body []byte) (uint64, *call, error) 
 	if deadline, ok := ctx.Deadline(); ok {
 		timeout = uint64(max(1, time.Until(deadline).Milliseconds()))
 	}
+
 	l, lim := &c.forward, &c.t.limits
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -74,11 +75,13 @@ func (c *conn) request(ctx context.Context, body []byte) (uint64, *call, error) 
 		return 0, nil, c.unreachable()
 	case len(l.calls) >= lim.Forwards, l.callBytes > 0 && l.callBytes+len(body) > lim.ForwardBytes:
 		c.t.counters.lanes[framing.LaneForward].dropped.Add(1)
-		return 0, nil, c.peerError(wire.CodeOverloaded, "%d requests of %d bytes are under way", len(l.calls), l.callBytes)
+		return 0, nil, c.peerError(wire.CodeOverloaded, "%d requests of %d bytes are under way",
+			len(l.calls), l.callBytes)
 	case l.bytes > 0 && l.bytes+it.Size() > lim.LaneBytes:
 		c.t.counters.lanes[framing.LaneForward].dropped.Add(1)
 		return 0, nil, c.overloaded("forward lane")
 	}
+
 	l.lastID++
 	k := l.idle.Get().(*call)
 	k.bytes = len(body)
@@ -190,6 +193,7 @@ func (c *conn) writeForwards() {
 		if l.expectsMore() {
 			runtime.Gosched()
 		}
+
 		l.mu.Lock()
 		out, l.box, l.items = l.box, out, 0
 		l.mu.Unlock()
@@ -239,8 +243,13 @@ func (t *Transport) Forward(ctx context.Context, to wire.NodeID, request []byte)
 // ForwardUntil is Forward, and also stops waiting when until ends.
 func (t *Transport) ForwardUntil(ctx, until context.Context, to wire.NodeID, request []byte) ([]byte, error) {
 	if err := ctx.Err(); err != nil {
-		return nil, &wire.Error{Code: wire.CodeTimeout, Detail: "before the request was sent", Cause: context.Cause(ctx)}
+		return nil, &wire.Error{
+			Code:   wire.CodeTimeout,
+			Detail: "before the request was sent",
+			Cause:  context.Cause(ctx),
+		}
 	}
+
 	c, err := t.route(to)
 	if err != nil {
 		return nil, err
@@ -248,6 +257,7 @@ func (t *Transport) ForwardUntil(ctx, until context.Context, to wire.NodeID, req
 	if len(request) > framing.MaxBody {
 		return nil, c.tooLarge("request", len(request), framing.MaxBody)
 	}
+
 	id, k, err := c.request(ctx, request)
 	if err != nil {
 		return nil, err

@@ -35,10 +35,12 @@ func TestManyEarlyErrors(t *testing.T) {
 			}
 		})
 	}
+
 	wg.Wait()
 	if wrong.Load() != 0 {
 		t.Fatalf("%d of 10,000 came back wrong", wrong.Load())
 	}
+
 	b.rec.setServe(nil)
 	if reply, err := a.Forward(t.Context(), 2, []byte("x")); err != nil || string(reply) != "echo x" {
 		t.Fatalf("%q, %v", reply, err)
@@ -77,17 +79,20 @@ func TestCancelStorm(t *testing.T) {
 					}
 				})
 			}
+
 			after(10 * time.Millisecond)
 			cancel()
 			wg.Wait()
 			after(10 * time.Millisecond)
 		}
+
 		if unknown.Load() != 20*64 || overloaded.Load() != 20*36 {
 			t.Errorf("%d unknown, %d overloaded; want 1280 and 720", unknown.Load(), overloaded.Load())
 		}
 		if cancelled.Load() != unknown.Load() {
 			t.Errorf("%d handlers were cancelled, want %d", cancelled.Load(), unknown.Load())
 		}
+
 		b.rec.setServe(nil)
 		_, err := a.Forward(t.Context(), 2, nil)
 		must(t, err)
@@ -104,16 +109,19 @@ func TestForwardOutcomes(t *testing.T) {
 		if _, err := a.Forward(t.Context(), 2, nil); wire.CodeOf(err) != wire.CodeUnreachable {
 			t.Errorf("without a connection: %v", err)
 		}
+
 		connectAll(t, a, b)
 		over, cancel := context.WithCancel(t.Context())
 		cancel()
 		if _, err := a.Forward(over, 2, nil); wire.CodeOf(err) != wire.CodeTimeout {
 			t.Errorf("context over before: %v", err)
 		}
+
 		_, err := a.Forward(t.Context(), 2, make([]byte, framing.MaxBody+1))
 		if wire.CodeOf(err) != wire.CodeTooLarge {
 			t.Errorf("too large: %v", err)
 		}
+
 		left := make(chan time.Duration, 1)
 		b.rec.setServe(func(ctx context.Context, _ wire.NodeID, _ []byte) ([]byte, error) {
 			deadline, _ := ctx.Deadline()
@@ -123,6 +131,7 @@ func TestForwardOutcomes(t *testing.T) {
 		})
 		short, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 		defer cancel()
+
 		_, err = a.Forward(short, 2, nil)
 		if wire.CodeOf(err) != wire.CodeUnknownOutcome || !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("no reply in time: %v", err)
@@ -130,16 +139,19 @@ func TestForwardOutcomes(t *testing.T) {
 		if d := <-left; d > 300*time.Millisecond || d < 200*time.Millisecond {
 			t.Errorf("the handler had %v left", d)
 		}
+
 		b.rec.setServe(func(context.Context, wire.NodeID, []byte) ([]byte, error) { return nil, errors.New("untyped") })
 		if _, err := a.Forward(t.Context(), 2, nil); wire.CodeOf(err) != wire.CodeUnknownOutcome {
 			t.Errorf("an untyped error: %v", err)
 		}
+
 		b.rec.setServe(func(context.Context, wire.NodeID, []byte) ([]byte, error) {
 			return make([]byte, framing.MaxBody+1), nil
 		})
 		if _, err := a.Forward(t.Context(), 2, nil); wire.CodeOf(err) != wire.CodeUnknownOutcome {
 			t.Errorf("a reply too large: %v", err)
 		}
+
 		b.rec.setServe(func(ctx context.Context, _ wire.NodeID, _ []byte) ([]byte, error) {
 			<-ctx.Done()
 			return nil, ctx.Err()
@@ -199,6 +211,7 @@ func TestServingIsBounded(t *testing.T) {
 				}
 			})
 		}
+
 		wg.Wait()
 		if maxSeen.Load() != 3 || overloaded.Load() != 7 {
 			t.Fatalf("%d served at a time, %d refused; want 3 and 7", maxSeen.Load(), overloaded.Load())
@@ -233,6 +246,7 @@ func TestForwardBytesAreBounded(t *testing.T) {
 			wg.Go(func() { ask(a, 2) }) // refused by the server
 			wg.Go(func() { ask(b, 1) }) // refused before they leave
 		}
+
 		wg.Wait()
 		if overloaded.Load() != 6 || other.Load() != 4 {
 			t.Fatalf("%d overloaded, %d taken; want 6 and 4", overloaded.Load(), other.Load())
@@ -254,9 +268,13 @@ func TestBurstOfRequestsSharesFrames(t *testing.T) {
 				}
 			})
 		}
+
 		callers.Wait()
 		after(time.Millisecond)
-		for what, frames := range map[string]uint64{"requests": a.Stats().Forward.SentFrames, "replies": b.Stats().Forward.SentFrames} {
+		for what, frames := range map[string]uint64{
+			"requests": a.Stats().Forward.SentFrames,
+			"replies":  b.Stats().Forward.SentFrames,
+		} {
 			t.Logf("%d frames of %s", frames, what)
 			if frames > requests/4 {
 				t.Errorf("%d frames for %d %s, want one for 4 at most", frames, requests, what)

@@ -35,6 +35,7 @@ func FuzzJoinReply(f *testing.F) {
 		f.Add(byteio.AppendFrame([]byte{kind}, no))
 		f.Add(byteio.AppendFrame([]byte{kind}, append(no, 0)))
 	}
+
 	f.Add(binary.BigEndian.AppendUint32([]byte{joinResponse}, maxJoinReply+1))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		src := bytes.NewReader(b)
@@ -48,7 +49,9 @@ func FuzzJoinReply(f *testing.F) {
 		case got != nil:
 			t.Fatalf("both %x and %v", got, err)
 		case errors.As(err, &refused):
-			again, err := readReply(bytes.NewReader(byteio.AppendFrame([]byte{joinRefusal}, wire.AppendError(nil, refused))))
+			again, err := readReply(bytes.NewReader(byteio.AppendFrame(
+				[]byte{joinRefusal}, wire.AppendError(nil, refused),
+			)))
 			if !cmp.Equal(err, error(refused)) || again != nil || read[0] != joinRefusal {
 				t.Fatalf("%v came back as %v", refused, err)
 			}

@@ -36,7 +36,10 @@ func (t *Transport) requirementsFor(peer wire.NodeID) peerRequirements {
 func (e peerRequirements) refuse(p *framing.Preface) *CloseError {
 	if p.Profile.Level < e.level {
 		return &CloseError{Reason: ReasonVersion, Text: fmt.Sprintf(
-			"the cluster is at upgrade level %d, which this version does not know: upgrade the program of node %d", e.level, p.Node)}
+			"the cluster is at upgrade level %d, which this version does not know: upgrade the program of node %d",
+			e.level,
+			p.Node,
+		)}
 	}
 	if e.upgraded && !p.Profile.Upgraded {
 		return &CloseError{Reason: ReasonVersion, Text: fmt.Sprintf(
@@ -45,6 +48,11 @@ func (e peerRequirements) refuse(p *framing.Preface) *CloseError {
 	if e.registered == 0 || e.registered == p.Generation || p.Registration.Overrules(e.applied, e.own) {
 		return nil
 	}
+
 	return &CloseError{Reason: ReasonGeneration, Text: fmt.Sprintf(
-		"node %d came with data generation %d, %d is registered: its directory was replaced", p.Node, p.Generation, e.registered)}
+		"node %d came with data generation %d, %d is registered: its directory was replaced",
+		p.Node,
+		p.Generation,
+		e.registered,
+	)}
 }

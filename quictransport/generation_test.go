@@ -23,9 +23,13 @@ func TestNewerCatalogOverrulesGeneration(t *testing.T) {
 			simulated(t, func(t *testing.T, w *testNetwork) {
 				a := w.node(1, func(c *Config) {
 					c.Generations = func(wire.NodeID) wire.Generation { return 999 }
-					c.Registration = func(wire.NodeID) wire.Registration { return wire.Registration{Applied: 40, Peer: 999} }
+					c.Registration = func(wire.NodeID) wire.Registration {
+						return wire.Registration{Applied: 40, Peer: 999}
+					}
 				})
-				b := w.node(2, func(c *Config) { c.Registration = func(wire.NodeID) wire.Registration { return tc.says } })
+				b := w.node(2, func(c *Config) {
+					c.Registration = func(wire.NodeID) wire.Registration { return tc.says }
+				})
 				must(t, errors.Join(a.SetPeer(2, b.addr), b.SetPeer(1, a.addr)))
 				after(2 * time.Second)
 				if s := a.Stats(); (s.Connected == 1) != tc.accepted {

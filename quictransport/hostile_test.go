@@ -116,12 +116,14 @@ func TestHostilePeer(t *testing.T) {
 				if a.fence.Observed() != 0 {
 					t.Errorf("a hostile epoch was believed: %d", a.fence.Observed())
 				}
+
 				a.rec.mu.Lock()
 				for _, g := range a.rec.got {
 					if g.from == 9 {
 						t.Errorf("a hostile message reached the handler: %+v", g)
 					}
 				}
+
 				a.rec.mu.Unlock()
 				if a.rec.count(2, wire.PeerDown) != 0 {
 					t.Error("a neighbour was disconnected")
@@ -178,6 +180,7 @@ func TestUntrustedCallers(t *testing.T) {
 		if _, err := expired.Credentials(); !errors.Is(err, &pki.Error{Fault: pki.FaultExpired}) {
 			t.Fatalf("expired credentials loaded: %v", err)
 		}
+
 		beta, err := w.ca.IssueNode("beta", 9, nil, pki.NodeValidity)
 		must(t, err)
 		betaCred, err := beta.Credentials()
@@ -189,13 +192,20 @@ func TestUntrustedCallers(t *testing.T) {
 		for _, protocol := range []string{pki.PeerProtocol, pki.ClientProtocol} {
 			rows := map[string]*tls.Config{
 				"no certificate": with(protocol, func(c *tls.Config) { c.Certificates = nil }),
-				"foreign CA":     with(protocol, func(c *tls.Config) { c.Certificates = foreign.credentials(9).DialNode(protocol, 1).Certificates }),
-				"wrong ALPN":     with(protocol, func(c *tls.Config) { c.NextProtos = []string{"h3"} }),
-				"other cluster":  with(protocol, func(c *tls.Config) { c.Certificates = []tls.Certificate{betaCred.Certificate} }),
+				"foreign CA": with(protocol, func(c *tls.Config) {
+					c.Certificates = foreign.credentials(9).DialNode(protocol, 1).Certificates
+				}),
+				"wrong ALPN": with(protocol, func(c *tls.Config) { c.NextProtos = []string{"h3"} }),
+				"other cluster": with(protocol, func(c *tls.Config) {
+					c.Certificates = []tls.Certificate{betaCred.Certificate}
+				}),
 			}
 			if protocol == pki.PeerProtocol {
-				rows["client certificate"] = with(protocol, func(c *tls.Config) { c.Certificates = []tls.Certificate{clientCred.Certificate} })
+				rows["client certificate"] = with(protocol, func(c *tls.Config) {
+					c.Certificates = []tls.Certificate{clientCred.Certificate}
+				})
 			}
+
 			for name, conf := range rows {
 				before := a.Stats().HandshakesRefused
 				qc, err := r.dial(a, conf)
@@ -209,10 +219,13 @@ func TestUntrustedCallers(t *testing.T) {
 				waitFor(t, "the counters", func() bool { return a.Stats().HandshakesRefused > before })
 			}
 		}
+
 		if s := a.Stats(); s.Peers != 1 || s.Clients != 0 || s.Connected != 1 {
 			t.Fatalf("an untrusted caller got in: %+v", s)
 		}
-		qc, err := r.dial(a, with(pki.ClientProtocol, func(c *tls.Config) { c.Certificates = []tls.Certificate{clientCred.Certificate} }))
+		qc, err := r.dial(a, with(pki.ClientProtocol, func(c *tls.Config) {
+			c.Certificates = []tls.Certificate{clientCred.Certificate}
+		}))
 		if err != nil {
 			t.Fatalf("an honest client: %v", err)
 		} else {
@@ -275,10 +288,12 @@ func TestConnectionCaps(t *testing.T) {
 			for range 8 {
 				go func() { _, _ = r.dial(a, nil) }()
 			}
+
 			took := waitFor(t, "refusals", func() bool { return a.Stats().HandshakesRefused >= 6 })
 			if took > time.Second { // beyond that they time out
 				t.Errorf("refused after %v", took)
 			}
+
 			a.Transport.mu.Lock()
 			standing := a.Transport.peers[2].conn
 			a.Transport.mu.Unlock()
@@ -290,7 +305,8 @@ func TestConnectionCaps(t *testing.T) {
 			must(t, b.SetPeer(1, a.addr))
 			start := time.Now()
 			b.rec.waitPeer(t, 1, wire.PeerUp)
-			if took := time.Since(start); took > 2*time.Second { // its timeout, not the end of the stuck handshakes
+			// its timeout, not the end of the stuck handshakes
+			if took := time.Since(start); took > 2*time.Second {
 				t.Errorf("a known peer waited %v", took)
 			}
 			after(6 * time.Second) // the dials end

@@ -39,7 +39,8 @@ type icmpSocket struct {
 	batches batchReader
 	closed  func(netip.AddrPort)
 
-	mu      sync.Mutex    // held while the queue is emptied, so that a report is counted when drainErrorQueue returns
+	// held while the queue is emptied, so that a report is counted when drainErrorQueue returns
+	mu      sync.Mutex
 	reports atomic.Uint64 // ICMP errors so far
 }
 
@@ -67,10 +68,12 @@ func withICMPErrors(conn net.PacketConn, closed func(netip.AddrPort)) net.Packet
 	default:
 		return conn
 	}
+
 	raw, err := udp.SyscallConn()
 	if err != nil {
 		return conn
 	}
+
 	var v4, v6 error
 	err = raw.Control(func(fd uintptr) { // a socket of both families needs both options
 		v4 = unix.SetsockoptInt(int(fd), unix.IPPROTO_IP, unix.IP_RECVERR, 1)
@@ -135,7 +138,8 @@ func (s *icmpSocket) WriteMsgUDP(b, oob []byte, to *net.UDPAddr) (n, oobn int, e
 // mayBeICMP reports whether err is one of those into which Linux translates ICMP and ICMPv6 errors.
 func mayBeICMP(err error) bool {
 	switch errno, _ := errors.AsType[syscall.Errno](err); errno {
-	case unix.ECONNREFUSED, unix.EHOSTUNREACH, unix.ENETUNREACH, unix.EHOSTDOWN, unix.ENONET, unix.ENOPROTOOPT, unix.EPROTO,
+	case unix.ECONNREFUSED, unix.EHOSTUNREACH, unix.ENETUNREACH, unix.EHOSTDOWN, unix.ENONET,
+		unix.ENOPROTOOPT, unix.EPROTO,
 		unix.EMSGSIZE, unix.EOPNOTSUPP, unix.EACCES:
 		return true
 	}
@@ -170,9 +174,12 @@ func icmpError(oob []byte) (syscall.Errno, bool) {
 	msgs, _ := unix.ParseSocketControlMessage(oob)
 	for _, m := range msgs {
 		h := m.Header
-		extended := h.Level == unix.IPPROTO_IP && h.Type == unix.IP_RECVERR || h.Level == unix.IPPROTO_IPV6 && h.Type == unix.IPV6_RECVERR
+		extended := h.Level == unix.IPPROTO_IP && h.Type == unix.IP_RECVERR ||
+			h.Level == unix.IPPROTO_IPV6 && h.Type == unix.IPV6_RECVERR
 		// struct sock_extended_err begins with four bytes of errno and one of origin.
-		if extended && len(m.Data) > 4 && (m.Data[4] == unix.SO_EE_ORIGIN_ICMP || m.Data[4] == unix.SO_EE_ORIGIN_ICMP6) {
+		if extended &&
+			len(m.Data) > 4 &&
+			(m.Data[4] == unix.SO_EE_ORIGIN_ICMP || m.Data[4] == unix.SO_EE_ORIGIN_ICMP6) {
 			return syscall.Errno(binary.NativeEndian.Uint32(m.Data)), true
 		}
 	}

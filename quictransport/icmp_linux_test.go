@@ -26,7 +26,9 @@ func TestICMPRevealsPeerDeath(t *testing.T) {
 	c := w.node(3, longTimeout)
 	connectAll(t, a, b, c)
 	b.Kill()
-	a.rec.wait(t, "the death of node 2", func() bool { return slices.Contains(a.rec.peerEvents, peerNotification{2, wire.PeerDied}) })
+	a.rec.wait(t, "the death of node 2", func() bool {
+		return slices.Contains(a.rec.peerEvents, peerNotification{2, wire.PeerDied})
+	})
 	mustSend(t, a, 3, wire.LaneControl, heartbeat(1, 3, 7))
 	c.rec.waitContext(t, 1, 7)
 	if n := a.rec.count(3, wire.PeerDown); n != 0 {
@@ -42,7 +44,9 @@ func TestReportsDoNotDisturbTheSocket(t *testing.T) {
 
 func testReports(t *testing.T, listen func(network, addr string) (net.PacketConn, error)) {
 	for name, addrs := range map[string][2]string{
-		"IPv4": {"127.0.0.1:0", "127.0.0.1"}, "IPv6": {"[::1]:0", "::1"}, "IPv4 on a socket of both": {"[::]:0", "127.0.0.1"},
+		"IPv4":                     {"127.0.0.1:0", "127.0.0.1"},
+		"IPv6":                     {"[::1]:0", "::1"},
+		"IPv4 on a socket of both": {"[::]:0", "127.0.0.1"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			needs := func(err error) {
@@ -53,6 +57,7 @@ func testReports(t *testing.T, listen func(network, addr string) (net.PacketConn
 			conn, err := listen("udp", addrs[0])
 			needs(err)
 			defer conn.Close()
+
 			_ = conn.SetDeadline(time.Now().Add(20 * time.Second))
 			at := func(c net.PacketConn) netip.AddrPort {
 				return netip.AddrPortFrom(netip.MustParseAddr(addrs[1]), c.LocalAddr().(*net.UDPAddr).AddrPort().Port())
@@ -60,10 +65,12 @@ func testReports(t *testing.T, listen func(network, addr string) (net.PacketConn
 			other, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(at(conn)))
 			needs(err)
 			defer other.Close()
+
 			// A connected socket refuses everybody else as a closed port does, and keeps other tests from taking the port.
 			closed, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(at(other)))
 			must(t, err)
 			defer closed.Close()
+
 			var reported []netip.AddrPort
 			s := withICMPErrors(conn, func(addr netip.AddrPort) { reported = append(reported, addr) }).(*icmpSocket)
 			send := func(to netip.AddrPort, size int) error {

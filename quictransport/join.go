@@ -45,17 +45,20 @@ func (t *Transport) admitJoiner(qc *quic.Conn, state tls.ConnectionState) *Close
 		}
 		from.Name = name
 	}
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	same, limit := 0, maxConnsPerNode // joiners with the same name, and their limit
 	if from.anonymous() {
 		limit = maxAnonymousJoiners
 	}
+
 	for _, j := range t.joiners {
 		if j.Name == from.Name {
 			same++
 		}
 	}
+
 	switch {
 	case t.closing:
 		return &CloseError{Reason: ReasonShutdown, Text: "node is stopping"}
@@ -64,6 +67,7 @@ func (t *Transport) admitJoiner(qc *quic.Conn, state tls.ConnectionState) *Close
 	case len(t.joiners) >= maxJoiners, same >= limit:
 		return &CloseError{Reason: ReasonOverload, Text: "too many nodes are joining"}
 	}
+
 	t.joiners[qc] = from
 	t.wg.Go(func() {
 		t.serveJoin(qc, from)
@@ -80,12 +84,14 @@ func (t *Transport) serveJoin(qc *quic.Conn, from Joiner) {
 	if from.anonymous() {
 		limit = anonymousJoinTimeout
 	}
+
 	ctx, cancel := context.WithTimeout(t.ctx, limit)
 	defer cancel()
 	defer context.AfterFunc(qc.Context(), cancel)()
 	if err := t.respondToJoin(ctx, qc, from); err != nil {
 		reason := ReasonBadFrame
-		if ctx.Err() != nil || errors.Is(err, os.ErrDeadlineExceeded) { // the stream and ctx share one deadline
+		// the stream and ctx share one deadline
+		if ctx.Err() != nil || errors.Is(err, os.ErrDeadlineExceeded) {
 			reason = ReasonSilence
 		}
 		closeWithReason(qc, reason, "join: "+err.Error())
@@ -100,12 +106,14 @@ func (t *Transport) respondToJoin(ctx context.Context, qc *quic.Conn, from Joine
 	if err != nil {
 		return err
 	}
+
 	deadline, _ := ctx.Deadline()
 	_ = s.SetDeadline(deadline) // fails on closed streams only, which the read finds
 	request, err := readSized(s, maxJoinRequest)
 	if err != nil {
 		return err
 	}
+
 	kind := byte(joinResponse)
 	reply, err := t.cfg.Join(ctx, from, request)
 	if err == nil && len(reply) > maxJoinReply {
@@ -114,6 +122,7 @@ func (t *Transport) respondToJoin(ctx context.Context, qc *quic.Conn, from Joine
 	if err != nil {
 		kind, reply = joinRefusal, wire.AppendError(nil, errorOf(err))
 	}
+
 	if _, err := s.Write(byteio.AppendFrame([]byte{kind}, reply)); err != nil {
 		return err
 	}
@@ -143,7 +152,13 @@ func readSized(r io.Reader, limit uint32) ([]byte, error) {
 // AskJoin sends request to the node at addr (HOST:PORT) and returns the answer of its Config.Join. It is for a node that is not
 // running yet. It needs exclusive use of conn and leaves it open; if conn is nil, it opens its own socket. Errors: *wire.Error if
 // the node refused, *CloseError if it closed the connection, or a network error.
-func AskJoin(ctx context.Context, conn net.PacketConn, conf *tls.Config, addr string, request []byte) (reply []byte, err error) {
+func AskJoin(
+	ctx context.Context,
+	conn net.PacketConn,
+	conf *tls.Config,
+	addr string,
+	request []byte,
+) (reply []byte, err error) {
 	if conn == nil {
 		own, err := net.ListenPacket("udp", ":0")
 		if err != nil {
@@ -164,24 +179,41 @@ func (t *Transport) AskJoin(ctx context.Context, addr string, request []byte) ([
 	return askJoin(ctx, t.qt, t.cfg.Names, t.cfg.TLS.DialNode(pki.JoinProtocol, wire.NoNode), addr, request)
 }
 
-func askJoin(ctx context.Context, qt *quic.Transport, names *dnscache.Cache, conf *tls.Config, addr string, request []byte) ([]byte, error) {
+func askJoin(
+	ctx context.Context,
+	qt *quic.Transport,
+	names *dnscache.Cache,
+	conf *tls.Config,
+	addr string,
+	request []byte,
+) ([]byte, error) {
 	if err := checkAddr(addr); err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
-	qc, err := dnscache.Dial(ctx, names, qt.Conn.LocalAddr(), addr, func(ctx context.Context, to *net.UDPAddr) (*quic.Conn, error) {
-		return qt.Dial(ctx, to, conf, quicConfig())
-	}, closeDuplicate)
+
+	qc, err := dnscache.Dial(
+		ctx,
+		names,
+		qt.Conn.LocalAddr(),
+		addr,
+		func(ctx context.Context, to *net.UDPAddr) (*quic.Conn, error) {
+			return qt.Dial(ctx, to, conf, quicConfig())
+		},
+		closeDuplicate,
+	)
 	if err != nil {
 		return nil, fmt.Errorf("dial %s: %w", addr, err)
 	}
 	defer closeWithReason(qc, ReasonShutdown, "done")
+
 	reply, err := requestOnce(ctx, qc, request)
 	var refused *wire.Error
 	if err != nil && !errors.As(err, &refused) {
 		switch {
-		case errors.Is(err, net.ErrClosed): // the stream may learn of the connection's end before its context does
+		case errors.Is(err, net.ErrClosed):
+			// the stream may learn of the connection's end before its context does
 			err = closeErrorOf(err)
 		case qc.Context().Err() != nil:
 			err = endOf(qc)
@@ -215,10 +247,12 @@ func readReply(r io.Reader) ([]byte, error) {
 	if _, err := io.ReadFull(r, kind[:]); err != nil {
 		return nil, err
 	}
+
 	body, err := readSized(r, maxJoinReply)
 	if err != nil {
 		return nil, err
 	}
+
 	switch kind[0] {
 	case joinResponse:
 		return body, nil

@@ -60,19 +60,23 @@ func TestJoinersAreAnswered(t *testing.T) {
 				t.Errorf("asked %.20q: %.20q, %v", ask.say, got, err)
 			}
 		}
+
 		_, err := AskJoin(t.Context(), conn, certified, a.addr, []byte("refuse"))
 		if wire.CodeOf(err) != wire.CodeUnsafe || !strings.Contains(err.Error(), "not you") {
 			t.Errorf("refused: %v", err)
 		}
+
 		_, err = AskJoin(t.Context(), conn, certified, a.addr, append(large, 'x'))
 		if wire.CodeOf(err) != 0 || err == nil {
 			t.Errorf("too large: %v", err)
 		}
+
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if _, err := AskJoin(ctx, conn, certified, simAddr(9), nil); err == nil {
 			t.Error("nobody answered")
 		}
+
 		b := &node{w: w, id: 7, rec: newRecorder()}
 		b.Transport = boot(t, w.config(7, conn), b.rec) // the same socket
 		must(t, b.SetPeer(1, a.addr))
@@ -90,6 +94,7 @@ func TestCertificateDecidesProtocol(t *testing.T) {
 			_ = qt.Close()
 			_ = conn.Close()
 		}()
+
 		other := newCA(t)
 		with := func(b *pki.Bundle, err error) []tls.Certificate {
 			must(t, err)
@@ -112,8 +117,17 @@ func TestCertificateDecidesProtocol(t *testing.T) {
 			if who.name == "a node out of date" {
 				<-time.After(2 * time.Minute)
 			}
-			for protocol, may := range map[string]bool{pki.PeerProtocol: who.peer, pki.ClientProtocol: who.client, pki.JoinProtocol: who.join} {
-				conf := &tls.Config{MinVersion: tls.VersionTLS13, NextProtos: []string{protocol}, Certificates: who.shows, InsecureSkipVerify: true}
+			for protocol, may := range map[string]bool{
+				pki.PeerProtocol:   who.peer,
+				pki.ClientProtocol: who.client,
+				pki.JoinProtocol:   who.join,
+			} {
+				conf := &tls.Config{
+					MinVersion:         tls.VersionTLS13,
+					NextProtos:         []string{protocol},
+					Certificates:       who.shows,
+					InsecureSkipVerify: true,
+				}
 				ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 				qc, err := qt.Dial(ctx, mustResolve(t, a.addr), conf, quicConfig())
 				if err == nil { // TLS 1.3: the server may still say no
@@ -124,6 +138,7 @@ func TestCertificateDecidesProtocol(t *testing.T) {
 					}
 					_ = qc.CloseWithError(0, "")
 				}
+
 				cancel()
 				if (err == nil) != may {
 					t.Errorf("%s speaks %s: %v, may: %v", who.name, protocol, err, may)
@@ -161,6 +176,7 @@ func TestTooManyJoinersAreRefused(t *testing.T) {
 			_ = qt.Close()
 			_ = conn.Close()
 		}()
+
 		anonymous := token(t, w).TLS("alpha")
 		dial := func() *quic.Conn {
 			qc, err := qt.Dial(t.Context(), mustResolve(t, a.addr), anonymous, quicConfig())
@@ -171,26 +187,35 @@ func TestTooManyJoinersAreRefused(t *testing.T) {
 		for range maxAnonymousJoiners { // silent ones
 			occupying = append(occupying, dial())
 		}
+
 		extra := dial()
 		<-extra.Context().Done()
 		if end := endOf(extra); end.Reason != ReasonOverload {
 			t.Errorf("one too many: %v", end)
 		}
+
 		own := w.listen(8, simAddr(8))
 		defer own.Close()
 		got, err := AskJoin(t.Context(), own, w.credentials(8).DialNode(pki.JoinProtocol, 1), a.addr, []byte("x"))
 		if err != nil || string(got) != "8:x" {
 			t.Errorf("a node meanwhile: %q, %v", got, err)
 		}
+
 		var twice []*quic.Conn // one node takes no more slots than it needs
 		for i := range maxConnsPerNode + 1 {
-			qc, err := qt.Dial(t.Context(), mustResolve(t, a.addr), w.credentials(7).DialNode(pki.JoinProtocol, 1), quicConfig())
+			qc, err := qt.Dial(
+				t.Context(),
+				mustResolve(t, a.addr),
+				w.credentials(7).DialNode(pki.JoinProtocol, 1),
+				quicConfig(),
+			)
 			must(t, err)
 			twice = append(twice, qc)
 			if i == maxConnsPerNode {
 				wantEnd(t, qc, ReasonOverload)
 			}
 		}
+
 		start := time.Now()
 		for _, qc := range append(occupying, twice[0]) {
 			<-qc.Context().Done()
@@ -202,6 +227,7 @@ func TestTooManyJoinersAreRefused(t *testing.T) {
 				t.Errorf("a silent one was held for %v", took)
 			}
 		}
+
 		for name, say := range map[string][]byte{
 			"too large": binary.BigEndian.AppendUint32(nil, maxJoinRequest+1), "half": {0, 0, 0, 9, 'x'},
 		} {
@@ -232,6 +258,7 @@ func TestCloseEndsJoiners(t *testing.T) {
 		})
 		conn := w.listen(7, simAddr(7))
 		defer conn.Close()
+
 		ended := make(chan error, 1)
 		go func() {
 			_, err := AskJoin(t.Context(), conn, w.credentials(7).DialNode(pki.JoinProtocol, 1), a.addr, []byte("x"))

@@ -48,12 +48,14 @@ func (t *Transport) SetPeer(id wire.NodeID, addr string) error {
 	if err := checkAddr(addr); err != nil {
 		return fmt.Errorf("set peer %d: %w", uint64(id), err)
 	}
+
 	expected := t.requirementsFor(id)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.closing {
 		return fmt.Errorf("set peer %d: %w", uint64(id), errClosing)
 	}
+
 	delete(t.removed, id)
 	p := t.peerLocked(id)
 	p.addr = addr
@@ -64,6 +66,7 @@ func (t *Transport) SetPeer(id wire.NodeID, addr string) error {
 			t.cfg.Names.Reached(addr, c.qc.RemoteAddr())
 		}
 	}
+
 	if literal, err := netip.ParseAddrPort(addr); err == nil {
 		t.exemptLocked(literal)
 	}
@@ -111,6 +114,7 @@ func (t *Transport) NodeOfSerial(serial string) wire.NodeID {
 			conns[id] = p.conn
 		}
 	}
+
 	t.mu.Unlock()
 	for id, c := range conns {
 		certs := c.qc.ConnectionState().TLS.PeerCertificates
@@ -167,6 +171,7 @@ func (t *Transport) begin(c *conn) *CloseError {
 	case t.peers[c.peer] == nil && len(t.peers) >= t.limits.Peers:
 		return &CloseError{Reason: ReasonOverload, Text: "too many peers"}
 	}
+
 	p := t.peerLocked(c.peer)
 	if len(p.conns) >= maxConnsPerNode {
 		for _, old := range p.conns {
@@ -188,11 +193,13 @@ func (t *Transport) establish(c *conn) error {
 	if err := t.validateLocked(c); err != nil {
 		return err // the peer's state may have changed since validate
 	}
+
 	p := t.peers[c.peer]
 	old := p.conn
 	if old != nil {
 		old.fail(ReasonDuplicate, "a newer connection is kept")
 	}
+
 	restarted := old != nil && old.hello.Boot != c.hello.Boot
 	if restarted {
 		t.notifyDeathLocked(old)
@@ -201,12 +208,15 @@ func (t *Transport) establish(c *conn) error {
 	if old == nil || restarted {
 		t.notifyLocked(p.id, wire.PeerUp)
 	}
+
 	p.conn, p.lastErr, c.establishedAt = c, nil, time.Now()
 	p.hello = c.hello
 	if p.cancelDial != nil {
 		p.cancelDial(errConnected)
 	}
-	t.cfg.Names.Reached(p.addr, c.qc.RemoteAddr()) // a node dials from the socket that it listens on
+
+	// a node dials from the socket that it listens on
+	t.cfg.Names.Reached(p.addr, c.qc.RemoteAddr())
 	c.markAlive()
 	t.counters.connected.Add(1)
 	t.publishLocked()
@@ -267,7 +277,8 @@ func (t *Transport) drop(c *conn, end *CloseError) {
 	if c.isEstablished() {
 		kind = EventClosed
 		if time.Since(c.establishedAt) >= t.limits.Silence {
-			delete(t.errorThrottles, c.peer) // the connection lasted, so report old errors again if they recur
+			// the connection lasted, so report old errors again if they recur
+			delete(t.errorThrottles, c.peer)
 		}
 	} else {
 		if c.dialed && !end.Reason.sendable() { // the peer did not refuse: it is starting or gone
@@ -275,6 +286,7 @@ func (t *Transport) drop(c *conn, end *CloseError) {
 		}
 		report = t.shouldReportLocked(c.peer, end)
 	}
+
 	p.conns = slices.DeleteFunc(p.conns, func(o *conn) bool { return o == c })
 	if p.conn == c {
 		p.conn = nil
@@ -287,6 +299,7 @@ func (t *Transport) drop(c *conn, end *CloseError) {
 	if p.conn == nil {
 		p.lastErr = end
 	}
+
 	syncutil.Notify(p.wake)
 	t.forgetIfUnusedLocked(p)
 	t.mu.Unlock()

@@ -71,12 +71,26 @@ func Reasons() (all []Reason) {
 }
 
 var reasonText = [numReasons]string{
-	ReasonNone:     "done",
-	ReasonShutdown: "shutdown", ReasonStaleEpoch: "stale epoch", ReasonWrongCluster: "wrong cluster",
-	ReasonDuplicate: "duplicate", ReasonBadFrame: "bad frame", ReasonOverload: "overload", ReasonRemoved: "removed",
-	ReasonVersion: "version", ReasonGeneration: "generation", ReasonIdentity: "identity", ReasonSilence: "silence",
-	ReasonRefused: "refused", ReasonIdle: "idle", ReasonReset: "reset", ReasonKilled: "killed", ReasonOther: "other",
-	ReasonReverted: "reverted", ReasonClone: "clone", ReasonShutOut: "shut out",
+	ReasonNone:         "done",
+	ReasonShutdown:     "shutdown",
+	ReasonStaleEpoch:   "stale epoch",
+	ReasonWrongCluster: "wrong cluster",
+	ReasonDuplicate:    "duplicate",
+	ReasonBadFrame:     "bad frame",
+	ReasonOverload:     "overload",
+	ReasonRemoved:      "removed",
+	ReasonVersion:      "version",
+	ReasonGeneration:   "generation",
+	ReasonIdentity:     "identity",
+	ReasonSilence:      "silence",
+	ReasonRefused:      "refused",
+	ReasonIdle:         "idle",
+	ReasonReset:        "reset",
+	ReasonKilled:       "killed",
+	ReasonOther:        "other",
+	ReasonReverted:     "reverted",
+	ReasonClone:        "clone",
+	ReasonShutOut:      "shut out",
 }
 
 // String returns the reason in words, as it is labelled in metrics.
@@ -137,13 +151,21 @@ func closeErrorOf(err error) *CloseError {
 	)
 	switch {
 	case errors.As(err, &app):
-		return &CloseError{Reason: reasonOf(uint64(app.ErrorCode), ReasonOther), Remote: app.Remote, Text: app.ErrorMessage}
+		return &CloseError{
+			Reason: reasonOf(uint64(app.ErrorCode), ReasonOther),
+			Remote: app.Remote,
+			Text:   app.ErrorMessage,
+		}
 	case errors.As(err, &reset):
 		return &CloseError{Reason: ReasonReset, Remote: true}
 	case errors.As(err, &idle):
 		return &CloseError{Reason: ReasonIdle, Text: err.Error()}
 	case errors.As(err, &alert) && alert.Remote && alert.ErrorCode.IsCryptoError():
-		return &CloseError{Reason: ReasonOther, Remote: true, Text: "this node's certificate was refused: " + err.Error()}
+		return &CloseError{
+			Reason: ReasonOther,
+			Remote: true,
+			Text:   "this node's certificate was refused: " + err.Error(),
+		}
 	case errors.Is(err, quic.ErrTransportClosed):
 		return &CloseError{Reason: ReasonKilled}
 	case err == nil:

@@ -59,7 +59,12 @@ func (c *conn) serveLane(s *quic.ReceiveStream) error {
 		return err
 	}
 	// Entries of appends are handed on without a copy.
-	r := laneReader{c: c, kind: p.Lane, index: p.Index, frames: framing.NewReader(s, p.Lane == framing.LaneAppend)}
+	r := laneReader{
+		c:      c,
+		kind:   p.Lane,
+		index:  p.Index,
+		frames: framing.NewReader(s, p.Lane == framing.LaneAppend),
+	}
 	return r.serve()
 }
 
@@ -85,10 +90,13 @@ func (c *conn) acceptPreface(p *framing.Preface) error {
 	if err := c.identify(p); err != nil {
 		return err
 	}
-	known := p.Lane == framing.LaneControl && p.Index == 0 || p.Lane == framing.LaneForward && p.Index == 0 || p.Lane == framing.LaneAppend && p.Index < appendLanes
+	known := p.Lane == framing.LaneControl && p.Index == 0 ||
+		p.Lane == framing.LaneForward && p.Index == 0 ||
+		p.Lane == framing.LaneAppend && p.Index < appendLanes
 	if !known {
 		return fmt.Errorf("lane %d.%d is unknown: %w", p.Lane, p.Index, framing.ErrBadFrame)
 	}
+
 	first, err := c.recordLane(p)
 	if err != nil {
 		return err
@@ -103,6 +111,7 @@ func (c *conn) acceptPreface(p *framing.Preface) error {
 		}
 		close(c.validated)
 	}
+
 	gate := c.ready
 	if p.Lane == framing.LaneControl {
 		gate = c.validated // its first frame closes c.ready
@@ -125,17 +134,29 @@ func (c *conn) identify(p *framing.Preface) error {
 	t := c.t
 	switch {
 	case p.Cluster != t.cfg.Cluster:
-		return &CloseError{Reason: ReasonWrongCluster, Text: fmt.Sprintf("cluster %s, this is %s", p.Cluster, t.cfg.Cluster)}
+		return &CloseError{
+			Reason: ReasonWrongCluster,
+			Text:   fmt.Sprintf("cluster %s, this is %s", p.Cluster, t.cfg.Cluster),
+		}
 	case p.Node != c.peer:
-		return &CloseError{Reason: ReasonIdentity, Text: fmt.Sprintf("preface of node %d, certificate of node %d", p.Node, c.peer)}
+		return &CloseError{
+			Reason: ReasonIdentity,
+			Text:   fmt.Sprintf("preface of node %d, certificate of node %d", p.Node, c.peer),
+		}
 	}
-	if ban := t.ban(c.peer); ban != nil { // before the other refusals, after which the peer would go on
+
+	// before the other refusals, after which the peer would go on
+	if ban := t.ban(c.peer); ban != nil {
 		return ban
 	}
 	if _, ok := p.Versions.Negotiate(t.preface.Versions); !ok {
-		return &CloseError{Reason: ReasonVersion, Text: fmt.Sprintf("wire versions %d to %d, this node speaks %d to %d",
-			p.Versions.Min, p.Versions.Max, t.preface.Versions.Min, t.preface.Versions.Max)}
+		return &CloseError{
+			Reason: ReasonVersion,
+			Text: fmt.Sprintf("wire versions %d to %d, this node speaks %d to %d",
+				p.Versions.Min, p.Versions.Max, t.preface.Versions.Min, t.preface.Versions.Max),
+		}
 	}
+
 	if end := t.requirementsFor(p.Node).refuse(p); end != nil {
 		return end
 	}
@@ -181,6 +202,7 @@ func (l *laneReader) serve() error {
 		if err != nil {
 			return err
 		}
+
 		l.seq++
 		if l.kind == framing.LaneControl && l.seq == 1 {
 			if err := l.c.t.establish(l.c); err != nil {
@@ -190,6 +212,7 @@ func (l *laneReader) serve() error {
 			l.c.emit(EventConnected, nil)
 			close(l.c.ready)
 		}
+
 		l.c.markAlive()
 		l.c.lastFrame.Store(int64(l.c.t.now()))
 		l.c.t.counters.lanes[l.kind].received(framing.LengthBytes + len(frame))
@@ -215,10 +238,12 @@ func (l *laneReader) handleFrame(frame []byte) error {
 	if l.kind == framing.LaneForward {
 		return l.handleForwards(stamp)
 	}
+
 	l.msgs, err = wire.ReadMessages(&l.reader, l.msgs)
 	if err != nil {
 		return fmt.Errorf("messages: %w: %w", err, framing.ErrBadFrame)
 	}
+
 	var n framing.Notice
 	if withNotice {
 		n = framing.ReadNotice(&l.reader)
@@ -235,6 +260,7 @@ func (l *laneReader) handleFrame(frame []byte) error {
 	if withNotice {
 		l.c.handleNotice(n)
 	}
+
 	if cap(l.msgs) > wire.MaxBatchMessages/16 {
 		l.msgs = nil // a burst does not stay in memory
 	}

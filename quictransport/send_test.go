@@ -18,12 +18,16 @@ func TestSilentPeerNeverBlocksSend(t *testing.T) {
 		start := time.Now()
 		var refusedAppends, refusedControl int
 		for i := range uint64(3000) {
-			batch := append(appendOf(1, 2, wire.GroupID(i), 1, make([]byte, 8<<10)), appendOf(1, 2, wire.GroupID(i+1), 1, nil)...)
+			batch := append(
+				appendOf(1, 2, wire.GroupID(i), 1, make([]byte, 8<<10)),
+				appendOf(1, 2, wire.GroupID(i+1), 1, nil)...,
+			)
 			if err := a.Send(2, wire.LaneAppend, batch); wire.CodeOf(err) == wire.CodeOverloaded {
 				refusedAppends++
 			} else if err != nil {
 				t.Fatal(err)
 			}
+
 			many := make([]wire.Message, 50)
 			for j := range many {
 				many[j] = heartbeat(1, 2, i)[0]
@@ -34,9 +38,12 @@ func TestSilentPeerNeverBlocksSend(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if took := time.Since(start); took != 0 { // the bubble's clock moves only when everybody waits
+
+		// the bubble's clock moves only when everybody waits
+		if took := time.Since(start); took != 0 {
 			t.Errorf("sends waited %v", took)
 		}
+
 		s := a.Stats()
 		if refusedAppends == 0 || s.Append.Dropped != 2*uint64(refusedAppends) {
 			t.Errorf("append lanes refused %d batches, counted %d messages", refusedAppends, s.Append.Dropped)
@@ -44,6 +51,7 @@ func TestSilentPeerNeverBlocksSend(t *testing.T) {
 		if refusedControl == 0 || s.Control.Dropped != 50*uint64(refusedControl) {
 			t.Errorf("control lane refused %d batches, counted %d messages", refusedControl, s.Control.Dropped)
 		}
+
 		a.Transport.mu.Lock()
 		c := a.Transport.peers[2].conn
 		a.Transport.mu.Unlock()
@@ -65,7 +73,14 @@ func TestControlPassesBulk(t *testing.T) {
 		control := func() time.Duration {
 			number++
 			for i := range batch {
-				batch[i] = wire.Message{Type: wire.MsgHeartbeat, Group: wire.GroupID(i), From: 1, To: 2, Term: 9, Context: number}
+				batch[i] = wire.Message{
+					Type:    wire.MsgHeartbeat,
+					Group:   wire.GroupID(i),
+					From:    1,
+					To:      2,
+					Term:    9,
+					Context: number,
+				}
 			}
 			start := time.Now()
 			mustSend(t, a, 2, wire.LaneControl, batch)
@@ -77,11 +92,13 @@ func TestControlPassesBulk(t *testing.T) {
 		for i := range uint64(7) {
 			mustSend(t, a, 2, wire.LaneAppend, appendOf(1, 2, wire.GroupID(i), 100+i, make([]byte, 1<<20)))
 		}
+
 		start := time.Now()
 		loaded := control()
 		for i := range uint64(7) {
 			b.rec.waitContext(t, 1, 100+i)
 		}
+
 		bulk := time.Since(start)
 		if loaded > alone*3/2+5*time.Millisecond || bulk < 2*loaded {
 			t.Errorf("control took %v alone and %v under bulk, which took %v", alone, loaded, bulk)
@@ -102,7 +119,14 @@ func TestLanesHavePriorities(t *testing.T) {
 			number++
 			batch := make([]wire.Message, 5000)
 			for i := range batch {
-				batch[i] = wire.Message{Type: wire.MsgHeartbeat, Group: wire.GroupID(i), From: 1, To: 2, Term: 9, Context: number}
+				batch[i] = wire.Message{
+					Type:    wire.MsgHeartbeat,
+					Group:   wire.GroupID(i),
+					From:    1,
+					To:      2,
+					Term:    9,
+					Context: number,
+				}
 			}
 			start := time.Now()
 			mustSend(t, a, 2, wire.LaneControl, batch)
@@ -213,6 +237,7 @@ func TestLargeBatch(t *testing.T) {
 		for i := range uint64(600) {
 			batch = append(batch, appendOf(1, 2, wire.GroupID(i%7), i+1, make([]byte, 10<<10))...)
 		}
+
 		mustSend(t, a, 2, wire.LaneAppend, batch)
 		b.rec.wait(t, "600 messages", func() bool {
 			n := 0
@@ -230,6 +255,7 @@ func TestLargeBatch(t *testing.T) {
 				last[m.Group] = m.Context
 			}
 		}
+
 		if s := a.Stats(); s.Append.SentFrames < 6 || s.Append.SentFrames > 20 {
 			t.Errorf("6 MB left in %d frames", s.Append.SentFrames)
 		}
@@ -247,8 +273,17 @@ func TestManyHeartbeatsAreOneFrame(t *testing.T) {
 		before := a.Stats().Control.SentFrames
 		batch := make([]wire.Message, 10_000)
 		for i := range batch {
-			batch[i] = wire.Message{Type: wire.MsgHeartbeat, Group: wire.GroupID(i), From: 1, To: 2, Term: 9, Commit: 1 << 20, Context: 7}
+			batch[i] = wire.Message{
+				Type:    wire.MsgHeartbeat,
+				Group:   wire.GroupID(i),
+				From:    1,
+				To:      2,
+				Term:    9,
+				Commit:  1 << 20,
+				Context: 7,
+			}
 		}
+
 		mustSend(t, a, 2, wire.LaneControl, batch)
 		if n := a.Stats().Control.SentFrames - before; n > 2 {
 			t.Errorf("%d frames", n)
@@ -264,10 +299,12 @@ func TestSendDoesNotAllocate(t *testing.T) {
 	tr, err := New(cfg)
 	must(t, err)
 	defer tr.Kill()
+
 	c := &conn{t: tr, peer: 2}
 	for i := range c.appends.lanes {
 		c.appends.lanes[i].wake = make(chan struct{}, 1)
 	}
+
 	routes := map[wire.NodeID]*conn{2: c}
 	tr.routes.Store(&routes)
 	batch := append(appendOf(1, 2, 1, 1, make([]byte, 128)), appendOf(1, 2, 2, 1, make([]byte, 128))...)

@@ -89,12 +89,16 @@ func (c *conn) serve(it framing.Item) error {
 		l.serving[it.ID] = s
 		l.servingBytes += s.bytes
 	}
+
 	l.mu.Unlock()
 	switch {
 	case twice:
 		return fmt.Errorf("request %d while request %d is under way: %w", it.ID, it.ID, framing.ErrBadFrame)
 	case full:
-		c.respond(it.ID, nil, &wire.Error{Code: wire.CodeOverloaded, Detail: fmt.Sprintf("node %d serves too many requests", c.t.cfg.Self)})
+		c.respond(it.ID, nil, &wire.Error{
+			Code:   wire.CodeOverloaded,
+			Detail: fmt.Sprintf("node %d serves too many requests", c.t.cfg.Self),
+		})
 	default:
 		c.t.counters.forwardsIn.Add(1)
 		s.start(it.Body, time.Duration(it.Number)*time.Millisecond)
@@ -108,11 +112,13 @@ func (s *inboundRequest) start(request []byte, timeout time.Duration) {
 	if h, ok := c.t.handler.(ForwardStarter); ok {
 		s.cancelRequest = h.StartForward(c.peer, request, s.finish)
 		if s.cancelRequest != nil {
-			now := time.Since(c.t.created) // the coarse clock lags, which would end the request early
+			// the coarse clock lags, which would end the request early
+			now := time.Since(c.t.created)
 			s.expires.Store(int64(now + min(cmp.Or(timeout, maxStarted), maxStarted)))
 			return
 		}
 	}
+
 	ctx, cancel := c.requestContext(timeout)
 	s.cancelRequest = func(error) { cancel() }
 	body := bytes.Clone(request)
@@ -153,8 +159,12 @@ func (c *conn) expireInbound(now clock, cause error) {
 func (c *conn) respond(id uint64, reply []byte, err error) {
 	it := framing.Item{Kind: framing.ItemReply, ID: id, Body: reply}
 	if err == nil && len(reply) > framing.MaxBody {
-		err = &wire.Error{Code: wire.CodeUnknownOutcome, Detail: fmt.Sprintf("done, but the reply of %d bytes is too large to send", len(reply))}
+		err = &wire.Error{
+			Code:   wire.CodeUnknownOutcome,
+			Detail: fmt.Sprintf("done, but the reply of %d bytes is too large to send", len(reply)),
+		}
 	}
+
 	l := &c.forward
 	l.mu.Lock()
 	if l.bytes > 2*c.t.limits.LaneBytes {

@@ -28,6 +28,7 @@ func TestStartedRequestsEnd(t *testing.T) {
 		if reply, err := a.Forward(t.Context(), 2, []byte{}); err != nil || string(reply) != "echo " {
 			t.Errorf("a declined request: %q, %v", reply, err)
 		}
+
 		for range 10 { // at every phase of the coarse clock
 			const timeout = 30 * time.Millisecond
 			ctx, cancel := context.WithTimeout(t.Context(), timeout)
@@ -38,6 +39,7 @@ func TestStartedRequestsEnd(t *testing.T) {
 			}
 			cancel()
 		}
+
 		ends := func(how string, until context.Context, end func()) {
 			failed := make(chan error, 1)
 			go func() {

@@ -49,10 +49,12 @@ func TestEarlyEndsLeakNothing(t *testing.T) {
 				_ = s.Close()
 			}
 		}
+
 		waitFor(t, "the counters", func() bool { return a.Stats().SnapshotsOut+b.Stats().SnapshotsIn == 0 })
 		if served.Load() < transfers/2 { // the others were gone before they were seen
 			t.Errorf("%d served", served.Load())
 		}
+
 		after(time.Second)
 		c := (*a.routes.Load())[2]
 		for range maxBidiStreams {
@@ -60,6 +62,7 @@ func TestEarlyEndsLeakNothing(t *testing.T) {
 				t.Fatalf("stream credit is lost: %v", err)
 			}
 		}
+
 		// The connection has lost no credit either: each lane takes a window while nobody reads.
 		for i := range uint64(appendLanes) {
 			mustSend(t, a, 2, wire.LaneAppend, appendOf(1, 2, wire.GroupID(i), 100+i, make([]byte, 1<<20)))

@@ -60,6 +60,7 @@ func (t *Transport) OpenSnapshot(ctx context.Context, to wire.NodeID) (*Stream, 
 	if err != nil {
 		return nil, err
 	}
+
 	qs, err := c.qc.OpenStreamSync(ctx)
 	if err != nil {
 		if ctx.Err() != nil {
@@ -69,6 +70,7 @@ func (t *Transport) OpenSnapshot(ctx context.Context, to wire.NodeID) (*Stream, 
 		}
 		return nil, c.unreachable()
 	}
+
 	s := &Stream{c: c, qs: qs}
 	switch r := t.registerStream(s); r {
 	case ReasonNone:
@@ -78,10 +80,12 @@ func (t *Transport) OpenSnapshot(ctx context.Context, to wire.NodeID) (*Stream, 
 	default:
 		return nil, c.unreachable()
 	}
+
 	qs.SetPriority(snapshotUrgency, true)
 	p := c.preface
 	p.Lane = framing.LaneSnapshot
-	if _, err := qs.Write(p.Append(nil)); err != nil { // a new stream has credit for it: this does not wait
+	// a new stream has credit for it: this does not wait
+	if _, err := qs.Write(p.Append(nil)); err != nil {
 		s.Reset(ReasonNone)
 		return nil, c.unreachable()
 	}
@@ -110,6 +114,7 @@ func (c *conn) serveSnapshot(qs *quic.Stream) {
 		}
 		return
 	}
+
 	var ctx context.Context
 	ctx, s.cancel = context.WithCancelCause(c.ctx)
 	defer s.cancel(nil)
@@ -155,6 +160,7 @@ func (t *Transport) registerStream(s *Stream) Reason {
 			}
 		}
 	}
+
 	switch {
 	case t.closing: // Close may already have reset the registered streams
 		return ReasonShutdown
@@ -180,7 +186,9 @@ func (t *Transport) unregisterStream(s *Stream) {
 func (c *conn) endStreams() {
 	c.t.mu.Lock()
 	defer c.t.mu.Unlock()
-	maps.DeleteFunc(c.t.streams, func(s *Stream, _ struct{}) bool { return s.c == c && !s.incoming })
+	maps.DeleteFunc(c.t.streams, func(s *Stream, _ struct{}) bool {
+		return s.c == c && !s.incoming
+	})
 }
 
 // allStreams returns the open snapshot streams.

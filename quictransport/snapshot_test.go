@@ -53,7 +53,8 @@ func wantShutdown(t testing.TB, what string, err error) {
 		reset *ResetError
 		end   *CloseError
 	)
-	if !(errors.As(err, &reset) && reset.Reason == ReasonShutdown) && !(errors.As(err, &end) && end.Reason == ReasonShutdown) {
+	if !(errors.As(err, &reset) && reset.Reason == ReasonShutdown) &&
+		!(errors.As(err, &end) && end.Reason == ReasonShutdown) {
 		t.Errorf("%s ended with %v, want the reason for shutdown", what, err)
 	}
 }
@@ -78,6 +79,7 @@ func TestSnapshotStream(t *testing.T) {
 		if got, err := io.ReadAll(s); err != nil || string(got) != "from node 1: snap" {
 			t.Fatalf("answer %q, %v", got, err)
 		}
+
 		must(t, errors.Join(s.Close(), s.Close()))
 		waitFor(t, "the counters", func() bool { return a.Stats().SnapshotsOut+b.Stats().SnapshotsIn == 0 })
 		out, in := a.Stats().Snapshot, b.Stats().Snapshot
@@ -101,6 +103,7 @@ func TestConcurrentSnapshotsAreLimited(t *testing.T) {
 		for _, o := range others {
 			connectAll(t, a, o)
 		}
+
 		s := mustOpen(t, a, 2)
 		_, err := s.Read(make([]byte, 1))
 		wantReset(t, "a node that takes none", err, ResetError{ReasonRefused, true})
@@ -111,6 +114,7 @@ func TestConcurrentSnapshotsAreLimited(t *testing.T) {
 				occupying = append(occupying, mustOpen(t, o, 1))
 			}
 		}
+
 		waitFor(t, "streams served", func() bool { return a.Stats().SnapshotsIn == maxSnapshots })
 		refused := func(n *node) {
 			t.Helper()
@@ -125,7 +129,8 @@ func TestConcurrentSnapshotsAreLimited(t *testing.T) {
 		refused(none) // its first, but the fifth of all
 		occupying[0].Reset(ReasonNone)
 		after(time.Second)
-		refused(none) // the slot is free when the handler returns, not when the opener closes the stream
+		// the slot is free when the handler returns, not when the opener closes the stream
+		refused(none)
 		others[1].Kill()
 		waitFor(t, "the places of a dead node", func() bool { return a.Stats().SnapshotsIn == maxSnapshotsOfPeer })
 		refused(others[0]) // its third
@@ -156,12 +161,14 @@ func TestCloseEndsSnapshots(t *testing.T) {
 				ends <- err
 			}()
 		}
+
 		after(time.Second)
 		start := time.Now()
 		must(t, a.Close(t.Context()))
 		if took := time.Since(start); took > time.Second {
 			t.Errorf("closing took %v", took)
 		}
+
 		var here, reported int
 		for range 2 {
 			var reset *ResetError
@@ -178,6 +185,7 @@ func TestCloseEndsSnapshots(t *testing.T) {
 		if reported != 1 {
 			t.Errorf("%d servers were told by their contexts that this node stops, want 1", reported)
 		}
+
 		if here != 1 {
 			t.Errorf("%d writers ended by their own side, want 1", here)
 		}
@@ -207,6 +215,7 @@ func TestStreamsAreResetForShutdown(t *testing.T) {
 		if err == nil {
 			_, err = in.Write(p.Append(nil))
 		}
+
 		must(t, err)
 		mustOpen(t, a, 9)
 		out, err := qc.AcceptStream(t.Context())
@@ -223,6 +232,7 @@ func TestStreamsAreResetForShutdown(t *testing.T) {
 			_, err = s.Write(make([]byte, 1))
 			wantReset(t, what+": write", streamError(err), ResetError{ReasonShutdown, true})
 		}
+
 		if _, err := a.OpenSnapshot(t.Context(), 9); wire.CodeOf(err) != wire.CodeStopped {
 			t.Errorf("opened by a node that stops: %v", err)
 		}
@@ -232,6 +242,7 @@ func TestStreamsAreResetForShutdown(t *testing.T) {
 		if err == nil {
 			_, err = s.Read(make([]byte, 1))
 		}
+
 		wantReset(t, "opened to a node that stops", streamError(err), ResetError{ReasonShutdown, true})
 		if err := <-closed; err != nil || served.Load() != 1 {
 			t.Errorf("%d served, %v", served.Load(), err)
@@ -297,10 +308,12 @@ func TestCancelledOpenings(t *testing.T) {
 				}
 			})
 		}
+
 		storm.Wait()
 		if opened.Load() < 20 || given.Load() < 200 {
 			t.Errorf("%d opened, %d given up: no storm", opened.Load(), given.Load())
 		}
+
 		for range 3 * maxBidiStreams {
 			mustOpen(t, a, 2).Reset(ReasonNone)
 		}
@@ -339,6 +352,7 @@ func TestStalledSnapshotsLeaveCredit(t *testing.T) {
 				t.Fatalf("a stream took %d bytes: %v", n, err)
 			}
 		}
+
 		for i := range wire.GroupID(8) {
 			_ = a.Send(2, wire.LaneAppend, appendOf(1, 2, i, 1, make([]byte, 1<<20)))
 		}
@@ -347,6 +361,7 @@ func TestStalledSnapshotsLeaveCredit(t *testing.T) {
 		for i := range uint64(100) {
 			mustSend(t, a, 2, wire.LaneControl, heartbeat(1, 2, 1000+i))
 		}
+
 		b.rec.waitContext(t, 1, 1099)
 		close(h.block)
 		if s := a.Stats(); s.Control.Dropped != before || s.Connected != 1 {
@@ -384,11 +399,13 @@ func TestSnapshotsComeLast(t *testing.T) {
 		if loaded > alone*5/4+20*time.Millisecond {
 			t.Errorf("an append took %v alone, %v beside a snapshot", alone, loaded)
 		}
+
 		select {
 		case <-done:
 			t.Error("the snapshot had ended before")
 		default:
 		}
+
 		s.Reset(ReasonNone)
 		<-done
 		w.sim.Limit(a.addr, 0)
@@ -458,6 +475,7 @@ func TestHostileSnapshots(t *testing.T) {
 					_ = qc.CloseWithError(0, "")
 					beacons.Wait()
 				}()
+
 				row.do(r, qc)
 				if row.want != ReasonNone {
 					wantEnd(t, qc, row.want)
@@ -470,6 +488,7 @@ func TestHostileSnapshots(t *testing.T) {
 						t.Errorf("the connection ended: %v", endOf(qc))
 					}
 				}
+
 				if s := mustOpen(t, b, 1); s.Close() != nil {
 					t.Error("a neighbour's stream")
 				}

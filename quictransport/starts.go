@@ -53,7 +53,8 @@ func (c *conn) recordStart(commits uint64) {
 		return
 	}
 	s := wire.Start{Generation: c.hello.Generation}
-	if c.hello.KeepsStarts { // else the peer would not find this start in its record after an upgrade
+	// else the peer would not find this start in its record after an upgrade
+	if c.hello.KeepsStarts {
 		s.Incarnation = c.hello.Incarnation
 		s.Boot = c.hello.Boot
 		s.Commits = commits
@@ -86,7 +87,8 @@ func (t *Transport) refuseSecondProcess(old, c *conn) *CloseError {
 	}
 	why := &CloseError{
 		Reason: ReasonDuplicate,
-		Text:   fmt.Sprintf("another process with the same identity is connected from %s: was the data directory copied?", old.qc.RemoteAddr()),
+		Text: fmt.Sprintf("another process with the same identity is connected from %s: was the data directory copied?",
+			old.qc.RemoteAddr()),
 	}
 	if clock(old.lastFrame.Load()).since(old.rejectedProcess.since) > 2*t.limits.Silence {
 		why.Reason = ReasonClone

@@ -93,19 +93,31 @@ type counters struct {
 func (t *Transport) Stats() Stats {
 	n := &t.counters
 	s := Stats{
-		Control: n.lanes[framing.LaneControl].snapshot(), Append: n.lanes[framing.LaneAppend].snapshot(), Forward: n.lanes[framing.LaneForward].snapshot(),
-		Snapshot:     n.lanes[framing.LaneSnapshot].snapshot(),
-		FenceRefused: n.fenceRefused.Load(), FenceImplausible: n.fenceImplausible.Load(), AuthorityRefused: n.authorityRefused.Load(),
-		RefusalsHeard: n.refusalsReceived.Load(), Resent: n.resent.Load(), Unreachable: n.unreachable.Load(),
-		Connected: n.connected.Load(), Dials: n.dials.Load(), DialsFailed: n.dialsFailed.Load(),
-		HandshakesRefused: n.handshakesRefused.Load(), Closed: map[Reason]uint64{},
-		ForwardsOut: int(n.forwardsOut.Load()), ForwardsIn: int(n.forwardsIn.Load()), ReceiveBuffer: int(t.receiveBuffer.Load()),
+		Control:           n.lanes[framing.LaneControl].snapshot(),
+		Append:            n.lanes[framing.LaneAppend].snapshot(),
+		Forward:           n.lanes[framing.LaneForward].snapshot(),
+		Snapshot:          n.lanes[framing.LaneSnapshot].snapshot(),
+		FenceRefused:      n.fenceRefused.Load(),
+		FenceImplausible:  n.fenceImplausible.Load(),
+		AuthorityRefused:  n.authorityRefused.Load(),
+		RefusalsHeard:     n.refusalsReceived.Load(),
+		Resent:            n.resent.Load(),
+		Unreachable:       n.unreachable.Load(),
+		Connected:         n.connected.Load(),
+		Dials:             n.dials.Load(),
+		DialsFailed:       n.dialsFailed.Load(),
+		HandshakesRefused: n.handshakesRefused.Load(),
+		Closed:            map[Reason]uint64{},
+		ForwardsOut:       int(n.forwardsOut.Load()),
+		ForwardsIn:        int(n.forwardsIn.Load()),
+		ReceiveBuffer:     int(t.receiveBuffer.Load()),
 	}
 	for r := range n.closed {
 		if v := n.closed[r].Load(); v != 0 {
 			s.Closed[Reason(r)] = v
 		}
 	}
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	s.Clients = len(t.clients)

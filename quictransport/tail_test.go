@@ -22,7 +22,8 @@ func expectFewLate(t *testing.T, lane wire.Lane, message func(uint64) []wire.Mes
 	simulated(t, func(t *testing.T, w *testNetwork) {
 		a, b := w.connectedPair(t)
 		w.sim.Lose(0.05, 3)
-		mustSend(t, a, 2, wire.LaneAppend, appendOf(1, 2, 7, 5000, make([]byte, 400<<10))) // shows that the link is lossy
+		// shows that the link is lossy
+		mustSend(t, a, 2, wire.LaneAppend, appendOf(1, 2, 7, 5000, make([]byte, 400<<10)))
 		b.rec.waitContext(t, 1, 5000)
 		late := 0
 		for n := range uint64(1000) {

@@ -76,28 +76,44 @@ func New(cfg Config) (*Transport, error) {
 	if cfg.Names == nil {
 		cfg.Names = new(dnscache.Cache)
 	}
+
 	t := &Transport{
-		cfg: cfg, limits: cfg.Limits.withDefaults(), created: time.Now(),
+		cfg:     cfg,
+		limits:  cfg.Limits.withDefaults(),
+		created: time.Now(),
 		preface: framing.Preface{
-			Cluster: cfg.Cluster, Node: cfg.Self, Incarnation: cfg.Incarnation, Generation: cfg.Generation,
-			Boot: rand.Uint64(), Versions: cfg.versions,
+			Cluster:     cfg.Cluster,
+			Node:        cfg.Self,
+			Incarnation: cfg.Incarnation,
+			Generation:  cfg.Generation,
+			Boot:        rand.Uint64(),
+			Versions:    cfg.versions,
 		},
-		done: make(chan struct{}), notify: make(chan struct{}, 1), dialed: make(chan struct{}, 1),
-		peers: map[wire.NodeID]*peer{}, removed: map[wire.NodeID]bool{}, clients: map[*quic.Conn]struct{}{},
-		joiners: map[*quic.Conn]Joiner{}, errorThrottles: map[wire.NodeID]*errorThrottle{}, streams: map[*Stream]struct{}{},
+		done:           make(chan struct{}),
+		notify:         make(chan struct{}, 1),
+		dialed:         make(chan struct{}, 1),
+		peers:          map[wire.NodeID]*peer{},
+		removed:        map[wire.NodeID]bool{},
+		clients:        map[*quic.Conn]struct{}{},
+		joiners:        map[*quic.Conn]Joiner{},
+		errorThrottles: map[wire.NodeID]*errorThrottle{},
+		streams:        map[*Stream]struct{}{},
 	}
 	if cfg.Starts != nil {
 		t.preface.KeepsStarts, t.preface.Boot = true, cfg.Starts.Own().Boot
 	}
+
 	t.coarse.Store(1)
 	t.ctx, t.cancel = context.WithCancelCause(context.Background())
 	t.routes.Store(&map[wire.NodeID]*conn{})
 	t.peerAddrs.Store(&map[netip.AddrPort]bool{})
 	var unvalidated rateMeter
 	t.qt = &quic.Transport{
-		Conn:                withICMPErrors(cfg.Conn, t.portClosed),
-		ConnContext:         t.connContext,
-		VerifySourceAddress: func(net.Addr) bool { return unvalidated.over(t.limits.UnvalidatedPerSecond) },
+		Conn:        withICMPErrors(cfg.Conn, t.portClosed),
+		ConnContext: t.connContext,
+		VerifySourceAddress: func(net.Addr) bool {
+			return unvalidated.over(t.limits.UnvalidatedPerSecond)
+		},
 	}
 	if cfg.ResetKey != ([32]byte{}) {
 		t.qt.StatelessResetKey = (*quic.StatelessResetKey)(&t.cfg.ResetKey)
@@ -120,14 +136,17 @@ func (t *Transport) listen(h Handler) error {
 	if t.closing || t.handler != nil {
 		return fmt.Errorf("start transport: started before, or closed: %w", errClosing)
 	}
+
 	admission := t.cfg.TLS.ServerConfig()
 	if t.cfg.RestrictedClients {
 		admission = t.cfg.TLS.ServerConfigWithRights()
 	}
+
 	ln, err := t.qt.Listen(admission, t.peerConfig())
 	if err != nil {
 		return fmt.Errorf("listen on %s: %w", t.cfg.Conn.LocalAddr(), err)
 	}
+
 	t.listener, t.handler = ln, h
 	t.wg.Go(t.accept)
 	t.wg.Go(t.tick)

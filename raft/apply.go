@@ -51,7 +51,9 @@ func (a *applyTracker) forgetThrough(i wire.Index) {
 // hasCommitted reports whether there is something to apply and the byte limit allows it.
 func (c *Core) hasCommitted() bool {
 	a := &c.apply
-	return !c.install.active && min(c.commit, c.log.durable) > a.handedOut && (a.bytes == 0 || a.bytes < c.cfg.MaxCommittedBytes)
+	return !c.install.active &&
+		min(c.commit, c.log.durable) > a.handedOut &&
+		(a.bytes == 0 || a.bytes < c.cfg.MaxCommittedBytes)
 }
 
 // takeCommitted hands out entries to apply: only what is durable here, in order, each once.
@@ -73,6 +75,7 @@ func (c *Core) takeCommitted(rd *Ready) {
 		}
 		bytes += c.markHandedOut(rd.Committed[n:])
 	}
+
 	if bytes > 0 {
 		a.batches = append(a.batches, applyBatch{last: a.handedOut, bytes: bytes})
 	}
@@ -92,7 +95,10 @@ func (c *Core) markHandedOut(entries []wire.Entry) int {
 		}
 	}
 	c.apply.bytes += bytes
-	assert.That(c.apply.handedOut <= min(c.commit, c.log.durable), "I7: entries handed out before they are committed and durable")
+	assert.That(
+		c.apply.handedOut <= min(c.commit, c.log.durable),
+		"I7: entries handed out before they are committed and durable",
+	)
 	return bytes
 }
 

@@ -21,10 +21,18 @@ func BenchmarkReplicate(b *testing.B) {
 						b.Fatal(err)
 					}
 				}
+
 				c.Ready(rd)
 				token, last := rd.Token, c.log.last()
 				for n := wire.NodeID(2); n < 4; n++ {
-					err := c.Step(wire.Message{Type: wire.MsgAppendReply, Group: testGroup, From: n, To: 1, Term: c.term, Index: last})
+					err := c.Step(wire.Message{
+						Type:  wire.MsgAppendReply,
+						Group: testGroup,
+						From:  n,
+						To:    1,
+						Term:  c.term,
+						Index: last,
+					})
 					if err != nil {
 						b.Fatal(err)
 					}
@@ -46,10 +54,21 @@ func BenchmarkFollow(b *testing.B) {
 	for b.Loop() {
 		prev := c.log.last()
 		entries[0].Index = prev + 1
-		m := wire.Message{Type: wire.MsgAppend, Group: testGroup, From: 2, To: 1, Term: 1, Index: prev, LogTerm: min(1, wire.Term(prev)), Commit: prev + 1, Entries: entries}
+		m := wire.Message{
+			Type:    wire.MsgAppend,
+			Group:   testGroup,
+			From:    2,
+			To:      1,
+			Term:    1,
+			Index:   prev,
+			LogTerm: min(1, wire.Term(prev)),
+			Commit:  prev + 1,
+			Entries: entries,
+		}
 		if err := c.Step(m); err != nil {
 			b.Fatal(err)
 		}
+
 		c.Ready(rd)
 		c.Persisted(rd.Token)
 		c.Ready(rd)
@@ -66,10 +85,19 @@ func BenchmarkRead(b *testing.B) {
 			c.ReadIndex(i)
 		}
 		c.Ready(rd)
-		err := c.Step(wire.Message{Type: wire.MsgHeartbeatReply, Group: testGroup, From: 2, To: 1, Term: c.term, Context: c.reads.round, Index: c.commit})
+		err := c.Step(wire.Message{
+			Type:    wire.MsgHeartbeatReply,
+			Group:   testGroup,
+			From:    2,
+			To:      1,
+			Term:    c.term,
+			Context: c.reads.round,
+			Index:   c.commit,
+		})
 		if err != nil {
 			b.Fatal(err)
 		}
+
 		c.Ready(rd)
 		if len(rd.Reads) != 64 {
 			b.Fatal(len(rd.Reads))
@@ -85,7 +113,14 @@ func BenchmarkTick(b *testing.B) {
 		c.Tick()
 		c.Ready(rd)
 		for n := wire.NodeID(2); n < 4; n++ {
-			err := c.Step(wire.Message{Type: wire.MsgHeartbeatReply, Group: testGroup, From: n, To: 1, Term: c.term, Index: c.commit})
+			err := c.Step(wire.Message{
+				Type:  wire.MsgHeartbeatReply,
+				Group: testGroup,
+				From:  n,
+				To:    1,
+				Term:  c.term,
+				Index: c.commit,
+			})
 			if err != nil {
 				b.Fatal(err)
 			}
@@ -103,7 +138,13 @@ func (discardLog) Entries([]wire.Entry, wire.Index, wire.Index, int) ([]wire.Ent
 }
 
 func benchCore(b *testing.B, log LogReader) *Core {
-	c, err := New(Config{Group: testGroup, Self: 1, Seed: 1, Log: log, Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}})
+	c, err := New(Config{
+		Group:      testGroup,
+		Self:       1,
+		Seed:       1,
+		Log:        log,
+		Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}},
+	})
 	must(b, err)
 	return c
 }

@@ -23,7 +23,11 @@ func (c *Core) electable() bool {
 	if c.membership.Index < c.cfg.Since {
 		return false
 	}
-	return c.membership.IsVoter(c.self) && !c.diskHangs() && !c.unappliedChange() && !c.install.active && c.term < wire.MaxNumber
+	return c.membership.IsVoter(c.self) &&
+		!c.diskHangs() &&
+		!c.unappliedChange() &&
+		!c.install.active &&
+		c.term < wire.MaxNumber
 }
 
 // Campaign starts a (pre-)election now. It does nothing on a leader, on a node that is no voter, and on one
@@ -108,6 +112,7 @@ func (c *Core) decideElection() {
 		c.decideRescue()
 		return
 	}
+
 	switch c.votes.tally.Verdict(c.membership.Voters, c.membership.Outgoing) {
 	case quorum.Won:
 		switch {

@@ -34,6 +34,7 @@ func (c *Core) ProposeChange(set wire.ChangeSet) (wire.Index, wire.Term, error) 
 	if c.rescue != nil {
 		return 0, 0, c.deny(wire.CodeOverloaded, duringRescue)
 	}
+
 	next, err := c.validateChange(&set)
 	if err != nil {
 		return 0, 0, err
@@ -65,9 +66,20 @@ func (c *Core) validateChange(set *wire.ChangeSet) (wire.Membership, error) {
 	case errors.Is(err, membership.ErrJoint):
 		return next, c.deny(wire.CodeOverloaded, "a joint configuration is being left: try again")
 	case errors.Is(err, membership.ErrBase):
-		return next, &wire.Error{Code: wire.CodeConflict, Group: c.group, Cause: err, Detail: "look at the membership again"}
+		return next, &wire.Error{
+			Code:   wire.CodeConflict,
+			Group:  c.group,
+			Cause:  err,
+			Detail: "look at the membership again",
+		}
 	}
-	return next, &wire.Error{Code: wire.CodeBadRequest, Group: c.group, Cause: err, Detail: "change of membership"}
+
+	return next, &wire.Error{
+		Code:   wire.CodeBadRequest,
+		Group:  c.group,
+		Cause:  err,
+		Detail: "change of membership",
+	}
 }
 
 // whyChangeMustWait returns the reason why no change may be proposed now, or "" if one may.
@@ -97,6 +109,7 @@ func (c *Core) checkAvailability(next *wire.Membership) error {
 			withLog++
 		}
 	}
+
 	switch {
 	case withLog < quorum.Size(len(next.Voters)):
 		// No majority would exist without the new voters, and their logs are still empty.
@@ -144,7 +157,10 @@ func (c *Core) ApplyChange(e wire.Entry) (wire.Membership, error) {
 	if c.err != nil {
 		return c.membership, c.err
 	}
-	assert.That(e.Kind == wire.EntryChange && e.Index <= c.apply.handedOut, "I7: change applied that was never handed out")
+	assert.That(
+		e.Kind == wire.EntryChange && e.Index <= c.apply.handedOut,
+		"I7: change applied that was never handed out",
+	)
 	if e.Index > c.membership.Index {
 		assert.That(len(c.apply.changes) == 0 || c.apply.changes[0] == e.Index, "I12: changes applied out of order")
 		next, err := MembershipAfter(c.membership, &e)
@@ -168,7 +184,8 @@ func MembershipAfter(m wire.Membership, e *wire.Entry) (wire.Membership, error) 
 	r := wire.NewReader(e.Data)
 	set := wire.ReadChangeSet(r)
 	if err := r.Err(); err != nil || r.Len() > 0 {
-		return m, fmt.Errorf("change of membership at index %d, %d bytes left: %w", e.Index, r.Len(), errors.Join(err, ErrMalformed))
+		return m, fmt.Errorf("change of membership at index %d, %d bytes left: %w",
+			e.Index, r.Len(), errors.Join(err, ErrMalformed))
 	}
 	next, err := membership.Next(m, e.Index, &set)
 	if err != nil {

@@ -32,7 +32,8 @@ func TestOneChangeAtATime(t *testing.T) {
 	must(t, b.proposeChange(wire.ChangeAddLearner, 4))
 	wantCode(t, b.proposeChange(wire.ChangeAddLearner, 5), wire.CodeOverloaded)
 	b.sync()
-	b.step(wire.Message{Type: wire.MsgAppendReply, From: 2, Index: 2}) // committed, and not applied yet
+	// committed, and not applied yet
+	b.step(wire.Message{Type: wire.MsgAppendReply, From: 2, Index: 2})
 	b.wantCommit(2)
 	wantCode(t, b.proposeChange(wire.ChangeAddLearner, 5), wire.CodeOverloaded)
 	b.sync()
@@ -48,7 +49,11 @@ func TestOneChangeAtATime(t *testing.T) {
 func TestChangeOfAnEarlierTermBlocks(t *testing.T) {
 	disk := newMemoryLog(1)
 	disk.entries = append(disk.entries, change(2, 1, wire.ChangeAddLearner, 4))
-	b := openTestCore(t, Config{HardState: wire.HardState{Term: 1}, Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}}, disk).lead()
+	b := openTestCore(
+		t,
+		Config{HardState: wire.HardState{Term: 1}, Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}},
+		disk,
+	).lead()
 	wantCode(t, b.proposeChange(wire.ChangeAddLearner, 5), wire.CodeOverloaded)
 	b.step(wire.Message{Type: wire.MsgAppendReply, From: 2, Index: 3}) // commits both
 	wantCode(t, b.proposeChange(wire.ChangeAddLearner, 5), wire.CodeOverloaded)
@@ -92,6 +97,7 @@ func TestRemovedLeaderStepsDown(t *testing.T) {
 			t.Errorf("node %d was told of commit %d", n, notified)
 		}
 	}
+
 	b.clear().tick(100)
 	if len(b.out) != 0 {
 		t.Fatalf("the removed one says %+v", b.out)
@@ -136,7 +142,8 @@ func TestChangesThatWouldStopTheGroup(t *testing.T) {
 	wantCode(t, b.proposeChange(wire.ChangePromote, 2), wire.CodeBadRequest)
 	must(t, b.proposeChange(wire.ChangeAddLearner, 2))
 	b.sync()
-	wantCode(t, b.proposeChange(wire.ChangePromote, 2), wire.CodeOverloaded) // The leader has never heard from it
+	// The leader has never heard from it
+	wantCode(t, b.proposeChange(wire.ChangePromote, 2), wire.CodeOverloaded)
 	b.ack(2, b.core.log.last())
 	must(t, b.proposeChange(wire.ChangePromote, 2))
 	b.sync().ackAll()
@@ -147,12 +154,17 @@ func TestChangesThatWouldStopTheGroup(t *testing.T) {
 // A learner is named for promotion when it holds nearly everything of this term and was heard
 // lately; none is named while a change is pending.
 func TestPromotable(t *testing.T) {
-	b := openTestCore(t, Config{Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}, Learners: []wire.NodeID{4, 5}}}, newMemoryLog()).lead()
+	b := openTestCore(
+		t,
+		Config{Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}, Learners: []wire.NodeID{4, 5}}},
+		newMemoryLog(),
+	).lead()
 	b.ack(2, 1).ack(4, 0)
 	b.propose("x")
 	if len(b.drain().promotable) != 0 {
 		t.Fatalf("named %v with nothing on them", b.promotable)
 	}
+
 	for range 199 {
 		b.propose("x")
 	}
@@ -161,23 +173,31 @@ func TestPromotable(t *testing.T) {
 	if len(b.promotable) != 0 {
 		t.Fatalf("named %v, too far behind", b.promotable)
 	}
+
 	b.ack(4, 201-promotableDistance)
 	if len(b.promotable) != 1 || b.promotable[0] != 4 {
 		t.Fatalf("named %v", b.promotable)
 	}
+
 	must(t, b.proposeChange(wire.ChangePromote, 4))
 	b.ack(5, 201)
 	if len(b.promotable) != 0 {
 		t.Fatalf("named %v while a promotion is pending", b.promotable)
 	}
+
 	b.sync().ack(2, 202)
 	b.sync()
 	if len(b.promotable) != 1 || b.promotable[0] != 5 {
 		t.Fatalf("named %v after it", b.promotable)
 	}
+
 	for range b.core.cfg.ElectionTicks {
-		b.tick(1).step(wire.Message{Type: wire.MsgHeartbeatReply, From: 2}).step(wire.Message{Type: wire.MsgHeartbeatReply, From: 3})
+		b.tick(1).step(wire.Message{
+			Type: wire.MsgHeartbeatReply,
+			From: 2,
+		}).step(wire.Message{Type: wire.MsgHeartbeatReply, From: 3})
 	}
+
 	b.propose("y")
 	b.drain()
 	if len(b.promotable) != 0 {
@@ -187,11 +207,16 @@ func TestPromotable(t *testing.T) {
 
 // A learner's acknowledgement commits nothing.
 func TestLearnersDoNotCount(t *testing.T) {
-	b := openTestCore(t, Config{Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}, Learners: []wire.NodeID{4, 5}}}, newMemoryLog()).lead()
+	b := openTestCore(
+		t,
+		Config{Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}, Learners: []wire.NodeID{4, 5}}},
+		newMemoryLog(),
+	).lead()
 	b.ack(4, 1).ack(5, 1).wantCommit(0)
 	b.ack(2, 1).wantCommit(1)
 	i := b.propose("x")
-	b.drain().ack(4, i).ack(5, i).sync().wantCommit(1) // the leader's own write makes it count who holds the entry, and learners must not count then either
+	// the leader's own write makes it count who holds the entry, and learners must not count then either
+	b.drain().ack(4, i).ack(5, i).sync().wantCommit(1)
 	b.ack(3, i).wantCommit(i)
 }
 
@@ -200,7 +225,14 @@ func TestLearnersDoNotCount(t *testing.T) {
 func TestNoCampaignBeforeACommittedChangeTookEffect(t *testing.T) {
 	disk := newMemoryLog(1)
 	disk.entries = append(disk.entries, change(2, 1, wire.ChangePromote, 4))
-	b := openTestCore(t, Config{HardState: wire.HardState{Term: 1, Commit: 2}, Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}}, disk)
+	b := openTestCore(
+		t,
+		Config{
+			HardState:  wire.HardState{Term: 1, Commit: 2},
+			Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}},
+		},
+		disk,
+	)
 	b.core.Campaign() // nothing was handed out yet
 	b.wantRole(Follower, 1, wire.NoNode)
 	b.core.Ready(&b.rd)
@@ -213,7 +245,8 @@ func TestNoCampaignBeforeACommittedChangeTookEffect(t *testing.T) {
 
 	b = newTestCore(t, 1, 2, 3).follow(2, 1)
 	b.append(2, 0, 0, 0, change(1, 1, wire.ChangePromote, 4))
-	b.step(wire.Message{Type: wire.MsgHeartbeat, From: 2, Commit: 1}) // committed, and not even durable here
+	// committed, and not even durable here
+	b.step(wire.Message{Type: wire.MsgHeartbeat, From: 2, Commit: 1})
 	b.core.Campaign()
 	b.wantRole(Follower, 1, 2)
 	// A MsgTimeoutNow is refused for the same reason, and the leader is told.
@@ -230,7 +263,15 @@ func TestNoCampaignBeforeACommittedChangeTookEffect(t *testing.T) {
 func TestTruncatedChangeIsForgotten(t *testing.T) {
 	b := newTestCore(t, 1, 2, 3).follow(2, 1)
 	b.append(2, 0, 0, 1, entry(1, 1), change(2, 1, wire.ChangeRemove, 1)).sync()
-	b.step(wire.Message{Type: wire.MsgAppend, From: 3, Term: 2, Index: 1, LogTerm: 1, Commit: 2, Entries: []wire.Entry{entry(2, 2)}}).sync()
+	b.step(wire.Message{
+		Type:    wire.MsgAppend,
+		From:    3,
+		Term:    2,
+		Index:   1,
+		LogTerm: 1,
+		Commit:  2,
+		Entries: []wire.Entry{entry(2, 2)},
+	}).sync()
 	b.wantCommit(2)
 	b.core.Campaign()
 	b.wantRole(PreCandidate, 2, wire.NoNode)
@@ -246,12 +287,15 @@ func TestMembershipIsStoredWithTheNextUpdate(t *testing.T) {
 			t.Fatalf("%+v", u)
 		}
 	}
+
 	b.clear().propose("x")
 	b.propose("y")
 	b.sync()
-	if len(b.updates) != 1 || !b.updates[0].SetMembership || !b.updates[0].Membership.IsLearner(4) || b.updates[0].HardState.Commit != 2 {
+	if len(b.updates) != 1 || !b.updates[0].SetMembership || !b.updates[0].Membership.IsLearner(4) ||
+		b.updates[0].HardState.Commit != 2 {
 		t.Fatalf("%+v", b.updates)
 	}
+
 	b.clear().propose("z")
 	b.sync()
 	if b.updates[0].SetMembership {
@@ -266,11 +310,13 @@ func TestLateReplyOfAnEarlierIncarnation(t *testing.T) {
 	b.sync().ack(2, 1).ack(3, 1)
 	b.propose("x")
 	b.sync().ack(2, 2)
-	late := wire.Message{Type: wire.MsgAppendReply, From: 3, Term: b.core.Status().Term, Index: 2} // it is delayed
+	// it is delayed
+	late := wire.Message{Type: wire.MsgAppendReply, From: 3, Term: b.core.Status().Term, Index: 2}
 	for _, kind := range []wire.ChangeKind{wire.ChangeRemove, wire.ChangeAddLearner} {
 		must(t, b.proposeChange(kind, 3))
 		b.sync().ack(2, b.core.Status().Last).sync()
 	}
+
 	b.clear().step(late).sync()
 	match := func() wire.Index {
 		for _, f := range b.core.Status().Followers {
@@ -284,6 +330,7 @@ func TestLateReplyOfAnEarlierIncarnation(t *testing.T) {
 	if got := match(); got != 0 {
 		t.Fatalf("the leader takes node 3 to hold %d entries, it has none", got)
 	}
+
 	late.Reject, late.Hint = true, 2
 	b.step(late).sync()
 	answer := wire.Message{Type: wire.MsgAppendReply, From: 3, Term: late.Term, Index: 4, Context: 1}
@@ -297,11 +344,18 @@ func TestLateReplyOfAnEarlierIncarnation(t *testing.T) {
 // from a new one's.
 func TestRepliesCarryTheIncarnation(t *testing.T) {
 	b := newTestCore(t, 1, 2, 3).follow(2, 1)
-	m := wire.Message{Type: wire.MsgAppend, From: 2, Term: 1, Context: 7, Entries: []wire.Entry{{Index: 1, Term: 1, Kind: wire.EntryEmpty}}}
+	m := wire.Message{
+		Type:    wire.MsgAppend,
+		From:    2,
+		Term:    1,
+		Context: 7,
+		Entries: []wire.Entry{{Index: 1, Term: 1, Kind: wire.EntryEmpty}},
+	}
 	b.clear().step(m).sync()
 	if got := b.sentOne(wire.MsgAppendReply, 2); got.Context != 7 || got.Index != 1 {
 		t.Errorf("%+v", got)
 	}
+
 	m = wire.Message{Type: wire.MsgAppend, From: 2, Term: 1, Context: 8, Index: 9, LogTerm: 1}
 	b.clear().step(m).sync()
 	if got := b.sentOne(wire.MsgAppendReply, 2); got.Context != 8 || !got.Reject {

@@ -39,17 +39,21 @@ func (c *Core) Compact(i, floor wire.Index) wire.Index {
 	if c.err != nil || i <= compacted {
 		return compacted
 	}
+
 	keep := i
 	for k := range c.lead.followers {
 		if f := &c.lead.followers[k]; f.State() != progress.Snapshot && !c.isInactive(f) {
 			keep = min(keep, f.Match())
 		}
 	}
+
 	keep = max(keep, min(i, floor))
 	if keep <= compacted {
 		return compacted
 	}
+
 	c.persist.compact = max(c.persist.compact, keep)
-	c.persist.membership = true // its entries are discarded, and so far it may be stored only in a snapshot
+	// its entries are discarded, and so far it may be stored only in a snapshot
+	c.persist.membership = true
 	return c.persist.compact
 }

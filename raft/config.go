@@ -96,7 +96,9 @@ func (c Config) Validate() error {
 	check(full.ElectionTicks >= minElectionHeartbeats*full.HeartbeatTicks,
 		"config: election timeout of %d ticks, at least %d times the heartbeat of %d",
 		full.ElectionTicks, minElectionHeartbeats, full.HeartbeatTicks)
-	positive := func(name string, limit int) { check(limit >= 1, "config: %s is %d, at least 1", name, limit) }
+	positive := func(name string, limit int) {
+		check(limit >= 1, "config: %s is %d, at least 1", name, limit)
+	}
 	positive("MaxAppendBytes", full.MaxAppendBytes)
 	positive("MaxInflightBytes", full.MaxInflightBytes)
 	positive("MaxInflightMessages", full.MaxInflightMessages)
@@ -119,9 +121,15 @@ type settings struct {
 
 func (c Config) settings() settings {
 	return settings{
-		ElectionTicks: c.ElectionTicks, HeartbeatTicks: c.HeartbeatTicks,
-		MaxAppendBytes: c.MaxAppendBytes, MaxInflightBytes: c.MaxInflightBytes, MaxInflightMessages: c.MaxInflightMessages,
-		MaxCommittedBytes: c.MaxCommittedBytes, MaxUncommittedBytes: c.MaxUncommittedBytes,
-		Log: c.Log, Since: c.Since, Applied: c.Applied,
+		ElectionTicks:       c.ElectionTicks,
+		HeartbeatTicks:      c.HeartbeatTicks,
+		MaxAppendBytes:      c.MaxAppendBytes,
+		MaxInflightBytes:    c.MaxInflightBytes,
+		MaxInflightMessages: c.MaxInflightMessages,
+		MaxCommittedBytes:   c.MaxCommittedBytes,
+		MaxUncommittedBytes: c.MaxUncommittedBytes,
+		Log:                 c.Log,
+		Since:               c.Since,
+		Applied:             c.Applied,
 	}
 }

@@ -27,22 +27,27 @@ type Core struct {
 	log  raftLog
 
 	// Time, in ticks. The flags share a word with the next two fields.
-	ticks            uint64 // since New
-	elapsed          int    // since a leader was heard or the last election began
-	electionTimeout  int    // drawn again at each change of role
-	asleep           bool   // time does not pass (sleep.go)
-	unfit            bool   // it avoids the leadership (unfit.go)
-	transferElection bool   // no leader is known because the last one has ordered an election (transfer.go)
-	expediteTicks    uint8  // ticks for which the election after the loss of a leader is still expedited (succession.go)
+	ticks           uint64 // since New
+	elapsed         int    // since a leader was heard or the last election began
+	electionTimeout int    // drawn again at each change of role
+	asleep          bool   // time does not pass (sleep.go)
+	unfit           bool   // it avoids the leadership (unfit.go)
+	// no leader is known because the last one has ordered an election (transfer.go)
+	transferElection bool
+	// ticks for which the election after the loss of a leader is still expedited (succession.go)
+	expediteTicks uint8
 
 	// State that is learned from peers and from the log.
-	role             Role
-	leaderKnowsSince bool // a leader has shown that it knows what made this replica a member (rebuilt.go)
+	role Role
+	// a leader has shown that it knows what made this replica a member (rebuilt.go)
+	leaderKnowsSince bool
 	leader           wire.NodeID
-	incarnation      uint64 // this replica's incarnation in the group, as the last leader counts it (progress.Follower.Life)
-	membership       wire.Membership
-	commit           wire.Index
-	verified         wire.Index // our log equals that of the present term's leader up to here, as far as we know
+	// this replica's incarnation in the group, as the last leader counts it (progress.Follower.Life)
+	incarnation uint64
+	membership  wire.Membership
+	commit      wire.Index
+	// our log equals that of the present term's leader up to here, as far as we know
+	verified wire.Index
 
 	persist persistence
 	apply   applyTracker
@@ -80,6 +85,7 @@ func New(cfg Config) (*Core, error) {
 	if err != nil {
 		return nil, fmt.Errorf("restore group %d on node %d: %w", cfg.Group, cfg.Self, err)
 	}
+
 	c := &Core{
 		cfg: cfg.settings(), group: cfg.Group, self: cfg.Self, log: log,
 		term: cfg.HardState.Term, vote: cfg.HardState.Vote, membership: cfg.Membership,
@@ -103,6 +109,7 @@ func (c *Core) restore(known wire.Index) error {
 	case c.log.lastTerm() > c.term:
 		return fmt.Errorf("%w: last entry is of term %d, after term %d", ErrInconsistent, c.log.lastTerm(), c.term)
 	}
+
 	// Applied and compacted entries were committed, even if the stored commit index is lower.
 	c.commit = max(known, c.cfg.Applied, c.membership.Index, first-1)
 	c.verified = c.commit
@@ -111,6 +118,7 @@ func (c *Core) restore(known wire.Index) error {
 	if err := c.replayChanges(first); err != nil {
 		return err
 	}
+
 	c.prevSoftState = softState{term: c.term}
 	c.setRole(Follower, wire.NoNode)
 	if c.soleVoter() {
@@ -142,6 +150,7 @@ func (c *Core) Tick() {
 		c.freeBuffers()
 		return
 	}
+
 	c.ticks++
 	c.elapsed++
 	c.log.shrink()
@@ -152,11 +161,13 @@ func (c *Core) Tick() {
 		c.tickLeader()
 		return
 	}
+
 	c.tickExpedited()
 	c.transferElection = c.transferElection && c.elapsed < c.cfg.ElectionTicks
 	if c.elapsed >= c.electionTimeout+c.campaignDelay() && c.electable() {
 		c.campaign(byTimeout)
 	}
+
 	// A voter forgets a silent leader by campaigning. A learner never campaigns, and would wait for that leader for ever.
 	if c.elapsed >= c.electionTimeout && c.leader != wire.NoNode && !c.membership.IsVoter(c.self) {
 		c.leader = wire.NoNode
@@ -234,4 +245,6 @@ func isBenignReadError(err error) bool {
 }
 
 // newMessage returns a message of type t for node n. The caller fills in the rest.
-func newMessage(n wire.NodeID, t wire.MessageType) wire.Message { return wire.Message{To: n, Type: t} }
+func newMessage(n wire.NodeID, t wire.MessageType) wire.Message {
+	return wire.Message{To: n, Type: t}
+}

@@ -18,7 +18,10 @@ func TestConfigReportsAllFaults(t *testing.T) {
 	if err == nil {
 		t.Fatal("valid")
 	}
-	for _, want := range []string{"node 0", "no log", "election timeout", "MaxAppendBytes", "MaxInflightMessages", "membership"} {
+
+	for _, want := range []string{
+		"node 0", "no log", "election timeout", "MaxAppendBytes", "MaxInflightMessages", "membership",
+	} {
 		if !strings.Contains(err.Error(), want) {
 			t.Errorf("%q is not in %q", want, err)
 		}
@@ -63,6 +66,7 @@ func TestRestore(t *testing.T) {
 	if len(b.applied) != 1 || b.applied[0].Index != 4 {
 		t.Fatalf("applied %v", b.applied)
 	}
+
 	b.step(wire.Message{Type: wire.MsgVote, From: 2, Term: 4, Index: 9, LogTerm: 4}).drain()
 	if m := b.sentOne(wire.MsgVoteReply, 2); !m.Reject {
 		t.Fatal("voted twice in a term, across a restart")
@@ -91,7 +95,12 @@ func TestRestoreFindsChangesTheStateMachineHolds(t *testing.T) {
 // Same seed and same calls, same output; another seed, other timeouts.
 func TestDeterminism(t *testing.T) {
 	campaigns := func(seed uint64) (at []int) {
-		c, err := New(Config{Self: 1, Seed: seed, Log: newMemoryLog(), Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}})
+		c, err := New(Config{
+			Self:       1,
+			Seed:       seed,
+			Log:        newMemoryLog(),
+			Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}},
+		})
 		must(t, err)
 		var rd Ready
 		for i := range 400 {
@@ -155,7 +164,11 @@ func TestAppendContinuity(t *testing.T) {
 // A read of the log that fails stops the core, is reported by Err, and answers all waiting reads.
 func TestBrokenLogEndsTheCore(t *testing.T) {
 	disk := newMemoryLog(1, 1, 1, 1)
-	b := openTestCore(t, Config{HardState: wire.HardState{Term: 1}, Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}}, disk)
+	b := openTestCore(
+		t,
+		Config{HardState: wire.HardState{Term: 1}, Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}},
+		disk,
+	)
 	b.follow(2, 1)
 	b.core.ReadIndex(5)
 	disk.err = errors.New("bad checksum")
@@ -165,10 +178,12 @@ func TestBrokenLogEndsTheCore(t *testing.T) {
 	if !errors.Is(b.core.Err(), disk.err) {
 		t.Fatalf("Err: %v", b.core.Err())
 	}
+
 	b.drain()
 	if len(b.reads) != 1 || b.reads[0].Context != 5 {
 		t.Fatalf("reads %v", b.reads)
 	}
+
 	wantCode(t, b.reads[0].Err, wire.CodeQuarantined)
 	_, _, err := b.core.Propose(nil)
 	wantCode(t, err, wire.CodeQuarantined)
@@ -184,8 +199,12 @@ func TestIllegalCallsPanic(t *testing.T) {
 	for name, call := range map[string]func(*testCore){
 		"token never handed out": func(b *testCore) { b.core.Persisted(99) },
 		"applied too far":        func(b *testCore) { b.core.Applied(99) },
-		"change of another kind": func(b *testCore) { _, _ = b.core.ApplyChange(wire.Entry{Index: 1, Kind: wire.EntryData}) },
-		"change not handed out":  func(b *testCore) { _, _ = b.core.ApplyChange(wire.Entry{Index: 99, Kind: wire.EntryChange}) },
+		"change of another kind": func(b *testCore) {
+			_, _ = b.core.ApplyChange(wire.Entry{Index: 1, Kind: wire.EntryData})
+		},
+		"change not handed out": func(b *testCore) {
+			_, _ = b.core.ApplyChange(wire.Entry{Index: 99, Kind: wire.EntryChange})
+		},
 	} {
 		func() {
 			defer func() {

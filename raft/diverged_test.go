@@ -10,7 +10,10 @@ import (
 // TestProofsOfDivergence: a message proves different histories only if no deposed leader could have sent it.
 func TestProofsOfDivergence(t *testing.T) {
 	follower := func() *testCore {
-		cfg := Config{HardState: wire.HardState{Term: 2, Commit: 3}, Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}}
+		cfg := Config{
+			HardState:  wire.HardState{Term: 2, Commit: 3},
+			Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}},
+		}
 		return openTestCore(t, cfg, newMemoryLog(1, 2, 2)).follow(2, 4)
 	}
 	leader := func() *testCore { return newTestCore(t, 1, 2, 3).leadAndCommit() }
@@ -38,11 +41,22 @@ func TestProofsOfDivergence(t *testing.T) {
 // Of five nodes, 2 holds entries 2 and 3 of term 1. Node 1 wins term 2 without them and stalls. The other three commit them in
 // term 3, and 2 learns that from a pre-vote, which raises no term. No disk has lost anything.
 func TestDeposedLeaderHasNotDiverged(t *testing.T) {
-	cfg := Config{HardState: wire.HardState{Term: 1, Commit: 1}, Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3, 4, 5}}}
+	cfg := Config{
+		HardState:  wire.HardState{Term: 1, Commit: 1},
+		Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3, 4, 5}},
+	}
 	leader := openTestCore(t, cfg, newMemoryLog(1)).lead()
 	cfg.Self = 2
 	follower := openTestCore(t, cfg, newMemoryLog(1, 1, 1))
-	follower.step(wire.Message{Type: wire.MsgPreVote, From: 3, Term: 4, Index: 3, LogTerm: 1, Commit: 3, HintTerm: 1}).wantCommit(3)
+	follower.step(wire.Message{
+		Type:     wire.MsgPreVote,
+		From:     3,
+		Term:     4,
+		Index:    3,
+		LogTerm:  1,
+		Commit:   3,
+		HintTerm: 1,
+	}).wantCommit(3)
 
 	follower.step(leader.tick(1).sentOne(wire.MsgHeartbeat, 2)).sync()
 	leader.step(follower.sentOne(wire.MsgHeartbeatReply, 1)).drain()

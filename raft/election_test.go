@@ -17,6 +17,7 @@ func TestVotesWaitForTheDisk(t *testing.T) {
 	if b.hard != (wire.HardState{Term: 1, Vote: 1}) {
 		t.Fatalf("hard state on its way: %+v", b.hard)
 	}
+
 	b.sync()
 	if len(b.sent(wire.MsgVote)) != 2 {
 		t.Fatalf("sent %+v", b.out)
@@ -30,8 +31,13 @@ func TestVotesWaitForTheDisk(t *testing.T) {
 	if m := b.sync().sentOne(wire.MsgVoteReply, 2); m.Reject || m.Term != 1 {
 		t.Fatalf("%+v", m)
 	}
+
 	// Asked once more: the vote is on disk, the answer the same. Asked by another: no.
-	b.clear().step(wire.Message{Type: wire.MsgVote, From: 2, Term: 1}).step(wire.Message{Type: wire.MsgVote, From: 3, Term: 1}).drain()
+	b.clear().step(wire.Message{
+		Type: wire.MsgVote,
+		From: 2,
+		Term: 1,
+	}).step(wire.Message{Type: wire.MsgVote, From: 3, Term: 1}).drain()
 	if b.sentOne(wire.MsgVoteReply, 2).Reject || !b.sentOne(wire.MsgVoteReply, 3).Reject {
 		t.Fatalf("%+v", b.out)
 	}
@@ -90,7 +96,11 @@ func TestVotesNeedALogAsLong(t *testing.T) {
 
 // Votes of an earlier term, of non-members and of learners do not count.
 func TestOnlyVotesOfThisElectionCount(t *testing.T) {
-	b := openTestCore(t, Config{Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3, 4, 5}, Learners: []wire.NodeID{6}}}, newMemoryLog())
+	b := openTestCore(
+		t,
+		Config{Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3, 4, 5}, Learners: []wire.NodeID{6}}},
+		newMemoryLog(),
+	)
 	b.becomeCandidate().sync()
 	b.core.becomeFollower(1, wire.NoNode)
 	b.becomeCandidate().sync().wantRole(Candidate, 2, wire.NoNode)
@@ -127,6 +137,7 @@ func TestLeaseOnVotes(t *testing.T) {
 	if len(b.out) != 0 {
 		t.Fatalf("sent %+v", b.out)
 	}
+
 	b.wantRole(Follower, 3, 2)
 	b.step(wire.Message{Type: wire.MsgVote, From: 3, Term: 4, Index: 50, LogTerm: 3, Context: transferContext}).sync()
 	if b.sentOne(wire.MsgVoteReply, 3).Reject {
@@ -134,7 +145,8 @@ func TestLeaseOnVotes(t *testing.T) {
 	}
 
 	b = newTestCore(t, 1, 2, 3).follow(2, 3)
-	b.core.elapsed = b.core.cfg.ElectionTicks // the leader no longer counts as alive, but our timeout has not passed
+	// the leader no longer counts as alive, but our timeout has not passed
+	b.core.elapsed = b.core.cfg.ElectionTicks
 	b.step(wire.Message{Type: wire.MsgPreVote, From: 3, Term: 4}).drain()
 	if m := b.sentOne(wire.MsgPreVoteReply, 3); m.Reject || m.Term != 4 {
 		t.Fatalf("%+v", m)
@@ -154,7 +166,12 @@ func TestPreVote(t *testing.T) {
 
 	b = newTestCore(t, 1, 2, 3).follow(2, 3)
 	b.tick(30)
-	b.step(wire.Message{Type: wire.MsgPreVoteReply, From: 3, Term: 7, Reject: true}).drain().wantRole(Follower, 7, wire.NoNode)
+	b.step(wire.Message{
+		Type:   wire.MsgPreVoteReply,
+		From:   3,
+		Term:   7,
+		Reject: true,
+	}).drain().wantRole(Follower, 7, wire.NoNode)
 }
 
 // A higher term in any reply makes a leader step down; a non-member's does not.
@@ -203,8 +220,12 @@ func TestCheckQuorum(t *testing.T) {
 	b := newTestCore(t, 1, 2, 3, 4, 5).leadAndCommit()
 	for range 3 * b.core.cfg.ElectionTicks {
 		b.tick(1)
-		b.step(wire.Message{Type: wire.MsgHeartbeatReply, From: 2}).step(wire.Message{Type: wire.MsgHeartbeatReply, From: 3})
+		b.step(wire.Message{
+			Type: wire.MsgHeartbeatReply,
+			From: 2,
+		}).step(wire.Message{Type: wire.MsgHeartbeatReply, From: 3})
 	}
+
 	b.wantRole(Leader, 1, 1)
 	for range b.core.cfg.ElectionTicks {
 		b.wantRole(Leader, 1, 1)
@@ -229,6 +250,7 @@ func TestHungDisk(t *testing.T) {
 			b.step(wire.Message{Type: wire.MsgHeartbeatReply, From: n})
 		}
 	}
+
 	b.wantRole(Follower, 1, wire.NoNode)
 	b.clear().tick(100)
 	b.core.Campaign()
@@ -242,7 +264,11 @@ func TestHungDisk(t *testing.T) {
 
 // A learner does not campaign, and votes when it is asked: a node that asks may know that it was promoted.
 func TestLearnerVotesWhenAsked(t *testing.T) {
-	b := openTestCore(t, Config{Self: 3, Membership: wire.Membership{Voters: []wire.NodeID{1, 2}, Learners: []wire.NodeID{3}}}, newMemoryLog())
+	b := openTestCore(
+		t,
+		Config{Self: 3, Membership: wire.Membership{Voters: []wire.NodeID{1, 2}, Learners: []wire.NodeID{3}}},
+		newMemoryLog(),
+	)
 	b.tick(200)
 	b.core.Campaign()
 	b.drain().wantRole(Follower, 0, wire.NoNode)
@@ -299,7 +325,10 @@ func TestLeaderGone(t *testing.T) {
 
 // A node whose term a peer has driven up to the maximum does not campaign, because the log store would refuse a higher term.
 func TestNoTermBeyondTheLast(t *testing.T) {
-	cfg := Config{Membership: wire.Membership{Voters: []wire.NodeID{1}}, HardState: wire.HardState{Term: wire.MaxNumber}}
+	cfg := Config{
+		Membership: wire.Membership{Voters: []wire.NodeID{1}},
+		HardState:  wire.HardState{Term: wire.MaxNumber},
+	}
 	b := openTestCore(t, cfg, newMemoryLog()).tick(50)
 	b.core.Campaign()
 	if b.core.term > wire.MaxNumber {
@@ -318,13 +347,22 @@ func TestRebuiltReplicaDoesNotElectItself(t *testing.T) {
 
 	// The log as the present leader has it: node 2 was added, node 1 removed and added again by the change at 5.
 	changes := []wire.ChangeSet{
-		wire.OneChange(wire.ChangeAddLearner, 2), wire.OneChange(wire.ChangePromote, 2), wire.OneChange(wire.ChangeRemove, 1),
-		wire.OneChange(wire.ChangeAddLearner, 1), wire.OneChange(wire.ChangePromote, 1),
+		wire.OneChange(wire.ChangeAddLearner, 2),
+		wire.OneChange(wire.ChangePromote, 2),
+		wire.OneChange(wire.ChangeRemove, 1),
+		wire.OneChange(wire.ChangeAddLearner, 1),
+		wire.OneChange(wire.ChangePromote, 1),
 	}
 	m := wire.Message{Type: wire.MsgAppend, From: 2, Term: 3}
 	for i, set := range changes {
-		m.Entries = append(m.Entries, wire.Entry{Index: wire.Index(i + 2), Term: 3, Kind: wire.EntryChange, Data: wire.AppendChangeSet(nil, &set)})
+		m.Entries = append(m.Entries, wire.Entry{
+			Index: wire.Index(i + 2),
+			Term:  3,
+			Kind:  wire.EntryChange,
+			Data:  wire.AppendChangeSet(nil, &set),
+		})
 	}
+
 	m.Commit = 6
 	rest := m.Entries[3:]
 	m.Entries = append([]wire.Entry{{Index: 1, Term: 3, Kind: wire.EntryEmpty}}, m.Entries[:3]...)

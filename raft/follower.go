@@ -27,10 +27,12 @@ func (c *Core) handleAppend(m wire.Message) error {
 	if !c.mayFollow(&m) {
 		return nil // it tries again with every answer to a heartbeat
 	}
+
 	c.incarnation = m.Context
 	if err := c.skipCommitted(&m); err != nil {
 		return err
 	}
+
 	match, err := c.log.matches(m.Index, m.LogTerm)
 	if err != nil {
 		c.fail(err)
@@ -40,16 +42,19 @@ func (c *Core) handleAppend(m wire.Message) error {
 		c.rejectAppend(m)
 		return nil
 	}
+
 	if err := c.appendNew(m.Entries); err != nil {
 		c.fail(err)
 		return nil
 	}
+
 	verified := m.Index + wire.Index(len(m.Entries))
 	c.verified = max(c.verified, verified)
 	c.setCommit(max(c.commit, min(m.Commit, verified)))
 	c.commitReadIndex()
 	if m.IsCommitNotice() {
-		return nil // the entries before it have their own acknowledgement, whose loss a heartbeat reveals
+		// the entries before it have their own acknowledgement, whose loss a heartbeat reveals
+		return nil
 	}
 	c.acknowledge(m.From, verified)
 	return nil
@@ -72,11 +77,13 @@ func (c *Core) skipCommitted(m *wire.Message) error {
 		}
 		return diverged(m, ErrMalformed, differsFromCommitted)
 	}
+
 	term, err := c.log.term(c.commit)
 	if err != nil {
 		c.fail(err)
 		return c.err
 	}
+
 	m.Index = c.commit
 	m.LogTerm = term
 	m.Entries = m.Entries[skip:]
@@ -108,6 +115,7 @@ func (c *Core) appendNew(entries []wire.Entry) error {
 		}
 		known++
 	}
+
 	if fresh := entries[known:]; len(fresh) > 0 {
 		c.log.append(fresh)
 		c.trackChanges(fresh)

@@ -67,6 +67,7 @@ func (b *testCore) drain() *testCore {
 			b.updates = append(b.updates, b.rd.Update)
 			b.disk.update(&b.rd.Update)
 		}
+
 		for _, e := range b.rd.Committed {
 			if e.Kind == wire.EntryChange {
 				_, err := b.core.ApplyChange(e)
@@ -199,9 +200,22 @@ func (b *testCore) follow(leader wire.NodeID, term wire.Term) *testCore {
 }
 
 // append hands over an append of leader in the present term.
-func (b *testCore) append(leader wire.NodeID, prev wire.Index, prevTerm wire.Term, commit wire.Index, entries ...wire.Entry) *testCore {
+func (b *testCore) append(
+	leader wire.NodeID,
+	prev wire.Index,
+	prevTerm wire.Term,
+	commit wire.Index,
+	entries ...wire.Entry,
+) *testCore {
 	b.t.Helper()
-	return b.step(wire.Message{Type: wire.MsgAppend, From: leader, Index: prev, LogTerm: prevTerm, Commit: commit, Entries: entries})
+	return b.step(wire.Message{
+		Type:    wire.MsgAppend,
+		From:    leader,
+		Index:   prev,
+		LogTerm: prevTerm,
+		Commit:  commit,
+		Entries: entries,
+	})
 }
 
 func (b *testCore) tick(n int) *testCore {
@@ -250,7 +264,12 @@ func wantCode(t testing.TB, err error, code wire.Code) *wire.Error {
 func (b *testCore) ackHeartbeat(nodes ...wire.NodeID) *testCore {
 	b.t.Helper()
 	for _, n := range nodes {
-		b.step(wire.Message{Type: wire.MsgHeartbeatReply, From: n, Context: b.core.reads.round, Index: b.core.commit}).drain()
+		b.step(wire.Message{
+			Type:    wire.MsgHeartbeatReply,
+			From:    n,
+			Context: b.core.reads.round,
+			Index:   b.core.commit,
+		}).drain()
 	}
 	return b
 }

@@ -39,6 +39,7 @@ func newHostile(t testing.TB, r *rand.Rand) *hostile {
 		disk.compact(2)
 		cfg.Applied = 2
 	}
+
 	h := &hostile{testCore: openTestCore(t, cfg, disk), r: r, asked: map[uint64]bool{}}
 	h.sync()
 	switch {
@@ -59,7 +60,8 @@ func (h *hostile) near(v uint64) uint64 {
 	case 1:
 		return math.MaxUint64 - h.r.Uint64N(3)
 	case 2:
-		return wire.MaxNumber>>h.r.UintN(2) - h.r.Uint64N(3) // MaxNumber is for terms, half of it for indexes
+		// MaxNumber is for terms, half of it for indexes
+		return wire.MaxNumber>>h.r.UintN(2) - h.r.Uint64N(3)
 	case 3:
 		return h.r.Uint64()
 	case 4, 5:
@@ -74,7 +76,10 @@ func (h *hostile) near(v uint64) uint64 {
 func (h *hostile) changes() wire.ChangeSet {
 	s := wire.ChangeSet{SetBase: h.r.UintN(8) == 0, Base: h.core.membership.Index}
 	for n := range wire.NodeID(1 + h.r.UintN(2)*h.r.UintN(4)) {
-		s.Changes = append(s.Changes, wire.Change{Kind: wire.ChangeKind(1 + h.r.UintN(4)), Node: 2*n + 1 + wire.NodeID(h.r.UintN(2))})
+		s.Changes = append(s.Changes, wire.Change{
+			Kind: wire.ChangeKind(1 + h.r.UintN(4)),
+			Node: 2*n + 1 + wire.NodeID(h.r.UintN(2)),
+		})
 	}
 	return s
 }
@@ -95,6 +100,7 @@ func (h *hostile) message() wire.Message {
 		m.Index = wire.Index(h.r.Uint64N(uint64(c.log.last()) + 1))
 		m.LogTerm, _ = c.log.term(m.Index)
 	}
+
 	if m.Type == wire.MsgSnapshot && h.r.UintN(2) == 0 { // something that we lack
 		m.Index = c.log.last() + 1 + wire.Index(h.r.Uint64N(8))
 	}
@@ -102,12 +108,18 @@ func (h *hostile) message() wire.Message {
 		prev, at := m.Index, max(m.LogTerm, 1)
 		for range h.r.UintN(5) {
 			prev++
-			e := wire.Entry{Index: prev, Term: at, Kind: wire.EntryKind(1 + h.r.UintN(2)), Data: make([]byte, h.r.UintN(150))}
+			e := wire.Entry{
+				Index: prev,
+				Term:  at,
+				Kind:  wire.EntryKind(1 + h.r.UintN(2)),
+				Data:  make([]byte, h.r.UintN(150)),
+			}
 			switch h.r.UintN(20) {
 			case 0:
 				e.Index += wire.Index(h.r.Uint64N(3))
 			case 1:
-				e.Kind = wire.EntryKind(4 * h.r.UintN(2)) // none, or a future one; the content of a change is the leader's responsibility
+				// none, or a future one; the content of a change is the leader's responsibility
+				e.Kind = wire.EntryKind(4 * h.r.UintN(2))
 			case 2, 3:
 				e.Term = wire.Term(h.near(uint64(c.term)))
 			case 4, 5:
@@ -168,6 +180,7 @@ func (h *hostile) act() {
 	case 20, 21:
 		h.snapshotCall()
 	}
+
 	switch h.r.UintN(4) {
 	case 0:
 		h.drain()
@@ -180,7 +193,11 @@ func (h *hostile) act() {
 // snapshotCall makes one of a host's calls about snapshots, in any legal order.
 func (h *hostile) snapshotCall() {
 	c := h.core
-	s := wire.Snapshot{Index: c.commit + wire.Index(1+h.r.Uint64N(6)), Term: wire.Term(1 + h.r.Uint64N(uint64(c.term)+1)), Membership: c.membership}
+	s := wire.Snapshot{
+		Index:      c.commit + wire.Index(1+h.r.Uint64N(6)),
+		Term:       wire.Term(1 + h.r.Uint64N(uint64(c.term)+1)),
+		Membership: c.membership,
+	}
 	n, report := wire.NodeID(h.r.UintN(6)), SnapshotReport(h.r.UintN(5))
 	switch h.r.UintN(8) {
 	case 0, 5, 6:
@@ -209,10 +226,12 @@ func (h *hostile) check() {
 		}
 		delete(h.asked, r.Context)
 	}
+
 	h.clear()
 	if len(h.asked) != h.core.ownReads() {
 		h.t.Fatalf("%d reads asked and without an answer, the core has %d", len(h.asked), h.core.ownReads())
 	}
+
 	for i := range h.core.lead.followers {
 		f := &h.core.lead.followers[i]
 		if f.Match() >= f.Next() || f.Match() > h.core.log.last() || f.Next() > h.core.log.last()+1 {
@@ -245,11 +264,13 @@ func TestHostilePeers(t *testing.T) {
 	if testing.Short() {
 		runs = 100
 	}
+
 	for seed := range uint64(runs) {
 		h := newHostile(t, rand.New(rand.NewPCG(seed, 9)))
 		for step := 0; step < 400 && h.core.term < wire.MaxNumber/2 && h.core.err == nil; step++ {
 			h.act()
 		}
+
 		for range 2 * h.core.cfg.ElectionTicks {
 			h.tick(1)
 		}
@@ -257,6 +278,7 @@ func TestHostilePeers(t *testing.T) {
 		if len(h.asked) != 0 {
 			t.Fatalf("seed %d: reads %v have no answer", seed, h.asked)
 		}
+
 		for i := range roles {
 			roles[i] += h.roles[i]
 		}
@@ -264,6 +286,7 @@ func TestHostilePeers(t *testing.T) {
 		installs += h.installs
 		slept += h.slept
 	}
+
 	for i, n := range roles {
 		if n < runs {
 			t.Errorf("only %d steps as %s: the test does not reach it", n, Role(i))

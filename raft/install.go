@@ -53,6 +53,7 @@ func (c *Core) handleSnapshot(m wire.Message) error {
 		c.acknowledge(m.From, c.commit)
 		return nil
 	}
+
 	inLog, err := c.commitIfInLog(m.Index, m.LogTerm)
 	switch {
 	case err != nil:
@@ -80,6 +81,7 @@ func (c *Core) AnnounceCommitted(m wire.Message) error {
 	if err := c.validateMessage(&m); err != nil || c.leader != wire.NoNode || m.Index <= c.commit {
 		return err
 	}
+
 	c.Wake()
 	if m.Term > c.term {
 		c.becomeFollower(m.Term, wire.NoNode)
@@ -137,6 +139,7 @@ func (c *Core) installable(s *wire.Snapshot) error {
 	case s.Term == 0 || s.Term > c.term || s.Membership.Index > s.Index || membership.Validate(&s.Membership) != nil:
 		return ErrMalformed
 	}
+
 	inLog, err := c.commitIfInLog(s.Index, s.Term)
 	switch {
 	case err != nil:
@@ -160,7 +163,11 @@ func (c *Core) Installed() {
 	if c.err != nil {
 		return
 	}
-	assert.That(c.role != Leader && s.Index > c.apply.handedOut, "I18: a snapshot is installed behind what was handed out")
+
+	assert.That(
+		c.role != Leader && s.Index > c.apply.handedOut,
+		"I18: a snapshot is installed behind what was handed out",
+	)
 	inLog, err := c.commitIfInLog(s.Index, s.Term)
 	if err == nil && !inLog && s.Index <= c.commit {
 		err = fmt.Errorf("%w: snapshot %d of term %d is not what is committed here", ErrInconsistent, s.Index, s.Term)
@@ -172,6 +179,7 @@ func (c *Core) Installed() {
 	if !inLog {
 		c.resetLog(&s)
 	}
+
 	c.apply.skipTo(s.Index)
 	if s.Membership.Index > c.membership.Index {
 		c.setMembership(s.Membership)

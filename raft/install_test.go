@@ -12,7 +12,11 @@ import (
 // applied, and 4 to 8 of term 2, which nobody else may have.
 func laggingFollower(t *testing.T) *testCore {
 	t.Helper()
-	cfg := Config{Self: 2, Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}, HardState: wire.HardState{Term: 2, Commit: 1}}
+	cfg := Config{
+		Self:       2,
+		Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}},
+		HardState:  wire.HardState{Term: 2, Commit: 1},
+	}
 	b := openTestCore(t, cfg, newMemoryLog(1, 1, 1, 2, 2, 2, 2, 2))
 	return b.follow(1, 4)
 }
@@ -39,25 +43,32 @@ func TestInstall(t *testing.T) {
 	if len(b.out) != 0 || !b.core.WantsSnapshot(6) || b.core.WantsSnapshot(7) {
 		t.Fatalf("said %v", b.out)
 	}
+
 	b.beginInstall(snapshotAt(6, 3))
 	b.core.Installed()
 	b.drain()
 	if len(b.updates) != 1 || len(b.out) != 0 {
 		t.Fatalf("updates %+v, said %v before the disk", b.updates, b.out)
 	}
+
 	u := b.updates[0]
-	if u.ResetTo != 6 || u.ResetTerm != 3 || !u.SetMembership || u.Membership.Index != 5 || len(u.Membership.Voters) != 4 ||
+	if u.ResetTo != 6 || u.ResetTerm != 3 || !u.SetMembership || u.Membership.Index != 5 ||
+		len(u.Membership.Voters) != 4 ||
 		!u.SetHardState || u.HardState != (wire.HardState{Term: 4, Commit: 6}) {
 		t.Fatalf("%+v", u)
 	}
+
 	b.sync()
 	if m := b.sentOne(wire.MsgAppendReply, 1); m.Reject || m.Index != 6 {
 		t.Fatalf("%+v", m)
 	}
+
 	s := b.core.Status()
-	if s.Commit != 6 || s.Applied != 6 || s.Handed != 6 || s.Last != 6 || s.Durable != 6 || s.Membership.Index != 5 || len(b.applied) != 0 {
+	if s.Commit != 6 || s.Applied != 6 || s.Handed != 6 || s.Last != 6 || s.Durable != 6 ||
+		s.Membership.Index != 5 || len(b.applied) != 0 {
 		t.Fatalf("%+v, applied %v", s, b.applied)
 	}
+
 	b.clear().append(1, 6, 3, 7, entry(7, 4)).sync()
 	if len(b.applied) != 1 || b.applied[0].Index != 7 || b.sentOne(wire.MsgAppendReply, 1).Index != 7 {
 		t.Fatalf("applied %v", b.applied)
@@ -70,10 +81,12 @@ func TestSnapshotNotNeeded(t *testing.T) {
 	if m := b.sentOne(wire.MsgAppendReply, 1); m.Index != 1 {
 		t.Fatalf("%+v", m)
 	}
+
 	b.clear().step(snapshotMsg(3, 1)).sync()
 	if m := b.sentOne(wire.MsgAppendReply, 1); m.Index != 3 || b.core.commit != 3 || b.core.log.last() != 8 {
 		t.Fatalf("%+v, commit %d, last %d", m, b.core.commit, b.core.log.last()) // The suffix stays
 	}
+
 	for _, i := range []wire.Index{1, 3, 6} {
 		if b.core.WantsSnapshot(i) {
 			t.Errorf("wants %d", i)
@@ -82,12 +95,15 @@ func TestSnapshotNotNeeded(t *testing.T) {
 	if err := b.core.BeginInstall(snapshotAt(3, 1)); !errors.Is(err, ErrSnapshotOld) {
 		t.Errorf("equal: %v", err)
 	}
+
 	if err := b.core.BeginInstall(snapshotAt(6, 3)); !errors.Is(err, ErrNotAnnounced) {
 		t.Errorf("not announced: %v", err)
 	}
 	b.step(snapshotMsg(9, 3))
 	for name, s := range map[string]wire.Snapshot{
-		"no term": {Index: 6}, "term above": {Index: 6, Term: 5}, "membership above": {Index: 6, Term: 3, Membership: wire.Membership{Index: 7}},
+		"no term":              {Index: 6},
+		"term above":           {Index: 6, Term: 5},
+		"membership above":     {Index: 6, Term: 3, Membership: wire.Membership{Index: 7}},
 		"membership malformed": {Index: 6, Term: 3, Membership: wire.Membership{Voters: []wire.NodeID{2, 1}}},
 	} {
 		if err := b.core.BeginInstall(s); !errors.Is(err, ErrMalformed) {
@@ -104,10 +120,12 @@ func TestNothingHappensDuringInstall(t *testing.T) {
 	if b.core.commit != 3 || len(b.applied) != 0 {
 		t.Fatalf("commit %d, applied %v", b.core.commit, b.applied)
 	}
+
 	b.clear().step(wire.Message{Type: wire.MsgTimeoutNow, From: 1}).drain()
 	if m := b.sentOne(wire.MsgHeartbeatReply, 1); !m.Reject {
 		t.Fatalf("%+v", m)
 	}
+
 	b.core.Campaign()
 	b.tick(3 * b.core.cfg.ElectionTicks)
 	b.wantRole(Follower, 4, 1)
@@ -137,6 +155,7 @@ func TestSecondSnapshotDuringInstall(t *testing.T) {
 	if !errors.Is(err, ErrInstalling) || b.core.WantsSnapshot(9) {
 		t.Fatalf("second one: %v", err)
 	}
+
 	b.core.Installed()
 	b.drain()
 	first := b.token
@@ -148,6 +167,7 @@ func TestSecondSnapshotDuringInstall(t *testing.T) {
 	if len(b.out) != 0 || b.core.Status().Durable != 0 {
 		t.Fatalf("the first write vouches for the second snapshot: %v, durable %d", b.out, b.core.Status().Durable)
 	}
+
 	b.sync()
 	if m := b.out[len(b.out)-1]; m.Index != 9 || b.core.log.durable != 9 {
 		t.Fatalf("%+v", b.out)
@@ -215,12 +235,14 @@ func TestLogBelowTheSnapshot(t *testing.T) {
 			t.Errorf("term of %d: %v", i, err)
 		}
 	}
+
 	if term, err := b.core.log.term(6); term != 3 || err != nil {
 		t.Errorf("term at the snapshot: %d, %v", term, err)
 	}
 	if _, err := b.core.log.slice(nil, 6, 7, 100); !errors.Is(err, wire.ErrCompacted) {
 		t.Errorf("entry at the snapshot: %v", err)
 	}
+
 	b.clear().append(1, 2, 1, 2, entry(3, 1)).sync() // a late one from before the install
 	if m := b.sentOne(wire.MsgAppendReply, 1); m.Reject || m.Index != 6 {
 		t.Fatalf("%+v", m)
@@ -236,15 +258,18 @@ func TestSnapshotTerms(t *testing.T) {
 	if reply := b.sentOne(wire.MsgHeartbeatReply, 3); reply.Term != 4 || b.core.WantsSnapshot(6) {
 		t.Fatalf("%+v", reply)
 	}
+
 	m.Term = 9
 	b.clear().step(m).wantRole(Follower, 9, 3)
 	if !b.core.WantsSnapshot(6) {
 		t.Error("does not want what the leader announces")
 	}
+
 	err := b.tryStep(wire.Message{Type: wire.MsgSnapshot, From: 1, Index: 6, LogTerm: 3})
 	if !errors.Is(err, ErrTwoLeaders) {
 		t.Errorf("from somebody else in the same term: %v", err)
 	}
+
 	for name, bad := range map[string]wire.Message{
 		"no index": {LogTerm: 1}, "no term": {Index: 4}, "term above": {Index: 4, LogTerm: 10},
 	} {
@@ -253,6 +278,7 @@ func TestSnapshotTerms(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
+
 	c := newTestCore(t, 1, 2, 3).leadAndCommit()
 	err = c.tryStep(wire.Message{Type: wire.MsgSnapshot, From: 2, Index: 6, LogTerm: 1})
 	if !errors.Is(err, ErrTwoLeaders) {
@@ -272,6 +298,7 @@ func TestMoveToAfterACrash(t *testing.T) {
 	if _, err := New(cfg); !errors.Is(err, ErrInconsistent) {
 		t.Fatalf("machine ahead of the log: %v", err)
 	}
+
 	u := MoveTo(testGroup, cfg.HardState, s, 4)
 	if u.HardState != (wire.HardState{Term: 4, Commit: 9}) || u.ResetTo != 9 || !u.SetMembership {
 		t.Fatalf("%+v", u)
@@ -279,6 +306,7 @@ func TestMoveToAfterACrash(t *testing.T) {
 	if same := MoveTo(testGroup, wire.HardState{Term: 4, Vote: 3}, s, 4); same.HardState.Vote != 3 {
 		t.Fatalf("the vote of term 4 is forgotten: %+v", same.HardState)
 	}
+
 	disk.update(&u)
 	cfg.HardState, cfg.Membership = u.HardState, u.Membership
 	b := openTestCore(t, cfg, disk)

@@ -34,7 +34,9 @@ func (b *testCore) ackFrom(list ...wire.NodeID) *testCore {
 }
 
 func replace(removed, promoted wire.NodeID) wire.ChangeSet {
-	return wire.ChangeSet{Changes: []wire.Change{{Kind: wire.ChangeRemove, Node: removed}, {Kind: wire.ChangePromote, Node: promoted}}}
+	return wire.ChangeSet{
+		Changes: []wire.Change{{Kind: wire.ChangeRemove, Node: removed}, {Kind: wire.ChangePromote, Node: promoted}},
+	}
 }
 
 // jointMembership is a joint configuration on its way from 1, 2, 3 to 1, 4, 5; 3 stays as a learner.
@@ -43,7 +45,11 @@ var jointMembership = wire.Membership{Index: 1, Voters: nodes{1, 4, 5}, Outgoing
 // openJoint makes core 1 of a group that is in jointMembership, with one entry in its log.
 func openJoint(t testing.TB) *testCore {
 	disk := newMemoryLog(1)
-	return openTestCore(t, Config{HardState: wire.HardState{Term: 1, Commit: 1}, Membership: jointMembership, Applied: 1}, disk)
+	return openTestCore(
+		t,
+		Config{HardState: wire.HardState{Term: 1, Commit: 1}, Membership: jointMembership, Applied: 1},
+		disk,
+	)
 }
 
 // A set of several voters goes through a joint configuration, which the leader leaves without being asked, by an entry
@@ -52,7 +58,11 @@ func TestSeveralVotersAtOnce(t *testing.T) {
 	start := wire.Membership{Voters: nodes{1, 2, 3}, Learners: nodes{4, 5}}
 	b := openTestCore(t, Config{Membership: start}, newMemoryLog()).leadAndCommit()
 	set := replace(2, 4)
-	set.Changes = append(set.Changes, wire.Change{Kind: wire.ChangeDemote, Node: 3}, wire.Change{Kind: wire.ChangePromote, Node: 5})
+	set.Changes = append(
+		set.Changes,
+		wire.Change{Kind: wire.ChangeDemote, Node: 3},
+		wire.Change{Kind: wire.ChangePromote, Node: 5},
+	)
 	must(t, b.proposeSet(set))
 	b.sync().ackFrom(2) // by the old membership: 1 and 2 of 1, 2, 3
 	joint := wire.Membership{Index: 2, Voters: nodes{1, 4, 5}, Outgoing: nodes{1, 2, 3}, Demoted: nodes{3}}
@@ -60,6 +70,7 @@ func TestSeveralVotersAtOnce(t *testing.T) {
 	if b.core.log.last() != 3 {
 		t.Fatalf("log ends at %d, want the entry that leaves at 3", b.core.log.last())
 	}
+
 	wantCode(t, b.proposeChange(wire.ChangeAddLearner, 6), wire.CodeOverloaded)
 	b.ackFrom(2, 3).wantCommit(2)
 	b.ackFrom(4).wantCommit(3) // 4 is a majority of the incoming, with 1
@@ -74,8 +85,18 @@ func TestSeveralVotersAtOnce(t *testing.T) {
 
 // A set that moves one voter takes effect at once, whatever it does to learners.
 func TestOneVoterAndLearnersAtOnce(t *testing.T) {
-	b := openTestCore(t, Config{Membership: wire.Membership{Voters: nodes{1, 2, 3}, Learners: nodes{4}}}, newMemoryLog()).leadAndCommit()
-	set := wire.ChangeSet{Changes: []wire.Change{{Kind: wire.ChangePromote, Node: 4}, {Kind: wire.ChangeAddLearner, Node: 6}, {Kind: wire.ChangeAddLearner, Node: 5}}}
+	b := openTestCore(
+		t,
+		Config{Membership: wire.Membership{Voters: nodes{1, 2, 3}, Learners: nodes{4}}},
+		newMemoryLog(),
+	).leadAndCommit()
+	set := wire.ChangeSet{
+		Changes: []wire.Change{
+			{Kind: wire.ChangePromote, Node: 4},
+			{Kind: wire.ChangeAddLearner, Node: 6},
+			{Kind: wire.ChangeAddLearner, Node: 5},
+		},
+	}
 	must(t, b.proposeSet(set))
 	b.sync().ackFrom(2)
 	b.wantMembership(wire.Membership{Index: 2, Voters: nodes{1, 2, 3, 4}, Learners: nodes{5, 6}})
@@ -121,6 +142,7 @@ func TestJointElectionNeedsBothHalves(t *testing.T) {
 			t.Errorf("granted by %v, refused by %v: %s, want %s", test.granted, test.refused, b.core.role, test.want)
 		}
 	}
+
 	b := openJoint(t).becomeCandidate().sync()
 	for _, n := range []wire.NodeID{4, 5} {
 		b.step(wire.Message{Type: wire.MsgVoteReply, From: n})
@@ -143,10 +165,12 @@ func TestJointReadsAndLeaseNeedBothHalves(t *testing.T) {
 	if len(b.reads) != 0 {
 		t.Fatal("confirmed by the incoming half")
 	}
+
 	b.step(wire.Message{Type: wire.MsgHeartbeatReply, From: 3, Context: round}).drain()
 	if len(b.reads) != 1 || b.reads[0].Err != nil {
 		t.Fatalf("reads %+v", b.reads)
 	}
+
 	for range b.core.cfg.ElectionTicks - 1 {
 		b.tick(1)
 		for _, n := range []wire.NodeID{2, 3} {
@@ -164,11 +188,13 @@ func TestNewLeaderLeaves(t *testing.T) {
 	if b.core.log.last() != 2 {
 		t.Fatalf("log ends at %d before anything is committed", b.core.log.last())
 	}
+
 	must(t, b.ack(3, 1).core.TransferTo(3))
 	b.ackFrom(2, 4).wantCommit(2)
 	if b.core.log.last() != 2 {
 		t.Fatalf("log ends at %d while leadership is handed over", b.core.log.last())
 	}
+
 	for range b.core.cfg.ElectionTicks {
 		b.tick(1)
 		for _, n := range []wire.NodeID{2, 3, 4} {
@@ -183,16 +209,22 @@ func TestNewLeaderLeaves(t *testing.T) {
 // removed or demoted, it does not campaign any more.
 func TestLeaderThatDoesNotStay(t *testing.T) {
 	for _, kind := range []wire.ChangeKind{wire.ChangeRemove, wire.ChangeDemote} {
-		b := openTestCore(t, Config{Membership: wire.Membership{Voters: nodes{1, 2, 3}, Learners: nodes{4}}}, newMemoryLog()).leadAndCommit()
+		b := openTestCore(
+			t,
+			Config{Membership: wire.Membership{Voters: nodes{1, 2, 3}, Learners: nodes{4}}},
+			newMemoryLog(),
+		).leadAndCommit()
 		set := wire.ChangeSet{Changes: []wire.Change{{Kind: kind, Node: 1}, {Kind: wire.ChangePromote, Node: 4}}}
 		must(t, b.proposeSet(set))
 		b.sync().ackFrom(2).wantRole(Leader, 1, 1)
-		b.clear().ackFrom(2).wantRole(Leader, 1, 1) // 1 and 2 are a majority of the old voters, but only one of 2, 3, 4
+		// 1 and 2 are a majority of the old voters, but only one of 2, 3, 4
+		b.clear().ackFrom(2).wantRole(Leader, 1, 1)
 		b.ackFrom(4).wantRole(Follower, 1, wire.NoNode)
 		m := b.core.Status().Membership
 		if m.Joint() || m.IsVoter(1) || m.IsLearner(1) != (kind == wire.ChangeDemote) {
 			t.Fatalf("%+v", m)
 		}
+
 		notified := map[wire.NodeID]wire.Index{}
 		for _, m := range b.out {
 			notified[m.To] = max(notified[m.To], m.Commit)
@@ -200,6 +232,7 @@ func TestLeaderThatDoesNotStay(t *testing.T) {
 		if notified[2] != 3 || notified[4] != 3 {
 			t.Errorf("told %v of what is committed, want 3", notified)
 		}
+
 		b.clear().tick(100)
 		if len(b.out) != 0 {
 			t.Errorf("it says %+v", b.out)
@@ -214,7 +247,8 @@ func TestChangeForAnotherMembership(t *testing.T) {
 	set.SetBase = true // the index of the initial membership: 0
 	must(t, b.proposeSet(set))
 	b.sync().ackFrom(2)
-	for _, n := range []wire.NodeID{4, 5} { // the same again, and another one computed from the same
+	// the same again, and another one computed from the same
+	for _, n := range []wire.NodeID{4, 5} {
 		set.Changes[0].Node = n
 		err := b.proposeSet(set)
 		wantCode(t, err, wire.CodeConflict)
@@ -236,7 +270,12 @@ func TestIllegalSetsAppliedChangeNothing(t *testing.T) {
 	for i, set := range []wire.ChangeSet{leave, stale, enter, again, enter, leave, leave} {
 		disk.entries = append(disk.entries, changeEntry(wire.Index(i+1), 1, &set))
 	}
-	b := openTestCore(t, Config{HardState: wire.HardState{Term: 1, Commit: 7}, Membership: wire.Membership{Voters: nodes{1, 2, 3}}}, disk)
+
+	b := openTestCore(
+		t,
+		Config{HardState: wire.HardState{Term: 1, Commit: 7}, Membership: wire.Membership{Voters: nodes{1, 2, 3}}},
+		disk,
+	)
 	before := wire.Membership{Voters: nodes{1, 2, 3}}
 	joint := wire.Membership{Voters: nodes{1, 2, 4}, Outgoing: nodes{1, 2, 3}}
 	after := wire.Membership{Voters: nodes{1, 2, 4}}
@@ -269,7 +308,8 @@ func TestRestartInTheMiddleOfAnExchange(t *testing.T) {
 				b.core.Campaign()
 				want := max(stored, applied)
 				if steps[want].Index < steps[commit].Index && b.core.role != Follower {
-					t.Errorf("commit %d, stored %d, applied %d: campaigns with %+v", commit, stored, applied, b.core.membership)
+					t.Errorf("commit %d, stored %d, applied %d: campaigns with %+v",
+						commit, stored, applied, b.core.membership)
 				}
 				b.sync()
 				if d := cmp.Diff(steps[commit], b.core.Status().Membership); d != "" {
@@ -311,7 +351,12 @@ func TestSetsThatWouldStopTheGroup(t *testing.T) {
 			t.Errorf("%s: %v, want %s", test.name, err, test.want)
 		}
 	}
-	b := openTestCore(t, Config{Membership: wire.Membership{Voters: nodes{1, 2, 3}, Learners: nodes{4, 5}}}, newMemoryLog()).lead()
+
+	b := openTestCore(
+		t,
+		Config{Membership: wire.Membership{Voters: nodes{1, 2, 3}, Learners: nodes{4, 5}}},
+		newMemoryLog(),
+	).lead()
 	b.ackFrom(2, 3, 4)
 	wantCode(t, b.proposeSet(promote(4, 5)), wire.CodeOverloaded) // 5 has never answered
 	must(t, b.ackFrom(5).proposeSet(promote(4, 5)))
@@ -330,7 +375,11 @@ func TestAddWithOneDown(t *testing.T) {
 
 // Without a majority a change changes nothing, however long it waits; a majority of only the incoming half is not enough either.
 func TestNoChangeWithoutAMajority(t *testing.T) {
-	b := openTestCore(t, Config{Membership: wire.Membership{Voters: nodes{1, 2, 3}, Learners: nodes{4, 5}}}, newMemoryLog()).leadAndCommit()
+	b := openTestCore(
+		t,
+		Config{Membership: wire.Membership{Voters: nodes{1, 2, 3}, Learners: nodes{4, 5}}},
+		newMemoryLog(),
+	).leadAndCommit()
 	set := replace(2, 4)
 	set.Changes = append(set.Changes, replace(3, 5).Changes...)
 	must(t, b.proposeSet(set))

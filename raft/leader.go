@@ -65,7 +65,10 @@ func (l *leadership) releaseUncommitted(log *raftLog, from, to wire.Index) {
 	for i := max(from+1, l.termStart); i <= to; i++ {
 		l.uncommitted -= log.tail[i-log.tailOffset-1].Size()
 	}
-	assert.That(l.uncommitted >= 0 && (to < log.last() || l.uncommitted == 0), "I9: sizes of uncommitted entries do not add up")
+	assert.That(
+		l.uncommitted >= 0 && (to < log.last() || l.uncommitted == 0),
+		"I9: sizes of uncommitted entries do not add up",
+	)
 }
 
 // becomeLeader makes the winner of an election leader and appends an empty entry. Once that is committed, so is everything before
@@ -104,7 +107,10 @@ func (c *Core) syncFollowers() {
 			c.lead.followers = append(c.lead.followers, f)
 		}
 	}
-	slices.SortFunc(c.lead.followers, func(a, b progress.Follower) int { return cmp.Compare(a.Node(), b.Node()) })
+
+	slices.SortFunc(c.lead.followers, func(a, b progress.Follower) int {
+		return cmp.Compare(a.Node(), b.Node())
+	})
 	c.lead.dirty = true
 }
 
@@ -187,11 +193,13 @@ func (c *Core) tickLeader() {
 		c.becomeFollower(c.term, wire.NoNode)
 		return
 	}
+
 	c.tickTransfer()
 	if c.elapsed >= c.cfg.ElectionTicks {
 		c.elapsed = 0
 		c.repeatSnapshotNeeds()
 	}
+
 	c.lead.sinceHeartbeat++
 	if int(c.lead.sinceHeartbeat) >= c.cfg.HeartbeatTicks {
 		c.sendHeartbeats()
@@ -229,10 +237,12 @@ func (c *Core) handleHeartbeatReply(m wire.Message) error {
 	if m.Context > c.reads.round {
 		return refuse(&m, ErrMalformed, "answers a read round that never was")
 	}
+
 	f.Heard()
 	if m.Context > f.Round() {
 		f.Late = m.Context <= c.quorumValue(m.Context, (*progress.Follower).Round)
 	}
+
 	f.AnsweredRound(m.Context)
 	f.Regards(m.Index) // records the follower's commit index
 	c.confirmReads()
@@ -244,8 +254,10 @@ func (c *Core) handleHeartbeatReply(m wire.Message) error {
 		c.leaveSnapshot(f, m.Index)
 		return nil
 	}
+
 	stalled := f.Alive()
-	behind := f.State() == progress.Replicate && m.Index < min(f.Told(), f.Match()) // Told is the last commit index sent
+	// Told is the last commit index sent
+	behind := f.State() == progress.Replicate && m.Index < min(f.Told(), f.Match())
 	if stalled || behind {
 		c.sendEmpty(f)
 	}

@@ -51,7 +51,13 @@ func openLog(r LogReader) (raftLog, error) {
 	if err != nil {
 		return raftLog{}, fmt.Errorf("term of last entry %d: %w", last, err)
 	}
-	return raftLog{reader: r, tailOffset: last, tailOffsetTerm: term, durable: last, submitted: last}, nil
+	return raftLog{
+		reader:         r,
+		tailOffset:     last,
+		tailOffsetTerm: term,
+		durable:        last,
+		submitted:      last,
+	}, nil
 }
 
 // first returns the index at which the log begins.
@@ -132,9 +138,13 @@ func (l *raftLog) slice(dst []wire.Entry, lo, hi wire.Index, maxBytes int) ([]wi
 		if err != nil {
 			return dst, fmt.Errorf("read entries [%d, %d): %w", lo, min(hi, l.tailOffset+1), err)
 		}
-		assert.That(len(entries) > len(dst) && entries[len(dst)].Index == lo, "I4: reader answers other entries than asked for")
+		assert.That(
+			len(entries) > len(dst) && entries[len(dst)].Index == lo,
+			"I4: reader answers other entries than asked for",
+		)
 		return entries, nil
 	}
+
 	part := l.tail[lo-l.tailOffset-1 : hi-l.tailOffset-1]
 	n, bytes := 0, 0
 	for n < len(part) && (n == 0 || bytes+part[n].Size() <= maxBytes) {
@@ -207,6 +217,7 @@ func (l *raftLog) truncate(i wire.Index) error {
 		n := keep - l.tailOffset
 		l.tail = l.tail[:n:n]
 	}
+
 	l.durable = min(l.durable, keep)
 	l.submitted = min(l.submitted, keep)
 	for k := range l.batches {
@@ -250,7 +261,10 @@ func (l *raftLog) persisted(t Token) {
 		n++
 	}
 	l.batches = append(l.batches[:0], l.batches[n:]...)
-	assert.That(l.tailOffset <= max(l.durable, l.snapshotIndex) && l.durable <= l.submitted && l.submitted <= l.last(), "I7: log marks out of order")
+	assert.That(
+		l.tailOffset <= max(l.durable, l.snapshotIndex) && l.durable <= l.submitted && l.submitted <= l.last(),
+		"I7: log marks out of order",
+	)
 }
 
 // tokenFor returns the token that makes the entry at i durable: 0 if it already is, next if it is in no batch yet.

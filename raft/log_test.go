@@ -62,6 +62,7 @@ func (l *memoryLog) Entries(dst []wire.Entry, lo, hi wire.Index, maxBytes int) (
 	case hi > last+1:
 		return dst, wire.ErrUnavailable
 	}
+
 	bytes := 0
 	for i := lo; i < hi; i++ {
 		e := l.entries[i-l.first]
@@ -190,6 +191,7 @@ func TestHandedOutEntriesNeverChange(t *testing.T) {
 			}
 		}
 	}
+
 	for _, h := range all {
 		for i := range h.alias {
 			a, b := &h.alias[i], &h.copied[i]
@@ -231,20 +233,24 @@ func TestLogAgainstSlice(t *testing.T) {
 		case 7:
 			l.shrink()
 		}
+
 		if l.last() != wire.Index(len(model)) {
 			t.Fatalf("last %d, want %d", l.last(), len(model))
 		}
 		if len(model) == 0 {
 			continue
 		}
+
 		i := wire.Index(r.Uint64N(uint64(len(model)))) + 1
 		if got, err := l.term(i); err != nil || got != model[i-1].Term {
 			t.Fatalf("term of %d: %d, %v, want %d", i, got, err, model[i-1].Term)
 		}
+
 		part, err := l.slice(nil, i, l.last()+1, 200)
 		if err != nil || len(part) == 0 || part[0].Term != model[i-1].Term || part[0].Index != i {
 			t.Fatalf("slice from %d: %v, %v", i, part, err)
 		}
+
 		want := wire.Index(0)
 		lo := wire.Index(r.Uint64N(uint64(i)))
 		for want = i; want > lo && model[want-1].Term > term-1; want-- {
@@ -253,6 +259,7 @@ func TestLogAgainstSlice(t *testing.T) {
 			t.Fatalf("last in (%d, %d] not after term %d: %d, %v, want %d", lo, i, term-1, got, err, want)
 		}
 	}
+
 	sum := 0
 	for i := range l.tail {
 		sum += l.tail[i].Size()

@@ -68,7 +68,10 @@ func (p *persistence) tick() {
 
 // setTermAndVote changes term and vote. It drops the held messages of older terms.
 func (c *Core) setTermAndVote(term wire.Term, vote wire.NodeID) {
-	assert.That(term > c.term || (term == c.term && c.vote == wire.NoNode), "I16: term falls or vote changes within a term")
+	assert.That(
+		term > c.term || (term == c.term && c.vote == wire.NoNode),
+		"I16: term falls or vote changes within a term",
+	)
 	if term > c.term {
 		c.persist.drop(func(m *wire.Message) bool { return m.Term < term })
 	}
@@ -98,15 +101,22 @@ func (c *Core) takeUpdate(rd *Ready) {
 	if !c.persist.dirty && len(entries) == 0 && !c.log.resetPending && c.persist.compact == 0 && !c.persist.commit {
 		return
 	}
+
 	c.persist.commit = false
 	c.persist.issued++
 	t := c.persist.issued
 	rd.Token = t
-	rd.Update = wire.LogUpdate{Group: c.group, SetHardState: true, HardState: c.hardState(), Entries: entries}
+	rd.Update = wire.LogUpdate{
+		Group:        c.group,
+		SetHardState: true,
+		HardState:    c.hardState(),
+		Entries:      entries,
+	}
 	if c.log.resetPending {
 		rd.Update.ResetTo = c.log.snapshotIndex
 		rd.Update.ResetTerm = c.log.tailOffsetTerm
 	}
+
 	rd.Update.CompactTo = c.persist.compact
 	c.persist.compact = 0
 	if c.persist.membership {

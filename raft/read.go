@@ -74,7 +74,12 @@ func (c *Core) handleReadIndex(m wire.Message) error {
 	if c.reads.waitingCount() >= maxWaitingReads {
 		return c.refuseReadIndex(m)
 	}
-	c.reads.waiting = append(c.reads.waiting, readRequest{from: m.From, counts: m.SenderCounts(), context: m.Context, since: c.ticks})
+	c.reads.waiting = append(c.reads.waiting, readRequest{
+		from:    m.From,
+		counts:  m.SenderCounts(),
+		context: m.Context,
+		since:   c.ticks,
+	})
 	return nil
 }
 
@@ -85,7 +90,9 @@ func (c *Core) refuseReadIndex(m wire.Message) error {
 }
 
 func (c *Core) handleReadIndexReply(m wire.Message) error {
-	i := slices.IndexFunc(c.reads.forwarded, func(req readRequest) bool { return req.round == m.Context })
+	i := slices.IndexFunc(c.reads.forwarded, func(req readRequest) bool {
+		return req.round == m.Context
+	})
 	if m.From != c.leader || i < 0 {
 		return nil
 	}
@@ -102,7 +109,9 @@ func (c *Core) handleReadIndexReply(m wire.Message) error {
 
 // commitReadIndex commits up to the latest read index, as far as our log is known to match the leader's. A read then does not wait for
 // a commit notice, which may be lost. It also runs after an append, because a read index can overtake its entries.
-func (c *Core) commitReadIndex() { c.setCommit(max(c.commit, min(c.reads.leaderCommit, c.verified))) }
+func (c *Core) commitReadIndex() {
+	c.setCommit(max(c.commit, min(c.reads.leaderCommit, c.verified)))
+}
 
 // shouldStartReadRound reports whether a round should begin: reads wait, and an entry of this term is committed, so that
 // the commit index covers everything any earlier leader acknowledged.
@@ -130,7 +139,9 @@ func (c *Core) startReadRound() {
 }
 
 // confirmReads answers the started reads that have a quorum.
-func (c *Core) confirmReads() { c.reads.started = slices.DeleteFunc(c.reads.started, c.confirmRead) }
+func (c *Core) confirmReads() {
+	c.reads.started = slices.DeleteFunc(c.reads.started, c.confirmRead)
+}
 
 // confirmRead answers req if a quorum has been in this term since the read began, and reports whether it did. That holds for this
 // node, for the asker, and for the followers that have answered req's round.

@@ -21,12 +21,20 @@ func (b *testCore) wantRead(context uint64, i wire.Index) {
 
 // No read index before an entry of the leader's term is committed.
 func TestReadWaitsForTheTerm(t *testing.T) {
-	b := openTestCore(t, Config{HardState: wire.HardState{Term: 1, Commit: 2}, Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}}, newMemoryLog(1, 1)).lead()
+	b := openTestCore(
+		t,
+		Config{
+			HardState:  wire.HardState{Term: 1, Commit: 2},
+			Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}},
+		},
+		newMemoryLog(1, 1),
+	).lead()
 	b.core.ReadIndex(7)
 	b.drain()
 	if len(b.reads) != 0 || len(b.out) != 0 {
 		t.Fatalf("reads %v, sent %v", b.reads, b.out)
 	}
+
 	b.ack(2, 3)
 	if m := b.sentOne(wire.MsgHeartbeat, 3); m.Context == 0 {
 		t.Fatalf("%+v", m)
@@ -47,11 +55,13 @@ func TestLateAnswersConfirmNoLaterRead(t *testing.T) {
 	if b.core.reads.round == first {
 		t.Fatal("a later read joined an earlier round")
 	}
+
 	b.ackRound(2, first).ackRound(4, first).wantRead(1, 1)
 	b.ackRound(3, first).ackRound(5, first).ackRound(2, first)
 	if len(b.reads) != 0 {
 		t.Fatalf("late answers confirmed %v", b.reads)
 	}
+
 	b.ackRound(3, first+1).ackRound(3, first+1)
 	if len(b.reads) != 0 {
 		t.Fatalf("one follower of four confirmed %v", b.reads)
@@ -81,7 +91,11 @@ func TestOneRoundForAllWaitingReads(t *testing.T) {
 
 // Learners and non-members confirm nothing.
 func TestLearnersConfirmNoRead(t *testing.T) {
-	b := openTestCore(t, Config{Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}, Learners: []wire.NodeID{4, 5}}}, newMemoryLog()).leadAndCommit()
+	b := openTestCore(
+		t,
+		Config{Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}, Learners: []wire.NodeID{4, 5}}},
+		newMemoryLog(),
+	).leadAndCommit()
 	b.core.ReadIndex(1)
 	b.drain().ackRound(4, 1).ackRound(5, 1).ackRound(6, 1)
 	if len(b.reads) != 0 {
@@ -92,7 +106,11 @@ func TestLearnersConfirmNoRead(t *testing.T) {
 
 // The only voter answers at once, after the first entry of its term.
 func TestSingleVoterReads(t *testing.T) {
-	b := openTestCore(t, Config{Membership: wire.Membership{Voters: []wire.NodeID{1}, Learners: []wire.NodeID{2}}}, newMemoryLog())
+	b := openTestCore(
+		t,
+		Config{Membership: wire.Membership{Voters: []wire.NodeID{1}, Learners: []wire.NodeID{2}}},
+		newMemoryLog(),
+	)
 	b.core.Tick()
 	b.sync()
 	b.core.ReadIndex(3)
@@ -114,6 +132,7 @@ func TestStepDownRefusesReads(t *testing.T) {
 	if len(b.reads) != 2 {
 		t.Fatalf("%v", b.reads)
 	}
+
 	for _, r := range b.reads {
 		if e := wantCode(t, r.Err, wire.CodeNotLeader); e.Leader != 2 {
 			t.Errorf("leader %d", e.Leader)
@@ -122,6 +141,7 @@ func TestStepDownRefusesReads(t *testing.T) {
 	if m := b.sentOne(wire.MsgReadIndexReply, 3); !m.Reject || m.Context != 8 {
 		t.Fatalf("%+v", m)
 	}
+
 	b.clear().step(wire.Message{Type: wire.MsgHeartbeatReply, From: 3, Term: 1, Context: 1}).drain()
 	if len(b.reads) != 0 {
 		t.Fatalf("answered twice: %v", b.reads)
@@ -138,11 +158,13 @@ func TestFollowerReads(t *testing.T) {
 
 	b.core.ReadIndex(1)
 	request := b.drain().sentOne(wire.MsgReadIndex, 2)
-	b.step(wire.Message{Type: wire.MsgReadIndexReply, From: 3, Context: request.Context, Index: 5}).drain() // not whom we asked
+	// not whom we asked
+	b.step(wire.Message{Type: wire.MsgReadIndexReply, From: 3, Context: request.Context, Index: 5}).drain()
 	b.step(wire.Message{Type: wire.MsgReadIndexReply, From: 2, Context: request.Context + 1, Index: 5}).drain()
 	if len(b.reads) != 0 {
 		t.Fatalf("%v", b.reads)
 	}
+
 	reply := wire.Message{Type: wire.MsgReadIndexReply, From: 2, Context: request.Context, Index: 5}
 	b.step(reply).step(reply).drain().wantRead(1, 5)
 
@@ -160,15 +182,22 @@ func TestLostReadExpires(t *testing.T) {
 	for range b.core.cfg.ElectionTicks - 1 {
 		b.tick(1).step(wire.Message{Type: wire.MsgHeartbeat, From: 2})
 	}
+
 	b.core.ReadIndex(2)
 	b.tick(1)
 	if len(b.reads) != 1 || b.reads[0].Context != 1 {
 		t.Fatalf("%v", b.reads)
 	}
+
 	wantCode(t, b.reads[0].Err, wire.CodeNoLeader)
 	request := b.sent(wire.MsgReadIndex)[1]
 	b.reads = nil
-	b.step(wire.Message{Type: wire.MsgReadIndexReply, From: 2, Context: request.Context, Index: 4}).drain().wantRead(2, 4)
+	b.step(wire.Message{
+		Type:    wire.MsgReadIndexReply,
+		From:    2,
+		Context: request.Context,
+		Index:   4,
+	}).drain().wantRead(2, 4)
 }
 
 // Two incarnations of a node never ask under the same number, when their seeds differ.
@@ -209,16 +238,23 @@ func (b *testCore) askForRead(from wire.NodeID, counts bool) *testCore {
 func TestAskerCountsTowardsItsRead(t *testing.T) {
 	type nodes = []wire.NodeID
 	leader := func(voters, learners nodes) *testCore {
-		return openTestCore(t, Config{Membership: wire.Membership{Voters: voters, Learners: learners}}, newMemoryLog()).leadAndCommit()
+		return openTestCore(
+			t,
+			Config{Membership: wire.Membership{Voters: voters, Learners: learners}},
+			newMemoryLog(),
+		).leadAndCommit()
 	}
 	joint := func() *testCore { // from 1, 2, 3 to 1, 2, 4
 		b := leader(nodes{1, 2, 3}, nodes{4})
-		i, _, err := b.core.ProposeChange(wire.ChangeSet{Changes: []wire.Change{{Kind: wire.ChangeRemove, Node: 3}, {Kind: wire.ChangePromote, Node: 4}}})
+		i, _, err := b.core.ProposeChange(wire.ChangeSet{
+			Changes: []wire.Change{{Kind: wire.ChangeRemove, Node: 3}, {Kind: wire.ChangePromote, Node: 4}},
+		})
 		must(t, err)
 		return b.sync().ack(2, i).sync()
 	}
 	rescued := rescuer(t).step(wire.Message{Type: wire.MsgVoteReply, From: 5}).sync().ack(3, 4).ack(5, 4)
-	rescued.core.membership = wire.Membership{Voters: nodes{3, 4, 5}} // the last step is applied, and the rescue ends at the next tick
+	// the last step is applied, and the rescue ends at the next tick
+	rescued.core.membership = wire.Membership{Voters: nodes{3, 4, 5}}
 	for name, c := range map[string]struct {
 		leader *testCore
 		asker  wire.NodeID

@@ -94,6 +94,7 @@ func (c *Core) Ready(rd *Ready) {
 		c.takeUpdate(rd)
 		c.takeCommitted(rd)
 	}
+
 	rd.Messages = append(rd.Messages, c.out...)
 	clear(c.out)
 	c.out = c.out[:0]

@@ -40,7 +40,10 @@ var initialMembership = wire.Membership{Voters: []wire.NodeID{1, 2, 3}}
 
 func newExploredCluster(t testing.TB) *exploredCluster {
 	w := &exploredCluster{
-		t: t, nodes: map[wire.NodeID]*testCore{}, delayed: map[[2]wire.NodeID][]wire.Message{}, leaders: map[wire.Term]wire.NodeID{},
+		t:       t,
+		nodes:   map[wire.NodeID]*testCore{},
+		delayed: map[[2]wire.NodeID][]wire.Message{},
+		leaders: map[wire.Term]wire.NodeID{},
 	}
 	for _, n := range initialMembership.Voters {
 		w.open(n, newMemoryLog(), Config{Membership: initialMembership})
@@ -49,7 +52,8 @@ func newExploredCluster(t testing.TB) *exploredCluster {
 }
 
 func (w *exploredCluster) open(n wire.NodeID, disk *memoryLog, cfg Config) {
-	cfg.Self, cfg.ElectionTicks = n, 1000 // no timeout ever fires; the exploration orders a node to give up
+	// no timeout ever fires; the exploration orders a node to give up
+	cfg.Self, cfg.ElectionTicks = n, 1000
 	w.nodes[n] = openTestCore(w.t, cfg, disk)
 	w.settle(n)
 }
@@ -63,21 +67,26 @@ func (w *exploredCluster) settle(n wire.NodeID) {
 			b.cfg.Membership = u.Membership
 		}
 	}
+
 	b.updates, b.promotable, b.snapshotNeeds = nil, nil, nil
 	for _, e := range b.applied {
 		switch at := int(e.Index) - 1; {
 		case at >= len(w.committed):
 			w.committed = append(slices.Clip(w.committed), e)
 		case w.committed[at].Term != e.Term:
-			w.violation = fmt.Sprintf("Agreement: node %d applies the entry of term %d at %d, another one has applied that of term %d", n, e.Term, e.Index, w.committed[at].Term)
+			w.violation = fmt.Sprintf("Agreement: node %d applies the entry of term %d at %d, another one has applied that of term %d",
+				n, e.Term, e.Index, w.committed[at].Term)
 		}
 	}
+
 	b.applied = nil
 	for _, r := range b.reads {
 		if r.Err == nil && r.Index < wire.Index(r.Context) {
-			w.violation = fmt.Sprintf("NoStaleRead: node %d confirms a read at %d that began when %d was committed", n, r.Index, r.Context)
+			w.violation = fmt.Sprintf("NoStaleRead: node %d confirms a read at %d that began when %d was committed",
+				n, r.Index, r.Context)
 		}
 	}
+
 	b.reads = nil
 	if c := b.core; c.role == Leader {
 		if other, led := w.leaders[c.term]; led && other != n {
@@ -109,6 +118,7 @@ func (w *exploredCluster) exchange(a, b wire.NodeID, maxMessages int) {
 				m, w.delayed[link] = list[0], list[1:]
 			}
 		}
+
 		if m.To == wire.NoNode {
 			return
 		}
@@ -117,6 +127,7 @@ func (w *exploredCluster) exchange(a, b wire.NodeID, maxMessages int) {
 			w.delayed[link] = append([]wire.Message{m}, w.delayed[link]...)
 			return
 		}
+
 		maxMessages--
 		if err := w.nodes[m.To].core.Step(m); err != nil && w.violation == "" {
 			w.violation = "Agreement: " + err.Error()
@@ -209,22 +220,26 @@ func (w *exploredCluster) key() []byte {
 			add(0)
 			continue
 		}
+
 		c := b.core
 		add(uint64(c.term), uint64(c.vote), uint64(c.role), uint64(c.leader), uint64(c.commit), uint64(c.verified),
 			bit[c.leaderKnowsSince], c.incarnation, uint64(c.membership.Index))
 		if c.role == PreCandidate || c.role == Candidate {
 			k = fmt.Appendf(k, "%v", c.votes.tally)
 		}
+
 		for _, n := range c.lead.removed {
 			add(uint64(n))
 		}
 		for _, r := range c.reads.started {
 			add(r.round, uint64(r.index))
 		}
+
 		for i := range c.lead.followers {
 			f := &c.lead.followers[i]
 			add(uint64(f.Node()), uint64(f.Kind()), uint64(f.Match()), f.Round(), f.Life())
 		}
+
 		add(uint64(len(b.disk.entries)))
 		for i := range b.disk.entries {
 			e := &b.disk.entries[i]
@@ -232,13 +247,33 @@ func (w *exploredCluster) key() []byte {
 			k = append(k, e.Data...)
 		}
 	}
+
 	for _, a := range initialMembership.Voters {
 		for _, b := range initialMembership.Voters {
 			for _, m := range w.delayed[[2]wire.NodeID{a, b}] {
-				add(uint64(a), uint64(b), uint64(m.Type), uint64(m.Term), uint64(m.Index), uint64(m.LogTerm), uint64(m.Commit), m.Context, bit[m.Reject], uint64(len(m.Entries)))
+				add(
+					uint64(a),
+					uint64(b),
+					uint64(m.Type),
+					uint64(m.Term),
+					uint64(m.Index),
+					uint64(m.LogTerm),
+					uint64(m.Commit),
+					m.Context,
+					bit[m.Reject],
+					uint64(len(m.Entries)),
+				)
 			}
 		}
 	}
-	add(uint64(w.since), uint64(w.losses), uint64(w.cuts), uint64(w.restarts), uint64(len(w.committed)), bit[w.campaigned])
+
+	add(
+		uint64(w.since),
+		uint64(w.losses),
+		uint64(w.cuts),
+		uint64(w.restarts),
+		uint64(len(w.committed)),
+		bit[w.campaigned],
+	)
 	return k
 }

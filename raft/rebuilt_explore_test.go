@@ -47,20 +47,33 @@ func (bounds *exploreBounds) possibleSteps(w *exploredCluster) (list []exploreSt
 			}
 			for _, maxMessages := range bounds.lengths(w) {
 				if c.term < bounds.terms && c.membership.IsVoter(a) && (a != 3 || w.campaigned) {
-					add(func(w *exploredCluster) bool { return w.elect(a, b, maxMessages) }, "%d campaigns, and talks with %d%s", a, b, upTo(maxMessages))
+					add(
+						func(w *exploredCluster) bool { return w.elect(a, b, maxMessages) },
+						"%d campaigns, and talks with %d%s",
+						a,
+						b,
+						upTo(maxMessages),
+					)
 				}
 				if c.role == Leader && c.lead.follower(b) != nil {
 					bounds.leaderSteps(w, a, b, maxMessages, add)
 				}
 			}
 		}
+
 		if c.role == Leader && c.soleVoter() {
-			add(func(w *exploredCluster) bool { return w.change(a, wire.ChangeAddLearner, rebuiltNode) }, "%d adds %d", a, rebuiltNode)
+			add(
+				func(w *exploredCluster) bool { return w.change(a, wire.ChangeAddLearner, rebuiltNode) },
+				"%d adds %d",
+				a,
+				rebuiltNode,
+			)
 		}
 		if w.restarts < bounds.restarts {
 			add(func(w *exploredCluster) bool { return w.restart(a) }, "%d starts again", a)
 		}
 	}
+
 	if w.diskLost {
 		add((*exploredCluster).rebuild, "%d comes back", rebuiltNode)
 	}
@@ -83,28 +96,52 @@ func upTo(maxMessages int) string {
 }
 
 // leaderSteps adds the steps of leader a with its follower b.
-func (bounds *exploreBounds) leaderSteps(w *exploredCluster, a, b wire.NodeID, maxMessages int, add func(func(*exploredCluster) bool, string, ...any)) {
+func (bounds *exploreBounds) leaderSteps(
+	w *exploredCluster,
+	a, b wire.NodeID,
+	maxMessages int,
+	add func(func(*exploredCluster) bool, string, ...any),
+) {
 	c := w.nodes[a].core
-	add(func(w *exploredCluster) bool { return w.lead(a, b, maxMessages) }, "%d talks with its follower %d%s", a, b, upTo(maxMessages))
+	add(func(w *exploredCluster) bool { return w.lead(a, b, maxMessages) }, "%d talks with its follower %d%s",
+		a, b, upTo(maxMessages))
 	if maxMessages < 0 && c.commit < wire.Index(len(w.committed)) && c.commit >= c.lead.termStart {
 		add(func(w *exploredCluster) bool { return w.read(a, b) }, "%d is asked for a read, and talks with %d", a, b)
 		if w.nodes[b].core.leader == a {
-			add(func(w *exploredCluster) bool { return w.read(b, a) }, "%d is asked for a read, and talks with %d", b, a)
+			add(func(w *exploredCluster) bool { return w.read(b, a) }, "%d is asked for a read, and talks with %d",
+				b, a)
 		}
 	}
 	if c.log.last() == bounds.entries {
 		return
 	}
-	add(func(w *exploredCluster) bool { return w.propose(a) && w.lead(a, b, maxMessages) }, "%d accepts a write, and talks with %d%s", a, b, upTo(maxMessages))
+
+	add(
+		func(w *exploredCluster) bool { return w.propose(a) && w.lead(a, b, maxMessages) },
+		"%d accepts a write, and talks with %d%s",
+		a,
+		b,
+		upTo(maxMessages),
+	)
 	if c.whyChangeMustWait() != "" {
 		return
 	}
+
 	change := func(kind wire.ChangeKind, verb string, n wire.NodeID) {
-		add(func(w *exploredCluster) bool { return w.change(a, kind, n) && w.lead(a, b, maxMessages) }, "%d %s %d, and talks with %d%s", a, verb, n, b, upTo(maxMessages))
+		add(
+			func(w *exploredCluster) bool { return w.change(a, kind, n) && w.lead(a, b, maxMessages) },
+			"%d %s %d, and talks with %d%s",
+			a,
+			verb,
+			n,
+			b,
+			upTo(maxMessages),
+		)
 	}
 	for _, n := range c.membership.Voters {
 		change(wire.ChangeRemove, "removes", n)
 	}
+
 	if c.membership.IsLearner(rebuiltNode) {
 		change(wire.ChangePromote, "promotes", rebuiltNode)
 	}
@@ -213,6 +250,7 @@ func (w *exploredCluster) rebuild() bool {
 			since = 0
 		}
 	}
+
 	if !w.diskLost || since == 0 {
 		return false
 	}
@@ -282,7 +320,8 @@ func exploreStarts(t *testing.T) map[string]*exploredCluster {
 			ok = w.elect(2, 1, -1)
 		}
 		ok = ok && w.change(2, wire.ChangeRemove, 3) && w.lead(2, 1, -1) &&
-			w.change(2, wire.ChangeRemove, 1) && w.lead(2, 1, -1) && w.change(2, wire.ChangeAddLearner, 1) && w.rebuild()
+			w.change(2, wire.ChangeRemove, 1) && w.lead(2, 1, -1) && w.change(2, wire.ChangeAddLearner, 1) &&
+			w.rebuild()
 		if !ok || w.violation != "" {
 			t.Fatalf("%s: %v %s", name, ok, w.violation)
 		}
@@ -308,6 +347,7 @@ func TestEveryStateOfARebuiltReplica(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) { bounds.check(t, newExploredCluster(t)) })
 	}
+
 	for name, start := range exploreStarts(t) {
 		bounds := exploreBounds{steps: steps(3), terms: 4, entries: 8, cuts: 1, restarts: 1}
 		t.Run(name, func(t *testing.T) { bounds.check(t, start) })

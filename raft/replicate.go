@@ -31,13 +31,16 @@ func (c *Core) replicateTo(f *progress.Follower) {
 		c.sendAppend(f, f.Room()) // Room is the free space in the window, in bytes
 		return
 	}
+
 	for f.State() == progress.Replicate && f.Next() <= c.log.last() {
 		if maxBytes := f.Room(); maxBytes == 0 || !c.sendAppend(f, maxBytes) {
 			return
 		}
 	}
+
 	// Everything is sent; does the follower know what of it is committed?
-	if f.State() == progress.Replicate && f.Told() < min(c.commit, f.Next()-1) { // Told is the last commit index sent
+	// Told is the last commit index sent
+	if f.State() == progress.Replicate && f.Told() < min(c.commit, f.Next()-1) {
 		notice := newMessage(f.Node(), wire.MsgAppend)
 		notice.SetCommitNotice(f.QuietNotices)
 		c.sendEmptyAs(f, notice)
@@ -53,6 +56,7 @@ func (c *Core) sendAppend(f *progress.Follower, maxBytes int) bool {
 		c.handleLogReadError(f, err)
 		return false
 	}
+
 	var entries []wire.Entry
 	if prev < c.log.last() {
 		entries, err = c.log.slice(nil, prev+1, c.log.last()+1, min(c.cfg.MaxAppendBytes, maxBytes))
@@ -61,6 +65,7 @@ func (c *Core) sendAppend(f *progress.Follower, maxBytes int) bool {
 			return false
 		}
 	}
+
 	bytes := 0
 	for i := range entries {
 		bytes += entries[i].Size()
@@ -68,9 +73,11 @@ func (c *Core) sendAppend(f *progress.Follower, maxBytes int) bool {
 	if bytes > maxBytes && f.Window().Messages() > 0 {
 		return false // one large entry: it waits until nothing else is in flight
 	}
+
 	last := prev + wire.Index(len(entries))
 	m := newMessage(f.Node(), wire.MsgAppend)
-	m.Index, m.LogTerm, m.Commit, m.Entries, m.Context = prev, term, c.commit, entries, f.Life() // Life is its incarnation
+	// Life is its incarnation
+	m.Index, m.LogTerm, m.Commit, m.Entries, m.Context = prev, term, c.commit, entries, f.Life()
 	c.send(m)
 	f.Sent(last, bytes, min(c.commit, last))
 	return true
@@ -120,11 +127,13 @@ func (c *Core) handleAppendReply(m wire.Message) error {
 		}
 		return diverged(&m, ErrMalformed, what)
 	}
+
 	f.Heard()
 	c.lead.dirty = true
 	if m.Refused() {
 		return c.nextProbe(f, &m)
 	}
+
 	f.QuietNotices = m.AcceptsCommitNotices()
 	if f.State() == progress.Snapshot {
 		c.leaveSnapshot(f, m.Index)
@@ -177,7 +186,8 @@ func (c *Core) isNearlyCaughtUp(f *progress.Follower) bool {
 // Unreachable says that messages to peer could not be sent. A leader then sends it no more than heartbeats
 // until it is heard again, and starts over with a probe.
 func (c *Core) Unreachable(peer wire.NodeID) {
-	if f := c.lead.follower(peer); f != nil && !c.asleep { // a sleeping leader has nothing in flight
+	// a sleeping leader has nothing in flight
+	if f := c.lead.follower(peer); f != nil && !c.asleep {
 		f.Lost()
 		c.abortTransferTo(peer)
 	}

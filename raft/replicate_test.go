@@ -18,10 +18,12 @@ func TestAcknowledgementsWaitForTheDisk(t *testing.T) {
 	if len(b.sent(wire.MsgAppendReply)) != 0 {
 		t.Fatal("acknowledged before anything was on disk")
 	}
+
 	b.core.Persisted(first)
 	if m := b.drain().sentOne(wire.MsgAppendReply, 2); m.Index != 1 {
 		t.Fatalf("%+v", m)
 	}
+
 	b.clear().core.Persisted(b.token)
 	if m := b.drain().sentOne(wire.MsgAppendReply, 2); m.Index != 3 || m.Reject {
 		t.Fatalf("%+v", m) // two appends, one answer
@@ -34,7 +36,11 @@ func TestAcknowledgementsWaitForTheDisk(t *testing.T) {
 
 // The acknowledgement is of what was compared, not of our own tail; and commit goes no further.
 func TestOnlyVerifiedIsAcknowledged(t *testing.T) {
-	b := openTestCore(t, Config{HardState: wire.HardState{Term: 1}, Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}}, newMemoryLog(1, 1, 1, 1, 1))
+	b := openTestCore(
+		t,
+		Config{HardState: wire.HardState{Term: 1}, Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}},
+		newMemoryLog(1, 1, 1, 1, 1),
+	)
 	b.follow(2, 2)
 	b.append(2, 1, 1, 5, entry(2, 1)).sync()
 	if m := b.sentOne(wire.MsgAppendReply, 2); m.Index != 2 {
@@ -52,10 +58,18 @@ func TestOnlyVerifiedIsAcknowledged(t *testing.T) {
 func TestConflictTruncates(t *testing.T) {
 	b := newTestCore(t, 1, 2, 3).follow(2, 1)
 	b.append(2, 0, 0, 1, entry(1, 1), entry(2, 1), entry(3, 1)).drain()
-	b.step(wire.Message{Type: wire.MsgAppend, From: 3, Term: 2, Index: 1, LogTerm: 1, Entries: []wire.Entry{entry(2, 2)}}).drain()
+	b.step(wire.Message{
+		Type:    wire.MsgAppend,
+		From:    3,
+		Term:    2,
+		Index:   1,
+		LogTerm: 1,
+		Entries: []wire.Entry{entry(2, 2)},
+	}).drain()
 	if s := b.core.Status(); s.Last != 2 || s.Leader != 3 {
 		t.Fatalf("%+v", s)
 	}
+
 	b.sync()
 	if m := b.sentOne(wire.MsgAppendReply, 3); m.Index != 2 || m.Term != 2 {
 		t.Fatalf("%+v", m)
@@ -92,7 +106,13 @@ func TestAcknowledgementOfWhatIsGoneIsDropped(t *testing.T) {
 func TestCommittedEntriesStay(t *testing.T) {
 	b := newTestCore(t, 1, 2, 3).follow(2, 1)
 	b.append(2, 0, 0, 2, entry(1, 1), entry(2, 1)).sync().wantCommit(2)
-	err := b.tryStep(wire.Message{Type: wire.MsgAppend, From: 3, Term: 2, Index: 0, Entries: []wire.Entry{entry(1, 2), entry(2, 2)}})
+	err := b.tryStep(wire.Message{
+		Type:    wire.MsgAppend,
+		From:    3,
+		Term:    2,
+		Index:   0,
+		Entries: []wire.Entry{entry(1, 2), entry(2, 2)},
+	})
 	if !errors.Is(err, ErrMalformed) {
 		t.Fatal(err)
 	}
@@ -110,12 +130,14 @@ func TestNothingIsSentTwice(t *testing.T) {
 		b.propose("b")
 		b.drain()
 	}
+
 	sent := map[wire.NodeID][]wire.Index{}
 	for _, m := range b.sent(wire.MsgAppend) {
 		for _, e := range m.Entries {
 			sent[m.To] = append(sent[m.To], e.Index)
 		}
 	}
+
 	for n, list := range sent {
 		if len(list) != 10 || list[0]+9 != list[9] {
 			t.Errorf("node %d was sent %v", n, list)
@@ -148,11 +170,16 @@ func TestLeaderWithASlowDisk(t *testing.T) {
 
 // No append above the limit, however long the backlog; an entry larger than the limit goes alone.
 func TestAppendsAreBounded(t *testing.T) {
-	cfg := Config{Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}, MaxAppendBytes: 1000, MaxInflightBytes: 3000}
+	cfg := Config{
+		Membership:       wire.Membership{Voters: []wire.NodeID{1, 2, 3}},
+		MaxAppendBytes:   1000,
+		MaxInflightBytes: 3000,
+	}
 	b := openTestCore(t, cfg, newMemoryLog()).leadAndCommit()
 	for range 20 {
 		b.propose(strings.Repeat("x", 200))
 	}
+
 	b.propose(strings.Repeat("x", 5000))
 	b.propose("y")
 	sizes := func() (total int) {
@@ -189,9 +216,16 @@ func TestFarFollowerIsFoundQuickly(t *testing.T) {
 		ours = append(ours, wire.Term(1+i/10))
 		theirs = append(theirs, min(wire.Term(1+i/10), 20))
 	}
+
 	three := wire.Membership{Voters: []wire.NodeID{1, 2, 3}}
-	leader := openTestCore(t, Config{HardState: wire.HardState{Term: 400}, Membership: three}, newMemoryLog(ours...)).lead()
-	follower := openTestCore(t, Config{Self: 2, HardState: wire.HardState{Term: 400}, Membership: three}, newMemoryLog(theirs...))
+	leader := openTestCore(
+		t, Config{HardState: wire.HardState{Term: 400}, Membership: three}, newMemoryLog(ours...),
+	).lead()
+	follower := openTestCore(
+		t,
+		Config{Self: 2, HardState: wire.HardState{Term: 400}, Membership: three},
+		newMemoryLog(theirs...),
+	)
 	leader.step(wire.Message{Type: wire.MsgHeartbeatReply, From: 2}).drain()
 	trips := 0
 	for ; leader.core.lead.follower(2).Match() < 200; trips++ {
@@ -221,11 +255,20 @@ func TestLostAppendIsSentAgain(t *testing.T) {
 	for range 3 {
 		b.tick(1).step(wire.Message{Type: wire.MsgHeartbeatReply, From: 2, Index: i - 1}).drain()
 	}
+
 	probe := b.sent(wire.MsgAppend)
 	if len(probe) == 0 || probe[0].Index != i || len(probe[0].Entries) != 0 {
 		t.Fatalf("sent %+v", probe)
 	}
-	b.clear().step(wire.Message{Type: wire.MsgAppendReply, From: 2, Reject: true, Index: i, Hint: i - 1, HintTerm: 1}).drain()
+
+	b.clear().step(wire.Message{
+		Type:     wire.MsgAppendReply,
+		From:     2,
+		Reject:   true,
+		Index:    i,
+		Hint:     i - 1,
+		HintTerm: 1,
+	}).drain()
 	if m := b.sentOne(wire.MsgAppend, 2); m.Index != i-1 || len(m.Entries) != 1 {
 		t.Fatalf("%+v", m)
 	}
@@ -242,10 +285,12 @@ func TestUnreachable(t *testing.T) {
 			t.Fatalf("sent %+v", m)
 		}
 	}
+
 	b.clear().step(wire.Message{Type: wire.MsgHeartbeatReply, From: 2}).drain()
 	if m := b.sentOne(wire.MsgAppend, 2); len(m.Entries) != 0 || m.Index != 1 {
 		t.Fatalf("probe %+v", m)
 	}
+
 	b.clear().ack(2, 1)
 	if m := b.sentOne(wire.MsgAppend, 2); len(m.Entries) != 1 {
 		t.Fatalf("%+v", m)
@@ -259,6 +304,7 @@ func TestNeedSnapshot(t *testing.T) {
 	for range 20 {
 		b.propose("x")
 	}
+
 	b.sync().ack(2, b.core.log.last()).sync()
 	b.disk.compact(15)
 	b.clear().core.Unreachable(3)
@@ -268,14 +314,18 @@ func TestNeedSnapshot(t *testing.T) {
 		}
 	}
 	alive()
-	if len(b.snapshotNeeds) != 1 || b.snapshotNeeds[0] != (SnapshotNeed{Node: 3, Term: 1, Index: 15}) || b.core.lead.follower(3).State() != progress.Snapshot {
+	if len(b.snapshotNeeds) != 1 ||
+		b.snapshotNeeds[0] != (SnapshotNeed{Node: 3, Term: 1, Index: 15}) ||
+		b.core.lead.follower(3).State() != progress.Snapshot {
 		t.Fatalf("snapshots %v, %+v", b.snapshotNeeds, b.core.lead.follower(3))
 	}
+
 	b.clear().propose("y")
 	for range b.core.cfg.ElectionTicks {
 		b.tick(1)
 		alive()
 	}
+
 	for _, m := range b.sent(wire.MsgAppend) {
 		if m.To == 3 {
 			t.Fatalf("sent %+v", m)
@@ -284,6 +334,7 @@ func TestNeedSnapshot(t *testing.T) {
 	if len(b.snapshotNeeds) != 1 {
 		t.Fatalf("named %d times in an election timeout", len(b.snapshotNeeds))
 	}
+
 	b.clear().step(wire.Message{Type: wire.MsgHeartbeatReply, From: 3, Index: 17}).drain()
 	if m := b.sentOne(wire.MsgAppend, 3); m.Index != 17 || len(m.Entries) == 0 {
 		t.Fatalf("%+v", m)
@@ -299,6 +350,7 @@ func TestCommittedIsBounded(t *testing.T) {
 	for range 50 {
 		b.propose(strings.Repeat("x", 100))
 	}
+
 	b.core.Ready(&b.rd)
 	b.disk.write(b.rd.Update.Entries)
 	b.core.Persisted(b.rd.Token)
@@ -348,7 +400,11 @@ func TestUncommittedIsBounded(t *testing.T) {
 
 // An entry of an earlier term is committed only together with one of the present term (thesis figure 3.7).
 func TestEarlierTermsAreNotCommittedByCounting(t *testing.T) {
-	b := openTestCore(t, Config{HardState: wire.HardState{Term: 2}, Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}}, newMemoryLog(1, 2)).lead()
+	b := openTestCore(
+		t,
+		Config{HardState: wire.HardState{Term: 2}, Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}},
+		newMemoryLog(1, 2),
+	).lead()
 	b.ack(2, 2).ack(3, 2).wantCommit(0)
 	b.ack(2, 3).wantCommit(3)
 }

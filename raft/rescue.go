@@ -49,7 +49,9 @@ func (c *Core) Rescue(survivors []wire.NodeID, first []byte) {
 }
 
 // mayRescue is electable for a rescue, whose candidate need not be a voter.
-func (c *Core) mayRescue() bool { return !(c.diskHangs() || c.unappliedChange() || c.install.active) }
+func (c *Core) mayRescue() bool {
+	return !(c.diskHangs() || c.unappliedChange() || c.install.active)
+}
 
 // installsBeyond reports whether a snapshot that is being installed here has entries that the candidate of m lacks. In an ordinary
 // election a majority would refuse that candidate. In a rescue this replica may be the only one that knows.
@@ -119,13 +121,16 @@ func (c *Core) rescueChanges() (set wire.ChangeSet) {
 		add(wire.ChangePromote, c.self)
 		voters++
 	}
+
 	for _, n := range c.membership.Voters {
 		if !slices.Contains(c.rescue.survivors, n) {
 			add(wire.ChangeRemove, n)
 			voters--
 		}
 	}
-	for _, n := range c.membership.Learners { // each has caught up, or the term's first entry would not be committed
+
+	// each has caught up, or the term's first entry would not be committed
+	for _, n := range c.membership.Learners {
 		if voters < rescueVoters && n != c.self && slices.Contains(c.rescue.survivors, n) {
 			add(wire.ChangePromote, n)
 			voters++

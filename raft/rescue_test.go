@@ -30,6 +30,7 @@ func TestRescueNeedsEverySurvivor(t *testing.T) {
 	if e := b.applied[len(b.applied)-1]; string(e.Data) != "first" {
 		t.Errorf("the term begins with %+v", e)
 	}
+
 	for range 4 {
 		last := b.tick(1).drain().sync().core.log.last()
 		b.ack(3, last).ack(5, last).drain().sync()
@@ -43,7 +44,14 @@ func TestRescueNeedsEverySurvivor(t *testing.T) {
 
 // A snapshot from a lost leader must not be installed on top of a rescue that lacks its entries.
 func TestRescueAndASnapshotUnderWay(t *testing.T) {
-	vote := wire.Message{Type: wire.MsgVote, From: 3, Term: 4 + rescueTermLeap, Index: 8, LogTerm: 2, Context: transferContext}
+	vote := wire.Message{
+		Type:    wire.MsgVote,
+		From:    3,
+		Term:    4 + rescueTermLeap,
+		Index:   8,
+		LogTerm: 2,
+		Context: transferContext,
+	}
 	installing := laggingFollower(t).step(snapshotMsg(20, 3)).beginInstall(snapshotAt(20, 3))
 	if !installing.step(vote).drain().sync().sentOne(wire.MsgVoteReply, 3).Reject {
 		t.Error("a replica votes for a log that is shorter than the snapshot which it installs")

@@ -42,7 +42,9 @@ func (c *Core) canSleep(presence func(wire.NodeID, int) Presence) bool {
 func (c *Core) isAwakeLeader() bool { return c.err == nil && c.role == Leader && !c.asleep }
 
 // allCommitted reports whether the leader's whole log is committed, including the entry that began its term.
-func (c *Core) allCommitted() bool { return c.commit >= c.lead.termStart && c.commit == c.log.last() }
+func (c *Core) allCommitted() bool {
+	return c.commit >= c.lead.termStart && c.commit == c.log.last()
+}
 
 // allDurable reports whether no write is in flight, and no term, vote or compaction waits to be written.
 func (c *Core) allDurable() bool {
@@ -57,7 +59,10 @@ func (c *Core) allHandedOut() bool {
 
 // nothingInProgress reports whether no membership change, read or leadership transfer is unfinished.
 func (c *Core) nothingInProgress() bool {
-	return len(c.apply.changes) == 0 && c.reads.waitingCount() == 0 && c.lead.transfer.to == wire.NoNode && !c.membership.Joint()
+	return len(c.apply.changes) == 0 &&
+		c.reads.waitingCount() == 0 &&
+		c.lead.transfer.to == wire.NoNode &&
+		!c.membership.Joint()
 }
 
 // followersCaughtUp reports whether every follower is present, has answered lately, holds the whole log and knows that it is
@@ -72,7 +77,10 @@ func (c *Core) followersCaughtUp(presence func(wire.NodeID, int) Presence) bool 
 		if is != Present {
 			return false
 		}
-		if f.State() != progress.Replicate || f.Match() != c.commit || f.Commit() != c.commit || f.Quiet() >= c.cfg.ElectionTicks {
+		if f.State() != progress.Replicate ||
+			f.Match() != c.commit ||
+			f.Commit() != c.commit ||
+			f.Quiet() >= c.cfg.ElectionTicks {
 			return false
 		}
 	}
@@ -140,7 +148,11 @@ func (c *Core) Rouse() {
 // MissesLeader reports whether this follower has missed several heartbeats, while there is still time to avoid an election.
 func (c *Core) MissesLeader() bool {
 	overdue := max(c.cfg.ElectionTicks/3, 2*c.cfg.HeartbeatTicks)
-	return c.role == Follower && c.leader != wire.NoNode && !c.asleep && c.elapsed >= overdue && c.elapsed < c.cfg.ElectionTicks
+	return c.role == Follower &&
+		c.leader != wire.NoNode &&
+		!c.asleep &&
+		c.elapsed >= overdue &&
+		c.elapsed < c.cfg.ElectionTicks
 }
 
 // freeBuffers frees the empty buffers of a sleeping core.
@@ -187,7 +199,8 @@ func (c *Core) wakingReply() wire.Message {
 // A sleeping leader wakes if it has no majority left, and steps down at its next tick.
 func (c *Core) PeerLost(n wire.NodeID) {
 	if c.expedite(n) {
-		c.electionTimeout /= 2 // one timeout has passed already, so the next try follows soon after the expedited election
+		// one timeout has passed already, so the next try follows soon after the expedited election
+		c.electionTimeout /= 2
 	}
 	if f := c.lead.follower(n); f != nil && c.asleep && c.err == nil {
 		f.Unheard(c.cfg.ElectionTicks)

@@ -79,20 +79,24 @@ func TestWhatWakes(t *testing.T) {
 		if len(b.sent(wire.MsgSleep)) != 2 || b.core.HasReady() {
 			t.Fatalf("said %+v", b.out)
 		}
+
 		b.clear().tick(5 * b.core.cfg.ElectionTicks)
 		b.wantRole(Leader, 1, 1)
 		if len(b.out) != 0 || !b.core.Asleep() {
 			t.Fatalf("time passes: %+v", b.out)
 		}
+
 		b.core.Unreachable(2) // nothing is in flight
 		b.core.PeerLost(2)    // And 2 leads nothing
 		if !b.core.Asleep() {
 			t.Fatal("woken by the loss of a follower")
 		}
+
 		wake(b)
 		if b.core.Asleep() {
 			t.Errorf("%s does not wake", name)
 		}
+
 		b.drain().clear().tick(1)
 		if len(b.sent(wire.MsgHeartbeat)) != 2 {
 			t.Errorf("%s: the others are not woken at the next tick: %+v", name, b.out)
@@ -114,11 +118,13 @@ func TestFollowerSleeps(t *testing.T) {
 	if !b.core.Asleep() || len(b.out) != 0 {
 		t.Fatalf("awake, said %+v", b.out)
 	}
+
 	b.tick(50).wantRole(Follower, 5, 2)
 	b.step(wire.Message{Type: wire.MsgPreVote, From: 3, Term: 6, Index: 2, LogTerm: 5}).drain()
 	if b.core.Asleep() || b.sentOne(wire.MsgHeartbeatReply, 2).Index != 2 || len(b.sent(wire.MsgPreVoteReply)) != 0 {
 		t.Fatalf("asleep %v, said %+v", b.core.Asleep(), b.out)
 	}
+
 	for name, b := range map[string]*testCore{
 		"less":           follower().step(sleep(1)),
 		"more":           follower().step(sleep(3)),
@@ -129,6 +135,7 @@ func TestFollowerSleeps(t *testing.T) {
 			t.Errorf("%s: asleep %v, said %+v", name, b.core.Asleep(), b.out)
 		}
 	}
+
 	b = follower()
 	b.core.ReadIndex(1)
 	if b.step(sleep(2)).core.Asleep() {
@@ -144,10 +151,13 @@ func TestSleepWithoutAMinority(t *testing.T) {
 	if b.core.SleepAmong(third(Absent)) || b.core.SleepAmong(third(Doubtful)) {
 		t.Fatal("sleeps although a follower answers that the host does not watch")
 	}
+
 	for range b.core.cfg.ElectionTicks {
 		b.tick(1).ackHeartbeat(2)
 	}
-	if b.core.SleepAmong(third(Doubtful)) || !b.core.SleepAmong(third(Absent)) || len(b.drain().sent(wire.MsgSleep)) != 1 {
+	if b.core.SleepAmong(third(Doubtful)) ||
+		!b.core.SleepAmong(third(Absent)) ||
+		len(b.drain().sent(wire.MsgSleep)) != 1 {
 		t.Fatalf("asleep %v, said %+v", b.core.Asleep(), b.sent(wire.MsgSleep))
 	}
 	b.core.PeerLost(2)

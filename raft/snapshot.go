@@ -145,7 +145,8 @@ func (c *Core) leaveSnapshot(f *progress.Follower, i wire.Index) {
 	if i+1 >= c.log.first() {
 		f.Restored(i)
 		c.lead.dirty = true
-	} else if f.Sending() != 0 && i >= f.Sending() { // it has arrived too late, so there is nothing to wait for
+	} else if f.Sending() != 0 && i >= f.Sending() {
+		// it has arrived too late, so there is nothing to wait for
 		f.SnapshotEnds()
 	}
 }

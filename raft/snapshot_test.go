@@ -16,6 +16,7 @@ func leaderWithLaggingFollower(t *testing.T) (*testCore, wire.Snapshot) {
 	for range 20 {
 		b.propose("x")
 	}
+
 	b.sync().ack(2, b.core.log.last()).sync()
 	s, err := b.core.SnapshotAt(15)
 	must(t, err)
@@ -24,6 +25,7 @@ func leaderWithLaggingFollower(t *testing.T) (*testCore, wire.Snapshot) {
 	for range b.core.cfg.ElectionTicks { // a follower that answers holds back Compact
 		b.core.lead.follower(3).Tick()
 	}
+
 	if got := b.core.Compact(15, 15); got != 15 {
 		t.Fatalf("compacted to %d", got)
 	}
@@ -51,12 +53,14 @@ func (b *testCore) mustSend(n wire.NodeID, s wire.Snapshot) wire.Message {
 func TestOneSnapshotAtATime(t *testing.T) {
 	b, s := leaderWithLaggingFollower(t)
 	m := b.mustSend(3, s)
-	if m.Type != wire.MsgSnapshot || m.To != 3 || m.From != 1 || m.Term != 1 || m.Index != 15 || m.LogTerm != 1 || m.Group != testGroup {
+	if m.Type != wire.MsgSnapshot || m.To != 3 || m.From != 1 || m.Term != 1 || m.Index != 15 ||
+		m.LogTerm != 1 || m.Group != testGroup {
 		t.Fatalf("%+v", m)
 	}
 	if _, err := b.core.SendSnapshot(3, s); !errors.Is(err, ErrSnapshotUnderWay) {
 		t.Fatalf("second transfer: %v", err)
 	}
+
 	timeout := func(report SnapshotReport) {
 		for range b.core.cfg.ElectionTicks {
 			b.core.ReportSnapshot(3, 1, report)
@@ -69,10 +73,14 @@ func TestOneSnapshotAtATime(t *testing.T) {
 	if len(b.snapshotNeeds) != 0 {
 		t.Fatalf("named %v while its snapshot gets on", b.snapshotNeeds)
 	}
+
 	timeout(SnapshotFailed)
-	if len(b.snapshotNeeds) != 1 || b.snapshotNeeds[0] != (SnapshotNeed{Node: 3, Term: 1, Index: 15}) || !b.core.AwaitsSnapshot(3, 1) {
+	if len(b.snapshotNeeds) != 1 ||
+		b.snapshotNeeds[0] != (SnapshotNeed{Node: 3, Term: 1, Index: 15}) ||
+		!b.core.AwaitsSnapshot(3, 1) {
 		t.Fatalf("named %v after a failed transfer", b.snapshotNeeds)
 	}
+
 	b.clear().mustSend(3, s)
 	for range snapshotTimeout + 1 {
 		timeout(0)
@@ -83,10 +91,12 @@ func TestOneSnapshotAtATime(t *testing.T) {
 	if !b.core.AwaitsSnapshot(3, 1) {
 		t.Fatal("the host is to let go of a transfer before another one takes its place")
 	}
+
 	b.clear().mustSend(3, s)
 	if _, err := b.core.SendSnapshot(3, s); !errors.Is(err, ErrSnapshotUnderWay) {
 		t.Fatalf("another transfer beside the second: %v", err)
 	}
+
 	b.core.ReportSnapshot(3, 1, SnapshotFailed)
 	for range b.core.cfg.ElectionTicks {
 		b.tick(1).ackHeartbeatAt1(2)
@@ -125,10 +135,12 @@ func TestOnlyTheFollowerEndsASnapshot(t *testing.T) {
 	if f.State() != progress.Snapshot || f.Match() != 1 || len(b.sent(wire.MsgAppend)) != 1 {
 		t.Fatalf("%s, match %d, sent %v", f.State(), f.Match(), b.sent(wire.MsgAppend))
 	}
+
 	b.clear().ack(3, 1) // late
 	if f := b.core.lead.follower(3); f.State() != progress.Snapshot {
 		t.Fatalf("%s after an acknowledgement from before", f.State())
 	}
+
 	b.ack(3, 15)
 	if f := b.core.lead.follower(3); f.State() != progress.Replicate || f.Match() != 15 || b.core.AwaitsSnapshot(3, 1) {
 		t.Fatalf("%s, match %d", f.State(), f.Match())
@@ -146,6 +158,7 @@ func TestSnapshotsOfAnotherTerm(t *testing.T) {
 	if !b.core.AwaitsSnapshot(3, 1) || b.core.AwaitsSnapshot(3, 2) {
 		t.Fatal("a report of another term counted")
 	}
+
 	b.follow(2, 5)
 	if b.core.AwaitsSnapshot(3, 1) || b.core.AwaitsSnapshot(3, 5) {
 		t.Fatal("the transfer goes on although another node leads")
@@ -155,6 +168,7 @@ func TestSnapshotsOfAnotherTerm(t *testing.T) {
 	} else {
 		wantCode(t, err, wire.CodeNotLeader)
 	}
+
 	b.core.ReportSnapshot(3, 1, SnapshotFailed)
 	b.drain()
 	if len(b.snapshotNeeds) != 0 {
@@ -185,14 +199,18 @@ func TestSendSnapshotRefusals(t *testing.T) {
 // A leader keeps the entries that responsive followers lack, within its host's limit. No replica discards what it has
 // not applied, and a compaction is one update.
 func TestCompactKeepsWhatIsNeeded(t *testing.T) {
-	b := openTestCore(t, Config{Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}}, newMemoryLog()).leadAndCommit()
+	b := openTestCore(
+		t, Config{Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}}, newMemoryLog(),
+	).leadAndCommit()
 	for range 20 {
 		b.propose("x")
 	}
+
 	b.sync().ack(2, 21).ack(3, 18).sync().clear()
 	if got := b.core.Compact(20, 10); got != 18 {
 		t.Errorf("compacted to %d, follower 3 holds 18", got)
 	}
+
 	b.sync()
 	if n := len(b.updates); n != 1 || b.updates[0].CompactTo != 18 || b.disk.first != 19 {
 		t.Errorf("updates %+v", b.updates)
@@ -203,6 +221,7 @@ func TestCompactKeepsWhatIsNeeded(t *testing.T) {
 	if b.core.HasReady() {
 		t.Error("a compaction that changes nothing is written")
 	}
+
 	for range 20 {
 		b.propose("x")
 	}
@@ -210,6 +229,7 @@ func TestCompactKeepsWhatIsNeeded(t *testing.T) {
 	if got := b.core.Compact(41, 31); got != 31 {
 		t.Errorf("compacted to %d: follower 3 is 23 entries behind, 10 are kept", got)
 	}
+
 	func() {
 		defer func() {
 			if recover() == nil {
@@ -223,24 +243,29 @@ func TestCompactKeepsWhatIsNeeded(t *testing.T) {
 // The entry of a membership change is not compacted before the resulting membership is on disk. That also holds if the core got
 // the membership from its host, which had it from a snapshot.
 func TestCompactionCarriesTheMembership(t *testing.T) {
-	b := openTestCore(t, Config{Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}}, newMemoryLog()).leadAndCommit()
+	b := openTestCore(
+		t, Config{Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}}, newMemoryLog(),
+	).leadAndCommit()
 	_, _, err := b.core.ProposeChange(wire.OneChange(wire.ChangeAddLearner, 4))
 	must(t, err)
 	b.sync().ackAll()
 	for range 20 {
 		b.propose("x")
 	}
+
 	b.sync().ackAll()
 	members := b.core.Status().Membership
 	if members.Index == 0 {
 		t.Fatal("the change has not taken effect")
 	}
+
 	b = openTestCore(t, Config{Membership: members, Applied: 20, HardState: b.hard}, b.disk)
 	b.sync().clear()
 	b.core.Compact(15, 0)
 	b.sync()
 	n := len(b.updates)
-	if n != 1 || b.updates[0].CompactTo != 15 || !b.updates[0].SetMembership || !b.updates[0].Membership.Equal(&members) {
+	if n != 1 || b.updates[0].CompactTo != 15 || !b.updates[0].SetMembership ||
+		!b.updates[0].Membership.Equal(&members) {
 		t.Errorf("updates %+v", b.updates)
 	}
 }
@@ -257,6 +282,7 @@ func TestSnapshotAtHasTheMembershipOfItsIndex(t *testing.T) {
 	if _, err := b.core.SnapshotAt(i); !errors.Is(err, ErrNotThere) {
 		t.Fatalf("of what is not applied: %v", err)
 	}
+
 	b.sync().ackAll()
 	after, err := b.core.SnapshotAt(i)
 	if err != nil || len(after.Membership.Learners) != 1 || after.Membership.Index != i {

@@ -61,17 +61,37 @@ type FollowerStatus struct {
 // Status returns a copy of the core's state. On a leader it allocates.
 func (c *Core) Status() Status {
 	s := Status{
-		Group: c.group, Self: c.self, Role: c.role, Term: c.term, Vote: c.vote, Leader: c.leader,
-		Commit: c.commit, Handed: c.apply.handedOut, Applied: c.apply.applied,
-		Last: c.log.last(), Durable: c.log.durable, Membership: c.membership,
-		Transferee: c.lead.transfer.to, Asleep: c.asleep, WaitingReads: c.reads.waitingCount(), Err: c.err,
+		Group:        c.group,
+		Self:         c.self,
+		Role:         c.role,
+		Term:         c.term,
+		Vote:         c.vote,
+		Leader:       c.leader,
+		Commit:       c.commit,
+		Handed:       c.apply.handedOut,
+		Applied:      c.apply.applied,
+		Last:         c.log.last(),
+		Durable:      c.log.durable,
+		Membership:   c.membership,
+		Transferee:   c.lead.transfer.to,
+		Asleep:       c.asleep,
+		WaitingReads: c.reads.waitingCount(),
+		Err:          c.err,
 	}
 	for i := range c.lead.followers {
 		f := &c.lead.followers[i]
 		s.Followers = append(s.Followers, FollowerStatus{
-			Node: f.Node(), Learner: f.Kind() != voter, State: f.State(), Match: f.Match(), Next: f.Next(),
-			Snapshot: f.Sending(), InflightMessages: f.Window().Messages(), InflightBytes: f.Window().Bytes(), QuietTicks: f.Quiet(), Life: f.Life(),
-			Unfit: f.Unfit,
+			Node:             f.Node(),
+			Learner:          f.Kind() != voter,
+			State:            f.State(),
+			Match:            f.Match(),
+			Next:             f.Next(),
+			Snapshot:         f.Sending(),
+			InflightMessages: f.Window().Messages(),
+			InflightBytes:    f.Window().Bytes(),
+			QuietTicks:       f.Quiet(),
+			Life:             f.Life(),
+			Unfit:            f.Unfit,
 		})
 	}
 	return s

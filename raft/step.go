@@ -83,6 +83,7 @@ func (c *Core) dispatch(m wire.Message) error {
 	case m.Term < c.term:
 		return c.stepLowerTerm(m)
 	}
+
 	if h := handlers[c.role][m.Type]; h != nil {
 		return h(c, m)
 	}
@@ -109,10 +110,16 @@ func (c *Core) validateMessage(m *wire.Message) error {
 	case m.Type == wire.MsgSnapshot && (m.Index == 0 || m.LogTerm == 0 || m.LogTerm > m.Term):
 		return refuse(m, ErrMalformed, "snapshot impossible")
 	}
+
 	prev, term := m.Index, m.LogTerm
 	for i := range m.Entries {
 		e := &m.Entries[i]
-		if e.Index != prev+1 || e.Index > maxIndex || e.Term < term || e.Term == 0 || e.Term > m.Term || !e.Kind.Valid() {
+		if e.Index != prev+1 ||
+			e.Index > maxIndex ||
+			e.Term < term ||
+			e.Term == 0 ||
+			e.Term > m.Term ||
+			!e.Kind.Valid() {
 			return refuse(m, ErrMalformed, "entries not continuous")
 		}
 		prev, term = e.Index, e.Term
@@ -127,7 +134,8 @@ func (c *Core) stepHigherTerm(m wire.Message) error {
 		return handlers[Follower][m.Type](c, m)
 	case wire.MsgVote:
 		if c.leaderAlive() && m.Context != transferContext {
-			return nil // thesis section 4.2.3: a node that hears a leader does not help to depose it
+			// thesis section 4.2.3: a node that hears a leader does not help to depose it
+			return nil
 		}
 		c.becomeFollower(m.Term, wire.NoNode)
 		c.transferElection = m.Context == transferContext
@@ -135,7 +143,8 @@ func (c *Core) stepHigherTerm(m wire.Message) error {
 	case wire.MsgPreVoteReply, wire.MsgVoteReply, wire.MsgAppendReply, wire.MsgHeartbeatReply, wire.MsgReadIndexReply:
 		// Only members were asked, and a removed node must not raise our term.
 		if c.membership.Contains(m.From) {
-			ordered := c.leaderAlive() // hardly anything else deposes a live leader, and the vote request may come second
+			// hardly anything else deposes a live leader, and the vote request may come second
+			ordered := c.leaderAlive()
 			c.becomeFollower(m.Term, wire.NoNode)
 			c.transferElection = ordered
 		}

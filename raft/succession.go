@@ -40,6 +40,7 @@ func (c *Core) expedite(peer wire.NodeID) (restarted bool) {
 	if !c.electable() || c.unfit {
 		return restarted
 	}
+
 	c.expediteTicks = uint8(min(c.cfg.ElectionTicks/2, maxExpediteTicks))
 	if c.role == Candidate { // its votes may be on their way
 		return false
@@ -101,7 +102,11 @@ func (c *Core) outranks(m *wire.Message) (first bool) {
 	if c.expediteTicks == 0 || c.role != PreCandidate || m.Term != c.term+1 || !c.membership.IsVoter(m.From) {
 		return false
 	}
-	order := cmp.Or(cmp.Compare(c.log.lastTerm(), m.LogTerm), cmp.Compare(c.log.last(), m.Index), cmp.Compare(c.tieBreaker(c.self), c.tieBreaker(m.From)))
+	order := cmp.Or(
+		cmp.Compare(c.log.lastTerm(), m.LogTerm),
+		cmp.Compare(c.log.last(), m.Index),
+		cmp.Compare(c.tieBreaker(c.self), c.tieBreaker(m.From)),
+	)
 	if order > 0 && c.electable() {
 		c.resendVoteRequest(m.From)
 		return true

@@ -10,7 +10,11 @@ import (
 func survivors(t *testing.T, term wire.Term, ahead wire.NodeID) map[wire.NodeID]*testCore {
 	all := map[wire.NodeID]*testCore{}
 	for _, n := range []wire.NodeID{2, 3} {
-		all[n] = openTestCore(t, Config{Self: n, Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}}, newMemoryLog()).follow(1, term)
+		all[n] = openTestCore(
+			t,
+			Config{Self: n, Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}},
+			newMemoryLog(),
+		).follow(1, term)
 		if n == ahead {
 			all[n].append(1, 0, 0, 0, wire.Entry{Term: term, Index: 1, Kind: wire.EntryEmpty}).sync().clear()
 		}
@@ -51,7 +55,8 @@ func TestSuccessionNeedsNoTick(t *testing.T) {
 				exchangeAll(all)
 				leader := all[2].core.leader
 				if leader < 2 || all[2].core.term != term+1 {
-					t.Fatalf("term %d, node %d ahead, node %d told first: %+v", term, ahead, first, all[2].core.Status())
+					t.Fatalf("term %d, node %d ahead, node %d told first: %+v",
+						term, ahead, first, all[2].core.Status())
 				}
 				if ahead == 0 {
 					won[leader]++
@@ -90,7 +95,11 @@ func TestExpeditedElectionEnds(t *testing.T) {
 	for term := wire.Term(1); term <= 10; term++ {
 		b := survivors(t, term, 0)[2]
 		b.core.LeaderDied(1)
-		b.tick(DefaultElectionTicks / 2).clear().tick(1).step(wire.Message{Type: wire.MsgPreVote, From: 3, Term: term + 1}).drain()
+		b.tick(DefaultElectionTicks / 2).clear().tick(1).step(wire.Message{
+			Type: wire.MsgPreVote,
+			From: 3,
+			Term: term + 1,
+		}).drain()
 		if b.sentOne(wire.MsgPreVoteReply, 3).Reject || len(b.out) != 1 {
 			t.Fatalf("term %d: sent %+v", term, b.out)
 		}
@@ -126,13 +135,16 @@ func TestPeerLost(t *testing.T) {
 		if asleep {
 			b.step(wire.Message{Type: wire.MsgSleep, From: 1})
 		}
+
 		b.core.PeerLost(3)
 		if b.core.Asleep() != asleep || b.core.HasReady() {
 			t.Fatal("disturbed by the loss of a node that leads nothing")
 		}
+
 		b.core.PeerLost(1)
 		b.drain().sentOne(wire.MsgPreVote, 3)
-		b.step(wire.Message{Type: wire.MsgPreVote, From: 3, Term: 2, Index: 1, LogTerm: 1}).drain().clear() // it gives way, in vain
+		// it gives way, in vain
+		b.step(wire.Message{Type: wire.MsgPreVote, From: 3, Term: 2, Index: 1, LogTerm: 1}).drain().clear()
 		b.tick(DefaultElectionTicks/2 - 1)
 		if len(b.out) > 0 {
 			t.Fatalf("sent %+v during the expedited election", b.out)
@@ -159,7 +171,11 @@ func TestSplitVoteIsRepeatedAtTheNextTick(t *testing.T) {
 	for _, n := range []wire.NodeID{3, 4} {
 		b.step(wire.Message{Type: wire.MsgPreVoteReply, From: n, Term: 2})
 	}
-	b.sync().step(wire.Message{Type: wire.MsgVoteReply, From: 2, Reject: true}).step(wire.Message{Type: wire.MsgVoteReply, From: 3})
+	b.sync().step(wire.Message{
+		Type:   wire.MsgVoteReply,
+		From:   2,
+		Reject: true,
+	}).step(wire.Message{Type: wire.MsgVoteReply, From: 3})
 	b.tick(1).wantRole(Candidate, 2, wire.NoNode) // the vote of node 4 would decide
 	b.step(wire.Message{Type: wire.MsgVoteReply, From: 4, Reject: true}).tick(1).wantRole(PreCandidate, 2, wire.NoNode)
 }

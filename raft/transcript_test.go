@@ -48,6 +48,7 @@ func TestMapOfTranscripts(t *testing.T) {
 	if err != nil {
 		t.Fatalf("read the map of the transcripts: %v", err)
 	}
+
 	rows := 0
 	for line := range strings.Lines(string(raw)) {
 		if !strings.HasPrefix(line, "| ") || strings.HasPrefix(line, "| their situation") {

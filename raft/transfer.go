@@ -27,6 +27,7 @@ func (c *Core) TransferTo(to wire.NodeID) error {
 	if err := c.checkCanPropose(); err != nil {
 		return err
 	}
+
 	f := c.lead.follower(to)
 	switch {
 	case c.rescue != nil:
@@ -36,6 +37,7 @@ func (c *Core) TransferTo(to wire.NodeID) error {
 	case c.isInactive(f) || f.State() == progress.Snapshot:
 		return c.deny(wire.CodeUnreachable, "the voter has not responded recently, or needs a snapshot")
 	}
+
 	c.lead.transfer = transfer{to: to}
 	c.lead.dirty = true
 	c.continueTransfer(f)

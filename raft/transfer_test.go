@@ -35,6 +35,7 @@ func TestTransferEnds(t *testing.T) {
 		}
 		b.tick(1).step(wire.Message{Type: wire.MsgHeartbeatReply, From: 3})
 	}
+
 	b.propose("x")
 	b.sync().ackAll()
 	must(t, b.core.TransferTo(3))
@@ -47,17 +48,23 @@ func TestTransferEnds(t *testing.T) {
 }
 
 func TestTransferRefusals(t *testing.T) {
-	b := openTestCore(t, Config{Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}, Learners: []wire.NodeID{4}}}, newMemoryLog())
+	b := openTestCore(
+		t,
+		Config{Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}, Learners: []wire.NodeID{4}}},
+		newMemoryLog(),
+	)
 	wantCode(t, b.core.TransferTo(2), wire.CodeNoLeader)
 	b.leadAndCommit()
 	if err := b.core.TransferTo(1); err != nil {
 		t.Errorf("to the leader itself: %v", err)
 	}
+
 	wantCode(t, b.core.TransferTo(4), wire.CodeBadRequest)
 	wantCode(t, b.core.TransferTo(9), wire.CodeBadRequest)
 	for range b.core.cfg.ElectionTicks {
 		b.tick(1).step(wire.Message{Type: wire.MsgHeartbeatReply, From: 3})
 	}
+
 	wantCode(t, b.core.TransferTo(2), wire.CodeUnreachable)
 	b.step(wire.Message{Type: wire.MsgHeartbeat, From: 3, Term: 2})
 	if e := wantCode(t, b.core.TransferTo(2), wire.CodeNotLeader); e.Leader != 3 {

@@ -17,18 +17,28 @@ func (h *history) classify(ctx context.Context, g *catalog.Group, nodes *catalog
 	if err != nil {
 		return Group{}, err
 	}
+
 	out := Group{
-		ID: g.ID, Index: h.index, Committed: max(h.committed, possible[0].Index), From: h.from, Written: h.written.UTC().Truncate(time.Second),
-		Voters: possible[len(possible)-1].AllVoters(), Absent: []wire.NodeID{}, Keyspace: g.Name,
+		ID:        g.ID,
+		Index:     h.index,
+		Committed: max(h.committed, possible[0].Index),
+		From:      h.from,
+		Written:   h.written.UTC().Truncate(time.Second),
+		Voters:    possible[len(possible)-1].AllVoters(),
+		Absent:    []wire.NodeID{},
+		Keyspace:  g.Name,
 	}
 	majority := true
 	for _, m := range possible {
 		for _, voters := range [][]wire.NodeID{m.Voters, m.Outgoing} {
-			absent := slices.DeleteFunc(slices.Clone(voters), func(id wire.NodeID) bool { return h.hasVoter(id, g, nodes) })
+			absent := slices.DeleteFunc(slices.Clone(voters), func(id wire.NodeID) bool {
+				return h.hasVoter(id, g, nodes)
+			})
 			majority = majority && (len(voters) == 0 || len(voters)-len(absent) >= quorum.Size(len(voters)))
 			out.Absent = append(out.Absent, absent...)
 		}
 	}
+
 	slices.Sort(out.Absent)
 	out.Absent = slices.Compact(out.Absent)
 	// An older copy lacks writes. If it was started, it may also have helped to overwrite them in the other logs.
@@ -66,15 +76,18 @@ func (h *history) memberships(ctx context.Context, g *catalog.Group) ([]wire.Mem
 	if h.snapshot != nil && h.snapshot.Header.Membership.Index > last.Index {
 		last = h.snapshot.Header.Membership
 	}
+
 	var ranges []logRange
 	for _, r := range h.replicas {
 		if r.Membership.Index > last.Index {
 			last = r.Membership
 		}
-		if h.view != nil && r.commit >= h.view.Applied { // a catalog can be ahead of the membership that its log has stored
+		// a catalog can be ahead of the membership that its log has stored
+		if h.view != nil && r.commit >= h.view.Applied {
 			ranges = append(ranges, logRange{r, max(r.First, r.Membership.Index+1), h.view.Applied})
 		}
 	}
+
 	possible := []wire.Membership{last}
 	err := walk(ctx, append(ranges, h.ranges...), func(entries []wire.Entry) error {
 		for i := range entries {

@@ -52,6 +52,7 @@ func (j *job) open(ctx context.Context) error {
 		if !view.Born {
 			return &flotilla.ConfigError{Text: path + " has never been part of a cluster: leave it out"}
 		}
+
 		d := &directory{path: path, view: view, snapshots: map[wire.GroupID][]snapshot{}}
 		j.dirs = append(j.dirs, d)
 		j.report.Cluster = view.Identity.ClusterName
@@ -60,6 +61,7 @@ func (j *job) open(ctx context.Context) error {
 			return fmt.Errorf("%w: %s is of cluster %s, %s of cluster %s",
 				ErrMismatch, first.path, first.view.Identity.ClusterID, path, view.Identity.ClusterID)
 		}
+
 		err = errors.Join(j.openFiles(d), j.listDiskStates(ctx, d, view.Identity.ClusterID), j.dropDiverged(d))
 		if err != nil {
 			return err
@@ -79,7 +81,9 @@ func (j *job) dropDiverged(d *directory) error {
 			g, d.path, hashcheck.MarkerPath(d.path, g))
 		delete(d.snapshots, g)
 		if len(j.diskStates[g]) > 0 {
-			j.diskStates[g] = slices.DeleteFunc(j.diskStates[g], func(k diskState) bool { return k.dir == d })
+			j.diskStates[g] = slices.DeleteFunc(j.diskStates[g], func(k diskState) bool {
+				return k.dir == d
+			})
 		}
 	}
 	return err
@@ -87,7 +91,8 @@ func (j *job) dropDiverged(d *directory) error {
 
 func (j *job) openFiles(d *directory) (err error) {
 	d.log, err = logstore.OpenReader(filepath.Join(d.path, "log"), func(c logstore.Corrupted) {
-		if !c.Harmless && len(c.Err.Groups) == 0 { // damage to one group is reported with that group
+		// damage to one group is reported with that group
+		if !c.Harmless && len(c.Err.Groups) == 0 {
 			j.addNote("%v", c.Err)
 		}
 	})
@@ -130,7 +135,9 @@ func (d *directory) replica(g wire.GroupID) *replica {
 	}
 	r := &replica{GroupState: state, dir: d, commit: max(state.HardState.Commit, state.First-1)}
 	// If the catalog came from a snapshot, a crash may have left the log with other entries at that index.
-	installed := slices.ContainsFunc(d.snapshots[g], func(s snapshot) bool { return s.Header.Index == d.view.Applied })
+	installed := slices.ContainsFunc(d.snapshots[g], func(s snapshot) bool {
+		return s.Header.Index == d.view.Applied
+	})
 	if g == wire.MetadataGroup && !installed && d.view.Applied <= r.Last {
 		r.commit = max(r.commit, d.view.Applied)
 	}
@@ -153,6 +160,7 @@ func (s *snapshot) read(use func(io.Reader) error) error {
 		return err
 	}
 	defer f.Close()
+
 	body, err := snapshotstream.NewDecoder(f)
 	if err != nil {
 		return err

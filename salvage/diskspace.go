@@ -47,11 +47,13 @@ func (j *job) checkSpace(ctx context.Context) error {
 	if err != nil {
 		return nil // if the directory is of no use, the creation of the archive says why
 	}
+
 	var input int64
 	for _, h := range j.histories {
 		base := h.baseBytes()
 		if base > free && j.catalog.NameOf(h.group) != "" {
-			return fmt.Errorf("for the scratch copy of group %d alone: %w", h.group, &fileutil.LowSpaceError{Dir: dir, Free: free, Need: base})
+			return fmt.Errorf("for the scratch copy of group %d alone: %w",
+				h.group, &fileutil.LowSpaceError{Dir: dir, Free: free, Need: base})
 		}
 		input += base
 		err := h.replay(ctx, func(batch []flotilla.Command) error {
@@ -64,6 +66,7 @@ func (j *job) checkSpace(ctx context.Context) error {
 			return fmt.Errorf("group %d: %w", h.group, err)
 		}
 	}
+
 	if free >= ampleTimes*input+ampleBytes {
 		return nil
 	}

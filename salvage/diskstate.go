@@ -45,6 +45,7 @@ func (j *job) listDiskStates(ctx context.Context, d *directory, cluster wire.Clu
 	if j.diskStates == nil {
 		j.diskStates = map[wire.GroupID][]diskState{}
 	}
+
 	var states []Kept
 	var err error
 	_ = retryRead(ctx, func() error { // the errors of the last attempt are dealt with below
@@ -111,5 +112,7 @@ func (j *job) startAt(h *history, k diskState) {
 
 // restore gives the state to machine.
 func (k *diskState) restore(machine flotilla.Snapshotter) error {
-	return byteio.Pipe(k.Write, func(state io.Reader) error { return restoreWhole(machine, k.Index, state) })
+	return byteio.Pipe(k.Write, func(state io.Reader) error {
+		return restoreWhole(machine, k.Index, state)
+	})
 }

@@ -16,14 +16,24 @@ import (
 
 // diskState is a machine's state of group 1, with one letter for each entry.
 func diskState(state string, term flotilla.Term, damage error) salvage.Kept {
-	return salvage.Kept{Path: state, Group: 1, Index: flotilla.Index(len(state)), Term: term, Write: func(w io.Writer) error {
-		_, err := io.WriteString(w, state)
-		return errors.Join(err, damage)
-	}}
+	return salvage.Kept{
+		Path:  state,
+		Group: 1,
+		Index: flotilla.Index(len(state)),
+		Term:  term,
+		Write: func(w io.Writer) error {
+			_, err := io.WriteString(w, state)
+			return errors.Join(err, damage)
+		},
+	}
 }
 
 func TestSaveLeavesOutTheStateOfADivergedReplica(t *testing.T) {
-	cfg := config(t, dirSpec{node: 1, log: "1a 1b", commit: 2, snapshot: "XY"}, dirSpec{node: 2, log: "1a 1b", commit: 2})
+	cfg := config(t, dirSpec{node: 1, log: "1a 1b", commit: 2, snapshot: "XY"}, dirSpec{
+		node:   2,
+		log:    "1a 1b",
+		commit: 2,
+	})
 	cfg.Kept = func(dir string, _ wire.ClusterID) ([]salvage.Kept, error) {
 		return map[string][]salvage.Kept{cfg.Dirs[0]: {diskState("XYZ", 1, nil)}}[dir], nil
 	}

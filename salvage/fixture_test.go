@@ -70,12 +70,22 @@ func entry(index int, term wire.Term, command []byte) wire.Entry {
 func (d dirSpec) updates() []wire.LogUpdate {
 	meta := wire.LogUpdate{SetHardState: true, HardState: wire.HardState{Term: 1, Commit: 3}}
 	for id := 1; id <= 3; id++ {
-		meta.Entries = append(meta.Entries, entry(id, 1, catalog.RegisterNode{ID: wire.NodeID(id), Generation: 7, Addr: "a:1"}.Append(nil)))
+		meta.Entries = append(meta.Entries, entry(
+			id,
+			1,
+			catalog.RegisterNode{ID: wire.NodeID(id), Generation: 7, Addr: "a:1"}.Append(nil),
+		))
 	}
 	if d.meta != nil {
 		meta.Entries = append(meta.Entries, entry(4, 1, d.meta.Append(nil)))
 	}
-	data := wire.LogUpdate{Group: 1, SetHardState: true, HardState: wire.HardState{Term: 9, Commit: d.commit}, CompactTo: d.compacted}
+
+	data := wire.LogUpdate{
+		Group:        1,
+		SetHardState: true,
+		HardState:    wire.HardState{Term: 9, Commit: d.commit},
+		CompactTo:    d.compacted,
+	}
 	for i, word := range strings.Fields(d.log) {
 		data.Entries = append(data.Entries, entry(i+1, wire.Term(word[0]-'0'), []byte(word[1:])))
 	}
@@ -84,14 +94,22 @@ func (d dirSpec) updates() []wire.LogUpdate {
 
 func (d dirSpec) make(t *testing.T) string {
 	dir := t.TempDir()
-	plan := birth.Plan{Name: "test", Authority: &x509.Certificate{}, Nodes: map[wire.NodeID]string{1: "a:1", 2: "a:2", 3: "a:3"}, Groups: 1, Replication: 3}
+	plan := birth.Plan{
+		Name:        "test",
+		Authority:   &x509.Certificate{},
+		Nodes:       map[wire.NodeID]string{1: "a:1", 2: "a:2", 3: "a:3"},
+		Groups:      1,
+		Replication: 3,
+	}
 	if d.foreign {
 		plan.Name = "other"
 	}
+
 	bootstrap := plan.Of(d.node)
 	if !d.replaced {
 		bootstrap.Identity.Generation = 7
 	}
+
 	c, err := catalog.Open(filepath.Join(dir, "catalog.db"), catalog.Options{})
 	check(t, err)
 	check(t, c.Bootstrap(bootstrap))
@@ -104,16 +122,26 @@ func (d dirSpec) make(t *testing.T) string {
 	if d.snapshot != "" {
 		store, err := snapshotstream.Open(snapshotstream.Config{Dir: dir})
 		check(t, err)
-		w, err := store.Create(snapshotstream.State{Group: 1, Index: wire.Index(len(d.snapshot)), Term: 1, Membership: bootstrap.Groups[1].Origin})
+		w, err := store.Create(snapshotstream.State{
+			Group:      1,
+			Index:      wire.Index(len(d.snapshot)),
+			Term:       1,
+			Membership: bootstrap.Groups[1].Origin,
+		})
 		check(t, err)
 		_, err = io.WriteString(w, d.snapshot)
 		check(t, err)
 		_, err = w.Commit()
 		check(t, err)
 	}
+
 	if d.corrupt != "" {
 		for path, content := range files(t, dir) {
-			check(t, os.WriteFile(path, []byte(strings.ReplaceAll(content, d.corrupt, strings.Repeat("?", len(d.corrupt)))), 0o600))
+			check(t, os.WriteFile(
+				path,
+				[]byte(strings.ReplaceAll(content, d.corrupt, strings.Repeat("?", len(d.corrupt)))),
+				0o600,
+			))
 		}
 	}
 	return dir

@@ -64,21 +64,27 @@ func (j *job) trace(ctx context.Context, g wire.GroupID) (*history, error) {
 		}
 		h.replicas = append(h.replicas, r)
 	}
+
 	j.startAtSnapshot(ctx, h)
 	if err := h.checkAgreement(); err != nil {
-		return nil, fmt.Errorf("%w; %s; choosing one history drops the writes that only the other has", err, h.extents())
+		return nil, fmt.Errorf("%w; %s; choosing one history drops the writes that only the other has",
+			err, h.extents())
 	}
 	if g == wire.MetadataGroup {
 		j.startAtCatalog(h)
 	}
+
 	before := len(j.report.Notes)
 	j.followCommitted(h)
 	after := len(j.report.Notes)
-	trusted, suspect := func(h *history) bool { return j.startAtDiskState(ctx, h, false) }, func(h *history) bool { return j.startAtDiskState(ctx, h, true) }
+	trusted, suspect := func(h *history) bool {
+		return j.startAtDiskState(ctx, h, false)
+	}, func(h *history) bool { return j.startAtDiskState(ctx, h, true) }
 	repaired := func(h *history) bool { return j.startAtRepaired(ctx, h) }
 	for _, start := range []func(*history) bool{trusted, suspect, repaired, j.startAtPartial} {
 		if start(h) {
-			j.report.Notes = slices.Delete(j.report.Notes, before, after) // the logs that were left out may continue the new base
+			// the logs that were left out may continue the new base
+			j.report.Notes = slices.Delete(j.report.Notes, before, after)
 			before = len(j.report.Notes)
 			j.followCommitted(h)
 			after = len(j.report.Notes)
@@ -92,12 +98,15 @@ func (j *job) trace(ctx context.Context, g wire.GroupID) (*history, error) {
 func (j *job) followCommitted(h *history) {
 	g := h.group
 	h.committed = max(h.committed, h.index)
-	slices.SortStableFunc(h.replicas, func(a, b *replica) int { return cmp.Compare(a.First, b.First) })
+	slices.SortStableFunc(h.replicas, func(a, b *replica) int {
+		return cmp.Compare(a.First, b.First)
+	})
 	for _, r := range h.replicas {
 		switch {
 		case r.First > h.index+1:
 			h.cut = true
-			j.addNote("group %d: the log in %s is not used: it begins at %d, and no snapshot reaches there", g, r.dir.path, r.First)
+			j.addNote("group %d: the log in %s is not used: it begins at %d, and no snapshot reaches there",
+				g, r.dir.path, r.First)
 		case r.commit > h.index:
 			h.extend(r, r.commit)
 		}
@@ -120,7 +129,10 @@ func (j *job) startAtSnapshot(ctx context.Context, h *history) {
 	for _, d := range j.dirs {
 		all = append(all, d.snapshots[h.group]...)
 	}
-	slices.SortStableFunc(all, func(a, b snapshot) int { return cmp.Compare(b.Header.Index, a.Header.Index) })
+
+	slices.SortStableFunc(all, func(a, b snapshot) int {
+		return cmp.Compare(b.Header.Index, a.Header.Index)
+	})
 	for _, s := range all {
 		if s.Header.Group == h.group {
 			h.committed = max(h.committed, s.Header.Index)
@@ -137,7 +149,9 @@ func (j *job) startAtSnapshot(ctx context.Context, h *history) {
 
 // startAtCatalog makes the newest catalog the base of group 0, unless the snapshot is as new.
 func (j *job) startAtCatalog(h *history) {
-	d := slices.MaxFunc(j.dirs, func(a, b *directory) int { return cmp.Compare(a.view.Applied, b.view.Applied) })
+	d := slices.MaxFunc(j.dirs, func(a, b *directory) int {
+		return cmp.Compare(a.view.Applied, b.view.Applied)
+	})
 	if h.snapshot != nil && h.index >= d.view.Applied {
 		return
 	}
@@ -184,7 +198,8 @@ func (h *history) extents() string {
 // checkEntry compares r with an entry that is committed in dir.
 func (r *replica) checkEntry(dir string, index wire.Index, term wire.Term) error {
 	if own, known := r.term(index); known && index <= r.commit && own != term {
-		return fmt.Errorf("%w: committed entry %d is of term %d in %s and of term %d in %s", ErrMismatch, index, term, dir, own, r.dir.path)
+		return fmt.Errorf("%w: committed entry %d is of term %d in %s and of term %d in %s",
+			ErrMismatch, index, term, dir, own, r.dir.path)
 	}
 	return nil
 }

@@ -47,6 +47,7 @@ func (j *job) rebuildCatalog(ctx context.Context, h *history) (*catalog.View, er
 			return nil, err
 		}
 	}
+
 	base := view
 	err := h.replay(ctx, func(batch []flotilla.Command) error {
 		commands := make([]catalog.Command, len(batch))
@@ -72,11 +73,15 @@ func (j *job) newMachine(g *catalog.Group) (flotilla.Snapshotter, error) {
 		return nil, err
 	}
 	if d, durable := made.(flotilla.Durable); durable && d.Applied() != 0 {
-		return nil, &flotilla.ConfigError{Text: "the state machine is not empty: give it new files in a scratch directory"}
+		return nil, &flotilla.ConfigError{
+			Text: "the state machine is not empty: give it new files in a scratch directory",
+		}
 	}
 	machine, ok := made.(flotilla.Snapshotter)
 	if !ok {
-		return nil, &flotilla.ConfigError{Text: fmt.Sprintf("an archive holds snapshots: give %T the methods Freeze and Restore", made)}
+		return nil, &flotilla.ConfigError{
+			Text: fmt.Sprintf("an archive holds snapshots: give %T the methods Freeze and Restore", made),
+		}
 	}
 	return machine, nil
 }
@@ -95,6 +100,7 @@ func (j *job) writeState(ctx context.Context, w io.Writer, g *catalog.Group, h *
 		_, err := j.catalog.WriteState(w)
 		return err
 	}
+
 	machine, err := j.newMachine(g)
 	if err != nil {
 		return err
@@ -104,11 +110,14 @@ func (j *job) writeState(ctx context.Context, w io.Writer, g *catalog.Group, h *
 			return fmt.Errorf("restore %s: %w", h.diskState.Path, err)
 		}
 	} else if s := h.snapshot; s != nil {
-		err := s.read(func(body io.Reader) error { return restoreWhole(machine, s.Header.Index, body) })
+		err := s.read(func(body io.Reader) error {
+			return restoreWhole(machine, s.Header.Index, body)
+		})
 		if err != nil {
 			return fmt.Errorf("restore %s: %w", s.Path, err)
 		}
 	}
+
 	err = h.replay(ctx, func(batch []flotilla.Command) error {
 		_, err := machine.Apply(batch)
 		return err
@@ -119,6 +128,7 @@ func (j *job) writeState(ctx context.Context, w io.Writer, g *catalog.Group, h *
 	if err := h.finish(machine); err != nil {
 		return err
 	}
+
 	frozen, err := machine.Freeze()
 	if err != nil {
 		return err
@@ -138,6 +148,7 @@ func (j *job) add(ctx context.Context, f *archive.File, h *history) error {
 	if err := os.Remove(spool.Name()); err != nil {
 		return err
 	}
+
 	g, _ := j.catalog.FindGroup(h.group)
 	buffer := bufio.NewWriter(spool)
 	if err := j.writeState(ctx, buffer, &g, h); err != nil {
@@ -146,10 +157,14 @@ func (j *job) add(ctx context.Context, f *archive.File, h *history) error {
 	if err := errors.Join(buffer.Flush(), context.Cause(ctx)); err != nil {
 		return err
 	}
+
 	// The format has no index 0 or term 0. A restore replaces the membership.
 	state := snapshotstream.State{
-		Group: g.ID, Index: max(h.index, 1), Term: max(h.term, 1),
-		Membership: wire.Membership{Voters: g.Members.Voters}, Epoch: snapshotstream.Epoch(j.catalog.Epoch),
+		Group:      g.ID,
+		Index:      max(h.index, 1),
+		Term:       max(h.term, 1),
+		Membership: wire.Membership{Voters: g.Members.Voters},
+		Epoch:      snapshotstream.Epoch(j.catalog.Epoch),
 	}
 	if g.ID == wire.MetadataGroup {
 		state.Term = max(state.Term, j.catalog.EpochTerm) // only later terms raise the epoch
@@ -159,14 +174,18 @@ func (j *job) add(ctx context.Context, f *archive.File, h *history) error {
 
 // encode adds body to the archive as a snapshot of state.
 func encode(f *archive.File, state snapshotstream.State, body io.ReaderAt) error {
-	header, err := snapshotstream.HeaderOf(state, io.NewSectionReader(body, 0, snapshotstream.MaxBody+1), snapshotstream.DefaultChunk)
+	header, err := snapshotstream.HeaderOf(
+		state, io.NewSectionReader(body, 0, snapshotstream.MaxBody+1), snapshotstream.DefaultChunk,
+	)
 	if err != nil {
 		return err
 	}
+
 	r, w := io.Pipe()
 	var encoding sync.WaitGroup
 	defer encoding.Wait()
 	defer r.Close()
+
 	encoding.Go(func() {
 		e, err := snapshotstream.NewEncoder(w, header)
 		if err == nil {

@@ -35,6 +35,7 @@ func (j *job) repair(ctx context.Context, k diskState) (_ diskState, err error) 
 			others = append(others, other.Path)
 		}
 	}
+
 	readErr := retryRead(ctx, func() error {
 		k.size = 0
 		k.loss, err = k.Rescue(&k.size, others)
@@ -43,9 +44,11 @@ func (j *job) repair(ctx context.Context, k diskState) (_ diskState, err error) 
 	if err == nil && readErr != nil {
 		j.addNote("group %d: another attempt may find more of %s: %v", k.Group, k.Path, j.explain(readErr))
 	}
+
 	k.Write = func(w io.Writer) error {
 		loss, err := k.Rescue(w, others)
-		if err == nil && !slices.Equal(loss.Notes, k.loss.Notes) { // the caller has accepted only the first
+		// the caller has accepted only the first
+		if err == nil && !slices.Equal(loss.Notes, k.loss.Notes) {
 			return errors.New("the files read differently from one time to the next: copy them to a healthy disk")
 		}
 		return err
@@ -81,18 +84,22 @@ func (j *job) startAtPartial(h *history) bool {
 		return false
 	}
 	if tail := h.bestTail(); tail != nil && !j.cfg.CommittedOnly {
-		if term, known := tail.term(k.Index); known && term == k.Term { // it has all entries that made the state
+		// it has all entries that made the state
+		if term, known := tail.term(k.Index); known && term == k.Term {
 			return false
 		}
 	}
+
 	j.startAt(h, *k)
 	for _, note := range k.loss.Notes {
 		j.addNote("group %d: %s", h.group, note)
 	}
+
 	for _, key := range k.loss.Keys {
 		j.addNote("group %d: the key %q is gone, unless an entry after %d writes it again", h.group, key, k.Index)
 	}
-	j.addNote("group %d: an entry after %d that depends on what is gone may now have a different result, and so affect other keys", h.group, k.Index)
+	j.addNote("group %d: an entry after %d that depends on what is gone may now have a different result, and so affect other keys",
+		h.group, k.Index)
 	return true
 }
 
@@ -102,7 +109,11 @@ func (h *history) finish(machine flotilla.StateMachine) error {
 		return nil
 	}
 	for i, command := range h.diskState.loss.Finish {
-		_, err := machine.Apply([]flotilla.Command{{Index: h.index + 1 + flotilla.Index(i), Term: h.term, Data: command}})
+		_, err := machine.Apply([]flotilla.Command{{
+			Index: h.index + 1 + flotilla.Index(i),
+			Term:  h.term,
+			Data:  command,
+		}})
 		if err != nil {
 			return err
 		}

@@ -15,7 +15,11 @@ func repairable(state string) salvage.Kept {
 	k := diskState(state, 1, errors.New("a wrong bit"))
 	k.Rescue = func(w io.Writer, _ []string) (loss salvage.Loss, err error) {
 		if n := strings.Count(state, "?"); n > 0 {
-			loss = salvage.Loss{Keys: [][]byte{[]byte("k")}, Notes: []string{"some is gone"}, Share: float64(n) / float64(len(state))}
+			loss = salvage.Loss{
+				Keys:  [][]byte{[]byte("k")},
+				Notes: []string{"some is gone"},
+				Share: float64(n) / float64(len(state)),
+			}
 			loss.Finish = [][]byte{[]byte("!")}
 		}
 		_, err = io.WriteString(w, state)

@@ -17,12 +17,17 @@ func (j *job) findReverted(context.Context) error {
 	for i, d := range j.dirs {
 		records[i] = j.readStarts(d)
 	}
+
 	for i, d := range j.dirs {
 		if d.log == nil {
 			continue // it counts as no voter
 		}
 		self, own := d.view.Identity, &records[i]
-		own.Begin(wire.Start{Generation: self.Generation, Incarnation: d.view.Incarnation + 1, Commits: d.log.Commits()})
+		own.Begin(wire.Start{
+			Generation:  self.Generation,
+			Incarnation: d.view.Incarnation + 1,
+			Commits:     d.log.Commits(),
+		})
 		for k, other := range j.dirs {
 			if err := own.Check(other.view.Identity.NodeID, records[k].Seen(self.NodeID)); err != nil {
 				d.reverted = true

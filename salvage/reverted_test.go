@@ -59,11 +59,14 @@ func TestOlderCopyIsNotComplete(t *testing.T) {
 			if tc.reverted {
 				wantRefused(t, cfg, salvage.ErrLoss)
 			}
+
 			cfg.AcceptLoss = tc.reverted
 			report, err := salvage.Save(t.Context(), cfg)
 			check(t, err)
 			named := strings.Contains(strings.Join(report.Notes, "\n"), cfg.Dirs[0])
-			if named != tc.reverted || (report.Groups[1].Verdict == salvage.Uncertain) != tc.reverted || saved(t, cfg.Archive) != "a" {
+			if named != tc.reverted ||
+				(report.Groups[1].Verdict == salvage.Uncertain) != tc.reverted ||
+				saved(t, cfg.Archive) != "a" {
 				t.Errorf("%+v", report)
 			}
 		})

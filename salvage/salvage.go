@@ -124,7 +124,9 @@ func Save(ctx context.Context, cfg Config) (Report, error) {
 	}
 	j := &job{cfg: cfg}
 	defer j.close()
-	for _, step := range []func(context.Context) error{j.open, j.findReverted, j.traceGroups, j.checkAccepted, j.checkSpace, j.write} {
+	for _, step := range []func(context.Context) error{
+		j.open, j.findReverted, j.traceGroups, j.checkAccepted, j.checkSpace, j.write,
+	} {
 		if err := step(ctx); err != nil {
 			return j.report, err
 		}
@@ -157,6 +159,7 @@ func (j *job) traceGroups(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("group 0: %w", err)
 	}
+
 	for g := range j.catalog.Live() {
 		h := meta
 		if g.ID != wire.MetadataGroup {
@@ -191,13 +194,18 @@ func (j *job) write(ctx context.Context) error {
 	if j.cfg.Replace {
 		policy = archive.Replace
 	}
+
 	f, err := archive.Create(j.cfg.Archive, archive.Manifest{
-		ClusterID: j.dirs[0].view.Identity.ClusterID, Cluster: j.report.Cluster, Epoch: j.catalog.Epoch,
-		Saved: time.Now().UTC().Truncate(time.Second), Program: j.cfg.Version,
+		ClusterID: j.dirs[0].view.Identity.ClusterID,
+		Cluster:   j.report.Cluster,
+		Epoch:     j.catalog.Epoch,
+		Saved:     time.Now().UTC().Truncate(time.Second),
+		Program:   j.cfg.Version,
 	}, policy)
 	if err != nil {
 		return err
 	}
+
 	for i, h := range j.histories {
 		if err := j.add(ctx, f, h); err != nil {
 			return errors.Join(fmt.Errorf("group %d: %w", h.group, err), f.Abort())
@@ -206,6 +214,7 @@ func (j *job) write(ctx context.Context) error {
 			j.cfg.Progress(j.report.Groups[i])
 		}
 	}
+
 	if err := f.Commit(); err != nil {
 		return err
 	}

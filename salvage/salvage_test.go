@@ -32,7 +32,8 @@ var histories = map[string]struct {
 	"only log damaged":       {[]dirSpec{{node: 1, log: "1a 1rotten", corrupt: "rotten"}}, "", salvage.Missing},
 	"gap":                    {[]dirSpec{{node: 1, log: "1a 1b 1c", commit: 3, compacted: 2}, {node: 2, log: "1a"}}, "a", salvage.Incomplete},
 	"damaged snapshot bridged": {[]dirSpec{
-		{node: 1, log: "1a 1b 1c 1d 1e 1f", commit: 5, compacted: 2, snapshot: "ABCDE", corrupt: "ABCDE"}, {node: 2, log: "1a 1b", commit: 2},
+		{node: 1, log: "1a 1b 1c 1d 1e 1f", commit: 5, compacted: 2, snapshot: "ABCDE", corrupt: "ABCDE"},
+		{node: 2, log: "1a 1b", commit: 2},
 	}, "abcdef", salvage.Complete},
 }
 
@@ -49,6 +50,7 @@ func TestSave(t *testing.T) {
 				wantRefused(t, cfg, salvage.ErrEmpty)
 				cfg.AcceptEmpty = true
 			}
+
 			for range 2 { // the order of the directories must not matter
 				report, err := salvage.Save(t.Context(), cfg)
 				check(t, err)
@@ -92,7 +94,9 @@ func TestMismatch(t *testing.T) {
 	cfg := config(t, dirSpec{node: 1, log: "1a 1b 1c 1d", commit: 3}, dirSpec{node: 2, log: "1a 2x", commit: 2})
 	wantRefused(t, cfg, salvage.ErrMismatch)
 	_, err := salvage.Save(t.Context(), cfg)
-	for _, want := range []string{"reaches entry 4 (committed 3,", "reaches entry 2 (committed 2,", "drops the writes"} {
+	for _, want := range []string{
+		"reaches entry 4 (committed 3,", "reaches entry 2 (committed 2,", "drops the writes",
+	} {
 		if !strings.Contains(err.Error(), want) {
 			t.Errorf("no %q in: %v", want, err)
 		}
@@ -101,7 +105,11 @@ func TestMismatch(t *testing.T) {
 
 // A group that only the end of group 0's log knows of may have data on the absent node.
 func TestGroupWithoutReplica(t *testing.T) {
-	wantRefused(t, config(t, dirSpec{node: 1}, dirSpec{node: 2, meta: catalog.CreateGroup{ID: 2, Voters: []flotilla.NodeID{3}}}), salvage.ErrEmpty)
+	wantRefused(
+		t,
+		config(t, dirSpec{node: 1}, dirSpec{node: 2, meta: catalog.CreateGroup{ID: 2, Voters: []flotilla.NodeID{3}}}),
+		salvage.ErrEmpty,
+	)
 }
 
 type usedCommandLog struct{ commandLog }

@@ -21,9 +21,15 @@ func Open(ctx context.Context, cfg Config) (*saved.Cluster, error) {
 			return nil, err
 		}
 	}
+
 	c := &saved.Cluster{
-		ID: j.dirs[0].view.Identity.ClusterID, Name: j.report.Cluster, Catalog: j.catalog, Epoch: j.catalog.Epoch,
-		Groups: map[wire.GroupID]*saved.Group{}, Notes: j.report.Notes, Close: sync.OnceFunc(j.close),
+		ID:      j.dirs[0].view.Identity.ClusterID,
+		Name:    j.report.Cluster,
+		Catalog: j.catalog,
+		Epoch:   j.catalog.Epoch,
+		Groups:  map[wire.GroupID]*saved.Group{},
+		Notes:   j.report.Notes,
+		Close:   sync.OnceFunc(j.close),
 	}
 	for i, h := range j.histories {
 		c.Groups[h.group] = j.describe(h, &j.report.Groups[i])
@@ -33,10 +39,15 @@ func Open(ctx context.Context, cfg Config) (*saved.Cluster, error) {
 
 // describe puts the verdict on a group into words.
 func (j *job) describe(h *history, found *Group) *saved.Group {
-	g := &saved.Group{Position: saved.Position{Index: h.index, Term: h.term, Committed: found.Committed}, From: h.from, Damaged: found.Damaged}
+	g := &saved.Group{
+		Position: saved.Position{Index: h.index, Term: h.term, Committed: found.Committed},
+		From:     h.from,
+		Damaged:  found.Damaged,
+	}
 	if g.From == "" {
 		g.From = j.dirs[0].path
 	}
+
 	switch {
 	case found.Verdict == Missing:
 		g.Fault = "no directory has a usable replica"
@@ -44,16 +55,22 @@ func (j *job) describe(h *history, found *Group) *saved.Group {
 	case found.Verdict == Complete:
 		g.Committed = g.Index // a new leader would commit the end of the log
 	case len(found.Absent) > 0:
-		g.Lacks = "writes that reached only node " + strings.ReplaceAll(strings.Trim(fmt.Sprint(found.Absent), "[]"), " ", " or ")
+		g.Lacks = "writes that reached only node " +
+			strings.ReplaceAll(strings.Trim(fmt.Sprint(found.Absent), "[]"), " ", " or ")
 	default:
 		g.Lacks = fmt.Sprintf("writes after entry %d of its log", found.Committed)
 	}
 	if found.Damaged {
-		g.Fault = fmt.Sprintf("parts of it are damaged in every directory, with %d keys; the notes name them", len(found.LostKeys))
+		g.Fault = fmt.Sprintf("parts of it are damaged in every directory, with %d keys; the notes name them",
+			len(found.LostKeys))
 	}
+
 	g.Open = func(ctx context.Context) (saved.State, error) {
 		entry, _ := j.catalog.FindGroup(h.group)
-		return saved.State{Position: g.Position, Write: func(w io.Writer) error { return j.writeState(ctx, w, &entry, h) }}, nil
+		return saved.State{
+			Position: g.Position,
+			Write:    func(w io.Writer) error { return j.writeState(ctx, w, &entry, h) },
+		}, nil
 	}
 	return g
 }

@@ -27,11 +27,15 @@ func planTrust(ctx context.Context, t *task, q ops.TrustRequest) (ops.TrustPlan,
 	if err != nil {
 		return ops.TrustPlan{}, badRequest(err.Error())
 	}
-	if _, err := t.host().Admin().FindKeyspace(ctx, q.Keyspace); err != nil { // this also catches up with group 0
+	// this also catches up with group 0
+	if _, err := t.host().Admin().FindKeyspace(ctx, q.Keyspace); err != nil {
 		return ops.TrustPlan{}, err
 	}
 	view := t.host().View()
-	return ops.TrustPlan{Warnings: certauth.Warnings(view, q.Keyspace, ca, q.Move), Bound: certauth.IsBound(view, ca)}, nil
+	return ops.TrustPlan{
+		Warnings: certauth.Warnings(view, q.Keyspace, ca, q.Move),
+		Bound:    certauth.IsBound(view, ca),
+	}, nil
 }
 
 func moveClients(ctx context.Context, t *task, q ops.TrustRequest) (ops.None, error) {
@@ -108,7 +112,11 @@ func readAccess(ctx context.Context, t *task) (protocol.Reply, *wire.Error) {
 	if err != nil {
 		return keyspaceReply(protocol.Reply{}, err, queryError)
 	}
-	reply := protocol.Reply{Kind: protocol.ReplyAccess, Open: access.Open, Suspended: access.Suspended}
+	reply := protocol.Reply{
+		Kind:      protocol.ReplyAccess,
+		Open:      access.Open,
+		Suspended: access.Suspended,
+	}
 	for _, a := range access.Authorities {
 		reply.Value = append(reply.Value, a...)
 	}

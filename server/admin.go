@@ -28,8 +28,12 @@ func onNode(op *ops.Op, do adminFunc) handler {
 func administer(ctx context.Context, t *task) (protocol.Reply, *wire.Error) {
 	s := t.conn.server
 	if t.revokesItself() {
-		return protocol.Reply{}, &wire.Error{Code: wire.CodeUnsafe, Detail: "this is the certificate that you are using: issue another, and revoke this one with it"}
+		return protocol.Reply{}, &wire.Error{
+			Code:   wire.CodeUnsafe,
+			Detail: "this is the certificate that you are using: issue another, and revoke this one with it",
+		}
 	}
+
 	reply := protocol.Reply{Kind: protocol.ReplyAdmin}
 	_, err := s.withLeader(ctx, redirectsWaited, func() (_ []byte, err error) {
 		reply.Group, reply.Text, err = s.host.Administer(ctx, t.admin)
@@ -94,7 +98,11 @@ func deleteGroup(remove func(*flotilla.Admin, context.Context, wire.GroupID) err
 			}
 		}
 		if g, _ := host.View().FindGroup(id); g.Name != "" && !g.Deleted {
-			return id, "", &wire.Error{Code: wire.CodeUnsafe, Group: id, Detail: "it is a keyspace: use flotilla keyspace delete " + g.Name}
+			return id, "", &wire.Error{
+				Code:   wire.CodeUnsafe,
+				Group:  id,
+				Detail: "it is a keyspace: use flotilla keyspace delete " + g.Name,
+			}
 		}
 		return id, "", remove(host.Admin(), ctx, id)
 	}
@@ -106,7 +114,10 @@ func transferLeader(ctx context.Context, host *flotilla.Host, a protocol.Admin) 
 
 func writeSnapshot(ctx context.Context, host *flotilla.Host, a protocol.Admin) (wire.GroupID, string, error) {
 	if a.Node != host.NodeID() {
-		return 0, "", &wire.Error{Code: wire.CodeConflict, Detail: "its address now belongs to node " + host.NodeID().String()}
+		return 0, "", &wire.Error{
+			Code:   wire.CodeConflict,
+			Detail: "its address now belongs to node " + host.NodeID().String(),
+		}
 	}
 	index, err := host.Group(a.Group).Snapshot(ctx)
 	return a.Group, strconv.FormatUint(uint64(index), 10), err

@@ -64,7 +64,8 @@ func TestAdministrationRefused(t *testing.T) {
 	cl := c.dial(t)
 	var e *client.Error
 	err := cl.RemoveNode(t.Context(), 1)
-	if !errors.As(err, &e) || e.Code != "unsafe" || e.Class != protocol.ClassFenced || !strings.Contains(e.Message, "there would be no quorum in groups 1") {
+	if !errors.As(err, &e) || e.Code != "unsafe" || e.Class != protocol.ClassFenced ||
+		!strings.Contains(e.Message, "there would be no quorum in groups 1") {
 		t.Errorf("unsafe: %v", err)
 	}
 	ctx := testenv.Context(t, time.Second)

@@ -22,6 +22,7 @@ func (s *Server) enter(c *clientConn) (displaced *clientConn, refusal *closeReas
 		}
 		delete(s.mu.conns, displaced)
 	}
+
 	c.touch()
 	s.mu.conns[c] = struct{}{}
 	s.tasks.Add(1)
@@ -60,5 +61,6 @@ func (s *Server) describeHolders() string {
 			highest = c.serial
 		}
 	}
-	return fmt.Sprintf("all %d client connections of this node are busy, %d of them with the certificate of serial %s", len(s.mu.conns), counts[highest], highest)
+	return fmt.Sprintf("all %d client connections of this node are busy, %d of them with the certificate of serial %s",
+		len(s.mu.conns), counts[highest], highest)
 }

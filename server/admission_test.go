@@ -30,19 +30,23 @@ func TestIdleClientsAreEvictedAndBusyOnesAreNamed(t *testing.T) {
 		for i := range 3 {
 			clients = append(clients, must[*client.Client](t)(c.dialSimulated(t, i)))
 		}
+
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		var busy sync.WaitGroup
 		defer busy.Wait()
 		defer cancel()
+
 		for i, cl := range clients {
 			if _, err := cl.Put(ctx, key(i), nil); err != nil {
 				t.Fatalf("client %d did not come back: %v", i, err)
 			}
 		}
+
 		hang.Store(true)
 		for _, cl := range clients {
 			busy.Go(func() { _, _ = cl.Put(ctx, key(0), nil) })
 		}
+
 		time.Sleep(2 * idleAfter)
 		_, err := c.dialSimulated(t, 3)
 		e, ok := errors.AsType[*client.Error](err)

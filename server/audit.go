@@ -89,14 +89,24 @@ func (t *task) audit(reply *protocol.Reply, err *wire.Error) {
 	if s.cfg.Audit == nil {
 		return
 	}
+
 	row := auditedAs(t.kind, t.op)
-	if row.Audit == ops.Quiet || row.Audit == ops.LogExport && err != nil && err.Code == wire.CodeNotLeader { // the leader logs the next try
+	// the leader logs the next try
+	if row.Audit == ops.Quiet || row.Audit == ops.LogExport && err != nil && err.Code == wire.CodeNotLeader {
 		return
 	}
-	e := audit.Event{Kind: audit.Admin, Action: row.Name, Keyspace: t.keyspace.Name, Caller: t.conn.caller(), Outcome: audit.OK}
+
+	e := audit.Event{
+		Kind:     audit.Admin,
+		Action:   row.Name,
+		Keyspace: t.keyspace.Name,
+		Caller:   t.conn.caller(),
+		Outcome:  audit.OK,
+	}
 	if row.Audit == ops.LogExport {
 		e.Kind = audit.Export
 	}
+
 	var named []string
 	if g := cmp.Or(t.group, reply.Group); g != 0 || t.kind == protocol.KindExport {
 		named, e.Keyspace = append(named, "group "+g.String()), cmp.Or(e.Keyspace, s.view().NameOf(g))
@@ -108,6 +118,7 @@ func (t *task) audit(reply *protocol.Reply, err *wire.Error) {
 		keyspace, target := subject(t)
 		named, e.Keyspace = append(named, target), cmp.Or(e.Keyspace, keyspace)
 	}
+
 	e.Target = strings.TrimSpace(strings.Join(named, " "))
 	switch {
 	case err != nil && err.Ambiguous():
@@ -118,9 +129,12 @@ func (t *task) audit(reply *protocol.Reply, err *wire.Error) {
 		e.Outcome, e.Error = audit.Failed, t.failure.Error()
 	case reply.Kind == protocol.ReplyCommand && reply.Outcome == protocol.OutcomeInvalid:
 		e.Outcome, e.Error = audit.Failed, ops.ErrNewerRequest.Error()
-	case (reply.Kind == protocol.ReplyKeyspace || reply.Kind == protocol.ReplyCommand) && reply.Outcome != protocol.OutcomeOK:
+	case (reply.Kind == protocol.ReplyKeyspace || reply.Kind == protocol.ReplyCommand) &&
+		reply.Outcome != protocol.OutcomeOK:
 		e.Outcome, e.Error = audit.Failed, map[protocol.Outcome]string{
-			protocol.OutcomeNotFound: "no such keyspace", protocol.OutcomeConflict: "the keyspace exists", protocol.OutcomeInvalid: "bad file",
+			protocol.OutcomeNotFound: "no such keyspace",
+			protocol.OutcomeConflict: "the keyspace exists",
+			protocol.OutcomeInvalid:  "bad file",
 		}[reply.Outcome]
 	}
 	s.cfg.Audit.Write(e)
@@ -134,7 +148,14 @@ func (c *clientConn) caller() audit.Caller {
 // escape the limit on its lines.
 func (c *clientConn) auditRefusal(action string, why *wire.Error) {
 	if log := c.server.cfg.Audit; log != nil {
-		log.Write(audit.Event{Kind: audit.Refusal, Action: action, Keyspace: c.rights.Keyspace, Caller: c.caller(), Outcome: audit.Refused, Error: why.Detail})
+		log.Write(audit.Event{
+			Kind:     audit.Refusal,
+			Action:   action,
+			Keyspace: c.rights.Keyspace,
+			Caller:   c.caller(),
+			Outcome:  audit.Refused,
+			Error:    why.Detail,
+		})
 	}
 }
 
@@ -142,8 +163,12 @@ func (c *clientConn) auditRefusal(action string, why *wire.Error) {
 func (s *Server) auditHTTP(r *http.Request, why string) {
 	if s.cfg.Audit != nil {
 		s.cfg.Audit.Write(audit.Event{
-			Kind: audit.Refusal, Action: r.Method + " " + r.URL.EscapedPath(), Keyspace: rightsOf(r.TLS).Keyspace,
-			Caller: audit.CallerOf("http", r.RemoteAddr, leafOf(r.TLS), true), Outcome: audit.Refused, Error: why,
+			Kind:     audit.Refusal,
+			Action:   r.Method + " " + r.URL.EscapedPath(),
+			Keyspace: rightsOf(r.TLS).Keyspace,
+			Caller:   audit.CallerOf("http", r.RemoteAddr, leafOf(r.TLS), true),
+			Outcome:  audit.Refused,
+			Error:    why,
 		})
 	}
 }
@@ -151,9 +176,12 @@ func (s *Server) auditHTTP(r *http.Request, why string) {
 // auditFindings warns if this node does not log what it is meant to.
 func (s *Server) auditFindings(self wire.NodeID) []protocol.Finding {
 	if err := s.cfg.Audit.Err(); err != nil {
-		return []protocol.Finding{emit.OnNode(self, findings.AuditFailing, fmt.Sprintf("node %d cannot write its audit log: %v", self, err),
-			"check the disk of --audit-log; the node goes on serving, and counts the lines that it loses")}
+		return []protocol.Finding{
+			emit.OnNode(self, findings.AuditFailing, fmt.Sprintf("node %d cannot write its audit log: %v", self, err),
+				"check the disk of --audit-log; the node goes on serving, and counts the lines that it loses"),
+		}
 	}
+
 	var asking []string
 	for g := range s.view().Live() {
 		if s.cfg.Audit == nil && g.Wishes.AuditWrites {

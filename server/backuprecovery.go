@@ -43,5 +43,10 @@ func restoreGroup(ctx context.Context, t *task, q ops.SavedGroup) (ops.GroupReco
 		return ops.GroupRecovery{}, err
 	}
 	successor, err := backup.RestoreGroup(ctx, q)
-	return ops.GroupRecovery{Group: q.Group, Done: err == nil, Successor: successor, From: ops.FromBackup}, err
+	return ops.GroupRecovery{
+		Group:     q.Group,
+		Done:      err == nil,
+		Successor: successor,
+		From:      ops.FromBackup,
+	}, err
 }

@@ -46,6 +46,7 @@ func BenchmarkGet1024(b *testing.B) {
 			b.Fatal(err)
 		}
 	}
+
 	b.ReportAllocs()
 	b.SetParallelism(512)
 	b.RunParallel(func(pb *testing.PB) {

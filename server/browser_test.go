@@ -31,9 +31,24 @@ func openBrowser(t *testing.T, program string) *browser {
 	orFatal(t, err)
 	profile, err := os.MkdirTemp("", "flotilla-browser-")
 	orFatal(t, err)
-	cmd := exec.Command(program, "--headless", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage", "--remote-debugging-pipe",
-		"--disable-background-networking", "--disable-component-update", "--disable-sync", "--disable-extensions", "--no-first-run",
-		"--no-proxy-server", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1", "--hide-scrollbars", "--user-data-dir="+profile, "about:blank")
+	cmd := exec.Command(
+		program,
+		"--headless",
+		"--no-sandbox",
+		"--disable-gpu",
+		"--disable-dev-shm-usage",
+		"--remote-debugging-pipe",
+		"--disable-background-networking",
+		"--disable-component-update",
+		"--disable-sync",
+		"--disable-extensions",
+		"--no-first-run",
+		"--no-proxy-server",
+		"--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
+		"--hide-scrollbars",
+		"--user-data-dir="+profile,
+		"about:blank",
+	)
 	cmd.ExtraFiles = []*os.File{theirIn, theirOut}
 	orFatal(t, cmd.Start())
 	_, _ = theirIn.Close(), theirOut.Close()
@@ -73,7 +88,8 @@ func (b *browser) call(method string, p params) browserResult {
 			Result browserResult
 		}
 		orFatal(b.t, json.Unmarshal(message[:len(message)-1], &reply))
-		if reply.Error != nil && method != "Runtime.evaluate" { // a navigation may interrupt that, and await asks again
+		// a navigation may interrupt that, and await asks again
+		if reply.Error != nil && method != "Runtime.evaluate" {
 			b.t.Fatalf("%s: %v", method, reply.Error)
 		}
 		if reply.Method == "Runtime.exceptionThrown" {
@@ -104,5 +120,6 @@ func (b *browser) await(condition string) {
 // awaitText waits until the element of an id shows a text.
 func (b *browser) awaitText(id, text string) {
 	b.t.Helper()
-	b.await(fmt.Sprintf("(e => e.checkVisibility() && e.innerText.includes(%q))(document.getElementById(%q))", text, id))
+	b.await(fmt.Sprintf("(e => e.checkVisibility() && e.innerText.includes(%q))(document.getElementById(%q))",
+		text, id))
 }

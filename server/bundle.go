@@ -13,7 +13,10 @@ import (
 )
 
 func (s *Server) newBundleSource(host *flotilla.Host) *bundle.Source {
-	documents := map[string]func() any{"status": func() any { return s.report() }, "version": func() any { return s.cfg.Version }}
+	documents := map[string]func() any{
+		"status":  func() any { return s.report() },
+		"version": func() any { return s.cfg.Version },
+	}
 	maps.Copy(documents, s.cfg.BundleDocuments)
 	return bundle.NewSource(s.ctx, host, s.cfg.Metrics, documents)
 }

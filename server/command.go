@@ -14,12 +14,15 @@ import (
 //
 // subject returns the keyspace and the arguments that the audit log shows. It may be nil. It must return no secret.
 func command[Request, Reply any](
-	c ops.Command[Request, Reply], do func(context.Context, *task, Request) (Reply, error), subject func(Request) (keyspace, target string),
+	c ops.Command[Request, Reply],
+	do func(context.Context, *task, Request) (Reply, error),
+	subject func(Request) (keyspace, target string),
 ) handler {
 	typed := commandError
 	if c.Retry == ops.Read {
 		typed = queryError
 	}
+
 	serve := func(ctx context.Context, t *task) (protocol.Reply, *wire.Error) {
 		q, err := c.DecodeRequest(t.payload)
 		if errors.Is(err, ops.ErrNewerRequest) {
@@ -27,6 +30,7 @@ func command[Request, Reply any](
 		} else if err != nil {
 			return protocol.Reply{}, typed(wire.MetadataGroup, err)
 		}
+
 		encoded, err := t.tryCommand(ctx, func() ([]byte, error) {
 			r, err := do(ctx, t, q)
 			if err != nil {
@@ -43,8 +47,11 @@ func command[Request, Reply any](
 	}
 	h := direct(c.Op, serve)
 	if c.Has(ops.Untimed) {
-		h = longRunning(c.Op, func(t *task, out *chunkWriter) (protocol.Reply, *wire.Error) { return serve(out.ctx, t) })
+		h = longRunning(c.Op, func(t *task, out *chunkWriter) (protocol.Reply, *wire.Error) {
+			return serve(out.ctx, t)
+		})
 	}
+
 	h.subject = func(t *task) (keyspace, target string) {
 		if q, err := c.DecodeRequest(t.payload); err == nil && subject != nil {
 			return subject(q)

@@ -58,6 +58,7 @@ func (s *Server) ServeClientConn(qc *quic.Conn) {
 	defer cancel(nil)
 	stop := context.AfterFunc(qc.Context(), func() { cancel(context.Cause(qc.Context())) })
 	defer stop()
+
 	c := &clientConn{
 		server: s, qc: qc, ctx: ctx, bytes: semaphore.NewWeighted(s.limits.requestBytes),
 		out: protocol.NewWriter(s.limits.hardReply, s.limits.writeTimeout),
@@ -74,8 +75,11 @@ func (s *Server) ServeClientConn(qc *quic.Conn) {
 	if c.leaf != nil {
 		c.serial = c.leaf.SerialNumber.Text(16)
 		end := certauth.Expiry(state.PeerCertificates)
-		defer time.AfterFunc(time.Until(end), func() { c.reject(certauth.ExpiredError(end).Error()) }).Stop()
+		defer time.AfterFunc(time.Until(end), func() {
+			c.reject(certauth.ExpiredError(end).Error())
+		}).Stop()
 	}
+
 	displaced, refusal := s.enter(c)
 	if refusal != nil {
 		c.close(refusal)
@@ -88,6 +92,7 @@ func (s *Server) ServeClientConn(qc *quic.Conn) {
 	if c.rejectIfRevoked() { // disconnectRevoked may have run just before enter
 		return
 	}
+
 	var helpers sync.WaitGroup
 	err := c.serve(&helpers)
 	why := &closeReason{code: protocol.CloseDone}
@@ -103,7 +108,8 @@ func (s *Server) ServeClientConn(qc *quic.Conn) {
 
 // close ends the connection for a reason; the first one counts.
 func (c *clientConn) close(why *closeReason) {
-	_ = c.qc.CloseWithError(quic.ApplicationErrorCode(why.code), why.text) // what matters is that it is closed
+	// what matters is that it is closed
+	_ = c.qc.CloseWithError(quic.ApplicationErrorCode(why.code), why.text)
 }
 
 // serve runs the connection to its end. It returns a *closing or what ended the connection. The goroutines that it adds to
@@ -113,6 +119,7 @@ func (c *clientConn) serve(helpers *sync.WaitGroup) error {
 	if err != nil {
 		return err
 	}
+
 	helpers.Go(func() {
 		if c.out.Run(stream) != nil {
 			c.close(&closeReason{protocol.CloseOverload, "replies are not read"})
@@ -140,7 +147,9 @@ func (c *clientConn) exchangeHellos() (*quic.Stream, *protocol.FrameReader, erro
 	if err != nil {
 		return nil, nil, late
 	}
-	_ = stream.SetDeadline(time.Now().Add(c.server.limits.helloTimeout)) // fails only on a dead stream, which the next call reports
+
+	// fails only on a dead stream, which the next call reports
+	_ = stream.SetDeadline(time.Now().Add(c.server.limits.helloTimeout))
 	frames := protocol.NewFrameReader(stream)
 	body, err := frames.Next()
 	if err != nil {
@@ -149,13 +158,17 @@ func (c *clientConn) exchangeHellos() (*quic.Stream, *protocol.FrameReader, erro
 		}
 		return nil, nil, late
 	}
+
 	hello, err := protocol.DecodeHello(body)
 	if err != nil {
 		return nil, nil, badFrame(err)
 	}
+
 	welcome := c.server.identity()
 	welcome.Version = hello.Choose()
-	frame := protocol.AppendFrame(nil, func(dst []byte) []byte { return protocol.AppendWelcome(dst, welcome) })
+	frame := protocol.AppendFrame(nil, func(dst []byte) []byte {
+		return protocol.AppendWelcome(dst, welcome)
+	})
 	if _, err := stream.Write(frame); err != nil {
 		return nil, nil, err
 	}
@@ -194,13 +207,15 @@ func (c *clientConn) read(frames *protocol.FrameReader) error {
 // dispatch hands one request to the pool, or refuses it with a typed reply. An error ends the connection.
 func (c *clientConn) dispatch(q *protocol.Request) error {
 	s := c.server
-	if unknownCommand(q) { // comes before the rights, because a newer node may allow it to this client
+	// comes before the rights, because a newer node may allow it to this client
+	if unknownCommand(q) {
 		return c.reply(new(tooOldReply(q.ID)))
 	}
 	if refusal := permitRequest(c.rights, q); refusal != nil {
 		c.auditRefusal(auditedAs(q.Kind, operationOf(q)).Name, refusal)
 		return c.refuse(q.ID, refusal)
 	}
+
 	if refusal := s.requireContact(); refusal != nil && c.needsContact(q) {
 		return c.refuse(q.ID, refusal)
 	}
@@ -210,22 +225,31 @@ func (c *clientConn) dispatch(q *protocol.Request) error {
 			return c.refuse(q.ID, why)
 		}
 	}
+
 	t, refusal := c.prepare(q)
 	if refusal != nil {
 		return c.refuse(q.ID, refusal)
 	}
 	if int(c.inFlight.Load()) >= s.limits.inFlight {
-		return c.refuse(q.ID, &wire.Error{Code: wire.CodeOverloaded, Detail: "too many requests in flight on this connection"})
+		return c.refuse(q.ID, &wire.Error{
+			Code:   wire.CodeOverloaded,
+			Detail: "too many requests in flight on this connection",
+		})
 	}
+
 	t.cost = min(int64(len(t.payload)), s.limits.requestBytes)
 	if err := c.bytes.Acquire(c.ctx, t.cost); err != nil {
 		return err
 	}
+
 	c.inFlight.Add(1)
 	if !s.pool.run(t) {
 		c.inFlight.Add(-1)
 		c.bytes.Release(t.cost)
-		return c.refuse(q.ID, &wire.Error{Code: wire.CodeOverloaded, Detail: "too many requests in flight on this node"})
+		return c.refuse(q.ID, &wire.Error{
+			Code:   wire.CodeOverloaded,
+			Detail: "too many requests in flight on this node",
+		})
 	}
 	return nil
 }

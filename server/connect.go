@@ -29,7 +29,10 @@ func (s *Server) httpConnect(w http.ResponseWriter, r *http.Request) {
 }
 
 var noSuchKeyspace = protocol.Problem{
-	Code: "no_such_keyspace", Class: protocol.ClassUsage, Message: "there is no keyspace of this name", Hint: "/v1/status lists them",
+	Code:    "no_such_keyspace",
+	Class:   protocol.ClassUsage,
+	Message: "there is no keyspace of this name",
+	Hint:    "/v1/status lists them",
 }
 
 // instructions asks this node's etcd port. If it has none, the first node that answers describes its own.
@@ -41,6 +44,7 @@ func (s *Server) instructions(ctx context.Context, q ops.ConnectRequest) (ops.In
 	if err == nil || host.EtcdAddr(host.NodeID()) != "" {
 		return lines, err
 	}
+
 	var others []wire.NodeID
 	for _, n := range host.View().Topology.Nodes {
 		if host.EtcdAddr(n.ID) != "" {
@@ -49,9 +53,11 @@ func (s *Server) instructions(ctx context.Context, q ops.ConnectRequest) (ops.In
 	}
 	if len(others) == 0 {
 		return ops.Instructions{Snippets: []ops.Snippet{{
-			Title: "No etcd port", Note: "No node in reach serves etcd's API. Start the nodes with --etcd-listen HOST:2379.",
+			Title: "No etcd port",
+			Note:  "No node in reach serves etcd's API. Start the nodes with --etcd-listen HOST:2379.",
 		}}}, nil
 	}
+
 	for answer := range ops.ConnectService.Each(ctx, host, others, q) {
 		lines, err = answer.Reply, answer.Err
 		if err == nil {

@@ -12,24 +12,45 @@ import (
 )
 
 // propose has group g apply an encoded command.
-func (s *Server) propose(ctx context.Context, g wire.GroupID, r redirectPolicy, command []byte) (kv.Result, *wire.Error) {
+func (s *Server) propose(
+	ctx context.Context,
+	g wire.GroupID,
+	r redirectPolicy,
+	command []byte,
+) (kv.Result, *wire.Error) {
 	began := time.Now()
-	encoded, err := s.withLeader(ctx, r, func() ([]byte, error) { return s.host.Propose(ctx, g, command) })
+	encoded, err := s.withLeader(ctx, r, func() ([]byte, error) {
+		return s.host.Propose(ctx, g, command)
+	})
 	s.Wrote(began, err)
 	if err != nil {
 		return kv.Result{}, commandError(g, err)
 	}
+
 	result, err := kv.DecodeResult(encoded)
 	if err != nil { // applied, but the result is unreadable
-		return kv.Result{}, &wire.Error{Code: wire.CodeUnknownOutcome, Group: g, Detail: "the machine's result is not one of kv", Cause: err}
+		return kv.Result{}, &wire.Error{
+			Code:   wire.CodeUnknownOutcome,
+			Group:  g,
+			Detail: "the machine's result is not one of kv",
+			Cause:  err,
+		}
 	}
 	return result, nil
 }
 
 // get reads a key.
-func (s *Server) get(ctx context.Context, g wire.GroupID, r redirectPolicy, query []byte, c protocol.Consistency) (kv.Item, bool, *wire.Error) {
+func (s *Server) get(
+	ctx context.Context,
+	g wire.GroupID,
+	r redirectPolicy,
+	query []byte,
+	c protocol.Consistency,
+) (kv.Item, bool, *wire.Error) {
 	defer s.metrics.read(time.Now())
-	encoded, err := s.withLeader(ctx, r, func() ([]byte, error) { return s.host.Query(ctx, g, query, c) })
+	encoded, err := s.withLeader(ctx, r, func() ([]byte, error) {
+		return s.host.Query(ctx, g, query, c)
+	})
 	if err != nil {
 		return kv.Item{}, false, queryError(g, err)
 	}
@@ -38,9 +59,17 @@ func (s *Server) get(ctx context.Context, g wire.GroupID, r redirectPolicy, quer
 }
 
 // scan reads a page.
-func (s *Server) scan(ctx context.Context, g wire.GroupID, r redirectPolicy, query []byte, c protocol.Consistency) (kv.Page, *wire.Error) {
+func (s *Server) scan(
+	ctx context.Context,
+	g wire.GroupID,
+	r redirectPolicy,
+	query []byte,
+	c protocol.Consistency,
+) (kv.Page, *wire.Error) {
 	defer s.metrics.read(time.Now())
-	encoded, err := s.withLeader(ctx, r, func() ([]byte, error) { return s.host.Query(ctx, g, query, c) })
+	encoded, err := s.withLeader(ctx, r, func() ([]byte, error) {
+		return s.host.Query(ctx, g, query, c)
+	})
 	if err != nil {
 		return kv.Page{}, queryError(g, err)
 	}
@@ -53,7 +82,12 @@ func commandError(g wire.GroupID, err error) *wire.Error {
 	if e, ok := errors.AsType[*wire.Error](err); ok {
 		return e
 	}
-	return &wire.Error{Code: wire.CodeUnknownOutcome, Group: g, Detail: "no answer in time", Cause: err}
+	return &wire.Error{
+		Code:   wire.CodeUnknownOutcome,
+		Group:  g,
+		Detail: "no answer in time",
+		Cause:  err,
+	}
 }
 
 // queryError returns err, which may be nil, as a *wire.Error. A query changes nothing, so an untyped error becomes a timeout or an internal
@@ -63,7 +97,12 @@ func queryError(g wire.GroupID, err error) *wire.Error {
 	case typed, err == nil:
 		return e
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled), errors.Is(err, errClosed):
-		return &wire.Error{Code: wire.CodeTimeout, Group: g, Detail: "no answer in time", Cause: err}
+		return &wire.Error{
+			Code:   wire.CodeTimeout,
+			Group:  g,
+			Detail: "no answer in time",
+			Cause:  err,
+		}
 	}
 	return &wire.Error{Code: wire.CodeInternal, Group: g, Cause: err}
 }
@@ -82,7 +121,10 @@ func checkKey(key []byte) *wire.Error {
 		return &wire.Error{Code: wire.CodeBadRequest, Detail: "the key is empty"}
 	}
 	if len(key) > protocol.MaxKeyBytes {
-		return &wire.Error{Code: wire.CodeTooLarge, Detail: fmt.Sprintf("key of %d bytes, 1 to %d are allowed", len(key), protocol.MaxKeyBytes)}
+		return &wire.Error{
+			Code:   wire.CodeTooLarge,
+			Detail: fmt.Sprintf("key of %d bytes, 1 to %d are allowed", len(key), protocol.MaxKeyBytes),
+		}
 	}
 	return nil
 }
@@ -90,7 +132,10 @@ func checkKey(key []byte) *wire.Error {
 // checkValue refuses values over their limit.
 func checkValue(n int) *wire.Error {
 	if n > protocol.MaxValueBytes {
-		return &wire.Error{Code: wire.CodeTooLarge, Detail: fmt.Sprintf("value of %d bytes, %d at most", n, protocol.MaxValueBytes)}
+		return &wire.Error{
+			Code:   wire.CodeTooLarge,
+			Detail: fmt.Sprintf("value of %d bytes, %d at most", n, protocol.MaxValueBytes),
+		}
 	}
 	return nil
 }

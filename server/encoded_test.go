@@ -19,9 +19,16 @@ func TestMachineReadsEveryAcceptedWrite(t *testing.T) {
 		if protocol.DecodeRequest(body, &q) != nil || ops[q.Kind] == 0 {
 			return
 		}
+
 		accepted++
 		want := kv.Command{
-			Op: ops[q.Kind], Session: q.Session, Sequence: q.Sequence, Acked: q.Acked, Require: q.Require, Key: q.Key, Value: q.Value,
+			Op:       ops[q.Kind],
+			Session:  q.Session,
+			Sequence: q.Sequence,
+			Acked:    q.Acked,
+			Require:  q.Require,
+			Key:      q.Key,
+			Value:    q.Value,
 		}
 		got, err := kv.DecodeCommand(kv.AppendEncodedWrite(nil, want.Op, q.Encoded))
 		if err != nil || !reflect.DeepEqual(got, want) {
@@ -30,13 +37,22 @@ func TestMachineReadsEveryAcceptedWrite(t *testing.T) {
 	}
 	for kind := range ops {
 		body := protocol.AppendRequest(nil, &protocol.Request{
-			Kind: kind, ID: 1, Group: 2, Session: 300, Sequence: 1 << 40, Acked: 5, Key: []byte("key"), Value: []byte("value"),
+			Kind:     kind,
+			ID:       1,
+			Group:    2,
+			Session:  300,
+			Sequence: 1 << 40,
+			Acked:    5,
+			Key:      []byte("key"),
+			Value:    []byte("value"),
 		})
 		for at := range len(body) + 1 {
 			check(body[:at])
 			for b := range 256 {
-				check(slices.Concat(body[:at], []byte{byte(b)}, body[at:]))                   // inserted
-				check(slices.Concat(body[:at], []byte{byte(b)}, body[min(at+1, len(body)):])) // replaced
+				// inserted
+				check(slices.Concat(body[:at], []byte{byte(b)}, body[at:]))
+				// replaced
+				check(slices.Concat(body[:at], []byte{byte(b)}, body[min(at+1, len(body)):]))
 			}
 		}
 	}

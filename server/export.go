@@ -20,13 +20,22 @@ import (
 func (t *task) export() (protocol.Reply, *wire.Error) {
 	c := t.conn
 	if !c.exporting.CompareAndSwap(false, true) {
-		return protocol.Reply{}, &wire.Error{Code: wire.CodeOverloaded, Group: t.group, Detail: "another snapshot is being sent on this connection"}
+		return protocol.Reply{}, &wire.Error{
+			Code:   wire.CodeOverloaded,
+			Group:  t.group,
+			Detail: "another snapshot is being sent on this connection",
+		}
 	}
 	defer c.exporting.Store(false)
 	if !c.server.exports.TryAcquire(1) {
-		return protocol.Reply{}, &wire.Error{Code: wire.CodeOverloaded, Group: t.group, Detail: "this node is busy with other snapshots for clients"}
+		return protocol.Reply{}, &wire.Error{
+			Code:   wire.CodeOverloaded,
+			Group:  t.group,
+			Detail: "this node is busy with other snapshots for clients",
+		}
 	}
 	defer c.server.exports.Release(1)
+
 	out, stop := t.startChunks()
 	defer stop()
 	ctx := out.ctx
@@ -34,6 +43,7 @@ func (t *task) export() (protocol.Reply, *wire.Error) {
 		ctx = catalogsync.BestEffort(ctx)
 		t.group = wire.MetadataGroup
 	}
+
 	err := c.server.host.Export(ctx, t.group, out)
 	if err == nil {
 		err = out.awaitBufferSpace()
@@ -92,7 +102,12 @@ func (p *chunkWriter) push() error {
 	if err := p.awaitBufferSpace(); err != nil {
 		return err
 	}
-	err := p.c.out.Reply(&protocol.Reply{Kind: protocol.ReplyExport, ID: p.id, More: true, Value: p.buf})
+	err := p.c.out.Reply(&protocol.Reply{
+		Kind:  protocol.ReplyExport,
+		ID:    p.id,
+		More:  true,
+		Value: p.buf,
+	})
 	p.buf = p.buf[:0]
 	p.sent.Store(true)
 	if err != nil && !errors.Is(err, protocol.ErrWriterClosed) {
@@ -106,7 +121,8 @@ func (p *chunkWriter) push() error {
 func (p *chunkWriter) keepAlive() {
 	for syncutil.Sleep(p.ctx, p.c.server.limits.exportKeepAlive) == nil {
 		if !p.sent.Swap(false) && p.awaitBufferSpace() == nil {
-			_ = p.c.reply(&protocol.Reply{Kind: protocol.ReplyExport, ID: p.id, More: true}) // on failure, reply closes the connection
+			// on failure, reply closes the connection
+			_ = p.c.reply(&protocol.Reply{Kind: protocol.ReplyExport, ID: p.id, More: true})
 		}
 	}
 }

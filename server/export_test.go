@@ -35,7 +35,13 @@ func snapshotOf(t testing.TB, g wire.GroupID, n int) (file, state []byte) {
 // encodedOf is a snapshot of group g with that state.
 func encodedOf(t testing.TB, g wire.GroupID, state []byte) []byte {
 	t.Helper()
-	at := snapshotstream.State{Group: g, Index: 9, Term: 2, Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}, Epoch: 7}
+	at := snapshotstream.State{
+		Group:      g,
+		Index:      9,
+		Term:       2,
+		Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}},
+		Epoch:      7,
+	}
 	h := must[snapshotstream.Header](t)(snapshotstream.HeaderOf(at, bytes.NewReader(state), 64<<10))
 	var b bytes.Buffer
 	enc := must[*snapshotstream.Encoder](t)(snapshotstream.NewEncoder(&b, h))
@@ -134,11 +140,13 @@ func TestExportBreaksOff(t *testing.T) {
 			t.Errorf("%s: %d bytes of %d after %d tries, %v", name, len(got), len(state), tries.Load(), err)
 		}
 	}
+
 	broken(func(_ int64, w io.Writer) error { return write(w, file[:2<<20]) })
 	var e *client.Error
 	if _, err := fetchExport(t.Context(), cl, 1); !errors.As(err, &e) || tries.Load() != 10 {
 		t.Errorf("always cut off: %d tries, %v", tries.Load(), err)
 	}
+
 	broken(func(_ int64, w io.Writer) error { return write(w, file) })
 	full := errors.New("disk full")
 	consume := func(r io.Reader) error {
@@ -148,6 +156,7 @@ func TestExportBreaksOff(t *testing.T) {
 	if err := cl.Export(t.Context(), 1, consume); err != full || tries.Load() != 1 {
 		t.Errorf("the taker's own: %d tries, %v", tries.Load(), err)
 	}
+
 	broken(func(int64, io.Writer) error { return &wire.Error{Code: wire.CodeBadRequest, Detail: "none"} })
 	if _, err := fetchExport(t.Context(), cl, 1); !errors.Is(err, client.ErrUsage) || tries.Load() != 1 {
 		t.Errorf("refused for good: %d tries, %v", tries.Load(), err)
@@ -190,10 +199,12 @@ func TestExportWaitsForItsReader(t *testing.T) {
 	if err != stuck {
 		t.Error(err)
 	}
+
 	// quic-go's windows: 6 MiB of a stream, growing from 512 KiB.
 	if n := written.Load(); n > 16<<20 {
 		t.Errorf("%d bytes were taken from the host for a client that reads nothing", n)
 	}
+
 	small, state := snapshotOf(t, 1, 10)
 	c.setExport(func(_ context.Context, _ wire.GroupID, w io.Writer) error {
 		_, err := w.Write(small)
@@ -236,17 +247,28 @@ func TestExportSendsKeepAlives(t *testing.T) {
 func catalogOf(t testing.TB, n int) []byte {
 	t.Helper()
 	c := &catalog.View{
-		Settings: catalog.Settings{Groups: uint64(n), Replication: 3}, Topology: catalog.Topology{Version: 1}, Routing: catalog.Routing{Version: 1}, Applied: 9, Epoch: 7, EpochTerm: 2,
+		Settings:  catalog.Settings{Groups: uint64(n), Replication: 3},
+		Topology:  catalog.Topology{Version: 1},
+		Routing:   catalog.Routing{Version: 1},
+		Applied:   9,
+		Epoch:     7,
+		EpochTerm: 2,
 	}
 	for id := range wire.NodeID(3) {
-		c.Topology.Nodes = append(c.Topology.Nodes, catalog.Node{ID: id + 1, Addr: fmt.Sprintf("n%d:1", id), State: catalog.NodeListed})
+		c.Topology.Nodes = append(c.Topology.Nodes, catalog.Node{
+			ID:    id + 1,
+			Addr:  fmt.Sprintf("n%d:1", id),
+			State: catalog.NodeListed,
+		})
 	}
+
 	for g := range wire.GroupID(n + 1) {
 		c.Groups = append(c.Groups, catalog.Group{ID: g, Voters: []wire.NodeID{1, 2, 3}}.Founded())
 	}
 	for i := range c.Routing.Shards {
 		c.Routing.Shards[i] = 1
 	}
+
 	var b bytes.Buffer
 	_, err := c.WriteState(&b)
 	check(t, err)
@@ -261,6 +283,7 @@ func TestSave(t *testing.T) {
 	for g := range wire.GroupID(5) {
 		files[g], states[g] = snapshotOf(t, g, 1+int(g)<<20)
 	}
+
 	files[0], states[0] = encodedOf(t, 0, catalogOf(t, 4)), catalogOf(t, 4)
 	c.mu.Lock()
 	c.mu.leaders[0] = 2
@@ -292,14 +315,17 @@ func TestSave(t *testing.T) {
 	if err != nil || len(headers) != 5 || saved != 5 || last.Nth != 5 || last.Of != 5 || last.Done != last.Total {
 		t.Fatalf("%d groups, %d told, %+v, %v", len(headers), saved, last, err)
 	}
+
 	r := must[*archive.Reader](t)(archive.NewReader(must[*os.File](t)(os.Open(path))))
 	for g, err := r.Next(); err != io.EOF; g, err = r.Next() {
 		check(t, err)
 		state, err := io.ReadAll(g)
 		if err != nil || !bytes.Equal(state, states[g.Group]) || tries[g.Group] != 2 {
-			t.Errorf("group %d: %d bytes of %d after %d tries, %v", g.Group, len(state), len(states[g.Group]), tries[g.Group], err)
+			t.Errorf("group %d: %d bytes of %d after %d tries, %v",
+				g.Group, len(state), len(states[g.Group]), tries[g.Group], err)
 		}
 	}
+
 	f = must[*archive.File](t)(archive.Create(path, m, archive.Replace))
 	check(t, f.Abort())
 	if _, err := c.dial(t).Save(t.Context(), f, nil); !errors.Is(err, os.ErrClosed) {
@@ -318,6 +344,7 @@ func TestSaveOfManyGroups(t *testing.T) {
 	for g := wire.GroupID(1); g <= groups; g++ {
 		files[g], _ = snapshotOf(t, g, 10)
 	}
+
 	files[large], _ = snapshotOf(t, large, 100<<10)
 	var mu sync.Mutex
 	conns, exports, cut := map[*clientConn]bool{}, 0, false

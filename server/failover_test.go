@@ -52,11 +52,13 @@ func failOver(t *testing.T, silent bool) time.Duration {
 			writes.Add(1)
 		}
 	}
+
 	if silent {
 		c.sim.Cut(simulatedClient(0), c.nodes[0].addr)
 	} else {
 		hang.Store(1)
 	}
+
 	elected := make(chan struct{})
 	time.AfterFunc(400*time.Millisecond, func() {
 		lead(2)
@@ -72,6 +74,7 @@ func failOver(t *testing.T, silent bool) time.Duration {
 			<-elected
 		})
 	}
+
 	begin := time.Now()
 	wg.Wait()
 	took := time.Since(begin)

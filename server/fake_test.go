@@ -111,14 +111,16 @@ func (b *backend) stats(t testing.TB, g wire.GroupID) kv.Stats {
 
 // fakeHost is one node of the fake cluster.
 type fakeHost struct {
-	id          wire.NodeID
-	b           *backend
-	refusal     atomic.Pointer[wire.Error] // why it does not serve; nil if it does
-	health      atomic.Pointer[Health]
-	lastAdmin   atomic.Pointer[protocol.Admin]
-	transfers   atomic.Pointer[[]protocol.TransferStatus]                    // the snapshots in transfer; nil for none
-	exports     func(ctx context.Context, g wire.GroupID, w io.Writer) error // nil exports nothing
-	staleRoutes atomic.Pointer[protocol.Routes]                              // its last view, once it is cut off
+	id        wire.NodeID
+	b         *backend
+	refusal   atomic.Pointer[wire.Error] // why it does not serve; nil if it does
+	health    atomic.Pointer[Health]
+	lastAdmin atomic.Pointer[protocol.Admin]
+	// the snapshots in transfer; nil for none
+	transfers atomic.Pointer[[]protocol.TransferStatus]
+	exports   func(ctx context.Context, g wire.GroupID, w io.Writer) error // nil exports nothing
+	// its last view, once it is cut off
+	staleRoutes atomic.Pointer[protocol.Routes]
 }
 
 func (h *fakeHost) GroupOf(s wire.Shard) wire.GroupID {
@@ -132,10 +134,12 @@ func (h *fakeHost) Propose(ctx context.Context, g wire.GroupID, command []byte) 
 	if err := context.Cause(ctx); err != nil {
 		return nil, &wire.Error{Code: wire.CodeTimeout, Group: g, Cause: err}
 	}
+
 	f := faultNone
 	if h.b.fault != nil {
 		f = h.b.fault(h.id, g)
 	}
+
 	b := h.b
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -145,6 +149,7 @@ func (h *fakeHost) Propose(ctx context.Context, g wire.GroupID, command []byte) 
 	if leader := b.mu.leaders[g]; b.strict && leader != h.id {
 		return nil, &wire.Error{Code: wire.CodeNotLeader, Group: g, Leader: leader}
 	}
+
 	unknown := &wire.Error{Code: wire.CodeUnknownOutcome, Group: g}
 	switch f {
 	case faultNoLeader:
@@ -166,6 +171,7 @@ func (h *fakeHost) Propose(ctx context.Context, g wire.GroupID, command []byte) 
 		b.mu.Lock()
 		return nil, context.Cause(ctx)
 	}
+
 	answer, err := b.apply(g, command)
 	b.release(1)
 	switch {
@@ -225,7 +231,10 @@ func (h *fakeHost) Administer(_ context.Context, a protocol.Admin) (wire.GroupID
 	h.lastAdmin.Store(&a)
 	switch {
 	case a.Op == protocol.OpRemoveNode && a.Node == 1:
-		return 0, "", &wire.Error{Code: wire.CodeUnsafe, Cause: &placement.QuorumError{Node: a.Node, Groups: []wire.GroupID{1}}}
+		return 0, "", &wire.Error{
+			Code:  wire.CodeUnsafe,
+			Cause: &placement.QuorumError{Node: a.Node, Groups: []wire.GroupID{1}},
+		}
 	case a.Op == protocol.OpDrainNode && a.Node == 1:
 		return 0, "", &epoch.BehindError{}
 	}
@@ -239,12 +248,19 @@ func (h *fakeHost) Status() *protocol.Status {
 	if transfers := h.transfers.Load(); transfers != nil {
 		s.Transfers = slices.Clone(*transfers)
 	}
+
 	s.Groups = append(s.Groups, protocol.GroupStatus{ID: 0, Term: 1, Voters: []wire.NodeID{1}})
 	for _, n := range h.b.mu.nodes {
 		s.Nodes = append(s.Nodes, protocol.NodeStatus{ID: n.Node, Address: n.Address, State: "up"})
 	}
+
 	for g := range wire.GroupID(len(h.b.mu.machines)) {
-		s.Groups = append(s.Groups, protocol.GroupStatus{ID: g + 1, Leader: h.b.mu.leaders[g+1], Term: 1, Voters: []wire.NodeID{1}})
+		s.Groups = append(s.Groups, protocol.GroupStatus{
+			ID:     g + 1,
+			Leader: h.b.mu.leaders[g+1],
+			Term:   1,
+			Voters: []wire.NodeID{1},
+		})
 	}
 	return s
 }
@@ -295,7 +311,8 @@ func must[T any](t testing.TB) func(T, error) T {
 func newCluster(t testing.TB, b *backend, n int, l limits) *fakeCluster {
 	t.Helper()
 	before := leak.Running()
-	t.Cleanup(func() { before.Check(t, 20*time.Second) }) // QUIC's own goroutines end a moment after its Close
+	// QUIC's own goroutines end a moment after its Close
+	t.Cleanup(func() { before.Check(t, 20*time.Second) })
 	c := &fakeCluster{backend: b, ca: must[*pki.Authority](t)(pki.CreateCA("test"))}
 	for i := range n {
 		c.start(t, wire.NodeID(i+1), "", l)
@@ -319,10 +336,14 @@ func (c *fakeCluster) start(t testing.TB, id wire.NodeID, addr string, l limits)
 	} else {
 		udp = must[net.PacketConn](t)(net.ListenPacket("udp", addr))
 	}
+
 	bundle := must[*pki.Bundle](t)(c.ca.IssueNode("test", id, []string{"127.0.0.1"}, time.Hour))
 	creds := must[*pki.Credentials](t)(bundle.Credentials())
 	transport := &quic.Transport{Conn: udp}
-	listener := must[*quic.Listener](t)(transport.Listen(pki.NewSource(creds).ServerConfigWithRights(), &quic.Config{MaxIncomingStreams: 4, MaxIdleTimeout: 10 * time.Second}))
+	listener := must[*quic.Listener](t)(transport.Listen(
+		pki.NewSource(creds).ServerConfigWithRights(),
+		&quic.Config{MaxIncomingStreams: 4, MaxIdleTimeout: 10 * time.Second},
+	))
 	n := &fakeNode{fakeHost: &fakeHost{id: id, b: c.backend}, addr: udp.LocalAddr().String()}
 	n.server = newServer(n.fakeHost, Config{}, l)
 	var conns sync.WaitGroup

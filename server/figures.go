@@ -34,10 +34,16 @@ func forVersion(st protocol.Status, v protocol.Version) *protocol.Status {
 		for i, k := range st.Keyspaces {
 			st.Keyspaces[i].Link = nil
 			if b := k.Backup; b != nil {
-				st.Keyspaces[i].Backup = &protocol.KeyspaceBackup{Revision: b.Revision, BehindSeconds: b.BehindSeconds, Shipped: b.Shipped, Error: b.Error}
+				st.Keyspaces[i].Backup = &protocol.KeyspaceBackup{
+					Revision:      b.Revision,
+					BehindSeconds: b.BehindSeconds,
+					Shipped:       b.Shipped,
+					Error:         b.Error,
+				}
 			}
 		}
 	}
+
 	if v < protocol.VersionAccess {
 		st.Nodes = slices.Clone(st.Nodes)
 		for i := range st.Nodes {
@@ -86,21 +92,29 @@ func groupNamesIn(st *protocol.Status) (names map[wire.GroupID]string) {
 }
 
 // chooseKeyspaces applies the parameters of /v1/status to a list, which it does not change. matches is 0 without ?name.
-func chooseKeyspaces(list []protocol.KeyspaceStatus, query url.Values) (_ []protocol.KeyspaceStatus, matches int, _ *wire.Error) {
+func chooseKeyspaces(
+	list []protocol.KeyspaceStatus,
+	query url.Values,
+) (_ []protocol.KeyspaceStatus, matches int, _ *wire.Error) {
 	if part := query.Get("name"); part != "" {
-		list = slices.DeleteFunc(slices.Clone(list), func(k protocol.KeyspaceStatus) bool { return !strings.Contains(k.Name, part) })
+		list = slices.DeleteFunc(slices.Clone(list), func(k protocol.KeyspaceStatus) bool {
+			return !strings.Contains(k.Name, part)
+		})
 		matches = len(list)
 	}
+
 	limit, err := strconv.ParseUint(query.Get("keyspaces"), 10, 31)
 	if !query.Has("keyspaces") {
 		limit = uint64(len(list))
 	} else if err != nil {
 		return nil, 0, badRequest("keyspaces is the number of keyspaces to list")
 	}
+
 	offset, err := strconv.ParseUint(cmp.Or(query.Get("offset"), "0"), 10, 31)
 	if err != nil {
 		return nil, 0, badRequest("offset is the number of keyspaces to pass over")
 	}
+
 	switch order := query.Get("sort"); {
 	case order != "":
 		list, err = survey.Sorted(list, order)
@@ -110,7 +124,9 @@ func chooseKeyspaces(list []protocol.KeyspaceStatus, query url.Values) (_ []prot
 	case query.Has("keyspaces"):
 		list = survey.TroubledFirst(list, len(list))
 		// An exact match comes first, or team-1 could not be found among team-10 to team-199.
-		i := slices.IndexFunc(list, func(k protocol.KeyspaceStatus) bool { return k.Name == query.Get("name") })
+		i := slices.IndexFunc(list, func(k protocol.KeyspaceStatus) bool {
+			return k.Name == query.Get("name")
+		})
 		if i > 0 {
 			list = slices.Concat(list[i:i+1], list[:i], list[i+1:])
 		}
@@ -121,12 +137,15 @@ func chooseKeyspaces(list []protocol.KeyspaceStatus, query url.Values) (_ []prot
 
 // narrowToKeyspace returns st with only the keyspace of this name and its group, or with none. The keyspace has its history.
 func (s *Server) narrowToKeyspace(ctx context.Context, st protocol.Status, name string) protocol.Status {
-	i := slices.IndexFunc(st.Keyspaces, func(k protocol.KeyspaceStatus) bool { return k.Name == name })
+	i := slices.IndexFunc(st.Keyspaces, func(k protocol.KeyspaceStatus) bool {
+		return k.Name == name
+	})
 	all, groups := st.Keyspaces, st.Groups
 	st.Keyspaces, st.Groups = nil, []protocol.GroupStatus{}
 	if i < 0 {
 		return st
 	}
+
 	k := all[i]
 	if s.cfg.KeyspaceHistory != nil {
 		ctx, cancel := context.WithTimeout(ctx, reportTimeout)
@@ -189,6 +208,7 @@ func (c keyspaceCollector) Collect(ch chan<- prometheus.Metric) {
 	if len(list) == 0 {
 		return
 	}
+
 	gauge := func(name, help string, value float64, keyspace ...string) {
 		var labels []string
 		if len(keyspace) > 0 {
@@ -201,16 +221,23 @@ func (c keyspaceCollector) Collect(ch chan<- prometheus.Metric) {
 	for _, k := range list {
 		fullest = max(fullest, survey.QuotaUsed(k))
 	}
+
 	gauge("keyspaces", "Keyspaces of the cluster.", float64(totals.Count))
 	gauge("keyspaces_size_bytes", "Size of all keyspaces with a replica here.", float64(totals.SizeBytes))
-	gauge("keyspaces_writes_per_second", "New revisions of all keyspaces with a replica here, over ten seconds.", totals.WritesPerSecond)
+	gauge("keyspaces_writes_per_second", "New revisions of all keyspaces with a replica here, over ten seconds.",
+		totals.WritesPerSecond)
 	gauge("keyspaces_watches", "Watches that clients have open at this node.", float64(totals.Watches))
 	gauge("keyspaces_alarms", "Keyspaces with a replica here that have raised NOSPACE.", float64(totals.Alarms))
-	gauge("keyspaces_fullest_ratio", "The highest share of its quota that any keyspace with a replica here uses.", fullest)
+	gauge("keyspaces_fullest_ratio", "The highest share of its quota that any keyspace with a replica here uses.",
+		fullest)
 	refused := 0.0
-	if c.findings != nil && slices.ContainsFunc(c.findings(), func(f protocol.Finding) bool { return f.Code == findings.GrowthRefused.Code }) {
+	if c.findings != nil &&
+		slices.ContainsFunc(c.findings(), func(f protocol.Finding) bool {
+			return f.Code == findings.GrowthRefused.Code
+		}) {
 		refused = 1
 	}
+
 	gauge("keyspaces_growth_refused", "1 while some keyspace takes no puts because disks are nearly full.", refused)
 	for _, k := range survey.Busiest(list, labelledKeyspaces) {
 		gauge("keyspace_watches", "The keyspace's watches at this node.", float64(k.Watches), k.Name)
@@ -222,16 +249,25 @@ func (c keyspaceCollector) Collect(ch chan<- prometheus.Metric) {
 			gauge("keyspace_quota_bytes", "The keyspace's quota.", float64(k.QuotaBytes), k.Name)
 			gauge("keyspace_keys", "The keyspace's keys.", float64(k.Keys), k.Name)
 			gauge("keyspace_revision", "The keyspace's revision.", float64(k.Revision), k.Name)
-			gauge("keyspace_writes_per_second", "The keyspace's new revisions, over ten seconds.", k.WritesPerSecond, k.Name)
+			gauge("keyspace_writes_per_second", "The keyspace's new revisions, over ten seconds.",
+				k.WritesPerSecond, k.Name)
 		}
 	}
+
 	// A keyspace whose backup is behind need not be busy, so these are chosen apart.
-	backedUp := slices.DeleteFunc(slices.Clone(list), func(k protocol.KeyspaceStatus) bool { return k.Backup == nil })
+	backedUp := slices.DeleteFunc(slices.Clone(list), func(k protocol.KeyspaceStatus) bool {
+		return k.Backup == nil
+	})
 	slices.SortStableFunc(backedUp, func(a, b protocol.KeyspaceStatus) int {
 		return cmp.Compare(b.Backup.BehindSeconds, a.Backup.BehindSeconds)
 	})
 	for _, k := range backedUp[:min(len(backedUp), labelledKeyspaces)] {
-		gauge("keyspace_backup_behind_seconds", "Age of the oldest change that the backup lacks, for the hundred keyspaces led here that are most behind.", k.Backup.BehindSeconds, k.Name)
+		gauge(
+			"keyspace_backup_behind_seconds",
+			"Age of the oldest change that the backup lacks, for the hundred keyspaces led here that are most behind.",
+			k.Backup.BehindSeconds,
+			k.Name,
+		)
 	}
 }
 
@@ -242,8 +278,12 @@ func collectUsage(ch chan<- prometheus.Metric, k *protocol.KeyspaceStatus) {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, float64(n), k.Name, value)
 	}
 	total := k.Usage.Total
-	times := prometheus.NewDesc("flotilla_keyspace_request_seconds", "Duration of the keyspace's reads and writes at this node.",
-		[]string{"keyspace", "kind"}, nil)
+	times := prometheus.NewDesc(
+		"flotilla_keyspace_request_seconds",
+		"Duration of the keyspace's reads and writes at this node.",
+		[]string{"keyspace", "kind"},
+		nil,
+	)
 	ch <- prometheus.MustNewConstSummary(times, uint64(total.Reads), float64(total.ReadUS)/1e6, nil, k.Name, "read")
 	ch <- prometheus.MustNewConstSummary(times, uint64(total.Writes), float64(total.WriteUS)/1e6, nil, k.Name, "write")
 	const bytes = "Bytes of messages between this node and the keyspace's clients."
@@ -251,7 +291,8 @@ func collectUsage(ch chan<- prometheus.Metric, k *protocol.KeyspaceStatus) {
 	counter("bytes_total", bytes, "direction", "sent", total.SentBytes)
 	for limit, count := range k.Usage.Refused.ByLimit() {
 		if *count > 0 {
-			counter("refusals_total", "The keyspace's requests that a limit of this node has refused. It appears with the first one.", "limit", limit, *count)
+			counter("refusals_total", "The keyspace's requests that a limit of this node has refused. It appears with the first one.",
+				"limit", limit, *count)
 		}
 	}
 }

@@ -26,9 +26,22 @@ func (l keyspaceHost) fetchReports(context.Context, []string) ([]client.Report, 
 }
 
 func (l keyspaceHost) report() *protocol.Status {
-	st := &protocol.Status{Cluster: "harbour", Node: 1, Verdict: protocol.Healthy, Nodes: []protocol.NodeStatus{{ID: 1, State: "up"}}}
+	st := &protocol.Status{
+		Cluster: "harbour",
+		Node:    1,
+		Verdict: protocol.Healthy,
+		Nodes:   []protocol.NodeStatus{{ID: 1, State: "up"}},
+	}
 	for g := range wire.GroupID(len(l.keyspaces) + 1) {
-		st.Groups = append(st.Groups, protocol.GroupStatus{ID: g, Kind: "keyspace", Leader: 1, Term: 1, Commit: 9, Applied: 9, Voters: []wire.NodeID{1}})
+		st.Groups = append(st.Groups, protocol.GroupStatus{
+			ID:      g,
+			Kind:    "keyspace",
+			Leader:  1,
+			Term:    1,
+			Commit:  9,
+			Applied: 9,
+			Voters:  []wire.NodeID{1},
+		})
 	}
 	return st
 }
@@ -38,20 +51,37 @@ func withKeyspaces(t *testing.T, n int64) *Server {
 	l := keyspaceHost{Host: &fakeHost{id: 1, b: newBackend(1)}}
 	for i := range n {
 		l.keyspaces = append(l.keyspaces, protocol.KeyspaceStatus{
-			Name: fmt.Sprint("team-", i), Group: wire.GroupID(i + 1), Measured: true, SizeBytes: i * 7919 % 900 << 20, QuotaBytes: 2 << 30,
-			Keys: 3 * i, Revision: 1 + i*i, WritesPerSecond: float64(i) / 10, Watches: 20,
+			Name:            fmt.Sprint("team-", i),
+			Group:           wire.GroupID(i + 1),
+			Measured:        true,
+			SizeBytes:       i * 7919 % 900 << 20,
+			QuotaBytes:      2 << 30,
+			Keys:            3 * i,
+			Revision:        1 + i*i,
+			WritesPerSecond: float64(i) / 10,
+			Watches:         20,
 		})
 	}
+
 	if n > 0 {
 		l.keyspaces[0].SizeBytes, l.keyspaces[0].Alarm, l.keyspaces[1].SizeBytes = 2<<30, protocol.AlarmNoSpace, 1800<<20
 		l.keyspaces[1].Backup = &protocol.KeyspaceBackup{BehindSeconds: 90, Error: "the bucket is <full>"}
 	}
 	if n > 5 {
 		reads := protocol.Load{Reads: 1e5}
-		l.keyspaces[5].Usage = protocol.KeyspaceUsage{Recent: reads, Total: reads, Refused: protocol.Refusals{Streams: 37}}
+		l.keyspaces[5].Usage = protocol.KeyspaceUsage{
+			Recent:  reads,
+			Total:   reads,
+			Refused: protocol.Refusals{Streams: 37},
+		}
 	}
+
 	registry := prometheus.NewPedanticRegistry()
-	s := Over(l, Config{Metrics: registry, Registerer: registry, Keyspaces: func() []protocol.KeyspaceStatus { return l.keyspaces }})
+	s := Over(l, Config{
+		Metrics:    registry,
+		Registerer: registry,
+		Keyspaces:  func() []protocol.KeyspaceStatus { return l.keyspaces },
+	})
 	t.Cleanup(func() { orFatal(t, s.Close(context.Background())) })
 	return s
 }
@@ -126,8 +156,13 @@ func TestOnlyNewClientsGetTheNodesOfALink(t *testing.T) {
 }
 
 func TestRefusedChangeOfNodesNamesKeyspaces(t *testing.T) {
-	view := &catalog.View{Groups: []catalog.Group{{ID: 0}, {ID: 1}, {ID: 7, Kind: catalog.KeyspaceKind, Name: "team-a"}}}
-	req := task{conn: &clientConn{server: &Server{view: func() *catalog.View { return view }}}, kind: protocol.KindAdmin}
+	view := &catalog.View{
+		Groups: []catalog.Group{{ID: 0}, {ID: 1}, {ID: 7, Kind: catalog.KeyspaceKind, Name: "team-a"}},
+	}
+	req := task{
+		conn: &clientConn{server: &Server{view: func() *catalog.View { return view }}},
+		kind: protocol.KindAdmin,
+	}
 	e := req.withKeyspaceName(&wire.Error{Code: wire.CodeUnsafe, Detail: "too few in groups 7: wait"})
 	if e.Detail != "too few in groups 7 (team-a): wait" {
 		t.Error(e)

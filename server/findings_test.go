@@ -20,7 +20,9 @@ import (
 
 func TestStatusHasTheFindingsOfItsConfig(t *testing.T) {
 	refused := protocol.Finding{Level: protocol.LevelFault, Code: "growth_refused", Text: "short"}
-	s := Over(keyspaceHost{&fakeHost{id: 1, b: newBackend(1)}, nil}, Config{Findings: func() []protocol.Finding { return []protocol.Finding{refused} }})
+	s := Over(keyspaceHost{&fakeHost{id: 1, b: newBackend(1)}, nil}, Config{
+		Findings: func() []protocol.Finding { return []protocol.Finding{refused} },
+	})
 	if st := s.survey(); st.Verdict != protocol.Degraded || !slices.Contains(st.Findings, refused) {
 		t.Errorf("%s, %v", st.Verdict, st.Findings)
 	}
@@ -36,7 +38,9 @@ func TestRefusedGrowthHasAMetric(t *testing.T) {
 			findings: func() []protocol.Finding { return []protocol.Finding{{Code: code}} },
 		})
 		page := httptest.NewRecorder()
-		promhttp.HandlerFor(registry, promhttp.HandlerOpts{}).ServeHTTP(page, httptest.NewRequest("GET", "/metrics", nil))
+		promhttp.HandlerFor(
+			registry, promhttp.HandlerOpts{},
+		).ServeHTTP(page, httptest.NewRequest("GET", "/metrics", nil))
 		if !strings.Contains(page.Body.String(), fmt.Sprintln("\nflotilla_keyspaces_growth_refused", want)) {
 			t.Errorf("with the finding %s, want %d in:\n%s", code, want, page.Body)
 		}
@@ -59,7 +63,13 @@ func TestAMissingVoteOnAFillingDiskPointsToTheDisk(t *testing.T) {
 		free           int64
 		filling, short bool
 	}{{100 << 20, false, true}, {8 << 30, true, true}, {8 << 30, false, false}, {-1, false, false}} {
-		got := findingsOf(1, flotilla.Health{Rebuilding: []flotilla.GroupID{4}, Filling: c.filling}, c.free, pki.Expiry{At: now.AddDate(1, 0, 0)}, now)
+		got := findingsOf(
+			1,
+			flotilla.Health{Rebuilding: []flotilla.GroupID{4}, Filling: c.filling},
+			c.free,
+			pki.Expiry{At: now.AddDate(1, 0, 0)},
+			now,
+		)
 		last := got[len(got)-1]
 		if last.Code != "rebuilding" || strings.Contains(last.Next, "disk space") != c.short {
 			t.Errorf("%+v: %+v", c, last)
@@ -69,12 +79,18 @@ func TestAMissingVoteOnAFillingDiskPointsToTheDisk(t *testing.T) {
 
 func TestReplicasThatDifferAreFindings(t *testing.T) {
 	var now time.Time
-	health := flotilla.Health{Disputed: []flotilla.GroupID{4}, Diverged: []flotilla.GroupID{5}, Spared: []flotilla.GroupID{6}}
+	health := flotilla.Health{
+		Disputed: []flotilla.GroupID{4},
+		Diverged: []flotilla.GroupID{5},
+		Spared:   []flotilla.GroupID{6},
+	}
 	var got []string
 	for _, f := range findingsOf(1, health, -1, pki.Expiry{At: now.AddDate(1, 0, 0)}, now) {
 		got = append(got, f.Level+" "+f.Code+" "+f.Text[strings.LastIndex(f.Text, "group"):])
 	}
-	want := []string{"fault replicas_disagree group 4", "fault replica_outvoted group 6", "warning replica_diverged group 5"}
+	want := []string{
+		"fault replicas_disagree group 4", "fault replica_outvoted group 6", "warning replica_diverged group 5",
+	}
 	if !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}

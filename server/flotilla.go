@@ -87,13 +87,20 @@ func whyNotServing(failure, disk error, ready <-chan struct{}) error {
 	case failure != nil:
 		return &wire.Error{Code: wire.CodeStorage, Detail: "the node has failed", Cause: failure}
 	case errors.Is(disk, flotilla.ErrReverted):
-		return &wire.Error{Code: wire.CodeStorage, Detail: "the node's data directory is an older copy or a clone: ask another node", Cause: disk}
+		return &wire.Error{
+			Code:   wire.CodeStorage,
+			Detail: "the node's data directory is an older copy or a clone: ask another node",
+			Cause:  disk,
+		}
 	}
 	select {
 	case <-ready:
 		return &wire.Error{Code: wire.CodeStopped, Detail: "the node is stopping"}
 	default:
-		return &wire.Error{Code: wire.CodeNoLeader, Detail: "the node has not heard from a leader of group 0 since its start"}
+		return &wire.Error{
+			Code:   wire.CodeNoLeader,
+			Detail: "the node has not heard from a leader of group 0 since its start",
+		}
 	}
 }
 
@@ -105,12 +112,23 @@ func (n node) Status() *protocol.Status { return n.statusOf(n.host.Status()) }
 
 // statusOf returns from as clients see it, with the groups in the same order.
 func (n node) statusOf(from flotilla.Status) *protocol.Status {
-	s := &protocol.Status{Cluster: from.Cluster, ClusterID: from.ClusterID, Epoch: uint64(from.Epoch), Node: from.Node}
+	s := &protocol.Status{
+		Cluster:   from.Cluster,
+		ClusterID: from.ClusterID,
+		Epoch:     uint64(from.Epoch),
+		Node:      from.Node,
+	}
 	replicas := map[wire.NodeID]int{}
 	leads := map[wire.NodeID]int{}
 	for _, g := range from.Groups {
 		to := protocol.GroupStatus{
-			ID: g.ID, Leader: g.Leader, Term: g.Term, Commit: g.Commit, Applied: g.Applied, Voters: g.Voters, Learners: g.Learners,
+			ID:       g.ID,
+			Leader:   g.Leader,
+			Term:     g.Term,
+			Commit:   g.Commit,
+			Applied:  g.Applied,
+			Voters:   g.Voters,
+			Learners: g.Learners,
 		}
 		if entry, found := n.host.View().FindGroup(g.ID); found {
 			to.Kind = entry.Kind
@@ -118,22 +136,34 @@ func (n node) statusOf(from flotilla.Status) *protocol.Status {
 			to.WantedLearners = entry.Learners
 			to.Preferred, to.Moving = entry.Leader, !entry.Settled()
 		}
+
 		for _, id := range slices.Concat(g.Voters, g.Learners) {
 			replicas[id]++
 		}
 		leads[g.Leader]++
 		s.Groups = append(s.Groups, to)
 	}
+
 	for _, x := range from.Transfers {
 		s.Transfers = append(s.Transfers, transferStatus(&x, time.Now()))
 	}
-	removedToDrop := max(len(from.Nodes)-protocol.MaxNodes, 0) // how many removed nodes to leave out so that the list fits
+	// how many removed nodes to leave out so that the list fits
+	removedToDrop := max(len(from.Nodes)-protocol.MaxNodes, 0)
 	for _, m := range from.Nodes {
 		if m.State == catalog.NodeRemoved.String() && removedToDrop > 0 {
 			removedToDrop--
 			continue
 		}
-		to := protocol.NodeStatus{ID: m.ID, Address: m.Address, State: m.State, Version: m.Version, Zone: m.Zone, Replicas: replicas[m.ID], Leads: leads[m.ID]}
+
+		to := protocol.NodeStatus{
+			ID:       m.ID,
+			Address:  m.Address,
+			State:    m.State,
+			Version:  m.Version,
+			Zone:     m.Zone,
+			Replicas: replicas[m.ID],
+			Leads:    leads[m.ID],
+		}
 		if m.ID == from.Node {
 			to.Version = n.version
 		}
@@ -145,8 +175,14 @@ func (n node) statusOf(from flotilla.Status) *protocol.Status {
 // transferStatus is x as clients see it now.
 func transferStatus(x *flotilla.Transfer, now time.Time) protocol.TransferStatus {
 	return protocol.TransferStatus{
-		Group: x.Group, Peer: x.Peer, Direction: string(x.Direction), Index: x.Index, BytesDone: x.Done, BytesBefore: x.Before, BytesTotal: x.Total,
-		ElapsedMS: uint64(max(now.Sub(x.Since), 0).Milliseconds()),
+		Group:       x.Group,
+		Peer:        x.Peer,
+		Direction:   string(x.Direction),
+		Index:       x.Index,
+		BytesDone:   x.Done,
+		BytesBefore: x.Before,
+		BytesTotal:  x.Total,
+		ElapsedMS:   uint64(max(now.Sub(x.Since), 0).Milliseconds()),
 	}
 }
 
@@ -185,7 +221,8 @@ func (n node) Health() Health {
 	h := healthOf(health, replicas, n.host.Totals(), n.host.TLS().Current().Expiry(), isKeyspace)
 	for i := range h.Checks {
 		c, nameOf := &h.Checks[i], n.host.View().NameOf
-		if c.Name == replicasCheck && c.Err == nil && !health.Frozen { // without group 0 no replica is repaired, and every node is needed
+		// without group 0 no replica is repaired, and every node is needed
+		if c.Name == replicasCheck && c.Err == nil && !health.Frozen {
 			c.Err = n.started.err(replicas)
 		}
 		c.Note = survey.NameGroups(c.Note, nameOf)

@@ -44,6 +44,7 @@ func TestForeignNamesAreRefused(t *testing.T) {
 			t.Errorf("health check by host %q: status %d", host, got)
 		}
 	}
+
 	guarded := newHTTPNode(t, Config{LocalNames: true, Token: []byte("secret")})
 	code, _, _ := guarded.do(t, http.MethodGet, "/v1/kv/k", "", "Authorization", "Bearer secret")
 	if code != 404 {
@@ -67,6 +68,7 @@ func TestClientCertificates(t *testing.T) {
 	srv.Config.ErrorLog = log.New(io.Discard, "", 0)
 	srv.StartTLS()
 	defer srv.Close()
+
 	for name, c := range map[string]struct {
 		certs      []tls.Certificate
 		keys, live int
@@ -86,7 +88,12 @@ func TestClientCertificates(t *testing.T) {
 				return &c.certs[0], nil
 			},
 		}}}
-		for path, want := range map[string]int{"/v1/kv/k": c.keys, "/v1/kv/k?consistency=stale": c.keys, "/livez": c.live, "/": c.live} {
+		for path, want := range map[string]int{
+			"/v1/kv/k":                   c.keys,
+			"/v1/kv/k?consistency=stale": c.keys,
+			"/livez":                     c.live,
+			"/":                          c.live,
+		} {
 			if got := status(t, client, srv.URL+path, ""); got != want {
 				t.Errorf("%s, GET %s: status %d, want %d", name, path, got, want)
 			}

@@ -70,10 +70,18 @@ var handlers = byRow(
 	command(ops.FinalizeUpgrade, finalizeUpgrade, nil),
 	command(ops.PlanTrust, planTrust, trustingText),
 	command(ops.MoveClients, moveClients, trustingText),
-	command(ops.NoteMissing, noteMissing, func(q ops.MissingRequest) (keyspace, target string) { return q.Keyspace, "" }),
-	command(ops.SetTenant, setTenant, func(q ops.TenantRequest) (keyspace, target string) { return q.Keyspace, "" }),
-	command(ops.RepeatRevocation, repeatRevocation, func(q ops.RevocationRequest) (keyspace, target string) { return q.Keyspace, "" }),
-	command(ops.ForgetName, forgetName, func(q ops.KeyspaceRequest) (keyspace, target string) { return q.Keyspace, "" }),
+	command(ops.NoteMissing, noteMissing, func(q ops.MissingRequest) (keyspace, target string) {
+		return q.Keyspace, ""
+	}),
+	command(ops.SetTenant, setTenant, func(q ops.TenantRequest) (keyspace, target string) {
+		return q.Keyspace, ""
+	}),
+	command(ops.RepeatRevocation, repeatRevocation, func(q ops.RevocationRequest) (keyspace, target string) {
+		return q.Keyspace, ""
+	}),
+	command(ops.ForgetName, forgetName, func(q ops.KeyspaceRequest) (keyspace, target string) {
+		return q.Keyspace, ""
+	}),
 	command(ops.PlanRecovery, planRecovery, goneText),
 	command(ops.Recover, recoverCatalog, goneText),
 	command(ops.PlanGroups, planGroups, nil),
@@ -105,15 +113,22 @@ func showUpgrade(ctx context.Context, t *task, _ ops.None) (ops.Upgrade, error) 
 	defer cancel()
 	_, behind := t.host().Group(wire.MetadataGroup).Query(ctx, nil)
 	u := t.host().Admin().UpgradeStatus()
-	reply := ops.Upgrade{Level: u.Level, Top: u.Top, OldestVersion: u.Level.Release(), Blocker: u.Obstacle()}
+	reply := ops.Upgrade{
+		Level:         u.Level,
+		Top:           u.Top,
+		OldestVersion: u.Level.Release(),
+		Blocker:       u.Obstacle(),
+	}
 	if behind != nil {
 		reply.Blocker = "group 0 does not answer, so this may be out of date: start the nodes that are down"
 	}
+
 	for _, n := range u.Nodes {
 		reply.Nodes = append(reply.Nodes, ops.UpgradeNode(n))
 	}
 	for l := u.Level + 1; l <= level.Top; l++ {
-		reply.PendingFeatures = append(reply.PendingFeatures, fmt.Sprintf("level %d (flotilla %s): %s", l, l.Release(), l.Summary()))
+		reply.PendingFeatures = append(reply.PendingFeatures, fmt.Sprintf("level %d (flotilla %s): %s",
+			l, l.Release(), l.Summary()))
 	}
 	return reply, nil
 }

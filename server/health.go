@@ -38,8 +38,10 @@ func (s *Server) readyz(w http.ResponseWriter, r *http.Request) {
 			checks = nil
 		}
 		checks = append(checks, Check{Name: "whole", Err: s.checkWhole(others)})
-		w.Header().Set("Flotilla-Checked", "whole") // versions before 0.4 ignore the query, and say "ok" too
+		// versions before 0.4 ignore the query, and say "ok" too
+		w.Header().Set("Flotilla-Checked", "whole")
 	}
+
 	code := http.StatusOK
 	var text strings.Builder
 	for _, c := range checks {
@@ -54,6 +56,7 @@ func (s *Server) readyz(w http.ResponseWriter, r *http.Request) {
 		}
 		text.WriteByte('\n')
 	}
+
 	switch {
 	case r.URL.Query().Has("verbose"):
 		writeText(w, code, text.String())
@@ -84,7 +87,8 @@ type wholeChecks struct {
 func (s *Server) checkWhole(others bool) error {
 	const idlePerWork, maxIdle = 4, time.Second
 	st := s.wholeChecks.share(func() *protocol.Status {
-		_ = syncutil.Sleep(s.ctx, time.Until(s.wholeChecks.next)) // a server that closes fails another check
+		// a server that closes fails another check
+		_ = syncutil.Sleep(s.ctx, time.Until(s.wholeChecks.next))
 		began := time.Now()
 		view := s.survey()
 		s.wholeChecks.next = time.Now().Add(min(idlePerWork*time.Since(began), maxIdle))
@@ -98,7 +102,8 @@ func (s *Server) checkWhole(others bool) error {
 
 // missingParts are the codes of the findings which say that a node or a link is missing, or may be.
 var missingParts = []string{
-	findings.FoundersAwaited.Code, findings.NodeForeign.Code, findings.NodeReverted.Code, findings.NodeSilent.Code, findings.NodeFailed.Code,
+	findings.FoundersAwaited.Code, findings.NodeForeign.Code, findings.NodeReverted.Code,
+	findings.NodeSilent.Code, findings.NodeFailed.Code,
 	findings.LinkDown.Code, findings.CertificateRefused.Code, findings.Disk.Code, findings.Rebuilding.Code,
 }
 
@@ -110,6 +115,7 @@ func whyNotWhole(st *protocol.Status, stopping wire.NodeID) error {
 			return errors.New(f.Text)
 		}
 	}
+
 	for _, g := range st.Groups {
 		unhealthyVoter := func(r protocol.ReplicaStatus) bool {
 			return r.State != protocol.ReplicaOK && slices.Contains(g.Voters, r.Node)
@@ -119,7 +125,8 @@ func whyNotWhole(st *protocol.Status, stopping wire.NodeID) error {
 		case g.State == protocol.GroupLagging && !slices.ContainsFunc(g.Replicas, unhealthyVoter):
 		case lacksOnly(&g, stopping):
 		case survey.MajorityRemoved(st, &g): // waiting does not repair it
-		case slices.ContainsFunc(g.Replicas, leftClosed): // or the flag could not be given to one node after the other
+		case slices.ContainsFunc(g.Replicas, leftClosed):
+			// or the flag could not be given to one node after the other
 		default:
 			return errors.New(survey.NameGroups(fmt.Sprintf("group %d is %s", g.ID, g.State), st.Names()))
 		}
@@ -130,7 +137,11 @@ func whyNotWhole(st *protocol.Status, stopping wire.NodeID) error {
 // voterDown reports whether a node that is down still votes in a group. One whose replicas were all replaced does not count as missing.
 func voterDown(st *protocol.Status) bool {
 	for _, n := range st.Nodes {
-		if !n.Reached && n.State != "removed" && slices.ContainsFunc(st.Groups, func(g protocol.GroupStatus) bool { return slices.Contains(g.Voters, n.ID) }) {
+		if !n.Reached &&
+			n.State != "removed" &&
+			slices.ContainsFunc(st.Groups, func(g protocol.GroupStatus) bool {
+				return slices.Contains(g.Voters, n.ID)
+			}) {
 			return true
 		}
 	}
@@ -140,7 +151,9 @@ func voterDown(st *protocol.Status) bool {
 // lacksOnly reports whether node is the one voter of g that is not in service.
 func lacksOnly(g *protocol.GroupStatus, node wire.NodeID) bool {
 	lacking := slices.DeleteFunc(slices.Clone(g.Voters), func(voter wire.NodeID) bool {
-		return slices.ContainsFunc(g.Replicas, func(r protocol.ReplicaStatus) bool { return r.Node == voter && r.State == protocol.ReplicaOK })
+		return slices.ContainsFunc(g.Replicas, func(r protocol.ReplicaStatus) bool {
+			return r.Node == voter && r.State == protocol.ReplicaOK
+		})
 	})
 	return slices.Equal(lacking, []wire.NodeID{node})
 }

@@ -45,7 +45,9 @@ func record(t *testing.T, seed uint64, clients, ops int) []history.Op {
 	c := newCluster(t, b, 3, defaultLimits())
 	start := time.Now()
 	var recorded []history.Op
-	kinds := []history.Kind{history.Get, history.Get, history.Put, history.PutIfRevision, history.PutIfRevision, history.Delete}
+	kinds := []history.Kind{
+		history.Get, history.Get, history.Put, history.PutIfRevision, history.PutIfRevision, history.Delete,
+	}
 	var wg sync.WaitGroup
 	for id := range clients {
 		cl := c.dial(t)
@@ -53,7 +55,12 @@ func record(t *testing.T, seed uint64, clients, ops int) []history.Op {
 			rng := rand.New(rand.NewPCG(seed, uint64(id)+100))
 			seen := map[string]int64{}
 			for n := range ops {
-				op := history.Op{Client: id, Kind: kinds[rng.IntN(6)], Key: fmt.Sprintf("k%d", rng.IntN(3)), Value: fmt.Sprintf("%d/%d", id, n)}
+				op := history.Op{
+					Client: id,
+					Kind:   kinds[rng.IntN(6)],
+					Key:    fmt.Sprintf("k%d", rng.IntN(3)),
+					Value:  fmt.Sprintf("%d/%d", id, n),
+				}
 				op.IfRevision, op.Begin = seen[op.Key], time.Since(start)
 				err := operate(t, cl, &op)
 				op.End = time.Since(start)
@@ -61,6 +68,7 @@ func record(t *testing.T, seed uint64, clients, ops int) []history.Op {
 					t.Errorf("%+v: %v", op, err)
 					return
 				}
+
 				seen[op.Key] = op.Revision
 				if op.Kind == history.Delete {
 					seen[op.Key] = 0
@@ -89,6 +97,7 @@ func operate(t *testing.T, cl *client.Client, op *history.Op) (err error) {
 	default:
 		r, err = cl.Delete(t.Context(), key)
 	}
+
 	var e *client.Error
 	switch {
 	case err == nil:

@@ -43,7 +43,12 @@ func (c *fakeCluster) connect(t *testing.T, n *fakeNode) (*quic.Conn, error) {
 	})
 	conf := clientTLS(t, c.ca, "test")
 	conf.NextProtos = []string{protocol.ALPN}
-	return transport.Dial(t.Context(), must[*net.UDPAddr](t)(net.ResolveUDPAddr("udp", n.addr)), conf, &quic.Config{MaxIdleTimeout: 20 * time.Second})
+	return transport.Dial(
+		t.Context(),
+		must[*net.UDPAddr](t)(net.ResolveUDPAddr("udp", n.addr)),
+		conf,
+		&quic.Config{MaxIdleTimeout: 20 * time.Second},
+	)
 }
 
 // connectRejected connects to a node that takes no more connections and returns the reason it gives. The handshake ends first
@@ -119,7 +124,14 @@ func TestHostileClientsAreCutOff(t *testing.T) {
 		"request instead of a hello": {false, request(protocol.Request{Kind: protocol.KindStatus, ID: 1}), nil, protocol.CloseBadFrame},
 		"no hello":                   {false, []byte{0}, nil, protocol.CloseTimeout},
 		"no stream":                  {false, nil, nil, protocol.CloseTimeout},
-		"future version":             {false, protocol.AppendFrame(nil, func(d []byte) []byte { return protocol.AppendHello(d, protocol.Hello{Min: 99, Max: 100}) }), nil, protocol.CloseVersion},
+		"future version": {
+			false,
+			protocol.AppendFrame(nil, func(d []byte) []byte {
+				return protocol.AppendHello(d, protocol.Hello{Min: 99, Max: 100})
+			}),
+			nil,
+			protocol.CloseVersion,
+		},
 		"garbage after the hello":    {true, body(0xc1, 0xc1, 0xc1), nil, protocol.CloseBadFrame},
 		"empty frame":                {true, length(0), nil, protocol.CloseBadFrame},
 		"oversized frame":            {true, length(protocol.MaxFrameBytes + 1), nil, protocol.CloseBadFrame},
@@ -143,6 +155,7 @@ func TestHostileClientsAreCutOff(t *testing.T) {
 			if test.want == protocol.CloseTimeout {
 				node = shortTimeout
 			}
+
 			r := c.raw(t, node)
 			if test.hello {
 				r.hello(t, anyVersion)
@@ -190,6 +203,7 @@ func TestSlowReaderIsCutOff(t *testing.T) {
 	for i := range 500 { // half a gigabyte of replies
 		burst = append(burst, request(protocol.Request{Kind: protocol.KindGet, ID: uint64(i), Key: key(1)})...)
 	}
+
 	r.send(t, burst)
 	for range 20 {
 		if _, err := cl.Put(t.Context(), key(2), nil); err != nil {
@@ -245,6 +259,7 @@ func TestTooMuchAtOnceIsRefused(t *testing.T) {
 	l.inFlight, l.workers = 10, 15
 	c := newCluster(t, b, 1, l)
 	defer release()
+
 	put := func(r *rawConn, n int) {
 		for i := range n {
 			r.send(t, request(protocol.Request{Kind: protocol.KindPut, ID: uint64(i), Key: key(i)}))
@@ -274,7 +289,8 @@ func TestTooMuchAtOnceIsRefused(t *testing.T) {
 	if late := readReplies(first, 10) + readReplies(second, 5); early != 0 || late != 15 {
 		t.Errorf("%d requests served beside those held, %d of 15 held ones afterwards", early, late)
 	}
-	for served := 0; served == 0; served = readReplies(second, 1) { // a worker is free only a moment after its reply
+	// a worker is free only a moment after its reply
+	for served := 0; served == 0; served = readReplies(second, 1) {
 		put(second, 1)
 	}
 }
@@ -293,6 +309,7 @@ func TestCloseWhileBusy(t *testing.T) {
 	for i := range 20 {
 		r.send(t, request(protocol.Request{Kind: protocol.KindPut, ID: uint64(i), Key: key(i)}))
 	}
+
 	for range 20 {
 		<-hung
 	}
@@ -323,17 +340,20 @@ func FuzzRequests(f *testing.F) {
 	} {
 		f.Add(protocol.AppendRequest(nil, &q))
 	}
+
 	s := newServer(&fakeHost{id: 1, b: newBackend(1)}, Config{}, defaultLimits())
 	f.Fuzz(func(t *testing.T, body []byte) {
 		var q protocol.Request
 		if protocol.DecodeRequest(body, &q) != nil {
 			return
 		}
+
 		c := &clientConn{server: s, ctx: context.Background(), out: protocol.NewWriter(1<<20, time.Second)}
 		task, refusal := c.prepare(&q)
 		if refusal != nil {
 			return
 		}
+
 		switch q.Kind {
 		case protocol.KindPut, protocol.KindDelete, protocol.KindOpenSession, protocol.KindCloseSession:
 			if _, err := kv.DecodeCommand(task.payload); err != nil {

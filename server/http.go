@@ -38,7 +38,9 @@ func (s *Server) routes() http.Handler {
 	mux.HandleFunc("GET /readyz", s.readyz)
 	mux.HandleFunc("GET /{$}", s.page)
 	mux.HandleFunc("GET "+manualPrefix, s.manual)
-	mux.HandleFunc("GET /version", func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, http.StatusOK, s.cfg.Version) })
+	mux.HandleFunc("GET /version", func(w http.ResponseWriter, _ *http.Request) {
+		writeJSON(w, http.StatusOK, s.cfg.Version)
+	})
 	mux.HandleFunc("GET /v1/status", s.withErrors(s.status))
 	if s.cfg.Metrics != nil {
 		mux.Handle("GET /metrics", promhttp.HandlerFor(s.cfg.Metrics, promhttp.HandlerOpts{}))
@@ -46,6 +48,7 @@ func (s *Server) routes() http.Handler {
 	if s.cfg.Debug {
 		mux.HandleFunc("GET "+profilerPrefix, serveProfile)
 	}
+
 	if s.cfg.keyspaces != nil {
 		mux.HandleFunc("GET "+browsePrefix+"{keyspace}/diagnosis", s.httpDiagnosis)
 		mux.HandleFunc("GET "+browsePrefix+"{keyspace}/connect", s.httpConnect)
@@ -54,6 +57,7 @@ func (s *Server) routes() http.Handler {
 		mux.HandleFunc("GET "+browsePrefix+"{keyspace}/{what}", s.cfg.Browse)
 		mux.HandleFunc("POST "+browsePrefix+"{keyspace}/{what}", s.cfg.Browse)
 	}
+
 	mux.HandleFunc("GET "+listPath, s.withErrors(s.httpList))
 	mux.HandleFunc("OPTIONS /livez", s.livez) // HAProxy checks with OPTIONS by default
 	mux.HandleFunc("OPTIONS /readyz", s.readyz)
@@ -72,17 +76,24 @@ func (s *Server) routes() http.Handler {
 		if err := s.requireContact(); err != nil && showsData(r) {
 			s.writeError(w, err)
 		} else if strings.HasPrefix(r.URL.EscapedPath(), kvPrefix) {
-			keys.ServeHTTP(w, r) // before the mux, which would clean the path: keys may hold "//" and ".." too
+			// before the mux, which would clean the path: keys may hold "//" and ".." too
+			keys.ServeHTTP(w, r)
 		} else {
 			mux.ServeHTTP(w, r)
 		}
 	})
-	return http.NewCrossOriginProtection().Handler(root) // a web page elsewhere must not write through a browser
+	// a web page elsewhere must not write through a browser
+	return http.NewCrossOriginProtection().Handler(root)
 }
 
 func (s *Server) manual(w http.ResponseWriter, r *http.Request) {
 	if s.cfg.Manual == nil {
-		http.Error(w, "This program does not hold the manual. Read "+findings.Page+" in flotilla's source, or run: flotilla explain", http.StatusNotFound)
+		http.Error(
+			w,
+			"This program does not hold the manual. Read "+findings.Page+
+				" in flotilla's source, or run: flotilla explain",
+			http.StatusNotFound,
+		)
 		return
 	}
 	s.cfg.Manual.ServeHTTP(w, r)
@@ -117,7 +128,10 @@ func otherMethod(w http.ResponseWriter, r *http.Request, allowed string) {
 	w.Header().Set("Allow", allowed)
 	if r.Method != http.MethodOptions {
 		writeProblem(w, http.StatusMethodNotAllowed, protocol.Problem{
-			Code: "method", Class: protocol.ClassUsage, Message: "method not allowed here", Hint: "use one of " + allowed,
+			Code:    "method",
+			Class:   protocol.ClassUsage,
+			Message: "method not allowed here",
+			Hint:    "use one of " + allowed,
 		})
 	}
 }
@@ -141,9 +155,15 @@ func (s *Server) authorize(w http.ResponseWriter, r *http.Request, token [sha256
 		s.writeError(w, err)
 		return false
 	}
+
 	refuse := func(message, hint string) bool {
 		s.auditHTTP(r, message)
-		writeProblem(w, http.StatusUnauthorized, protocol.Problem{Code: "unauthorized", Class: protocol.ClassAuth, Message: message, Hint: hint})
+		writeProblem(w, http.StatusUnauthorized, protocol.Problem{
+			Code:    "unauthorized",
+			Class:   protocol.ClassAuth,
+			Message: message,
+			Hint:    hint,
+		})
 		return false
 	}
 	switch {

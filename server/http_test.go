@@ -54,7 +54,9 @@ func newHTTPNodeWith(t *testing.T, h *fakeHost, cfg Config) *httpNode {
 // do sends one request and returns status, body and headers.
 func (w *httpNode) do(t *testing.T, method, path, body string, header ...string) (int, string, http.Header) {
 	t.Helper()
-	r := must[*http.Request](t)(http.NewRequestWithContext(t.Context(), method, w.http.URL+path, strings.NewReader(body)))
+	r := must[*http.Request](t)(http.NewRequestWithContext(
+		t.Context(), method, w.http.URL+path, strings.NewReader(body),
+	))
 	for i := 0; i < len(header); i += 2 {
 		r.Header.Set(header[i], header[i+1])
 	}
@@ -123,6 +125,7 @@ func TestHTTPKeys(t *testing.T) {
 			}
 			continue
 		}
+
 		rev = header.Get("X-Flotilla-Revision")
 		if rev == "" || rev == "0" {
 			t.Errorf("%d: no revision", i)
@@ -143,7 +146,11 @@ func TestHTTPAnswersAreInformative(t *testing.T) {
 	if !strings.Contains(body, `"key":"//4="`) || !strings.Contains(body, `"key_encoding":"base64"`) {
 		t.Errorf("key ff fe is told as %s", body)
 	}
-	for _, path := range []string{"/v1/kv/a?expect_revision=x", "/v1/kv/" + strings.Repeat("k", protocol.MaxKeyBytes+1), "/v1/nothing"} {
+	for _, path := range []string{
+		"/v1/kv/a?expect_revision=x",
+		"/v1/kv/" + strings.Repeat("k", protocol.MaxKeyBytes+1),
+		"/v1/nothing",
+	} {
 		_, body, _ := w.do(t, "PUT", path, "x")
 		if p := problem(t, body); strings.Contains(p.Message, "group") || p.Hint == "" {
 			t.Errorf("PUT %.40s: %s", path, body)
@@ -175,11 +182,13 @@ func TestHTTPErrors(t *testing.T) {
 			t.Errorf("%d %s, want %d %s", status, body, test.status, test.code)
 		}
 	}
+
 	w.refusal.Store(&wire.Error{Code: wire.CodeStaleEpoch})
 	status, body, _ := w.do(t, "PUT", "/v1/kv/a", "x")
 	if status != 409 || problem(t, body).Code != "stale_epoch" {
 		t.Errorf("stale epoch: %d %s", status, body)
 	}
+
 	before := w.b.proposals.Load()
 	w.refusal.Store(&wire.Error{Code: wire.CodeNoLeader, Detail: "not ready"})
 	for _, method := range []string{"GET", "PUT", "DELETE"} {
@@ -209,7 +218,12 @@ func TestHealth(t *testing.T) {
 	check("/readyz", 503, "not ready")
 	check("/readyz?verbose", 503, "[-] serving: group 0: no leader known: no leader of group 0")
 	w.refusal.Store(nil)
-	w.health.Store(&Health{Checks: []Check{{Name: "leaders", Note: "none known of group 4"}, {Name: "progress", Err: errors.New("group 3 stands still")}}})
+	w.health.Store(&Health{
+		Checks: []Check{
+			{Name: "leaders", Note: "none known of group 4"},
+			{Name: "progress", Err: errors.New("group 3 stands still")},
+		},
+	})
 	check("/livez", 200, "ok")
 	check("/readyz?verbose", 503, "[+] leaders ok: none known of group 4\n[-] progress: group 3 stands still")
 	w.health.Store(&Health{Alive: errors.New("disk writer is stuck")})
@@ -219,7 +233,11 @@ func TestHealth(t *testing.T) {
 
 func TestStatusVersionMetricsAndPage(t *testing.T) {
 	registry := prometheus.NewRegistry()
-	w := newHTTPNode(t, Config{Metrics: registry, Registerer: registry, Version: Version{Version: "v1", WireMin: 1, WireMax: 2}})
+	w := newHTTPNode(t, Config{
+		Metrics:    registry,
+		Registerer: registry,
+		Version:    Version{Version: "v1", WireMin: 1, WireMax: 2},
+	})
 	status, body, header := w.do(t, "GET", "/v1/status", "")
 	want := `{"cluster":"test","cluster_id":"00000000000000000000000000000000","epoch":7,"node":1,"nodes":[],"groups":[` +
 		`{"id":0,"leader":0,"term":1,"commit":0,"applied":0,"voters":[1],"learners":[],"kind":"","wanted_voters":[],"wanted_learners":[],"preferred":0,"moving":false},`
@@ -229,18 +247,28 @@ func TestStatusVersionMetricsAndPage(t *testing.T) {
 	if !strings.HasSuffix(body, `],"transfers":[]}`+"\n") {
 		t.Errorf("status without transfers: %s", body)
 	}
-	if status, body, _ := w.do(t, "GET", "/version", ""); status != 200 || strings.TrimSpace(body) != `{"version":"v1","commit":"","go":"","wire_min":1,"wire_max":2}` {
+
+	if status, body, _ := w.do(t, "GET", "/version", ""); status != 200 ||
+		strings.TrimSpace(body) != `{"version":"v1","commit":"","go":"","wire_min":1,"wire_max":2}` {
 		t.Errorf("version: %d %s", status, body)
 	}
+
 	w.do(t, "PUT", "/v1/kv/a", "")
 	w.do(t, "GET", "/v1/kv/", "")
-	if _, body, _ := w.do(t, "GET", "/metrics", ""); !strings.Contains(body, `flotilla_client_requests_total{outcome="ok"} 1`) || !strings.Contains(body, `flotilla_client_requests_total{outcome="bad_request"} 1`) {
+	if _, body, _ := w.do(t, "GET", "/metrics", ""); !strings.Contains(
+		body, `flotilla_client_requests_total{outcome="ok"} 1`,
+	) ||
+		!strings.Contains(body, `flotilla_client_requests_total{outcome="bad_request"} 1`) {
 		t.Errorf("metrics:\n%s", body)
 	}
+
 	status, body, header = w.do(t, "GET", "/", "")
-	if status != 200 || !strings.Contains(body, "<title>flotilla</title>") || !strings.Contains(header.Get("Content-Security-Policy"), "default-src 'none'") {
+	if status != 200 ||
+		!strings.Contains(body, "<title>flotilla</title>") ||
+		!strings.Contains(header.Get("Content-Security-Policy"), "default-src 'none'") {
 		t.Errorf("page: %d", status)
 	}
+
 	for _, outside := range []string{"http://", "https://", "innerHTML", "<link", " src="} {
 		if strings.Contains(body, outside) {
 			t.Errorf("the page contains %q: it must be self-contained, and show text as text", outside)
@@ -249,6 +277,7 @@ func TestStatusVersionMetricsAndPage(t *testing.T) {
 	if status, _, _ := w.do(t, "GET", "/debug/pprof/", ""); status != 404 {
 		t.Errorf("profiles without debug: %d", status)
 	}
+
 	debug := newHTTPNode(t, Config{Debug: true})
 	if status, _, _ := debug.do(t, "GET", "/debug/pprof/", ""); status != 200 {
 		t.Errorf("profiles with debug: %d", status)
@@ -258,7 +287,12 @@ func TestStatusVersionMetricsAndPage(t *testing.T) {
 // TestTokenGuardsEveryPath: without the token nothing but health and the empty page is shown, whatever the path looks like.
 func TestTokenGuardsEveryPath(t *testing.T) {
 	registry := prometheus.NewRegistry()
-	w := newHTTPNode(t, Config{Token: []byte("secret"), Metrics: registry, Debug: true, Manual: http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})})
+	w := newHTTPNode(t, Config{
+		Token:   []byte("secret"),
+		Metrics: registry,
+		Debug:   true,
+		Manual:  http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}),
+	})
 	for _, p := range []struct{ method, path string }{
 		{"GET", "/v1/status"},
 		{"GET", "/v1/keys"},
@@ -279,8 +313,13 @@ func TestTokenGuardsEveryPath(t *testing.T) {
 		{"POST", "/v1/status"},
 	} {
 		for name, header := range map[string][]string{
-			"none": nil, "wrong": {"Authorization", "Bearer wrong"}, "prefix": {"Authorization", "Bearer secre"}, "longer": {"Authorization", "Bearer secrets"},
-			"no scheme": {"Authorization", "secret"}, "basic": {"Authorization", "Basic secret"}, "empty": {"Authorization", "Bearer "},
+			"none":      nil,
+			"wrong":     {"Authorization", "Bearer wrong"},
+			"prefix":    {"Authorization", "Bearer secre"},
+			"longer":    {"Authorization", "Bearer secrets"},
+			"no scheme": {"Authorization", "secret"},
+			"basic":     {"Authorization", "Basic secret"},
+			"empty":     {"Authorization", "Bearer "},
 		} {
 			status, body, h := w.do(t, p.method, p.path, "", header...)
 			if status != 401 || h.Get("WWW-Authenticate") == "" {
@@ -291,6 +330,7 @@ func TestTokenGuardsEveryPath(t *testing.T) {
 			t.Errorf("%s %s with the token: %d", p.method, p.path, status)
 		}
 	}
+
 	for _, path := range []string{"/", "/livez", "/readyz", "/docs/troubleshooting.md"} {
 		if status, _, _ := w.do(t, "GET", path, ""); status != 200 {
 			t.Errorf("%s: %d", path, status)

@@ -43,7 +43,9 @@ func parseTags(h http.Header, name string, weak bool) (tags, *wire.Error) {
 }
 
 // match reports whether t names a key at revision r. Revision 0 is a key that does not exist.
-func (t tags) match(r kv.Revision) bool { return r != 0 && (t.any || slices.Contains(t.revisions, r)) }
+func (t tags) match(r kv.Revision) bool {
+	return r != 0 && (t.any || slices.Contains(t.revisions, r))
+}
 
 // conditions are a request's preconditions (RFC 9110, section 13).
 type conditions struct{ ifMatch, ifNoneMatch tags }
@@ -80,6 +82,7 @@ func (s *Server) proposeIf(ctx context.Context, g wire.GroupID, cmd kv.Command, 
 		}
 		at = it.Revision
 	}
+
 	for satisfied(at) {
 		if err := ctx.Err(); err != nil {
 			return kv.Result{}, queryError(g, err) // nothing was written

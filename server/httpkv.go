@@ -16,7 +16,11 @@ import (
 // revisionHeader carries a key's revision.
 const revisionHeader = "X-Flotilla-Revision"
 
-var noSuchKey = protocol.Problem{Code: "not_found", Class: protocol.ClassPrecondition, Message: "no such key"}
+var noSuchKey = protocol.Problem{
+	Code:    "not_found",
+	Class:   protocol.ClassPrecondition,
+	Message: "no such key",
+}
 
 // keyRequest is a parsed request for one key.
 type keyRequest struct {
@@ -39,6 +43,7 @@ func (s *Server) kv(w http.ResponseWriter, r *http.Request) *wire.Error {
 		otherMethod(w, r, "GET, HEAD, PUT, DELETE, OPTIONS")
 		return nil
 	}
+
 	q, err := parseKeyRequest(r, parameter)
 	if err != nil {
 		return err
@@ -122,10 +127,12 @@ func (s *Server) httpGet(w http.ResponseWriter, r *http.Request, q keyRequest) *
 	if err != nil {
 		return err
 	}
+
 	ctx, cancel := s.requestContext(r)
 	defer cancel()
 	memory := bodyReservation{gate: s.downloads}
 	defer memory.release()
+
 	g, query := s.groupOf(q.key), kv.AppendGet(nil, q.key)
 	it, found, err := s.get(ctx, g, redirectsWaited, query, consistency)
 	if !memory.try(int64(len(it.Value))) {
@@ -138,6 +145,7 @@ func (s *Server) httpGet(w http.ResponseWriter, r *http.Request, q keyRequest) *
 	if err != nil {
 		return err
 	}
+
 	s.metrics.request(nil)
 	switch {
 	case !found:
@@ -168,8 +176,10 @@ func setRevision(w http.ResponseWriter, r kv.Revision, exists bool) {
 func writeConflict(w http.ResponseWriter, present kv.Revision) {
 	setRevision(w, present, present != 0)
 	writeProblem(w, http.StatusPreconditionFailed, protocol.Problem{
-		Code: "conflict", Class: protocol.ClassPrecondition,
-		Message: fmt.Sprintf("the key's revision is %d", present), Hint: "read the key again, then retry",
+		Code:    "conflict",
+		Class:   protocol.ClassPrecondition,
+		Message: fmt.Sprintf("the key's revision is %d", present),
+		Hint:    "read the key again, then retry",
 	})
 }
 
@@ -200,10 +210,12 @@ func (s *Server) httpWrite(w http.ResponseWriter, r *http.Request, q keyRequest)
 		c.Op = kv.OpPut
 		c.Value, err = s.readValue(r, &memory)
 		if err != nil {
-			w.Header().Set("Connection", "close") // or the answer would wait for the rest of the body
+			// or the answer would wait for the rest of the body
+			w.Header().Set("Connection", "close")
 			return err
 		}
 	}
+
 	ctx, cancel := s.requestContext(r)
 	defer cancel()
 	g := s.groupOf(c.Key)
@@ -211,6 +223,7 @@ func (s *Server) httpWrite(w http.ResponseWriter, r *http.Request, q keyRequest)
 	if err != nil {
 		return err
 	}
+
 	switch result.Status {
 	case kv.StatusOK:
 		status := http.StatusOK
@@ -226,7 +239,11 @@ func (s *Server) httpWrite(w http.ResponseWriter, r *http.Request, q keyRequest)
 	case kv.StatusNotFound:
 		writeProblem(w, http.StatusNotFound, noSuchKey)
 	default:
-		return &wire.Error{Code: wire.CodeBadRequest, Group: g, Detail: fmt.Sprintf("refused by the state machine (%d)", result.Status)}
+		return &wire.Error{
+			Code:   wire.CodeBadRequest,
+			Group:  g,
+			Detail: fmt.Sprintf("refused by the state machine (%d)", result.Status),
+		}
 	}
 	s.metrics.request(nil)
 	return nil

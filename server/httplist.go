@@ -47,6 +47,7 @@ func (s *Server) httpList(w http.ResponseWriter, r *http.Request) *wire.Error {
 	if err := s.answering(); err != nil {
 		return notServing(err)
 	}
+
 	ctx, cancel := s.requestContext(r)
 	defer cancel()
 	memory := bodyReservation{gate: s.downloads}
@@ -54,10 +55,12 @@ func (s *Server) httpList(w http.ResponseWriter, r *http.Request) *wire.Error {
 	if err := memory.wait(ctx, listedAtOnce*kv.MaxPageBytes); err != nil {
 		return err
 	}
+
 	m, err := s.scanAll(ctx, scan, consistency)
 	if err != nil {
 		return err
 	}
+
 	s.metrics.request(nil)
 	page := &httpListing{Keys: m.keys}
 	if m.last != "" {
@@ -70,7 +73,11 @@ func (s *Server) httpList(w http.ResponseWriter, r *http.Request) *wire.Error {
 }
 
 func parseScan(query url.Values) (kv.Scan, *wire.Error) {
-	scan := kv.Scan{Prefix: []byte(query.Get("prefix")), After: []byte(query.Get("after")), Limit: kv.MaxPageItems}
+	scan := kv.Scan{
+		Prefix: []byte(query.Get("prefix")),
+		After:  []byte(query.Get("after")),
+		Limit:  kv.MaxPageItems,
+	}
 	if max(len(scan.Prefix), len(scan.After)) > protocol.MaxKeyBytes {
 		return scan, &wire.Error{Code: wire.CodeTooLarge, Detail: "prefix or position longer than a key"}
 	}
@@ -90,6 +97,7 @@ func (s *Server) scanAll(ctx context.Context, scan kv.Scan, c protocol.Consisten
 	for shard := range wire.Shard(wire.Shards) {
 		groups[s.host.GroupOf(shard)] = true
 	}
+
 	m := &keyMerger{limit: scan.Limit, keys: []listedKey{}}
 	// Keys are spread by hash, so a group seldom holds more of a page than this. If one does, the page ends early.
 	scan.Limit = min(scan.Limit, 2*scan.Limit/len(groups)+8)
@@ -122,13 +130,16 @@ func (m *keyMerger) add(page kv.Page) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, it := range page.Items {
-		m.keys = append(m.keys, listedKey{protocol.AsText(it.Key), protocol.EncodingOf(it.Key), it.Revision, len(it.Value), string(it.Key)})
+		m.keys = append(m.keys, listedKey{
+			protocol.AsText(it.Key), protocol.EncodingOf(it.Key), it.Revision, len(it.Value), string(it.Key),
+		})
 	}
 	if n := len(page.Items); page.More && n > 0 {
 		if end := string(page.Items[n-1].Key); m.last == "" || end < m.last {
 			m.last = end
 		}
 	}
+
 	slices.SortFunc(m.keys, func(a, b listedKey) int { return strings.Compare(a.raw, b.raw) })
 	size := 0
 	for i, k := range m.keys {

@@ -23,6 +23,7 @@ func TestHTTPListsInPages(t *testing.T) {
 		w.do(t, "PUT", kvPrefix+url.PathEscape(k), value)
 		want = append(want, protocol.AsText([]byte(k)))
 	}
+
 	w.do(t, "PUT", kvPrefix+"q", "")
 	for _, limit := range []int{1, 7, 1000} {
 		var got []string
@@ -42,7 +43,13 @@ func TestHTTPListsInPages(t *testing.T) {
 			t.Errorf("limit %d: listed %.8s", limit, got)
 		}
 	}
-	for query, want := range map[string]string{"prefix=z": `{"keys":[]}`, "limit=0": "limit is", "limit=1001": "limit is", "page=2": "not understood"} {
+
+	for query, want := range map[string]string{
+		"prefix=z":   `{"keys":[]}`,
+		"limit=0":    "limit is",
+		"limit=1001": "limit is",
+		"page=2":     "not understood",
+	} {
 		if _, body, _ := w.do(t, "GET", listPath+"?"+query, ""); !strings.Contains(body, want) {
 			t.Errorf("%s: %s", query, body)
 		}

@@ -34,7 +34,10 @@ func TestSlowUpload(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		s := newServer(&fakeHost{id: 1, b: newBackend(1)}, Config{}, defaultLimits())
 		w := httptest.NewRecorder()
-		body := &slowBody{left: protocol.MaxValueBytes, interval: 2 * httpTimeout / (protocol.MaxValueBytes / (64 << 10))}
+		body := &slowBody{
+			left:     protocol.MaxValueBytes,
+			interval: 2 * httpTimeout / (protocol.MaxValueBytes / (64 << 10)),
+		}
 		s.Handler().ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), http.MethodPut, "/v1/kv/a", body))
 		if w.Code != http.StatusOK {
 			t.Errorf("%d %s", w.Code, w.Body)
@@ -66,8 +69,12 @@ func TestLargeBodiesShareOneBound(t *testing.T) {
 			}
 			send(http.MethodPut, "large", maxBody, 200)
 			for range bodyBytes / maxBody {
-				go h.ServeHTTP(slowReader{httptest.NewRecorder()}, httptest.NewRequest(method, kvPrefix+"large", &slowBody{left: 2 * smallBody}))
+				go h.ServeHTTP(
+					slowReader{httptest.NewRecorder()},
+					httptest.NewRequest(method, kvPrefix+"large", &slowBody{left: 2 * smallBody}),
+				)
 			}
+
 			synctest.Wait()
 			send(http.MethodPut, "small", smallBody, 200)
 			send(http.MethodGet, "small", 0, 200)

@@ -27,7 +27,9 @@ func onKeyspace(op *ops.Op, do func(context.Context, *task) (wire.GroupID, strin
 
 // keyspaceChange is onKeyspace for an operation without a result.
 func keyspaceChange(op *ops.Op, do func(context.Context, *task) error) handler {
-	return onKeyspace(op, func(ctx context.Context, t *task) (wire.GroupID, string, error) { return 0, "", do(ctx, t) })
+	return onKeyspace(op, func(ctx context.Context, t *task) (wire.GroupID, string, error) {
+		return 0, "", do(ctx, t)
+	})
 }
 
 func createKeyspace(ctx context.Context, t *task) (wire.GroupID, string, error) {
@@ -82,11 +84,13 @@ func listKeyspaces(ctx context.Context, t *task) (protocol.Reply, *wire.Error) {
 	if err != nil {
 		return protocol.Reply{}, withCauseAsDetail(queryError(wire.MetadataGroup, err))
 	}
+
 	surveyed := s.survey()
 	figures := map[wire.GroupID]protocol.KeyspaceStatus{}
 	for _, k := range surveyed.Keyspaces {
 		figures[k.Group] = k
 	}
+
 	list := &protocol.Status{Node: surveyed.Node, Verdict: surveyed.Verdict}
 	for _, k := range named {
 		row := figures[k.Group]
@@ -106,7 +110,11 @@ func listKeyspaces(ctx context.Context, t *task) (protocol.Reply, *wire.Error) {
 }
 
 // keyspaceReply completes the last reply to an operation that ended with err. typed gives an untyped error its code.
-func keyspaceReply(reply protocol.Reply, err error, typed func(wire.GroupID, error) *wire.Error) (protocol.Reply, *wire.Error) {
+func keyspaceReply(
+	reply protocol.Reply,
+	err error,
+	typed func(wire.GroupID, error) *wire.Error,
+) (protocol.Reply, *wire.Error) {
 	reply.Kind = protocol.ReplyKeyspace
 	var behind *epoch.BehindError
 	switch {

@@ -24,7 +24,10 @@ func longRunning(op *ops.Op, do func(*task, *chunkWriter) (protocol.Reply, *wire
 	return direct(op, func(_ context.Context, t *task) (protocol.Reply, *wire.Error) {
 		c := t.conn
 		if !c.exporting.CompareAndSwap(false, true) {
-			return protocol.Reply{}, &wire.Error{Code: wire.CodeOverloaded, Detail: "another file is being sent on this connection"}
+			return protocol.Reply{}, &wire.Error{
+				Code:   wire.CodeOverloaded,
+				Detail: "another file is being sent on this connection",
+			}
 		}
 		defer c.exporting.Store(false)
 		out, stop := t.startChunks()
@@ -51,7 +54,12 @@ func importing(op *ops.Op, do func(context.Context, *task, io.Reader) (flotilla.
 		if err := t.checkTakesReplicas(); err != nil {
 			return importReply(flotilla.Imported{}, err)
 		}
-		imported, err := do(out.ctx, t, &upload{ctx: out.ctx, c: t.conn, id: t.id, chunks: make(chan []byte, 1)})
+		imported, err := do(out.ctx, t, &upload{
+			ctx:    out.ctx,
+			c:      t.conn,
+			id:     t.id,
+			chunks: make(chan []byte, 1),
+		})
 		if name := t.keyspace.Name; err == nil && !t.restoresInPlace() && t.host().View().HadTenant(name) {
 			imported.Notes = append(imported.Notes, t.host().Admin().NameWarning(name))
 		}
@@ -74,7 +82,10 @@ func (t *task) checkTakesReplicas() error {
 			return &wire.Error{Code: wire.CodeStopped, Detail: why}
 		}
 	}
-	return &wire.Error{Code: wire.CodeConflict, Detail: why + ", and it reaches no node that does: run `flotilla member drain --undo`, or let a node join"}
+	return &wire.Error{
+		Code:   wire.CodeConflict,
+		Detail: why + ", and it reaches no node that does: run `flotilla member drain --undo`, or let a node join",
+	}
 }
 
 // restoresInPlace reports whether a keyspace comes back under its own name. It stays the same tenant's then, even if it was deleted.
@@ -96,7 +107,11 @@ func hashKeyspace(ctx context.Context, t *task, out io.Writer) (int64, error) {
 	if err != nil {
 		return 0, err
 	}
-	return 0, json.NewEncoder(out).Encode(protocol.StateHash{Group: h.Group, Index: h.Index, Sum: h.Sum[:]})
+	return 0, json.NewEncoder(out).Encode(protocol.StateHash{
+		Group: h.Group,
+		Index: h.Index,
+		Sum:   h.Sum[:],
+	})
 }
 
 // readBackupSettings answers from the node's own catalog, because the settings are needed most when there is no quorum.
@@ -125,7 +140,14 @@ func restoreKeyspace(ctx context.Context, t *task, in io.Reader) (flotilla.Impor
 	if err != nil {
 		return flotilla.Imported{}, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
 	}
-	options := flotilla.RestoreOptions{State: r.State, Quota: t.keyspace.Quota, Bump: r.Bump, Replace: r.Replace, Renumber: r.Renumber, Recover: r.Recover}
+	options := flotilla.RestoreOptions{
+		State:    r.State,
+		Quota:    t.keyspace.Quota,
+		Bump:     r.Bump,
+		Replace:  r.Replace,
+		Renumber: r.Renumber,
+		Recover:  r.Recover,
+	}
 	return t.host().Admin().RestoreKeyspace(ctx, t.keyspace.Name, in, options)
 }
 
@@ -139,10 +161,19 @@ func copyKeyspace(ctx context.Context, t *task, _ io.Reader) (flotilla.Imported,
 
 func importReply(imported flotilla.Imported, err error) (protocol.Reply, *wire.Error) {
 	if e, ok := errors.AsType[*wire.Error](err); ok && errors.Is(err, flotilla.ErrBadFile) {
-		return protocol.Reply{Kind: protocol.ReplyKeyspace, Outcome: protocol.OutcomeInvalid, Text: e.Detail}, nil
+		return protocol.Reply{
+			Kind:    protocol.ReplyKeyspace,
+			Outcome: protocol.OutcomeInvalid,
+			Text:    e.Detail,
+		}, nil
 	}
-	reply := protocol.Reply{Group: imported.Group, Revision: protocol.Revision(imported.Revision), Text: strings.Join(imported.Notes, "\n")}
-	return keyspaceReply(reply, err, queryError) // an import types the errors that leave its outcome unknown
+	reply := protocol.Reply{
+		Group:    imported.Group,
+		Revision: protocol.Revision(imported.Revision),
+		Text:     strings.Join(imported.Notes, "\n"),
+	}
+	// an import types the errors that leave its outcome unknown
+	return keyspaceReply(reply, err, queryError)
 }
 
 // upload reads the file that a client sends for an import.
@@ -162,7 +193,12 @@ type upload struct {
 // Read implements io.Reader. The first call asks the client for the file, so a client that is refused earlier can try elsewhere.
 func (u *upload) Read(b []byte) (int, error) {
 	if u.c.upload.Swap(u) != u {
-		u.err = u.c.reply(&protocol.Reply{Kind: protocol.ReplyKeyspace, ID: u.id, Outcome: protocol.OutcomeOK, More: true})
+		u.err = u.c.reply(&protocol.Reply{
+			Kind:    protocol.ReplyKeyspace,
+			ID:      u.id,
+			Outcome: protocol.OutcomeOK,
+			More:    true,
+		})
 	}
 	if len(u.rest) == 0 && u.err == nil {
 		select {

@@ -33,7 +33,11 @@ func (k *kvGroups) check(ctx context.Context, g *flotilla.Group) error {
 		_, _, err = kv.DecodeValue(answer)
 	}
 	if err != nil {
-		return &wire.Error{Code: wire.CodeBadRequest, Group: g.ID(), Detail: "this program's state machine is not that of package kv, so it stores no keys"}
+		return &wire.Error{
+			Code:   wire.CodeBadRequest,
+			Group:  g.ID(),
+			Detail: "this program's state machine is not that of package kv, so it stores no keys",
+		}
 	}
 	k.known.Store(g.ID(), nil)
 	return nil

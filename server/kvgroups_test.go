@@ -40,6 +40,7 @@ func TestForeignMachineGetsNoCommandOfKV(t *testing.T) {
 	})
 	orFatal(t, err)
 	defer func() { orFatal(t, host.Kill()) }()
+
 	n, get := node{host: host, kv: new(kvGroups)}, kv.AppendGet(nil, []byte("k"))
 	until(t, func() string {
 		_, err := host.Group(foreign).Query(t.Context(), nil)
@@ -53,7 +54,9 @@ func TestForeignMachineGetsNoCommandOfKV(t *testing.T) {
 	})
 	_, proposed := n.Propose(t.Context(), foreign, []byte("a put"))
 	_, read := n.Query(t.Context(), foreign, get, protocol.Linearizable)
-	if wire.CodeOf(proposed) != wire.CodeBadRequest || wire.CodeOf(read) != wire.CodeBadRequest || commands.Load() != 0 {
+	if wire.CodeOf(proposed) != wire.CodeBadRequest ||
+		wire.CodeOf(read) != wire.CodeBadRequest ||
+		commands.Load() != 0 {
 		t.Errorf("the machine got %d commands; a write: %v; a read: %v", commands.Load(), proposed, read)
 	}
 }

@@ -24,7 +24,8 @@ const (
 func (s *Server) withLeader(ctx context.Context, r redirectPolicy, attempt func() ([]byte, error)) ([]byte, error) {
 	wait := s.limits.leaderWait
 	if deadline, ok := ctx.Deadline(); ok {
-		wait = min(wait, time.Until(deadline)*3/4) // a refusal after the deadline is an unknown outcome to the client
+		// a refusal after the deadline is an unknown outcome to the client
+		wait = min(wait, time.Until(deadline)*3/4)
 	}
 	over, delay := time.Now().Add(wait), minLeaderBackoff
 	for {

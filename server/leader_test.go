@@ -28,10 +28,12 @@ func TestElectionsAreWaitedOut(t *testing.T) {
 	if _, err := cl.Put(t.Context(), key(1), nil); err != nil { // its session is open
 		t.Fatal(err)
 	}
+
 	h := newHTTPNodeOver(t, c.nodes[0].fakeHost)
 	for _, put := range []func() error{
 		func() error {
-			ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second) // else the client would try forever
+			// else the client would try forever
+			ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 			defer cancel()
 			_, err := cl.Put(ctx, key(1), nil)
 			return err
@@ -52,6 +54,7 @@ func TestElectionsAreWaitedOut(t *testing.T) {
 			}
 		}
 	}
+
 	unknown.Store(true)
 	before := b.proposals.Load()
 	status, _, _ := h.do(t, http.MethodPut, "/v1/kv/a", "x")

@@ -15,7 +15,11 @@ func TestStatusNamesALimitThatIsNear(t *testing.T) {
 		_, err := admin.CreateKeyspace(t.Context(), "a")
 		orFatal(t, err)
 		for i := range 13 {
-			orFatal(t, admin.TrustAuthorities(t.Context(), "a", must[*pki.Authority](t)(pki.CreateCA(fmt.Sprint("ca", i))).Certificate))
+			orFatal(t, admin.TrustAuthorities(
+				t.Context(),
+				"a",
+				must[*pki.Authority](t)(pki.CreateCA(fmt.Sprint("ca", i))).Certificate,
+			))
 		}
 		status, err := admin.Survey(t.Context())
 		orFatal(t, err)

@@ -12,7 +12,9 @@ import (
 )
 
 // onLinks makes a handler of a method of Config.Links.
-func onLinks[Request, Reply any](do func(ops.Links, context.Context, Request) (Reply, error)) func(context.Context, *task, Request) (Reply, error) {
+func onLinks[Request, Reply any](
+	do func(ops.Links, context.Context, Request) (Reply, error),
+) func(context.Context, *task, Request) (Reply, error) {
 	return func(ctx context.Context, t *task, q Request) (none Reply, _ error) {
 		if links := t.conn.server.cfg.Links; links != nil {
 			return do(links, ctx, q)
@@ -32,7 +34,9 @@ func withSourceLost(
 }
 
 // onStandby makes a handler of a method of Config.Standby.
-func onStandby[Request, Reply any](do func(ops.Standbys, context.Context, Request) (Reply, error)) func(context.Context, *task, Request) (Reply, error) {
+func onStandby[Request, Reply any](
+	do func(ops.Standbys, context.Context, Request) (Reply, error),
+) func(context.Context, *task, Request) (Reply, error) {
 	return func(ctx context.Context, t *task, q Request) (none Reply, _ error) {
 		if standby := t.conn.server.cfg.Standby; standby != nil {
 			return do(standby, ctx, q)
@@ -54,7 +58,10 @@ func follow(ctx context.Context, t *task, q ops.FollowRequest) (ops.Followed, er
 }
 
 // afterLinkCheck guards an operation that stops a keyspace. In the middle of a switch, nobody would be left to lift the fence of its source.
-func afterLinkCheck(check func(ops.Links, context.Context, string) error, do func(context.Context, *task) error) func(context.Context, *task) error {
+func afterLinkCheck(
+	check func(ops.Links, context.Context, string) error,
+	do func(context.Context, *task) error,
+) func(context.Context, *task) error {
 	return func(ctx context.Context, t *task) error {
 		if links := t.conn.server.cfg.Links; links != nil {
 			if err := check(links, ctx, t.keyspace.Name); err != nil {
@@ -70,7 +77,8 @@ func followText(q ops.FollowRequest) (keyspace, target string) {
 	from := strings.Join(q.Source.Endpoints, ",")
 	target = fmt.Sprintf("from %.1024s", bundle.Redact(from[strings.LastIndex(from, "@")+1:]))
 	target += textIf(q.Source.Credentials != "", fmt.Sprintf(" --credentials %.512s", q.Source.Credentials))
-	return q.Keyspace, target + textIf(q.Source.Forward, " --forward") + textIf(q.Anew, " --anew") + textIf(q.Quota != 0, fmt.Sprint(" --quota ", q.Quota))
+	return q.Keyspace, target + textIf(q.Source.Forward, " --forward") + textIf(q.Anew, " --anew") +
+		textIf(q.Quota != 0, fmt.Sprint(" --quota ", q.Quota))
 }
 
 func standbyText(q catalog.Standby) (keyspace, target string) {
@@ -78,7 +86,8 @@ func standbyText(q catalog.Standby) (keyspace, target string) {
 		return "", "none"
 	}
 	_, target = followText(ops.FollowRequest{Source: ops.Source{Endpoints: q.Of, Credentials: q.Credentials}})
-	return "", target + textIf(len(q.Keyspaces) > 0, fmt.Sprint(" keyspaces ", q.Keyspaces)) + textIf(len(q.Except) > 0, fmt.Sprint(" except ", q.Except))
+	return "", target + textIf(len(q.Keyspaces) > 0, fmt.Sprint(" keyspaces ", q.Keyspaces)) +
+		textIf(len(q.Except) > 0, fmt.Sprint(" except ", q.Except))
 }
 
 func compareText(q ops.CompareRequest) (keyspace, target string) {

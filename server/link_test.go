@@ -60,6 +60,7 @@ func TestCommandsOfALink(t *testing.T) {
 		if _, err := ops.Follow.Call(t.Context(), admin, follow); err == nil || len(links.ended) != 1 {
 			t.Errorf("a refused command ran %d times: %v", len(links.ended), err)
 		}
+
 		events := n.newEvents()
 		if strings.Contains(events, "hunter2") || !strings.Contains(events, `target="from etcd"`) {
 			t.Errorf("audited: %s", events)
@@ -72,7 +73,8 @@ func TestCommandsOfALink(t *testing.T) {
 
 func TestOlderClientsGetNoLink(t *testing.T) {
 	st := protocol.Status{Keyspaces: []protocol.KeyspaceStatus{{Link: &protocol.KeyspaceLink{}}}}
-	if forVersion(st, protocol.VersionAccess).Keyspaces[0].Link != nil || forVersion(st, protocol.VersionCommands).Keyspaces[0].Link == nil {
+	if forVersion(st, protocol.VersionAccess).Keyspaces[0].Link != nil ||
+		forVersion(st, protocol.VersionCommands).Keyspaces[0].Link == nil {
 		t.Error("a link must be sent from VersionCommands on, and not before")
 	}
 }

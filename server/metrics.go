@@ -29,20 +29,24 @@ func newMetrics(r prometheus.Registerer) metrics {
 			Name: "flotilla_client_connections", Help: "Native client connections.",
 		}),
 		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "flotilla_client_requests_total", Help: "Client requests by outcome: ok, or the code of the error.",
+			Name: "flotilla_client_requests_total",
+			Help: "Client requests by outcome: ok, or the code of the error.",
 		}, []string{"outcome"}),
 	}
 	m.ok = m.requests.WithLabelValues("ok")
 	for _, code := range wire.Codes() {
 		m.requests.WithLabelValues(protocol.ProblemOf(&wire.Error{Code: code}).Code)
 	}
+
 	times := prometheus.NewHistogramVec(prometheus.HistogramOpts{
-		Name: "flotilla_client_request_seconds", Help: "Time per read or write of a client, with any wait for a leader.",
+		Name:    "flotilla_client_request_seconds",
+		Help:    "Time per read or write of a client, with any wait for a leader.",
 		Buckets: prometheus.ExponentialBuckets(latency.Bound(0).Seconds(), 2, latency.Buckets),
 	}, []string{"kind"})
 	m.reads, m.writes, m.written = times.WithLabelValues("read"), times.WithLabelValues("write"), new(latency.Recent)
 	m.refusals = prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "flotilla_client_refusals_total", Help: "Requests, watches and connections at the etcd port that a limit has refused.",
+		Name: "flotilla_client_refusals_total",
+		Help: "Requests, watches and connections at the etcd port that a limit has refused.",
 	}, []string{"limit"})
 	for limit := range new(protocol.Refusals).ByLimit() {
 		m.refusals.WithLabelValues(limit)

@@ -22,6 +22,7 @@ func (c *fakeCluster) replace(t *testing.T, round int, settled func()) {
 	for g := range c.mu.leaders {
 		c.mu.leaders[g] = first + wire.NodeID(g%2)
 	}
+
 	for _, n := range old {
 		c.mu.empty[n.id] = round%2 == 0
 	}

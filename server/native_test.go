@@ -30,13 +30,17 @@ func TestPutGetDeleteOverQUIC(t *testing.T) {
 		if err != nil || r.Revision == 0 || r.Epoch != 7 || r.Group != c.nodes[0].GroupOf(wire.ShardOf(key(i))) {
 			t.Fatalf("put %d: %+v, %v", i, r, err)
 		}
-		for name, get := range map[string]func(context.Context, []byte) (client.Item, error){"get": cl.Get, "stale": cl.GetStale} {
+		for name, get := range map[string]func(context.Context, []byte) (client.Item, error){
+			"get":   cl.Get,
+			"stale": cl.GetStale,
+		} {
 			it, err := get(ctx, key(i))
 			if err != nil || string(it.Value) != fmt.Sprintf("v%d", i) || it.Revision != r.Revision {
 				t.Fatalf("%s %d: %+v, %v", name, i, it, err)
 			}
 		}
 	}
+
 	r, err := cl.Put(ctx, key(0), nil)
 	check(t, err)
 	var e *client.Error
@@ -47,6 +51,7 @@ func TestPutGetDeleteOverQUIC(t *testing.T) {
 	if _, err := cl.PutIf(ctx, key(0), []byte("x"), r.Revision); err != nil {
 		t.Errorf("precondition that holds: %v", err)
 	}
+
 	if _, err := cl.PutIf(ctx, key(0), []byte("x"), 0); !errors.Is(err, client.ErrPrecondition) {
 		t.Errorf("must not exist: %v", err)
 	}
@@ -56,6 +61,7 @@ func TestPutGetDeleteOverQUIC(t *testing.T) {
 	if _, err := cl.Delete(ctx, key(0)); err != nil {
 		t.Errorf("delete: %v", err)
 	}
+
 	_, err = cl.Delete(ctx, key(0))
 	if !errors.Is(err, client.ErrNotFound) || errors.Is(err, client.ErrPrecondition) {
 		t.Errorf("delete again: %v", err)
@@ -63,6 +69,7 @@ func TestPutGetDeleteOverQUIC(t *testing.T) {
 	if _, err := cl.Get(ctx, key(0)); !errors.Is(err, client.ErrNotFound) {
 		t.Errorf("get deleted: %v", err)
 	}
+
 	st, err := cl.Status(ctx)
 	if err != nil || st.Cluster != "test" || len(st.Nodes) != 3 || len(st.Groups) != 5 || st.Groups[0].ID != 0 {
 		t.Errorf("status: %+v, %v", st, err)
@@ -84,6 +91,7 @@ func TestLimitsAreUsageErrors(t *testing.T) {
 			t.Errorf("%d: %v", i+1, err)
 		}
 	}
+
 	big := make([]byte, protocol.MaxValueBytes)
 	if _, err := cl.Put(ctx, long[:protocol.MaxKeyBytes], big); err != nil {
 		t.Errorf("at the limits: %v", err)
@@ -109,6 +117,7 @@ func TestScanMergesGroupsInOrder(t *testing.T) {
 			}
 		})
 	}
+
 	wg.Wait()
 	_, err := cl.Put(ctx, []byte("other"), nil)
 	check(t, err)
@@ -123,6 +132,7 @@ func TestScanMergesGroupsInOrder(t *testing.T) {
 	if len(all) != n || !slices.IsSorted(all) || all[0] != "key-0000" {
 		t.Errorf("%d keys, sorted %v", len(all), slices.IsSorted(all))
 	}
+
 	if got := scan("", client.ScanOptions{}); len(got) != n+1 {
 		t.Errorf("everything: %d keys", len(got))
 	}
@@ -166,10 +176,12 @@ func TestRequestsGoToLeaders(t *testing.T) {
 	if n := refused.Load(); n != 0 {
 		t.Errorf("%d of 30 writes were sent to a node that does not lead, with leaders known", n)
 	}
+
 	b.mu.Lock()
 	for g, n := range b.mu.leaders {
 		b.mu.leaders[g] = 1 + n%3
 	}
+
 	b.mu.Unlock()
 	put()
 	if n := refused.Load(); n == 0 || n > 12 {
@@ -207,6 +219,7 @@ func TestWritesHappenExactlyOnce(t *testing.T) {
 			}
 		})
 	}
+
 	wg.Wait()
 	b.mu.Lock()
 	b.release(1 << 30)
@@ -247,12 +260,15 @@ func TestOutcomes(t *testing.T) {
 			if _, err := cl.Put(t.Context(), key(1), nil); err != nil {
 				t.Fatal(err)
 			}
+
 			broken.Store(true)
 			err := putWithDeadline(t, cl, 100*time.Millisecond, test.want)
 			var e *client.Error
-			if !errors.Is(err, test.want) || !errors.As(err, &e) || e.ExitCode() != test.exit || e.Ambiguous() != (test.exit == 7) || !e.Retryable() {
+			if !errors.Is(err, test.want) || !errors.As(err, &e) || e.ExitCode() != test.exit ||
+				e.Ambiguous() != (test.exit == 7) || !e.Retryable() {
 				t.Errorf("got %v", err)
 			}
+
 			broken.Store(false)
 			if _, err := cl.Put(t.Context(), key(3), nil); err != nil {
 				t.Errorf("afterwards: %v", err)
@@ -309,6 +325,7 @@ func TestExpiredSession(t *testing.T) {
 	if err := put(); err != nil {
 		t.Errorf("evicted when certainly not applied: %v", err)
 	}
+
 	uncertain.Store(true)
 	if err := put(); !errors.Is(err, client.ErrOutcomeUnknown) {
 		t.Errorf("evicted with an unknown outcome: %v", err)
@@ -331,6 +348,7 @@ func TestNotServedBeforeReady(t *testing.T) {
 	if _, err := client.Dial(short, cfg); !errors.Is(err, client.ErrUnavailable) {
 		t.Errorf("dial before ready: %v", err)
 	}
+
 	if st, err := client.StatusOf(t.Context(), cfg); err != nil || st.Node != 1 {
 		t.Errorf("status before ready: %+v, %v", st, err)
 	}
@@ -349,6 +367,7 @@ func TestNotServedBeforeReady(t *testing.T) {
 		t.Fatal(d.err)
 	}
 	defer d.cl.Close()
+
 	if _, err := d.cl.Put(t.Context(), key(1), nil); err != nil {
 		t.Error(err)
 	}
@@ -387,6 +406,7 @@ func TestForeignClientsAreRefused(t *testing.T) {
 			_ = cl.Close()
 		}
 	}
+
 	var e *client.Error
 	_, err := client.Dial(ctx, client.Config{Endpoints: []string{"nonsense"}})
 	if !errors.Is(err, client.ErrUsage) || !errors.As(err, &e) {
@@ -413,6 +433,7 @@ func TestNodeGoesAwayAndComesBack(t *testing.T) {
 			}
 		})
 	}
+
 	waitFor := func(n uint64) {
 		for target := writes.Load() + n; writes.Load() < target && !t.Failed(); {
 			wait(t, time.Millisecond)
@@ -429,6 +450,7 @@ func TestNodeGoesAwayAndComesBack(t *testing.T) {
 		c.mu.Unlock()
 		c.start(t, old.id, old.addr, defaultLimits())
 	}
+
 	waitFor(50)
 	stop.Store(true)
 	wg.Wait()
@@ -474,6 +496,7 @@ func TestClosedClient(t *testing.T) {
 	if err := <-ended; !errors.Is(err, client.ErrOutcomeUnknown) {
 		t.Errorf("put under way: %v", err)
 	}
+
 	if _, err := cl.Put(t.Context(), key(3), nil); !errors.Is(err, client.ErrClosed) {
 		t.Errorf("put after Close: %v", err)
 	}
@@ -492,7 +515,8 @@ func TestOneDeadEndpoint(t *testing.T) {
 	t.Cleanup(func() { _ = mute.Close() })
 	live, dead := c.nodes[0].addr, mute.LocalAddr().String()
 	for _, endpoints := range [][]string{{live, dead}, {dead, live}} {
-		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second) // an attempt at a dead address takes three
+		// an attempt at a dead address takes three
+		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 		cl, err := client.Dial(ctx, client.Config{TLS: clientTLS(t, c.ca, "test"), Endpoints: endpoints})
 		cancel()
 		if err != nil {
@@ -512,13 +536,26 @@ func TestGroupsWithoutKeys(t *testing.T) {
 	for shard := range b.mu.shards {
 		b.mu.shards[shard] = 1
 	}
+
 	c := newCluster(t, b, 1, defaultLimits())
 	r := c.raw(t, c.nodes[0])
 	r.hello(t, anyVersion)
 	for _, kind := range []protocol.Kind{protocol.KindOpenSession, protocol.KindCloseSession, protocol.KindScan} {
-		for g, want := range map[wire.GroupID]wire.Code{0: wire.CodeUnknownGroup, 1: 0, 2: wire.CodeUnknownGroup, 3: wire.CodeUnknownGroup} {
+		for g, want := range map[wire.GroupID]wire.Code{
+			0: wire.CodeUnknownGroup,
+			1: 0,
+			2: wire.CodeUnknownGroup,
+			3: wire.CodeUnknownGroup,
+		} {
 			before := b.proposals.Load() + b.queries.Load()
-			r.send(t, request(protocol.Request{Kind: kind, ID: 1, Group: g, Session: 1, Limit: 1, Timeout: time.Second}))
+			r.send(t, request(protocol.Request{
+				Kind:    kind,
+				ID:      1,
+				Group:   g,
+				Session: 1,
+				Limit:   1,
+				Timeout: time.Second,
+			}))
 			body, err := r.frames.Next()
 			check(t, err)
 			var reply protocol.Reply
@@ -527,6 +564,7 @@ func TestGroupsWithoutKeys(t *testing.T) {
 			if reply.Err != nil {
 				code = reply.Err.Code
 			}
+
 			asked := b.proposals.Load() + b.queries.Load() - before
 			if code != want || (asked > 0) != (want == 0) {
 				t.Errorf("kind %d in group %d: %v, and the group was asked %d times", kind, g, reply.Err, asked)

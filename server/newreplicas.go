@@ -48,7 +48,11 @@ func (c *newReplicas) run(ctx context.Context, host *flotilla.Host) {
 }
 
 // update notes the new replicas that are behind, and forgets all others.
-func (c *newReplicas) update(local []flotilla.GroupStatus, wantedVoters func(wire.GroupID) []wire.NodeID, now time.Time) {
+func (c *newReplicas) update(
+	local []flotilla.GroupStatus,
+	wantedVoters func(wire.GroupID) []wire.NodeID,
+	now time.Time,
+) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	behind := map[replicaID]time.Time{}
@@ -79,7 +83,8 @@ func (c *newReplicas) findings(reached []wire.NodeID, now time.Time) (list []pro
 	}
 	for _, node := range slices.Sorted(maps.Keys(overdue)) {
 		list = append(list, emit.Finding(findings.ReplicaLagging,
-			fmt.Sprintf("node %d is far behind in %s: new replicas have not caught up in %.0f minutes", node, groupNames(overdue[node]), catchUpLimit.Minutes()),
+			fmt.Sprintf("node %d is far behind in %s: new replicas have not caught up in %.0f minutes",
+				node, groupNames(overdue[node]), catchUpLimit.Minutes()),
 			"if it does not catch up, check that node's disk and network"))
 	}
 	return list

@@ -75,11 +75,13 @@ func (t *task) operate(ctx context.Context) (protocol.Reply, *wire.Error) {
 	if refusal := s.requireLevel(ctx, t.op); refusal != nil {
 		return protocol.Reply{}, refusal
 	}
+
 	ctx = contextFor(ctx, t.op)
 	h, known := handlers[t.op]
 	_, isNode := s.host.(node) // true of a Server that New has made
 	switch {
-	case t.kind == protocol.KindAdmin && (!isNode || !known): // the Host decides which numbers it knows
+	case t.kind == protocol.KindAdmin && (!isNode || !known):
+		// the Host decides which numbers it knows
 		return administer(ctx, t)
 	case t.kind == protocol.KindKeyspace && !isNode:
 		return protocol.Reply{}, badRequest("this node has no keyspaces")

@@ -25,15 +25,36 @@ type (
 )
 
 var (
-	testRead   = bindTestCommand(ops.Op{Name: "test look", Level: level.Base, Rights: ops.StatusReaders, Retry: ops.Read, Audit: ops.Quiet})
-	testChange = bindTestCommand(ops.Op{Name: "test change", Level: level.Tenants, Rights: ops.Admins, Retry: ops.Once, Audit: ops.LogChange})
-	testFuture = bindTestCommand(ops.Op{Name: "test future", Level: level.Top + 1, Rights: ops.Admins, Retry: ops.Once, Audit: ops.LogChange})
+	testRead = bindTestCommand(ops.Op{
+		Name:   "test look",
+		Level:  level.Base,
+		Rights: ops.StatusReaders,
+		Retry:  ops.Read,
+		Audit:  ops.Quiet,
+	})
+	testChange = bindTestCommand(ops.Op{
+		Name:   "test change",
+		Level:  level.Tenants,
+		Rights: ops.Admins,
+		Retry:  ops.Once,
+		Audit:  ops.LogChange,
+	})
+	testFuture = bindTestCommand(ops.Op{
+		Name:   "test future",
+		Level:  level.Top + 1,
+		Rights: ops.Admins,
+		Retry:  ops.Once,
+		Audit:  ops.LogChange,
+	})
 )
 
 func bindTestCommand(row ops.Op) ops.Command[testRequest, testReply] {
 	c := ops.NewCommand[testRequest, testReply](row)
 	do := func(_ context.Context, t *task, q testRequest) (testReply, error) {
-		return testReply{t.host().NodeID()}, map[string]error{"missing": flotilla.ErrNoKeyspace, "slow": context.DeadlineExceeded}[q.Keyspace]
+		return testReply{t.host().NodeID()}, map[string]error{
+			"missing": flotilla.ErrNoKeyspace,
+			"slow":    context.DeadlineExceeded,
+		}[q.Keyspace]
 	}
 	maps.Copy(handlers, byRow(command(c, do, func(q testRequest) (string, string) { return q.Keyspace, "all" })))
 	return c
@@ -81,12 +102,14 @@ func TestACommandIsServedAsItsRowSays(t *testing.T) {
 			}
 			wantText(t, events, c.logged)
 		}
+
 		_, err := testFuture.Call(t.Context(), admin, testRequest{"a"})
 		wantText(t, fmt.Sprint(err), "flotilla cluster upgrade --finalize")
 		wantText(t, n.newEvents(), `"test future" keyspace="a" target="all" failed`)
 		_, err = reader.Command(t.Context(), "of a later version", nil)
 		wantText(t, fmt.Sprint(err), "the nodes are too old")
-		_, err = admin.Command(t.Context(), testChange.Name, []byte{0x92, 0xa1, 'a', 0xc3}) // ["a", true]
+		// ["a", true]
+		_, err = admin.Command(t.Context(), testChange.Name, []byte{0x92, 0xa1, 'a', 0xc3})
 		wantText(t, fmt.Sprint(err), "the nodes are too old")
 		wantText(t, n.newEvents(), "failed")
 		_, err = admin.Command(t.Context(), testChange.Name, []byte{0xc1})
@@ -105,10 +128,13 @@ func TestANodeCatchesUpBeforeItRefusesALevel(t *testing.T) {
 		{0, context.DeadlineExceeded, wire.CodeTimeout},
 	} {
 		view := new(catalog.View)
-		s := &Server{view: func() *catalog.View { return view }, contact: &certauth.Contact{CatchUp: func(context.Context) error {
-			view.Upgraded, view.Finalized = true, c.cluster
-			return c.failure
-		}}}
+		s := &Server{
+			view: func() *catalog.View { return view },
+			contact: &certauth.Contact{CatchUp: func(context.Context) error {
+				view.Upgraded, view.Finalized = true, c.cluster
+				return c.failure
+			}},
+		}
 		got := s.requireLevel(t.Context(), &ops.Op{Level: level.Numbered})
 		if (got == nil) != (c.want == 0) || got != nil && got.Code != c.want {
 			t.Errorf("%+v: %v", c, got)

@@ -21,7 +21,14 @@ var (
 	pageDiagnosis string
 
 	// pageHTML is one document, so that only one path is open without a token.
-	pageHTML = []byte(strings.NewReplacer("<style>", "<style>"+pageStyle, "<script>", "<script>"+pageScript+pageKeyspace+pageKeys+pageDiagnosis).Replace(pageFrame))
+	pageHTML = []byte(
+		strings.NewReplacer(
+			"<style>",
+			"<style>"+pageStyle,
+			"<script>",
+			"<script>"+pageScript+pageKeyspace+pageKeys+pageDiagnosis,
+		).Replace(pageFrame),
+	)
 )
 
 // page serves the live status page. The page is static: its script fetches /v1/status, with the token if there is one. The

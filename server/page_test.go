@@ -29,7 +29,8 @@ var (
 func TestPageInBrowser(t *testing.T) {
 	testenv.RequireProgram(t, *chromium)
 	const huge = wire.MaxNodeID - 2
-	plain := newCluster(t, newBackend(1), 1, defaultLimits()).nodes[0] // first, so that its check for leaks runs last
+	// first, so that its check for leaks runs last
+	plain := newCluster(t, newBackend(1), 1, defaultLimits()).nodes[0]
 	f, locked := newRealCluster(t, 1, 2, 3, 4, 5), newRealCluster(t, huge)
 	f.start(Config{}, 1, 2, 3, 4, 5)
 	locked.start(Config{Token: []byte("secret")}, huge)
@@ -37,6 +38,7 @@ func TestPageInBrowser(t *testing.T) {
 	f.await(1, protocol.Healthy)
 	stop := f.write()
 	defer stop()
+
 	time.Sleep(*warmUp)
 
 	b.call("Page.navigate", params{"url": f.nodes[3].web.URL})
@@ -50,6 +52,7 @@ func TestPageInBrowser(t *testing.T) {
 	f.degrade()
 	f.nodes[5].kill()
 	defer f.write()()
+
 	time.Sleep(*warmUp / 20)
 	b.awaitText("groups", "5 · down")
 	b.awaitText("groups", "2 · out of service")
@@ -83,7 +86,14 @@ func TestPageInBrowser(t *testing.T) {
 	b.await(fmt.Sprintf(`document.querySelector(".leads").innerText === "%d"`, huge))
 	b.checkLayout("large-id", "Healthy")
 
-	plain.transfers.Store(&[]protocol.TransferStatus{{Group: 1, Peer: huge, Direction: "in", BytesDone: 1 << 20, BytesTotal: 4 << 20, ElapsedMS: 1000}})
+	plain.transfers.Store(&[]protocol.TransferStatus{{
+		Group:      1,
+		Peer:       huge,
+		Direction:  "in",
+		BytesDone:  1 << 20,
+		BytesTotal: 4 << 20,
+		ElapsedMS:  1000,
+	}})
 	web := httptest.NewServer(plain.server.Handler())
 	defer web.Close()
 	b.call("Page.navigate", params{"url": web.URL})
@@ -121,11 +131,20 @@ func (b *browser) checkLayoutOf(name, id, title string) {
 		name, scheme string
 		width, scale int
 	}{{"desktop", "light", 1200, 1}, {"dark", "dark", 1200, 1}, {"phone", "light", 375, 2}} {
-		b.call("Emulation.setDeviceMetricsOverride", params{"width": screen.width, "height": 700, "deviceScaleFactor": screen.scale, "mobile": screen.name == "phone"})
-		b.call("Emulation.setEmulatedMedia", params{"features": []params{{"name": "prefers-color-scheme", "value": screen.scheme}}})
+		b.call("Emulation.setDeviceMetricsOverride", params{
+			"width":             screen.width,
+			"height":            700,
+			"deviceScaleFactor": screen.scale,
+			"mobile":            screen.name == "phone",
+		})
+		b.call("Emulation.setEmulatedMedia", params{
+			"features": []params{{"name": "prefers-color-scheme", "value": screen.scheme}},
+		})
 		b.awaitText(id, title)
-		b.await(fmt.Sprintf(`document.documentElement.scrollWidth <= %d && $(%q).getBoundingClientRect().bottom < 200`, screen.width, id))
-		b.await(fmt.Sprintf(`getComputedStyle(document.body).backgroundColor.match(/\d+/)[0] < 128 === %t`, screen.scheme == "dark"))
+		b.await(fmt.Sprintf(`document.documentElement.scrollWidth <= %d && $(%q).getBoundingClientRect().bottom < 200`,
+			screen.width, id))
+		b.await(fmt.Sprintf(`getComputedStyle(document.body).backgroundColor.match(/\d+/)[0] < 128 === %t`,
+			screen.scheme == "dark"))
 		if *pictures != "" {
 			png := b.call("Page.captureScreenshot", params{"captureBeyondViewport": true}).Data
 			orFatal(b.t, os.WriteFile(filepath.Join(*pictures, name+"-"+screen.name+".png"), png, 0o644))

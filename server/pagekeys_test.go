@@ -19,11 +19,15 @@ func CheckKeysInBrowser(t *testing.T, start func() (string, *grpc.ClientConn)) {
 	page, conn := start()
 	const markup = `<img src=x onerror="document.title='run'">`
 	for _, pair := range [][2]string{
-		{markup + "&key=%", markup}, {markup + "&key=%", "k8s\x00\xff"}, {markup + "&key=%", strings.Repeat("ä", 1<<19)}, {"z\xfe", "a\u202eb"},
+		{markup + "&key=%", markup},
+		{markup + "&key=%", "k8s\x00\xff"},
+		{markup + "&key=%", strings.Repeat("ä", 1<<19)},
+		{"z\xfe", "a\u202eb"},
 	} {
 		_, err := pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: []byte(pair[0]), Value: []byte(pair[1])})
 		orFatal(t, err)
 	}
+
 	_, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte(markup), RangeEnd: []byte("=")})
 	orFatal(t, err)
 	b := openBrowser(t, *chromium)

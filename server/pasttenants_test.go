@@ -22,10 +22,18 @@ func TestMorePastTenantsThanOneReplyHolds(t *testing.T) {
 		source := certauth.Mirror{Source: 7, Self: 9, Copies: func(string) bool { return true }}
 		for i := range 12_000 {
 			name := fmt.Sprintf("%.30x", sha256.Sum256(fmt.Append(nil, i)))
-			source.Revocations = append(source.Revocations, catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: name, At: now, Until: now + 60 + uint64(i%100)*1000})
+			source.Revocations = append(source.Revocations, catalog.Revocation{
+				Kind:  catalog.RevokedKeyspace,
+				Name:  name,
+				At:    now,
+				Until: now + 60 + uint64(i%100)*1000,
+			})
 		}
+
 		last := source.Revocations[len(source.Revocations)-1]
-		earlier := must[*pki.Bundle](t)(n.ca.IssueClientWithRights("test", pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: last.Name}, time.Hour))
+		earlier := must[*pki.Bundle](t)(n.ca.IssueClientWithRights(
+			"test", pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: last.Name}, time.Hour,
+		))
 		orFatal(t, n.Host.Admin().Mirror(ctx, source))
 		time.Sleep(2 * time.Minute) // one in a hundred expires
 

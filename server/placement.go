@@ -22,12 +22,18 @@ func placementFindings(v *catalog.View, reached []wire.NodeID) (list []protocol.
 	warn := func(kind *findings.Kind, text, next string) {
 		list = append(list, emit.Finding(kind, text, next))
 	}
-	conditions := placement.Conditions{Down: placement.Down(v, func(n wire.NodeID) bool { return slices.Contains(reached, n) })}
+	conditions := placement.Conditions{
+		Down: placement.Down(v, func(n wire.NodeID) bool { return slices.Contains(reached, n) }),
+	}
 	unmet := conditions.Unmet(v)
 	for _, zone := range slices.Sorted(maps.Keys(unmet.AtRisk)) {
-		warn(findings.ZoneAtRisk, fmt.Sprintf("the loss of zone %s would cost the quorum of %s", zone, tenantNames(v, unmet.AtRisk[zone])),
-			"replicas move by themselves if that helps; otherwise add nodes in further zones, three zones at least")
+		warn(
+			findings.ZoneAtRisk,
+			fmt.Sprintf("the loss of zone %s would cost the quorum of %s", zone, tenantNames(v, unmet.AtRisk[zone])),
+			"replicas move by themselves if that helps; otherwise add nodes in further zones, three zones at least",
+		)
 	}
+
 	for _, setting := range []struct {
 		groups     []wire.GroupID
 		text, next string
@@ -40,20 +46,31 @@ func placementFindings(v *catalog.View, reached []wire.NodeID) (list []protocol.
 			warn(findings.WishUnmet, setting.text+tenantNames(v, setting.groups), setting.next)
 		}
 	}
+
 	if nodes := v.Wishes().Maintenance; len(nodes) > 0 {
-		warn(findings.Maintenance, "in maintenance, and not replaced if down: "+survey.Names("node", nodes), "when the work is done, run `flotilla cluster set maintenance none`")
+		warn(
+			findings.Maintenance,
+			"in maintenance, and not replaced if down: "+survey.Names("node", nodes),
+			"when the work is done, run `flotilla cluster set maintenance none`",
+		)
 	}
+
 	list = append(list, redundancyFindings(v)...)
 	if v.Wishes().ReplaceAfter == catalog.Never {
-		warn(findings.ReplacementOff, "the replicas of a dead node are not replaced", "turn that on with `flotilla cluster set replace-after 15m`")
+		warn(findings.ReplacementOff, "the replicas of a dead node are not replaced",
+			"turn that on with `flotilla cluster set replace-after 15m`")
 	}
 	if v.ReplaceAfter() == 0 {
 		return list
 	}
+
 	meta, _ := v.FindGroup(wire.MetadataGroup)
 	if deferred := conditions.Held(v); len(deferred) > 0 && conditions.Decides(meta.Members.Voters) {
-		warn(findings.ReplacementHeld, "down together with others, and so not replaced: "+survey.Names("node", deferred),
-			"start them; remove those that are gone for good with `flotilla member remove`")
+		warn(
+			findings.ReplacementHeld,
+			"down together with others, and so not replaced: "+survey.Names("node", deferred),
+			"start them; remove those that are gone for good with `flotilla member remove`",
+		)
 	}
 	return list
 }
@@ -71,6 +88,7 @@ func redundancyFindings(v *catalog.View) (list []protocol.Finding) {
 			ever++
 		}
 	}
+
 	lost := func(g *catalog.Group) bool {
 		return len(g.Members.Voters) > 0 && !voters.CountMembers(&g.Members, func(id wire.NodeID) voters.Facts {
 			n, _ := v.Topology.Find(id)
@@ -91,6 +109,7 @@ func redundancyFindings(v *catalog.View) (list []protocol.Finding) {
 			reduced = append(reduced, g.ID)
 		}
 	}
+
 	warn := func(groups []wire.GroupID, text, next string) {
 		if len(groups) > 0 {
 			list = append(list, emit.Finding(findings.LowRedundancy, text+tenantNames(v, groups), next))
@@ -108,7 +127,8 @@ func redundancyFindings(v *catalog.View) (list []protocol.Finding) {
 func flappingFindings(nodes []wire.NodeID) (list []protocol.Finding) {
 	for _, id := range nodes {
 		list = append(list, emit.OnNode(id, findings.NodeFlapping,
-			fmt.Sprintf("node %d keeps restarting or losing its connections, and gets no leaderships until it stays up", id),
+			fmt.Sprintf("node %d keeps restarting or losing its connections, and gets no leaderships until it stays up",
+				id),
 			"see its log, its memory limit and its network"))
 	}
 	return list

@@ -27,6 +27,7 @@ func (p *pool) run(t task) bool {
 		p.workers.Add(-1)
 		return false
 	}
+
 	p.wg.Go(func() {
 		defer p.workers.Add(-1)
 		for {

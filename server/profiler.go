@@ -34,11 +34,13 @@ func serveProfile(w http.ResponseWriter, r *http.Request) {
 	case "block":
 		defer runtimeutil.SampleBlocks()()
 	}
+
 	standard, pattern := http.DefaultServeMux.Handler(r)
 	if strings.HasPrefix(pattern, "GET "+profilerPrefix) && !delegated(r) {
 		standard.ServeHTTP(w, delegate(r))
 		return
 	}
+
 	switch name {
 	case "":
 		fmt.Fprintln(w, `<!DOCTYPE html><a href="profile">profile</a><br><a href="trace">trace</a><br><a href="cmdline">cmdline</a>`)
@@ -77,12 +79,19 @@ func delegate(r *http.Request) *http.Request {
 }
 
 // recordProfile records for the seconds that r asks for, or else for length.
-func recordProfile(w http.ResponseWriter, r *http.Request, length time.Duration, start func(io.Writer) error, stop func()) {
+func recordProfile(
+	w http.ResponseWriter,
+	r *http.Request,
+	length time.Duration,
+	start func(io.Writer) error,
+	stop func(),
+) {
 	if asked, err := time.ParseDuration(r.FormValue("seconds") + "s"); err == nil && asked > 0 {
 		length = asked
 	}
 	if web, ok := r.Context().Value(http.ServerContextKey).(*http.Server); ok && web.WriteTimeout > 0 {
-		_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(length + web.WriteTimeout)) // if it fails, the server's deadline holds
+		// if it fails, the server's deadline holds
+		_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(length + web.WriteTimeout))
 	}
 	w.Header().Set("Content-Type", "application/octet-stream")
 	if err := start(w); err != nil {
@@ -125,14 +134,17 @@ func writeDelta(w io.Writer, p *pprof.Profile, before io.Reader) error {
 	if err := p.WriteTo(&now, 0); err != nil {
 		return err
 	}
+
 	earlier, err := profile.Parse(before)
 	if err != nil {
 		return err
 	}
+
 	later, err := profile.Parse(&now)
 	if err != nil {
 		return err
 	}
+
 	earlier.Scale(-1)
 	delta, err := profile.Merge([]*profile.Profile{earlier, later})
 	if err != nil {
@@ -147,7 +159,9 @@ func writeDelta(w io.Writer, p *pprof.Profile, before io.Reader) error {
 func (s *Server) warnOfDefaultMux(r *http.Request) {
 	guarded := len(s.cfg.Token) > 0 || s.cfg.ClientCerts
 	if _, pattern := http.DefaultServeMux.Handler(r); guarded && pattern != "" && pattern == r.Pattern {
-		slog.Warn("flotilla: the node is mounted on http.DefaultServeMux, where /debug/vars shows the command line and memory statistics " +
-			"without a token: mount it on http.NewServeMux()")
+		slog.Warn(
+			"flotilla: the node is mounted on http.DefaultServeMux, where /debug/vars shows the command line and memory statistics " +
+				"without a token: mount it on http.NewServeMux()",
+		)
 	}
 }

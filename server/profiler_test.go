@@ -17,11 +17,19 @@ func TestProfilerIsOnlyAtTheNodesHandler(t *testing.T) {
 	if pattern != "" {
 		t.Errorf("importing this package adds %q to the default mux", pattern)
 	}
+
 	const gzip = "\x1f\x8b"
 	w := newHTTPNode(t, Config{Debug: true})
 	for path, want := range map[string]string{
-		"": "goroutine?debug=1", "heap": gzip, "goroutine?debug=1": "goroutine profile", "cmdline": "server.test", "symbol": "num_symbols",
-		"profile?seconds=0.01": gzip, "trace?seconds=0.01": " trace", "nothing": "Unknown profile", "heap?seconds=0.01": gzip,
+		"":                     "goroutine?debug=1",
+		"heap":                 gzip,
+		"goroutine?debug=1":    "goroutine profile",
+		"cmdline":              "server.test",
+		"symbol":               "num_symbols",
+		"profile?seconds=0.01": gzip,
+		"trace?seconds=0.01":   " trace",
+		"nothing":              "Unknown profile",
+		"heap?seconds=0.01":    gzip,
 	} {
 		if _, body, _ := w.do(t, "GET", profilerPrefix+path, ""); !strings.Contains(body, want) {
 			t.Errorf("%s: %.100q, want %q", path, body, want)
@@ -73,6 +81,7 @@ func TestProfilesOfContentionHaveSamples(t *testing.T) {
 			}
 		})
 	}
+
 	for _, name := range []string{"mutex", "block"} {
 		for try := 0; ; try++ {
 			response := httptest.NewRecorder()

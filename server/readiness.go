@@ -19,7 +19,13 @@ const replicasCheck = "replicas"
 //
 // A group fails a check only if it waits for its replica on this node, and waiting helps. Any other problem of a group is only named:
 // it could turn all nodes unready at once, and so take them from the other tenants. Server.whole fails for it.
-func healthOf(h flotilla.Health, replicas []flotilla.GroupStatus, totals multiraft.Totals, expiry pki.Expiry, isKeyspace func(wire.GroupID) bool) Health {
+func healthOf(
+	h flotilla.Health,
+	replicas []flotilla.GroupStatus,
+	totals multiraft.Totals,
+	expiry pki.Expiry,
+	isKeyspace func(wire.GroupID) bool,
+) Health {
 	leaders := leadersKnown(replicas, totals.Asleep)
 	if leaders.Err != nil && !h.Isolated { // it forwards to the leaders of other groups
 		leaders.Note, leaders.Err = leaders.Err.Error(), nil
@@ -27,6 +33,7 @@ func healthOf(h flotilla.Health, replicas []flotilla.GroupStatus, totals multira
 	if len(h.Awaited) > 0 {
 		leaders.Err = fmt.Errorf("the first start waits for every node of the initial cluster; missing: %v", h.Awaited)
 	}
+
 	votes := inService(replicas)
 	if len(h.Behind) > 0 {
 		votes.Err = fmt.Errorf("this node is behind in %s: keep the other nodes running", groupNames(h.Behind))
@@ -34,9 +41,20 @@ func healthOf(h flotilla.Health, replicas []flotilla.GroupStatus, totals multira
 	if len(h.Rebuilding) > 0 && h.Frozen {
 		votes.Note = "until group 0 has a leader, this node cannot vote in " + groupNames(h.Rebuilding)
 	} else if len(h.Rebuilding) > 0 {
-		votes.Err = fmt.Errorf("this node does not vote yet in %s: keep the other nodes running", groupNames(h.Rebuilding))
+		votes.Err = fmt.Errorf("this node does not vote yet in %s: keep the other nodes running",
+			groupNames(h.Rebuilding))
 	}
-	return Health{Alive: h.Alive, Checks: []Check{leaders, ledProgress(replicas, totals.Led, isKeyspace), votes, {Name: "disk", Err: h.Disk}, certificateValid(expiry)}}
+
+	return Health{
+		Alive: h.Alive,
+		Checks: []Check{
+			leaders,
+			ledProgress(replicas, totals.Led, isKeyspace),
+			votes,
+			{Name: "disk", Err: h.Disk},
+			certificateValid(expiry),
+		},
+	}
 }
 
 // inService names the replicas that are out of service. The node forwards their requests, so only that of group 0 fails the check.
@@ -87,6 +105,7 @@ func leadersKnown(replicas []flotilla.GroupStatus, asleep int) Check {
 			known++
 		}
 	}
+
 	switch {
 	case len(unknown) == 0:
 	case known == 0:
@@ -115,6 +134,7 @@ func ledProgress(replicas []flotilla.GroupStatus, led int, isKeyspace func(wire.
 	if len(stuck) > 1 {
 		c.Err = fmt.Errorf("%w; so %s", c.Err, groupNames(stuck[1:]))
 	}
+
 	c.Note = fmt.Sprintf("%d groups led here", led)
 	if led == 1 {
 		c.Note = "1 group led here"

@@ -54,7 +54,8 @@ func TestReadiness(t *testing.T) {
 		"stuck":               {replicas: []flotilla.GroupStatus{here(0, nil), here(1, errors.New("no space"))}, progress: "no space"},
 		"a keyspace is stuck": {replicas: []flotilla.GroupStatus{here(0, nil), here(keyspace, errors.New("hangs"))}},
 		"stuck, two": {
-			replicas: []flotilla.GroupStatus{here(0, errors.New("no space")), here(1, errors.New("hangs"))}, progress: "no space; so group 1",
+			replicas: []flotilla.GroupStatus{here(0, errors.New("no space")), here(1, errors.New("hangs"))},
+			progress: "no space; so group 1",
 		},
 	} {
 		text := func(c Check) string {
@@ -84,7 +85,13 @@ func TestChecksNameTheProblem(t *testing.T) {
 		"-certificate: the certificate of node 1 expired": {left: -time.Hour},
 	} {
 		var got []string
-		for _, check := range healthOf(c.health, nil, multiraft.Totals{}, pki.Expiry{At: time.Now().Add(c.left), Holder: pki.NodeName("test", 1)}, isKeyspace).Checks {
+		for _, check := range healthOf(
+			c.health,
+			nil,
+			multiraft.Totals{},
+			pki.Expiry{At: time.Now().Add(c.left), Holder: pki.NodeName("test", 1)},
+			isKeyspace,
+		).Checks {
 			if check.Err != nil {
 				got = append(got, "-"+check.Name+": "+check.Err.Error())
 			} else if check.Note != "" && check.Name != "progress" {
@@ -120,7 +127,13 @@ func TestReplicaOutOfServiceIsNotHidden(t *testing.T) {
 func TestGroupsWithoutAMajorityFailOnlyAnIsolatedNode(t *testing.T) {
 	for _, isolated := range []bool{false, true} {
 		health := flotilla.Health{Leaderless: []wire.GroupID{0, 1}, Frozen: true, Isolated: isolated}
-		c := healthOf(health, []flotilla.GroupStatus{{ID: 0}, {ID: 1}}, multiraft.Totals{}, pki.Expiry{}, isKeyspace).Checks[0]
+		c := healthOf(
+			health,
+			[]flotilla.GroupStatus{{ID: 0}, {ID: 1}},
+			multiraft.Totals{},
+			pki.Expiry{},
+			isKeyspace,
+		).Checks[0]
 		if (c.Err != nil) != isolated || !strings.Contains(fmt.Sprint(c.Err, c.Note), "none known of groups 0, 1") {
 			t.Errorf("isolated: %v, and the check is %+v", isolated, c)
 		}

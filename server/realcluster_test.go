@@ -88,9 +88,11 @@ func (f *realCluster) credentials(id wire.NodeID, days time.Duration) *pki.Crede
 func (f *realCluster) start(cfg Config, ids ...wire.NodeID) {
 	cfg.Version.Version = "devel"
 	election := 300 * time.Millisecond
-	if testenv.Race() { // a handshake must fit into this time, also with the detector on a busy machine
+	// a handshake must fit into this time, also with the detector on a busy machine
+	if testenv.Race() {
 		election = time.Second
 	}
+
 	for _, id := range ids {
 		n, serverReady := f.nodes[id], make(chan struct{})
 		n.web = httptest.NewUnstartedServer(nil)
@@ -98,10 +100,21 @@ func (f *realCluster) start(cfg Config, ids ...wire.NodeID) {
 		orFatal(f.t, err)
 		f.t.Cleanup(func() { orFatal(f.t, os.RemoveAll(dir)) })
 		n.host, err = flotilla.Open(f.t.Context(), flotilla.Config{
-			Dir: dir, NodeID: id, Cluster: "harbour", InitialCluster: f.peers, Groups: 6, Conn: n.socket, Version: cfg.Version.Version,
-			TLS: pki.NewSource(f.credentials(id, 90)), HTTPAddr: n.web.Listener.Addr().String(), Logger: slog.New(slog.DiscardHandler),
-			Heartbeat: election / 10, ElectionTimeout: election,
-			NewMachine: func(flotilla.GroupID) flotilla.StateMachine { return breakableMachine{kv.New(), &n.broken} },
+			Dir:             dir,
+			NodeID:          id,
+			Cluster:         "harbour",
+			InitialCluster:  f.peers,
+			Groups:          6,
+			Conn:            n.socket,
+			Version:         cfg.Version.Version,
+			TLS:             pki.NewSource(f.credentials(id, 90)),
+			HTTPAddr:        n.web.Listener.Addr().String(),
+			Logger:          slog.New(slog.DiscardHandler),
+			Heartbeat:       election / 10,
+			ElectionTimeout: election,
+			NewMachine: func(flotilla.GroupID) flotilla.StateMachine {
+				return breakableMachine{kv.New(), &n.broken}
+			},
 			ClientConn: func(qc *quic.Conn) {
 				<-serverReady
 				n.server.ServeClientConn(qc)
@@ -145,7 +158,8 @@ func (f *realCluster) await(id wire.NodeID, verdict string, texts ...string) {
 	until(f.t, func() string {
 		st := f.status(id, "")
 		said := fmt.Sprint(st.Findings)
-		if st.Verdict != verdict || slices.ContainsFunc(texts, func(s string) bool { return !strings.Contains(said, s) }) {
+		if st.Verdict != verdict ||
+			slices.ContainsFunc(texts, func(s string) bool { return !strings.Contains(said, s) }) {
 			return fmt.Sprintf("%s %s, want %s %q", st.Verdict, said, verdict, texts)
 		}
 		return ""
@@ -158,6 +172,7 @@ func (f *realCluster) degrade() {
 	orFatal(f.t, n.host.TLS().Swap(f.credentials(2, 12)))
 	n.broken.Store(true)
 	defer n.broken.Store(false)
+
 	groups := f.status(2, "?local").Groups
 	i := slices.IndexFunc(groups, func(g protocol.GroupStatus) bool {
 		return slices.Contains(g.Voters, 2) && !slices.Contains(g.Voters, 5)
@@ -198,7 +213,10 @@ type electingHost struct {
 
 func (h *electingHost) report() *protocol.Status {
 	defer func() { h.term, h.leader = 1, 1 }()
-	return &protocol.Status{Node: 1, Groups: []protocol.GroupStatus{{Term: h.term, Leader: h.leader, Voters: []wire.NodeID{1}, VotersDue: 1}}}
+	return &protocol.Status{
+		Node:   1,
+		Groups: []protocol.GroupStatus{{Term: h.term, Leader: h.leader, Voters: []wire.NodeID{1}, VotersDue: 1}},
+	}
 }
 
 func TestRoutineChangesAreNoFault(t *testing.T) {
@@ -251,7 +269,8 @@ func TestOnlyWhatAStartExplainsGetsAMomentToPass(t *testing.T) {
 	} {
 		testenv.Bubble(t, func(t *testing.T) {
 			s := Over(&troubledHost{code: c.code, voters: c.voters, until: time.Now().Add(c.lasts)}, Config{})
-			for _, limit := range []time.Duration{settleTime, 0} { // what has lasted delays no second survey
+			// what has lasted delays no second survey
+			for _, limit := range []time.Duration{settleTime, 0} {
 				began, st := time.Now(), s.survey()
 				reported := slices.ContainsFunc(st.Findings, func(f protocol.Finding) bool { return f.Code == c.code })
 				if took := time.Since(began); reported != c.reported || took > limit {
@@ -265,7 +284,12 @@ func TestOnlyWhatAStartExplainsGetsAMomentToPass(t *testing.T) {
 
 func TestLowDiskIsAWarning(t *testing.T) {
 	var now time.Time
-	for free, want := range map[int64]string{-1: "", 0: "warning disk_low", lowDiskBytes - 1: "warning disk_low", lowDiskBytes: ""} {
+	for free, want := range map[int64]string{
+		-1:               "",
+		0:                "warning disk_low",
+		lowDiskBytes - 1: "warning disk_low",
+		lowDiskBytes:     "",
+	} {
 		var got strings.Builder
 		for _, f := range findingsOf(1, flotilla.Health{}, free, pki.Expiry{At: now.AddDate(1, 0, 0)}, now) {
 			got.WriteString(f.Level + " " + f.Code)

@@ -17,14 +17,20 @@ func (t *task) groupRecovery() recovery.Groups {
 	if cfg.Backup != nil {
 		compare = cfg.Backup.Compare
 	}
+
 	return recovery.Groups{
 		At: t.host(), CompareBackup: compare, PrepareBackup: cfg.PrepareRecovery,
-		FirstOfKV: kv.AppendCommand(nil, &kv.Command{Op: kv.OpOpen}), // opening a session changes no key
+		// opening a session changes no key
+		FirstOfKV: kv.AppendCommand(nil, &kv.Command{Op: kv.OpOpen}),
 		CheckKV: func(ctx context.Context, id wire.GroupID) error {
 			err := new(kvGroups).check(ctx, t.host().Group(id))
 			if wire.CodeOf(err) == wire.CodeBadRequest {
-				return &wire.Error{Code: wire.CodeBadRequest, Group: id, Detail: "its state machine is the program's own, which cannot be " +
-					"recovered in place: stop the nodes, and rebuild the cluster from their directories with salvage.Save in that program"}
+				return &wire.Error{
+					Code:  wire.CodeBadRequest,
+					Group: id,
+					Detail: "its state machine is the program's own, which cannot be " +
+						"recovered in place: stop the nodes, and rebuild the cluster from their directories with salvage.Save in that program",
+				}
 			}
 			return err
 		},
@@ -78,7 +84,11 @@ func recoverGroup(ctx context.Context, t *task, q ops.LostGroup) (ops.GroupRecov
 	case q.AcceptEmpty:
 		plan.Successor, err = t.host().Admin().ForceReplaceGroup(ctx, q.Group)
 	default:
-		err = &wire.Error{Code: wire.CodeUnsafe, Group: q.Group, Detail: "no replica is left: only --accept-empty replaces it by an empty group"}
+		err = &wire.Error{
+			Code:   wire.CodeUnsafe,
+			Group:  q.Group,
+			Detail: "no replica is left: only --accept-empty replaces it by an empty group",
+		}
 	}
 	plan.Done = err == nil
 	return plan, err

@@ -46,13 +46,25 @@ type auditedNode struct {
 const auditedAddr = "127.0.0.1:7400"
 
 func startAuditedNode(t *testing.T) *auditedNode {
-	n := &auditedNode{t: t, ca: must[*pki.Authority](t)(pki.CreateCA("test")), net: quictest.NewNetwork(time.Millisecond), logDir: t.TempDir(), logged: map[string]int{}}
+	n := &auditedNode{
+		t:      t,
+		ca:     must[*pki.Authority](t)(pki.CreateCA("test")),
+		net:    quictest.NewNetwork(time.Millisecond),
+		logDir: t.TempDir(),
+		logged: map[string]int{},
+	}
 	t.Cleanup(n.net.Close)
 	bundle := must[*pki.Bundle](t)(n.ca.IssueNode("test", 1, nil, time.Hour))
 	cfg := flotilla.Config{
-		Dir: t.TempDir(), NodeID: 1, Cluster: "test", InitialCluster: map[wire.NodeID]string{1: auditedAddr}, Conn: n.net.Listen(t, auditedAddr),
-		Groups: 1, NewMachine: func(flotilla.GroupID) flotilla.StateMachine { return kv.New() },
-		TLS: pki.NewSource(must[*pki.Credentials](t)(bundle.Credentials())), Logger: slog.New(slog.DiscardHandler),
+		Dir:            t.TempDir(),
+		NodeID:         1,
+		Cluster:        "test",
+		InitialCluster: map[wire.NodeID]string{1: auditedAddr},
+		Conn:           n.net.Listen(t, auditedAddr),
+		Groups:         1,
+		NewMachine:     func(flotilla.GroupID) flotilla.StateMachine { return kv.New() },
+		TLS:            pki.NewSource(must[*pki.Credentials](t)(bundle.Credentials())),
+		Logger:         slog.New(slog.DiscardHandler),
 	}
 	spaces := must[*keyspaces.Node](t)(keyspaces.Open(&cfg, mvcc.Options{}))
 	log := must[*audit.Log](t)(audit.Open(n.logDir, audit.Options{}))
@@ -73,7 +85,12 @@ func (n *auditedNode) connect(rights pki.Rights) *rawConn {
 	t, transport := n.t, &quic.Transport{Conn: n.socket()}
 	t.Cleanup(func() { _ = transport.Close() })
 	addr := net.UDPAddrFromAddrPort(netip.MustParseAddrPort(auditedAddr))
-	qc := must[*quic.Conn](t)(transport.Dial(t.Context(), addr, restrictedClient(t, n.ca, rights, auditedAddr).TLS, &quic.Config{KeepAlivePeriod: time.Second, InitialPacketSize: 1200}))
+	qc := must[*quic.Conn](t)(transport.Dial(
+		t.Context(),
+		addr,
+		restrictedClient(t, n.ca, rights, auditedAddr).TLS,
+		&quic.Config{KeepAlivePeriod: time.Second, InitialPacketSize: 1200},
+	))
 	stream := must[*quic.Stream](t)(qc.OpenStreamSync(t.Context()))
 	r := &rawConn{qc, stream, protocol.NewFrameReader(stream)}
 	r.hello(t, protocol.Hello{Min: protocol.VersionMin, Max: protocol.VersionAccess})
@@ -88,7 +105,8 @@ func (n *auditedNode) newEvents() (lines string) {
 		for line := range strings.Lines(string(text[n.logged[name]:])) {
 			var e audit.Event
 			orFatal(n.t, json.Unmarshal([]byte(line), &e))
-			lines += fmt.Sprintf("  audit: %s %q keyspace=%q target=%q %s\n", e.Kind, e.Action, e.Keyspace, e.Target, e.Outcome)
+			lines += fmt.Sprintf("  audit: %s %q keyspace=%q target=%q %s\n",
+				e.Kind, e.Action, e.Keyspace, e.Target, e.Outcome)
 		}
 		n.logged[name] = len(text)
 	}
@@ -128,7 +146,11 @@ func releasedRequests() (list []protocol.Request) {
 	}
 	keyspace := func(name string, value []byte, numbers ...protocol.KeyspaceOp) {
 		for _, op := range numbers {
-			list = append(list, protocol.Request{Kind: protocol.KindKeyspace, Keyspace: protocol.Keyspace{Op: op, Name: name, Quota: 1 << 24}, Value: value})
+			list = append(list, protocol.Request{
+				Kind:     protocol.KindKeyspace,
+				Keyspace: protocol.Keyspace{Op: op, Name: name, Quota: 1 << 24},
+				Value:    value,
+			})
 		}
 	}
 	revoked := certauth.EncodeRevocations(catalog.Revocation{Kind: catalog.RevokedSerial, Name: "ab"})
@@ -151,11 +173,21 @@ func releasedRequests() (list []protocol.Request) {
 // The file was written by this test on the code of version 0.3. No flag rewrites it.
 func TestOperationsAreServedAsReleased(t *testing.T) {
 	var got strings.Builder
-	for _, rights := range []pki.Rights{pki.AllRights(), readOnly, {Scope: pki.ScopeMetrics}, {Scope: pki.ScopeKeyspace, Keyspace: "a"}} {
+	for _, rights := range []pki.Rights{
+		pki.AllRights(),
+		readOnly,
+		{Scope: pki.ScopeMetrics},
+		{Scope: pki.ScopeKeyspace, Keyspace: "a"},
+	} {
 		for _, kind := range []protocol.Kind{protocol.KindAdmin, protocol.KindKeyspace} {
-			fmt.Fprintf(&got, "%v, kind %d, numbers 0 to 255 (- refused, + allowed, c allowed unless the node is cut off):\n", rights, kind)
+			fmt.Fprintf(&got, "%v, kind %d, numbers 0 to 255 (- refused, + allowed, c allowed unless the node is cut off):\n",
+				rights, kind)
 			for n := range 256 {
-				q := &protocol.Request{Kind: kind, Admin: protocol.Admin{Op: protocol.AdminOp(n)}, Keyspace: protocol.Keyspace{Op: protocol.KeyspaceOp(n)}}
+				q := &protocol.Request{
+					Kind:     kind,
+					Admin:    protocol.Admin{Op: protocol.AdminOp(n)},
+					Keyspace: protocol.Keyspace{Op: protocol.KeyspaceOp(n)},
+				}
 				switch {
 				case permitRequest(rights, q) != nil:
 					got.WriteByte('-')
@@ -168,13 +200,15 @@ func TestOperationsAreServedAsReleased(t *testing.T) {
 			got.WriteByte('\n')
 		}
 	}
+
 	testenv.Bubble(t, func(t *testing.T) {
 		n := startAuditedNode(t)
 		admin, reader := n.connect(pki.AllRights()), n.connect(readOnly)
 		var file []byte
 		for _, q := range releasedRequests() {
 			fmt.Fprintf(&got, "kind %d, number %d\n", q.Kind, uint8(q.Admin.Op)|uint8(q.Keyspace.Op))
-			fmt.Fprintf(&got, "  reader: %s\n  admin: %s\n%s", reader.exchange(t, q, &file), admin.exchange(t, q, &file), n.newEvents())
+			fmt.Fprintf(&got, "  reader: %s\n  admin: %s\n%s",
+				reader.exchange(t, q, &file), admin.exchange(t, q, &file), n.newEvents())
 		}
 	})
 	diff := cmp.Diff(string(must[[]byte](t)(os.ReadFile("testdata/released-operations.txt"))), got.String())

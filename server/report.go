@@ -41,10 +41,16 @@ func (n node) report() *protocol.Status {
 	expiry := n.host.TLS().Current().Expiry()
 	s := n.statusOf(from)
 	s.Findings = findingsOf(s.Node, health, disk.Free, expiry, time.Now())
-	s.Findings = slices.Concat(s.Findings, placementFindings(view, reached), flappingFindings(health.Flapping), n.added.findings(reached, time.Now()))
+	s.Findings = slices.Concat(
+		s.Findings,
+		placementFindings(view, reached),
+		flappingFindings(health.Flapping),
+		n.added.findings(reached, time.Now()),
+	)
 	if len(health.Awaited) == 0 { // a new cluster gets its level once all its founders have started
 		s.Findings = append(s.Findings, upgradeFindings(view.Level())...)
 	}
+
 	s.Findings = append(s.Findings, headroom.Findings(headroom.OfCluster(view, time.Now())...)...)
 	s.Verdict = survey.Verdict(s.Findings)
 	for i := range s.Nodes {
@@ -53,10 +59,13 @@ func (n node) report() *protocol.Status {
 		to.HTTP, to.Reached = httpAddress(listed.HTTP, to.Address), slices.Contains(reached, to.ID)
 		if to.ID == s.Node {
 			to.Report = &protocol.NodeReport{
-				CertificateExpires: expiry.At.UTC(), DiskUsedBytes: disk.Total(), DiskFreeBytes: disk.Free,
+				CertificateExpires: expiry.At.UTC(),
+				DiskUsedBytes:      disk.Total(),
+				DiskFreeBytes:      disk.Free,
 			}
 		}
 	}
+
 	slices.Sort(health.Leaderless)
 	due, reasons := view.VotersDue(), 0
 	for i := range s.Groups {
@@ -67,6 +76,7 @@ func (n node) report() *protocol.Status {
 		if _, overdue := slices.BinarySearch(health.Leaderless, to.ID); overdue {
 			to.State = protocol.GroupLeaderless
 		}
+
 		to.Replicas = unhealthyReplicas(s.Node, &from.Groups[i], health.Borrowing)
 		for j := range to.Replicas {
 			reason := to.Replicas[j].Reason
@@ -75,8 +85,11 @@ func (n node) report() *protocol.Status {
 				to.Replicas[j].Reason = ""
 			}
 		}
+
 		for _, id := range from.Groups[i].Behind {
-			listed := slices.ContainsFunc(to.Replicas, func(r protocol.ReplicaStatus) bool { return r.Node == id })
+			listed := slices.ContainsFunc(to.Replicas, func(r protocol.ReplicaStatus) bool {
+				return r.Node == id
+			})
 			if !listed && (id == s.Node || slices.Contains(reached, id)) {
 				to.Replicas = append(to.Replicas, protocol.ReplicaStatus{Node: id, State: protocol.ReplicaLagging})
 			}
@@ -87,26 +100,57 @@ func (n node) report() *protocol.Status {
 
 // unhealthyReplicas returns the replicas of g that node self knows to be stuck or out of service. fetchingState are the groups whose state
 // it is fetching from a peer (Health.Borrowing).
-func unhealthyReplicas(self wire.NodeID, g *flotilla.GroupStatus, fetchingState []wire.GroupID) (list []protocol.ReplicaStatus) {
+func unhealthyReplicas(
+	self wire.NodeID,
+	g *flotilla.GroupStatus,
+	fetchingState []wire.GroupID,
+) (list []protocol.ReplicaStatus) {
 	switch {
 	case errors.Is(g.Err, guard.ErrLeftClosed):
-		list = append(list, protocol.ReplicaStatus{Node: self, State: protocol.ReplicaOutOfService, Reason: protocol.ReasonLeftClosed})
+		list = append(list, protocol.ReplicaStatus{
+			Node:   self,
+			State:  protocol.ReplicaOutOfService,
+			Reason: protocol.ReasonLeftClosed,
+		})
 	case g.Err != nil && slices.Contains(fetchingState, g.ID):
-		list = append(list, protocol.ReplicaStatus{Node: self, State: protocol.ReplicaOutOfService, Reason: protocol.ReasonBorrowing})
+		list = append(list, protocol.ReplicaStatus{
+			Node:   self,
+			State:  protocol.ReplicaOutOfService,
+			Reason: protocol.ReasonBorrowing,
+		})
 	case g.Err != nil:
 		cause := cmp.Or(errors.Unwrap(g.Err), g.Err)
-		list = append(list, protocol.ReplicaStatus{Node: self, State: protocol.ReplicaOutOfService, Reason: cause.Error()})
+		list = append(list, protocol.ReplicaStatus{
+			Node:   self,
+			State:  protocol.ReplicaOutOfService,
+			Reason: cause.Error(),
+		})
 	case g.Stuck != nil:
-		list = append(list, protocol.ReplicaStatus{Node: self, State: protocol.ReplicaStuck, Reason: g.Stuck.Error()})
+		list = append(list, protocol.ReplicaStatus{
+			Node:   self,
+			State:  protocol.ReplicaStuck,
+			Reason: g.Stuck.Error(),
+		})
 	}
+
 	for _, peer := range g.Refusing {
-		list = append(list, protocol.ReplicaStatus{Node: peer, State: protocol.ReplicaOutOfService, Reason: "it refuses the leader's messages"})
+		list = append(list, protocol.ReplicaStatus{
+			Node:   peer,
+			State:  protocol.ReplicaOutOfService,
+			Reason: "it refuses the leader's messages",
+		})
 	}
 	return list
 }
 
 // findingsOf returns what is wrong with the node itself.
-func findingsOf(self wire.NodeID, h flotilla.Health, free int64, expiry pki.Expiry, now time.Time) (list []protocol.Finding) {
+func findingsOf(
+	self wire.NodeID,
+	h flotilla.Health,
+	free int64,
+	expiry pki.Expiry,
+	now time.Time,
+) (list []protocol.Finding) {
 	report := func(kind *findings.Kind, text, next string) {
 		list = append(list, emit.OnNode(self, kind, text, next))
 	}
@@ -114,6 +158,7 @@ func findingsOf(self wire.NodeID, h flotilla.Health, free int64, expiry pki.Expi
 		report(findings.FoundersAwaited, "the first start waits for "+survey.Names("node", h.Awaited),
 			"start every node of the initial cluster with the same list")
 	}
+
 	for _, id := range h.Foreign {
 		list = append(list, survey.Foreign(id))
 	}
@@ -123,41 +168,72 @@ func findingsOf(self wire.NodeID, h flotilla.Health, free int64, expiry pki.Expi
 	if h.Alive != nil {
 		report(findings.NodeFailed, fmt.Sprintf("node %d does not work: %v", self, h.Alive), "see its log")
 	}
+
 	low := 0 <= free && free < lowDiskBytes
 	if h.Disk != nil {
 		report(findings.Disk, fmt.Sprintf("node %d: %v", self, h.Disk), diskRemedy(h.Disk))
 	} else if low {
-		report(findings.DiskLow, fmt.Sprintf("node %d has under %d GiB of disk space left", self, lowDiskBytes>>30), "enlarge that disk, or remove other files from it")
+		report(
+			findings.DiskLow,
+			fmt.Sprintf("node %d has under %d GiB of disk space left", self, lowDiskBytes>>30),
+			"enlarge that disk, or remove other files from it",
+		)
 	} else if h.Filling {
-		report(findings.DiskFilling, fmt.Sprintf("node %d has little disk space left for the size of its replicas", self),
-			"replicas move by themselves if another node has space; if this lasts, enlarge the disk or add a node")
+		report(
+			findings.DiskFilling,
+			fmt.Sprintf("node %d has little disk space left for the size of its replicas", self),
+			"replicas move by themselves if another node has space; if this lasts, enlarge the disk or add a node",
+		)
 	}
+
 	if h.SlowDisk && h.Disk == nil {
-		report(findings.DiskSlow, fmt.Sprintf("node %d has a slow disk, and hands its leaderships to other nodes", self), "check that disk, and what else uses it")
+		report(
+			findings.DiskSlow,
+			fmt.Sprintf("node %d has a slow disk, and hands its leaderships to other nodes", self),
+			"check that disk, and what else uses it",
+		)
 	}
 	if len(h.Rebuilding) > 0 {
 		next := "wait, and keep the other nodes running"
 		if low || h.Filling {
-			next += fmt.Sprintf("; if node %d lacks the disk space for a snapshot, its log says how much is needed", self)
+			next += fmt.Sprintf("; if node %d lacks the disk space for a snapshot, its log says how much is needed",
+				self)
 		}
-		report(findings.Rebuilding, fmt.Sprintf("node %d does not vote yet in %s", self, groupNames(h.Rebuilding)), next)
+		report(
+			findings.Rebuilding,
+			fmt.Sprintf("node %d does not vote yet in %s", self, groupNames(h.Rebuilding)),
+			next,
+		)
 	}
+
 	if len(h.Disputed) > 0 { // the text names no node, so that the survey has it once
-		report(findings.ReplicasDisagree, "the replicas differ, and no majority of them agrees, in "+groupNames(h.Disputed),
-			`start the members that are down; if all run, choose a replica to keep`)
+		report(
+			findings.ReplicasDisagree,
+			"the replicas differ, and no majority of them agrees, in "+groupNames(h.Disputed),
+			`start the members that are down; if all run, choose a replica to keep`,
+		)
 	}
 	if len(h.Spared) > 0 {
-		report(findings.ReplicaOutvoted, fmt.Sprintf("node %d differs from a majority, and still serves, in %s", self, groupNames(h.Spared)),
-			`its log says why; move earlier files out of its diverged/, free disk space, or start missing voters`)
+		report(
+			findings.ReplicaOutvoted,
+			fmt.Sprintf("node %d differs from a majority, and still serves, in %s", self, groupNames(h.Spared)),
+			`its log says why; move earlier files out of its diverged/, free disk space, or start missing voters`,
+		)
 	}
+
 	if len(h.Diverged) > 0 {
-		report(findings.ReplicaDiverged, fmt.Sprintf("node %d has differed from a majority in %s", self, groupNames(h.Diverged)),
-			"that replica is or was rebuilt; look for the cause with the files in diverged/ of that data directory, then remove them")
+		report(
+			findings.ReplicaDiverged,
+			fmt.Sprintf("node %d has differed from a majority in %s", self, groupNames(h.Diverged)),
+			"that replica is or was rebuilt; look for the cause with the files in diverged/ of that data directory, then remove them",
+		)
 	}
+
 	renew := fmt.Sprintf("issue a new one with `flotilla cert node`, copy it to node %d, and send SIGHUP there", self)
 	if expiry.Authority {
 		renew = expiry.Next()
 	}
+
 	warning := expiry.Warning(now)
 	if now.After(expiry.At) {
 		report(findings.CertificateExpired, warning, renew)
@@ -173,7 +249,8 @@ func upgradeFindings(at level.Level) []protocol.Finding {
 		return nil
 	}
 	return []protocol.Finding{emit.Finding(findings.UpgradePending,
-		fmt.Sprintf("the cluster is at upgrade level %d of %d: nodes can go back to flotilla %s, and new features are off", at, level.Top, at.Release()),
+		fmt.Sprintf("the cluster is at upgrade level %d of %d: nodes can go back to flotilla %s, and new features are off",
+			at, level.Top, at.Release()),
 		"once all nodes are upgraded and none is to go back, run `"+level.FinalizeCommand+"`")}
 }
 

@@ -35,7 +35,14 @@ type task struct {
 
 // prepare checks q, which comes from DecodeRequest, and turns it into a task with a payload for the group's machine.
 func (c *clientConn) prepare(q *protocol.Request) (task, *wire.Error) {
-	t := task{conn: c, kind: q.Kind, id: q.ID, group: q.Group, timeout: cmp.Or(q.Timeout, protocol.MaxTimeout), consistency: q.Consistency}
+	t := task{
+		conn:        c,
+		kind:        q.Kind,
+		id:          q.ID,
+		group:       q.Group,
+		timeout:     cmp.Or(q.Timeout, protocol.MaxTimeout),
+		consistency: q.Consistency,
+	}
 	switch q.Kind {
 	case protocol.KindPut, protocol.KindDelete:
 		refusal := c.prepareWrite(&t, q)
@@ -68,8 +75,13 @@ func (c *clientConn) prepare(q *protocol.Request) (task, *wire.Error) {
 	case protocol.KindStatus, protocol.KindReport, protocol.KindSurvey, protocol.KindRoutes, protocol.KindExport:
 		return t, nil
 	}
+
 	if q.Kind != protocol.KindGet && !c.server.storesKeys(t.group) {
-		return t, &wire.Error{Code: wire.CodeUnknownGroup, Group: t.group, Detail: "no keys are routed to it"}
+		return t, &wire.Error{
+			Code:   wire.CodeUnknownGroup,
+			Group:  t.group,
+			Detail: "no keys are routed to it",
+		}
 	}
 	return t, nil
 }
@@ -81,8 +93,13 @@ func (c *clientConn) prepareWrite(t *task, q *protocol.Request) *wire.Error {
 	t.group = c.server.groupOf(q.Key)
 	if q.Session != protocol.NoSession && q.Group != t.group {
 		// The session lives in q.Group: in another group its sequence would mean nothing.
-		return &wire.Error{Code: wire.CodeUnknownGroup, Group: q.Group, Detail: "the key is in group " + t.group.String()}
+		return &wire.Error{
+			Code:   wire.CodeUnknownGroup,
+			Group:  q.Group,
+			Detail: "the key is in group " + t.group.String(),
+		}
 	}
+
 	op := kv.OpPut
 	if q.Kind == protocol.KindDelete {
 		op = kv.OpDelete
@@ -99,6 +116,7 @@ func (t task) run() {
 		c.inFlight.Add(-1)
 		c.bytes.Release(t.cost)
 	}()
+
 	var reply protocol.Reply
 	err := t.checkBacklog() // saves the group a read whose answer would be dropped
 	if err == nil {
@@ -108,8 +126,10 @@ func (t task) run() {
 		t.audit(&reply, err)
 	}
 	if err == nil {
-		err = t.checkBacklog() // again, because many concurrent reads may have passed the first check
+		// again, because many concurrent reads may have passed the first check
+		err = t.checkBacklog()
 	}
+
 	reply.ID = t.id
 	if err != nil {
 		reply = protocol.Reply{Kind: protocol.ReplyError, ID: t.id, Err: t.withKeyspaceName(err)}
@@ -142,7 +162,11 @@ func (t *task) checkBacklog() *wire.Error {
 	if t.kind != protocol.KindGet && t.kind != protocol.KindScan || c.out.Backlog() <= c.server.limits.replyBytes {
 		return nil
 	}
-	return &wire.Error{Code: wire.CodeOverloaded, Group: t.group, Detail: "earlier replies are not read yet"}
+	return &wire.Error{
+		Code:   wire.CodeOverloaded,
+		Group:  t.group,
+		Detail: "earlier replies are not read yet",
+	}
 }
 
 // executeGuarded is execute. After a panic, nobody knows whether the request has had its effect.
@@ -167,13 +191,27 @@ func (t *task) execute(ctx context.Context) (protocol.Reply, *wire.Error) {
 	switch t.kind {
 	case protocol.KindPut, protocol.KindDelete:
 		r, err := s.propose(ctx, t.group, redirectsReturned, t.payload)
-		return protocol.Reply{Kind: protocol.ReplyWrite, Outcome: r.Status, Revision: r.Revision, Group: t.group, Epoch: s.host.Epoch()}, err
+		return protocol.Reply{
+			Kind:     protocol.ReplyWrite,
+			Outcome:  r.Status,
+			Revision: r.Revision,
+			Group:    t.group,
+			Epoch:    s.host.Epoch(),
+		}, err
 	case protocol.KindOpenSession, protocol.KindCloseSession:
 		r, err := s.propose(ctx, t.group, redirectsReturned, t.payload)
-		return protocol.Reply{Kind: protocol.ReplySession, Outcome: r.Status, Session: r.Session}, err
+		return protocol.Reply{
+			Kind:    protocol.ReplySession,
+			Outcome: r.Status,
+			Session: r.Session,
+		}, err
 	case protocol.KindGet:
 		it, found, err := s.get(ctx, t.group, redirectsReturned, t.payload, t.consistency)
-		reply := protocol.Reply{Kind: protocol.ReplyValue, Outcome: protocol.OutcomeNotFound, Group: t.group}
+		reply := protocol.Reply{
+			Kind:    protocol.ReplyValue,
+			Outcome: protocol.OutcomeNotFound,
+			Group:   t.group,
+		}
 		if found {
 			reply.Outcome = protocol.OutcomeOK
 			reply.Revision = it.Revision

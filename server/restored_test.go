@@ -24,7 +24,8 @@ func TestSessionsOfAnEarlierCluster(t *testing.T) {
 		}
 		it, err := cl.Get(t.Context(), value)
 		if err != nil || !bytes.Equal(it.Value, value) || it.Revision != r.Revision {
-			t.Fatalf("write %d was acknowledged at revision %d, and is not there: %q at %d, %v", written, r.Revision, it.Value, it.Revision, err)
+			t.Fatalf("write %d was acknowledged at revision %d, and is not there: %q at %d, %v",
+				written, r.Revision, it.Value, it.Revision, err)
 		}
 	}
 	for range 8 { // which client is ahead is random

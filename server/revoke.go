@@ -30,10 +30,15 @@ import (
 // watchAccess begins the work that keeps a node's ports from serving callers who have lost their access.
 func (s *Server) watchAccess(host *flotilla.Host) {
 	s.view = host.View
-	s.contact = &certauth.Contact{Limit: s.cfg.CutOffAfter, View: host.View, Relax: catalogsync.BestEffort, CatchUp: func(ctx context.Context) error {
-		_, err := host.Admin().Settings(ctx) // unlike Group.Query, no other node answers this
-		return err
-	}}
+	s.contact = &certauth.Contact{
+		Limit: s.cfg.CutOffAfter,
+		View:  host.View,
+		Relax: catalogsync.BestEffort,
+		CatchUp: func(ctx context.Context) error {
+			_, err := host.Admin().Settings(ctx) // unlike Group.Query, no other node answers this
+			return err
+		},
+	}
 	s.contact.Provisional = host.Provisional
 	s.tasks.Go(func() { s.contact.Run(s.ctx) })
 	s.tasks.Go(func() {
@@ -53,7 +58,8 @@ func (s *Server) disconnectRevoked() {
 	s.mu.Unlock()
 	for _, c := range conns {
 		if err := certauth.CheckRevoked(s.view(), c.leaf); err != nil {
-			s.tasks.Go(func() { c.reject(err.Error()) }) // closing waits for the connection's own goroutine
+			// closing waits for the connection's own goroutine
+			s.tasks.Go(func() { c.reject(err.Error()) })
 		}
 	}
 }
@@ -146,7 +152,12 @@ func changeRevocation(change func(*flotilla.Admin, context.Context, catalog.Revo
 }
 
 func repeatRevocation(ctx context.Context, t *task, q ops.RevocationRequest) (ops.None, error) {
-	r := catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: q.Keyspace, At: q.At, Until: min(q.Until, wire.MaxNumber)}
+	r := catalog.Revocation{
+		Kind:  catalog.RevokedKeyspace,
+		Name:  q.Keyspace,
+		At:    q.At,
+		Until: min(q.Until, wire.MaxNumber),
+	}
 	return ops.None{}, t.host().Admin().RepeatRevocation(ctx, r)
 }
 
@@ -170,7 +181,10 @@ func listRevocations(ctx context.Context, t *task) (protocol.Reply, *wire.Error)
 	if err != nil {
 		return protocol.Reply{}, withCauseAsDetail(queryError(wire.MetadataGroup, err))
 	}
-	return protocol.Reply{Kind: protocol.ReplyAccess, Value: certauth.EncodeRevocations(certauth.Abridge(t.host().View(), list)...)}, nil
+	return protocol.Reply{
+		Kind:  protocol.ReplyAccess,
+		Value: certauth.EncodeRevocations(certauth.Abridge(t.host().View(), list)...),
+	}, nil
 }
 
 func listRevokedNames(ctx context.Context, t *task, q ops.RevokedNamesRequest) (ops.RevokedNames, error) {
@@ -182,7 +196,11 @@ func listRevokedNames(ctx context.Context, t *task, q ops.RevokedNamesRequest) (
 	for size := 0; n < len(rest) && size < ops.MaxReplyBytes/4; n++ {
 		size += len(rest[n])
 	}
-	return ops.RevokedNames{Pages: rest[:n], More: n < len(rest), Now: uint64(time.Now().Unix())}, nil
+	return ops.RevokedNames{
+		Pages: rest[:n],
+		More:  n < len(rest),
+		Now:   uint64(time.Now().Unix()),
+	}, nil
 }
 
 // confirmCatalog needs a leader of group 0. Without one, the newest change may be known only to nodes that are out of reach.
@@ -214,6 +232,7 @@ func (s *Server) accessFindings(self wire.NodeID) (list []protocol.Finding) {
 		list = append(list, emit.Finding(findings.KeyspaceSuspended, survey.Names("keyspace", suspended)+text,
 			"let the clients in again with `flotilla keyspace resume "+name+"`"))
 	}
+
 	for _, r := range carry.Reports(s.view()) {
 		list = append(list, emit.Finding(findings.ProtectionMissing, r.Text, r.Next))
 	}

@@ -29,7 +29,10 @@ type certClient struct {
 func (f *realCluster) certClient(id wire.NodeID, validity time.Duration) certClient {
 	b := must[*pki.Bundle](f.t)(f.ca.IssueClient("harbour", validity))
 	source := pki.NewSource(must[*pki.Credentials](f.t)(b.Credentials()))
-	c := must[*client.Client](f.t)(client.Dial(f.t.Context(), client.Config{Endpoints: []string{f.peers[id]}, TLS: source.DialNode(protocol.ALPN, wire.NoNode)}))
+	c := must[*client.Client](f.t)(client.Dial(f.t.Context(), client.Config{
+		Endpoints: []string{f.peers[id]},
+		TLS:       source.DialNode(protocol.ALPN, wire.NoNode),
+	}))
 	f.t.Cleanup(func() { _ = c.Close() })
 	return certClient{c, b.Certificate, f.nodes[id].server}
 }
@@ -72,7 +75,10 @@ func TestAccessEndsAtTheNativePortAndAtHTTP(t *testing.T) {
 
 	wantText(t, admin.RevokeCertificate(ctx, admin.cert), "that you are using")
 	wantText(t, admin.RevokeCertificate(ctx, f.credentials(2, 1).Certificate.Leaf), "member remove 2")
-	peer := catalog.Revocation{Kind: catalog.RevokedSerial, Name: f.nodes[2].host.TLS().Current().Certificate.Leaf.SerialNumber.Text(16)}
+	peer := catalog.Revocation{
+		Kind: catalog.RevokedSerial,
+		Name: f.nodes[2].host.TLS().Current().Certificate.Leaf.SerialNumber.Text(16),
+	}
 	wantText(t, f.nodes[1].host.Admin().Revoke(ctx, peer), "member remove 2")
 	list, err := admin.Revocations(ctx)
 	if len(list) != 1 || list[0].Name != leaked.cert.SerialNumber.Text(16) {

@@ -39,7 +39,12 @@ func permitConn(rights pki.Rights) *closeReason {
 		return nil
 	}
 	const etcdPort = ", only the etcd port"
-	only := map[pki.Scope]string{pki.ScopeKeyspace: etcdPort, pki.ScopeProxy: etcdPort, pki.ScopeStandby: etcdPort, pki.ScopeMetrics: ", only /metrics"}
+	only := map[pki.Scope]string{
+		pki.ScopeKeyspace: etcdPort,
+		pki.ScopeProxy:    etcdPort,
+		pki.ScopeStandby:  etcdPort,
+		pki.ScopeMetrics:  ", only /metrics",
+	}
 	return &closeReason{protocol.CloseForbidden, rights.Refusal("use the native protocol" + only[rights.Scope])}
 }
 
@@ -59,6 +64,7 @@ func permitRequest(rights pki.Rights, q *protocol.Request) *wire.Error {
 	case protocol.KindPut, protocol.KindDelete, protocol.KindOpenSession, protocol.KindCloseSession:
 		action = "write keys"
 	}
+
 	if reads && rights.Scope == pki.ScopeCluster {
 		return nil
 	}
@@ -71,9 +77,12 @@ func permitHTTP(r *http.Request) *wire.Error {
 	if rights.All() {
 		return nil
 	}
-	if strings.HasPrefix(path, browsePrefix) && rights.Scope == pki.ScopeCluster { // its only POST is a login
+
+	// its only POST is a login
+	if strings.HasPrefix(path, browsePrefix) && rights.Scope == pki.ScopeCluster {
 		return nil
 	}
+
 	reaches := false
 	switch {
 	case path == "/metrics", path == "/version", path == "/readyz":

@@ -33,7 +33,8 @@ func TestNativeRights(t *testing.T) {
 	refused := func(rights pki.Rights, err error) {
 		t.Helper()
 		e, ok := errors.AsType[*client.Error](err)
-		if !ok || e.Code != "forbidden" || !errors.Is(e, client.ErrAuth) || e.Retryable() || !strings.Contains(e.Message, rights.String()) {
+		if !ok || e.Code != "forbidden" || !errors.Is(e, client.ErrAuth) || e.Retryable() ||
+			!strings.Contains(e.Message, rights.String()) {
 			t.Errorf("%v: %v", rights, err)
 		}
 	}
@@ -44,6 +45,7 @@ func TestNativeRights(t *testing.T) {
 		_, err = client.StatusOf(ctx, cfg)
 		refused(rights, err)
 	}
+
 	reader := must[*client.Client](t)(client.Dial(ctx, restrictedClient(t, c.ca, readOnly, c.nodes[0].addr)))
 	defer reader.Close()
 	_, err := reader.Put(ctx, key(1), nil)
@@ -51,6 +53,7 @@ func TestNativeRights(t *testing.T) {
 	if _, err := reader.Get(ctx, key(1)); !errors.Is(err, client.ErrNotFound) {
 		t.Errorf("get: %v", err)
 	}
+
 	for op := range protocol.AdminOp(32) {
 		_, err = reader.Administer(ctx, protocol.Admin{Op: op, Node: 1})
 		if op != protocol.OpSettings && op != protocol.OpRevocations {
@@ -61,16 +64,21 @@ func TestNativeRights(t *testing.T) {
 
 func TestUnlistedKindsAreForbidden(t *testing.T) {
 	reads := []protocol.Kind{
-		protocol.KindGet, protocol.KindScan, protocol.KindStatus, protocol.KindRoutes, protocol.KindReport, protocol.KindSurvey, protocol.KindExport,
+		protocol.KindGet, protocol.KindScan, protocol.KindStatus, protocol.KindRoutes, protocol.KindReport,
+		protocol.KindSurvey, protocol.KindExport,
 	}
 	for kind := range protocol.Kind(math.MaxUint8) {
 		if err := permitRequest(readOnly, &protocol.Request{Kind: kind}); (err == nil) != slices.Contains(reads, kind) {
 			t.Errorf("kind %d: %v", kind, err)
 		}
 		op := protocol.KeyspaceOp(kind)
-		err := permitRequest(readOnly, &protocol.Request{Kind: protocol.KindKeyspace, Keyspace: protocol.Keyspace{Op: op}})
+		err := permitRequest(readOnly, &protocol.Request{
+			Kind:     protocol.KindKeyspace,
+			Keyspace: protocol.Keyspace{Op: op},
+		})
 		if (err == nil) != slices.Contains([]protocol.KeyspaceOp{
-			protocol.KeyspaceList, protocol.KeyspaceExport, protocol.KeyspaceAccess, protocol.KeyspaceSettings, protocol.KeyspaceShow,
+			protocol.KeyspaceList, protocol.KeyspaceExport, protocol.KeyspaceAccess,
+			protocol.KeyspaceSettings, protocol.KeyspaceShow,
 			protocol.KeyspaceRemains, protocol.KeyspaceHash, protocol.KeyspaceBackupSettings,
 		}, op) {
 			t.Errorf("keyspace operation %d: %v", op, err)
@@ -97,15 +105,22 @@ func TestHTTPRights(t *testing.T) {
 	for _, cfg := range []Config{{Debug: true}, {ClientCerts: true}, {Token: []byte("secret")}} {
 		handler := newHTTPNode(t, cfg).server.Handler()
 		for uri, own := range map[string]int{
-			"flotilla://test/client/keyspace/a": 0, "flotilla://test/client/keyspace/a/read-only": 0, "flotilla://test/client/newer": 0,
-			"flotilla://test/client/metrics": 1, "flotilla://test/client/read-only": 2,
-			"flotilla://test/client": 3, "flotilla://test/node/1": 3, "spiffe://own/authority": 3,
+			"flotilla://test/client/keyspace/a":           0,
+			"flotilla://test/client/keyspace/a/read-only": 0,
+			"flotilla://test/client/newer":                0,
+			"flotilla://test/client/metrics":              1,
+			"flotilla://test/client/read-only":            2,
+			"flotilla://test/client":                      3,
+			"flotilla://test/node/1":                      3,
+			"spiffe://own/authority":                      3,
 		} {
 			for level, requests := range levels {
 				for _, request := range requests {
 					method, path, _ := strings.Cut(request, " ")
 					w, r := httptest.NewRecorder(), httptest.NewRequest(method, path, nil)
-					r.TLS = &tls.ConnectionState{PeerCertificates: []*x509.Certificate{{URIs: []*url.URL{must[*url.URL](t)(url.Parse(uri))}}}}
+					r.TLS = &tls.ConnectionState{
+						PeerCertificates: []*x509.Certificate{{URIs: []*url.URL{must[*url.URL](t)(url.Parse(uri))}}},
+					}
 					r.Header.Set("Authorization", "Bearer secret")
 					handler.ServeHTTP(w, r)
 					if (w.Code == http.StatusForbidden) != (level > own) || w.Code == http.StatusUnauthorized {

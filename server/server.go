@@ -146,16 +146,23 @@ func newServer(host Host, cfg Config, l limits) *Server {
 	s.pool = pool{work: make(chan task), done: s.ctx.Done(), max: int64(l.workers)}
 	s.identity = sync.OnceValue(func() protocol.Welcome {
 		status := host.Status()
-		return protocol.Welcome{Node: status.Node, Cluster: status.Cluster, ClusterID: status.ClusterID}
+		return protocol.Welcome{
+			Node:      status.Node,
+			Cluster:   status.Cluster,
+			ClusterID: status.ClusterID,
+		}
 	})
 	if cfg.Registerer != nil && cfg.Keyspaces != nil {
 		cfg.Registerer.MustRegister(keyspaceCollector{cfg.Keyspaces, cfg.Findings, cfg.guard})
 	}
+
 	if cfg.Registerer != nil && cfg.Audit != nil {
 		cfg.Registerer.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{
-			Name: "flotilla_audit_lost_total", Help: "Events that got no line in the audit log, because of a flood or of its disk. Only with --audit-log.",
+			Name: "flotilla_audit_lost_total",
+			Help: "Events that got no line in the audit log, because of a flood or of its disk. Only with --audit-log.",
 		}, func() float64 { return float64(cfg.Audit.Lost()) }))
 	}
+
 	empty := &catalog.View{}
 	s.view = func() *catalog.View { return empty }
 	if n, ok := host.(node); ok {
@@ -177,6 +184,7 @@ func (s *Server) Close(ctx context.Context) error {
 	for c := range conns {
 		c.close(&closeReason{protocol.CloseShutdown, "node is stopping"})
 	}
+
 	joined := make(chan struct{})
 	go func() {
 		s.tasks.Wait()

@@ -88,6 +88,7 @@ func Open(ctx context.Context, node flotilla.Config, cfg Config) (*Service, erro
 			}
 		}
 	}
+
 	host, err := flotilla.Open(ctx, node)
 	if err != nil {
 		return nil, err
@@ -96,6 +97,7 @@ func Open(ctx context.Context, node flotilla.Config, cfg Config) (*Service, erro
 		registry := prometheus.NewRegistry()
 		cfg.Registerer, cfg.Metrics = registry, registry
 	}
+
 	registered := &registrations{Registerer: cfg.Registerer}
 	if cfg.Registerer != nil {
 		cfg.Registerer = registered
@@ -103,6 +105,7 @@ func Open(ctx context.Context, node flotilla.Config, cfg Config) (*Service, erro
 			return nil, errors.Join(fmt.Errorf("register the node's metrics: %w", err), host.Close(ctx))
 		}
 	}
+
 	cfg.Version.Version = cmp.Or(cfg.Version.Version, node.Version)
 	cfg.LeaderWait = cmp.Or(cfg.LeaderWait, 3*node.ElectionTimeout)
 	s := &Service{Host: host, Server: New(host, cfg), registered: registered}
@@ -125,15 +128,18 @@ func (s *Service) Backup(ctx context.Context, path string) error {
 			addrs = append(addrs, n.Addr)
 		}
 	}
+
 	cfg, err := node{host: s.Host, clientSocket: s.Server.cfg.clientSocket}.asClient(addrs)
 	if err != nil {
 		return err
 	}
+
 	c, err := client.Dial(peeraddr.WithPeerAddresses(ctx, s.Host, s.NodeID()), cfg)
 	if err != nil {
 		return err
 	}
 	defer c.Close()
+
 	f, err := archive.Create(path, archive.Manifest{
 		ClusterID: view.Identity.ClusterID, Cluster: view.Identity.ClusterName, Epoch: view.Epoch,
 		Saved: time.Now().UTC().Truncate(time.Second), Program: s.Server.cfg.Version.Version,

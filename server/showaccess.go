@@ -18,7 +18,8 @@ func showAccess(ctx context.Context, t *task, q ops.KeyspaceRequest) (ops.Access
 	e := ops.AccessSummary{Exists: true, Open: g.Access.Open}
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
-	if summary, err := dryrun.Summary(ctx, t.host().Group(id)); err == nil { // a keyspace without a quorum must still be restored or closed
+	// a keyspace without a quorum must still be restored or closed
+	if summary, err := dryrun.Summary(ctx, t.host().Group(id)); err == nil {
 		e.AuthOn = summary.AuthEnabled
 		e.AuthOff = !summary.AuthEnabled
 	}

@@ -17,7 +17,11 @@ import (
 func newSimulatedCluster(t *testing.T, b *backend, n int, l limits) *fakeCluster {
 	emptyPools()
 	t.Cleanup(emptyPools)
-	c := &fakeCluster{backend: b, ca: must[*pki.Authority](t)(pki.CreateCA("test")), sim: quictest.NewNetwork(time.Millisecond)}
+	c := &fakeCluster{
+		backend: b,
+		ca:      must[*pki.Authority](t)(pki.CreateCA("test")),
+		sim:     quictest.NewNetwork(time.Millisecond),
+	}
 	t.Cleanup(c.sim.Close)
 	b.mu.leaders[1] = 1
 	for i := range n {

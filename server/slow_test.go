@@ -31,9 +31,11 @@ func TestOneViewFromAnyNode(t *testing.T) {
 	if said := fmt.Sprint(f.status(1, "").Findings); strings.Contains(said, "upgrade") {
 		t.Errorf("a new cluster speaks of an upgrade: %s", said)
 	}
+
 	f.start(Config{}, 5)
 	f.await(1, protocol.Healthy)
-	until(t, func() string { // a starved machine may wake a group by itself, so one quiet round is enough
+	// a starved machine may wake a group by itself, so one quiet round is enough
+	until(t, func() string {
 		host := f.nodes[1].host
 		before, awake := host.Stats().Engine.Wakes, len(host.AwakeReplicas())
 		if awake > 1 {
@@ -43,18 +45,21 @@ func TestOneViewFromAnyNode(t *testing.T) {
 		return cmp.Diff(before, host.Stats().Engine.Wakes)
 	})
 	f.degrade()
-	f.await(5, protocol.Degraded, "the certificate of node 2 expires", "node 2 is out of service", "checksum mismatch", "too few working replicas")
+	f.await(5, protocol.Degraded, "the certificate of node 2 expires",
+		"node 2 is out of service", "checksum mismatch", "too few working replicas")
 	st := f.status(5, "?groups=1")
 	if len(st.Groups) != 1 || st.Groups[0].State == protocol.GroupOK || st.Summary.Groups != 7 {
 		t.Errorf("the worst of %d groups: %+v", st.Summary.Groups, st.Groups)
 	}
+
 	outsider := newRealCluster(t).credentials(5, 90)
 	orFatal(t, f.nodes[5].host.TLS().Swap(outsider))
 	f.await(1, protocol.Degraded, "new connections to node 5 fail")
 	for id := range wire.NodeID(3) {
 		f.nodes[3+id].kill()
 	}
-	f.await(1, protocol.Unavailable, "no contact with nodes 3, 4, 5", "no leader in groups 0,", "node 2 is out of service")
+	f.await(1, protocol.Unavailable, "no contact with nodes 3, 4, 5",
+		"no leader in groups 0,", "node 2 is out of service")
 }
 
 // TestExportMemory: neither side holds the snapshot.
@@ -161,6 +166,7 @@ func TestClientFollowsMovedGroups(t *testing.T) {
 			}
 		})
 	}
+
 	more := func() {
 		for target := writes.Load() + 100; writes.Load() < target && !t.Failed(); {
 			wait(t, time.Millisecond)
@@ -170,6 +176,7 @@ func TestClientFollowsMovedGroups(t *testing.T) {
 		more()
 		c.replace(t, round, more)
 	}
+
 	more()
 	stop.Store(true)
 	wg.Wait()

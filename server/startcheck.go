@@ -28,7 +28,10 @@ type startCheck struct {
 	unconfirmed map[wire.GroupID]bool
 }
 
-func newStartCheck(atStart []flotilla.GroupStatus, replica func(wire.GroupID) (flotilla.GroupStatus, bool)) *startCheck {
+func newStartCheck(
+	atStart []flotilla.GroupStatus,
+	replica func(wire.GroupID) (flotilla.GroupStatus, bool),
+) *startCheck {
 	c := &startCheck{replica: replica, unconfirmed: map[wire.GroupID]bool{}}
 	for _, g := range atStart {
 		c.unconfirmed[g.ID] = true
@@ -74,5 +77,6 @@ func (c *startCheck) err(replicas []flotilla.GroupStatus) error {
 	if len(failed) == 0 {
 		return nil
 	}
-	return fmt.Errorf("since its start, this node is out of service in %s: keep the other nodes running, and read its log", groupNames(failed))
+	return fmt.Errorf("since its start, this node is out of service in %s: keep the other nodes running, and read its log",
+		groupNames(failed))
 }

@@ -76,6 +76,7 @@ func (s *Server) report() *protocol.Status {
 	if !ok {
 		return s.plainStatus()
 	}
+
 	st := host.report()
 	if s.cfg.Keyspaces != nil {
 		st.Keyspaces = s.cfg.Keyspaces()
@@ -84,11 +85,14 @@ func (s *Server) report() *protocol.Status {
 	if s.cfg.Findings != nil {
 		st.Findings = append(st.Findings, s.cfg.Findings()...)
 	}
+
 	st.Findings = slices.Concat(st.Findings, s.accessFindings(st.Node), s.auditFindings(st.Node))
 	st.Verdict = survey.Verdict(st.Findings)
 	for _, x := range s.metrics.written.Before(time.Now()) {
 		st.Traffic = append(st.Traffic, protocol.Second{
-			Writes: uint64(x.Count), SumUS: uint64(x.Sum.Microseconds()), SlowestUS: uint64(x.Longest.Microseconds()),
+			Writes:    uint64(x.Count),
+			SumUS:     uint64(x.Sum.Microseconds()),
+			SlowestUS: uint64(x.Longest.Microseconds()),
 		})
 	}
 	return st
@@ -100,13 +104,18 @@ func (s *Server) survey() *protocol.Status {
 	if !ok {
 		return s.plainStatus()
 	}
+
 	return s.surveys.share(func() *protocol.Status {
 		began, view := time.Now(), s.collect(host)
-		if slices.ContainsFunc(view.Groups, unsettled) && time.Since(began) < reportTimeout/4 && syncutil.Sleep(s.ctx, resurveyDelay) == nil {
+		if slices.ContainsFunc(view.Groups, unsettled) &&
+			time.Since(began) < reportTimeout/4 &&
+			syncutil.Sleep(s.ctx, resurveyDelay) == nil {
 			view = s.collect(host)
 		}
 		isNew := func(code string) bool { return !slices.Contains(s.surveys.confirmed, code) }
-		for slices.ContainsFunc(passingFindings(view), isNew) && time.Since(began)+resurveyDelay < settleTime && syncutil.Sleep(s.ctx, resurveyDelay) == nil {
+		for slices.ContainsFunc(passingFindings(view), isNew) &&
+			time.Since(began)+resurveyDelay < settleTime &&
+			syncutil.Sleep(s.ctx, resurveyDelay) == nil {
 			view = s.collect(host)
 		}
 		s.surveys.confirmed = passingFindings(view)
@@ -120,7 +129,9 @@ func (s *Server) survey() *protocol.Status {
 // No finding is ever dropped for that reason. The survey is only repeated, so whatever waits for a whole cluster still sees all that is missing.
 func passingFindings(st *protocol.Status) (codes []string) {
 	for _, f := range st.Findings {
-		if f.Code == findings.LinkDown.Code || f.Code == findings.ReplicaLagging.Code || f.Code == findings.NodeDown.Code && !voterDown(st) {
+		if f.Code == findings.LinkDown.Code ||
+			f.Code == findings.ReplicaLagging.Code ||
+			f.Code == findings.NodeDown.Code && !voterDown(st) {
 			codes = append(codes, f.Code)
 		}
 	}
@@ -143,7 +154,11 @@ func (s *Server) collect(host reporter) *protocol.Status {
 }
 
 // gather asks the peers that own has reached. It returns their reports, and why the rest gave none.
-func gather(ctx context.Context, host reporter, own *protocol.Status) (others []*protocol.Status, failures map[wire.NodeID]error) {
+func gather(
+	ctx context.Context,
+	host reporter,
+	own *protocol.Status,
+) (others []*protocol.Status, failures map[wire.NodeID]error) {
 	var ids []wire.NodeID
 	var addrs []string
 	for _, n := range own.Nodes {
@@ -154,6 +169,7 @@ func gather(ctx context.Context, host reporter, own *protocol.Status) (others []
 	if len(ids) == 0 {
 		return nil, nil
 	}
+
 	failures = map[wire.NodeID]error{}
 	reports, err := host.fetchReports(ctx, addrs)
 	for i, id := range ids {
@@ -184,6 +200,7 @@ func (s *Server) status(w http.ResponseWriter, r *http.Request) *wire.Error {
 	if query.Has("local") {
 		view = s.plainStatus
 	}
+
 	st := httpStatus{Status: *view()}
 	if query.Has("causes") && st.Verdict != "" {
 		whole := st.Status
@@ -200,12 +217,14 @@ func (s *Server) status(w http.ResponseWriter, r *http.Request) *wire.Error {
 		st.Groups = survey.WorstFirst(st.Groups, int(limit))
 		st.GroupNames = groupNamesIn(&st.Status)
 	}
+
 	var refusal *wire.Error
 	st.Keyspaces, st.Matches, refusal = chooseKeyspaces(st.Keyspaces, query)
 	if refusal != nil {
 		return refusal
 	}
-	st.Keyspaces = s.withSuspensions(st.Keyspaces) // after the choice, so that they do not crowd out those with a fault
+	// after the choice, so that they do not crowd out those with a fault
+	st.Keyspaces = s.withSuspensions(st.Keyspaces)
 	writeJSON(w, http.StatusOK, st)
 	return nil
 }

@@ -16,9 +16,25 @@ import (
 func TestStatusOfTransfers(t *testing.T) {
 	c := newCluster(t, newBackend(1), 1, defaultLimits())
 	began := time.Now()
-	x := flotilla.Transfer{Group: 3, Peer: 2, Direction: courier.Out, Index: 9, Done: 7 << 20, Before: 5 << 20, Total: 8 << 20, Since: began}
+	x := flotilla.Transfer{
+		Group:     3,
+		Peer:      2,
+		Direction: courier.Out,
+		Index:     9,
+		Done:      7 << 20,
+		Before:    5 << 20,
+		Total:     8 << 20,
+		Since:     began,
+	}
 	want := []protocol.TransferStatus{{
-		Group: 3, Peer: 2, Direction: "out", Index: 9, BytesDone: 7 << 20, BytesBefore: 5 << 20, BytesTotal: 8 << 20, ElapsedMS: 1500,
+		Group:       3,
+		Peer:        2,
+		Direction:   "out",
+		Index:       9,
+		BytesDone:   7 << 20,
+		BytesBefore: 5 << 20,
+		BytesTotal:  8 << 20,
+		ElapsedMS:   1500,
 	}}
 	c.nodes[0].transfers.Store(&[]protocol.TransferStatus{transferStatus(&x, began.Add(1500*time.Millisecond))})
 	for version, want := range map[protocol.Version][]protocol.TransferStatus{1: {}, protocol.VersionTransfers: want} {
@@ -26,6 +42,7 @@ func TestStatusOfTransfers(t *testing.T) {
 		if w := r.hello(t, protocol.Hello{Min: 1, Max: version}); w.Version != version {
 			t.Fatalf("it speaks version %d to a client of %d", w.Version, version)
 		}
+
 		r.send(t, request(protocol.Request{Kind: protocol.KindStatus, ID: 1, Timeout: time.Second}))
 		body, err := r.frames.Next()
 		check(t, err)

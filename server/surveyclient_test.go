@@ -16,11 +16,15 @@ func TestASurveyComesAlsoFromANodeThatIsNoEndpoint(t *testing.T) {
 	f.await(1, protocol.Healthy)
 	clients := map[wire.NodeID]*client.Client{}
 	for id, n := range f.nodes {
-		c, err := client.Dial(t.Context(), client.Config{Endpoints: []string{f.peers[id]}, TLS: n.host.TLS().DialNode(protocol.ALPN, wire.NoNode)})
+		c, err := client.Dial(t.Context(), client.Config{
+			Endpoints: []string{f.peers[id]},
+			TLS:       n.host.TLS().DialNode(protocol.ALPN, wire.NoNode),
+		})
 		orFatal(t, err)
 		defer c.Close()
 		clients[id] = c
 	}
+
 	until(t, func() (seen string) {
 		for endpoint, c := range clients {
 			st, err := c.Survey(t.Context())

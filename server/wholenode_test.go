@@ -31,24 +31,31 @@ func TestThePageAndShowSayThatAKeyspaceIsSuspended(t *testing.T) {
 		return st.Keyspaces[0].State
 	}
 	queries := []string{"name=a&keyspaces=1", "keyspace=a"}
-	for began := time.Now(); time.Since(began) < time.Minute; time.Sleep(100 * time.Millisecond) { // for the first election
+	// for the first election
+	for began := time.Now(); time.Since(began) < time.Minute; time.Sleep(100 * time.Millisecond) {
 		if state := stateFor(queries[0]); state == protocol.GroupOK || state == protocol.GroupSuspended {
 			break
 		}
 	}
+
 	for _, query := range queries {
 		if state := stateFor(query); state != protocol.GroupSuspended {
 			t.Errorf("with %s the state is %q", query, state)
 		}
 	}
 
-	native, err := client.Dial(ctx, client.Config{Endpoints: []string{n.Host.Addr()}, TLS: n.Host.TLS().DialNode(protocol.ALPN, 1)})
+	native, err := client.Dial(ctx, client.Config{
+		Endpoints: []string{n.Host.Addr()},
+		TLS:       n.Host.TLS().DialNode(protocol.ALPN, 1),
+	})
 	check(t, err)
 	defer native.Close()
+
 	k, _, err := native.ShowKeyspace(ctx, "a")
 	if err != nil || k.State != protocol.GroupSuspended || k.History == nil {
 		t.Errorf("show has %+v, %v", k, err)
 	}
+
 	isSuspended := func(k protocol.KeyspaceStatus) bool { return k.Name == "a" && k.State == protocol.GroupSuspended }
 	if st, err := native.Survey(ctx); err != nil || !slices.ContainsFunc(st.Keyspaces, isSuspended) {
 		t.Errorf("status has %+v, %v", st.Keyspaces, err)

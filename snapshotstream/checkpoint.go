@@ -42,13 +42,17 @@ func appendCheckpoint(dst []byte, m *checkpoint) []byte {
 }
 
 func parseCheckpoint(b []byte) (checkpoint, bool) {
-	if len(b) != checkpointSize || binary.BigEndian.Uint32(b) != checkpointMagic || binary.BigEndian.Uint32(b[4:]) != formatVersion ||
+	if len(b) != checkpointSize ||
+		binary.BigEndian.Uint32(b) != checkpointMagic ||
+		binary.BigEndian.Uint32(b[4:]) != formatVersion ||
 		!Intact(b) {
 		return checkpoint{}, false
 	}
 	m := checkpoint{
-		id: ID(b[8:24]), seq: binary.BigEndian.Uint64(b[24:]), offset: binary.BigEndian.Uint64(b[32:]),
-		state: checkpointState(binary.BigEndian.Uint32(b[40:])),
+		id:     ID(b[8:24]),
+		seq:    binary.BigEndian.Uint64(b[24:]),
+		offset: binary.BigEndian.Uint64(b[32:]),
+		state:  checkpointState(binary.BigEndian.Uint32(b[40:])),
 	}
 	return m, m.state == receiving || m.state == sealed
 }

@@ -22,8 +22,10 @@ func TestAllAtOnce(t *testing.T) {
 	for i := wire.Index(10); i < 40; i++ {
 		sources[i] = source(t, 4, i, size(i))
 	}
+
 	expected := []error{
-		snapshotstream.ErrHeld, snapshotstream.ErrOvertaken, snapshotstream.ErrBusy, snapshotstream.ErrTakenOver, snapshotstream.ErrNotHeld,
+		snapshotstream.ErrHeld, snapshotstream.ErrOvertaken, snapshotstream.ErrBusy,
+		snapshotstream.ErrTakenOver, snapshotstream.ErrNotHeld,
 	}
 	var all sync.WaitGroup
 	errs := make(chan error, 1000)
@@ -45,6 +47,7 @@ func TestAllAtOnce(t *testing.T) {
 						_, err = read(s, h)
 					}
 				}
+
 				for _, e := range expected {
 					if errors.Is(err, e) {
 						err = nil
@@ -56,6 +59,7 @@ func TestAllAtOnce(t *testing.T) {
 			}
 		})
 	}
+
 	all.Wait()
 	close(errs)
 	for err := range errs {

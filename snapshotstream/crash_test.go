@@ -30,7 +30,12 @@ func crashModes(seed uint64, n int) []snapshottest.Survival {
 
 // cutAtEachStep runs act on a fresh disk with the power cut before its n-th change, for every n, until it gets
 // through. It returns the kinds of steps that a cut preceded.
-func cutAtEachStep(t *testing.T, prepare func(*snapshotstream.Store), act func(s *snapshotstream.Store) error, after func(step string, done bool, disk *snapshottest.Disk)) map[string]bool {
+func cutAtEachStep(
+	t *testing.T,
+	prepare func(*snapshotstream.Store),
+	act func(s *snapshotstream.Store) error,
+	after func(step string, done bool, disk *snapshottest.Disk),
+) map[string]bool {
 	t.Helper()
 	seen := map[string]bool{}
 	for n := 0; ; n++ {
@@ -41,12 +46,14 @@ func cutAtEachStep(t *testing.T, prepare func(*snapshotstream.Store), act func(s
 		if err != nil && !errors.Is(err, snapshottest.ErrCut) {
 			t.Fatalf("cut after %d: %v", n, err)
 		}
+
 		step, cut := "the end", disk.Cut()
 		if cut {
 			all := disk.Steps()
 			step = fmt.Sprintf("%d: %s", n, all[len(all)-1])
 			seen[kindOf(all[len(all)-1])] = true
 		}
+
 		after(step, err == nil, disk)
 		if !cut {
 			return seen
@@ -65,7 +72,12 @@ func kindOf(step string) string {
 
 // checkRecovery restarts after a cut, again and again with cuts at each change of the start itself, and checks what is
 // there. finished says whether an uninterrupted start finishes what was verified.
-func checkRecovery(t *testing.T, step string, cut *snapshottest.Disk, survives snapshottest.Survival) (s *snapshotstream.Store, disk *snapshottest.Disk, finished bool) {
+func checkRecovery(
+	t *testing.T,
+	step string,
+	cut *snapshottest.Disk,
+	survives snapshottest.Survival,
+) (s *snapshotstream.Store, disk *snapshottest.Disk, finished bool) {
 	t.Helper()
 	disk = cut.Restart(survives)
 	for n := -1; ; n++ {
@@ -138,7 +150,9 @@ func TestPowerCutWhileMaking(t *testing.T) {
 		}
 		checkReportedIsDurable(t, step, disk)
 	})
-	for _, want := range []string{"create .snap.tmp", "write .snap.tmp", "sync .snap.tmp", "rename .snap", "syncdir /snap/4", "remove .snap"} {
+	for _, want := range []string{
+		"create .snap.tmp", "write .snap.tmp", "sync .snap.tmp", "rename .snap", "syncdir /snap/4", "remove .snap",
+	} {
 		if !seen[want] {
 			t.Errorf("no cut in front of %q: %v", want, seen)
 		}
@@ -181,6 +195,7 @@ func TestPowerCutWhileReceiving(t *testing.T) {
 				}
 				checkResumes(t, step, s, x, reported)
 			}
+
 			if got := indexes(s, 4); !slices.Equal(got, []wire.Index{12, 11}) {
 				t.Errorf("%s: held %v in the end", step, got)
 			}
@@ -193,6 +208,7 @@ func TestPowerCutWhileReceiving(t *testing.T) {
 	if finished == 0 {
 		t.Error("no start ever finished what was verified")
 	}
+
 	for _, want := range []string{
 		"create .part", "write .part", "sync .part", "create .mark", "write .mark", "sync .mark", "syncdir /recv",
 		"rename .snap", "syncdir /snap/4", "remove .mark", "remove .snap",
@@ -327,10 +343,12 @@ func TestFailedSync(t *testing.T) {
 	if err := feedChunks(r, x, 1); !errors.Is(err, broken) {
 		t.Errorf("the disk broke: %v", err)
 	}
+
 	err = errors.Join(r.Close(), checkStore(s, disk, 4, crashBody))
 	if err != nil || len(disk.Paths()) != 0 {
 		t.Errorf("%v: %v", disk.Paths(), err)
 	}
+
 	r, err = s.Accept(x.Header())
 	if err != nil || r.Offset() != 0 {
 		t.Fatalf("begins at %d: %v", r.Offset(), err)
@@ -345,7 +363,11 @@ func TestLeftovers(t *testing.T) {
 	s, disk := newStore(t)
 	mustMake(t, s, 4, 10, crashSize)
 	id := strings.Repeat("ab", 16)
-	ours := []string{"/snap/4/00000000000000000011-00000000000000000003.snap.tmp", "/recv/4-" + id + ".part", "/recv/5-" + id + ".mark"}
+	ours := []string{
+		"/snap/4/00000000000000000011-00000000000000000003.snap.tmp",
+		"/recv/4-" + id + ".part",
+		"/recv/5-" + id + ".mark",
+	}
 	foreign := []string{"/snap/4/readme", "/recv/readme", "/recv/4-" + strings.ToUpper(id) + ".part"}
 	for _, path := range slices.Concat(ours, foreign) {
 		f, err := disk.Create(path)
@@ -353,15 +375,18 @@ func TestLeftovers(t *testing.T) {
 		_, err = f.WriteAt([]byte("rubbish"), 0)
 		must(t, err)
 	}
+
 	s = open(t, disk)
 	if len(s.Recovered()) != len(ours) {
 		t.Errorf("the start did %v", s.Recovered())
 	}
+
 	for _, path := range ours {
 		if disk.Size(path) >= 0 {
 			t.Errorf("%s is still there", path)
 		}
 	}
+
 	for _, path := range foreign {
 		if disk.Size(path) < 0 {
 			t.Errorf("%s is gone", path)

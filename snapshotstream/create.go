@@ -38,6 +38,7 @@ func (w *Writer) begin() error {
 	if err := w.g.checkIsNewer(&w.header.State); err != nil {
 		return err
 	}
+
 	if err := w.s.checkSpace(int64(w.header.ChunkSize), 0); err != nil {
 		return err
 	}
@@ -47,6 +48,7 @@ func (w *Writer) begin() error {
 	if err := removeIfExists(w.s.files, w.path); err != nil {
 		return err
 	}
+
 	if err := w.create(); err != nil {
 		return err
 	}
@@ -70,7 +72,10 @@ func (w *Writer) Commit() (Header, error) {
 		err = w.publish(w.current)
 	}
 	if err != nil {
-		return Header{}, errors.Join(fmt.Errorf("make snapshot of group %d at %d: %w", w.header.Group, w.header.Index, err), w.Abort())
+		return Header{}, errors.Join(
+			fmt.Errorf("make snapshot of group %d at %d: %w", w.header.Group, w.header.Index, err),
+			w.Abort(),
+		)
 	}
 	return w.header, nil
 }

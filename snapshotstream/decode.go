@@ -55,6 +55,7 @@ func (d *Decoder) next() error {
 	if d.record == nil {
 		d.record = make([]byte, ChunkLead+n) // the first chunk is the largest
 	}
+
 	record := d.record[:ChunkLead+n]
 	if err := readFull(d.r, record[:ChunkLead], "chunk", d.offset); err != nil {
 		return err
@@ -65,6 +66,7 @@ func (d *Decoder) next() error {
 	if err := readFull(d.r, record[ChunkLead:], "chunk", d.offset); err != nil {
 		return err
 	}
+
 	if err := checkChunk(record, d.offset); err != nil {
 		return err
 	}
@@ -81,6 +83,7 @@ func (d *Decoder) end() error {
 	if err := readFull(d.r, b, "trailer", at); err != nil {
 		return err
 	}
+
 	sum, err := parseTrailer(b, &d.header)
 	if err != nil {
 		return err
@@ -88,6 +91,7 @@ func (d *Decoder) end() error {
 	if sum != [sha256.Size]byte(d.sum.Sum(nil)) {
 		return corrupt("body", d.header.BodyLength, ErrWhole)
 	}
+
 	switch n, err := io.ReadFull(d.r, b[:1]); {
 	case n > 0:
 		return corrupt("end", at+TrailerSize, ErrTrailing)

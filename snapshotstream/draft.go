@@ -68,10 +68,12 @@ func (d *draft) publish(ready func() error) error {
 	if _, err := d.file.WriteAt(AppendHeader(nil, h), 0); err != nil {
 		return err
 	}
+
 	// The bytes must be durable before the file gets its name.
 	if err := d.file.Sync(); err != nil {
 		return err
 	}
+
 	g := d.s.group(h.Group)
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -81,6 +83,7 @@ func (d *draft) publish(ready func() error) error {
 	if err := publish(d.s.files, d.path, d.s.paths.file(h, snapSuffix)); err != nil {
 		return err
 	}
+
 	d.end()
 	if g.creating == d {
 		g.creating = nil

@@ -20,7 +20,12 @@ type chunker struct {
 }
 
 func newChunker(w io.Writer, size uint32) *chunker {
-	return &chunker{w: w, record: make([]byte, ChunkLead, ChunkLead+MinChunk), full: ChunkLead + int(size), sum: sha256.New()}
+	return &chunker{
+		w:      w,
+		record: make([]byte, ChunkLead, ChunkLead+MinChunk),
+		full:   ChunkLead + int(size),
+		sum:    sha256.New(),
+	}
 }
 
 // length returns the bytes of the body written so far.

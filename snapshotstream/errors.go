@@ -58,7 +58,8 @@ type VersionError struct {
 
 // Error names the version and the next step.
 func (e *VersionError) Error() string {
-	return fmt.Sprintf("%s of version %d, this program reads version 1: use the program that wrote it", e.What, e.Version)
+	return fmt.Sprintf("%s of version %d, this program reads version 1: use the program that wrote it",
+		e.What, e.Version)
 }
 
 // Sentinels of a Store.

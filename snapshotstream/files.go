@@ -66,7 +66,10 @@ const readAheadBytes = 1 << 20
 func fromDisk(file io.ReaderAt, h *Header) io.Reader {
 	size := h.FileSize() + 1
 	if f, ok := file.(osFile); ok {
-		return bufio.NewReaderSize(io.NewSectionReader(pagecache.NewUncachedReader(f.File, f.Name()), 0, size), int(min(size, readAheadBytes)))
+		return bufio.NewReaderSize(
+			io.NewSectionReader(pagecache.NewUncachedReader(f.File, f.Name()), 0, size),
+			int(min(size, readAheadBytes)),
+		)
 	}
 	return io.NewSectionReader(file, 0, size)
 }
@@ -94,11 +97,13 @@ func (osFiles) Rename(from, to string) error {
 		return err
 	}
 	defer original.Close()
+
 	temp := to + tmpSuffix // a start removes it
 	copied, err := os.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return err
 	}
+
 	_, err = io.Copy(copied, original)
 	err = errors.Join(err, copied.Sync(), copied.Close())
 	if err == nil {
@@ -107,6 +112,7 @@ func (osFiles) Rename(from, to string) error {
 	if err != nil {
 		return errors.Join(err, os.Remove(temp))
 	}
+
 	if err := fileutil.SyncDir(filepath.Dir(to)); err != nil {
 		return err
 	}

@@ -18,7 +18,11 @@ import (
 )
 
 var joint = wire.Membership{
-	Index: 9, Voters: []wire.NodeID{1, 2, 3}, Learners: []wire.NodeID{7}, Outgoing: []wire.NodeID{2, 3, 4, 5}, Demoted: []wire.NodeID{5},
+	Index:    9,
+	Voters:   []wire.NodeID{1, 2, 3},
+	Learners: []wire.NodeID{7},
+	Outgoing: []wire.NodeID{2, 3, 4, 5},
+	Demoted:  []wire.NodeID{5},
 }
 
 func stateAt(group wire.GroupID, index wire.Index) State {
@@ -48,6 +52,7 @@ func encoded(t testing.TB, s State, chunk uint32, body []byte) ([]byte, Header) 
 		must(t, err)
 		rest = rest[n:]
 	}
+
 	must(t, e.Close())
 	if int64(file.Len()) != h.FileSize() {
 		t.Fatalf("%d bytes, FileSize says %d", file.Len(), h.FileSize())
@@ -179,10 +184,20 @@ func TestHostileHeaders(t *testing.T) {
 	put64 := func(at int, v uint64) func([]byte) { return func(b []byte) { binary.BigEndian.PutUint64(b[at:], v) } }
 	put32 := func(at int, v uint32) func([]byte) { return func(b []byte) { binary.BigEndian.PutUint32(b[at:], v) } }
 	for name, change := range map[string]func([]byte){
-		"group": put64(28, 1<<63), "no index": put64(36, 0), "index": put64(36, 1<<63), "no term": put64(44, 0), "term": put64(44, 1<<63),
-		"body": put64(60, MaxBody+1), "chunk of nothing": put32(68, 0), "small chunk": put32(68, MinChunk-1), "large chunk": put32(68, MaxChunk+1),
-		"membership of later": put64(36, uint64(joint.Index)-1), "membership": put32(headerFixed, 0xffffffff),
-		"length": put32(8, MaxHeader+1), "short length": put32(8, headerFixed), "magic": put32(0, 1),
+		"group":               put64(28, 1<<63),
+		"no index":            put64(36, 0),
+		"index":               put64(36, 1<<63),
+		"no term":             put64(44, 0),
+		"term":                put64(44, 1<<63),
+		"body":                put64(60, MaxBody+1),
+		"chunk of nothing":    put32(68, 0),
+		"small chunk":         put32(68, MinChunk-1),
+		"large chunk":         put32(68, MaxChunk+1),
+		"membership of later": put64(36, uint64(joint.Index)-1),
+		"membership":          put32(headerFixed, 0xffffffff),
+		"length":              put32(8, MaxHeader+1),
+		"short length":        put32(8, headerFixed),
+		"magic":               put32(0, 1),
 	} {
 		bad := bytes.Clone(file)
 		change(bad)
@@ -190,11 +205,13 @@ func TestHostileHeaders(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
+
 	claimed := bytes.Clone(file)
 	claimed[12] ^= 1 // an id that is not that of the content
 	if _, err := Verify(bytes.NewReader(reseal(claimed, n))); !errors.Is(err, errID) {
 		t.Errorf("another id: %v", err)
 	}
+
 	unknown := bytes.Clone(file)
 	put32(4, 2)(unknown)
 	var version *VersionError
@@ -202,6 +219,7 @@ func TestHostileHeaders(t *testing.T) {
 	if !errors.As(err, &version) || version.Version != 2 || errors.Is(err, ErrCorrupt) {
 		t.Errorf("version 2: %v", err)
 	}
+
 	wide := Header{State: h.State, BodyLength: h.BodyLength, ChunkSize: h.ChunkSize, ID: h.ID}
 	b := AppendHeader(nil, &wide)
 	at := headerFixed + 1 // the membership's index, 9: as a byte of its own it means the same
@@ -238,16 +256,24 @@ func TestMembershipsSurvive(t *testing.T) {
 		for id := range 1 + rng.IntN(40) {
 			ids = append(ids, wire.NodeID(1+id))
 		}
+
 		ids = append(ids, wire.MaxNodeID)
 		voters := append(pick(ids[:len(ids)/2]), wire.MaxNodeID)
-		m := wire.Membership{Index: wire.Index(rng.IntN(20)), Voters: voters, Learners: pick(ids[len(ids)/2 : len(ids)-1])}
+		m := wire.Membership{
+			Index:    wire.Index(rng.IntN(20)),
+			Voters:   voters,
+			Learners: pick(ids[len(ids)/2 : len(ids)-1]),
+		}
 		if rng.IntN(2) == 0 {
 			m.Outgoing = append(pick(ids[:len(ids)/2]), wire.MaxNodeID)
-			m.Demoted = slices.DeleteFunc(pick(m.Outgoing), func(n wire.NodeID) bool { return slices.Contains(voters, n) })
+			m.Demoted = slices.DeleteFunc(pick(m.Outgoing), func(n wire.NodeID) bool {
+				return slices.Contains(voters, n)
+			})
 		}
 		if len(m.Voters) == 0 || !m.WellFormed() {
 			t.Fatalf("round %d made %+v", round, m)
 		}
+
 		s := State{Group: 1, Index: 20, Term: 2, Membership: m}
 		file, _ := encoded(t, s, MinChunk, []byte("state"))
 		got, _, err := decode(bytes.NewReader(file))
@@ -263,12 +289,19 @@ func TestLargestMembership(t *testing.T) {
 	for id := wire.MaxNodeID - wire.MaxMembers + 2; id <= wire.MaxNodeID; id++ {
 		m.Outgoing, m.Demoted = append(m.Outgoing, id), append(m.Demoted, id)
 	}
+
 	both := wire.Membership{}
 	for id := wire.MaxNodeID - wire.MaxMembers + 1; id <= wire.MaxNodeID; id++ {
 		both.Voters, both.Outgoing = append(both.Voters, id), append(both.Outgoing, id)
 	}
+
 	for _, m := range []wire.Membership{m, both} {
-		file, h := encoded(t, State{Group: 1, Index: wire.MaxNumber, Term: wire.MaxNumber, Membership: m}, MinChunk, nil)
+		file, h := encoded(
+			t,
+			State{Group: 1, Index: wire.MaxNumber, Term: wire.MaxNumber, Membership: m},
+			MinChunk,
+			nil,
+		)
 		if _, err := Verify(bytes.NewReader(file)); err != nil || h.size() > MaxHeader {
 			t.Errorf("%d bytes of header, at most %d: %v", h.size(), MaxHeader, err)
 		}
@@ -283,6 +316,7 @@ func TestIDs(t *testing.T) {
 	if _, other := encoded(t, same, MinChunk, []byte("state")); other.ID != h.ID {
 		t.Error("another epoch gives another id")
 	}
+
 	seen := map[ID]string{h.ID: "itself"}
 	differs := func(name string, s State, chunk uint32, body string) {
 		_, other := encoded(t, s, chunk, []byte(body))
@@ -306,7 +340,10 @@ func TestIDs(t *testing.T) {
 func TestEncoderMismatch(t *testing.T) {
 	_, h := encoded(t, stateAt(4, 20), MinChunk, bytesOf(8, MinChunk+5))
 	for name, body := range map[string][]byte{
-		"longer": bytesOf(8, MinChunk+6), "shorter": bytesOf(8, MinChunk+4), "none": nil, "another": bytesOf(9, MinChunk+5),
+		"longer":  bytesOf(8, MinChunk+6),
+		"shorter": bytesOf(8, MinChunk+4),
+		"none":    nil,
+		"another": bytesOf(9, MinChunk+5),
 	} {
 		var file bytes.Buffer
 		e, err := NewEncoder(&file, h)
@@ -361,6 +398,7 @@ func FuzzDecoder(f *testing.F) {
 		f.Add(file)
 		f.Add(file[:h.size()])
 	}
+
 	f.Add([]byte("FLTS"))
 	f.Fuzz(func(t *testing.T, file []byte) {
 		h, body, err := decode(bytes.NewReader(file))

@@ -203,8 +203,10 @@ func parseFields(b []byte) (Header, error) {
 	h := Header{
 		ID: ID(b[12:28]),
 		State: State{
-			Group: wire.GroupID(binary.BigEndian.Uint64(b[28:])), Index: wire.Index(binary.BigEndian.Uint64(b[36:])),
-			Term: wire.Term(binary.BigEndian.Uint64(b[44:])), Epoch: epoch.Epoch(binary.BigEndian.Uint64(b[52:])),
+			Group: wire.GroupID(binary.BigEndian.Uint64(b[28:])),
+			Index: wire.Index(binary.BigEndian.Uint64(b[36:])),
+			Term:  wire.Term(binary.BigEndian.Uint64(b[44:])),
+			Epoch: epoch.Epoch(binary.BigEndian.Uint64(b[52:])),
 		},
 		BodyLength: binary.BigEndian.Uint64(b[60:]), ChunkSize: binary.BigEndian.Uint32(b[68:]),
 	}
@@ -213,6 +215,7 @@ func parseFields(b []byte) (Header, error) {
 	if err := r.Done(); err != nil {
 		return Header{}, corrupt("header", headerFixed, err)
 	}
+
 	if err := h.Validate(); err != nil {
 		return Header{}, corrupt("header", HeaderLead, err)
 	}

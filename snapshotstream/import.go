@@ -15,11 +15,16 @@ type Staged struct{ draft }
 // Stage begins a snapshot of state, whose Group is not known yet, with a body of length bytes. Errors: ErrHeader; *fileutil.LowSpaceError; the
 // file system's.
 func (s *Store) Stage(state State, length uint64) (*Staged, error) {
-	st := &Staged{draft{s: s, header: Header{State: state, ChunkSize: s.cfg.ChunkSize, BodyLength: length}, sized: true}}
+	st := &Staged{draft{
+		s:      s,
+		header: Header{State: state, ChunkSize: s.cfg.ChunkSize, BodyLength: length},
+		sized:  true,
+	}}
 	st.header.Group = 0
 	err := st.header.Validate()
 	if err == nil {
-		err = s.checkSpace(st.header.FileSize(), MaxBody) // an import frees nothing, so it leaves all of the reserve
+		// an import frees nothing, so it leaves all of the reserve
+		err = s.checkSpace(st.header.FileSize(), MaxBody)
 	}
 	if err == nil {
 		st.path = filepath.Join(s.paths.received(), strconv.FormatUint(s.stages.Add(1), 10)+importSuffix)

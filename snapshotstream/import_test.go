@@ -34,18 +34,22 @@ func TestStage(t *testing.T) {
 	if len(s.Groups()) != 0 {
 		t.Error("it is somebody's already")
 	}
+
 	at, err := one.Adopt(1 << 50)
 	h, _ := s.Newest(1 << 50)
-	if err != nil || at.Index != 7 || h.Group != 1<<50 || h.BodyLength != uint64(len(body)) || errors.Join(one.Discard(), two.Discard()) != nil {
+	if err != nil || at.Index != 7 || h.Group != 1<<50 || h.BodyLength != uint64(len(body)) ||
+		errors.Join(one.Discard(), two.Discard()) != nil {
 		t.Fatalf("%+v, %v", h, err)
 	}
 	if _, err := lost.Adopt(1 << 50); !errors.Is(err, ErrHeld) {
 		t.Errorf("the same once more: %v", err)
 	}
+
 	left, _ := filepath.Glob(filepath.Join(dir, "recv", "*"))
 	if len(left) != 1 {
 		t.Errorf("staged files: %v", left)
 	}
+
 	s, err = Open(Config{Dir: dir})
 	if err != nil || len(s.Recovered()) != 1 {
 		t.Fatalf("%v, %v", s.Recovered(), err)
@@ -53,6 +57,7 @@ func TestStage(t *testing.T) {
 	if _, err := os.Stat(left[0]); !errors.Is(err, os.ErrNotExist) {
 		t.Error("a start leaves it")
 	}
+
 	x, err := s.Open(1<<50, 7)
 	must(t, err)
 	defer x.Close()
@@ -81,6 +86,7 @@ func TestStageRefuses(t *testing.T) {
 			t.Errorf("%d bytes of 10: %v", n, err)
 		}
 	}
+
 	var low *fileutil.LowSpaceError
 	if _, err := s.Stage(state, 1<<30); !errors.As(err, &low) {
 		t.Errorf("without space: %v", err)

@@ -38,7 +38,9 @@ func (l layout) snaps() string               { return filepath.Join(l.dir, snapD
 func (l layout) received() string            { return filepath.Join(l.dir, recvDir) }
 func (l layout) group(g wire.GroupID) string { return filepath.Join(l.dir, snapDir, g.String()) }
 
-func (l layout) file(h *Header, as string) string { return filepath.Join(l.group(h.Group), stem(h)+as) }
+func (l layout) file(h *Header, as string) string {
+	return filepath.Join(l.group(h.Group), stem(h)+as)
+}
 
 func (l layout) staged(h *Header, as string) string {
 	return filepath.Join(l.dir, recvDir, h.Group.String()+"-"+h.ID.String()+as)

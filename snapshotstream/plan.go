@@ -50,7 +50,9 @@ func (s Step) String() string {
 // depends only on the directory's contents, so an interrupted start simply plans again.
 func plan(s *dirContents, paths layout) []Step {
 	var steps []Step
-	remove := func(path, why string) { steps = append(steps, Step{Kind: StepRemove, Path: path, Why: why}) }
+	remove := func(path, why string) {
+		steps = append(steps, Step{Kind: StepRemove, Path: path, Why: why})
+	}
 	for _, path := range s.temps {
 		if strings.HasSuffix(path, namingSuffix) {
 			remove(path, "a snapshot was being given its name")
@@ -58,6 +60,7 @@ func plan(s *dirContents, paths layout) []Step {
 		}
 		remove(path, "half made")
 	}
+
 	for _, path := range s.orphans {
 		remove(path, "received in part, and its beginning or its mark is missing")
 	}
@@ -69,6 +72,7 @@ func plan(s *dirContents, paths layout) []Step {
 			steps = append(steps, planSetAside(f, s.aside)...)
 		}
 	}
+
 	steps = append(steps, planStaged(s, paths, stored)...)
 	for _, g := range slices.Sorted(maps.Keys(stored)) {
 		list := stored[g]
@@ -84,21 +88,39 @@ func plan(s *dirContents, paths layout) []Step {
 func planSetAside(f Listed, earlier []Listed) (steps []Step) {
 	for _, old := range earlier {
 		if old.Group == f.Group {
-			steps = append(steps, Step{Kind: StepRemove, Path: old.Path, Why: "a later one is set aside"})
+			steps = append(steps, Step{
+				Kind: StepRemove,
+				Path: old.Path,
+				Why:  "a later one is set aside",
+			})
 		}
 	}
+
 	to := strings.TrimSuffix(f.Path, snapSuffix) + badSuffix
-	return append(steps, Step{Kind: StepSetAside, Path: f.Path, To: to, Why: "damaged", Group: f.Group, Err: f.Err})
+	return append(steps, Step{
+		Kind:  StepSetAside,
+		Path:  f.Path,
+		To:    to,
+		Why:   "damaged",
+		Group: f.Group,
+		Err:   f.Err,
+	})
 }
 
 // planStaged publishes sealed parts, adds them to stored, and removes parts that a newer snapshot has made obsolete.
 func planStaged(s *dirContents, paths layout, stored map[wire.GroupID][]Header) []Step {
 	var steps []Step
 	drop := func(f *stagedFile, why string) {
-		steps = append(steps, Step{Kind: StepRemove, Path: f.checkpointPath, Why: why}, Step{Kind: StepRemove, Path: f.partPath, Why: why})
+		steps = append(steps, Step{Kind: StepRemove, Path: f.checkpointPath, Why: why}, Step{
+			Kind: StepRemove,
+			Path: f.partPath,
+			Why:  why,
+		})
 	}
 	superseded := func(f *stagedFile) bool {
-		return slices.ContainsFunc(stored[f.header.Group], func(h Header) bool { return h.Index >= f.header.Index })
+		return slices.ContainsFunc(stored[f.header.Group], func(h Header) bool {
+			return h.Index >= f.header.Index
+		})
 	}
 	for i := range s.staged {
 		f := &s.staged[i]
@@ -106,15 +128,21 @@ func planStaged(s *dirContents, paths layout, stored map[wire.GroupID][]Header) 
 			continue
 		}
 		to := paths.file(&f.header, snapSuffix)
-		steps = append(steps, Step{Kind: StepAdopt, Path: f.partPath, To: to, Why: "it was verified"}, Step{Kind: StepRemove, Path: f.checkpointPath, Why: "it was verified"})
+		steps = append(
+			steps,
+			Step{Kind: StepAdopt, Path: f.partPath, To: to, Why: "it was verified"},
+			Step{Kind: StepRemove, Path: f.checkpointPath, Why: "it was verified"},
+		)
 		stored[f.header.Group] = append(stored[f.header.Group], f.header)
 	}
+
 	kept := map[wire.GroupID]*stagedFile{}
 	for i := range s.staged {
 		f := &s.staged[i]
 		g := f.header.Group
 		switch other := kept[g]; {
-		case slices.ContainsFunc(steps, func(s Step) bool { return s.Path == f.partPath }): // adopted
+		case slices.ContainsFunc(steps, func(s Step) bool { return s.Path == f.partPath }):
+			// adopted
 		case superseded(f):
 			drop(f, "a newer one is here")
 		case other == nil:
@@ -139,6 +167,7 @@ func execute(files Files, steps []Step) error {
 			}
 		}
 	}
+
 	for _, s := range steps {
 		var err error
 		switch s.Kind {
@@ -159,6 +188,7 @@ func execute(files Files, steps []Step) error {
 			dirs = append(dirs, dir)
 		}
 	}
+
 	for _, dir := range dirs {
 		if err := files.SyncDir(dir); err != nil {
 			return fmt.Errorf("sync %s: %w", dir, err)

@@ -26,7 +26,12 @@ func TestPlan(t *testing.T) {
 	}
 	snap := func(i wire.Index) Listed { return Listed{Group: 4, Path: path(i, snapSuffix), Header: head(i)} }
 	staged := func(i wire.Index, state checkpointState) stagedFile {
-		return stagedFile{header: head(i), checkpoint: checkpoint{state: state}, partPath: part(i, partSuffix), checkpointPath: part(i, checkpointSuffix)}
+		return stagedFile{
+			header:         head(i),
+			checkpoint:     checkpoint{state: state},
+			partPath:       part(i, partSuffix),
+			checkpointPath: part(i, checkpointSuffix),
+		}
 	}
 	bad := snap(7)
 	bad.Err = errors.New("corrupt")

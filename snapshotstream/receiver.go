@@ -65,6 +65,7 @@ func (r *Receiver) Chunk(record []byte) error {
 		if err := checkChunk(record, r.written); err != nil {
 			return r.recordCorruption(err)
 		}
+
 		if _, err := r.part.WriteAt(record, r.header.at(r.written)); err != nil {
 			return err
 		}
@@ -73,6 +74,7 @@ func (r *Receiver) Chunk(record []byte) error {
 			crashpoint.Here(crashpoint.ReceiveChunk)
 			return nil
 		}
+
 		err := r.s.checkSpace(r.header.FileSize()-r.header.at(r.written), r.header.BodyLength)
 		if err != nil {
 			return err
@@ -117,7 +119,9 @@ func (r *Receiver) FinishPaced(trailer []byte, onRead func(bytes int)) (Header, 
 	if err != nil {
 		return Header{}, err
 	}
-	bad := verify(pacedReader{fromDisk(part, &r.header), onRead}, &r.header) // long, and without the lock: a session that takes over meanwhile wins
+
+	// long, and without the lock: a session that takes over meanwhile wins
+	bad := verify(pacedReader{fromDisk(part, &r.header), onRead}, &r.header)
 	err = r.do("install", func(st *staging) error {
 		if bad != nil {
 			return r.fail(st, bad)
@@ -155,14 +159,17 @@ func (r *Receiver) install(st *staging) error {
 	if err := r.s.makeGroupDir(r.g.id); err != nil {
 		return err
 	}
+
 	err := publish(r.s.files, r.s.paths.staged(&r.header, partSuffix), r.s.paths.file(&r.header, snapSuffix))
 	if err != nil {
 		return err
 	}
+
 	crashpoint.Here(crashpoint.ReceiveHeld)
 	r.g.staged = nil
 	r.closeFiles()
-	_ = removeIfExists(r.s.files, r.s.paths.staged(&r.header, checkpointSuffix)) // if this fails, the next start removes the stray checkpoint
+	// if this fails, the next start removes the stray checkpoint
+	_ = removeIfExists(r.s.files, r.s.paths.staged(&r.header, checkpointSuffix))
 	r.g.clearCorruptions(&r.header)
 	r.s.addSnapshot(r.g, r.header)
 	return nil
@@ -221,7 +228,8 @@ func (r *Receiver) do(what string, f func(*staging) error) error {
 		err = f(st)
 	}
 	if err != nil {
-		return fmt.Errorf("%s at byte %d of snapshot %s of group %d: %w", what, r.written, r.header.ID, r.header.Group, err)
+		return fmt.Errorf("%s at byte %d of snapshot %s of group %d: %w",
+			what, r.written, r.header.ID, r.header.Group, err)
 	}
 	return nil
 }

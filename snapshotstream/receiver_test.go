@@ -32,14 +32,17 @@ func TestResumeAtEveryBoundary(t *testing.T) {
 				disk = disk.Restart(snapshottest.None)
 				s = open(t, disk)
 			}
+
 			want := min(uint64(n)*chunk, one.Header().BodyLength)
 			if _, durable, ok := s.Staged(4); !ok || durable != want {
 				t.Fatalf("%d chunks, restart %d: noted %d, want %d", n, restart, durable, want)
 			}
+
 			r, err = s.Accept(other.Header())
 			if err != nil || r.Offset() != want {
 				t.Fatalf("%d chunks, restart %d: resumes at %d: %v", n, restart, r.Offset(), err)
 			}
+
 			h, err := finish(r, other)
 			must(t, err)
 			body, err := read(s, h)
@@ -64,6 +67,7 @@ func TestTakenOver(t *testing.T) {
 	if err != nil || second.Offset() != 7*chunk {
 		t.Fatalf("resumes at %d: %v", second.Offset(), err)
 	}
+
 	if err := feedChunks(first, x, 1); !errors.Is(err, snapshotstream.ErrTakenOver) {
 		t.Errorf("the first one: %v", err)
 	}
@@ -73,6 +77,7 @@ func TestTakenOver(t *testing.T) {
 	if first.Durable() != 0 {
 		t.Errorf("the first one has %d bytes", first.Durable())
 	}
+
 	testenv.NoError(t, first.Close())
 	if _, err := finish(second, x); err != nil {
 		t.Error(err)
@@ -157,6 +162,7 @@ func TestTwoCorruptTransfersQuarantine(t *testing.T) {
 			t.Error(err)
 		}
 	}
+
 	var out *snapshotstream.QuarantinedError
 	_, err := s.Accept(x.Header())
 	if !errors.As(err, &out) || out.Header.ID != x.Header().ID || !errors.Is(err, snapshotstream.ErrCorrupt) {
@@ -165,6 +171,7 @@ func TestTwoCorruptTransfersQuarantine(t *testing.T) {
 	if paths := disk.Paths(); len(paths) != 0 {
 		t.Errorf("it left %v", paths)
 	}
+
 	if _, err := receive(s, source(t, 4, 13, 20*chunk)); err != nil {
 		t.Errorf("another one: %v", err)
 	}
@@ -192,6 +199,7 @@ func TestQuarantineIsNotForEver(t *testing.T) {
 		}
 		_ = r.Close()
 	}
+
 	if damaged < 5 || refused < 10*damaged {
 		t.Errorf("taken %d times and refused %d times", damaged, refused)
 	}
@@ -258,6 +266,7 @@ func TestWholeIsVerified(t *testing.T) {
 	if _, err := finish(r, x); !errors.Is(err, snapshotstream.ErrCorrupt) {
 		t.Errorf("finished with %v", err)
 	}
+
 	if paths := disk.Paths(); len(paths) != 0 || len(s.List(4)) != 0 {
 		t.Errorf("held %v, files %v", s.List(4), paths)
 	}
@@ -279,6 +288,7 @@ func TestCorruptionBeforeFinish(t *testing.T) {
 	if _, err := finish(r, x); !errors.Is(err, snapshotstream.ErrCorrupt) {
 		t.Errorf("finished with %v", err)
 	}
+
 	r, err = s.Accept(x.Header())
 	if err != nil || r.Offset() != 3*chunk {
 		t.Fatalf("resumes at %d: %v", r.Offset(), err)
@@ -295,7 +305,11 @@ func TestChunksOutOfPlace(t *testing.T) {
 	last, err := x.Chunk(nil, 3*chunk)
 	must(t, err)
 	for name, record := range map[string][]byte{
-		"a later one": third, "the last one": last, "nothing": nil, "a lead": third[:16], "too long": append(slices.Clone(third), 0),
+		"a later one":  third,
+		"the last one": last,
+		"nothing":      nil,
+		"a lead":       third[:16],
+		"too long":     append(slices.Clone(third), 0),
 	} {
 		s := open(t, snapshottest.NewDisk())
 		r, err := s.Accept(x.Header())
@@ -321,6 +335,7 @@ func TestNoSpaceToReceive(t *testing.T) {
 	if _, err := s.Accept(x.Header()); !errors.As(err, &low) || len(disk.Paths()) != 0 {
 		t.Errorf("no space: %v, files %v", err, disk.Paths())
 	}
+
 	disk.Limit(1 << 30)
 	r, err := s.Accept(x.Header())
 	must(t, err)
@@ -329,6 +344,7 @@ func TestNoSpaceToReceive(t *testing.T) {
 	if err := feedChunks(r, x, 20); !errors.As(err, &low) {
 		t.Errorf("disk fills meanwhile: %v", err)
 	}
+
 	got := r.Offset()
 	if err := r.Close(); err != nil || got < 30*chunk {
 		t.Errorf("at %d: %v", got, err)
@@ -336,15 +352,18 @@ func TestNoSpaceToReceive(t *testing.T) {
 	if _, err := s.Accept(x.Header()); !errors.As(err, &low) {
 		t.Errorf("still no space: %v", err)
 	}
+
 	disk.Limit(1 << 30)
 	r, err = s.Accept(x.Header())
 	if err != nil || r.Offset() != got {
 		t.Fatalf("space again: resumes at %d, not %d: %v", r.Offset(), got, err)
 	}
+
 	disk.Limit(occupied(disk))
 	if err := feedChunks(r, x, 1); !errors.Is(err, syscall.ENOSPC) {
 		t.Errorf("full at once: %v", err)
 	}
+
 	disk.Limit(1 << 30)
 	if _, err := finish(r, x); err != nil {
 		t.Error(err)

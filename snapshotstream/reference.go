@@ -80,7 +80,11 @@ func (s *Store) newestReference(id wire.GroupID) *reference {
 // OpenReferences opens the snapshots of a group from index minIndex to maxIndex that refer to its machine's state and can still
 // be read, the newest first. Opening one for the first time reads the whole state. wait is called with the size of each segment of
 // that; it may block, and its error ends the call. Other errors are those of the Source.
-func (s *Store) OpenReferences(id wire.GroupID, minIndex, maxIndex wire.Index, wait func(bytes int) error) (all []*Snapshot, _ error) {
+func (s *Store) OpenReferences(
+	id wire.GroupID,
+	minIndex, maxIndex wire.Index,
+	wait func(bytes int) error,
+) (all []*Snapshot, _ error) {
 	g := s.group(id)
 	for _, r := range slices.Compact([]*reference{g.latest.Load(), g.sent.Load()}) {
 		if r == nil || r.state.Index < minIndex || r.state.Index > maxIndex {
@@ -109,8 +113,10 @@ func (s *Store) openReference(r *reference, wait func(bytes int) error) (_ *Snap
 	if err != nil {
 		return nil, err
 	}
+
 	o := r.sourceIndex.Load()
-	if o == nil { // two first readers both make the pass, so that neither depends on the other's timeout
+	// two first readers both make the pass, so that neither depends on the other's timeout
+	if o == nil {
 		o, err = r.scanSource(s.cfg.ChunkSize, wait)
 		if err != nil {
 			release()
@@ -118,11 +124,22 @@ func (s *Store) openReference(r *reference, wait func(bytes int) error) (_ *Snap
 		}
 		r.sourceIndex.Store(o)
 	}
+
 	file := &virtualFile{
-		sourceIndex: o, source: r.source, release: release, trailerAt: o.header.at(o.header.BodyLength),
-		prefix: AppendHeader(nil, &o.header), trailer: appendTrailer(nil, o.header.BodyLength, o.sum),
+		sourceIndex: o,
+		source:      r.source,
+		release:     release,
+		trailerAt:   o.header.at(o.header.BodyLength),
+		prefix:      AppendHeader(nil, &o.header),
+		trailer:     appendTrailer(nil, o.header.BodyLength, o.sum),
 	}
-	return &Snapshot{s: s, g: s.group(r.state.Group), stored: &storedSnapshot{header: o.header, readers: 1}, file: file, reference: r}, nil
+	return &Snapshot{
+		s:         s,
+		g:         s.group(r.state.Group),
+		stored:    &storedSnapshot{header: o.header, readers: 1},
+		file:      file,
+		reference: r,
+	}, nil
 }
 
 // scanSource reads the whole state, which must be held.
@@ -191,6 +208,7 @@ func (f *virtualFile) from(at int64) ([]byte, error) {
 	case at >= f.trailerAt:
 		return f.trailer[at-f.trailerAt:], nil
 	}
+
 	if offset := uint64(chunks / (ChunkLead + size) * size); len(f.chunk) == 0 || f.chunkAt != offset {
 		if err := f.readChunk(offset); err != nil {
 			f.chunk = f.chunk[:0]

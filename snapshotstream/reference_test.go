@@ -42,7 +42,10 @@ func (p *memorySource) AppendPiece(dst, from []byte) (piece, next []byte, _ erro
 func randomSource(rng *rand.Rand) *memorySource {
 	p := new(memorySource)
 	for range 1 + rng.IntN(8) {
-		piece := make([]byte, []int{0, 1, DefaultChunk, rng.IntN(DefaultChunk), rng.IntN(3 * DefaultChunk)}[rng.IntN(5)])
+		piece := make(
+			[]byte,
+			[]int{0, 1, DefaultChunk, rng.IntN(DefaultChunk), rng.IntN(3 * DefaultChunk)}[rng.IntN(5)],
+		)
 		_, _ = rand.NewChaCha8([32]byte{byte(rng.Uint32())}).Read(piece)
 		p.all = append(p.all, piece)
 	}
@@ -69,16 +72,19 @@ func TestReferenceReadsAsTheCopyWould(t *testing.T) {
 		if source.reads != 0 {
 			t.Fatalf("seed %d: making a reference has read the state", seed)
 		}
+
 		must(t, copying.Save(7, at(5), writes(slices.Concat(source.all...))))
 		want := exported(t, copying)
 		if !bytes.Equal(exported(t, referring), want) {
 			t.Fatalf("seed %d: the exports differ", seed)
 		}
+
 		source.reads = 0
 		open, err := referring.store.OpenReferences(7, 5, 5, noWait)
 		if err != nil || len(open) != 1 || source.reads != 0 {
 			t.Fatalf("seed %d: opening it again: %d snapshots, %d pieces read, %v", seed, len(open), source.reads, err)
 		}
+
 		h := open[0].Header()
 		for _, i := range rng.Perm(int(h.BodyLength+DefaultChunk-1) / DefaultChunk) {
 			offset := uint64(i) * DefaultChunk

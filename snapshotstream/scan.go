@@ -35,6 +35,7 @@ func scanDir(files Files, paths layout) (dirContents, error) {
 	if err != nil {
 		return s, err
 	}
+
 	for _, name := range groups {
 		g, ok := groupNumber(name)
 		if !ok {
@@ -54,6 +55,7 @@ func (s *dirContents) scanGroup(files Files, paths layout, g wire.GroupID) error
 	if err != nil {
 		return err
 	}
+
 	for _, name := range names {
 		path := filepath.Join(paths.group(g), name)
 		switch {
@@ -64,7 +66,8 @@ func (s *dirContents) scanGroup(files Files, paths layout, g wire.GroupID) error
 		case strings.HasSuffix(name, snapSuffix):
 			h, err := peek(files, path)
 			if err != nil && !errors.Is(err, ErrCorrupt) {
-				return fmt.Errorf("%s: %w", path, err) // unreadable, or of a later version: must be left alone
+				// unreadable, or of a later version: must be left alone
+				return fmt.Errorf("%s: %w", path, err)
 			}
 			if err == nil && paths.file(&h, snapSuffix) != path {
 				err = corrupt("header", HeaderLead, errors.New("of another file: "+stem(&h)))
@@ -82,10 +85,12 @@ func peek(files Files, path string) (Header, error) {
 		return Header{}, err
 	}
 	defer f.Close()
+
 	h, err := headerIn(f)
 	if err != nil {
 		return Header{}, err
 	}
+
 	switch size, err := f.Size(); {
 	case err != nil:
 		return Header{}, err
@@ -106,6 +111,7 @@ func (s *dirContents) scanReceived(files Files, paths layout) error {
 	if err != nil {
 		return err
 	}
+
 	for _, name := range names {
 		path := filepath.Join(paths.received(), name)
 		suffix := filepath.Ext(name)
@@ -137,10 +143,12 @@ func (s *stagedFile) read(files Files) (bool, error) {
 		return false, err
 	}
 	defer part.Close()
+
 	s.header, err = headerIn(part)
 	if err != nil {
 		return false, err
 	}
+
 	file, err := files.Open(s.checkpointPath)
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil
@@ -149,12 +157,16 @@ func (s *stagedFile) read(files Files) (bool, error) {
 		return false, err
 	}
 	defer file.Close()
+
 	m, ok, err := readCheckpoint(file)
 	if err != nil || !ok {
 		return false, err
 	}
+
 	s.checkpoint = m
-	return m.id == s.header.ID && s.header.Boundary(m.offset) && (m.state == receiving || m.offset == s.header.BodyLength), nil
+	return m.id == s.header.ID &&
+		s.header.Boundary(m.offset) &&
+		(m.state == receiving || m.offset == s.header.BodyLength), nil
 }
 
 // sort makes the plan independent of the order of directory listings.
@@ -164,7 +176,9 @@ func (s *dirContents) sort() {
 	byPath := func(a, b Listed) int { return cmp.Compare(a.Path, b.Path) }
 	slices.SortFunc(s.snaps, byPath)
 	slices.SortFunc(s.aside, byPath)
-	slices.SortFunc(s.staged, func(a, b stagedFile) int { return cmp.Compare(a.partPath, b.partPath) })
+	slices.SortFunc(s.staged, func(a, b stagedFile) int {
+		return cmp.Compare(a.partPath, b.partPath)
+	})
 }
 
 // newerFirst orders headers of one group.

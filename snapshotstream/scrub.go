@@ -100,6 +100,7 @@ func VerifyDir(dir string, report func(Finding)) error {
 	if err != nil {
 		return fmt.Errorf("verify snapshots: %w", err)
 	}
+
 	for _, f := range found.snaps {
 		if f.Err == nil {
 			f.Err = verifyFile(f.Path, &f.Header, checkpoint{state: sealed})
@@ -111,12 +112,24 @@ func VerifyDir(dir string, report func(Finding)) error {
 			return fmt.Errorf("verify %s: %w", f.Path, f.Err)
 		}
 	}
+
 	for _, f := range found.aside {
-		report(Finding{Group: f.Group, Path: f.Path, Err: fmt.Errorf("%w: it was set aside", ErrCorrupt), Harmless: true})
+		report(Finding{
+			Group:    f.Group,
+			Path:     f.Path,
+			Err:      fmt.Errorf("%w: it was set aside", ErrCorrupt),
+			Harmless: true,
+		})
 	}
+
 	for _, f := range found.staged {
 		if err := verifyFile(f.partPath, &f.header, f.checkpoint); errors.Is(err, ErrCorrupt) {
-			report(Finding{Group: f.header.Group, Path: f.partPath, Err: err, Harmless: f.checkpoint.state != sealed})
+			report(Finding{
+				Group:    f.header.Group,
+				Path:     f.partPath,
+				Err:      err,
+				Harmless: f.checkpoint.state != sealed,
+			})
 		} else if err != nil {
 			return fmt.Errorf("verify %s: %w", f.partPath, err)
 		}

@@ -29,19 +29,24 @@ func TestScrub(t *testing.T) {
 		for _, id := range []wire.GroupID{0, 1, 2} {
 			for i := wire.Index(10); len(s.List(id)) < 2; i++ {
 				_, err := tryMake(s, id, i, bodyOf(i, int(id)*3*chunk+int(i)))
-				if err != nil && !errors.Is(err, snapshotstream.ErrHeld) && !errors.Is(err, snapshotstream.ErrOvertaken) {
+				if err != nil &&
+					!errors.Is(err, snapshotstream.ErrHeld) &&
+					!errors.Is(err, snapshotstream.ErrOvertaken) {
 					t.Fatal(err)
 				}
 			}
 		}
+
 		victim := s.List(g)[rng.IntN(2)]
 		path := fmt.Sprintf("/snap/%d/%020d-%020d.snap", g, victim.Index, victim.Term)
 		bit := rng.IntN(8 * disk.Size(path))
 		must(t, disk.Flip(path, bit))
 		res, err := s.Scrub(t.Context(), unpaced)
-		if err != nil || len(res.Damaged) != 1 || res.Damaged[0].Header.ID != victim.ID || !errors.Is(res.Damaged[0].Err, snapshotstream.ErrCorrupt) {
+		if err != nil || len(res.Damaged) != 1 || res.Damaged[0].Header.ID != victim.ID ||
+			!errors.Is(res.Damaged[0].Err, snapshotstream.ErrCorrupt) {
 			t.Fatalf("flip %d, bit %d of %s: %+v, %v", flips, bit, path, res, err)
 		}
+
 		if got := indexes(s, g); len(got) != 1 || slices.Contains(got, victim.Index) {
 			t.Fatalf("flip %d: %v is held still", flips, got)
 		}
@@ -58,10 +63,12 @@ func TestScrubBesideWork(t *testing.T) {
 	for g := range wire.GroupID(4) {
 		mustMake(t, s, g, 10, 20*chunk)
 	}
+
 	res, err := s.Scrub(t.Context(), func(context.Context, int) error { return s.Drop(1) })
 	if err != nil || len(res.Damaged) != 0 || res.Snapshots != 3 {
 		t.Errorf("beside a drop: %+v, %v", res, err)
 	}
+
 	ctx, cancel := context.WithCancel(t.Context())
 	pieces := 0
 	_, err = s.Scrub(ctx, func(ctx context.Context, _ int) error {
@@ -91,6 +98,7 @@ func TestVerifyDir(t *testing.T) {
 	if found := verify(); len(found) != 0 {
 		t.Errorf("in an empty directory: %v", found)
 	}
+
 	s, err := snapshotstream.Open(snapshotstream.Config{Dir: dir, ChunkSize: chunk, ReserveBytes: 1})
 	must(t, err)
 	mustMake(t, s, 4, 10, 5*chunk)
@@ -103,12 +111,14 @@ func TestVerifyDir(t *testing.T) {
 	if found := verify(); len(found) != 0 {
 		t.Errorf("intact ones: %v", found)
 	}
+
 	corrupt(t, filepath.Join(dir, "snap", "4"), 3*chunk)
 	corrupt(t, filepath.Join(dir, "recv"), chunk)
 	found := verify()
 	if len(found) != 2 || found[0].Group != 4 || found[0].Harmless || found[1].Group != 6 || !found[1].Harmless {
 		t.Fatalf("found %+v", found)
 	}
+
 	_, err = s.Scrub(t.Context(), unpaced)
 	must(t, err)
 	if found := verify(); len(found) != 2 || !found[0].Harmless || !strings.HasSuffix(found[0].Path, ".bad") {

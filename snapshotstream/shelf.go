@@ -37,7 +37,12 @@ func NewShelf(store *Store, cfg ShelfConfig) *Shelf {
 	if cfg.Epoch == nil {
 		cfg.Epoch = func() epoch.Epoch { return 0 }
 	}
-	return &Shelf{store: store, cfg: cfg, pacer: throttle.New(cfg.Rate, cfg.Busy), urgent: throttle.NewAdaptive(cfg.Rate, cfg.Busy)}
+	return &Shelf{
+		store:  store,
+		cfg:    cfg,
+		pacer:  throttle.New(cfg.Rate, cfg.Busy),
+		urgent: throttle.NewAdaptive(cfg.Rate, cfg.Busy),
+	}
 }
 
 // Newest returns the newest snapshot of group g that has a file, and the bytes of its state.
@@ -63,7 +68,13 @@ func (s *Shelf) Save(g wire.GroupID, at wire.Snapshot, write func(io.Writer) err
 }
 
 func (s *Shelf) stateOf(g wire.GroupID, at wire.Snapshot) State {
-	return State{Group: g, Index: at.Index, Term: at.Term, Membership: at.Membership, Epoch: s.cfg.Epoch()}
+	return State{
+		Group:      g,
+		Index:      at.Index,
+		Term:       at.Term,
+		Membership: at.Membership,
+		Epoch:      s.cfg.Epoch(),
+	}
 }
 
 // Refer makes a snapshot that refers to the state in source, and writes nothing. The files of older snapshots are removed.
@@ -78,7 +89,11 @@ func (s *Shelf) Referred(g wire.GroupID) (wire.Snapshot, Source) {
 	if r == nil {
 		return wire.Snapshot{}, nil
 	}
-	return wire.Snapshot{Index: r.state.Index, Term: r.state.Term, Membership: r.state.Membership}, r.source
+	return wire.Snapshot{
+		Index:      r.state.Index,
+		Term:       r.state.Term,
+		Membership: r.state.Membership,
+	}, r.source
 }
 
 // saveError maps an error of Save. If a snapshot at least as new exists, Save has succeeded.
@@ -140,7 +155,9 @@ func paced(ctx context.Context, p *throttle.Pacer, w io.Writer) io.Writer {
 // Export writes the file of group g's newest snapshot to w, at the Shelf's rate. If that snapshot is older than minIndex,
 // Export returns ErrNotHeld. A damaged snapshot is set aside; Export then returns an ErrCorrupt and the output is incomplete.
 func (s *Shelf) Export(ctx context.Context, g wire.GroupID, minIndex wire.Index, w io.Writer) (Header, error) {
-	x, err := s.store.openNewest(g, minIndex, func(bytes int) error { return cmp.Or(context.Cause(ctx), s.urgent.Wait(ctx, bytes)) })
+	x, err := s.store.openNewest(g, minIndex, func(bytes int) error {
+		return cmp.Or(context.Cause(ctx), s.urgent.Wait(ctx, bytes))
+	})
 	if err != nil {
 		return Header{}, err
 	}
@@ -180,10 +197,15 @@ func (s *Shelf) Stage(ctx context.Context, r io.Reader, members wire.Membership)
 	if err != nil {
 		return nil, err
 	}
+
 	h := d.Header()
 	if h.Group == wire.MetadataGroup {
-		return nil, &wire.Error{Code: wire.CodeBadRequest, Detail: "it is an export of group 0, which holds the cluster: flotilla.Restore makes a cluster of an archive"}
+		return nil, &wire.Error{
+			Code:   wire.CodeBadRequest,
+			Detail: "it is an export of group 0, which holds the cluster: flotilla.Restore makes a cluster of an archive",
+		}
 	}
+
 	state := State{Index: h.Index, Term: h.Term, Membership: members, Epoch: s.cfg.Epoch()}
 	st, err := s.store.Stage(state, h.BodyLength)
 	if err != nil {

@@ -46,12 +46,14 @@ func TestSaveAndLoad(t *testing.T) {
 	if _, _, ok := s.Newest(7); ok {
 		t.Fatal("a failed snapshot is there")
 	}
+
 	for range 2 {
 		must(t, s.Save(7, at(5), writes(state)))
 	}
 	if n, bytes, ok := s.Newest(7); !ok || n.Index != 5 || bytes != int64(len(state)) {
 		t.Fatalf("%+v %d %v", n, bytes, ok)
 	}
+
 	var got []byte
 	err := s.Load(7, 5, func(r io.Reader) (err error) {
 		got, err = io.ReadAll(r)
@@ -60,6 +62,7 @@ func TestSaveAndLoad(t *testing.T) {
 	if err != nil || !bytes.Equal(got, state) {
 		t.Fatalf("%d bytes, %v", len(got), err)
 	}
+
 	must(t, s.Drop(7))
 	if err := s.Load(7, 5, func(io.Reader) error { return nil }); !errors.Is(err, ErrNotHeld) {
 		t.Fatal(err)
@@ -72,10 +75,12 @@ func TestDamagedIsSetAside(t *testing.T) {
 	for _, i := range []wire.Index{5, 9} {
 		must(t, s.Save(7, at(i), writes(bytes.Repeat([]byte{byte(i)}, 3000))))
 	}
+
 	files, err := filepath.Glob(filepath.Join(dir, "snap", "*", "*9-*.snap"))
 	if err != nil || len(files) != 1 {
 		t.Fatalf("%v %v", files, err)
 	}
+
 	raw, _ := os.ReadFile(files[0])
 	raw[len(raw)/2] ^= 4
 	must(t, os.WriteFile(files[0], raw, 0o600))
@@ -125,6 +130,7 @@ func TestExport(t *testing.T) {
 	if err != nil || len(files) != 1 {
 		t.Fatalf("%v %v", files, err)
 	}
+
 	raw, err := os.ReadFile(files[0])
 	must(t, err)
 	var got bytes.Buffer
@@ -135,11 +141,13 @@ func TestExport(t *testing.T) {
 	if _, err := s.Export(t.Context(), 7, 10, io.Discard); !errors.Is(err, ErrNotHeld) {
 		t.Fatalf("later than there is: %v", err)
 	}
+
 	left, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, err := s.Export(left, 7, 5, io.Discard); !errors.Is(err, context.Canceled) {
 		t.Fatalf("nobody waits for it: %v", err)
 	}
+
 	raw[len(raw)/2] ^= 1
 	must(t, os.WriteFile(files[0], raw, 0o600))
 	got.Reset()

@@ -44,13 +44,16 @@ func TestGarbledLeftovers(t *testing.T) {
 	for bit := range 8 * size {
 		disk, _, _ := before()
 		must(t, disk.Flip(checkpoint, bit))
-		resumes(fmt.Sprintf("bit %d of the checkpoint", bit), disk, 3*chunk) // the other slot is one older, and scanning finds the rest
+		// the other slot is one older, and scanning finds the rest
+		resumes(fmt.Sprintf("bit %d of the checkpoint", bit), disk, 3*chunk)
 	}
+
 	for n := range size {
 		disk, _, _ := before()
 		must(t, disk.Truncate(checkpoint, n))
 		resumes(fmt.Sprintf("checkpoint of %d bytes", n), disk, 0)
 	}
+
 	size = disk.Size(part)
 	rng := rand.New(rand.NewPCG(6, 7))
 	for range 500 {

@@ -47,6 +47,7 @@ func (r *Receiver) open() error {
 	if err := r.g.checkQuarantine(&r.header); err != nil {
 		return err
 	}
+
 	if st := r.g.staged; st != nil && st.header.sameContent(&r.header) {
 		offered := r.header
 		r.header = st.header // as it stands in the file: the offer's may have another epoch
@@ -56,6 +57,7 @@ func (r *Receiver) open() error {
 		}
 		r.header = offered
 	}
+
 	if err := r.s.unstage(r.g); err != nil {
 		return err
 	}
@@ -74,11 +76,13 @@ func (r *Receiver) start() (err error) {
 			return err
 		}
 	}
+
 	partPath := r.s.paths.staged(&r.header, partSuffix)
 	checkpointPath := r.s.paths.staged(&r.header, checkpointSuffix)
 	if err := errors.Join(removeIfExists(r.s.files, checkpointPath), removeIfExists(r.s.files, partPath)); err != nil {
 		return err
 	}
+
 	// Make the removal of any earlier checkpoint of this snapshot durable. After a power cut, a sealed checkpoint could otherwise reappear
 	// and vouch for the new, incomplete part.
 	if err := r.s.files.SyncDir(r.s.paths.received()); err != nil {
@@ -90,6 +94,7 @@ func (r *Receiver) start() (err error) {
 			err = errors.Join(err, removeIfExists(r.s.files, checkpointPath), removeIfExists(r.s.files, partPath))
 		}
 	}()
+
 	r.part, err = r.s.files.Create(partPath)
 	if err != nil {
 		return err
@@ -100,10 +105,12 @@ func (r *Receiver) start() (err error) {
 	if err := r.part.Sync(); err != nil {
 		return err
 	}
+
 	r.checkpointFile, err = r.s.files.Create(checkpointPath)
 	if err != nil {
 		return err
 	}
+
 	m := checkpoint{id: r.header.ID, seq: 1, state: receiving}
 	if err := writeCheckpoint(r.checkpointFile, &m); err != nil {
 		return err
@@ -125,16 +132,20 @@ func (r *Receiver) resume(st *staging) (err error) {
 			r.closeFiles()
 		}
 	}()
+
 	r.part, err = r.s.files.Open(r.s.paths.staged(&r.header, partSuffix))
 	if err != nil {
 		return err
 	}
+
 	r.checkpointFile, err = r.s.files.Open(r.s.paths.staged(&r.header, checkpointSuffix))
 	if err != nil {
 		return err
 	}
+
 	r.written = st.checkpoint.offset
-	if st.recheck || st.owner != nil { // a receiver that is taken over may have written chunks after its last checkpoint
+	// a receiver that is taken over may have written chunks after its last checkpoint
+	if st.recheck || st.owner != nil {
 		if err := r.recheck(st); err != nil {
 			return err
 		}
@@ -197,7 +208,10 @@ func (s *Store) unstage(g *group) error {
 	if st.owner != nil {
 		st.owner.closeFiles()
 	}
-	return errors.Join(removeIfExists(s.files, s.paths.staged(&st.header, checkpointSuffix)), removeIfExists(s.files, s.paths.staged(&st.header, partSuffix)))
+	return errors.Join(
+		removeIfExists(s.files, s.paths.staged(&st.header, checkpointSuffix)),
+		removeIfExists(s.files, s.paths.staged(&st.header, partSuffix)),
+	)
 }
 
 // corruptionRecord records the corrupt transfers of one snapshot.
@@ -241,7 +255,9 @@ func (g *group) checkQuarantine(h *Header) error {
 
 // clearCorruptions forgets the corrupt transfers of h.
 func (g *group) clearCorruptions(h *Header) {
-	g.corruptions = slices.DeleteFunc(g.corruptions, func(s corruptionRecord) bool { return s.id == h.ID })
+	g.corruptions = slices.DeleteFunc(g.corruptions, func(s corruptionRecord) bool {
+		return s.id == h.ID
+	})
 }
 
 // verify reads a file of h to its end.

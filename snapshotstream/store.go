@@ -56,10 +56,11 @@ type group struct {
 	// latest is the newest reference, and sent the one that a transfer has last read a chunk of. Both may be nil, and need no lock.
 	latest, sent atomic.Pointer[reference]
 
-	mu          sync.Mutex        // guards everything below and the group's files
-	stored      []*storedSnapshot // newest first
-	staged      *staging
-	creating    *draft             // of the one Writer; Drop clears it, which invalidates that Writer
+	mu     sync.Mutex        // guards everything below and the group's files
+	stored []*storedSnapshot // newest first
+	staged *staging
+	// of the one Writer; Drop clears it, which invalidates that Writer
+	creating    *draft
 	corruptions []corruptionRecord // oldest first
 }
 
@@ -74,8 +75,10 @@ type storedSnapshot struct {
 func Open(cfg Config) (*Store, error) {
 	cfg.ChunkSize = cmp.Or(cfg.ChunkSize, DefaultChunk)
 	if cfg.ChunkSize < MinChunk || cfg.ChunkSize > MaxChunk {
-		return nil, fmt.Errorf("open snapshots in %s: %w: chunk size %d, it has to be %d to %d", cfg.Dir, ErrHeader, cfg.ChunkSize, MinChunk, MaxChunk)
+		return nil, fmt.Errorf("open snapshots in %s: %w: chunk size %d, it has to be %d to %d",
+			cfg.Dir, ErrHeader, cfg.ChunkSize, MinChunk, MaxChunk)
 	}
+
 	cfg.ReserveBytes = cmp.Or(cfg.ReserveBytes, defaultReserveBytes)
 	if cfg.Files == nil {
 		cfg.Files = osFiles{}
@@ -86,7 +89,13 @@ func Open(cfg Config) (*Store, error) {
 	if cfg.Free == nil {
 		cfg.Free = fileutil.FreeSpace
 	}
-	s := &Store{cfg: cfg, files: cfg.Files, paths: layout{cfg.Dir}, groups: map[wire.GroupID]*group{}}
+
+	s := &Store{
+		cfg:    cfg,
+		files:  cfg.Files,
+		paths:  layout{cfg.Dir},
+		groups: map[wire.GroupID]*group{},
+	}
 	if err := s.recover(); err != nil {
 		return nil, fmt.Errorf("open snapshots in %s: %w", cfg.Dir, err)
 	}
@@ -103,14 +112,17 @@ func (s *Store) recover() error {
 	if err := s.files.SyncDir(s.cfg.Dir); err != nil {
 		return err
 	}
+
 	before, err := scanDir(s.files, s.paths)
 	if err != nil {
 		return err
 	}
+
 	s.recovered = plan(&before, s.paths)
 	if err := execute(s.files, s.recovered); err != nil {
 		return err
 	}
+
 	after, err := scanDir(s.files, s.paths)
 	if err != nil {
 		return err
@@ -118,11 +130,16 @@ func (s *Store) recover() error {
 	if left := plan(&after, s.paths); len(left) > 0 {
 		return fmt.Errorf("leftovers stay: %v", left)
 	}
+
 	for _, f := range after.snaps {
 		s.addSnapshot(s.group(f.Group), f.Header)
 	}
 	for _, f := range after.staged {
-		s.group(f.header.Group).staged = &staging{header: f.header, checkpoint: f.checkpoint, recheck: true}
+		s.group(f.header.Group).staged = &staging{
+			header:     f.header,
+			checkpoint: f.checkpoint,
+			recheck:    true,
+		}
 	}
 	return nil
 }
@@ -177,7 +194,8 @@ func (s *Store) Newest(id wire.GroupID) (Header, bool) {
 // Drop removes all files of a group whose replica leaves this node. Its Writer and Receiver fail with ErrTakenOver. Open
 // snapshots stay readable.
 func (s *Store) Drop(id wire.GroupID) error {
-	if s.lookupGroup(id) == nil { // Drop precedes the creation of each replica, which should not allocate a record
+	// Drop precedes the creation of each replica, which should not allocate a record
+	if s.lookupGroup(id) == nil {
 		if _, err := s.files.List(s.paths.group(id)); errors.Is(err, fs.ErrNotExist) {
 			return nil
 		}
@@ -199,6 +217,7 @@ func (s *Store) drop(g *group) error {
 	if err := s.unstage(g); err != nil {
 		return err
 	}
+
 	names, err := s.files.List(s.paths.group(g.id))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -206,6 +225,7 @@ func (s *Store) drop(g *group) error {
 	if err != nil {
 		return err
 	}
+
 	for _, name := range names {
 		if err := removeIfExists(s.files, filepath.Join(s.paths.group(g.id), name)); err != nil {
 			return err
@@ -255,16 +275,19 @@ func (s *Store) SetAside(h Header) error {
 	if i < 0 || g.stored[i].header.ID != h.ID {
 		return fmt.Errorf("set snapshot %s of group %d aside: %w", h.ID, h.Group, ErrNotHeld)
 	}
+
 	names, err := s.files.List(s.paths.group(h.Group))
 	if err != nil {
 		return err
 	}
+
 	var earlier []Listed
 	for _, name := range names {
 		if filepath.Ext(name) == filepath.Ext(badSuffix) {
 			earlier = append(earlier, Listed{Group: h.Group, Path: filepath.Join(s.paths.group(h.Group), name)})
 		}
 	}
+
 	damaged := Listed{Group: h.Group, Path: s.paths.file(&h, snapSuffix), Err: ErrCorrupt}
 	if err := execute(s.files, planSetAside(damaged, earlier)); err != nil {
 		return err
@@ -302,7 +325,9 @@ func (g *group) checkIsNewer(h *State) error {
 // addSnapshot records a published snapshot and prunes old ones. The caller holds the group's lock.
 func (s *Store) addSnapshot(g *group, h Header) {
 	g.stored = append(g.stored, &storedSnapshot{header: h})
-	slices.SortFunc(g.stored, func(a, b *storedSnapshot) int { return newerFirst(&a.header, &b.header) })
+	slices.SortFunc(g.stored, func(a, b *storedSnapshot) int {
+		return newerFirst(&a.header, &b.header)
+	})
 	g.updateNewest()
 	s.prune(g, Kept)
 }
@@ -321,7 +346,8 @@ func (s *Store) Trim(id wire.GroupID, minIndex wire.Index) {
 // transfer can find it again. A removal that fails is retried by the next call.
 func (s *Store) prune(g *group, keep int) {
 	var referred wire.Index
-	if r := g.latest.Load(); r != nil && !r.source.Lapsed() { // its machine may have lost the state, and need an older one
+	// its machine may have lost the state, and need an older one
+	if r := g.latest.Load(); r != nil && !r.source.Lapsed() {
 		referred = r.state.Index
 	}
 	for i := len(g.stored) - 1; i >= 0; i-- {

@@ -24,7 +24,13 @@ const chunk = snapshotstream.MinChunk
 func stateAt(g wire.GroupID, i wire.Index) snapshotstream.State {
 	return snapshotstream.State{
 		Group: g, Index: i, Term: 3, Epoch: 8,
-		Membership: wire.Membership{Index: 2, Voters: []wire.NodeID{1, 2}, Learners: []wire.NodeID{9}, Outgoing: []wire.NodeID{2, 3}, Demoted: []wire.NodeID{3}},
+		Membership: wire.Membership{
+			Index:    2,
+			Voters:   []wire.NodeID{1, 2},
+			Learners: []wire.NodeID{9},
+			Outgoing: []wire.NodeID{2, 3},
+			Demoted:  []wire.NodeID{3},
+		},
 	}
 }
 
@@ -160,10 +166,12 @@ func checkStore(s *snapshotstream.Store, disk *snapshottest.Disk, g wire.GroupID
 		}
 		want[fmt.Sprintf("/snap/%d/%020d-%020d.snap", g, h.Index, h.Term)] = true
 	}
+
 	if h, _, ok := s.Staged(g); ok {
 		want[fmt.Sprintf("/recv/%d-%s.part", g, h.ID)] = true
 		want[fmt.Sprintf("/recv/%d-%s.mark", g, h.ID)] = true
 	}
+
 	for _, path := range disk.Paths() {
 		if !want[path] {
 			return fmt.Errorf("%s is left over", path)
@@ -184,6 +192,7 @@ func TestMakeAndRead(t *testing.T) {
 			t.Fatalf("newest is %+v", h)
 		}
 	}
+
 	if got := indexes(s, 4); !slices.Equal(got, []wire.Index{9, 8}) {
 		t.Errorf("kept %v, want the newest two", got)
 	}
@@ -193,6 +202,7 @@ func TestMakeAndRead(t *testing.T) {
 	if _, ok := s.Newest(5); ok {
 		t.Error("a group without a snapshot has one")
 	}
+
 	if _, err := s.Create(stateAt(4, 9)); !errors.Is(err, snapshotstream.ErrHeld) {
 		t.Errorf("the same again: %v", err)
 	}
@@ -214,6 +224,7 @@ func TestOneIsMadeAtATime(t *testing.T) {
 	if _, err := s.Create(stateAt(4, 11)); !errors.Is(err, snapshotstream.ErrBusy) {
 		t.Errorf("a second one: %v", err)
 	}
+
 	mustMake(t, s, 5, 11, 10) // another group does not wait
 	testenv.NoError(t, errors.Join(w.Abort(), w.Abort()))
 	mustMake(t, s, 4, 11, 10)
@@ -224,7 +235,9 @@ func TestOneIsMadeAtATime(t *testing.T) {
 	if _, err := w.Commit(); !errors.Is(err, snapshotstream.ErrOvertaken) {
 		t.Errorf("made while a newer one came: %v", err)
 	}
-	testenv.NoError(t, errors.Join(s.Drop(5), checkStore(s, disk, 4, func(i wire.Index) int { return map[wire.Index]int{11: 10, 20: 100}[i] })))
+	testenv.NoError(t, errors.Join(s.Drop(5), checkStore(s, disk, 4, func(i wire.Index) int {
+		return map[wire.Index]int{11: 10, 20: 100}[i]
+	})))
 }
 
 // Two nodes whose machines write equal bytes make the same snapshot, whatever their epochs.
@@ -256,10 +269,12 @@ func TestSecondSnapshotDuringInstall(t *testing.T) {
 	if got := indexes(s, 4); !slices.Equal(got, []wire.Index{13, 12, 10}) {
 		t.Errorf("held %v: the newest two and the one that is read", got)
 	}
+
 	rest, err := io.ReadAll(body)
 	if err != nil || !bytes.Equal(append(head, rest...), bodyOf(10, 20*chunk)) {
 		t.Errorf("the first one reads %d bytes: %v", len(head)+len(rest), err)
 	}
+
 	testenv.NoError(t, x.Close())
 	err = checkStore(s, disk, 4, func(wire.Index) int { return 5 * chunk })
 	if err != nil || len(s.List(4)) != 2 {
@@ -298,6 +313,7 @@ func TestDropEndsWhatIsUnderWay(t *testing.T) {
 	if paths := disk.Paths(); len(paths) != 0 {
 		t.Errorf("left: %v", paths)
 	}
+
 	again, err := s.Create(stateAt(4, 11)) // the group comes back
 	must(t, err)
 	if _, err := w.Commit(); !errors.Is(err, snapshotstream.ErrTakenOver) {
@@ -306,6 +322,7 @@ func TestDropEndsWhatIsUnderWay(t *testing.T) {
 	if err := feedChunks(r, x, 1); !errors.Is(err, snapshotstream.ErrTakenOver) {
 		t.Errorf("chunk of the former replica: %v", err)
 	}
+
 	testenv.NoError(t, r.Close())
 	if _, err := again.Commit(); err != nil {
 		t.Error(err)
@@ -328,20 +345,25 @@ func TestDamagedSnapshots(t *testing.T) {
 		if _, err := read(s, h); !errors.Is(err, snapshotstream.ErrCorrupt) {
 			t.Errorf("%s: read with %v", name, err)
 		}
+
 		restarted := open(t, disk)
 		if name == "body" { // that a start does not read
 			testenv.NoError(t, restarted.SetAside(h))
 			if err := restarted.SetAside(h); !errors.Is(err, snapshotstream.ErrNotHeld) {
 				t.Errorf("twice: %v", err)
 			}
-		} else if steps := restarted.Recovered(); len(steps) != 1 || steps[0].Kind != snapshotstream.StepSetAside || !errors.Is(steps[0].Err, snapshotstream.ErrCorrupt) {
+		} else if steps := restarted.Recovered(); len(steps) != 1 ||
+			steps[0].Kind != snapshotstream.StepSetAside ||
+			!errors.Is(steps[0].Err, snapshotstream.ErrCorrupt) {
 			t.Errorf("%s: the start did %v", name, steps)
 		}
+
 		got := indexes(restarted, 4)
 		if !slices.Equal(got, []wire.Index{10}) || disk.Size(strings.TrimSuffix(path, "snap")+"snap.bad") < 0 {
 			t.Errorf("%s: held %v, files %v", name, got, disk.Paths())
 		}
-		if _, err := receive(restarted, source(t, 4, 11, 5*chunk)); err != nil { // repaired from a peer
+		// repaired from a peer
+		if _, err := receive(restarted, source(t, 4, 11, 5*chunk)); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
@@ -355,6 +377,7 @@ func TestNoSpaceToMake(t *testing.T) {
 	if _, err := s.Create(stateAt(4, 11)); !errors.As(err, &low) {
 		t.Errorf("no space to begin: %v", err)
 	}
+
 	disk.Limit(8000)
 	w, err := s.Create(stateAt(4, 11))
 	must(t, err)
@@ -384,7 +407,10 @@ func TestSmallSnapshotUsesTheReserve(t *testing.T) {
 func TestAdmitRefusesATransfer(t *testing.T) {
 	disk := snapshottest.NewDisk()
 	s, err := snapshotstream.Open(snapshotstream.Config{
-		Dir: "/", Files: disk, Free: disk.Free, Admit: func(snapshotstream.Header) error { return &fileutil.LowSpaceError{} },
+		Dir:   "/",
+		Files: disk,
+		Free:  disk.Free,
+		Admit: func(snapshotstream.Header) error { return &fileutil.LowSpaceError{} },
 	})
 	must(t, err)
 	_, err = s.Accept(source(t, 5, 12, chunk).Header())

@@ -37,9 +37,13 @@ func (p *Plan) CheckSelf(self wire.NodeID, advertise string) error {
 	case !listed:
 		return &ConfigError{Text: fmt.Sprintf("node %d is not in the initial cluster %s", self, ListText(p.Nodes))}
 	case advertise != "" && advertise != addr:
-		return &ConfigError{Text: fmt.Sprintf("the initial cluster has node %d at %s, but it advertises %s", self, addr, advertise)}
+		return &ConfigError{
+			Text: fmt.Sprintf("the initial cluster has node %d at %s, but it advertises %s", self, addr, advertise),
+		}
 	case host == "" || ip.IsUnspecified():
-		return &ConfigError{Text: fmt.Sprintf("other nodes cannot connect to %s: advertise an address of this machine", addr)}
+		return &ConfigError{
+			Text: fmt.Sprintf("other nodes cannot connect to %s: advertise an address of this machine", addr),
+		}
 	}
 	return nil
 }

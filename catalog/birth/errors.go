@@ -8,8 +8,10 @@ import (
 )
 
 // ErrNotBorn says that the data directory is empty and the configuration neither bootstraps nor joins a cluster.
-var ErrNotBorn = errors.New("the data directory is empty: to start a new cluster, bootstrap it or give an initial cluster; to " +
-	"enter an existing one, also after a lost disk, join it")
+var ErrNotBorn = errors.New(
+	"the data directory is empty: to start a new cluster, bootstrap it or give an initial cluster; to " +
+		"enter an existing one, also after a lost disk, join it",
+)
 
 // ConfigError is one error in a configuration, found without reading the data directory.
 type ConfigError struct{ Text string }

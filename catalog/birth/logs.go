@@ -24,13 +24,20 @@ func CreateLogs(store Logs, self wire.NodeID, groups []catalog.Group) error {
 		if touched(old) {
 			return &UnsafeError{
 				What: fmt.Sprintf("the log of group %d is not empty, but the catalog is", old.Group),
-				Next: "catalog.db was lost: restore it from this same disk, never from an older copy; " + lostNodeAdvice,
+				Next: "catalog.db was lost: restore it from this same disk, never from an older copy; " +
+					lostNodeAdvice,
 			}
 		}
 	}
+
 	for _, g := range groups {
 		if g.Origin.Contains(self) {
-			create = append(create, wire.LogUpdate{Group: g.ID, Create: true, SetMembership: true, Membership: g.Origin})
+			create = append(create, wire.LogUpdate{
+				Group:         g.ID,
+				Create:        true,
+				SetMembership: true,
+				Membership:    g.Origin,
+			})
 		}
 	}
 	return replaceLogs(store, create)

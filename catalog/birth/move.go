@@ -36,6 +36,7 @@ func (g *Given) Move(view *catalog.View, ca *x509.Certificate, logs Logs, dir, l
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
+
 	self, _ := view.Topology.Find(view.Identity.NodeID)
 	listed := g.Nodes[self.ID]
 	plan := Plan{Name: view.Identity.ClusterName, Authority: ca, Nodes: g.Nodes}
@@ -44,6 +45,7 @@ func (g *Given) Move(view *catalog.View, ca *x509.Certificate, logs Logs, dir, l
 	if string(last) == ListText(g.Nodes) || plan.ClusterID() == view.Identity.ClusterID && !back {
 		return nil, (&Given{Advertise: g.Advertise}).Check(view)
 	}
+
 	// If the cluster has never run, a list that differs may be the correction of a first list that gave it a wrong id.
 	if !namesMembers(g.Nodes, &view.Topology) || Untouched(logs) {
 		return nil, errors.Join(g.CheckList(view, ca, logs), (&Given{Advertise: g.Advertise}).Check(view))
@@ -54,7 +56,11 @@ func (g *Given) Move(view *catalog.View, ca *x509.Certificate, logs Logs, dir, l
 		}
 		if g.Advertise == "" && Elsewhere(listen, listed) {
 			return nil, &ConfigError{Text: fmt.Sprintf(
-				"the list moves node %d to %s, but it listens on %s: listen there, or advertise that address", self.ID, listed, listen)}
+				"the list moves node %d to %s, but it listens on %s: listen there, or advertise that address",
+				self.ID,
+				listed,
+				listen,
+			)}
 		}
 	}
 	return &Move{dir: dir, nodes: g.Nodes, before: view}, nil
@@ -95,7 +101,9 @@ func (m *Move) Announce(ctx context.Context, meta Meta) error {
 	if c.Addr == was.Addr {
 		return nil
 	}
-	result, err := proposeUntilDone(ctx, func(ctx context.Context) ([]byte, error) { return meta.ProposeMeta(ctx, c.Append(nil)) })
+	result, err := proposeUntilDone(ctx, func(ctx context.Context) ([]byte, error) {
+		return meta.ProposeMeta(ctx, c.Append(nil))
+	})
 	if result.Outcome.Refused() {
 		return fmt.Errorf("move node %d to %s: %s", c.ID, c.Addr, result.Outcome)
 	}

@@ -40,7 +40,12 @@ type Plan struct {
 // Of returns the initial catalog of node self. Only the Identity differs between nodes; its Generation is random.
 func (p *Plan) Of(self wire.NodeID) catalog.Birth {
 	b := catalog.Birth{
-		Identity: catalog.Identity{ClusterID: p.ClusterID(), ClusterName: p.Name, NodeID: self, Generation: NewGeneration()},
+		Identity: catalog.Identity{
+			ClusterID:   p.ClusterID(),
+			ClusterName: p.Name,
+			NodeID:      self,
+			Generation:  NewGeneration(),
+		},
 		Settings: catalog.Settings{Groups: uint64(p.Groups), Replication: uint64(p.Replication)},
 		Topology: catalog.Topology{Version: 1},
 		Groups:   p.place(),
@@ -80,7 +85,8 @@ func (p *Plan) ClusterID() wire.ClusterID {
 func (p *Plan) clusterID(kind ...[]byte) wire.ClusterID {
 	h := sha256.New()
 	for _, part := range append(kind, []byte(p.Name), []byte(ListText(p.Nodes)), p.Authority.RawSubjectPublicKeyInfo) {
-		h.Write(binary.BigEndian.AppendUint64(nil, uint64(len(part)))) // keeps one part from running into the next
+		// keeps one part from running into the next
+		h.Write(binary.BigEndian.AppendUint64(nil, uint64(len(part))))
 		h.Write(part)
 	}
 	return wire.ClusterID(h.Sum(nil)[:16])
@@ -119,7 +125,11 @@ func (p *Plan) place() []catalog.Group {
 func (p *Plan) meta() catalog.Group {
 	nodes := p.ids()
 	voters := min(len(nodes), metaVoters)
-	return catalog.Group{ID: wire.MetadataGroup, Voters: nodes[:voters:voters], Learners: nodes[voters:]}.Founded()
+	return catalog.Group{
+		ID:       wire.MetadataGroup,
+		Voters:   nodes[:voters:voters],
+		Learners: nodes[voters:],
+	}.Founded()
 }
 
 // voters are Replication nodes, or all there are, from the n-th on.

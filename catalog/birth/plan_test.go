@@ -85,7 +85,9 @@ func TestClusterID(t *testing.T) {
 // TestPlacement: group 0 is everywhere with at most five voters, data groups have Replication voters and are spread
 // evenly.
 func TestPlacement(t *testing.T) {
-	for _, tc := range []struct{ nodes, groups, replication int }{{1, 4, 3}, {3, 4, 3}, {5, 10, 3}, {7, 64, 3}, {64, 1000, 5}} {
+	for _, tc := range []struct{ nodes, groups, replication int }{
+		{1, 4, 3}, {3, 4, 3}, {5, 10, 3}, {7, 64, 3}, {64, 1000, 5},
+	} {
 		p := planOf(t)
 		p.Nodes = map[wire.NodeID]string{}
 		p.Groups = tc.groups
@@ -93,11 +95,13 @@ func TestPlacement(t *testing.T) {
 		for id := range tc.nodes {
 			p.Nodes[wire.NodeID(id+1)] = "a"
 		}
+
 		groups := p.Of(1).Groups
 		meta := groups[0]
 		if len(meta.Voters) != min(5, tc.nodes) || len(meta.Voters)+len(meta.Learners) != tc.nodes {
 			t.Errorf("%+v: group 0 is %+v", tc, meta)
 		}
+
 		load := make([]int, tc.nodes)
 		for _, g := range groups[1:] {
 			if len(g.Voters) != min(tc.replication, tc.nodes) || !slices.IsSorted(g.Voters) {
@@ -171,12 +175,14 @@ func TestCreateLogs(t *testing.T) {
 	if err := CreateLogs(store, 10, groups); err != nil || store.commits != 1 {
 		t.Fatalf("first birth: %v after %d commits, want one", err, store.commits)
 	}
+
 	for _, g := range groups {
 		_, here := store.groups[g.ID]
 		if member := slices.Contains(slices.Concat(g.Voters, g.Learners), 10); here != member {
 			t.Errorf("group %d: a log here %v, a member %v", g.ID, here, member)
 		}
 	}
+
 	p.Groups = 2 // the operator has changed the list
 	if err := CreateLogs(store, 10, p.Of(10).Groups); err != nil {
 		t.Fatalf("second birth: %v", err)
@@ -184,6 +190,7 @@ func TestCreateLogs(t *testing.T) {
 	if _, stale := store.groups[4]; stale {
 		t.Error("a log of the birth cut short is still there")
 	}
+
 	voted := store.groups[0]
 	voted.HardState.Term = 3
 	store.groups[0] = voted
@@ -191,6 +198,7 @@ func TestCreateLogs(t *testing.T) {
 	if err := CreateLogs(store, 10, groups); !errors.As(err, &unsafe) {
 		t.Fatalf("birth over a log that has voted: %v, want *UnsafeError", err)
 	}
+
 	delete(store.groups, 0)
 	if err := CheckLogs(store, 10); !errors.As(err, &unsafe) {
 		t.Fatalf("restart without a log: %v, want *UnsafeError", err)
@@ -201,7 +209,13 @@ func TestCreateLogs(t *testing.T) {
 func TestRemovedNodeCannotStart(t *testing.T) {
 	p := planOf(t)
 	b := p.Of(1)
-	view := &catalog.View{Born: true, Identity: b.Identity, Settings: b.Settings, Topology: b.Topology, Groups: b.Groups}
+	view := &catalog.View{
+		Born:     true,
+		Identity: b.Identity,
+		Settings: b.Settings,
+		Topology: b.Topology,
+		Groups:   b.Groups,
+	}
 	if err := (&Given{}).Check(view); err != nil {
 		t.Fatalf("a silent restart: %v", err)
 	}

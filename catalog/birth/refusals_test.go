@@ -18,6 +18,7 @@ func TestRefusalsCountOnlyFromAMajority(t *testing.T) {
 		}
 		five.Topology.Nodes = append(five.Topology.Nodes, n)
 	}
+
 	two := &catalog.View{}
 	two.Topology.Nodes = five.Topology.Nodes[:2]
 	for _, c := range []struct {

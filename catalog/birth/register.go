@@ -28,10 +28,18 @@ type Meta interface {
 func Register(ctx context.Context, meta Meta, httpAddr, version string) error {
 	identity := meta.View().Identity
 	self, _ := meta.View().Topology.Find(identity.NodeID)
-	if self.Generation == identity.Generation && self.HTTP == httpAddr && self.Registered() == meta.View().VersionToRegister(version) {
+	if self.Generation == identity.Generation &&
+		self.HTTP == httpAddr &&
+		self.Registered() == meta.View().VersionToRegister(version) {
 		return nil
 	}
-	c := catalog.RegisterNode{ID: identity.NodeID, Generation: identity.Generation, Addr: self.Addr, HTTP: httpAddr}
+
+	c := catalog.RegisterNode{
+		ID:         identity.NodeID,
+		Generation: identity.Generation,
+		Addr:       self.Addr,
+		HTTP:       httpAddr,
+	}
 	result, err := proposeUntilDone(ctx, func(ctx context.Context) ([]byte, error) {
 		// RegisterNode writes the address too, and the node may have been moved while it was down. Listing a known node changes nothing,
 		// but once that is applied here, the view has the present address.

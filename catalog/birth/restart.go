@@ -23,7 +23,13 @@ type Given struct {
 
 // Plan returns the cluster that g bootstraps. With Bootstrap, the only node's address is Advertise, or else listen.
 func (g *Given) Plan(ca *x509.Certificate, listen string) *Plan {
-	p := &Plan{Name: g.Cluster, Authority: ca, Nodes: g.Nodes, Groups: g.Groups, Replication: g.Replication}
+	p := &Plan{
+		Name:        g.Cluster,
+		Authority:   ca,
+		Nodes:       g.Nodes,
+		Groups:      g.Groups,
+		Replication: g.Replication,
+	}
 	if g.Bootstrap {
 		p.Nodes = map[wire.NodeID]string{g.Node: cmp.Or(g.Advertise, listen)}
 	}
@@ -36,21 +42,32 @@ func (g *Given) Check(view *catalog.View) error {
 	var errs []error
 	compare := func(isSet bool, setting, given, have, next string) {
 		if isSet && given != have {
-			errs = append(errs, &ContradictionError{Setting: setting, Given: given, Have: have, Next: next})
+			errs = append(errs, &ContradictionError{
+				Setting: setting,
+				Given:   given,
+				Have:    have,
+				Next:    next,
+			})
 		}
 	}
 	self, _ := view.Topology.Find(view.Identity.NodeID)
 	if self.State == catalog.NodeRemoved {
 		return ErrRemoved
 	}
+
 	const fixed = "it cannot change after the cluster's first start: leave it out"
 	compare(g.Node != wire.NoNode, "node-id", g.Node.String(), view.Identity.NodeID.String(),
 		"this directory belongs to another node: correct the id, or choose another directory")
 	compare(g.Cluster != "", "cluster", g.Cluster, view.Identity.ClusterName,
 		"this directory belongs to another cluster: correct the name, or choose another directory")
 	compare(g.Groups != 0, "groups", strconv.Itoa(g.Groups), strconv.FormatUint(view.Settings.Groups, 10), fixed)
-	compare(g.Replication != 0 && uint64(g.Replication) != view.Replication(), "replication", strconv.Itoa(g.Replication), strconv.FormatUint(view.Settings.Replication, 10),
-		fixed+"; to change the replication of a running cluster, use: flotilla cluster set replication N")
+	compare(
+		g.Replication != 0 && uint64(g.Replication) != view.Replication(),
+		"replication",
+		strconv.Itoa(g.Replication),
+		strconv.FormatUint(view.Settings.Replication, 10),
+		fixed+"; to change the replication of a running cluster, use: flotilla cluster set replication N",
+	)
 	// If the list has the advertised address too, Move checks it.
 	compare(g.Advertise != "" && g.Advertise != g.Nodes[self.ID], "advertise", g.Advertise, self.Addr,
 		"the other nodes dial the registered address: start the node there again; if the nodes have moved, give each the new list as its initial cluster; "+
@@ -71,6 +88,7 @@ func (g *Given) CheckList(view *catalog.View, ca *x509.Certificate, logs Logs) e
 	if len(plan.Nodes) == 0 || plan.ClusterID() == view.Identity.ClusterID {
 		return nil
 	}
+
 	have := map[wire.NodeID]string{}
 	for _, n := range view.Topology.Nodes {
 		have[n.ID] = n.Addr
@@ -78,9 +96,16 @@ func (g *Given) CheckList(view *catalog.View, ca *x509.Certificate, logs Logs) e
 	if maps.Equal(have, plan.Nodes) {
 		return nil
 	}
+
 	next := "the initial cluster cannot change the members after the first start: leave it out, or choose another directory for another cluster"
 	if Untouched(logs) {
 		next = "leave out the initial cluster; if the first list was wrong, remove this directory, which has no data yet, and start again with the right list"
 	}
-	return &ContradictionError{Setting: setting, Given: ListText(plan.Nodes), Have: ListText(have), Next: next}
+
+	return &ContradictionError{
+		Setting: setting,
+		Given:   ListText(plan.Nodes),
+		Have:    ListText(have),
+		Next:    next,
+	}
 }

@@ -46,7 +46,12 @@ func IsRestored(v *catalog.View) bool { return v.Routing.Version >= versionMargi
 //
 // Package property says what it takes from the old cluster. Deleted groups stay deleted, because clients may remember their ids.
 func (r *Refounding) Of(self wire.NodeID) (catalog.Identity, catalog.View) {
-	id := catalog.Identity{ClusterID: r.ClusterID(), ClusterName: r.Name, NodeID: self, Generation: NewGeneration()}
+	id := catalog.Identity{
+		ClusterID:   r.ClusterID(),
+		ClusterName: r.Name,
+		NodeID:      self,
+		Generation:  NewGeneration(),
+	}
 	v := catalog.View{
 		Groups: r.Groups(), Epoch: r.Epoch,
 		// Both rise, for clients that remember the other ones.
@@ -82,12 +87,20 @@ func (r *Refounding) Groups() []catalog.Group {
 	out := []catalog.Group{plan.meta()}
 	meta, _ := r.Old.FindGroup(wire.MetadataGroup)
 	property.Cluster.Carry(property.WholeCluster, &out[0], &meta, nil)
-	for _, f := range meta.Recovery.Forks { // the ids stay skipped, but the nodes and the log are new
-		out[0].Recovery.Forks = append(out[0].Recovery.Forks, catalog.Fork{FirstSkipped: f.FirstSkipped, FirstFree: f.FirstFree})
+	// the ids stay skipped, but the nodes and the log are new
+	for _, f := range meta.Recovery.Forks {
+		out[0].Recovery.Forks = append(out[0].Recovery.Forks, catalog.Fork{
+			FirstSkipped: f.FirstSkipped,
+			FirstFree:    f.FirstFree,
+		})
 	}
 	if r.Old.Level() >= level.Version05 {
-		out[0].Missing = catalog.WithMissing(meta.Missing, slices.Concat(carry.ClusterMissing(property.WholeCluster, r.Old), r.Missing)...)
+		out[0].Missing = catalog.WithMissing(
+			meta.Missing,
+			slices.Concat(carry.ClusterMissing(property.WholeCluster, r.Old), r.Missing)...,
+		)
 	}
+
 	if r.Old.Upgraded && r.Old.ReplaceAfter() == 0 { // or the default of a new cluster would apply
 		out[0].Wishes.ReplaceAfter = catalog.Never
 	}
@@ -143,8 +156,13 @@ func beginsAfter(b Base, members wire.Membership) []wire.LogUpdate {
 	return []wire.LogUpdate{
 		{Group: b.Group, Create: true, SetMembership: true},
 		{
-			Group: b.Group, SetHardState: true, HardState: wire.HardState{Term: b.Term, Commit: b.Index}, ResetTo: b.Index, ResetTerm: b.Term,
-			SetMembership: true, Membership: members,
+			Group:         b.Group,
+			SetHardState:  true,
+			HardState:     wire.HardState{Term: b.Term, Commit: b.Index},
+			ResetTo:       b.Index,
+			ResetTerm:     b.Term,
+			SetMembership: true,
+			Membership:    members,
 		},
 	}
 }

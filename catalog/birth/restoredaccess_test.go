@@ -15,7 +15,11 @@ func TestRestoredKeyspaceKeepsItsAccess(t *testing.T) {
 }
 
 func TestRestoredClusterKeepsItsRevocations(t *testing.T) {
-	want := catalog.Access{Revoked: []catalog.Revocation{{Kind: catalog.RevokedSerial, Name: "1"}}, Former: []string{"a"}, RevokedNames: []string{"page"}}
+	want := catalog.Access{
+		Revoked:      []catalog.Revocation{{Kind: catalog.RevokedSerial, Name: "1"}},
+		Former:       []string{"a"},
+		RevokedNames: []string{"page"},
+	}
 	r := Refounding{Old: &catalog.View{Groups: []catalog.Group{{Access: want}}}}
 	if got := r.Groups()[0].Access; !got.Equal(want) {
 		t.Errorf("restored as %+v", got)

@@ -78,19 +78,25 @@ func CheckSplit(dir string) error {
 
 func splitError(dir, text string) error {
 	path := filepath.Join(dir, splitFile)
-	kept := fmt.Sprintf("its data is kept, and `flotilla offline save` exports it; if that cluster is given up for good, stop all its nodes and remove %s", path)
+	kept := fmt.Sprintf("its data is kept, and `flotilla offline save` exports it; if that cluster is given up for good, stop all its nodes and remove %s",
+		path)
 	if reporter, found := strings.CutSuffix(text, shutOutSuffix); found {
-		return fmt.Errorf("%w: %.100s reports that the cluster was recovered without it; %s", ErrRemoved, reporter, kept)
+		return fmt.Errorf("%w: %.100s reports that the cluster was recovered without it; %s",
+			ErrRemoved, reporter, kept)
 	}
 	if reporter, found := strings.CutSuffix(text, removedSuffix); found {
 		return fmt.Errorf("%w, as reported by %.100s; %s", ErrRemoved, reporter, kept)
 	}
 	if text == "" {
-		return fmt.Errorf("%w, or has founded a second one: the reason is only in the log, because the disk was full; %s", ErrRemoved, kept)
+		return fmt.Errorf("%w, or has founded a second one: the reason is only in the log, because the disk was full; %s",
+			ErrRemoved, kept)
 	}
+
 	return &UnsafeError{
-		What: fmt.Sprintf("this directory has founded a second cluster, while %.100s counts this node as a member of the first", text),
+		What: fmt.Sprintf("this directory has founded a second cluster, while %.100s counts this node as a member of the first",
+			text),
 		Next: fmt.Sprintf("after a lost disk, move the contents of %s away and start with join instead of bootstrap; "+
-			"`flotilla offline save` exports what was written here; to keep this cluster instead, stop all nodes of the first and remove %s", dir, path),
+			"`flotilla offline save` exports what was written here; to keep this cluster instead, stop all nodes of the first and remove %s",
+			dir, path),
 	}
 }

@@ -82,6 +82,7 @@ func StartOver(dir string, paths ...string) (self string, members []string, err 
 		return "", nil, fmt.Errorf("start over in %s: the file %s lists no member to join: "+
 			"put this node's address on line 1 and a member's on each further line", dir, markerFile)
 	}
+
 	for _, p := range paths {
 		if err := removeContents(p); err != nil {
 			return "", nil, fmt.Errorf("start over in %s: %w", dir, err)

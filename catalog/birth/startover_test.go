@@ -33,8 +33,12 @@ func TestStartOver(t *testing.T) {
 	if self != "" || members != nil || err != nil || !there() {
 		t.Fatalf("not marked: %q %v %v", self, members, err)
 	}
+
 	view := &catalog.View{Identity: catalog.Identity{NodeID: 2}, Topology: catalog.Topology{Nodes: []catalog.Node{
-		{ID: 1, Addr: "a:1"}, {ID: 2, Addr: "b:1"}, {ID: 3, Addr: "c:1", State: catalog.NodeRemoved}, {ID: 4, Addr: "d:1"},
+		{ID: 1, Addr: "a:1"},
+		{ID: 2, Addr: "b:1"},
+		{ID: 3, Addr: "c:1", State: catalog.NodeRemoved},
+		{ID: 4, Addr: "d:1"},
 	}}}
 	must(t, MarkSuperseded(dir, view))
 	for range 2 {
@@ -44,12 +48,14 @@ func TestStartOver(t *testing.T) {
 		}
 		fill()
 	}
+
 	for range 2 {
 		must(t, Unmark(dir))
 	}
 	if _, members, err := StartOver(dir, catalogPath, logPath); members != nil || err != nil || !there() {
 		t.Fatalf("unmarked: %v %v", members, err)
 	}
+
 	must(t, os.WriteFile(filepath.Join(dir, markerFile), []byte("b:1\n"), 0o600))
 	if _, _, err := StartOver(dir, catalogPath, logPath); err == nil || !there() {
 		t.Error("a mark that names nobody emptied the directory")

@@ -13,9 +13,15 @@ func largeCluster() *catalog.View {
 	v := clusterOf(3, "")
 	var all ids
 	for n := wire.NodeID(1); n <= 64; n++ {
-		v.Topology.Nodes = append(v.Topology.Nodes, catalog.Node{ID: n, Addr: "n:1", Generation: 1, State: catalog.NodeActive})
+		v.Topology.Nodes = append(v.Topology.Nodes, catalog.Node{
+			ID:         n,
+			Addr:       "n:1",
+			Generation: 1,
+			State:      catalog.NodeActive,
+		})
 		all = append(all, n)
 	}
+
 	v.Groups = append(v.Groups, group(0, 0, all[:5], all[5:]...))
 	for i := range 10_000 {
 		voters := ids{wire.NodeID(1 + i%64), wire.NodeID(1 + (i+1+i/64%20)%64), wire.NodeID(1 + (i+30+i/64%20)%64)}
@@ -36,7 +42,12 @@ func largeCluster() *catalog.View {
 func BenchmarkPlan(b *testing.B) {
 	drained, grown := largeCluster(), largeCluster()
 	drained.Topology.Nodes[9].State = catalog.NodeLeaving
-	grown.Topology.Nodes = append(grown.Topology.Nodes, catalog.Node{ID: 65, Addr: "n:1", Generation: 1, State: catalog.NodeActive})
+	grown.Topology.Nodes = append(grown.Topology.Nodes, catalog.Node{
+		ID:         65,
+		Addr:       "n:1",
+		Generation: 1,
+		State:      catalog.NodeActive,
+	})
 	for _, c := range []struct {
 		name string
 		v    *catalog.View
@@ -58,6 +69,11 @@ func BenchmarkNext(b *testing.B) {
 	b.ReportAllocs()
 	for b.Loop() {
 		g := &v.Groups[5000]
-		placement.Next(v, g.ID, placement.View{Self: g.Leader, Members: g.Members, Settled: true, Alive: func(wire.NodeID) bool { return true }})
+		placement.Next(v, g.ID, placement.View{
+			Self:    g.Leader,
+			Members: g.Members,
+			Settled: true,
+			Alive:   func(wire.NodeID) bool { return true },
+		})
 	}
 }

@@ -45,7 +45,9 @@ func (c *Chooser) Next(kind string) catalog.CreateGroup {
 
 // Decides reports whether there is a quorum: a majority of the voters ids is up.
 func (c Conditions) Decides(ids []wire.NodeID) bool {
-	return voters.Count(ids, func(n wire.NodeID) voters.Facts { return voters.Facts{Down: slices.Contains(c.Down, n)} }).HasQuorum()
+	return voters.Count(ids, func(n wire.NodeID) voters.Facts {
+		return voters.Facts{Down: slices.Contains(c.Down, n)}
+	}).HasQuorum()
 }
 
 // Placed reports whether a data group has exactly its wanted members, and enough voters.

@@ -56,17 +56,22 @@ func (c Conditions) Held(v *catalog.View) []wire.NodeID {
 	r, wanted := newNodeTable(v, c), map[wire.NodeID]bool{}
 	for g := range v.Live() {
 		for _, n := range g.Voters {
-			wanted[n] = wanted[n] || g.ID != wire.MetadataGroup // a vote in group 0 moves without a copy
+			// a vote in group 0 moves without a copy
+			wanted[n] = wanted[n] || g.ID != wire.MetadataGroup
 		}
 	}
+
 	missed := filter(c.Down, func(n wire.NodeID) bool {
 		return wanted[n] && r.eligible(n) && !slices.Contains(v.Wishes().Maintenance, n)
 	})
 	if len(missed) >= 2 && 3*len(missed) >= r.countEligible() {
 		return missed
 	}
+
 	return filter(missed, func(n wire.NodeID) bool {
-		zone := slices.DeleteFunc(slices.Clone(r), func(other nodeLoad) bool { return !other.eligible || !r.find(n).sharesZone(&other) })
+		zone := slices.DeleteFunc(slices.Clone(r), func(other nodeLoad) bool {
+			return !other.eligible || !r.find(n).sharesZone(&other)
+		})
 		return len(zone) >= 2 && !slices.ContainsFunc(zone, func(other nodeLoad) bool { return !other.down })
 	})
 }
@@ -83,5 +88,6 @@ func (c Conditions) dead(v *catalog.View) []wire.NodeID {
 // absent reports whether node n is to lose its vote in group 0. Every node has a replica of that group, so a vote moves without a copy,
 // and there is no reason to exempt the Held nodes.
 func (c Conditions) absent(v *catalog.View, n wire.NodeID) bool {
-	return (slices.Contains(c.Absent, n) || slices.Contains(c.Overdue, n)) && !slices.Contains(v.Wishes().Maintenance, n)
+	return (slices.Contains(c.Absent, n) || slices.Contains(c.Overdue, n)) &&
+		!slices.Contains(v.Wishes().Maintenance, n)
 }

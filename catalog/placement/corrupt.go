@@ -15,7 +15,12 @@ func Broken(v *catalog.View, self wire.NodeID, corrupt []wire.GroupID) []catalog
 	for _, id := range corrupt {
 		g, found := v.FindGroup(id)
 		if found && id != wire.MetadataGroup && g.Hosted(self) {
-			out = append(out, catalog.ReplicaBroken{ID: id, Node: self, Generation: n.Generation, Since: g.SinceOf(self)})
+			out = append(out, catalog.ReplicaBroken{
+				ID:         id,
+				Node:       self,
+				Generation: n.Generation,
+				Since:      g.SinceOf(self),
+			})
 		}
 	}
 	return out

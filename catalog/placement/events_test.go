@@ -11,20 +11,31 @@ import (
 // newRandomSim makes a simulated cluster of one to six nodes and up to ten data groups, placed at random.
 func newRandomSim(seed uint64, counts map[string]int, trace func(string, ...any)) *simCluster {
 	w := &simCluster{
-		r: rand.New(rand.NewPCG(seed, 4)), applied: map[wire.NodeID]int{}, up: map[wire.NodeID]bool{}, counts: counts, trace: trace,
-		generation: map[wire.NodeID]wire.Generation{}, groups: map[wire.GroupID]*groupState{},
+		r:          rand.New(rand.NewPCG(seed, 4)),
+		applied:    map[wire.NodeID]int{},
+		up:         map[wire.NodeID]bool{},
+		counts:     counts,
+		trace:      trace,
+		generation: map[wire.NodeID]wire.Generation{},
+		groups:     map[wire.GroupID]*groupState{},
 	}
-	v := &catalog.View{Born: true, Settings: catalog.Settings{Replication: 1 + w.r.Uint64N(4)}, Topology: catalog.Topology{Version: 1}}
+	v := &catalog.View{
+		Born:     true,
+		Settings: catalog.Settings{Replication: 1 + w.r.Uint64N(4)},
+		Topology: catalog.Topology{Version: 1},
+	}
 	var all ids
 	for n := range wire.NodeID(1 + w.r.IntN(6)) {
 		all = append(all, n+1)
 		v.Topology.Nodes = append(v.Topology.Nodes, catalog.Node{ID: n + 1, Addr: "n:1", State: catalog.NodeListed})
 	}
+
 	v.Groups = []catalog.Group{group(0, 0, all[:min(len(all), 5)], all[min(len(all), 5):]...)}
 	w.log = []*catalog.View{v}
 	for id := range wire.GroupID(w.r.IntN(11)) {
 		v.Groups = append(v.Groups, group(id+1, 0, w.someOf(all)))
 	}
+
 	for i := range v.Groups {
 		w.bootstrapGroup(&v.Groups[i])
 	}
@@ -53,7 +64,13 @@ func (w *simCluster) someOf(list ids) ids {
 }
 
 func (w *simCluster) bootstrapGroup(g *catalog.Group) {
-	w.groups[g.ID] = &groupState{id: g.ID, members: g.Origin, replicas: map[wire.NodeID]bool{}, counted: map[wire.NodeID]bool{}, broken: map[wire.NodeID]bool{}}
+	w.groups[g.ID] = &groupState{
+		id:       g.ID,
+		members:  g.Origin,
+		replicas: map[wire.NodeID]bool{},
+		counted:  map[wire.NodeID]bool{},
+		broken:   map[wire.NodeID]bool{},
+	}
 }
 
 func (w *simCluster) register(n wire.NodeID) {
@@ -127,7 +144,9 @@ func (w *simCluster) event() {
 			w.apply(catalog.SetNodeState{ID: n.ID, State: catalog.NodeActive})
 		}
 	case 6:
-		if n.State != catalog.NodeListed && n.State != catalog.NodeRemoved && placement.CanRemove(w.now(), n.ID, alive) == nil {
+		if n.State != catalog.NodeListed &&
+			n.State != catalog.NodeRemoved &&
+			placement.CanRemove(w.now(), n.ID, alive) == nil {
 			w.apply(catalog.SetNodeState{ID: n.ID, State: catalog.NodeLeaving})
 		}
 	case 7:

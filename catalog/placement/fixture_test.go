@@ -14,12 +14,21 @@ type ids = []wire.NodeID
 
 // states are the letters by which tests describe nodes: "1a 2d" is an active node and a draining one.
 var states = map[byte]catalog.NodeState{
-	'l': catalog.NodeListed, 'a': catalog.NodeActive, 'd': catalog.NodeDraining, 'v': catalog.NodeLeaving, 'r': catalog.NodeRemoved,
+	'l': catalog.NodeListed,
+	'a': catalog.NodeActive,
+	'd': catalog.NodeDraining,
+	'v': catalog.NodeLeaving,
+	'r': catalog.NodeRemoved,
 }
 
 // clusterOf returns a catalog with the given nodes, with groups; each node but a listed one has registered.
 func clusterOf(replication uint64, nodes string, groups ...catalog.Group) *catalog.View {
-	v := &catalog.View{Born: true, Settings: catalog.Settings{Replication: replication}, Topology: catalog.Topology{Version: 10}, Groups: groups}
+	v := &catalog.View{
+		Born:     true,
+		Settings: catalog.Settings{Replication: replication},
+		Topology: catalog.Topology{Version: 10},
+		Groups:   groups,
+	}
 	for word := range strings.FieldsSeq(nodes) {
 		id, err := strconv.ParseUint(word[:len(word)-1], 10, 64)
 		if err != nil {
@@ -80,7 +89,10 @@ func formatStep(s placement.Step) string {
 		var out []string
 		for _, c := range s.Changes.Changes {
 			verb := map[wire.ChangeKind]string{
-				wire.ChangeAddLearner: "learner", wire.ChangePromote: "promote", wire.ChangeRemove: "remove", wire.ChangeDemote: "demote",
+				wire.ChangeAddLearner: "learner",
+				wire.ChangePromote:    "promote",
+				wire.ChangeRemove:     "remove",
+				wire.ChangeDemote:     "demote",
 			}[c.Kind]
 			out = append(out, fmt.Sprintf("%s %d", verb, c.Node))
 		}

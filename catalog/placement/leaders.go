@@ -13,7 +13,8 @@ func FirstLeader(v *catalog.View, g *catalog.Group) wire.NodeID {
 	if g.Leader != wire.NoNode || len(g.Voters) == 0 || !Large(v) {
 		return g.Leader
 	}
-	if g.ID == wire.MetadataGroup { // readiness waits for this election, so it must not queue behind all others
+	// readiness waits for this election, so it must not queue behind all others
+	if g.ID == wire.MetadataGroup {
 		return g.Voters[0]
 	}
 	return g.Voters[(g.ID-1)%wire.GroupID(len(g.Voters))]
@@ -28,13 +29,16 @@ func (p *planner) planLeaders() {
 		if !g.changed && (g.moving || !p.mayChangeMore() || p.wantsRemoved(g)) {
 			continue
 		}
+
 		to := p.bestLeader(g)
 		if to == nil || g.leader == to.id {
 			continue
 		}
+
 		now := p.nodeTable.find(g.leader)
 		if now != nil && now.eligible && slices.Contains(g.voters, g.leader) {
-			better := p.leaderPenalty(g, now) != p.leaderPenalty(g, to) || now.leadsMore(to) && p.keepsBalance(leaderWork, g, now, to)
+			better := p.leaderPenalty(g, now) != p.leaderPenalty(g, to) ||
+				now.leadsMore(to) && p.keepsBalance(leaderWork, g, now, to)
 			if !better || moved == p.limits.leaders {
 				continue
 			}

@@ -39,7 +39,9 @@ func TestCanRemove(t *testing.T) {
 		{name: "the last that is eligible", v: clusterOf(1, "1a 2d 3v 4r 5l", group(1, 1, ids{1})), node: 1, err: placement.ErrLastNode},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			err := placement.CanRemove(test.v, test.node, func(n wire.NodeID) bool { return !slices.Contains(test.down, n) })
+			err := placement.CanRemove(test.v, test.node, func(n wire.NodeID) bool {
+				return !slices.Contains(test.down, n)
+			})
 			var quorum *placement.QuorumError
 			switch {
 			case test.groups == nil:

@@ -67,10 +67,12 @@ func NewReading(freeBytes int64, work, sizes map[wire.GroupID]int64) Reading {
 	for _, size := range sizes {
 		r.Held += size
 	}
+
 	minSize := int64(minBytes)
 	if r.lowOnSpace() {
 		minSize = minShedBytes
 	}
+
 	for id, w := range work {
 		r.Groups = append(r.Groups, GroupReading{id, w, sizes[id] * int64(boolToInt(sizes[id] >= minSize))})
 	}
@@ -113,6 +115,7 @@ func (s *Scales) Weigh(readings map[wire.NodeID]Reading, complete bool) (load *L
 		copy(older[1:], r[:])
 		recent[id] = older
 	}
+
 	for _, n := range slices.Sorted(maps.Keys(readings)) {
 		disks[n] = readings[n].Disk
 		if disks[n].lowOnSpace() {
@@ -124,10 +127,14 @@ func (s *Scales) Weigh(readings map[wire.NodeID]Reading, complete bool) (load *L
 			recent[g.ID], groups[g.ID] = r, Weight{Bytes: max(groups[g.ID].Bytes, g.Bytes)}
 		}
 	}
-	maps.DeleteFunc(recent, func(_ wire.GroupID, r rounds) bool { return !complete || r == rounds{} })
+
+	maps.DeleteFunc(recent, func(_ wire.GroupID, r rounds) bool {
+		return !complete || r == rounds{}
+	})
 	for id, r := range recent {
 		groups[id] = r.medianWeight(groups[id].Bytes)
 	}
+
 	maps.DeleteFunc(groups, func(_ wire.GroupID, w Weight) bool { return w == Weight{} })
 	s.recent = recent
 	alike := func(a, b Disk) bool {

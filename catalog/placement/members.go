@@ -33,6 +33,7 @@ func (p *planner) zoneCost(g *plannedGroup, voters []wire.NodeID, without wire.N
 			zoneCost += 2
 		}
 	}
+
 	if !led {
 		zoneCost++
 	}
@@ -84,7 +85,10 @@ func (p *planner) bestCandidate(g *plannedGroup, members []wire.NodeID, without 
 // corrected when the node is back, and meanwhile the group needs voters that work. In a tie, the leader stays.
 func (p *planner) removalRank(g *plannedGroup, voters []wire.NodeID, n wire.NodeID) rank {
 	s := p.nodeTable.find(n)
-	return rank{boolToInt(s.deadFor(g)), boolToInt(s.down), p.zoneCost(g, voters, n, s), boolToInt(!g.Members.IsVoter(n)), g.replicasOn(s), boolToInt(n != g.leader)}
+	return rank{
+		boolToInt(s.deadFor(g)), boolToInt(s.down), p.zoneCost(g, voters, n, s),
+		boolToInt(!g.Members.IsVoter(n)), g.replicasOn(s), boolToInt(n != g.leader),
+	}
 }
 
 // findReplacement returns a voter of g that should be replaced by another node, and that node. It is nil if there is none. All voters must be
@@ -127,6 +131,7 @@ func (p *planner) chooseVoters(g *plannedGroup) []wire.NodeID {
 		}
 		voters = membership.Without(voters, firstToRemove)
 	}
+
 	for len(voters) < g.want {
 		voters = membership.With(voters, p.bestCandidate(g, voters, wire.NoNode).id)
 	}
@@ -144,11 +149,15 @@ func (p *planner) chooseVoters(g *plannedGroup) []wire.NodeID {
 func (p *planner) readReplicas(g *plannedGroup, voters []wire.NodeID) []wire.NodeID {
 	want := int(g.Wishes.ReadReplicas)
 	learners := filter(g.learners, func(n wire.NodeID) bool {
-		return p.v.Upgraded && p.nodeTable.eligible(n) && !slices.Contains(voters, n) && (want == 0 || !p.nodeTable.find(n).dead)
+		return p.v.Upgraded &&
+			p.nodeTable.eligible(n) &&
+			!slices.Contains(voters, n) &&
+			(want == 0 || !p.nodeTable.find(n).dead)
 	})
 	if want > 0 && len(learners) > want {
 		return learners[:want]
 	}
+
 	for len(learners) < want {
 		s := p.bestCandidate(g, slices.Concat(voters, learners), wire.NoNode)
 		if s == nil || !s.acceptsOptionalMove() {

@@ -14,13 +14,16 @@ func (p *planner) planMeta() {
 	if g.Group == nil {
 		return // the cluster is not bootstrapped yet
 	}
+
 	voters := filter(g.voters, p.nodeTable.eligible)
 	g.want = p.metaSize(voters)
-	shrinks := len(voters) > g.want && slices.ContainsFunc(voters, func(n wire.NodeID) bool { return p.nodeTable.find(n).absent })
+	shrinks := len(voters) > g.want &&
+		slices.ContainsFunc(voters, func(n wire.NodeID) bool { return p.nodeTable.find(n).absent })
 	_, to := p.findReplacement(g, voters)
 	if !g.moving || len(voters) < len(g.voters) || to != nil || shrinks {
 		voters = p.chooseVoters(g)
 	}
+
 	// A joiner becomes a learner at once, because it has no catalog until then. A leaving node stays a learner while it is busy.
 	// Once dropped it is not added again, because its old replica of group 0 was never destroyed.
 	var learners []wire.NodeID
@@ -37,6 +40,7 @@ func (p *planner) planMeta() {
 	if slices.Equal(voters, g.voters) && slices.Equal(learners, g.learners) {
 		return
 	}
+
 	g.voters, g.learners = voters, learners
 	if !slices.Contains(voters, g.leader) {
 		g.leader = wire.NoNode

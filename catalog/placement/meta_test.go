@@ -29,14 +29,17 @@ func TestGroupZeroIsSizedByLiveNodes(t *testing.T) {
 		if !slices.Equal(meta.Voters, before) {
 			t.Errorf("%s: a restart changes the voters to %v", c.why, meta.Voters)
 		}
+
 		copies := converge(t, v, placement.Conditions{Down: c.absent, Absent: c.absent})
 		if !slices.Equal(meta.Voters, c.want) || copies > 0 {
 			t.Errorf("%s: the voters are %v after %d copies, want %v", c.why, meta.Voters, copies, c.want)
 		}
+
 		converge(t, v, placement.Conditions{Down: c.absent})
 		if !slices.Equal(meta.Voters, c.want) {
 			t.Errorf("%s: a leader that has just started changes the voters to %v", c.why, meta.Voters)
 		}
+
 		converge(t, v, placement.Conditions{})
 		if len(meta.Voters) != len(before) {
 			t.Errorf("%s: all nodes are back, and the voters are %v", c.why, meta.Voters)

@@ -44,7 +44,12 @@ func (k StepKind) String() string {
 	if k > Transfer {
 		return "unknown"
 	}
-	return [...]string{Nothing: "nothing", Report: "report", Change: "change", Transfer: "transfer"}[k]
+	return [...]string{
+		Nothing:  "nothing",
+		Report:   "report",
+		Change:   "change",
+		Transfer: "transfer",
+	}[k]
 }
 
 // Step is a leader's next step towards the wanted placement.
@@ -69,12 +74,15 @@ func Next(v *catalog.View, id wire.GroupID, w View) Step {
 	case m.Index < g.Members.Index: // this replica is behind the catalog
 		return Step{}
 	}
+
 	d := stepInput{v: v, g: &g, w: &w, m: m}
 	if slices.Contains(g.Lost, w.Self) {
 		return d.handOver() // another data directory has replaced this one
 	}
+
 	for _, rule := range [...]func(*stepInput) Step{
-		(*stepInput).removeLost, (*stepInput).removeDeparted, (*stepInput).add, (*stepInput).dropLearners, (*stepInput).dropVoter, (*stepInput).transferToPreferred,
+		(*stepInput).removeLost, (*stepInput).removeDeparted, (*stepInput).add, (*stepInput).dropLearners,
+		(*stepInput).dropVoter, (*stepInput).transferToPreferred,
 	} {
 		if s := rule(&d); s.Kind != Nothing {
 			return s
@@ -131,7 +139,9 @@ func (d *stepInput) removeMembers(gone func(wire.NodeID) bool) Step {
 // othersServe reports whether a majority of the voters other than n is alive.
 func (d *stepInput) othersServe(n wire.NodeID) bool {
 	others := filter(d.m.Voters, func(x wire.NodeID) bool { return x != n })
-	return voters.Count(others, func(x wire.NodeID) voters.Facts { return voters.Facts{Down: !d.alive(x)} }).HasQuorum()
+	return voters.Count(others, func(x wire.NodeID) voters.Facts {
+		return voters.Facts{Down: !d.alive(x)}
+	}).HasQuorum()
 }
 
 // add adds all wanted nodes that are not members, as learners. A former member must first have destroyed its old replica.
@@ -140,7 +150,10 @@ func (d *stepInput) add() Step {
 		return !d.m.Contains(n) && !d.removed(n) && !slices.Contains(d.g.Lost, n) && d.g.LeftAt(n) == 0
 	}
 	fresh := append(filter(d.g.Voters, absent), filter(d.g.Learners, absent)...)
-	return d.change(wire.ChangeAddLearner, fresh[:min(len(fresh), wire.MaxMembers-len(d.m.Voters)-len(d.m.Learners))]...)
+	return d.change(
+		wire.ChangeAddLearner,
+		fresh[:min(len(fresh), wire.MaxMembers-len(d.m.Voters)-len(d.m.Learners))]...,
+	)
 }
 
 // dropLearners removes unwanted learners. Group 0 only drops leaving nodes, as a joiner may be a learner before the plan has it.
@@ -157,7 +170,9 @@ func (d *stepInput) dropVoter() Step {
 	if !d.allWantedVote() {
 		return Step{}
 	}
-	extra := filter(d.m.Voters, func(n wire.NodeID) bool { return !slices.Contains(d.g.Voters, n) && d.keepsQuorumWithout(n) })
+	extra := filter(d.m.Voters, func(n wire.NodeID) bool {
+		return !slices.Contains(d.g.Voters, n) && d.keepsQuorumWithout(n)
+	})
 	demote := filter(extra, func(n wire.NodeID) bool { return slices.Contains(d.g.Learners, n) })
 	for _, n := range append(demote, extra...) {
 		switch {
@@ -168,6 +183,7 @@ func (d *stepInput) dropVoter() Step {
 			return d.change(wire.ChangeRemove, n)
 		}
 	}
+
 	if slices.Contains(extra, d.w.Self) {
 		return d.handOver()
 	}
@@ -176,7 +192,10 @@ func (d *stepInput) dropVoter() Step {
 
 // allWantedVote reports whether all wanted voters vote.
 func (d *stepInput) allWantedVote() bool {
-	return len(d.g.Voters) > 0 && !slices.ContainsFunc(d.g.Voters, func(n wire.NodeID) bool { return !slices.Contains(d.m.Voters, n) })
+	return len(d.g.Voters) > 0 &&
+		!slices.ContainsFunc(d.g.Voters, func(n wire.NodeID) bool {
+			return !slices.Contains(d.m.Voters, n)
+		})
 }
 
 // keepsQuorumWithout reports whether the group keeps a quorum after voter n has left. Writes would wait for a voter that is behind.
@@ -191,13 +210,19 @@ func (d *stepInput) keepsQuorumWithout(n wire.NodeID) bool {
 func (d *stepInput) transferToPreferred() Step {
 	to := d.g.Leader
 	if d.g.ID == wire.MetadataGroup && d.g.SinceOf(d.w.Self) != 0 {
-		whole := filter(d.m.Voters, func(n wire.NodeID) bool { return d.g.SinceOf(n) == 0 && d.willLead(n) })
+		whole := filter(d.m.Voters, func(n wire.NodeID) bool {
+			return d.g.SinceOf(n) == 0 && d.willLead(n)
+		})
 		if len(whole) > 0 {
 			to = whole[0]
 		}
 	}
-	if !d.willLead(to) && d.draining(d.w.Self) { // any other node is better than one that is about to stop
-		others := filter(d.m.Voters, func(n wire.NodeID) bool { return d.willLead(n) && !d.draining(n) })
+
+	// any other node is better than one that is about to stop
+	if !d.willLead(to) && d.draining(d.w.Self) {
+		others := filter(d.m.Voters, func(n wire.NodeID) bool {
+			return d.willLead(n) && !d.draining(n)
+		})
 		if len(others) > 0 && to != wire.NoNode {
 			to = others[0]
 		}
@@ -212,7 +237,12 @@ func (d *stepInput) transferToPreferred() Step {
 // and among the others, those that decline come last. They take over only from a leader that is ineligible too.
 func (d *stepInput) handOver() Step {
 	wanted := slices.Concat([]wire.NodeID{d.g.Leader}, d.g.Voters)
-	for _, n := range slices.Concat(filter(wanted, d.willLead), filter(wanted, d.canLead), filter(d.m.Voters, d.willLead), filter(d.m.Voters, d.canLead)) {
+	for _, n := range slices.Concat(
+		filter(wanted, d.willLead),
+		filter(wanted, d.canLead),
+		filter(d.m.Voters, d.willLead),
+		filter(d.m.Voters, d.canLead),
+	) {
 		if n != d.w.Self {
 			return Step{Kind: Transfer, To: n}
 		}

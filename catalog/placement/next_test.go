@@ -92,10 +92,12 @@ func TestNext(t *testing.T) {
 			if test.members.Index == 0 {
 				test.members.Index = 5
 			}
+
 			id := wire.GroupID(1)
 			if test.wanted.ID == wire.MetadataGroup {
 				id = wire.MetadataGroup
 			}
+
 			got := formatStep(placement.Next(clusterOf(3, test.nodes, test.wanted), id, placement.View{
 				Self: 1, Members: test.members, Settled: !test.unsettled, Unfit: test.unfit, Behind: test.behind,
 				Alive: func(n wire.NodeID) bool { return n != 1 && !slices.Contains(test.down, n) },
@@ -113,6 +115,7 @@ func TestStepsAreBounded(t *testing.T) {
 	for n := wire.NodeID(1); n <= wire.MaxMembers; n++ {
 		many = append(many, n)
 	}
+
 	for _, test := range []struct {
 		members wire.Membership
 		want    int
@@ -122,7 +125,11 @@ func TestStepsAreBounded(t *testing.T) {
 		{wire.Membership{Voters: ids{1, 1001}, Learners: many[1:250]}, 5},
 	} {
 		g := group(1, 1, ids{1}, many[1:]...)
-		step := placement.Next(clusterOf(1, "1a", g), 1, placement.View{Self: 1, Members: test.members, Alive: func(wire.NodeID) bool { return true }})
+		step := placement.Next(clusterOf(1, "1a", g), 1, placement.View{
+			Self:    1,
+			Members: test.members,
+			Alive:   func(wire.NodeID) bool { return true },
+		})
 		if got := len(step.Changes.Changes); step.Kind != placement.Change || got != test.want {
 			t.Errorf("%v with %d changes, want %d", step.Kind, got, test.want)
 		}

@@ -56,7 +56,9 @@ func (s *nodeLoad) leadsMore(other *nodeLoad) bool {
 }
 
 // acceptsOptionalMove reports whether a replica may move to s although it could stay where it is.
-func (s *nodeLoad) acceptsOptionalMove() bool { return s.eligible && !s.down && !s.full && !s.unstable }
+func (s *nodeLoad) acceptsOptionalMove() bool {
+	return s.eligible && !s.down && !s.full && !s.unstable
+}
 
 // deadFor reports whether a voter of g on s is to be replaced.
 func (s *nodeLoad) deadFor(g *plannedGroup) bool { return s.dead || g.meta && s.absent }
@@ -71,11 +73,19 @@ func newNodeTable(v *catalog.View, c Conditions) nodeTable {
 	r := make(nodeTable, len(v.Topology.Nodes))
 	for i, n := range v.Topology.Nodes {
 		r[i] = nodeLoad{
-			id: n.ID, state: n.State, registered: n.Generation != 0, eligible: v.Eligible(n), zone: n.Zone,
-			down: slices.Contains(c.Down, n.ID), full: slices.Contains(c.Full, n.ID), lowOnSpace: slices.Contains(c.Tight, n.ID),
-			absent: c.absent(v, n.ID), unstable: slices.Contains(c.Unsteady, n.ID) || slices.Contains(c.Early, n.ID),
+			id:         n.ID,
+			state:      n.State,
+			registered: n.Generation != 0,
+			eligible:   v.Eligible(n),
+			zone:       n.Zone,
+			down:       slices.Contains(c.Down, n.ID),
+			full:       slices.Contains(c.Full, n.ID),
+			lowOnSpace: slices.Contains(c.Tight, n.ID),
+			absent:     c.absent(v, n.ID),
+			unstable:   slices.Contains(c.Unsteady, n.ID) || slices.Contains(c.Early, n.ID),
 		}
 	}
+
 	if !v.Wishes().CountOnly {
 		r.setShifts(c.Shifts)
 	}
@@ -102,7 +112,9 @@ func (r nodeTable) setShifts(shifts []Shift) {
 
 // find returns n's entry, nil if the topology has no such node.
 func (r nodeTable) find(n wire.NodeID) *nodeLoad {
-	i, found := slices.BinarySearchFunc(r, n, func(s nodeLoad, n wire.NodeID) int { return cmp.Compare(s.id, n) })
+	i, found := slices.BinarySearchFunc(r, n, func(s nodeLoad, n wire.NodeID) int {
+		return cmp.Compare(s.id, n)
+	})
 	if !found {
 		return nil
 	}
@@ -136,7 +148,9 @@ func (r nodeTable) byReplicas(order int) (nodeLoads []*nodeLoad) {
 			nodeLoads = append(nodeLoads, &r[i])
 		}
 	}
-	slices.SortStableFunc(nodeLoads, func(a, b *nodeLoad) int { return order * (a.replicas - b.replicas) })
+	slices.SortStableFunc(nodeLoads, func(a, b *nodeLoad) int {
+		return order * (a.replicas - b.replicas)
+	})
 	return nodeLoads
 }
 

@@ -49,7 +49,9 @@ const (
 //
 // Propose the commands all at once. They require no topology version, because each report of a moving group raises it. The
 // caller must leave out the groups that were placed since v.
-func PlanBulk(v *catalog.View, when Bulk) []catalog.PlaceGroup { return Conditions{}.PlanBulk(v, when) }
+func PlanBulk(v *catalog.View, when Bulk) []catalog.PlaceGroup {
+	return Conditions{}.PlanBulk(v, when)
+}
 
 // PlanBulk is the function PlanBulk under the conditions c.
 func (c Conditions) PlanBulk(v *catalog.View, when Bulk) []catalog.PlaceGroup {
@@ -60,10 +62,12 @@ func (c Conditions) PlanBulk(v *catalog.View, when Bulk) []catalog.PlaceGroup {
 	if p.eligible == 0 || when == BulkIfLarge && len(p.data) < bulkGroups {
 		return nil
 	}
+
 	p.planMeta()
 	if p.meta.changed {
 		return nil
 	}
+
 	window := min(max(len(p.data), bulkGroups)/bulkShare, maxBulkMoving)
 	p.limits = limits{moving: window, changes: maxBulkChanges, leaders: window}
 	p.repair()
@@ -128,7 +132,12 @@ func wantedVoters(v *catalog.View, g *catalog.Group, eligible int) int {
 }
 
 func newPlanner(v *catalog.View, c Conditions) *planner {
-	p := &planner{v: v, nodeTable: newNodeTable(v, c), data: make([]plannedGroup, 0, len(v.Groups)), searched: map[move]int{}}
+	p := &planner{
+		v:         v,
+		nodeTable: newNodeTable(v, c),
+		data:      make([]plannedGroup, 0, len(v.Groups)),
+		searched:  map[move]int{},
+	}
 	p.limits = limits{moving: maxMovingData, changes: maxChanges, leaders: maxLeaderMoves}
 	p.eligible, p.zoned = p.nodeTable.countEligible(), p.nodeTable.zoned()
 	for _, n := range c.dead(v) {
@@ -136,12 +145,14 @@ func newPlanner(v *catalog.View, c Conditions) *planner {
 			s.dead, p.anyDead = true, true
 		}
 	}
+
 	load := cmp.Or(c.Load, &Load{})
 	for n, disk := range load.Disks {
 		if s := p.nodeTable.find(n); s != nil {
 			s.baseDisk, s.measured = disk, true
 		}
 	}
+
 	for i := range v.Groups {
 		g := &v.Groups[i]
 		switch {
@@ -201,7 +212,12 @@ func (p *planner) change(g *plannedGroup) {
 // placements turns the plan into commands that require no version of the topology.
 func (p *planner) placements() (out []catalog.PlaceGroup) {
 	for _, g := range p.chosen {
-		out = append(out, catalog.PlaceGroup{ID: g.ID, Voters: g.voters, Learners: g.learners, Leader: g.leader})
+		out = append(out, catalog.PlaceGroup{
+			ID:       g.ID,
+			Voters:   g.voters,
+			Learners: g.learners,
+			Leader:   g.leader,
+		})
 	}
 	return out
 }
@@ -216,7 +232,11 @@ func (p *planner) changes() []catalog.Change {
 		version++
 	}
 	for _, n := range p.retired {
-		out = append(out, catalog.SetNodeState{ID: n, State: catalog.NodeRemoved, IfVersion: version})
+		out = append(out, catalog.SetNodeState{
+			ID:        n,
+			State:     catalog.NodeRemoved,
+			IfVersion: version,
+		})
 		version++
 	}
 	return out
@@ -225,7 +245,9 @@ func (p *planner) changes() []catalog.Change {
 // isInUse reports whether n is an actual or wanted member of a data group, or voter of group 0, before this plan.
 func (p *planner) isInUse(n wire.NodeID) bool {
 	return p.meta.Members.IsVoter(n) || slices.Contains(p.meta.Voters, n) ||
-		slices.ContainsFunc(p.data, func(g plannedGroup) bool { return g.Members.Contains(n) || g.Wants(n) })
+		slices.ContainsFunc(p.data, func(g plannedGroup) bool {
+			return g.Members.Contains(n) || g.Wants(n)
+		})
 }
 
 // retire finds the leaving nodes that are in no group any more. Even a learner's removal from group 0 must have been reported. It

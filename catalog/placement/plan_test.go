@@ -37,11 +37,21 @@ func TestPlan(t *testing.T) {
 		{"group 0 keeps its leader", clusterOf(1, "1a 2a 3d", group(0, 2, ids{1, 2, 3})), "0: 1 2 + 3 by 2 @10"},
 		{
 			"a node joins while group 0 moves: a learner for the time being",
-			clusterOf(1, "1a 2a 3a", moving(0, 0, ids{1, 2}, wire.Membership{Index: 4, Voters: ids{1}, Learners: ids{2}})), "0: 1 2 + 3 @10",
+			clusterOf(1, "1a 2a 3a", moving(0, 0, ids{1, 2}, wire.Membership{
+				Index:    4,
+				Voters:   ids{1},
+				Learners: ids{2},
+			})),
+			"0: 1 2 + 3 @10",
 		},
 		{
 			"a voter of group 0 goes while it moves",
-			clusterOf(1, "1a 2d 3a", moving(0, 0, ids{1, 2}, wire.Membership{Index: 4, Voters: ids{1}, Learners: ids{2}})), "0: 1 3 + 2 @10",
+			clusterOf(1, "1a 2d 3a", moving(0, 0, ids{1, 2}, wire.Membership{
+				Index:    4,
+				Voters:   ids{1},
+				Learners: ids{2},
+			})),
+			"0: 1 3 + 2 @10",
 		},
 
 		{"grow", clusterOf(3, "1a 2a 3a", group(0, 0, ids{1, 2, 3}), group(1, 1, ids{1})), "1: 1 2 3 by 1 @10"},
@@ -54,7 +64,15 @@ func TestPlan(t *testing.T) {
 		{"deleted groups need nothing", clusterOf(2, "1a 2a", group(0, 0, ids{1, 2}), catalog.Group{ID: 1, Deleted: true}), ""},
 		{
 			"fill by the least loaded",
-			clusterOf(2, "1a 2a 3a 4d", group(0, 0, ids{1, 2, 3}, 4), group(1, 1, ids{1, 2}), group(2, 2, ids{2, 3}), group(3, 3, ids{3, 4}), group(4, 1, ids{1, 4})),
+			clusterOf(
+				2,
+				"1a 2a 3a 4d",
+				group(0, 0, ids{1, 2, 3}, 4),
+				group(1, 1, ids{1, 2}),
+				group(2, 2, ids{2, 3}),
+				group(3, 3, ids{3, 4}),
+				group(4, 1, ids{1, 4}),
+			),
 			"3: 1 3 by 3 @10; 4: 1 2 by 1 @11",
 		},
 
@@ -63,11 +81,24 @@ func TestPlan(t *testing.T) {
 		{"no swap", clusterOf(1, "1a 2a 3a", group(0, 0, ids{1, 2, 3}), group(1, 1, ids{1}), group(2, 2, ids{2})), ""},
 		{
 			"a group in motion is left alone",
-			clusterOf(1, "1a 2a 3a", group(0, 0, ids{1, 2, 3}), moving(1, 1, ids{1}, wire.Membership{Index: 5, Voters: ids{1, 2}}), lost(group(2, 1, ids{1}), 1)), "",
+			clusterOf(
+				1,
+				"1a 2a 3a",
+				group(0, 0, ids{1, 2, 3}),
+				moving(1, 1, ids{1}, wire.Membership{Index: 5, Voters: ids{1, 2}}),
+				lost(group(2, 1, ids{1}), 1),
+			),
+			"",
 		},
 		{
 			"but for one on its way to who has gone",
-			clusterOf(1, "1a 2a 3d", group(0, 0, ids{1, 2}, 3), moving(1, 3, ids{3}, wire.Membership{Index: 5, Voters: ids{1}, Learners: ids{3}})), "1: 1 by 1 @10",
+			clusterOf(
+				1,
+				"1a 2a 3d",
+				group(0, 0, ids{1, 2}, 3),
+				moving(1, 3, ids{3}, wire.Membership{Index: 5, Voters: ids{1}, Learners: ids{3}}),
+			),
+			"1: 1 by 1 @10",
 		},
 
 		{"leaders", clusterOf(2, "1a 2a", group(0, 0, ids{1, 2}), group(1, 0, ids{1, 2}), group(2, 0, ids{1, 2})), "1: 1 2 by 1 @10; 2: 1 2 by 2 @11"},
@@ -126,6 +157,7 @@ func TestMotionIsBounded(t *testing.T) {
 	if got := len(placeCommands(placement.Plan(v))); got != 7 {
 		t.Errorf("%d groups set in motion after convergence", got)
 	}
+
 	for i := range 5 {
 		v.Groups[10+i].Members = wire.Membership{Index: 9, Voters: ids{3}, Learners: ids{1}}
 		v.Groups[10+i].Voters = ids{1}
@@ -134,16 +166,24 @@ func TestMotionIsBounded(t *testing.T) {
 	if got := len(placeCommands(placement.Plan(v))); got != 2 {
 		t.Errorf("%d groups set in motion while five move", got)
 	}
+
 	for i := range 70 { // moving to where nobody is any more
 		v.Groups[10+i].Members = wire.Membership{Index: 9, Voters: ids{1}}
 		v.Groups[10+i].Voters = ids{3}
 		v.Groups[10+i].Leader = 3
 	}
-	v.Topology.Nodes = append(v.Topology.Nodes, catalog.Node{ID: 4, Addr: "n:4", Generation: 4, State: catalog.NodeActive})
+
+	v.Topology.Nodes = append(v.Topology.Nodes, catalog.Node{
+		ID:         4,
+		Addr:       "n:4",
+		Generation: 4,
+		State:      catalog.NodeActive,
+	})
 	plan := placement.Plan(v)
 	if got := placeCommands(plan); len(plan) != 64 || got[0].ID != 0 {
 		t.Errorf("%d changes, the first of group %d", len(plan), got[0].ID)
 	}
+
 	for _, p := range placeCommands(plan)[1:] {
 		if g, _ := v.FindGroup(p.ID); g.Settled() {
 			t.Errorf("group %d set in motion beside 70 others", p.ID)
@@ -155,7 +195,8 @@ func TestMotionIsBounded(t *testing.T) {
 func TestUrgency(t *testing.T) {
 	v := drainingCluster(20)
 	v.Topology.Nodes = append(v.Topology.Nodes,
-		catalog.Node{ID: 4, Addr: "n:4", Generation: 4, State: catalog.NodeLeaving}, catalog.Node{ID: 5, Addr: "n:5", Generation: 5, State: catalog.NodeRemoved})
+		catalog.Node{ID: 4, Addr: "n:4", Generation: 4, State: catalog.NodeLeaving},
+		catalog.Node{ID: 5, Addr: "n:5", Generation: 5, State: catalog.NodeRemoved})
 	for i, node := range map[int]wire.NodeID{15: 4, 16: 4, 17: 5, 18: 5, 19: 4} {
 		v.Groups[i] = group(wire.GroupID(i), node, ids{node})
 	}
@@ -193,7 +234,8 @@ func TestGroupsOnRemovedNodesGetNoLeader(t *testing.T) {
 		v.Groups = append(v.Groups, group(wire.GroupID(i+1), 3, ids{1, 3}))
 	}
 	got := placeCommands(placement.Plan(v))
-	if len(got) != 7 || slices.ContainsFunc(got, func(p catalog.PlaceGroup) bool { return slices.Contains(p.Voters, 3) }) {
+	if len(got) != 7 ||
+		slices.ContainsFunc(got, func(p catalog.PlaceGroup) bool { return slices.Contains(p.Voters, 3) }) {
 		t.Errorf("planned %+v", got)
 	}
 }
@@ -234,6 +276,7 @@ func TestBulkMovesAreFew(t *testing.T) {
 			t.Fatalf("group %d is first led by another node than %d", unled.ID, c.Leader)
 		}
 	}
+
 	if plan := placement.Plan(v); len(plan) > 0 {
 		t.Fatalf("new groups are planned again: %s", formatChanges(plan))
 	}
@@ -241,6 +284,7 @@ func TestBulkMovesAreFew(t *testing.T) {
 	if len(placement.PlanBulk(v, placement.BulkIfLarge)) > 0 {
 		t.Error("data groups move before group 0")
 	}
+
 	plans, replicas, leaders := 0, 0, 0
 	for ; plans < 100; plans++ {
 		plan := placement.PlanBulk(v, placement.BulkIfLarge)
@@ -250,6 +294,7 @@ func TestBulkMovesAreFew(t *testing.T) {
 				break
 			}
 		}
+
 		before := replicas
 		for _, c := range plan {
 			if c.ID != 0 && !slices.Equal(c.Voters, v.Groups[c.ID].Voters) {

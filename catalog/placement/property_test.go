@@ -24,6 +24,7 @@ func TestRandomTopologies(t *testing.T) {
 	if testenv.Quick() {
 		n /= 10
 	}
+
 	const parts = 4
 	for part := range parts {
 		t.Run(fmt.Sprint(part), func(t *testing.T) {
@@ -35,12 +36,15 @@ func TestRandomTopologies(t *testing.T) {
 					t.Fatalf("seed %d: %v", seed, err)
 				}
 			}
+
 			for _, what := range []string{
-				"reported", "changed, kind 1", "changed, kind 3", "changed, kind 4", "removed as lost", "promoted", "handed over", "ended",
+				"reported", "changed, kind 1", "changed, kind 3", "changed, kind 4", "removed as lost",
+				"promoted", "handed over", "ended",
 				"wiped", "damaged", "broken: done", "removed by force", "left", "planned too late",
 			} {
 				if counts[what] < n/parts/20 {
-					t.Errorf("%s only %d times in %d worlds: they do not live as they should", what, counts[what], n/parts)
+					t.Errorf("%s only %d times in %d worlds: they do not live as they should",
+						what, counts[what], n/parts)
 				}
 			}
 		})
@@ -59,11 +63,13 @@ func simulate(seed uint64, counts map[string]int, trace func(string, ...any)) er
 		}
 		w.round()
 	}
+
 	trace("calm")
 	w.faultFree = true
 	for _, n := range w.now().Topology.Nodes {
 		w.up[n.ID] = n.State != catalog.NodeRemoved && w.generation[n.ID] != 0
 	}
+
 	rounds := 0
 	for w.active = true; w.active && w.err == nil; rounds++ {
 		if rounds > timeout {
@@ -81,6 +87,7 @@ func (w *simCluster) plan() {
 	if !w.faultFree && w.chance(10) {
 		v = w.log[max(0, len(w.log)-1-w.r.IntN(3))]
 	}
+
 	plan := placement.Plan(v)
 	for i, c := range plan {
 		if !w.faultFree && w.chance(5) {
@@ -130,16 +137,19 @@ func (w *simCluster) checkPlan(v *catalog.View, plan []catalog.Change) {
 			moving++
 		}
 	}
+
 	seen := map[wire.GroupID]bool{}
 	for _, c := range placeCommands(plan) {
 		g, _ := v.FindGroup(c.ID)
 		if seen[c.ID] {
 			w.fail("group %d planned twice", c.ID)
 		}
+
 		seen[c.ID] = true
 		if c.ID == wire.MetadataGroup {
 			continue
 		}
+
 		moved := !slices.Equal(c.Voters, g.Voters) || len(g.Learners) > 0
 		switch {
 		case moved && (len(c.Voters) != replication || len(c.Learners) > 0 || !subset(c.Voters, can)):
@@ -169,11 +179,13 @@ func spread(v *catalog.View) (low, high int, good bool) {
 		if g.ID == wire.MetadataGroup {
 			continue
 		}
-		good = good && len(g.Voters) == min(int(v.Settings.Replication), len(can)) && len(g.Learners) == 0 && subset(g.Voters, can)
+		good = good && len(g.Voters) == min(int(v.Settings.Replication), len(can)) && len(g.Learners) == 0 &&
+			subset(g.Voters, can)
 		for _, n := range g.Voters {
 			load[n]++
 		}
 	}
+
 	for i, n := range can {
 		if i == 0 {
 			low, high = load[n], load[n]
@@ -192,13 +204,16 @@ func (w *simCluster) checkConverged() {
 	if low, high, good := spread(v); !good || high-low > 1 {
 		w.fail("after convergence nodes have %d to %d replicas, right ones: %v", low, high, good)
 	}
+
 	w.checkMetaConverged(v)
 	leads := map[wire.NodeID]int{}
 	for g := range v.Live() {
 		t := w.groups[g.ID]
 		if !g.Settled() || !g.Members.Equal(&t.members) {
-			w.fail("group %d: wants %v + %v, has %+v, reported %+v, lost %v", g.ID, g.Voters, g.Learners, t.members, g.Members, g.Lost)
+			w.fail("group %d: wants %v + %v, has %+v, reported %+v, lost %v",
+				g.ID, g.Voters, g.Learners, t.members, g.Members, g.Lost)
 		}
+
 		for _, n := range v.Topology.Nodes {
 			if t.broken[n.ID] && n.State != catalog.NodeRemoved {
 				w.fail("group %d: replica at node %d is damaged still", g.ID, n.ID)
@@ -214,10 +229,12 @@ func (w *simCluster) checkConverged() {
 			}
 		}
 	}
+
 	for g := range v.Live() {
 		for _, n := range g.Voters {
 			if g.ID != wire.MetadataGroup && leads[g.Leader]-leads[n] > 1 {
-				w.fail("group %d: led by node %d of %d groups, not by node %d of %d", g.ID, g.Leader, leads[g.Leader], n, leads[n])
+				w.fail("group %d: led by node %d of %d groups, not by node %d of %d",
+					g.ID, g.Leader, leads[g.Leader], n, leads[n])
 			}
 		}
 	}

@@ -82,6 +82,7 @@ func (c Conditions) Relieve(v *catalog.View) Relief {
 	if c.Load == nil || len(c.Tight) == 0 && !c.Load.anyBusy() {
 		return r
 	}
+
 	p := newPlanner(v, c)
 	r.ForRoom = p.shed()
 	if !countOnly && !slices.ContainsFunc(p.nodeTable, func(s nodeLoad) bool { return s.down && s.replicas > 0 }) {
@@ -108,6 +109,7 @@ func (r *Relief) Shifts(now *catalog.View) (shifts []Shift) {
 			nodeLoads.countLeader(g.Leader, 1, Weight{})
 		}
 	}
+
 	for _, s := range nodeLoads {
 		shift := (Shift{s.id, s.shift.Replicas + s.replicas, s.shift.Leads + s.leads})
 		if shift != (Shift{Node: s.id}) {
@@ -129,8 +131,12 @@ func (l *Load) anyBusy() bool {
 // shed moves replicas off the nodes that are filling, until they will have a small margin, and returns how many. The node that lacks
 // most comes first. A move that is under way counts as done.
 func (p *planner) shed() (moved int) {
-	filling := slices.DeleteFunc(p.nodeTable.byReplicas(1), func(s *nodeLoad) bool { return s.down || !s.disk().Filling() })
-	slices.SortStableFunc(filling, func(a, b *nodeLoad) int { return cmp.Compare(a.disk().headroom(), b.disk().headroom()) })
+	filling := slices.DeleteFunc(p.nodeTable.byReplicas(1), func(s *nodeLoad) bool {
+		return s.down || !s.disk().Filling()
+	})
+	slices.SortStableFunc(filling, func(a, b *nodeLoad) int {
+		return cmp.Compare(a.disk().headroom(), b.disk().headroom())
+	})
 	for _, from := range filling {
 		for moved < maxMovingData && from.shedding < maxMovingData {
 			g, to := p.toShed(from, from.disk().minFree()/4-from.disk().headroom())
@@ -154,8 +160,11 @@ func (p *planner) toShed(from *nodeLoad, lack int64) (g *plannedGroup, to *nodeL
 	enough := lack / footprint
 	for i := range p.data {
 		other := &p.data[i]
-		here := slices.Contains(other.voters, from.id) || other.Wishes.ReadReplicas > 0 && slices.Contains(other.learners, from.id)
-		better := g == nil || g.Bytes < enough && other.Bytes > g.Bytes || other.Bytes >= enough && other.Bytes < g.Bytes
+		here := slices.Contains(other.voters, from.id) ||
+			other.Wishes.ReadReplicas > 0 && slices.Contains(other.learners, from.id)
+		better := g == nil ||
+			g.Bytes < enough && other.Bytes > g.Bytes ||
+			other.Bytes >= enough && other.Bytes < g.Bytes
 		if !here || other.Bytes == 0 || !better {
 			continue
 		}
@@ -170,7 +179,11 @@ func (p *planner) toShed(from *nodeLoad, lack int64) (g *plannedGroup, to *nodeL
 func (p *planner) mostFreeSpace(g *plannedGroup, from *nodeLoad) (best *nodeLoad) {
 	for i := range p.nodeTable {
 		s := &p.nodeTable[i]
-		if s.measured && s.acceptsOptionalMove() && s.hasSpaceFor(g) && (best == nil || s.disk().headroom() > best.disk().headroom()) && p.canMove(g, from, s) {
+		if s.measured &&
+			s.acceptsOptionalMove() &&
+			s.hasSpaceFor(g) &&
+			(best == nil || s.disk().headroom() > best.disk().headroom()) &&
+			p.canMove(g, from, s) {
 			best = s
 		}
 	}
@@ -198,8 +211,12 @@ func (p *planner) evenOut(m measure, limit int) (moved int) {
 // nextLoadMove returns a move from the node with most of m that has one, to the node with least that can take it. g is nil if there is none.
 // It adds the pairs of nodes for which it has found nothing to exhausted, and does not search them again.
 func (p *planner) nextLoadMove(m measure, exhausted map[move]bool) (g *plannedGroup, between move) {
-	nodeLoads := slices.DeleteFunc(p.nodeTable.byReplicas(1), func(s *nodeLoad) bool { return s.down })
-	slices.SortStableFunc(nodeLoads, func(a, b *nodeLoad) int { return cmp.Compare(a.load[m], b.load[m]) })
+	nodeLoads := slices.DeleteFunc(p.nodeTable.byReplicas(1), func(s *nodeLoad) bool {
+		return s.down
+	})
+	slices.SortStableFunc(nodeLoads, func(a, b *nodeLoad) int {
+		return cmp.Compare(a.load[m], b.load[m])
+	})
 	for _, from := range slices.Backward(nodeLoads) {
 		if p.dominated(m, from) {
 			continue
@@ -246,8 +263,12 @@ func (p *planner) bestLoadMove(m measure, from, to *nodeLoad) (best *plannedGrou
 func (p *planner) mayMoveForLoad(m measure, g *plannedGroup, from, to *nodeLoad) bool {
 	switch m {
 	case leaderWork:
-		return g.leader == from.id && (g.changed || !g.moving) && slices.Contains(g.voters, to.id) &&
-			p.leaderPenalty(g, to) <= p.leaderPenalty(g, from) && p.nodeTable.quorumMargin(g.voters) > 0 && !p.wantsRemoved(g)
+		return g.leader == from.id &&
+			(g.changed || !g.moving) &&
+			slices.Contains(g.voters, to.id) &&
+			p.leaderPenalty(g, to) <= p.leaderPenalty(g, from) &&
+			p.nodeTable.quorumMargin(g.voters) > 0 &&
+			!p.wantsRemoved(g)
 	case replicaWork:
 		return g.Work*copyBytesPerRequest >= g.Bytes && to.hasSpaceFor(g) && p.canMove(g, from, to)
 	}

@@ -102,6 +102,7 @@ func (m *loadSim) rounds(count int) (moving int) {
 				readings[n.ID] = m.reading(n.ID)
 			}
 		}
+
 		c.Load, c.Tight = m.aggregator.Weigh(readings, true)
 		if plan := placeCommands(c.Plan(m.v)); len(plan) > 0 {
 			applyPlan(m.v, plan)
@@ -112,10 +113,13 @@ func (m *loadSim) rounds(count int) (moving int) {
 			applyPlan(m.v, rebalancing.Commands)
 			c.Shifts = rebalancing.Shifts(m.v)
 		}
+
 		still := true
 		for i, g := range m.v.Groups {
 			was := before[i]
-			if g.Leader != was.Leader || !slices.Equal(g.Voters, was.Voters) || !slices.Equal(g.Learners, was.Learners) {
+			if g.Leader != was.Leader ||
+				!slices.Equal(g.Voters, was.Voters) ||
+				!slices.Equal(g.Learners, was.Learners) {
 				m.moved[g.ID]++
 				still = false
 			}
@@ -153,14 +157,17 @@ func TestBusyGroupsSpreadAndConverge(t *testing.T) {
 		if m.rounds(2) > 0 {
 			t.Errorf("%s: a burst has moved %v", zones, m.moved)
 		}
+
 		m.rounds(8)
 		work := m.sum(m.work)
-		if 100*slices.Max(work) > 125*slices.Min(work) && len(zones) < 9 || slices.Max(work) > 11*6000 && len(zones) == 9 {
+		if 100*slices.Max(work) > 125*slices.Min(work) && len(zones) < 9 ||
+			slices.Max(work) > 11*6000 && len(zones) == 9 {
 			t.Errorf("%s: the nodes have the work %v", zones, work)
 		}
 		if again := m.rounds(360); again > 0 {
 			t.Errorf("%s: in the next hour there were moves in %d rounds", zones, again)
 		}
+
 		m.wantIdleGroupsUnmoved()
 		if risks := m.conditions.Unmet(m.v).AtRisk; len(risks) > 0 {
 			t.Errorf("%s: at risk are %v", zones, risks)
@@ -216,7 +223,8 @@ func TestNoiseMovesNothing(t *testing.T) {
 		}
 		m.random = true
 		if m.rounds(360) > 0 {
-			t.Errorf("%d groups with %d requests a minute each: %d have moved in an hour", c.groups, c.work, len(m.moved))
+			t.Errorf("%d groups with %d requests a minute each: %d have moved in an hour",
+				c.groups, c.work, len(m.moved))
 		}
 	}
 }
@@ -239,20 +247,24 @@ func TestSmallGroupsAreShedAndComeBack(t *testing.T) {
 	for id := range wire.GroupID(500) {
 		m.weights[id+1] = placement.Weight{Bytes: 900 << 10}
 	}
+
 	usedBytes := m.sum(m.bytes)[0]
 	for n := range wire.NodeID(5) {
 		m.disks[n+1] = 3*usedBytes + 3*(256*mib+usedBytes/2)/2 + 20*mib
 	}
+
 	m.disks[1] = 3 * usedBytes
 	m.rounds(40)
 	if len(m.moved) == 0 || m.rounds(10) > 0 {
 		t.Errorf("%d groups have moved, and it does not converge", len(m.moved))
 	}
+
 	for n := wire.NodeID(2); n <= 5; n++ {
 		if r := m.reading(n); r.Filling() {
 			t.Errorf("node %d is filling now: %+v", n, r.Disk)
 		}
 	}
+
 	clear(m.disks)
 	m.rounds(20)
 	if votesOn(m.v, 1) < 300 {
@@ -303,6 +315,7 @@ func TestAFillingDiskSheds(t *testing.T) {
 		for id := range wire.GroupID(20) {
 			m.weights[id+1] = placement.Weight{Bytes: gib}
 		}
+
 		for _, n := range m.v.Topology.Nodes {
 			m.disks[n.ID] = c.others
 		}
@@ -311,7 +324,8 @@ func TestAFillingDiskSheds(t *testing.T) {
 		m.rounds(10)
 		reading := m.reading(1)
 		if shed := len(m.moved); c.sheds && (reading.Filling() || shed > 3) || !c.sheds && shed > 0 {
-			t.Errorf("%s: %d groups have moved, and node 1 has %d MiB of space for %d MiB", c.why, shed, reading.Room/mib, reading.Held/mib)
+			t.Errorf("%s: %d groups have moved, and node 1 has %d MiB of space for %d MiB",
+				c.why, shed, reading.Room/mib, reading.Held/mib)
 		}
 		if risks := m.conditions.Unmet(m.v).AtRisk; m.rounds(10) > 0 || len(risks) > 0 {
 			t.Errorf("%s: it does not converge, or at risk are %v", c.why, risks)
@@ -343,7 +357,12 @@ func TestANewNodeGetsItsShareOfBusyGroups(t *testing.T) {
 	m := newLoadSim(t, zonedCluster(3, "---", 60))
 	m.loadNode1(6000)
 	m.rounds(10)
-	m.v.Topology.Nodes = append(m.v.Topology.Nodes, catalog.Node{ID: 4, Addr: "n:1", Generation: 1, State: catalog.NodeActive})
+	m.v.Topology.Nodes = append(m.v.Topology.Nodes, catalog.Node{
+		ID:         4,
+		Addr:       "n:1",
+		Generation: 1,
+		State:      catalog.NodeActive,
+	})
 	m.rounds(30)
 	work, count := m.sum(m.work), votesOn(m.v, 4)
 	if 100*slices.Max(work) > 125*slices.Min(work) || count < 40 {
@@ -357,6 +376,7 @@ func TestRandomLoads(t *testing.T) {
 	if testenv.Quick() {
 		runs /= 10
 	}
+
 	moves := 0
 	for seed := range uint64(runs) {
 		r := rand.New(rand.NewPCG(seed, 23))
@@ -368,7 +388,8 @@ func TestRandomLoads(t *testing.T) {
 		}
 		for g := range m.v.Live() {
 			if err := checkSettings(m.v, g); err != nil {
-				t.Fatalf("seed %d: group %d on %v + %v by %d with %+v: %v", seed, g.ID, g.Voters, g.Learners, g.Leader, g.Wishes, err)
+				t.Fatalf("seed %d: group %d on %v + %v by %d with %+v: %v",
+					seed, g.ID, g.Voters, g.Learners, g.Leader, g.Wishes, err)
 			}
 		}
 		moves += len(m.moved)
@@ -383,6 +404,7 @@ func randomLoadSim(t *testing.T, r *rand.Rand, zoneCount int) *loadSim {
 	for i := range zones {
 		zones[i] = "-abcd"[r.IntN(1+zoneCount)]
 	}
+
 	v := zonedCluster(1+r.Uint64N(4), string(zones), 1+r.IntN(40))
 	for i := range v.Groups {
 		if r.IntN(8) == 0 {
@@ -392,17 +414,24 @@ func randomLoadSim(t *testing.T, r *rand.Rand, zoneCount int) *loadSim {
 			v.Groups[i].Wishes.ReadReplicas = 1
 		}
 	}
+
 	m := newLoadSim(t, v)
 	for id := range wire.GroupID(len(v.Groups) - 1) {
 		m.weights[id+1] = placement.Weight{Work: r.Int64N(2) << r.IntN(16), Bytes: r.Int64N(2) << (18 + r.IntN(16))}
 	}
+
 	for i, usedBytes := range m.sum(m.bytes) {
 		if r.IntN(3) == 0 {
 			m.disks[wire.NodeID(i+1)] = 3*usedBytes + r.Int64N(usedBytes+gib)
 		}
 	}
 	if r.IntN(3) == 0 {
-		v.Topology.Nodes = append(v.Topology.Nodes, catalog.Node{ID: wire.NodeID(len(zones) + 1), Addr: "n:1", Generation: 1, State: catalog.NodeActive})
+		v.Topology.Nodes = append(v.Topology.Nodes, catalog.Node{
+			ID:         wire.NodeID(len(zones) + 1),
+			Addr:       "n:1",
+			Generation: 1,
+			State:      catalog.NodeActive,
+		})
 	}
 	return m
 }
@@ -413,10 +442,12 @@ func BenchmarkRelieve(b *testing.B) {
 	for i := range zones {
 		zones[i] = "abbccccc"[i%8]
 	}
+
 	m := newLoadSim(b, zonedCluster(3, string(zones), 10_000))
 	for id := range wire.GroupID(10_000) {
 		m.weights[id+1] = placement.Weight{Work: 60 + m.r.Int64N(600), Bytes: mib + m.r.Int64N(100*mib)}
 	}
+
 	m.rounds(4)
 	for name, plan := range map[string]func(){
 		"relieve": func() { m.conditions.Relieve(m.v) },

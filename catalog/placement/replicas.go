@@ -14,7 +14,12 @@ func Ended(v *catalog.View, self wire.NodeID, here []wire.GroupID) []catalog.Rep
 	n, _ := v.Topology.Find(self)
 	for g := range v.Live() {
 		if at := g.LeftAt(self); at != 0 && !slices.Contains(here, g.ID) {
-			out = append(out, catalog.ReplicaEnded{ID: g.ID, Node: self, Generation: n.Generation, Index: at})
+			out = append(out, catalog.ReplicaEnded{
+				ID:         g.ID,
+				Node:       self,
+				Generation: n.Generation,
+				Index:      at,
+			})
 		}
 	}
 	return out
@@ -42,6 +47,7 @@ func Replicas(v *catalog.View, self wire.NodeID, here []wire.GroupID) (create, d
 			destroy = append(destroy, g.ID)
 		}
 	}
+
 	for _, id := range has {
 		if v.Swept(id) {
 			destroy = append(destroy, id)

@@ -21,7 +21,8 @@ func TestReplicas(t *testing.T) {
 		lost(group(5, 1, ids{1, 2}), 1), // lost: not before it is removed
 		lost(group(6, 1, ids{1, 2}), 2), // somebody else's loss: create
 		catalog.Group{ID: 7, Deleted: true},
-		moving(8, 2, ids{2}, wire.Membership{Index: 5, Voters: ids{1, 2}}), // wanted no more, still a member: stays
+		// wanted no more, still a member: stays
+		moving(8, 2, ids{2}, wire.Membership{Index: 5, Voters: ids{1, 2}}),
 		catalog.Group{ID: 9, Deleted: true},
 	)
 	create, destroy := placement.Replicas(v, 1, []wire.GroupID{8, 0, 1, 4, 7, 99})

@@ -98,6 +98,7 @@ func (w *simCluster) apply(c catalog.Change) catalog.Outcome {
 		w.fail("%+v: %v", c, err)
 		return catalog.RefusedInvalid
 	}
+
 	v := w.now()
 	index := v.Applied + 1
 	next, results, err := v.After(index, []catalog.Command{{Index: index, Term: 1, Data: data}})
@@ -105,6 +106,7 @@ func (w *simCluster) apply(c catalog.Change) catalog.Outcome {
 		w.fail("%+v: %v", c, err)
 		return catalog.RefusedInvalid
 	}
+
 	result, err := catalog.ParseResult(results[0])
 	if err != nil || next.Topology.Version < v.Topology.Version || next.Topology.Version > v.Topology.Version+1 {
 		w.fail("%+v: version %d after %d, %v", c, next.Topology.Version, v.Topology.Version, err)
@@ -147,6 +149,7 @@ func (w *simCluster) step(t *groupState) {
 	if leader == wire.NoNode {
 		return
 	}
+
 	v := w.view(leader)
 	s := placement.Next(v, t.id, placement.View{
 		Self: leader, Members: t.members, Settled: w.faultFree || w.chance(50),
@@ -196,6 +199,7 @@ func (w *simCluster) change(t *groupState, v *catalog.View, set *wire.ChangeSet)
 	case len(next.Voters) > len(was.Voters):
 		w.fail("group %d: %+v adds a voter outright", t.id, set)
 	}
+
 	g, _ := v.FindGroup(t.id)
 	for _, n := range was.Voters {
 		node, _ := v.Topology.Find(n)
@@ -214,6 +218,7 @@ func (w *simCluster) change(t *groupState, v *catalog.View, set *wire.ChangeSet)
 			w.fail("group %d: the leader %d goes", t.id, n)
 		}
 	}
+
 	if w.faultFree || w.chance(80) {
 		w.counts[fmt.Sprintf("changed, kind %d", set.Changes[0].Kind)]++
 		if slices.Contains(g.Lost, set.Changes[0].Node) {
@@ -227,7 +232,8 @@ func (w *simCluster) change(t *groupState, v *catalog.View, set *wire.ChangeSet)
 func (w *simCluster) promote(t *groupState) {
 	leader := w.leaderOf(t)
 	for _, n := range t.members.Learners {
-		if leader == wire.NoNode || !w.functional(t, n) || !placement.Promotable(w.view(leader), t.id, n) || !w.faultFree && w.chance(50) {
+		if leader == wire.NoNode || !w.functional(t, n) || !placement.Promotable(w.view(leader), t.id, n) ||
+			!w.faultFree && w.chance(50) {
 			continue
 		}
 		set := wire.OneChange(wire.ChangePromote, n)
@@ -250,6 +256,7 @@ func (w *simCluster) syncReplicas(n wire.NodeID) {
 	if node, _ := v.Topology.Find(n); node.State == catalog.NodeRemoved {
 		return
 	}
+
 	var here, broken []wire.GroupID
 	for id, t := range w.groups {
 		if t.replicas[n] {
@@ -259,10 +266,12 @@ func (w *simCluster) syncReplicas(n wire.NodeID) {
 			broken = append(broken, id)
 		}
 	}
+
 	create, destroy := placement.Replicas(v, n, here)
 	for _, id := range create {
 		w.create(w.groups[id], n)
 	}
+
 	for _, id := range destroy {
 		t := w.groups[id]
 		if g, _ := w.now().FindGroup(id); !g.Deleted && t.members.Contains(n) && !slices.Contains(g.Lost, n) {
@@ -270,11 +279,13 @@ func (w *simCluster) syncReplicas(n wire.NodeID) {
 		}
 		w.destroyReplica(t, n)
 	}
+
 	slices.Sort(broken)
 	for _, b := range placement.Broken(v, n, broken) {
 		b.Generation = w.generation[n]
 		w.counts[fmt.Sprintf("broken: %v", w.apply(b))]++
 	}
+
 	for _, ended := range placement.Ended(v, n, here) {
 		ended.Generation = w.generation[n]
 		w.apply(ended)

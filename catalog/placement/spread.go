@@ -37,6 +37,7 @@ func (p *planner) repair() {
 			queues[u] = append(queues[u], g)
 		}
 	}
+
 	slices.SortStableFunc(queues[memberLost], func(a, b *plannedGroup) int {
 		return p.nodeTable.quorumMargin(a.Members.Voters) - p.nodeTable.quorumMargin(b.Members.Voters)
 	})
@@ -75,6 +76,7 @@ func (p *planner) urgencyOf(g *plannedGroup) urgency {
 			}
 		}
 	}
+
 	if worst != wellPlaced {
 		return worst
 	}
@@ -120,7 +122,9 @@ func (p *planner) balance() {
 
 // nextMove returns a move from the fullest node that has one, to the emptiest that can take it. g is nil if there is none.
 func (p *planner) nextMove() (g *plannedGroup, from, to *nodeLoad) {
-	targets := slices.DeleteFunc(p.nodeTable.byReplicas(1), func(s *nodeLoad) bool { return !s.acceptsOptionalMove() })
+	targets := slices.DeleteFunc(p.nodeTable.byReplicas(1), func(s *nodeLoad) bool {
+		return !s.acceptsOptionalMove()
+	})
 	for _, source := range p.nodeTable.byReplicas(-1) {
 		for _, target := range targets {
 			if source.down || source.replicas-target.replicas < 2 {
@@ -132,7 +136,8 @@ func (p *planner) nextMove() (g *plannedGroup, from, to *nodeLoad) {
 			if g := p.movable(source, target); g != nil {
 				return g, source, target
 			}
-			if !p.zoned && p.moving > 0 { // its candidates are moving, and a move between other nodes might have to be undone
+			// its candidates are moving, and a move between other nodes might have to be undone
+			if !p.zoned && p.moving > 0 {
 				return nil, nil, nil
 			}
 		}
@@ -144,7 +149,8 @@ func (p *planner) nextMove() (g *plannedGroup, from, to *nodeLoad) {
 func (p *planner) movable(from, to *nodeLoad) *plannedGroup {
 	candidates := p.votingOn(from.id)
 	for _, m := range [...]move{{from, to, false}, {from, to, true}} {
-		at := p.searched[m] // groups only start to move during a plan, so none before this has become movable
+		// groups only start to move during a plan, so none before this has become movable
+		at := p.searched[m]
 		for at < len(candidates) && !p.allows(m, candidates[at]) {
 			at++
 		}
@@ -178,14 +184,16 @@ type move struct {
 // allows reports whether g may make the move m for the numbers of replicas. It must give rebalancing no cause to undo it.
 func (p *planner) allows(m move, g *plannedGroup) bool {
 	return (g.leader == m.from.id) == m.led && p.canMove(g, m.from, m.to) &&
-		(m.to.hasSpaceFor(g) || m.from.lowOnSpace && m.to.disk().with(g.Bytes).headroom() >= m.from.disk().headroom()) &&
+		(m.to.hasSpaceFor(g) ||
+			m.from.lowOnSpace && m.to.disk().with(g.Bytes).headroom() >= m.from.disk().headroom()) &&
 		p.keepsBalance(replicaWork, g, m.from, m.to) && p.keepsBalance(replicaBytes, g, m.from, m.to)
 }
 
 // canMove reports whether g is not moving and has a majority, and is spread no worse with its replica on to instead of from.
 func (p *planner) canMove(g *plannedGroup, from, to *nodeLoad) bool {
 	return !g.moving && !g.Wants(to.id) &&
-		(slices.Contains(g.learners, from.id) || p.zoneCost(g, g.voters, from.id, to) <= p.zoneCost(g, g.voters, from.id, from)) &&
+		(slices.Contains(g.learners, from.id) ||
+			p.zoneCost(g, g.voters, from.id, to) <= p.zoneCost(g, g.voters, from.id, from)) &&
 		p.nodeTable.quorumMargin(g.voters) > 0 && !p.wantsRemoved(g)
 }
 

@@ -24,13 +24,16 @@ func (c Conditions) Unmet(v *catalog.View) (u Unmet) {
 		return u
 	}
 	p := newPlanner(v, c)
-	up := slices.DeleteFunc(slices.Clone(p.nodeTable), func(s nodeLoad) bool { return !s.eligible || s.down })
+	up := slices.DeleteFunc(slices.Clone(p.nodeTable), func(s nodeLoad) bool {
+		return !s.eligible || s.down
+	})
 	var zones []string
 	for _, s := range p.nodeTable {
 		if s.state != catalog.NodeRemoved && s.zone != "" && !slices.Contains(zones, s.zone) {
 			zones = append(zones, s.zone)
 		}
 	}
+
 	u.AtRisk = map[string][]wire.GroupID{}
 	if len(zones) >= 2 {
 		for g := range v.Live() {
@@ -39,6 +42,7 @@ func (c Conditions) Unmet(v *catalog.View) (u Unmet) {
 			}
 		}
 	}
+
 	for i := range p.data {
 		g := &p.data[i]
 		configured := g.Wishes.Replication > 0 || v.Wishes().Replication > 0

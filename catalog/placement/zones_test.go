@@ -20,8 +20,14 @@ func zonedCluster(replication uint64, zones string, keyspaces int) *catalog.View
 	var all ids
 	for i := range zones {
 		all = append(all, wire.NodeID(i+1))
-		v.Topology.Nodes = append(v.Topology.Nodes, catalog.Node{ID: all[i], Addr: "n:1", Generation: 1, State: catalog.NodeActive})
+		v.Topology.Nodes = append(v.Topology.Nodes, catalog.Node{
+			ID:         all[i],
+			Addr:       "n:1",
+			Generation: 1,
+			State:      catalog.NodeActive,
+		})
 	}
+
 	v.Upgraded, v.Groups = true, []catalog.Group{group(0, 0, all[:min(len(all), 5)], all[min(len(all), 5):]...)}
 	chooser := placement.NewChooser(v)
 	for i := range keyspaces {
@@ -30,6 +36,7 @@ func zonedCluster(replication uint64, zones string, keyspaces int) *catalog.View
 		g.Kind, g.Name = catalog.KeyspaceKind, fmt.Sprint("k", i)
 		v.Groups = append(v.Groups, g)
 	}
+
 	for i, zone := range zones {
 		if zone != '-' {
 			v.Topology.Nodes[i].Zone = string(zone)
@@ -71,7 +78,9 @@ func zoneOf(v *catalog.View, n wire.NodeID) string { return v.Topology.Nodes[n-1
 // maxInOneZone counts a node without a zone as a zone of its own.
 func maxInOneZone(v *catalog.View, voters ids) (highest int) {
 	for _, n := range voters {
-		highest = max(highest, len(filter(voters, func(o wire.NodeID) bool { return o == n || zoneOf(v, n) != "" && zoneOf(v, o) == zoneOf(v, n) })))
+		highest = max(highest, len(filter(voters, func(o wire.NodeID) bool {
+			return o == n || zoneOf(v, n) != "" && zoneOf(v, o) == zoneOf(v, n)
+		})))
 	}
 	return highest
 }
@@ -104,12 +113,14 @@ func TestRandomZonesAndSettings(t *testing.T) {
 	if testenv.Quick() {
 		runs /= 10
 	}
+
 	for seed := range uint64(runs) {
 		r := rand.New(rand.NewPCG(seed, 25))
 		zones := make([]byte, 1+r.IntN(8))
 		for i := range zones {
 			zones[i] = "abc-d"[r.IntN(1+int(seed%5))]
 		}
+
 		v := zonedCluster(1+r.Uint64N(5), string(zones), r.IntN(12))
 		for i := range v.Groups {
 			w := &v.Groups[i].Wishes
@@ -123,6 +134,7 @@ func TestRandomZonesAndSettings(t *testing.T) {
 				w.ReadReplicas = 1 + r.Uint64N(2)
 			}
 		}
+
 		converge(t, v, placement.Conditions{})
 		some := func(list ids) ids { return filter(list, func(wire.NodeID) bool { return r.IntN(3) == 0 }) }
 		c := placement.Conditions{Down: some(eligible(v)), Full: some(eligible(v))}
@@ -135,10 +147,12 @@ func TestRandomZonesAndSettings(t *testing.T) {
 				t.Fatalf("seed %d: group %d moved to %v, which are down", seed, g.ID, fresh)
 			}
 		}
+
 		converge(t, v, placement.Conditions{})
 		for g := range v.Live() {
 			if err := checkSettings(v, g); err != nil {
-				t.Fatalf("seed %d, zones %s: group %d on %v + %v by %d with %+v: %v", seed, zones, g.ID, g.Voters, g.Learners, g.Leader, g.Wishes, err)
+				t.Fatalf("seed %d, zones %s: group %d on %v + %v by %d with %+v: %v",
+					seed, zones, g.ID, g.Voters, g.Learners, g.Leader, g.Wishes, err)
 			}
 		}
 	}
@@ -176,6 +190,7 @@ func TestNoZoneHasAMajority(t *testing.T) {
 			t.Errorf("%s: two nodes of one zone vote in %d and %d groups", zones, first, second)
 		}
 	}
+
 	v := zonedCluster(3, "aabb", 4)
 	converge(t, v, placement.Conditions{})
 	risks := slices.Sorted(maps.Keys((placement.Conditions{}).Unmet(v).AtRisk))
@@ -207,12 +222,14 @@ func TestWhichDeadNodesAreReplaced(t *testing.T) {
 				*g = catalog.Group{ID: g.ID, Deleted: true}
 			}
 		}
+
 		copies := converge(t, v, placement.Conditions{Down: c.down, Overdue: c.overdue})
 		// Group 0 keeps a dead voter among three.
 		replaced := filter(c.down, func(n wire.NodeID) bool { return votesOn(v, n) <= 1 })
 		if !slices.Equal(replaced, c.replaced) || len(replaced) == 0 && copies > 0 {
 			t.Errorf("%s: %v were replaced by %d copies, want %v", c.why, replaced, copies, c.replaced)
 		}
+
 		converge(t, v, placement.Conditions{})
 		if votesOn(v, c.down[0]) < 5 {
 			t.Errorf("%s: node %d is back, and votes in %d groups", c.why, c.down[0], votesOn(v, c.down[0]))
@@ -239,7 +256,12 @@ func TestEarlierLossesDoNotDecideOnTheNext(t *testing.T) {
 
 func TestMovesToANodeThatIsDownBlockNoOthers(t *testing.T) {
 	v := zonedCluster(3, "--------", 40)
-	v.Topology.Nodes = append(v.Topology.Nodes, catalog.Node{ID: 9, Addr: "n:1", Generation: 1, State: catalog.NodeActive})
+	v.Topology.Nodes = append(v.Topology.Nodes, catalog.Node{
+		ID:         9,
+		Addr:       "n:1",
+		Generation: 1,
+		State:      catalog.NodeActive,
+	})
 	for _, c := range placeCommands(placement.Plan(v)) { // they begin, and never end
 		v.Groups[c.ID].Voters = c.Voters
 		v.Groups[c.ID].Learners = c.Learners
@@ -300,6 +322,7 @@ func BenchmarkPlanWithZones(b *testing.B) {
 	for i := range zones {
 		zones[i] = "abbccccc"[i%8]
 	}
+
 	fresh := zonedCluster(3, string(zones), 10_000)
 	settled := zonedCluster(3, string(zones), 10_000)
 	converge(b, settled, placement.Conditions{})

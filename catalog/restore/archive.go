@@ -40,7 +40,13 @@ func (a archiveStream) Each(_ string, write func(saved.Snapshot) error) error {
 			return nil
 		}
 		if err == nil {
-			err = write(saved.Snapshot{Group: g.Group, Index: g.Index, Term: g.Term, Epoch: epoch.Epoch(g.Epoch), Body: g})
+			err = write(saved.Snapshot{
+				Group: g.Group,
+				Index: g.Index,
+				Term:  g.Term,
+				Epoch: epoch.Epoch(g.Epoch),
+				Body:  g,
+			})
 		}
 		if err != nil {
 			return err

@@ -57,7 +57,8 @@ func (c *Config) Validate() error {
 	errs.If(c.Dir == "", "no data directory is given")
 	errs.If(len(c.Nodes) == 0, "the new cluster has no members: list its nodes and addresses")
 	errs.If(c.Epoch > wire.MaxNumber, "epoch %d: up to 2^63-1", c.Epoch)
-	errs.If(c.BumpRevision < 0 || c.BumpRevision > MaxBumpRevision, "revision bump %d: from 0 to %d", c.BumpRevision, int64(MaxBumpRevision))
+	errs.If(c.BumpRevision < 0 || c.BumpRevision > MaxBumpRevision, "revision bump %d: from 0 to %d",
+		c.BumpRevision, int64(MaxBumpRevision))
 	errs.If(c.CADir != "" && (c.TLS != nil || c.TLSDir != ""), "with CADir, leave out TLS and TLSDir")
 	err := pki.ValidateCluster(c.Cluster)
 	errs.If(c.Cluster != "" && err != nil, "%v", err)
@@ -99,7 +100,9 @@ func (c *Config) initialEpoch(last epoch.Epoch) (epoch.Epoch, error) {
 	case c.Epoch == 0 && last <= wire.MaxNumber-EpochMargin:
 		return last + EpochMargin, nil
 	case c.Epoch <= last:
-		return 0, &birth.ConfigError{Text: fmt.Sprintf("epoch %d is not above the archive's, which is %d", c.Epoch, last)}
+		return 0, &birth.ConfigError{
+			Text: fmt.Sprintf("epoch %d is not above the archive's, which is %d", c.Epoch, last),
+		}
 	}
 	return c.Epoch, nil
 }

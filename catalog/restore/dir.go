@@ -77,10 +77,15 @@ func lockDirectory(path string) (*directory, error) {
 		return nil, err
 	}
 	_, err := os.Lstat(path)
-	d := &directory{path: path, building: filepath.Join(path, buildingName), created: errors.Is(err, fs.ErrNotExist)}
+	d := &directory{
+		path:     path,
+		building: filepath.Join(path, buildingName),
+		created:  errors.Is(err, fs.ErrNotExist),
+	}
 	if err := logstore.MakeDir(d.building); err != nil {
 		return nil, err
 	}
+
 	d.lock, err = os.Open(d.building)
 	if err != nil {
 		return nil, err
@@ -88,6 +93,7 @@ func lockDirectory(path string) (*directory, error) {
 	if err := syscall.Flock(int(d.lock.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
 		return nil, errors.Join(fmt.Errorf("%w: %w", ErrInUse, err), d.lock.Close())
 	}
+
 	err = CheckEmpty(path) // another restore may have finished before the lock was taken
 	if err == nil {
 		err = d.clear()

@@ -31,7 +31,9 @@ type spaceNeeded struct {
 func (m *builder) writeKeyspace(to io.Writer, from saved.Snapshot, origin wire.Membership) error {
 	snapshot := &byteio.CountingWriter{To: to}
 	file, err := filesize.OfState(func(measured io.Writer) error {
-		return copyKeyspace(io.MultiWriter(snapshot, measured), from.Body, func(revision int64) int64 { return m.bump(revision, from.History) })
+		return copyKeyspace(io.MultiWriter(snapshot, measured), from.Body, func(revision int64) int64 {
+			return m.bump(revision, from.History)
+		})
 	})
 	r := &m.spaceNeeded
 	r.files += file
@@ -51,6 +53,7 @@ func (m *builder) checkSpace(dir string) error {
 	if free == nil {
 		free = fileutil.FreeSpace
 	}
+
 	own := filepath.Join(dir, "keyspaces")
 	if _, err := os.Stat(own); err == nil { // the operator has given them a volume
 		dir = own

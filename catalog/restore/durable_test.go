@@ -19,14 +19,17 @@ func TestOrderOfNames(t *testing.T) {
 		must(t, err)
 		return
 	}
+
 	dir := filepath.Join(t.TempDir(), "node")
 	env := []string{"FLOTILLA_TEST_RESTORE_DIR=" + dir}
 	calls := testenv.Strace(t, env, "-y", "-s", "4096", "-e", "trace=fsync,fdatasync,rename,renameat,renameat2")
 	building := filepath.Join(dir, buildingName)
 	named := func(name string) string { return `"` + filepath.Join(dir, name) + `"` }
-	synced := func(path string) string { return "<" + path + ">" } // no more: "<unfinished ...>" follows where another thread came between
+	// no more: "<unfinished ...>" follows where another thread came between
+	synced := func(path string) string { return "<" + path + ">" }
 	for _, want := range []string{
-		synced(dir), synced(filepath.Join(dir, "snap")), synced(filepath.Join(dir, "log")), synced(building), synced(dir), named(catalogName), synced(dir),
+		synced(dir), synced(filepath.Join(dir, "snap")), synced(filepath.Join(dir, "log")), synced(building),
+		synced(dir), named(catalogName), synced(dir),
 	} {
 		_, rest, found := bytes.Cut(calls, []byte(want))
 		if !found {

@@ -30,11 +30,13 @@ func copyKeyspace(to io.Writer, from io.Reader, bumpOf func(revision int64) int6
 	if err != nil && !errors.Is(err, state.ErrInvalid) {
 		return err
 	}
+
 	bump := bumpOf(saved.Revision)
 	if bump == 0 && saved.Link == "" {
 		_, err := io.Copy(to, from)
 		return err
 	}
+
 	return state.Copy(to, from, func(h *state.Head) error {
 		_, err := carry.Head(property.WholeCluster, h, nil, func(h *state.Head) error {
 			if bump == 0 {
@@ -55,7 +57,10 @@ func (m *builder) noteKeyspace(g *catalog.Group, from io.Reader) (io.Reader, err
 	} else if err != nil {
 		return nil, err
 	}
-	carried, err := carry.Head(property.WholeCluster, &head, nil, func(*state.Head) error { return nil })
+
+	carried, err := carry.Head(property.WholeCluster, &head, nil, func(*state.Head) error {
+		return nil
+	})
 	if carried.Follows {
 		m.plan.Standbys++
 	}
@@ -63,8 +68,13 @@ func (m *builder) noteKeyspace(g *catalog.Group, from io.Reader) (io.Reader, err
 		return from, err
 	}
 	if carried.LostSource != "" {
-		m.plan.Missing = append(m.plan.Missing, catalog.Missing{Keyspace: g.Name, Name: property.Link, Value: carried.LostSource})
+		m.plan.Missing = append(m.plan.Missing, catalog.Missing{
+			Keyspace: g.Name,
+			Name:     property.Link,
+			Value:    carried.LostSource,
+		})
 	}
+
 	if m.keyspaceNotes == nil {
 		m.keyspaceNotes = map[string][]string{}
 	}

@@ -15,19 +15,31 @@ func TestARestoredClusterCanNeitherFenceNorUnfenceASource(t *testing.T) {
 	} {
 		for bump := range int64(2) {
 			var saved, restored bytes.Buffer
-			l := linkwire.Link{Source: linkwire.Source{Forward: true}, State: was, Attempt: 1, Unlifted: []uint64{2}, Staged: linkwire.Staged{Parts: 1}}
+			l := linkwire.Link{
+				Source:   linkwire.Source{Forward: true},
+				State:    was,
+				Attempt:  1,
+				Unlifted: []uint64{2},
+				Staged:   linkwire.Staged{Parts: 1},
+			}
 			w := state.NewWriter(&saved, state.Head{Revision: 2, Link: string(l.Append(nil))})
-			must(t, errors.Join(w.Part(0, []byte("staged")), w.Close(), copyKeyspace(&restored, &saved, func(int64) int64 { return bump })))
+			must(t, errors.Join(
+				w.Part(0, []byte("staged")),
+				w.Close(),
+				copyKeyspace(&restored, &saved, func(int64) int64 { return bump }),
+			))
 			hasPart := bytes.Contains(restored.Bytes(), []byte("staged"))
 			r, err := state.NewReader(&restored)
 			if err == nil {
 				l, err = linkwire.Read([]byte(r.Head().Link))
 			}
+
 			revision := 2 + bump
 			if want != linkwire.None { // a standby has the revisions of its source
 				revision = 2
 			}
-			if err != nil || l.State != want || l.Forward || l.Attempt != 0 || l.Unlifted != nil || hasPart || r.Head().Revision != revision {
+			if err != nil || l.State != want || l.Forward || l.Attempt != 0 || l.Unlifted != nil || hasPart ||
+				r.Head().Revision != revision {
 				t.Errorf("%v with bump %d has become %+v: %v", was, bump, l, err)
 			}
 		}

@@ -85,22 +85,29 @@ func run(cfg *Config, src saved.Stream) (Restored, error) {
 	if err != nil {
 		return Restored{}, err
 	}
+
 	old, _ := src.Catalog()
 	m := &builder{cfg: cfg, src: src, last: max(src.Manifest().Epoch, old.Epoch, src.Epoch())}
-	m.plan = birth.Refounding{Plan: birth.Plan{Name: name, Nodes: cfg.Nodes, Authority: birth.AuthorityOf(credentials)}, Old: old}
+	m.plan = birth.Refounding{
+		Plan: birth.Plan{Name: name, Nodes: cfg.Nodes, Authority: birth.AuthorityOf(credentials)},
+		Old:  old,
+	}
 	m.plan.OldID = src.Manifest().ClusterID
 	m.plan.BumpRevision = cfg.BumpRevision
 	if !cfg.BumpTime.IsZero() {
 		m.plan.BumpTime = cfg.BumpTime.UnixMicro()
 	}
+
 	m.plan.Epoch, err = cfg.initialEpoch(m.last)
 	if err != nil {
 		return Restored{}, err
 	}
+
 	dir, err := lockDirectory(cfg.Dir)
 	if err != nil {
 		return Restored{}, err
 	}
+
 	r, err := m.build(dir.path, dir.building)
 	if err == nil {
 		err = dir.publish()
@@ -133,6 +140,7 @@ func (m *builder) build(dir, building string) (Restored, error) {
 	if err != nil {
 		return Restored{}, err
 	}
+
 	if err := errors.Join(birth.CreateBases(store, groups, m.bases), store.Close()); err != nil {
 		return Restored{}, err
 	}
@@ -141,12 +149,20 @@ func (m *builder) build(dir, building string) (Restored, error) {
 	if err != nil {
 		return Restored{}, err
 	}
+
 	if err := errors.Join(c.Refound(id, &view), c.Close()); err != nil {
 		return Restored{}, err
 	}
 	r := Restored{
-		Identity: id, Epoch: m.plan.Epoch, From: m.src.Manifest(), Sum: m.src.Sum(), Bytes: m.src.Bytes(),
-		Nodes: len(m.cfg.Nodes), Here: len(m.bases), Revision: m.revision, Notes: strings.Join(m.notes(), "\n"),
+		Identity: id,
+		Epoch:    m.plan.Epoch,
+		From:     m.src.Manifest(),
+		Sum:      m.src.Sum(),
+		Bytes:    m.src.Bytes(),
+		Nodes:    len(m.cfg.Nodes),
+		Here:     len(m.bases),
+		Revision: m.revision,
+		Notes:    strings.Join(m.notes(), "\n"),
 	}
 	for g := range view.Live() {
 		r.Groups++
@@ -166,6 +182,7 @@ func (m *builder) writeSnapshots(dir, scratch string) error {
 	if err != nil {
 		return err
 	}
+
 	view := catalog.View{Groups: m.plan.Groups()}
 	_, meta := m.src.Catalog()
 	m.bases = []birth.Base{{Group: wire.MetadataGroup, Index: meta.Index, Term: meta.Term}}
@@ -183,6 +200,7 @@ func (m *builder) writeSnapshots(dir, scratch string) error {
 		if !group.Origin.Contains(m.cfg.NodeID) {
 			return nil
 		}
+
 		if err := m.writeSnapshot(store, g, group.Origin); err != nil {
 			return fmt.Errorf("group %d: %w", g.Group, err)
 		}
@@ -199,11 +217,16 @@ func (m *builder) writeSnapshots(dir, scratch string) error {
 // writeSnapshot writes one group's snapshot with the new membership.
 func (m *builder) writeSnapshot(store *snapshotstream.Store, g saved.Snapshot, origin wire.Membership) error {
 	w, err := store.Create(snapshotstream.State{
-		Group: g.Group, Index: g.Index, Term: g.Term, Membership: origin, Epoch: snapshotstream.Epoch(m.plan.Epoch),
+		Group:      g.Group,
+		Index:      g.Index,
+		Term:       g.Term,
+		Membership: origin,
+		Epoch:      snapshotstream.Epoch(m.plan.Epoch),
 	})
 	if err != nil {
 		return err
 	}
+
 	if old, _ := m.plan.Old.FindGroup(g.Group); old.Kind == catalog.KeyspaceKind {
 		err = m.writeKeyspace(w, g, origin)
 	} else {

@@ -29,8 +29,12 @@ var oldMembers = wire.Membership{Voters: []wire.NodeID{1, 2, 3}, Index: 9}
 // oldCatalog is group 0's state at 20 of a cluster of three nodes, one of them removed, with groups 1, 2 and 4; 3 was deleted.
 func oldCatalog() *catalog.View {
 	s := &catalog.View{
-		Settings: catalog.Settings{Groups: 3, Replication: 3}, Topology: catalog.Topology{Version: 4}, Routing: catalog.Routing{Version: 2},
-		Epoch: 7, EpochTerm: 5, Tokens: []catalog.Token{{Hash: [32]byte{1}, Expires: 1 << 40}},
+		Settings:  catalog.Settings{Groups: 3, Replication: 3},
+		Topology:  catalog.Topology{Version: 4},
+		Routing:   catalog.Routing{Version: 2},
+		Epoch:     7,
+		EpochTerm: 5,
+		Tokens:    []catalog.Token{{Hash: [32]byte{1}, Expires: 1 << 40}},
 	}
 	for id := wire.NodeID(1); id <= 3; id++ {
 		n := catalog.Node{ID: id, Addr: fmt.Sprintf("old-%d:1", id), State: catalog.NodeActive, Generation: 1}
@@ -39,6 +43,7 @@ func oldCatalog() *catalog.View {
 		}
 		s.Topology.Nodes = append(s.Topology.Nodes, n)
 	}
+
 	for id := range wire.GroupID(5) {
 		g := catalog.Group{ID: id, Deleted: id == 3}
 		if !g.Deleted {
@@ -51,6 +56,7 @@ func oldCatalog() *catalog.View {
 		}
 		s.Groups = append(s.Groups, g)
 	}
+
 	for i := range s.Routing.Shards {
 		s.Routing.Shards[i] = wire.GroupID(1 + i%2)
 	}
@@ -63,7 +69,11 @@ func bodyOf(id wire.GroupID) []byte {
 
 func snapshotOf(t *testing.T, id wire.GroupID, at wire.Index, body []byte) io.Reader {
 	t.Helper()
-	h, err := snapshotstream.HeaderOf(snapshotstream.State{Group: id, Index: at, Term: 6, Membership: oldMembers, Epoch: epochOf(id)}, bytes.NewReader(body), snapshotstream.DefaultChunk)
+	h, err := snapshotstream.HeaderOf(
+		snapshotstream.State{Group: id, Index: at, Term: 6, Membership: oldMembers, Epoch: epochOf(id)},
+		bytes.NewReader(body),
+		snapshotstream.DefaultChunk,
+	)
 	must(t, err)
 	var b bytes.Buffer
 	e, err := snapshotstream.NewEncoder(&b, h)
@@ -83,7 +93,11 @@ func save(t *testing.T) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "backup")
 	f, err := archive.Create(path, archive.Manifest{
-		ClusterID: wire.ClusterID{7}, Cluster: "test", Epoch: 8, Saved: time.Unix(1_800_000_000, 0).UTC(), Program: "v1",
+		ClusterID: wire.ClusterID{7},
+		Cluster:   "test",
+		Epoch:     8,
+		Saved:     time.Unix(1_800_000_000, 0).UTC(),
+		Program:   "v1",
 	}, archive.Fresh)
 	must(t, err)
 	var state bytes.Buffer
@@ -126,7 +140,13 @@ func (s *testCluster) config(t *testing.T, id wire.NodeID) Config {
 	must(t, err)
 	credentials, err := bundle.Credentials()
 	must(t, err)
-	return Config{Archive: s.archive, Dir: filepath.Join(t.TempDir(), "deep", "node"), NodeID: id, Nodes: s.nodes, TLS: pki.NewSource(credentials)}
+	return Config{
+		Archive: s.archive,
+		Dir:     filepath.Join(t.TempDir(), "deep", "node"),
+		NodeID:  id,
+		Nodes:   s.nodes,
+		TLS:     pki.NewSource(credentials),
+	}
 }
 
 // dataDir is what a data directory holds.
@@ -139,7 +159,11 @@ type dataDir struct {
 
 func inspect(t *testing.T, dir string) dataDir {
 	t.Helper()
-	m := dataDir{logs: map[wire.GroupID]wire.GroupState{}, states: map[wire.GroupID][]byte{}, heads: map[wire.GroupID]snapshotstream.Header{}}
+	m := dataDir{
+		logs:   map[wire.GroupID]wire.GroupState{},
+		states: map[wire.GroupID][]byte{},
+		heads:  map[wire.GroupID]snapshotstream.Header{},
+	}
 	var err error
 	m.view, err = catalog.Inspect(filepath.Join(dir, catalogName), time.Second)
 	must(t, err)
@@ -148,6 +172,7 @@ func inspect(t *testing.T, dir string) dataDir {
 	for _, g := range logs.Groups() {
 		m.logs[g.Group] = g
 	}
+
 	must(t, logs.Close())
 	snaps, err := snapshotstream.Open(snapshotstream.Config{Dir: dir})
 	must(t, err)
@@ -191,17 +216,23 @@ func TestRestore(t *testing.T) {
 			if first == nil {
 				first = &m
 			}
+
 			checkNode(t, &m, id)
-			if m.view.Digest() != first.view.Digest() || m.view.Identity.ClusterID != first.view.Identity.ClusterID || r.Identity != m.view.Identity {
+			if m.view.Digest() != first.view.Digest() ||
+				m.view.Identity.ClusterID != first.view.Identity.ClusterID ||
+				r.Identity != m.view.Identity {
 				t.Errorf("node %d of %d makes another cluster", id, n)
 			}
 			if m.view.Identity.Generation == first.view.Identity.Generation && id > 1 {
 				t.Error("two directories of one generation")
 			}
+
 			info, _ := os.Stat(s.archive)
-			if read != info.Size() || r.Bytes != uint64(read) || r.Groups != 4 || r.Here != len(m.logs) || r.Nodes != n {
+			if read != info.Size() || r.Bytes != uint64(read) || r.Groups != 4 || r.Here != len(m.logs) ||
+				r.Nodes != n {
 				t.Errorf("%+v after %d of %d bytes", r, read, info.Size())
 			}
+
 			replicas = append(replicas, len(m.states))
 			for g, state := range m.states {
 				copies[g]++
@@ -210,6 +241,7 @@ func TestRestore(t *testing.T) {
 				}
 			}
 		}
+
 		if slices.Max(replicas)-slices.Min(replicas) > 1 {
 			t.Errorf("replicas on each node: %v", replicas)
 		}
@@ -218,9 +250,14 @@ func TestRestore(t *testing.T) {
 				t.Errorf("%d nodes: group %d is on %d", n, g, copies[g])
 			}
 		}
-		if first.view.Identity.ClusterID == (&birth.Plan{Name: "test", Nodes: s.nodes, Authority: s.ca.Certificate}).ClusterID() {
+		if first.view.Identity.ClusterID == (&birth.Plan{
+			Name:      "test",
+			Nodes:     s.nodes,
+			Authority: s.ca.Certificate,
+		}).ClusterID() {
 			t.Error("the cluster id is that of a birth from the same list")
 		}
+
 		cfg := s.config(t, 1)
 		cfg.Epoch = first.view.Epoch + 1
 		r, err := Run(t.Context(), cfg)
@@ -233,33 +270,42 @@ func TestRestore(t *testing.T) {
 func checkNode(t *testing.T, m *dataDir, self wire.NodeID) {
 	t.Helper()
 	v := m.view
-	if v.Settings != oldCatalog().Settings || v.Routing.Shards != oldCatalog().Routing.Shards || v.Topology.Version < 500_000 || v.Routing.Version < 500_000 || len(v.Tokens) != 0 {
-		t.Errorf("node %d: %+v, topology %d, routing %d, %d tokens", self, v.Settings, v.Topology.Version, v.Routing.Version, len(v.Tokens))
+	if v.Settings != oldCatalog().Settings || v.Routing.Shards != oldCatalog().Routing.Shards ||
+		v.Topology.Version < 500_000 || v.Routing.Version < 500_000 || len(v.Tokens) != 0 {
+		t.Errorf("node %d: %+v, topology %d, routing %d, %d tokens",
+			self, v.Settings, v.Topology.Version, v.Routing.Version, len(v.Tokens))
 	}
-	if v.Epoch != 9+EpochMargin || v.EpochTerm != 5 || v.Applied != 20 || v.Identity.NodeID != self || v.Incarnation != 0 {
+	if v.Epoch != 9+EpochMargin || v.EpochTerm != 5 || v.Applied != 20 || v.Identity.NodeID != self ||
+		v.Incarnation != 0 {
 		t.Errorf("node %d: epoch %d of term %d, applied %d, %+v", self, v.Epoch, v.EpochTerm, v.Applied, v.Identity)
 	}
+
 	for _, n := range v.Topology.Nodes {
 		if n.State != catalog.NodeListed || n.Addr != fmt.Sprintf("127.0.0.1:%d", 7400+n.ID) {
 			t.Errorf("node %d knows %+v", self, n)
 		}
 	}
+
 	for i := range v.Groups {
 		g := &v.Groups[i]
 		log, here := m.logs[g.ID]
-		if g.Deleted != (g.ID == 3) || (g.Kind == "queue") != (g.ID == 4) || here != g.Hosted(self) || g.Leader != wire.NoNode || !g.Deleted && !g.Settled() {
+		if g.Deleted != (g.ID == 3) || (g.Kind == "queue") != (g.ID == 4) || here != g.Hosted(self) ||
+			g.Leader != wire.NoNode || !g.Deleted && !g.Settled() {
 			t.Errorf("node %d: %+v with a log %t", self, g, here)
 		}
 		if !here {
 			continue
 		}
+
 		at := wire.Index(100 * g.ID)
 		if g.ID == wire.MetadataGroup {
 			at = 20
 		}
-		if log.First != at+1 || log.Last != at || log.HardState != (wire.HardState{Term: 6, Commit: at}) || !log.Membership.Equal(&g.Origin) || log.Err != nil {
+		if log.First != at+1 || log.Last != at || log.HardState != (wire.HardState{Term: 6, Commit: at}) ||
+			!log.Membership.Equal(&g.Origin) || log.Err != nil {
 			t.Errorf("node %d: log %+v of group at %d", self, log, at)
 		}
+
 		h := m.heads[g.ID]
 		if g.ID != wire.MetadataGroup && (h.Index != at || h.Term != 6 || !h.Membership.Equal(&g.Origin)) {
 			t.Errorf("node %d: snapshot %+v of group at %d", self, h, at)
@@ -280,11 +326,15 @@ func TestRefusals(t *testing.T) {
 		change func(*Config)
 		want   error
 	}{
-		"not listed": {func(c *Config) { c.NodeID = 4 }, config}, "nobody": {func(c *Config) { c.Nodes = nil }, config},
-		"epoch": {func(c *Config) { c.Epoch = 9 }, config}, "a group's epoch": {func(c *Config) { c.Epoch = 10 }, config},
-		"another node's certificate": {func(c *Config) { c.TLS = s.config(t, 2).TLS }, config}, "another name": {func(c *Config) { c.Cluster = "other" }, config},
-		"damaged": {func(c *Config) { c.Archive = damaged }, snapshotstream.ErrCorrupt}, "missing": {func(c *Config) { c.Archive += "?" }, fs.ErrNotExist},
-		"no space": {func(c *Config) { c.Free = func(string) (int64, error) { return 1, nil } }, wire.ErrNoSpace},
+		"not listed":                 {func(c *Config) { c.NodeID = 4 }, config},
+		"nobody":                     {func(c *Config) { c.Nodes = nil }, config},
+		"epoch":                      {func(c *Config) { c.Epoch = 9 }, config},
+		"a group's epoch":            {func(c *Config) { c.Epoch = 10 }, config},
+		"another node's certificate": {func(c *Config) { c.TLS = s.config(t, 2).TLS }, config},
+		"another name":               {func(c *Config) { c.Cluster = "other" }, config},
+		"damaged":                    {func(c *Config) { c.Archive = damaged }, snapshotstream.ErrCorrupt},
+		"missing":                    {func(c *Config) { c.Archive += "?" }, fs.ErrNotExist},
+		"no space":                   {func(c *Config) { c.Free = func(string) (int64, error) { return 1, nil } }, wire.ErrNoSpace},
 	} {
 		cfg := s.config(t, 1)
 		c.change(&cfg)
@@ -297,6 +347,7 @@ func TestRefusals(t *testing.T) {
 			t.Errorf("%s left something behind: %v", name, err)
 		}
 	}
+
 	cfg := s.config(t, 1)
 	stop := errors.New("stop")
 	ctx, cancel := context.WithCancelCause(t.Context())
@@ -308,6 +359,7 @@ func TestRefusals(t *testing.T) {
 	if _, err := Run(ctx, cfg); !errors.Is(err, stop) {
 		t.Errorf("interrupted: %v", err)
 	}
+
 	if _, err := os.Lstat(cfg.Dir); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("an interrupt left something behind: %v", err)
 	}
@@ -332,6 +384,7 @@ func TestNotEmpty(t *testing.T) {
 			t.Errorf("left: %v", names)
 		}
 	}
+
 	cfg := s.config(t, 1)
 	must(t, os.MkdirAll(filepath.Join(cfg.Dir, "tls"), 0o700))
 	_, err := Run(t.Context(), cfg)
@@ -340,6 +393,7 @@ func TestNotEmpty(t *testing.T) {
 	if !slices.Equal(names, []string{catalogName, "log", "recv", "snap", "tls"}) {
 		t.Errorf("made: %v", names)
 	}
+
 	var e *NotEmptyError
 	if _, err := Run(t.Context(), cfg); !errors.As(err, &e) {
 		t.Errorf("over itself: %v", err)
@@ -355,16 +409,20 @@ func TestEmptyVolumesAreFilledInPlace(t *testing.T) {
 		must(t, errors.Join(os.MkdirAll(cfg.Dir, 0o700), os.MkdirAll(filepath.Join(volume, lostFound, "#12"), 0o700),
 			os.Symlink(volume, filepath.Join(cfg.Dir, name))))
 	}
+
 	tooLow := cfg
 	tooLow.Epoch = 10 // found out only when a snapshot is read
 	if _, err := Run(t.Context(), tooLow); !errors.As(err, new(*birth.ConfigError)) {
 		t.Fatalf("a restore that has to fail on its way: %v", err)
 	}
+
 	_, err := Run(t.Context(), cfg)
 	must(t, err)
 	m := inspect(t, cfg.Dir)
 	checkNode(t, &m, 1)
-	for _, name := range []string{"log/lock", "log/lost+found/#12", "snap/1", "snap/lost+found/#12", "recv/lost+found/#12"} {
+	for _, name := range []string{
+		"log/lock", "log/lost+found/#12", "snap/1", "snap/lost+found/#12", "recv/lost+found/#12",
+	} {
 		if _, err := os.Stat(filepath.Join(volumes, name)); err != nil {
 			t.Error(err)
 		}
@@ -375,7 +433,8 @@ func TestEmptyVolumesAreFilledInPlace(t *testing.T) {
 // concurrent restores exclude each other.
 func TestCutOff(t *testing.T) {
 	s := newTestCluster(t, 1)
-	parts := append(slices.Clone(parts), catalogName) // version 0.2 built them all in the building directory
+	// version 0.2 built them all in the building directory
+	parts := append(slices.Clone(parts), catalogName)
 	for moved := range len(parts) + 1 {
 		cfg := s.config(t, 1)
 		d, err := lockDirectory(cfg.Dir)
@@ -383,6 +442,7 @@ func TestCutOff(t *testing.T) {
 		if _, err := Run(t.Context(), cfg); !errors.Is(err, ErrInUse) {
 			t.Errorf("two at a time: %v", err)
 		}
+
 		for i, name := range parts {
 			dir := d.building
 			if i < moved {
@@ -390,6 +450,7 @@ func TestCutOff(t *testing.T) {
 			}
 			must(t, os.MkdirAll(filepath.Join(dir, name), 0o700))
 		}
+
 		must(t, d.lock.Close()) // as a process that dies
 		if moved == len(parts) {
 			testenv.NoError(t, Check(cfg.Dir))
@@ -402,6 +463,7 @@ func TestCutOff(t *testing.T) {
 			}
 			continue
 		}
+
 		if err := Check(cfg.Dir); !errors.Is(err, ErrUnfinished) {
 			t.Errorf("%d moved: %v", moved, err)
 		}

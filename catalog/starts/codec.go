@@ -55,11 +55,13 @@ func Decode(b []byte) (Record, error) {
 	if found := in.Uint(); found != format && in.Err() == nil {
 		return Record{}, fmt.Errorf("the record of starts has format %d, this version reads %d", found, format)
 	}
+
 	var s stored
 	codec.ReadFields(in, &s, fields-1)
 	if err := in.Done(); err != nil {
 		return Record{}, fmt.Errorf("%w: %w", ErrDamaged, err)
 	}
+
 	r := Record{reverted: s.Reverted, own: s.Own}
 	for _, peer := range s.Peers {
 		r.Note(peer.Node, peer.Start)

@@ -55,18 +55,30 @@ type File struct {
 // Open reads the record of a directory and adds this start, durably. A missing or damaged file counts as an empty record: if
 // peers remember an earlier start, the directory is treated as reverted, which is the safe side.
 func Open(cfg Config) (*File, error) {
-	f := &File{cfg: cfg, path: filepath.Join(cfg.Dir, FileName), urgent: make(chan struct{}, 1), reverted: make(chan struct{})}
+	f := &File{
+		cfg:      cfg,
+		path:     filepath.Join(cfg.Dir, FileName),
+		urgent:   make(chan struct{}, 1),
+		reverted: make(chan struct{}),
+	}
 	b, err := os.ReadFile(f.path)
 	if err == nil {
 		f.record, err = Decode(b)
 	}
+
 	switch {
 	case errors.Is(err, ErrDamaged):
 		cfg.Trouble(fmt.Errorf("%s: %w", f.path, err))
 	case err != nil && !errors.Is(err, fs.ErrNotExist):
 		return nil, err
 	}
-	f.record.Begin(wire.Start{Generation: cfg.Generation, Incarnation: cfg.Incarnation, Boot: rand.Uint64(), Commits: cfg.Commits()})
+
+	f.record.Begin(wire.Start{
+		Generation:  cfg.Generation,
+		Incarnation: cfg.Incarnation,
+		Boot:        rand.Uint64(),
+		Commits:     cfg.Commits(),
+	})
 	if f.record.Err() != nil {
 		f.signalReverted()
 	}

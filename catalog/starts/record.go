@@ -69,16 +69,21 @@ func (r *Record) Check(peer wire.NodeID, seen wire.Start) error {
 	if seen.Generation != r.Own().Generation || seen.Incarnation == 0 {
 		return r.Err() // the peer knows no start of this directory
 	}
-	i := slices.IndexFunc(r.own, func(s wire.Start) bool { return s.Incarnation == seen.Incarnation && s.Boot == seen.Boot })
+	i := slices.IndexFunc(r.own, func(s wire.Start) bool {
+		return s.Incarnation == seen.Incarnation && s.Boot == seen.Boot
+	})
 	if len(r.own) == maxOwn && seen.Incarnation < r.own[0].Incarnation {
 		i = 0 // that start is forgotten; it cannot have come further than a later one
 	}
+
 	switch {
 	case i < 0:
 		r.Revert(fmt.Sprintf("node %d has seen a start number %d that was not made from it", peer, seen.Incarnation))
 	case seen.Commits > r.own[i].Commits:
-		r.Revert(fmt.Sprintf("node %d has seen its log at commit %d in start number %d, but here that start ends at commit %d",
-			peer, seen.Commits, seen.Incarnation, r.own[i].Commits))
+		r.Revert(
+			fmt.Sprintf("node %d has seen its log at commit %d in start number %d, but here that start ends at commit %d",
+				peer, seen.Commits, seen.Incarnation, r.own[i].Commits),
+		)
 	}
 	return r.Err()
 }

@@ -88,7 +88,9 @@ func TestForgottenStarts(t *testing.T) {
 
 func TestRecordedStartsOnlyIncrease(t *testing.T) {
 	var r Record
-	for _, s := range []wire.Start{at(2, 200, 5), at(2, 200, 9), at(2, 200, 0), at(1, 100, 50), at(2, 201, 50), at(0, 0, 0)} {
+	for _, s := range []wire.Start{
+		at(2, 200, 5), at(2, 200, 9), at(2, 200, 0), at(1, 100, 50), at(2, 201, 50), at(0, 0, 0),
+	} {
 		r.Note(2, s)
 	}
 	if got := r.Seen(2); got != at(2, 200, 9) {
@@ -101,7 +103,9 @@ func TestFormat1(t *testing.T) {
 	r := twoStarts()
 	r.Note(2, at(3, 4, 5))
 	r.Revert("x")
-	stored := withChecksum([]byte("\x94\x01\xa1x\x92\x94\x07\x01\x64\x0a\x94\x07\x02\xcc\xc8\x14\x91\x92\x02\x94\x07\x03\x04\x05"))
+	stored := withChecksum(
+		[]byte("\x94\x01\xa1x\x92\x94\x07\x01\x64\x0a\x94\x07\x02\xcc\xc8\x14\x91\x92\x02\x94\x07\x03\x04\x05"),
+	)
 	back, err := Decode(stored)
 	if err != nil || !bytes.Equal(r.Encode(), stored) || !bytes.Equal(back.Encode(), stored) {
 		t.Errorf("wrote %x, want %x; read %+v, %v", r.Encode(), stored, back, err)
@@ -133,7 +137,12 @@ func FuzzDecode(f *testing.F) {
 func TestFileOutlivesAKill(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		var problems error
-		cfg := Config{Dir: t.TempDir(), Generation: 7, Commits: func() uint64 { return 3 }, Trouble: func(err error) { problems = err }}
+		cfg := Config{
+			Dir:        t.TempDir(),
+			Generation: 7,
+			Commits:    func() uint64 { return 3 },
+			Trouble:    func(err error) { problems = err },
+		}
 		open := func() *File {
 			cfg.Incarnation++
 			f, err := Open(cfg)
@@ -153,6 +162,7 @@ func TestFileOutlivesAKill(t *testing.T) {
 		if next := open(); next.Seen(2) != at(1, 1, 8) || next.Err() == nil || problems != nil {
 			t.Errorf("seen %+v, result %v, problem %v", next.Seen(2), next.Err(), problems)
 		}
+
 		if err := os.Truncate(filepath.Join(cfg.Dir, FileName), 9); err != nil {
 			t.Fatal(err)
 		}

@@ -40,6 +40,7 @@ func (a *Absences) Observe(v *catalog.View, alive func(wire.NodeID) bool, now ti
 		a.down = map[wire.NodeID]absence{}
 		a.early = map[wire.NodeID]earlyRestart{}
 	}
+
 	a.handleRestarts(v, alive, now)
 	after := v.ReplaceAfter()
 	for _, n := range c.Down {
@@ -53,7 +54,10 @@ func (a *Absences) Observe(v *catalog.View, alive func(wire.NodeID) bool, now ti
 			c.Overdue = append(c.Overdue, n)
 		}
 	}
-	awaited := func(n wire.NodeID) bool { return slices.Contains(c.Down, n) && !slices.Contains(c.Overdue, n) }
+
+	awaited := func(n wire.NodeID) bool {
+		return slices.Contains(c.Down, n) && !slices.Contains(c.Overdue, n)
+	}
 	maps.DeleteFunc(a.early, func(_ wire.NodeID, r earlyRestart) bool {
 		return now.Sub(r.at) >= maxEarlyWait || !slices.ContainsFunc(r.others, awaited)
 	})
@@ -69,6 +73,7 @@ func (a *Absences) handleRestarts(v *catalog.View, alive func(wire.NodeID) bool,
 	if !slices.ContainsFunc(before.Down, alive) {
 		return
 	}
+
 	exempt := before.Held(v)
 	others := slices.DeleteFunc(slices.Clone(exempt), alive)
 	var together time.Duration
@@ -87,6 +92,7 @@ func (a *Absences) handleRestarts(v *catalog.View, alive func(wire.NodeID) bool,
 		}
 		delete(a.down, n)
 	}
+
 	for _, n := range others {
 		was := a.down[n]
 		a.down[n] = absence{was.since, was.counted.Add(min(together, now.Sub(was.counted)))}

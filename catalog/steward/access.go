@@ -54,9 +54,11 @@ func (a *Admin) validateCA(c *x509.Certificate) error {
 	case err != nil:
 		return badRequest("%v", err)
 	case len(c.Raw) > catalog.MaxAuthorityBytes:
-		return badRequest("the certificate of %.100q has %d bytes, %d at most", c.Subject, len(c.Raw), catalog.MaxAuthorityBytes)
+		return badRequest("the certificate of %.100q has %d bytes, %d at most",
+			c.Subject, len(c.Raw), catalog.MaxAuthorityBytes)
 	case slices.ContainsFunc(a.s.cfg.TLS.Current().CAs, sameKey):
-		return badRequest("%.100q is the cluster's own CA, whose certificates keep their roles: use `flotilla cert client --keyspace`", c.Subject)
+		return badRequest("%.100q is the cluster's own CA, whose certificates keep their roles: use `flotilla cert client --keyspace`",
+			c.Subject)
 	}
 	return nil
 }
@@ -88,7 +90,12 @@ func (a *Admin) SetKeyspaceOpen(ctx context.Context, name string, open bool) err
 
 // changeAccess proposes what decide returns for a keyspace. If that is nil, the cluster stays open to older versions.
 // The properties named in settles are no longer missing afterwards.
-func (a *Admin) changeAccess(ctx context.Context, name string, decide func(*catalog.Group) (catalog.Change, error), settles ...string) error {
+func (a *Admin) changeAccess(
+	ctx context.Context,
+	name string,
+	decide func(*catalog.Group) (catalog.Change, error),
+	settles ...string,
+) error {
 	if err := a.administersKeyspaces(); err != nil {
 		return err
 	}
@@ -96,12 +103,14 @@ func (a *Admin) changeAccess(ctx context.Context, name string, decide func(*cata
 	if err != nil {
 		return err
 	}
+
 	g, _ := a.s.cfg.Meta.View().FindGroup(id)
 	change, err := decide(&g)
 	var r catalog.Result
 	if err == nil && change != nil {
 		r, err = a.s.propose(ctx, change)
 	}
+
 	switch {
 	case err != nil:
 		return err
@@ -112,7 +121,8 @@ func (a *Admin) changeAccess(ctx context.Context, name string, decide func(*cata
 	case r.Value == catalog.MaxAuthorities:
 		return badRequest("a keyspace trusts %d CAs at most: distrust some first", catalog.MaxAuthorities)
 	case r.Value == catalog.MaxTrustBytes:
-		return badRequest("the CAs of all keyspaces may have %d MiB together: distrust some first", catalog.MaxTrustBytes>>20)
+		return badRequest("the CAs of all keyspaces may have %d MiB together: distrust some first",
+			catalog.MaxTrustBytes>>20)
 	default:
 		return &wire.Error{Code: wire.CodeConflict, Detail: r.Outcome.String()}
 	}

@@ -34,6 +34,7 @@ func TestAccessWaitsForLevel3(t *testing.T) {
 			t.Errorf("with an old node: %v", err)
 		}
 	}
+
 	for _, err := range []error{a.DistrustAuthorities(ctx, "a"), a.SetKeyspaceOpen(ctx, "a", false)} {
 		if err != nil {
 			t.Errorf("with nothing to take away: %v", err)
@@ -53,13 +54,17 @@ func TestAFullListOfRevocationsLosesNoBinding(t *testing.T) {
 	for i := range catalog.MaxRevocations - 1 {
 		full = append(full, catalog.Revocation{Kind: catalog.RevokedSerial, Name: fmt.Sprint(100_000 + i)})
 	}
+
 	m.view.Upgraded, m.view.Names = true, []catalog.Keyspace{{Name: "a", Group: 1}}
 	m.view.Groups[0].Access.Revoked = full
-	m.view.Groups[1].Name, m.view.Groups[1].Access.Authorities = "a", []catalog.Authority{catalog.Authority(ca.Certificate.Raw)}
+	m.view.Groups[1].Name, m.view.Groups[1].Access.Authorities = "a", []catalog.Authority{
+		catalog.Authority(ca.Certificate.Raw),
+	}
 	ctx, a := t.Context(), s.Admin()
 	if err := a.DistrustAuthorities(ctx, "a"); !strings.Contains(fmt.Sprint(err), "cert unrevoke") {
 		t.Errorf("distrust without space for the binding: %v", err)
 	}
+
 	if err := a.Unrevoke(ctx, full[0]); err != nil || !certauth.IsKeyspaceName(m.View(), "gone") {
 		t.Errorf("the deleted name went with its revocation: %v", err)
 	}
@@ -74,10 +79,18 @@ func TestAFullListOfRevocationsLosesNoBinding(t *testing.T) {
 func TestTurnoverLeavesRoomForEmergencies(t *testing.T) {
 	crowded := make([]catalog.Revocation, catalog.MaxRevocations-reservedRevocations)
 	for i := range crowded {
-		crowded[i] = catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: strconv.Itoa(100_000 + i), Until: wire.MaxNumber}
+		crowded[i] = catalog.Revocation{
+			Kind:  catalog.RevokedKeyspace,
+			Name:  strconv.Itoa(100_000 + i),
+			Until: wire.MaxNumber,
+		}
 	}
+
 	packed := catalog.View{Groups: []catalog.Group{{}}, Upgraded: true, Finalized: level.Version05}
-	packed, _, err := packed.After(1, []catalog.Command{{Index: 1, Data: catalog.Revoke{Revocation: crowded[0]}.Append(nil)}})
+	packed, _, err := packed.After(1, []catalog.Command{{
+		Index: 1,
+		Data:  catalog.Revoke{Revocation: crowded[0]}.Append(nil),
+	}})
 	must(t, err)
 	page := packed.ClusterAccess().RevokedNames
 	for at, access := range map[level.Level]catalog.Access{

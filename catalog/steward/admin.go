@@ -34,7 +34,10 @@ func (a *Admin) AddNode(ctx context.Context, id wire.NodeID, addr string) error 
 	}
 	return a.decideAndPropose(ctx, func(v *catalog.View) (catalog.Change, error) {
 		if n, found := v.Topology.Find(id); found && n.State != catalog.NodeRemoved && n.Addr != addr {
-			return nil, &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf("node %d is known at %s: replace its address instead", id, n.Addr)}
+			return nil, &wire.Error{
+				Code:   wire.CodeConflict,
+				Detail: fmt.Sprintf("node %d is known at %s: replace its address instead", id, n.Addr),
+			}
 		}
 		return catalog.ListNode{ID: id, Addr: addr}, cmp.Or(checkCapacity(v, id), a.checkAddrFree(v, id, addr))
 	})
@@ -52,15 +55,25 @@ func (a *Admin) RemoveNode(ctx context.Context, id wire.NodeID, how Removal) err
 		case err != nil:
 			return nil, err
 		case how == Force || n.State == catalog.NodeListed:
-			return catalog.SetNodeState{ID: id, State: catalog.NodeRemoved, IfVersion: v.Topology.Version}, nil
+			return catalog.SetNodeState{
+				ID:        id,
+				State:     catalog.NodeRemoved,
+				IfVersion: v.Topology.Version,
+			}, nil
 		case n.State == catalog.NodeRemoved:
 			return nil, nil
 		}
+
 		// If the node is already leaving, a refusal would wrongly suggest that it stays.
 		if err := placement.CanRemove(v, id, a.s.alive()); err != nil && n.State != catalog.NodeLeaving {
 			return nil, &wire.Error{Code: wire.CodeUnsafe, Cause: err}
 		}
-		return catalog.SetNodeState{ID: id, State: catalog.NodeLeaving, IfVersion: v.Topology.Version}, nil
+
+		return catalog.SetNodeState{
+			ID:        id,
+			State:     catalog.NodeLeaving,
+			IfVersion: v.Topology.Version,
+		}, nil
 	})
 }
 
@@ -92,10 +105,16 @@ func (a *Admin) setState(ctx context.Context, id wire.NodeID, state catalog.Node
 			err = &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf("node %d has never started", id)}
 		}
 		if err == nil && n.State == catalog.NodeLeaving && state == catalog.NodeDraining {
-			err = &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf("node %d is being removed, which already moves its replicas away: "+
-				"undo the removal first if it is to stay", id)}
+			err = &wire.Error{
+				Code: wire.CodeConflict,
+				Detail: fmt.Sprintf("node %d is being removed, which already moves its replicas away: "+
+					"undo the removal first if it is to stay", id),
+			}
 		}
-		others := slices.ContainsFunc(v.Topology.Nodes, func(n catalog.Node) bool { return n.ID != id && n.State == catalog.NodeActive })
+
+		others := slices.ContainsFunc(v.Topology.Nodes, func(n catalog.Node) bool {
+			return n.ID != id && n.State == catalog.NodeActive
+		})
 		if err == nil && state == catalog.NodeDraining && !others {
 			err = &wire.Error{Code: wire.CodeUnsafe, Detail: "no other node could take its replicas: add a node first"}
 		}
@@ -133,23 +152,46 @@ func (a *Admin) checkAddrFree(v *catalog.View, id wire.NodeID, addr string) erro
 func (a *Admin) PlaceGroup(ctx context.Context, id wire.GroupID, voters, learners []wire.NodeID, version uint64) error {
 	decide := func(v *catalog.View) (catalog.Change, error) {
 		if version != 0 && version != v.Topology.Version {
-			return nil, &wire.Error{Code: wire.CodeConflict, Group: id, Detail: fmt.Sprintf("the topology has version %d", v.Topology.Version)}
+			return nil, &wire.Error{
+				Code:   wire.CodeConflict,
+				Group:  id,
+				Detail: fmt.Sprintf("the topology has version %d", v.Topology.Version),
+			}
 		}
+
 		g, found := v.FindGroup(id)
 		if !found || g.Deleted {
-			return nil, &wire.Error{Code: wire.CodeUnknownGroup, Group: id, Detail: "the cluster has no such group"}
+			return nil, &wire.Error{
+				Code:   wire.CodeUnknownGroup,
+				Group:  id,
+				Detail: "the cluster has no such group",
+			}
 		}
+
 		if n := g.Wishes.ReadReplicas; n > 0 && len(learners) != int(n) {
-			return nil, &wire.Error{Code: wire.CodeConflict, Group: id, Detail: fmt.Sprintf("its setting read-replicas asks for %d learners", n)}
+			return nil, &wire.Error{
+				Code:   wire.CodeConflict,
+				Group:  id,
+				Detail: fmt.Sprintf("its setting read-replicas asks for %d learners", n),
+			}
 		}
+
 		leader := g.Leader
 		if !slices.Contains(voters, leader) {
 			leader = wire.NoNode
 		}
-		return catalog.PlaceGroup{ID: id, Voters: voters, Learners: learners, Leader: leader, IfVersion: v.Topology.Version}, nil
+
+		return catalog.PlaceGroup{
+			ID:        id,
+			Voters:    voters,
+			Learners:  learners,
+			Leader:    leader,
+			IfVersion: v.Topology.Version,
+		}, nil
 	}
 	if id != wire.MetadataGroup && len(learners) > 0 && !a.s.cfg.Meta.View().Upgraded {
-		if err := a.dryRun(ctx, decide); err != nil { // the level cannot fall again, so a wrong call must not raise it
+		// the level cannot fall again, so a wrong call must not raise it
+		if err := a.dryRun(ctx, decide); err != nil {
 			return err
 		}
 		if err := a.RequireLevel(ctx, level.Tenants, "learners"); err != nil {
@@ -188,14 +230,26 @@ func (a *Admin) TransferLeader(ctx context.Context, id wire.GroupID, to wire.Nod
 		if !found || id == wire.MetadataGroup || g.Leader == to || !slices.Contains(g.Voters, to) {
 			return nil, nil
 		}
-		return catalog.PlaceGroup{ID: id, Voters: g.Voters, Learners: g.Learners, Leader: to, IfVersion: v.Topology.Version}, nil
+		return catalog.PlaceGroup{
+			ID:        id,
+			Voters:    g.Voters,
+			Learners:  g.Learners,
+			Leader:    to,
+			IfVersion: v.Topology.Version,
+		}, nil
 	}, func(catalog.Result) { recorded = true })
 	if err != nil {
 		return err
 	}
+
 	err = a.transfer(ctx, id, to)
 	if err != nil && recorded {
-		return &wire.Error{Code: wire.CodeUnknownOutcome, Group: id, Cause: err, Detail: fmt.Sprintf("node %d is preferred now and may still take over", to)}
+		return &wire.Error{
+			Code:   wire.CodeUnknownOutcome,
+			Group:  id,
+			Cause:  err,
+			Detail: fmt.Sprintf("node %d is preferred now and may still take over", to),
+		}
 	}
 	return err
 }
@@ -221,13 +275,18 @@ func (a *Admin) JoinToken(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", errors.Join(errNoCA, err)
 	}
+
 	token, err := pki.NewJoinToken(a.s.cfg.TLS.Current())
 	if err != nil {
 		return "", &wire.Error{Code: wire.CodeInternal, Cause: err}
 	}
 	if !token.Names(ca.Certificate) { // the joiner would trust one CA and be certified by another
-		return "", &wire.Error{Code: wire.CodeBadRequest, Detail: "this node's certificate is not signed by the key kept beside it: renew it with 'flotilla cert node' first"}
+		return "", &wire.Error{
+			Code:   wire.CodeBadRequest,
+			Detail: "this node's certificate is not signed by the key kept beside it: renew it with 'flotilla cert node' first",
+		}
 	}
+
 	now := time.Now()
 	put := catalog.PutToken{Hash: token.Hash(), Expires: now.Add(tokenTTL).Unix(), Now: now.Unix()}
 	err = a.decideAndPropose(ctx, func(*catalog.View) (catalog.Change, error) { return put, nil })
@@ -240,12 +299,17 @@ func (a *Admin) decideAndPropose(ctx context.Context, decide func(*catalog.View)
 	return a.decideAndProposeResult(ctx, decide, func(catalog.Result) {})
 }
 
-func (a *Admin) decideAndProposeResult(ctx context.Context, decide func(*catalog.View) (catalog.Change, error), use func(catalog.Result)) error {
+func (a *Admin) decideAndProposeResult(
+	ctx context.Context,
+	decide func(*catalog.View) (catalog.Change, error),
+	use func(catalog.Result),
+) error {
 	if err := a.s.cfg.Administrable(); err != nil {
 		return err
 	}
 	var result catalog.Result
-	for range maxAttempts + len(a.s.cfg.Meta.View().Groups) { // each report of a moving group can cost one
+	// each report of a moving group can cost one
+	for range maxAttempts + len(a.s.cfg.Meta.View().Groups) {
 		change, err := a.decideCurrent(ctx, decide)
 		if err != nil || change == nil {
 			return err
@@ -258,6 +322,7 @@ func (a *Admin) decideAndProposeResult(ctx context.Context, decide func(*catalog
 			break
 		}
 	}
+
 	if result.Outcome.Refused() {
 		return &wire.Error{Code: wire.CodeConflict, Detail: result.Outcome.String()}
 	}
@@ -268,22 +333,32 @@ func (a *Admin) decideAndProposeResult(ctx context.Context, decide func(*catalog
 
 // decideCurrent calls decide. Group 0 checks a change when it applies it, but nothing checks a refusal or "nothing to do". So
 // these are decided again after this node has caught up.
-func (a *Admin) decideCurrent(ctx context.Context, decide func(*catalog.View) (catalog.Change, error)) (catalog.Change, error) {
+func (a *Admin) decideCurrent(
+	ctx context.Context,
+	decide func(*catalog.View) (catalog.Change, error),
+) (catalog.Change, error) {
 	change, err := decide(a.s.cfg.Meta.View())
 	if err == nil && change != nil {
 		return change, err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, catchUpPeerTimeouts*a.s.cfg.Silence)
 	defer cancel()
 	behind := a.s.cfg.Meta.CatchUp(ctx)
 	change, err = decide(a.s.cfg.Meta.View())
 	// If group 0 has no majority, a leader can still be transferred, and CodeUnsafe says more than a timeout.
 	if behind != nil && err != nil && wire.CodeOf(err) != wire.CodeUnsafe {
-		return nil, &wire.Error{Code: wire.CodeOf(behind), Cause: behind, Detail: fmt.Sprintf("this node may be behind and cannot confirm its refusal (%v)", err)}
+		return nil, &wire.Error{
+			Code:   wire.CodeOf(behind),
+			Cause:  behind,
+			Detail: fmt.Sprintf("this node may be behind and cannot confirm its refusal (%v)", err),
+		}
 	}
+
 	unsafe, ok := errors.AsType[*wire.Error](err)
 	if ok && wire.CodeOf(behind) == wire.CodeNoLeader && unsafe.Cause != nil {
-		unsafe.Cause = fmt.Errorf("%w; if most voters of group 0 are gone for good, use `flotilla cluster recover`", unsafe.Cause)
+		unsafe.Cause = fmt.Errorf("%w; if most voters of group 0 are gone for good, use `flotilla cluster recover`",
+			unsafe.Cause)
 	}
 	return change, err
 }

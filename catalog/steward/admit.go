@@ -17,13 +17,19 @@ import (
 func (s *Steward) HandleJoin(ctx context.Context, from wire.NodeID, request []byte) ([]byte, error) {
 	q, err := readRequest(request)
 	if err != nil {
-		return nil, &wire.Error{Code: wire.CodeBadRequest, Cause: err, Detail: "join: " + err.Error()}
+		return nil, &wire.Error{
+			Code:   wire.CodeBadRequest,
+			Cause:  err,
+			Detail: "join: " + err.Error(),
+		}
 	}
+
 	if err := s.cfg.Administrable(); err != nil {
 		return nil, &wire.Error{Code: wire.CodeStaleEpoch, Detail: err.Error()}
 	}
 	ctx, cancel := context.WithTimeout(ctx, admitTimeout)
 	defer cancel()
+
 	switch q := q.(type) {
 	case *admitRequest:
 		return s.handleAdmit(ctx, from, q)
@@ -38,7 +44,10 @@ func (s *Steward) HandleJoin(ctx context.Context, from wire.NodeID, request []by
 // handleAdmit admits a node, waits until the leader of group 0 has added it as a member, and returns the reply.
 func (s *Steward) handleAdmit(ctx context.Context, from wire.NodeID, q *admitRequest) ([]byte, error) {
 	if from == wire.NoNode || q.Node != from || q.Node == s.cfg.Self || q.Generation == 0 {
-		return nil, &wire.Error{Code: wire.CodeBadRequest, Detail: fmt.Sprintf("node %d cannot join as node %d here", from, q.Node)}
+		return nil, &wire.Error{
+			Code:   wire.CodeBadRequest,
+			Detail: fmt.Sprintf("node %d cannot join as node %d here", from, q.Node),
+		}
 	}
 	if err := dialable(q.Addr); err != nil {
 		return nil, err
@@ -49,6 +58,7 @@ func (s *Steward) handleAdmit(ctx context.Context, from wire.NodeID, q *admitReq
 	if s.cfg.Meta.View().UsesKeyspaces && !q.Keyspaces {
 		return nil, errNeedsKeyspaces
 	}
+
 	if err := s.admit(ctx, q); err != nil {
 		return nil, err
 	}
@@ -64,7 +74,8 @@ func (s *Steward) handleAdmit(ctx context.Context, from wire.NodeID, q *admitReq
 		if syncutil.Sleep(ctx, joinPoll) != nil {
 			return nil, &wire.Error{
 				Code: wire.CodeOverloaded, Cause: context.Cause(ctx),
-				Detail: fmt.Sprintf("node %d is admitted, but is not a member of group 0 yet: check that group 0 has a leader", q.Node),
+				Detail: fmt.Sprintf("node %d is admitted, but is not a member of group 0 yet: check that group 0 has a leader",
+					q.Node),
 			}
 		}
 	}
@@ -90,13 +101,28 @@ func (s *Steward) admit(ctx context.Context, q *admitRequest) error {
 			return err
 		}
 	}
-	return &wire.Error{Code: wire.CodeOverloaded, Detail: fmt.Sprintf("several data directories join as node %d", q.Node)}
+	return &wire.Error{
+		Code:   wire.CodeOverloaded,
+		Detail: fmt.Sprintf("several data directories join as node %d", q.Node),
+	}
 }
 
 // Admission returns the command that registers generation as the data directory of node id. It fails if the cluster is full.
-func Admission(view *catalog.View, id wire.NodeID, generation wire.Generation, addr, version string) (catalog.AdmitNode, error) {
+func Admission(
+	view *catalog.View,
+	id wire.NodeID,
+	generation wire.Generation,
+	addr, version string,
+) (catalog.AdmitNode, error) {
 	n, _ := view.Topology.Find(id)
-	c := catalog.AdmitNode{ID: id, Generation: generation, Old: n.Generation, Addr: addr, HTTP: n.HTTP, Version: version}
+	c := catalog.AdmitNode{
+		ID:         id,
+		Generation: generation,
+		Old:        n.Generation,
+		Addr:       addr,
+		HTTP:       n.HTTP,
+		Version:    version,
+	}
 	return c, checkCapacity(view, id)
 }
 
@@ -105,14 +131,20 @@ func Admission(view *catalog.View, id wire.NodeID, generation wire.Generation, a
 func Admitted(id wire.NodeID, outcome catalog.Outcome) (bool, error) {
 	switch {
 	case outcome == catalog.RefusedRemoved:
-		return false, &wire.Error{Code: wire.CodeUnsafe, Detail: fmt.Sprintf("node %d was removed from the cluster, "+
-			"and ids cannot be reused: join with a new id", id)}
+		return false, &wire.Error{
+			Code: wire.CodeUnsafe,
+			Detail: fmt.Sprintf("node %d was removed from the cluster, "+
+				"and ids cannot be reused: join with a new id", id),
+		}
 	case outcome == catalog.RefusedVersion: // the upgrade has overtaken the admission
 		return false, errNeedsUpgrade
 	case outcome == catalog.RefusedGeneration:
 		return false, nil
 	case outcome.Refused():
-		return false, &wire.Error{Code: wire.CodeBadRequest, Detail: fmt.Sprintf("node %d cannot join: %s", id, outcome)}
+		return false, &wire.Error{
+			Code:   wire.CodeBadRequest,
+			Detail: fmt.Sprintf("node %d cannot join: %s", id, outcome),
+		}
 	}
 	return true, nil
 }
@@ -126,10 +158,16 @@ func (s *Steward) awaitDisconnected(ctx context.Context, id wire.NodeID, old wir
 			return nil
 		}
 		if left <= 0 {
-			return &wire.Error{Code: wire.CodeUnsafe, Detail: fmt.Sprintf("node %d is running from another data directory: stop that first", id)}
+			return &wire.Error{
+				Code:   wire.CodeUnsafe,
+				Detail: fmt.Sprintf("node %d is running from another data directory: stop that first", id),
+			}
 		}
 		if syncutil.Sleep(ctx, joinPoll) != nil {
-			return &wire.Error{Code: wire.CodeOverloaded, Detail: fmt.Sprintf("node %d is still connected from another data directory", id)}
+			return &wire.Error{
+				Code:   wire.CodeOverloaded,
+				Detail: fmt.Sprintf("node %d is still connected from another data directory", id),
+			}
 		}
 	}
 }
@@ -148,12 +186,20 @@ func checkCapacity(v *catalog.View, id wire.NodeID) error {
 	if nodes < MaxNodes {
 		return nil
 	}
-	return &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf("the cluster has %d nodes, as many as it can have: remove one first", nodes)}
+	return &wire.Error{
+		Code:   wire.CodeConflict,
+		Detail: fmt.Sprintf("the cluster has %d nodes, as many as it can have: remove one first", nodes),
+	}
 }
 
 // Welcome returns the reply to an admitted node: the catalog and the start of its log of group 0. It returns nil until the node
 // is a reported member of group 0 and baseOf (see Config.Base) succeeds. The caller then tries again with a newer view.
-func Welcome(view *catalog.View, id wire.NodeID, generation wire.Generation, baseOf func(*catalog.View) (Base, error)) []byte {
+func Welcome(
+	view *catalog.View,
+	id wire.NodeID,
+	generation wire.Generation,
+	baseOf func(*catalog.View) (Base, error),
+) []byte {
 	n, _ := view.Topology.Find(id)
 	meta, _ := view.FindGroup(wire.MetadataGroup)
 	if n.Generation != generation || !meta.Hosted(id) {
@@ -163,7 +209,12 @@ func Welcome(view *catalog.View, id wire.NodeID, generation wire.Generation, bas
 	if err != nil || base.Index < meta.SinceOf(id) {
 		return nil
 	}
-	a := admitReply{ClusterID: view.Identity.ClusterID, Cluster: view.Identity.ClusterName, Base: base, View: *view}
+	a := admitReply{
+		ClusterID: view.Identity.ClusterID,
+		Cluster:   view.Identity.ClusterName,
+		Base:      base,
+		View:      *view,
+	}
 	return a.append(nil)
 }
 
@@ -182,7 +233,9 @@ var errNoToken = &wire.Error{
 func (s *Steward) tokenKnown(ctx context.Context, hash [32]byte) bool {
 	ctx, cancel := context.WithTimeout(ctx, tokenWait)
 	defer cancel()
-	for !slices.ContainsFunc(s.cfg.Meta.View().Tokens, func(t catalog.Token) bool { return t.Hash == hash }) {
+	for !slices.ContainsFunc(s.cfg.Meta.View().Tokens, func(t catalog.Token) bool {
+		return t.Hash == hash
+	}) {
 		if syncutil.Sleep(ctx, tokenWait/10) != nil {
 			return false
 		}
@@ -193,20 +246,28 @@ func (s *Steward) tokenKnown(ctx context.Context, hash [32]byte) bool {
 // certify trades a token for a certificate. The certificate is returned only after group 0 has marked the token as spent.
 func (s *Steward) certify(ctx context.Context, q *certifyRequest) ([]byte, error) {
 	hash := pki.HashSecret(q.Secret)
-	if !s.tokenKnown(ctx, hash) { // first: callers without a token learn nothing else of the cluster
+	// first: callers without a token learn nothing else of the cluster
+	if !s.tokenKnown(ctx, hash) {
 		return nil, errNoToken
 	}
+
 	ca, err := s.cfg.Authority()
 	if err != nil {
 		return nil, errNoCA
 	}
 	if n, _ := s.cfg.Meta.View().Topology.Find(q.Node); q.Node == wire.NoNode || n.Generation != 0 {
-		return nil, &wire.Error{Code: wire.CodeUnsafe, Detail: fmt.Sprintf("node %d already exists: a join token is only for new nodes", q.Node)}
+		return nil, &wire.Error{
+			Code:   wire.CodeUnsafe,
+			Detail: fmt.Sprintf("node %d already exists: a join token is only for new nodes", q.Node),
+		}
 	}
-	cert, err := ca.SignNode(q.CSR, s.cfg.Meta.View().Identity.ClusterName, q.Node) // a request that is refused spends nothing
+
+	// a request that is refused spends nothing
+	cert, err := ca.SignNode(q.CSR, s.cfg.Meta.View().Identity.ClusterName, q.Node)
 	if err != nil {
 		return nil, &wire.Error{Code: wire.CodeBadRequest, Detail: err.Error()}
 	}
+
 	r, err := s.propose(ctx, catalog.SpendToken{Hash: hash, Now: time.Now().Unix(), Node: q.Node})
 	switch {
 	case err != nil:

@@ -104,6 +104,7 @@ func TestCallersWithoutATokenWriteNothing(t *testing.T) {
 		if wire.CodeOf(err) != wire.CodeUnsafe || time.Since(start) > 2*tokenWait {
 			t.Errorf("an unknown token, after %v: %v", time.Since(start), err)
 		}
+
 		if err := certifyNode(t, s, tok.Text(), 1); err != errNoToken {
 			t.Errorf("an anonymous caller heard of node 1: %v", err)
 		}
@@ -114,6 +115,7 @@ func TestCallersWithoutATokenWriteNothing(t *testing.T) {
 				t.Errorf("an anonymous caller joins as node %d: %v", node, err)
 			}
 		}
+
 		if n := m.count(); n != 0 {
 			t.Errorf("anonymous callers had %d commands proposed", n)
 		}
@@ -124,6 +126,7 @@ func TestCallersWithoutATokenWriteNothing(t *testing.T) {
 			}
 		})
 		defer late.Stop()
+
 		bad := certifyRequest{Node: 7, Secret: tok.Secret(), CSR: []byte("no request")}
 		_, err = s.HandleJoin(t.Context(), wire.NoNode, bad.append(nil))
 		if wire.CodeOf(err) != wire.CodeBadRequest {
@@ -132,6 +135,7 @@ func TestCallersWithoutATokenWriteNothing(t *testing.T) {
 		if err := certifyAs(t, s, tok.Text()); err != nil {
 			t.Errorf("a token made just now, which a bad request has not spent: %v", err)
 		}
+
 		if err := certifyAs(t, s, tok.Text()); wire.CodeOf(err) != wire.CodeUnsafe {
 			t.Errorf("a token spent: %v", err)
 		}
@@ -144,7 +148,8 @@ func TestCallersWithoutATokenWriteNothing(t *testing.T) {
 // A joiner states its address. That is shown on terminals and in logs, so it has to be an address and nothing else.
 func TestAddressesOfJoiners(t *testing.T) {
 	for _, addr := range []string{
-		"", "n", "n:", ":7", "n:0", "n:65536", "n:seven", "0.0.0.0:7", "[::]:7", "n\x1b[2J:7", "n\r\n:7", "n m:7", "\u202en:7", "n:7\x00",
+		"", "n", "n:", ":7", "n:0", "n:65536", "n:seven", "0.0.0.0:7", "[::]:7", "n\x1b[2J:7", "n\r\n:7",
+		"n m:7", "\u202en:7", "n:7\x00",
 		strings.Repeat("n", maxText) + ":7",
 	} {
 		s, m := newTestSteward(t)
@@ -163,9 +168,18 @@ func TestAddressesOfJoiners(t *testing.T) {
 func TestNodesThatAClusterCanHave(t *testing.T) {
 	s, m := newTestSteward(t)
 	for id := wire.NodeID(2); id <= MaxNodes; id++ {
-		m.view.Topology.Nodes = append(m.view.Topology.Nodes, catalog.Node{ID: id, Addr: "n:7", State: catalog.NodeListed})
+		m.view.Topology.Nodes = append(m.view.Topology.Nodes, catalog.Node{
+			ID:    id,
+			Addr:  "n:7",
+			State: catalog.NodeListed,
+		})
 	}
-	m.view.Topology.Nodes = append(m.view.Topology.Nodes, catalog.Node{ID: MaxNodes + 1, Addr: "n:7", State: catalog.NodeRemoved})
+
+	m.view.Topology.Nodes = append(m.view.Topology.Nodes, catalog.Node{
+		ID:    MaxNodes + 1,
+		Addr:  "n:7",
+		State: catalog.NodeRemoved,
+	})
 	add := func(id wire.NodeID) error { return s.Admin().AddNode(t.Context(), id, "n:7") }
 	join := func(id wire.NodeID) error {
 		return s.admit(t.Context(), &admitRequest{Node: id, Generation: 9, Addr: "n:7", Version: "v1"})
@@ -175,6 +189,7 @@ func TestNodesThatAClusterCanHave(t *testing.T) {
 			t.Errorf("one node too many: %v, %d proposals", err, m.count())
 		}
 	}
+
 	if err := join(MaxNodes); err != nil {
 		t.Errorf("a node that has its place: %v", err)
 	}
@@ -223,12 +238,17 @@ func TestRefusalsOfMembers(t *testing.T) {
 	} {
 		testenv.Bubble(t, func(t *testing.T) {
 			asked := map[string]int{}
-			j := Joiner{Node: 7, Cluster: "alpha", Members: []string{"a", "b"}, Ask: func(_ context.Context, addr string, _ []byte) ([]byte, error) {
-				says := row.says[addr]
-				err := says[min(asked[addr], len(says)-1)]
-				asked[addr]++
-				return codec.Marshal(&yes, joinVersion), err
-			}}
+			j := Joiner{
+				Node:    7,
+				Cluster: "alpha",
+				Members: []string{"a", "b"},
+				Ask: func(_ context.Context, addr string, _ []byte) ([]byte, error) {
+					says := row.says[addr]
+					err := says[min(asked[addr], len(says)-1)]
+					asked[addr]++
+					return codec.Marshal(&yes, joinVersion), err
+				},
+			}
 			_, err := j.certify(t.Context(), []byte("secret"), nil)
 			if !errors.Is(err, row.want) || slices.Max([]int{asked["a"], asked["b"]}) != row.rounds {
 				t.Errorf("%s: %v after %v, want %v in %d rounds", row.name, err, asked, row.want, row.rounds)

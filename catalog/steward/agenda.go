@@ -20,7 +20,11 @@ type Agenda struct {
 
 // NewAgenda returns a work queue whose first Follow enqueues all groups.
 func NewAgenda() *Agenda {
-	return &Agenda{isQueued: map[wire.GroupID]bool{}, deferred: map[wire.GroupID]bool{}, view: &catalog.View{}}
+	return &Agenda{
+		isQueued: map[wire.GroupID]bool{},
+		deferred: map[wire.GroupID]bool{},
+		view:     &catalog.View{},
+	}
 }
 
 // Touch enqueues a group. Call it when its task has finished.
@@ -42,10 +46,12 @@ func (a *Agenda) Follow(v *catalog.View, alive func(wire.NodeID) bool, replicas 
 			up = append(up, n.ID)
 		}
 	}
+
 	was := a.view
 	if !slices.Equal(up, a.alive) || !slices.Equal(v.Topology.Nodes, was.Topology.Nodes) {
 		was = &catalog.View{}
 	}
+
 	for g := range v.ChangedSince(was) {
 		a.Touch(g.ID)
 	}

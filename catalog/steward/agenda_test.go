@@ -17,6 +17,7 @@ func TestAgendaFollowsChanges(t *testing.T) {
 		view.Groups = append(view.Groups, g)
 		replicas = append(replicas, Replica{Group: id, Leads: id > 0, Members: g.Members})
 	}
+
 	a, peerUp := NewAgenda(), true
 	take := func(when string, visits, tasks int, changed ...wire.GroupID) {
 		t.Helper()
@@ -30,7 +31,8 @@ func TestAgendaFollowsChanges(t *testing.T) {
 		d := Decide(&o)
 		a.Keep(&d)
 		if len(o.Groups)-1 != visits || len(d.Tasks) != tasks {
-			t.Fatalf("%s: %d data groups visited and %d tasks, want %d and %d", when, len(o.Groups)-1, len(d.Tasks), visits, tasks)
+			t.Fatalf("%s: %d data groups visited and %d tasks, want %d and %d",
+				when, len(o.Groups)-1, len(d.Tasks), visits, tasks)
 		}
 	}
 	take("start", groups, 0)

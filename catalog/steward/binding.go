@@ -14,8 +14,11 @@ import (
 // makeRoom says how to shorten the list of revocations.
 const makeRoom = "`flotilla cert unrevoke` those whose certificates have expired, or finalize an upgrade that is pending"
 
-var errBindingsFull = conflictError("the cluster keeps %d revocations and bindings of CAs at most: %s; `flotilla keyspace suspend` still works",
-	catalog.MaxRevocations, makeRoom)
+var errBindingsFull = conflictError(
+	"the cluster keeps %d revocations and bindings of CAs at most: %s; `flotilla keyspace suspend` still works",
+	catalog.MaxRevocations,
+	makeRoom,
+)
 
 // MoveClients is TrustAuthorities, and also binds the CAs to this keyspace: their clients that name no keyspace land in this one
 // from then on, wherever they landed before. The call is safe to repeat.
@@ -24,7 +27,9 @@ func (a *Admin) MoveClients(ctx context.Context, name string, cas ...*x509.Certi
 		return err
 	}
 	for _, ca := range cas {
-		err := a.bind(ctx, func(v *catalog.View) []catalog.Change { return certauth.Move(v, name, ca) })
+		err := a.bind(ctx, func(v *catalog.View) []catalog.Change {
+			return certauth.Move(v, name, ca)
+		})
 		if err != nil {
 			return err
 		}
@@ -65,6 +70,7 @@ func (a *Admin) bind(ctx context.Context, plan func(*catalog.View) []catalog.Cha
 	if err := a.s.cfg.Meta.CatchUp(ctx); err != nil {
 		return err
 	}
+
 	for changes := plan(a.s.cfg.Meta.View()); len(changes) > 0; {
 		n := 1
 		for n < len(changes) && isRevocation(changes[0]) && isRevocation(changes[n]) {
@@ -92,7 +98,9 @@ func isRevocation(c catalog.Change) bool {
 // bindBeforeTrust stores the bindings of CAs that a keyspace is about to trust.
 func (a *Admin) bindBeforeTrust(ctx context.Context, name string, cas []*x509.Certificate) error {
 	for _, ca := range cas {
-		err := a.bind(ctx, func(v *catalog.View) []catalog.Change { return certauth.BeforeTrust(v, name, ca) })
+		err := a.bind(ctx, func(v *catalog.View) []catalog.Change {
+			return certauth.BeforeTrust(v, name, ca)
+		})
 		if err != nil {
 			return err
 		}
@@ -124,7 +132,8 @@ func (a *Admin) beforeDelete(ctx context.Context, id wire.GroupID) error {
 	if len(plan(a.s.cfg.Meta.View())) == 0 {
 		return nil
 	}
-	if err := a.bind(ctx, plan); err != errBindingsFull { // errors.Is would match every error with the same code
+	// errors.Is would match every error with the same code
+	if err := a.bind(ctx, plan); err != errBindingsFull {
 		return err
 	}
 	return nil

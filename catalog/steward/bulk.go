@@ -18,7 +18,8 @@ import (
 type precedence struct {
 	mu     sync.Mutex
 	groups map[wire.GroupID]time.Time // placements that may not be applied yet
-	nodes  time.Time                  // a change of a node's state, which needs the topology's version to stand still
+	// a change of a node's state, which needs the topology's version to stand still
+	nodes time.Time
 }
 
 // Vet validates a command of group 0 (catalog.VetChange), refuses one that some node could not read,
@@ -31,6 +32,7 @@ func (s *Steward) Vet(command []byte) error {
 	if err := s.validateLevel(change); err != nil {
 		return err
 	}
+
 	p := &s.precedence
 	switch c := change.(type) {
 	case catalog.CreateGroup:
@@ -59,7 +61,9 @@ func (s *Steward) Vet(command []byte) error {
 func (p *precedence) expire(now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	maps.DeleteFunc(p.groups, func(_ wire.GroupID, until time.Time) bool { return now.After(until) })
+	maps.DeleteFunc(p.groups, func(_ wire.GroupID, until time.Time) bool {
+		return now.After(until)
+	})
 }
 
 // Outdated reports whether v places a group otherwise than the view that a was planned on.
@@ -73,7 +77,8 @@ func (a PlaceAll) Outdated(v *catalog.View, id wire.GroupID) bool {
 func (s *Steward) placeAll(ctx context.Context, a PlaceAll) error {
 	for batch := range slices.Chunk(a.Commands, maxProposing) {
 		s.precedence.expire(time.Now())
-		err := s.cfg.Engine.Barrier(ctx, wire.MetadataGroup) // it also applies what earlier leaders accepted
+		// it also applies what earlier leaders accepted
+		err := s.cfg.Engine.Barrier(ctx, wire.MetadataGroup)
 		if err != nil {
 			return err
 		}

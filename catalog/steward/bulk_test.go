@@ -63,8 +63,13 @@ func TestBulkPlanYields(t *testing.T) {
 				} else {
 					l.afterBarrier = func() { l.SubmitHere(t.Context(), c.command.Append(nil)) }
 				}
-				for _, want := range []wire.NodeID{c.want, 3} { // the second plan has nothing to yield to
-					err := s.placeAll(t.Context(), PlaceAll{m.View(), []catalog.PlaceGroup{{ID: 1, Voters: []wire.NodeID{3}}}})
+
+				// the second plan has nothing to yield to
+				for _, want := range []wire.NodeID{c.want, 3} {
+					err := s.placeAll(t.Context(), PlaceAll{
+						m.View(),
+						[]catalog.PlaceGroup{{ID: 1, Voters: []wire.NodeID{3}}},
+					})
 					if err == nil {
 						err = l.CatchUp(t.Context())
 					}

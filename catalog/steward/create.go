@@ -20,6 +20,7 @@ func (a *Admin) CreateGroup(ctx context.Context, kind string, voters []wire.Node
 		return 0, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
 	}
 	defer a.s.chooser.enter()()
+
 	var made wire.GroupID
 	err := a.decideAndProposeResult(ctx, func(v *catalog.View) (catalog.Change, error) {
 		if len(voters) == 0 {
@@ -47,14 +48,19 @@ func (a *Admin) CreateGroups(ctx context.Context, kind string, n int) ([]wire.Gr
 	if err := a.s.cfg.Administrable(); err != nil {
 		return nil, err
 	}
+
 	v := a.s.cfg.Meta.View()
 	switch capacity := v.RoomForGroups(); {
 	case n < 0:
 		return nil, &wire.Error{Code: wire.CodeBadRequest, Detail: "the number of groups is negative"}
 	case n > capacity:
-		return nil, &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf("the cluster has room for %d more groups", capacity)}
+		return nil, &wire.Error{
+			Code:   wire.CodeConflict,
+			Detail: fmt.Sprintf("the cluster has room for %d more groups", capacity),
+		}
 	}
 	defer a.s.chooser.enter()()
+
 	var commands []catalog.Change
 	for range n {
 		c, err := a.s.newGroup(v, kind)
@@ -63,6 +69,7 @@ func (a *Admin) CreateGroups(ctx context.Context, kind string, n int) ([]wire.Gr
 		}
 		commands = append(commands, c)
 	}
+
 	results, err := a.s.proposeAll(ctx, commands)
 	var made []wire.GroupID
 	for _, r := range results {
@@ -109,12 +116,19 @@ func (b *sharedChooser) next(v *catalog.View, c placement.Conditions, kind strin
 // newGroup chooses the members of a new group, and refuses one that could elect no leader. If this node does not even reach a majority of
 // group 0, it may be the one that is partitioned, and leaves the answer to its proposal.
 func (s *Steward) newGroup(v *catalog.View, kind string) (catalog.CreateGroup, error) {
-	conditions := placement.Conditions{Down: placement.Down(v, s.alive()), Full: s.fullNodes(), Tight: s.loadState.current().Tight}
+	conditions := placement.Conditions{
+		Down:  placement.Down(v, s.alive()),
+		Full:  s.fullNodes(),
+		Tight: s.loadState.current().Tight,
+	}
 	c := s.chooser.next(v, conditions, kind)
 	meta, _ := v.FindGroup(wire.MetadataGroup)
 	if len(c.Voters) > 0 && !conditions.Decides(c.Voters) && conditions.Decides(meta.Members.Voters) {
 		return c, &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf(
-			"too few nodes are available for a quorum of %d voters: start nodes %v, or end a drain", len(c.Voters), conditions.Down)}
+			"too few nodes are available for a quorum of %d voters: start nodes %v, or end a drain",
+			len(c.Voters),
+			conditions.Down,
+		)}
 	}
 	return c, nil
 }

@@ -54,11 +54,15 @@ type Decision struct {
 // Steward.Run and the host simulator both carry out its tasks.
 func Decide(o *Observation) Decision {
 	d := Decision{Tasks: slices.Concat(o.repairTasks(), o.importTasks(), o.replicaTasks()), Balanced: o.Balanced}
-	d.Waiting = placement.Leftovers(o.View, o.Strays) // requeue the orphans of deleted groups until their files are removed
+	// requeue the orphans of deleted groups until their files are removed
+	d.Waiting = placement.Leftovers(o.View, o.Strays)
 	for i := range o.Replicas {
 		r := &o.Replicas[i]
-		if g, found := o.View.FindGroup(r.Group); r.Closed && found && !g.Deleted { // the node that closed it may have failed since
-			d.Tasks = append(d.Tasks, groupTask(r.Group, "finish the deletion", Propose{catalog.DeleteGroup{ID: r.Group}}))
+		// the node that closed it may have failed since
+		if g, found := o.View.FindGroup(r.Group); r.Closed && found && !g.Deleted {
+			d.Tasks = append(d.Tasks, groupTask(r.Group, "finish the deletion", Propose{catalog.DeleteGroup{
+				ID: r.Group,
+			}}))
 		}
 		if r.Out { // out of service; it may turn out to be corrupt later
 			d.Waiting = append(d.Waiting, r.Group)
@@ -66,6 +70,7 @@ func Decide(o *Observation) Decision {
 		if !r.Leads || r.Out {
 			continue
 		}
+
 		d.Tasks = append(d.Tasks, o.leaderTasks(r)...)
 		if o.isConverging(r) {
 			d.Waiting = append(d.Waiting, r.Group)
@@ -80,7 +85,12 @@ func Decide(o *Observation) Decision {
 // plan adds to d what the leader of group 0 has to propose. Load comes last, when the groups have all else that they need.
 func (o *Observation) plan(d *Decision) {
 	placeAll := func(what string, a Action) {
-		d.Tasks = append(d.Tasks, Task{Key: PlanKey(), What: what, Actions: []Action{a}, backoff: backoffAfterError})
+		d.Tasks = append(d.Tasks, Task{
+			Key:     PlanKey(),
+			What:    what,
+			Actions: []Action{a},
+			backoff: backoffAfterError,
+		})
 	}
 	if o.View.Topology.Version != o.Balanced {
 		if bulk := o.Conditions.PlanBulk(o.View, o.Bulk); len(bulk) > 0 {
@@ -93,6 +103,7 @@ func (o *Observation) plan(d *Decision) {
 		}
 		d.Balanced = o.View.Topology.Version
 	}
+
 	d.Weighed = o.Weighed
 	if d.Weighed { // the nodes have reported new load, so rebalance
 		if moves := o.Conditions.Relieve(o.View); len(moves.Commands) > 0 {
@@ -116,19 +127,23 @@ func (o *Observation) replicaTasks() (tasks []Task) {
 	if len(here) == 1 && here[0] == wire.MetadataGroup && slices.Equal(o.Groups, here) {
 		return nil // an idle node avoids copying the view
 	}
+
 	scope := o.View
 	if o.Groups != nil {
 		scope = scope.Only(o.Groups)
 	}
+
 	create, destroy := placement.Replicas(scope, o.Self, here)
 	for _, id := range destroy {
 		tasks = append(tasks, groupTask(id, "remove the local replica", RemoveReplica{}))
 	}
+
 	for _, c := range placement.Ended(scope, o.Self, here) {
 		c.Generation = o.View.Identity.Generation
 		// An earlier removal may not be durable yet. Removing again waits for it.
 		tasks = append(tasks, groupTask(c.ID, "report that the local replica is removed", RemoveReplica{}, Propose{c}))
 	}
+
 	for _, id := range create {
 		g, _ := o.View.FindGroup(id)
 		tasks = append(tasks, groupTask(id, "create a local replica", CreateReplica{&g}))
@@ -150,16 +165,23 @@ func (o *Observation) repairTasks() (tasks []Task) {
 			return nil
 		}
 		return []Task{{
-			Key: TaskKey{kind: taskReplace}, What: "replace the disk here, which has lost the log of group 0",
-			Actions: []Action{ReplaceDisk{}}, backoff: backoffAfterRefusal,
+			Key:     TaskKey{kind: taskReplace},
+			What:    "replace the disk here, which has lost the log of group 0",
+			Actions: []Action{ReplaceDisk{}},
+			backoff: backoffAfterRefusal,
 		}}
 	}
+
 	for _, c := range placement.Broken(o.View, o.Self, corrupt) {
 		c.Generation = o.View.Identity.Generation
 		t := groupTask(c.ID, "report that the local replica is damaged", Propose{c})
 		t.backoff = backoffAfterRefusal
 		t.refusal = func(why catalog.Outcome) error {
-			return &wire.Error{Code: wire.CodeUnsafe, Group: c.ID, Detail: "it stays as it is: " + why.String()}
+			return &wire.Error{
+				Code:   wire.CodeUnsafe,
+				Group:  c.ID,
+				Detail: "it stays as it is: " + why.String(),
+			}
 		}
 		tasks = append(tasks, t)
 	}
@@ -189,7 +211,12 @@ func (o *Observation) importTasks() (tasks []Task) {
 func (o *Observation) leaderTasks(r *Replica) []Task {
 	serves := func(n wire.NodeID) bool { return o.Alive(n) && !slices.Contains(r.Refusing, n) }
 	step := placement.Next(o.View, r.Group, placement.View{
-		Self: o.Self, Members: r.Members, Alive: serves, Unfit: slices.Concat(r.Unfit, o.Conditions.Unsteady), Behind: r.Behind, Settled: r.Settled,
+		Self:    o.Self,
+		Members: r.Members,
+		Alive:   serves,
+		Unfit:   slices.Concat(r.Unfit, o.Conditions.Unsteady),
+		Behind:  r.Behind,
+		Settled: r.Settled,
 	})
 	switch step.Kind {
 	case placement.Report:

@@ -48,7 +48,12 @@ func TestPlanStopsAtARefusal(t *testing.T) {
 	for _, c := range []struct {
 		outcome      catalog.Outcome
 		stops, fails bool
-	}{{0, false, false}, {catalog.Done, false, false}, {catalog.RefusedVersion, true, false}, {catalog.RefusedInvalid, true, true}} {
+	}{
+		{0, false, false},
+		{catalog.Done, false, false},
+		{catalog.RefusedVersion, true, false},
+		{catalog.RefusedInvalid, true, true},
+	} {
 		stops, err := task.Stops(catalog.Result{Outcome: c.outcome}, nil)
 		if stops != c.stops || (err != nil) != c.fails {
 			t.Errorf("%v: stops %t with %v", c.outcome, stops, err)
@@ -84,10 +89,14 @@ func TestRunningImportsDelayOnlyLeftovers(t *testing.T) {
 			Self: 1, View: view, Replicas: []Replica{{Group: deleted}}, Strays: []wire.GroupID{orphan, cutOff},
 			Importing: func(token uint64) bool { return token != 9 }, RunningImports: running,
 		}
-		want := map[wire.GroupID][]Action{deleted: {RemoveReplica{}}, cutOff: {Propose{catalog.EndImport{ID: cutOff, Token: 9}}}}
+		want := map[wire.GroupID][]Action{
+			deleted: {RemoveReplica{}},
+			cutOff:  {Propose{catalog.EndImport{ID: cutOff, Token: 9}}},
+		}
 		if running == 0 {
 			want[orphan] = []Action{RemoveReplica{}}
 		}
+
 		got := map[wire.GroupID][]Action{}
 		for _, task := range Decide(&o).Tasks {
 			got[task.Key.Group] = append(got[task.Key.Group], task.Actions...)

@@ -32,32 +32,48 @@ func (a *Admin) ForceDeleteGroup(ctx context.Context, id wire.GroupID) error {
 //
 // It is not atomic. After CodeUnknownOutcome one of the two groups may be left without shards, and can be deleted.
 func (a *Admin) ForceReplaceGroup(ctx context.Context, id wire.GroupID) (wire.GroupID, error) {
-	return a.replaceGroup(ctx, id, func(kind string) (wire.GroupID, error) { return a.CreateGroup(ctx, kind, nil) })
+	return a.replaceGroup(ctx, id, func(kind string) (wire.GroupID, error) {
+		return a.CreateGroup(ctx, kind, nil)
+	})
 }
 
 // ForceRestoreGroup is ForceReplaceGroup, but the new group has the state in r, as for ImportGroup.
 func (a *Admin) ForceRestoreGroup(ctx context.Context, id wire.GroupID, r io.Reader) (wire.GroupID, error) {
-	return a.replaceGroup(ctx, id, func(kind string) (wire.GroupID, error) { return a.ImportGroup(ctx, kind, r) })
+	return a.replaceGroup(ctx, id, func(kind string) (wire.GroupID, error) {
+		return a.ImportGroup(ctx, kind, r)
+	})
 }
 
-func (a *Admin) replaceGroup(ctx context.Context, id wire.GroupID, create func(kind string) (wire.GroupID, error)) (wire.GroupID, error) {
+func (a *Admin) replaceGroup(
+	ctx context.Context,
+	id wire.GroupID,
+	create func(kind string) (wire.GroupID, error),
+) (wire.GroupID, error) {
 	v := a.s.cfg.Meta.View()
 	if _, err := handOverShards(v, id, id); err != nil {
 		return 0, err
 	}
+
 	old, _ := v.FindGroup(id)
 	successor, err := create(old.Kind)
 	if err != nil {
 		return 0, err
 	}
+
 	err = a.s.retry(ctx, func() error {
-		return a.decideAndPropose(ctx, func(v *catalog.View) (catalog.Change, error) { return handOverShards(v, id, successor) })
+		return a.decideAndPropose(ctx, func(v *catalog.View) (catalog.Change, error) {
+			return handOverShards(v, id, successor)
+		})
 	})
 	if err == nil {
 		err = a.s.retry(ctx, func() error { return a.ForceDeleteGroup(ctx, id) })
 	}
 	if err != nil {
-		return successor, &wire.Error{Code: wire.CodeUnknownOutcome, Group: id, Detail: fmt.Sprintf("group %d was made to replace it, but then: %v", successor, err)}
+		return successor, &wire.Error{
+			Code:   wire.CodeUnknownOutcome,
+			Group:  id,
+			Detail: fmt.Sprintf("group %d was made to replace it, but then: %v", successor, err),
+		}
 	}
 	return successor, nil
 }
@@ -67,11 +83,19 @@ func handOverShards(v *catalog.View, from, to wire.GroupID) (catalog.Change, err
 	change := catalog.AssignShards{IfVersion: v.Routing.Version}
 	for shard := range wire.Shard(wire.Shards) {
 		if v.Routing.Shards[shard] == from {
-			change.Claims = append(change.Claims, catalog.Claim{From: shard, To: shard + 1, Group: to})
+			change.Claims = append(change.Claims, catalog.Claim{
+				From:  shard,
+				To:    shard + 1,
+				Group: to,
+			})
 		}
 	}
 	if len(change.Claims) == 0 {
-		return nil, &wire.Error{Code: wire.CodeConflict, Group: from, Detail: "no keys are routed to it, so it needs no successor: use `flotilla group delete --unsafe-force`"}
+		return nil, &wire.Error{
+			Code:   wire.CodeConflict,
+			Group:  from,
+			Detail: "no keys are routed to it, so it needs no successor: use `flotilla group delete --unsafe-force`",
+		}
 	}
 	return change, nil
 }
@@ -114,7 +138,12 @@ func (a *Admin) unlessClosed(id wire.GroupID, err error) error {
 
 // closedNotDeleted is the error of a deletion whose group is closed, but which group 0 has not taken because of cause.
 func closedNotDeleted(id wire.GroupID, cause error) error {
-	return &wire.Error{Code: wire.CodeUnknownOutcome, Group: id, Cause: cause, Detail: "it is closed for good, and is deleted as soon as group 0 takes the change"}
+	return &wire.Error{
+		Code:   wire.CodeUnknownOutcome,
+		Group:  id,
+		Cause:  cause,
+		Detail: "it is closed for good, and is deleted as soon as group 0 takes the change",
+	}
 }
 
 func (a *Admin) deleteGroup(ctx context.Context, id wire.GroupID, how Removal) error {
@@ -127,6 +156,7 @@ func (a *Admin) deleteGroup(ctx context.Context, id wire.GroupID, how Removal) e
 	if how == Force || a.s.cfg.Close == nil {
 		return a.decideAndPropose(ctx, decide)
 	}
+
 	if err := a.s.cfg.Administrable(); err != nil {
 		return err
 	}
@@ -134,6 +164,7 @@ func (a *Admin) deleteGroup(ctx context.Context, id wire.GroupID, how Removal) e
 	if err := a.s.cfg.Meta.CatchUp(ctx); err != nil {
 		return err
 	}
+
 	v := a.s.cfg.Meta.View()
 	if err := deletable(v, id); err != nil {
 		return err
@@ -144,6 +175,7 @@ func (a *Admin) deleteGroup(ctx context.Context, id wire.GroupID, how Removal) e
 	if err := a.beforeDelete(ctx, id); err != nil {
 		return err
 	}
+
 	if err := a.s.cfg.Close(ctx, id); err != nil {
 		return err
 	}
@@ -160,9 +192,17 @@ func deletable(v *catalog.View, id wire.GroupID) error {
 	_, begun := v.FindImport(id)
 	switch {
 	case id == wire.MetadataGroup:
-		return &wire.Error{Code: wire.CodeConflict, Group: id, Detail: "it holds the cluster's metadata"}
+		return &wire.Error{
+			Code:   wire.CodeConflict,
+			Group:  id,
+			Detail: "it holds the cluster's metadata",
+		}
 	case !found && !begun:
-		return &wire.Error{Code: wire.CodeConflict, Group: id, Detail: "the cluster has no such group"}
+		return &wire.Error{
+			Code:   wire.CodeConflict,
+			Group:  id,
+			Detail: "the cluster has no such group",
+		}
 	case slices.Contains(v.Routing.Shards[:], id):
 		return &wire.Error{Code: wire.CodeConflict, Group: id, Detail: "keys are routed to it"}
 	}

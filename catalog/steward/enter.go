@@ -25,10 +25,12 @@ func (j *Joiner) Certify(ctx context.Context, tlsDir, token string) error {
 	if err != nil {
 		return err
 	}
+
 	host, _, err := net.SplitHostPort(j.Addr)
 	if err != nil {
 		return err
 	}
+
 	key, err := pki.NewRequest(j.Cluster, j.Node, []string{host})
 	if err != nil {
 		return err
@@ -39,6 +41,7 @@ func (j *Joiner) Certify(ctx context.Context, tlsDir, token string) error {
 			key = wider
 		}
 	}
+
 	j.Ask = func(ctx context.Context, addr string, request []byte) ([]byte, error) {
 		return quictransport.AskJoin(ctx, j.Conn, t.TLS(j.Cluster), addr, request)
 	}
@@ -51,7 +54,13 @@ func (j *Joiner) Certify(ctx context.Context, tlsDir, token string) error {
 
 // Enter asks a member to admit the node. It then writes the log of group 0 and, last, the catalog in one transaction, so a crash
 // leaves no half-joined node. Logs of earlier attempts are deleted, because the cluster counts them as lost.
-func (j *Joiner) Enter(ctx context.Context, tls *pki.Source, store birth.Logs, c *catalog.Catalog, dir string) (catalog.Identity, error) {
+func (j *Joiner) Enter(
+	ctx context.Context,
+	tls *pki.Source,
+	store birth.Logs,
+	c *catalog.Catalog,
+	dir string,
+) (catalog.Identity, error) {
 	j.askAs(tls)
 	start, err := j.join(ctx)
 	if err == nil {
@@ -61,7 +70,8 @@ func (j *Joiner) Enter(ctx context.Context, tls *pki.Source, store birth.Logs, c
 		err = c.Join(start.Identity, start.View)
 	}
 	if err != nil {
-		return start.Identity, err // a superseded directory keeps its marker file, so the next start joins again
+		// a superseded directory keeps its marker file, so the next start joins again
+		return start.Identity, err
 	}
 	return start.Identity, birth.Unmark(dir)
 }

@@ -12,7 +12,10 @@ import (
 // Error.Detail names the cause.
 var ErrBadFile = wire.NewVerdict("nothing was imported")
 
-var errNoEtcdFiles = &wire.Error{Code: wire.CodeBadRequest, Detail: "this program neither imports nor exports keyspaces: see package server/keyspaces"}
+var errNoEtcdFiles = &wire.Error{
+	Code:   wire.CodeBadRequest,
+	Detail: "this program neither imports nor exports keyspaces: see package server/keyspaces",
+}
 
 // EtcdFiles carries out Admin.ImportKeyspace and Admin.ExportKeyspace.
 type EtcdFiles interface {

@@ -26,11 +26,15 @@ var errAlreadyCreated = errors.New("the group has been founded")
 func (a *Admin) FoundGroup(ctx context.Context, kind string, write func(io.Writer) error) (wire.GroupID, error) {
 	s := a.s
 	if kind == "" {
-		return 0, &wire.Error{Code: wire.CodeBadRequest, Detail: "a founded group is found again by its kind: give it one of its own in Config.Kinds"}
+		return 0, &wire.Error{
+			Code:   wire.CodeBadRequest,
+			Detail: "a founded group is found again by its kind: give it one of its own in Config.Kinds",
+		}
 	}
 	if err := s.cfg.Imports.Knows(kind); err != nil {
 		return 0, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
 	}
+
 	// An ordinary start must wait neither for group 0 nor for a voter that is being replaced.
 	g, exists := groupOfKind(s.cfg.Meta.View(), kind)
 	if len(g.Members.Voters) > 1 {
@@ -41,14 +45,22 @@ func (a *Admin) FoundGroup(ctx context.Context, kind string, write func(io.Write
 			return 0, err
 		}
 	}
+
 	err := s.retry(ctx, func() error {
 		v := s.cfg.Meta.View()
 		g, exists = groupOfKind(v, kind)
 		if !exists {
-			return &wire.Error{Code: wire.CodeNoLeader, Detail: fmt.Sprintf("no node has founded the group of kind %q yet", kind)}
+			return &wire.Error{
+				Code:   wire.CodeNoLeader,
+				Detail: fmt.Sprintf("no node has founded the group of kind %q yet", kind),
+			}
 		}
 		if !placement.Placed(v, &g) {
-			return &wire.Error{Code: wire.CodeNoLeader, Group: g.ID, Detail: "founded; not all of its voters have it yet"}
+			return &wire.Error{
+				Code:   wire.CodeNoLeader,
+				Group:  g.ID,
+				Detail: "founded; not all of its voters have it yet",
+			}
 		}
 		return nil
 	})
@@ -63,6 +75,7 @@ func (a *Admin) bootstrapGroup(ctx context.Context, kind string, write func(io.W
 	if err := a.s.cfg.Administrable(); err != nil {
 		return err
 	}
+
 	r, w := io.Pipe()
 	written := make(chan struct{})
 	go func() {
@@ -79,7 +92,10 @@ func (a *Admin) bootstrapGroup(ctx context.Context, kind string, write func(io.W
 	if err != nil {
 		return stageError(err)
 	}
-	_, err = a.importStaged(ctx, catalog.Import{Kind: kind}, 0, onlyOfKind{state}, func(wire.GroupID) error { return nil })
+
+	_, err = a.importStaged(ctx, catalog.Import{Kind: kind}, 0, onlyOfKind{state}, func(wire.GroupID) error {
+		return nil
+	})
 	return err
 }
 
@@ -99,7 +115,11 @@ func (s *Steward) awaitTurn(ctx context.Context, kind string, id wire.GroupID) e
 		}
 		for _, i := range v.Imports {
 			if i.Kind == kind && i.ID < id {
-				return &wire.Error{Code: wire.CodeNoLeader, Group: i.ID, Detail: fmt.Sprintf("node %d is founding it; if that node is gone, delete this group", i.Node)}
+				return &wire.Error{
+					Code:   wire.CodeNoLeader,
+					Group:  i.ID,
+					Detail: fmt.Sprintf("node %d is founding it; if that node is gone, delete this group", i.Node),
+				}
 			}
 		}
 		return nil

@@ -17,14 +17,20 @@ func TestGoldenJoining(t *testing.T) {
 	withKeyspaces.Keyspaces = true
 	admitted := admitReply{
 		ClusterID: wire.ClusterID{1}, Cluster: "alpha", View: someView(t),
-		Base: Base{Index: 70_000, Term: 2, Members: wire.Membership{Index: 4, Voters: []wire.NodeID{1, 2}, Learners: []wire.NodeID{3}}},
+		Base: Base{
+			Index:   70_000,
+			Term:    2,
+			Members: wire.Membership{Index: 4, Voters: []wire.NodeID{1, 2}, Learners: []wire.NodeID{3}},
+		},
 	}
 	for name, b := range map[string][]byte{
-		"admit": plain.append(nil), "admit-keyspaces": withKeyspaces.append(nil), "replace": (*replaceRequest)(&plain).append(nil),
-		"certify":       (&certifyRequest{Node: 300, Secret: []byte("secret"), CSR: make([]byte, 300)}).append(nil),
-		"certify-empty": (&certifyRequest{Secret: []byte{}}).append(nil),
-		"admitted":      admitted.append(nil),
-		"certified":     codec.Marshal(&certifyReply{Certificate: []byte("c")}, joinVersion),
+		"admit":           plain.append(nil),
+		"admit-keyspaces": withKeyspaces.append(nil),
+		"replace":         (*replaceRequest)(&plain).append(nil),
+		"certify":         (&certifyRequest{Node: 300, Secret: []byte("secret"), CSR: make([]byte, 300)}).append(nil),
+		"certify-empty":   (&certifyRequest{Secret: []byte{}}).append(nil),
+		"admitted":        admitted.append(nil),
+		"certified":       codec.Marshal(&certifyReply{Certificate: []byte("c")}, joinVersion),
 	} {
 		testenv.Golden(t, name, b)
 	}
@@ -37,7 +43,10 @@ func TestGoldenLoadPoll(t *testing.T) {
 	testenv.Golden(t, "reading", loadService.Reply.Encode(&reading))
 	var updateRead loadRequest
 	var readingRead placement.Reading
-	err := errors.Join(loadCodec.Unmarshal(loadCodec.Marshal(&update), &updateRead), loadCodec.Unmarshal(loadCodec.Marshal(&reading), &readingRead))
+	err := errors.Join(
+		loadCodec.Unmarshal(loadCodec.Marshal(&update), &updateRead),
+		loadCodec.Unmarshal(loadCodec.Marshal(&reading), &readingRead),
+	)
 	if err != nil || !reflect.DeepEqual(updateRead, update) || !reflect.DeepEqual(readingRead, reading) {
 		t.Errorf("they are read as %+v and %+v: %v", updateRead, readingRead, err)
 	}

@@ -57,11 +57,19 @@ func (a *Admin) ImportGroup(ctx context.Context, kind string, r io.Reader) (wire
 	if err != nil {
 		return 0, stageError(err)
 	}
-	return a.importStaged(ctx, catalog.Import{Kind: kind}, 0, state, func(id wire.GroupID) error { return a.s.awaitVoters(ctx, id) })
+	return a.importStaged(ctx, catalog.Import{Kind: kind}, 0, state, func(id wire.GroupID) error {
+		return a.s.awaitVoters(ctx, id)
+	})
 }
 
 // importStaged creates a group from state, with i's kind and name, and until as in catalog.EndImport. Once it exists, await is called.
-func (a *Admin) importStaged(ctx context.Context, i catalog.Import, until int64, state Staged, await func(wire.GroupID) error) (wire.GroupID, error) {
+func (a *Admin) importStaged(
+	ctx context.Context,
+	i catalog.Import,
+	until int64,
+	state Staged,
+	await func(wire.GroupID) error,
+) (wire.GroupID, error) {
 	defer func() { _ = state.Discard() }() // the next start removes orphaned files
 	i.Node, i.Token = a.s.cfg.Self, uint64(birth.NewGeneration())
 	a.s.setImportRunning(i.Token, true)
@@ -70,10 +78,15 @@ func (a *Admin) importStaged(ctx context.Context, i catalog.Import, until int64,
 	if err := a.s.importState(ctx, &i, until, state); err != nil {
 		return 0, err
 	}
+
 	crashpoint.Here(crashpoint.ImportEnded)
 	err := await(i.ID)
 	if g, _ := a.s.cfg.Meta.View().FindGroup(i.ID); g.Deleted && i.Name != "" {
-		return 0, &wire.Error{Code: wire.CodeConflict, Group: i.ID, Detail: "the keyspace was deleted while it was imported"}
+		return 0, &wire.Error{
+			Code:   wire.CodeConflict,
+			Group:  i.ID,
+			Detail: "the keyspace was deleted while it was imported",
+		}
 	}
 	return i.ID, err
 }
@@ -81,7 +94,9 @@ func (a *Admin) importStaged(ctx context.Context, i catalog.Import, until int64,
 // stageError gives an error of Importer.Stage its code.
 func stageError(err error) error {
 	switch {
-	case errors.Is(err, snapshotstream.ErrCorrupt) || errors.Is(err, snapshotstream.ErrHeader) || errors.As(err, new(*snapshotstream.VersionError)):
+	case errors.Is(err, snapshotstream.ErrCorrupt) ||
+		errors.Is(err, snapshotstream.ErrHeader) ||
+		errors.As(err, new(*snapshotstream.VersionError)):
 		return &wire.Error{Code: wire.CodeBadRequest, Cause: err, Detail: "it cannot be imported"}
 	case errors.Is(err, wire.ErrNoSpace):
 		return &wire.Error{Code: wire.CodeStorage, Cause: err, Detail: "it cannot be imported"}
@@ -110,14 +125,21 @@ func (s *Steward) isImportRunning(token uint64) bool {
 // importState reserves an id, creates the replica, waits until it leads, and registers the group in the catalog.
 func (s *Steward) importState(ctx context.Context, i *catalog.Import, until int64, state Staged) error {
 	crashpoint.Here(crashpoint.ImportStaged)
-	begun, err := s.proposeUntilDone(ctx, catalog.BeginImport{Kind: i.Kind, Node: i.Node, Token: i.Token, Name: i.Name})
+	begun, err := s.proposeUntilDone(ctx, catalog.BeginImport{
+		Kind:  i.Kind,
+		Node:  i.Node,
+		Token: i.Token,
+		Name:  i.Name,
+	})
 	if begun.Outcome == catalog.RefusedName {
 		return nameTaken(i.Name, wire.GroupID(begun.Value))
 	}
+
 	id, err := ImportReserved(begun, err)
 	if err != nil {
 		return err
 	}
+
 	crashpoint.Here(crashpoint.ImportReserved)
 	i.ID = id
 	if _, only := state.(onlyOfKind); only {
@@ -126,17 +148,25 @@ func (s *Steward) importState(ctx context.Context, i *catalog.Import, until int6
 		}
 	}
 	if err := s.cfg.Imports.Make(ctx, i, state); err != nil {
-		if i.Name != "" { // free the name for the caller's next attempt; if this fails, Decide does it a moment later
+		// free the name for the caller's next attempt; if this fails, Decide does it a moment later
+		if i.Name != "" {
 			_, _ = s.propose(ctx, catalog.EndImport{ID: i.ID, Token: i.Token})
 		}
 		return err
 	}
+
 	err = s.retry(ctx, func() error { return s.cfg.Engine.Barrier(ctx, i.ID) })
 	if err != nil {
 		return err
 	}
+
 	crashpoint.Here(crashpoint.ImportMade)
-	r, err := s.proposeUntilDone(ctx, catalog.EndImport{ID: i.ID, Token: i.Token, Made: true, Until: until})
+	r, err := s.proposeUntilDone(ctx, catalog.EndImport{
+		ID:    i.ID,
+		Token: i.Token,
+		Made:  true,
+		Until: until,
+	})
 	return ImportEnded(s.cfg.Meta.View(), i.ID, r, err)
 }
 
@@ -146,7 +176,10 @@ func ImportReserved(r catalog.Result, err error) (wire.GroupID, error) {
 		return 0, err
 	}
 	if r.Outcome.Refused() {
-		return 0, &wire.Error{Code: wire.CodeConflict, Detail: "nothing can be imported at this node now: " + r.Outcome.String()}
+		return 0, &wire.Error{
+			Code:   wire.CodeConflict,
+			Detail: "nothing can be imported at this node now: " + r.Outcome.String(),
+		}
 	}
 	return wire.GroupID(r.Value), nil
 }
@@ -155,10 +188,19 @@ func ImportReserved(r catalog.Result, err error) (wire.GroupID, error) {
 // A refusal counts as success if the group exists: an earlier attempt was applied and its answer was lost.
 func ImportEnded(view *catalog.View, id wire.GroupID, r catalog.Result, err error) error {
 	if err != nil {
-		return &wire.Error{Code: wire.CodeUnknownOutcome, Group: id, Cause: err, Detail: "it is not known whether the group was created"}
+		return &wire.Error{
+			Code:   wire.CodeUnknownOutcome,
+			Group:  id,
+			Cause:  err,
+			Detail: "it is not known whether the group was created",
+		}
 	}
 	if g, found := view.FindGroup(id); r.Outcome.Refused() && (!found || g.Deleted) {
-		return &wire.Error{Code: wire.CodeConflict, Group: id, Detail: "it was deleted, or its node was removed, during the import"}
+		return &wire.Error{
+			Code:   wire.CodeConflict,
+			Group:  id,
+			Detail: "it was deleted, or its node was removed, during the import",
+		}
 	}
 	return nil
 }
@@ -166,7 +208,10 @@ func ImportEnded(view *catalog.View, id wire.GroupID, r catalog.Result, err erro
 // ImportRetries reports whether an import repeats a step that returned err.
 func ImportRetries(err error) bool {
 	var refused *wire.Error
-	return errors.As(err, &refused) && refused.Retryable() && refused.Code != wire.CodeStopped && refused.Code != wire.CodeQuarantined
+	return errors.As(err, &refused) &&
+		refused.Retryable() &&
+		refused.Code != wire.CodeStopped &&
+		refused.Code != wire.CodeQuarantined
 }
 
 // awaitVoters waits until a new group has all its wanted voters.
@@ -179,7 +224,11 @@ func (s *Steward) awaitVoters(ctx context.Context, id wire.GroupID) error {
 			return nil
 		}
 		seen = v.Topology.Version
-		return &wire.Error{Code: wire.CodeNoLeader, Group: id, Detail: "imported; not all of its voters have it yet"}
+		return &wire.Error{
+			Code:   wire.CodeNoLeader,
+			Group:  id,
+			Detail: "imported; not all of its voters have it yet",
+		}
 	})
 }
 

@@ -25,7 +25,10 @@ func (o fixedMeta) ProposeMeta(context.Context, []byte) ([]byte, error) { return
 // acknowledged commands.
 func TestGateOpensForGroups(t *testing.T) {
 	wrong := errors.New("wrong")
-	v := &catalog.View{Imports: []catalog.Import{{ID: 3, Node: 1, Token: 1}}, Groups: []catalog.Group{{ID: 4, Deleted: true}, {ID: 5}}}
+	v := &catalog.View{
+		Imports: []catalog.Import{{ID: 3, Node: 1, Token: 1}},
+		Groups:  []catalog.Group{{ID: 4, Deleted: true}, {ID: 5}},
+	}
 	view := fixedMeta{v}.View
 	validate := func(c []byte) error {
 		if len(c) == 0 {
@@ -38,6 +41,7 @@ func TestGateOpensForGroups(t *testing.T) {
 			t.Errorf("group %d is open", id)
 		}
 	}
+
 	testenv.NoError(t, Gate(view, 5, validate)([]byte("x")))
 	if err := Gate(view, 5, validate)(nil); !errors.Is(err, wrong) {
 		t.Error(err)
@@ -53,11 +57,13 @@ func TestRetryEnds(t *testing.T) {
 	if err := New(Config{}).retry(left, func() error { return busy }); !errors.Is(err, busy) {
 		t.Error(err)
 	}
+
 	s := New(Config{})
 	close(s.stopped)
 	if err := s.retry(t.Context(), func() error { return busy }); !errors.Is(err, busy) {
 		t.Error(err)
 	}
+
 	tries := 0
 	final := &wire.Error{Code: wire.CodeQuarantined}
 	err := New(Config{}).retry(t.Context(), func() error {

@@ -57,6 +57,7 @@ func (j *Joiner) join(ctx context.Context) (start Start, err error) {
 	if err != nil {
 		return Start{}, fmt.Errorf("join cluster %s as node %d: %w", j.Cluster, j.Node, err)
 	}
+
 	if name := start.Identity.ClusterName; name != j.Cluster {
 		return Start{}, fmt.Errorf("join cluster %s as node %d: the member is of cluster %s", j.Cluster, j.Node, name)
 	}
@@ -79,14 +80,24 @@ func ReadWelcome(reply []byte, id wire.NodeID, generation wire.Generation) (Star
 	if !a.isValid(id) {
 		return Start{}, errors.New("the member's answer is invalid")
 	}
-	identity := catalog.Identity{ClusterID: a.ClusterID, ClusterName: a.Cluster, NodeID: id, Generation: generation}
+	identity := catalog.Identity{
+		ClusterID:   a.ClusterID,
+		ClusterName: a.Cluster,
+		NodeID:      id,
+		Generation:  generation,
+	}
 	return Start{Identity: identity, View: &a.View, Base: a.Base}, nil
 }
 
 // isValid reports whether the reply is consistent and has node as a member of group 0.
 func (a *admitReply) isValid(node wire.NodeID) bool {
 	b := &a.Base
-	return b.Index == a.View.Applied && b.Index > 0 && b.Term > 0 && b.Members.Index <= b.Index && b.Members.Contains(node) && !b.Members.Joint()
+	return b.Index == a.View.Applied &&
+		b.Index > 0 &&
+		b.Term > 0 &&
+		b.Members.Index <= b.Index &&
+		b.Members.Contains(node) &&
+		!b.Members.Joint()
 }
 
 // certify asks for a certificate for a key that only this node has.
@@ -126,6 +137,7 @@ func (j *Joiner) try(ctx context.Context, ask func(addr string) error) error {
 			if ctx.Err() == nil && (wire.CodeOf(err) != 0 || wire.CodeOf(last) == 0) {
 				last = err
 			}
+
 			var refused *wire.Error
 			switch {
 			case !errors.As(err, &refused): // no answer
@@ -139,6 +151,7 @@ func (j *Joiner) try(ctx context.Context, ask func(addr string) error) error {
 				j.Tell(addr, err)
 			}
 		}
+
 		if final != nil && !open {
 			return final
 		}
@@ -153,8 +166,18 @@ func dialable(addr string) error {
 	host, text, err := net.SplitHostPort(addr)
 	ip, _ := netip.ParseAddr(host)
 	port, errPort := strconv.ParseUint(text, 10, 16)
-	if err != nil || host == "" || errPort != nil || port == 0 || ip.IsUnspecified() || len(addr) > maxText || !catalog.Visible(addr) {
-		return &wire.Error{Code: wire.CodeBadRequest, Detail: fmt.Sprintf("other nodes cannot connect to %q: give the HOST:PORT that the node will advertise", addr)}
+	if err != nil ||
+		host == "" ||
+		errPort != nil ||
+		port == 0 ||
+		ip.IsUnspecified() ||
+		len(addr) > maxText ||
+		!catalog.Visible(addr) {
+		return &wire.Error{
+			Code: wire.CodeBadRequest,
+			Detail: fmt.Sprintf("other nodes cannot connect to %q: give the HOST:PORT that the node will advertise",
+				addr),
+		}
 	}
 	return nil
 }

@@ -18,7 +18,10 @@ var (
 )
 
 // errNeedsKeyspaces refuses a joiner that has not said that it hosts keyspaces. Joiners compare the detail, so it never changes.
-var errNeedsKeyspaces = &wire.Error{Code: wire.CodeConflict, Detail: "the cluster uses keyspaces: join with a program that has them"}
+var errNeedsKeyspaces = &wire.Error{
+	Code:   wire.CodeConflict,
+	Detail: "the cluster uses keyspaces: join with a program that has them",
+}
 
 // KeyspaceHost is what the administration of keyspaces needs of a node.
 type KeyspaceHost interface {
@@ -42,10 +45,12 @@ func (a *Admin) CreateKeyspace(ctx context.Context, name string) (wire.GroupID, 
 		return 0, err
 	}
 	defer a.s.chooser.enter()()
+
 	c, err := a.s.newGroup(a.s.cfg.Meta.View(), catalog.KeyspaceKind)
 	if err != nil {
 		return 0, err
 	}
+
 	c.Name, c.Leader = name, a.s.firstUp(append([]wire.NodeID{c.Leader}, c.Voters...))
 	r, err := a.s.propose(ctx, c)
 	switch {
@@ -54,7 +59,10 @@ func (a *Admin) CreateKeyspace(ctx context.Context, name string) (wire.GroupID, 
 	case r.Outcome == catalog.RefusedName:
 		return 0, nameTaken(name, wire.GroupID(r.Value))
 	case r.Outcome.Refused() && a.s.cfg.Meta.View().RoomForGroups() <= 0:
-		return 0, &wire.Error{Code: wire.CodeConflict, Detail: "the cluster has reached its limit of groups: delete a keyspace first"}
+		return 0, &wire.Error{
+			Code:   wire.CodeConflict,
+			Detail: "the cluster has reached its limit of groups: delete a keyspace first",
+		}
 	case r.Outcome.Refused():
 		return 0, &wire.Error{Code: wire.CodeConflict, Detail: r.Outcome.String()}
 	}
@@ -82,7 +90,13 @@ func (a *Admin) ImportKeyspaceState(ctx context.Context, name string, state io.R
 	if err != nil {
 		return 0, stageError(err)
 	}
-	return a.importStaged(ctx, catalog.Import{Kind: catalog.KeyspaceKind, Name: name}, 0, staged, func(id wire.GroupID) error { return a.s.awaitVoters(ctx, id) })
+	return a.importStaged(
+		ctx,
+		catalog.Import{Kind: catalog.KeyspaceKind, Name: name},
+		0,
+		staged,
+		func(id wire.GroupID) error { return a.s.awaitVoters(ctx, id) },
+	)
 }
 
 // Keyspaces returns all keyspaces, sorted by name. It sees every change that was acknowledged before the call.
@@ -101,7 +115,10 @@ func (a *Admin) FindKeyspace(ctx context.Context, name string) (wire.GroupID, er
 // SetKeyspaceQuota sets the size in bytes beyond which a keyspace refuses to grow.
 func (a *Admin) SetKeyspaceQuota(ctx context.Context, name string, bytes int64) error {
 	if bytes <= 0 {
-		return &wire.Error{Code: wire.CodeBadRequest, Detail: fmt.Sprintf("a quota of %d bytes is invalid: it must be positive", bytes)}
+		return &wire.Error{
+			Code:   wire.CodeBadRequest,
+			Detail: fmt.Sprintf("a quota of %d bytes is invalid: it must be positive", bytes),
+		}
 	}
 	if err := a.administersKeyspaces(); err != nil {
 		return err
@@ -113,9 +130,17 @@ func (a *Admin) SetKeyspaceQuota(ctx context.Context, name string, bytes int64) 
 	return a.s.cfg.Keyspaces.SetQuota(ctx, id, bytes)
 }
 
-func (a *Admin) find(ctx context.Context, name string, in func(*catalog.View, string) (wire.GroupID, bool)) (wire.GroupID, error) {
+func (a *Admin) find(
+	ctx context.Context,
+	name string,
+	in func(*catalog.View, string) (wire.GroupID, bool),
+) (wire.GroupID, error) {
 	if err := catalog.CheckKeyspaceName(name); err != nil {
-		return 0, &wire.Error{Code: wire.CodeUnknownGroup, Detail: err.Error(), Cause: ErrNoKeyspace}
+		return 0, &wire.Error{
+			Code:   wire.CodeUnknownGroup,
+			Detail: err.Error(),
+			Cause:  ErrNoKeyspace,
+		}
 	}
 	if err := a.s.cfg.Meta.CatchUp(ctx); err != nil {
 		return 0, err
@@ -129,7 +154,10 @@ func (a *Admin) find(ctx context.Context, name string, in func(*catalog.View, st
 
 func (a *Admin) administersKeyspaces() error {
 	if a.s.cfg.Keyspaces == nil {
-		return &wire.Error{Code: wire.CodeBadRequest, Detail: "this program has no keyspaces: see package server/keyspaces"}
+		return &wire.Error{
+			Code:   wire.CodeBadRequest,
+			Detail: "this program has no keyspaces: see package server/keyspaces",
+		}
 	}
 	return a.s.cfg.Administrable()
 }
@@ -155,7 +183,12 @@ func (a *Admin) admitName(ctx context.Context, name string) error {
 }
 
 func nameTaken(name string, holder wire.GroupID) error {
-	return &wire.Error{Code: wire.CodeConflict, Group: holder, Detail: name, Cause: ErrKeyspaceExists}
+	return &wire.Error{
+		Code:   wire.CodeConflict,
+		Group:  holder,
+		Detail: name,
+		Cause:  ErrKeyspaceExists,
+	}
 }
 
 // allHostKeyspaces returns an error that names the nodes which might not read a command with a name. Such a command would stop
@@ -164,11 +197,17 @@ func (s *Steward) allHostKeyspaces(v *catalog.View) error {
 	if v.UsesKeyspaces {
 		return nil
 	}
-	unconfirmed := v.Doubtful(func(n catalog.Node) bool { return s.cfg.Keyspaces != nil && s.cfg.Keyspaces.HostsKeyspaces(n) })
+	unconfirmed := v.Doubtful(func(n catalog.Node) bool {
+		return s.cfg.Keyspaces != nil && s.cfg.Keyspaces.HostsKeyspaces(n)
+	})
 	if len(unconfirmed) == 0 {
 		return nil
 	}
-	return &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf("the first keyspace needs every node to run a program with keyspaces: upgrade, start or remove nodes %v", unconfirmed)}
+	return &wire.Error{
+		Code: wire.CodeConflict,
+		Detail: fmt.Sprintf("the first keyspace needs every node to run a program with keyspaces: upgrade, start or remove nodes %v",
+			unconfirmed),
+	}
 }
 
 // validateName repeats allHostKeyspaces at the leader of group 0, because a node may have joined while the command was on its way.

@@ -10,7 +10,8 @@ import (
 
 // errNeedsUpgrade refuses a joiner, or a new disk, of a version that would misread the cluster's logs.
 var errNeedsUpgrade = &wire.Error{
-	Code: wire.CodeConflict, Detail: "the cluster is at an upgrade level that this version does not know: upgrade this node's program, then join",
+	Code:   wire.CodeConflict,
+	Detail: "the cluster is at an upgrade level that this version does not know: upgrade this node's program, then join",
 }
 
 // reachLevelFor makes sure that the cluster has the level that c needs. Every command that the reconciler proposes passes through here.

@@ -38,7 +38,11 @@ var loadCodec record.Codec
 
 // loadService answers a loadRequest with a reading, unless that is UpdateOnly. It has no name here, because the node
 // connects Gauge.Ask to ServeWeighing.
-var loadService = peerrpc.NewService("", peerrpc.Record[loadRequest](&loadCodec), peerrpc.Optional(peerrpc.Record[placement.Reading](&loadCodec)))
+var loadService = peerrpc.NewService(
+	"",
+	peerrpc.Record[loadRequest](&loadCodec),
+	peerrpc.Optional(peerrpc.Record[placement.Reading](&loadCodec)),
+)
 
 // loadState has what a node knows of the cluster's load.
 type loadState struct {
@@ -132,7 +136,10 @@ func (s *Steward) gatherReadings(ctx context.Context) (readings map[wire.NodeID]
 }
 
 // askAll sends update to the nodes that are up, and returns the replies that come before ctx ends.
-func (s *Steward) askAll(ctx context.Context, update loadRequest) (replies map[wire.NodeID]*placement.Reading, asked int) {
+func (s *Steward) askAll(
+	ctx context.Context,
+	update loadRequest,
+) (replies map[wire.NodeID]*placement.Reading, asked int) {
 	var up []wire.NodeID
 	alive := s.alive()
 	for _, n := range s.cfg.Meta.View().Topology.Nodes {
@@ -166,6 +173,7 @@ func (s *Steward) ServeWeighing(_ context.Context, from wire.NodeID, request []b
 	if err != nil {
 		return nil, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
 	}
+
 	w := &s.loadState
 	if from != s.cfg.Self {
 		w.change(func() { w.Tight, w.Shifts = update.Tight, update.Shifts })
@@ -177,6 +185,7 @@ func (s *Steward) ServeWeighing(_ context.Context, from wire.NodeID, request []b
 		return nil, &wire.Error{Code: wire.CodeStorage, Detail: "the last disk check has not finished"}
 	}
 	defer w.measuring.Unlock()
+
 	work := s.takeWork()
 	freeBytes, sizes, err := s.cfg.Gauge.Room()
 	if err != nil {

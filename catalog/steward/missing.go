@@ -24,17 +24,22 @@ func (a *Admin) NoteMissing(ctx context.Context, keyspace string, missing []cata
 		m.Keyspace = keyspace
 		change.Missing = catalog.WithMissing(change.Missing, m)
 	}
+
 	for _, name := range back {
 		change.Back = catalog.WithMissing(change.Back, catalog.Missing{Keyspace: keyspace, Name: name})
 	}
-	return a.decideAndPropose(ctx, func(*catalog.View) (catalog.Change, error) { return change, nil })
+	return a.decideAndPropose(ctx, func(*catalog.View) (catalog.Change, error) {
+		return change, nil
+	})
 }
 
 // SettleMissing is called after an operator has set the named properties, even to the values that they had. They are then no longer
 // missing. If none was, nothing is proposed.
 func (a *Admin) SettleMissing(ctx context.Context, keyspace string, names ...string) error {
 	meta, _ := a.s.cfg.Meta.View().FindGroup(wire.MetadataGroup)
-	if !slices.ContainsFunc(meta.Missing, func(m catalog.Missing) bool { return m.Keyspace == keyspace && slices.Contains(names, m.Name) }) {
+	if !slices.ContainsFunc(meta.Missing, func(m catalog.Missing) bool {
+		return m.Keyspace == keyspace && slices.Contains(names, m.Name)
+	}) {
 		return nil
 	}
 	return a.NoteMissing(ctx, keyspace, nil, names...)

@@ -30,17 +30,23 @@ type peerHistory struct {
 }
 
 // observe records which peers are connected at the time now, and returns those that are on probation, sorted.
-func (p *probation) observe(connected map[wire.NodeID]wire.Incarnation, peerTimeout time.Duration, now time.Time) (flapping []wire.NodeID) {
+func (p *probation) observe(
+	connected map[wire.NodeID]wire.Incarnation,
+	peerTimeout time.Duration,
+	now time.Time,
+) (flapping []wire.NodeID) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.peers == nil {
 		p.peers = map[wire.NodeID]*peerHistory{}
 	}
+
 	for n, incarnation := range connected {
 		if p.peers[n] == nil {
 			p.peers[n] = &peerHistory{incarnation: incarnation, up: true, upSince: now}
 		}
 	}
+
 	for n, c := range p.peers {
 		incarnation, up := connected[n]
 		switch {
@@ -48,12 +54,18 @@ func (p *probation) observe(connected map[wire.NodeID]wire.Incarnation, peerTime
 			c.up = false
 			c.mayBeLocal = c.mayBeLocal || len(connected) == 0
 		case incarnation != c.incarnation || !c.up && !c.mayBeLocal:
-			*c = peerHistory{incarnation: incarnation, up: true, upSince: now, failures: c.failures + 1}
+			*c = peerHistory{
+				incarnation: incarnation,
+				up:          true,
+				upSince:     now,
+				failures:    c.failures + 1,
+			}
 		case !c.up:
 			c.up, c.mayBeLocal = true, false
 		case now.Sub(c.upSince) >= maxProbation*peerTimeout:
 			c.failures = 0
 		}
+
 		c.flapping = up && now.Sub(c.upSince) < c.probationPeriod(peerTimeout)
 		if c.flapping {
 			flapping = append(flapping, n)

@@ -18,12 +18,21 @@ import (
 func (s *Steward) replace(ctx context.Context, from wire.NodeID, q *replaceRequest) ([]byte, error) {
 	view := s.cfg.Meta.View()
 	n, known := view.Topology.Find(q.Node)
-	if from == wire.NoNode || q.Node != from || q.Node == s.cfg.Self || q.Generation == 0 || !known || n.Generation == 0 {
-		return nil, &wire.Error{Code: wire.CodeBadRequest, Detail: fmt.Sprintf("node %d cannot be replaced as node %d here", from, q.Node)}
+	if from == wire.NoNode ||
+		q.Node != from ||
+		q.Node == s.cfg.Self ||
+		q.Generation == 0 ||
+		!known ||
+		n.Generation == 0 {
+		return nil, &wire.Error{
+			Code:   wire.CodeBadRequest,
+			Detail: fmt.Sprintf("node %d cannot be replaced as node %d here", from, q.Node),
+		}
 	}
 	if view.Bars(q.Version) {
 		return nil, errNeedsUpgrade
 	}
+
 	done := codec.Marshal(&replaceReply{n.Addr}, joinVersion)
 	if n.Generation == q.Generation {
 		return done, nil
@@ -33,32 +42,50 @@ func (s *Steward) replace(ctx context.Context, from wire.NodeID, q *replaceReque
 			return nil, err
 		}
 	}
+
 	if err := canReplace(view, q.Node, s.cfg.Self, s.alive(), s.cfg.Engine.Replica); err != nil {
 		return nil, &wire.Error{Code: wire.CodeOverloaded, Cause: err, Detail: err.Error()}
 	}
 	r, err := s.propose(ctx, catalog.ReplaceNode{AdmitNode: catalog.AdmitNode{
-		ID: q.Node, Generation: q.Generation, Old: n.Generation, Addr: n.Addr, HTTP: n.HTTP, Version: q.Version,
+		ID:         q.Node,
+		Generation: q.Generation,
+		Old:        n.Generation,
+		Addr:       n.Addr,
+		HTTP:       n.HTTP,
+		Version:    q.Version,
 	}})
 	switch {
 	case err != nil:
 		return nil, err
 	case r.Outcome == catalog.RefusedRemoved:
-		return nil, &wire.Error{Code: wire.CodeUnsafe, Detail: fmt.Sprintf("node %d was removed from the cluster", q.Node)}
+		return nil, &wire.Error{
+			Code:   wire.CodeUnsafe,
+			Detail: fmt.Sprintf("node %d was removed from the cluster", q.Node),
+		}
 	case r.Outcome.Refused():
-		return nil, &wire.Error{Code: wire.CodeOverloaded, Detail: fmt.Sprintf("node %d cannot be replaced now: %s", q.Node, r.Outcome)}
+		return nil, &wire.Error{
+			Code:   wire.CodeOverloaded,
+			Detail: fmt.Sprintf("node %d cannot be replaced now: %s", q.Node, r.Outcome),
+		}
 	}
 	return done, nil
 }
 
 // canReplace is placement.CanReplace, and also counts the damage that node self knows of and the catalog does not yet.
-func canReplace(v *catalog.View, n, self wire.NodeID, alive func(wire.NodeID) bool, replica func(wire.GroupID) (Replica, bool)) error {
+func canReplace(
+	v *catalog.View,
+	n, self wire.NodeID,
+	alive func(wire.NodeID) bool,
+	replica func(wire.GroupID) (Replica, bool),
+) error {
 	if err := placement.CanReplace(v, n, alive); err != nil {
 		return err
 	}
 	var endangered []wire.GroupID
 	for g := range v.Live() {
 		r, here := replica(g.ID)
-		asks := !r.Out && (r.Leads || r.Leaderless) // a follower does not learn when a refusal has ended
+		// a follower does not learn when a refusal has ended
+		asks := !r.Out && (r.Leads || r.Leaderless)
 		serves := func(x wire.NodeID) bool {
 			return alive(x) && (x != self || !r.Damaged && !r.Stateless) && (!asks || !slices.Contains(r.Refusing, x))
 		}
@@ -66,6 +93,7 @@ func canReplace(v *catalog.View, n, self wire.NodeID, alive func(wire.NodeID) bo
 			endangered = append(endangered, g.ID)
 		}
 	}
+
 	if len(endangered) > 0 {
 		return &placement.QuorumError{Node: n, Groups: endangered}
 	}
@@ -81,6 +109,7 @@ func (j *Joiner) Replace(ctx context.Context, tls *pki.Source, view *catalog.Vie
 	if j.Ask == nil {
 		j.askAs(tls)
 	}
+
 	for _, n := range view.Topology.Nodes {
 		if n.ID != self.ID && n.State != catalog.NodeRemoved && n.State != catalog.NodeListed {
 			j.Members = append(j.Members, n.Addr)
@@ -89,6 +118,7 @@ func (j *Joiner) Replace(ctx context.Context, tls *pki.Source, view *catalog.Vie
 	if len(j.Members) == 0 {
 		return fmt.Errorf("replace the disk of node %d: there is no other node to take its data from", self.ID)
 	}
+
 	q := replaceRequest{Node: self.ID, Generation: j.Generation, Addr: j.Addr, Version: j.Version}
 	err := j.try(ctx, func(addr string) error {
 		reply, err := j.Ask(ctx, addr, q.append(nil))

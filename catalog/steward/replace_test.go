@@ -22,7 +22,9 @@ func TestDiskIsKeptWhileAnotherReplicaIsDamaged(t *testing.T) {
 		"refused long ago":      {Replica{Refusing: []wire.NodeID{2}}, false},
 		"stopped by a bad call": {Replica{Out: true, Leaderless: true, Refusing: []wire.NodeID{2}}, false},
 	} {
-		err := canReplace(view, 1, 3, func(wire.NodeID) bool { return true }, func(wire.GroupID) (Replica, bool) { return c.here, true })
+		err := canReplace(view, 1, 3, func(wire.NodeID) bool { return true }, func(wire.GroupID) (Replica, bool) {
+			return c.here, true
+		})
 		if (err != nil) != c.kept {
 			t.Errorf("%s: %v", name, err)
 		}

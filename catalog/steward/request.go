@@ -79,7 +79,10 @@ func readRequest(b []byte) (q any, err error) {
 	version := r.Uint()
 	kind := r.Uint()
 	q = map[uint64]any{
-		kindAdmit: &admitRequest{}, kindAdmitWithKeyspaces: &admitRequest{Keyspaces: true}, kindReplace: &replaceRequest{}, kindCertify: &certifyRequest{},
+		kindAdmit:              &admitRequest{},
+		kindAdmitWithKeyspaces: &admitRequest{Keyspaces: true},
+		kindReplace:            &replaceRequest{},
+		kindCertify:            &certifyRequest{},
 	}[kind]
 	if q == nil || version != joinVersion {
 		r.Fail("join request", wire.ErrInvalid)

@@ -43,6 +43,7 @@ func TestJoinRequestsRoundTrip(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}
+
 		var again []byte
 		switch q := q.(type) {
 		case *admitRequest:
@@ -53,6 +54,7 @@ func TestJoinRequestsRoundTrip(t *testing.T) {
 		if !bytes.Equal(again, b) {
 			t.Errorf("%s: % x became % x", name, b, again)
 		}
+
 		for i := range b {
 			if _, err := readRequest(b[:i]); err == nil {
 				t.Errorf("%s: %d of %d bytes were read", name, i, len(b))
@@ -62,9 +64,12 @@ func TestJoinRequestsRoundTrip(t *testing.T) {
 			t.Errorf("%s: a byte too many was read", name)
 		}
 	}
+
 	want := admitReply{
-		ClusterID: wire.ClusterID{1}, Cluster: "alpha",
-		Base: Base{Index: 9, Term: 2, Members: wire.Membership{Index: 4, Voters: []wire.NodeID{1, 2}}}, View: someView(t),
+		ClusterID: wire.ClusterID{1},
+		Cluster:   "alpha",
+		Base:      Base{Index: 9, Term: 2, Members: wire.Membership{Index: 4, Voters: []wire.NodeID{1, 2}}},
+		View:      someView(t),
 	}
 	// a joiner has its own
 	want.View.Format = 0
@@ -74,6 +79,7 @@ func TestJoinRequestsRoundTrip(t *testing.T) {
 	if diff := cmp.Diff(&want, got); err != nil || diff != "" {
 		t.Errorf("%v %s", err, diff)
 	}
+
 	c := certifyReply{Certificate: []byte("a"), Authority: []byte("b")}
 	back := &certifyReply{}
 	err = codec.Unmarshal(codec.Marshal(&c, joinVersion), back, joinVersion)
@@ -125,10 +131,18 @@ func TestStoredAdmitRequests(t *testing.T) {
 }
 
 func TestStoredReplies(t *testing.T) {
-	a := admitReply{ClusterID: wire.ClusterID([]byte("0123456789abcdef")), Cluster: "c", Base: Base{Index: 9, Term: 2}, Shared: []byte("s")}
-	if got := codec.Marshal(&a, joinVersion); string(got) != "\x97\x01\xc4\x100123456789abcdef\xa1c\x09\x02\x95\x00\x90\x90\x90\x90\xc4\x01s" {
+	a := admitReply{
+		ClusterID: wire.ClusterID([]byte("0123456789abcdef")),
+		Cluster:   "c",
+		Base:      Base{Index: 9, Term: 2},
+		Shared:    []byte("s"),
+	}
+	if got := codec.Marshal(
+		&a, joinVersion,
+	); string(got) != "\x97\x01\xc4\x100123456789abcdef\xa1c\x09\x02\x95\x00\x90\x90\x90\x90\xc4\x01s" {
 		t.Errorf("admitted is written as %q", got)
 	}
+
 	if got := codec.Marshal(&replaceReply{"n:7"}, joinVersion); string(got) != "\x92\x01\xa3n:7" {
 		t.Errorf("replaced is written as %q", got)
 	}
@@ -137,6 +151,7 @@ func TestStoredReplies(t *testing.T) {
 	if string(got) != "\x93\x01\xc4\x01c\xc4\x01a" {
 		t.Errorf("certified is written as %q", got)
 	}
+
 	got[1]++
 	if codec.Unmarshal(got, new(certifyReply), joinVersion) == nil {
 		t.Error("a reply of another version was read")

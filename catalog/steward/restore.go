@@ -81,6 +81,7 @@ func (a *Admin) RestoreKeyspace(ctx context.Context, name string, r io.Reader, o
 	case o.Recover && (!o.State || !o.Replace):
 		return Imported{}, badRequest("a recovery takes a state of the keyspace, and replaces it")
 	}
+
 	err = a.admitName(ctx, name)
 	if o.Replace && errors.Is(err, ErrKeyspaceExists) {
 		err = a.admitName(ctx, successorName(name))
@@ -137,7 +138,9 @@ func (a *Admin) HashKeyspace(ctx context.Context, name string) (StateHash, error
 
 // SetBackup stores where the continuous backup goes, unchecked. Programs call Configure of package server/backup, which calls this.
 func (a *Admin) SetBackup(ctx context.Context, b catalog.Backup) error {
-	err := a.decideAndPropose(ctx, func(*catalog.View) (catalog.Change, error) { return catalog.SetBackup{Backup: b}, nil })
+	err := a.decideAndPropose(ctx, func(*catalog.View) (catalog.Change, error) {
+		return catalog.SetBackup{Backup: b}, nil
+	})
 	if err != nil {
 		return err
 	}
@@ -156,7 +159,11 @@ func successorName(name string) string {
 
 // ReplaceKeyspaceState is ImportKeyspaceState for a name that may be taken; see RestoreOptions.Replace. It returns the new group, and the
 // name under which the old one is kept, if there was one. After an error the name is as it was, except perhaps with CodeUnknownOutcome.
-func (a *Admin) ReplaceKeyspaceState(ctx context.Context, name string, state io.Reader) (id wire.GroupID, oldName string, err error) {
+func (a *Admin) ReplaceKeyspaceState(
+	ctx context.Context,
+	name string,
+	state io.Reader,
+) (id wire.GroupID, oldName string, err error) {
 	return a.replaceState(ctx, name, state, func(context.Context, wire.GroupID) (wire.GroupID, error) {
 		old, _ := a.s.cfg.Meta.View().Keyspace(name)
 		return old, nil
@@ -168,12 +175,21 @@ func (a *Admin) ReplaceKeyspaceState(ctx context.Context, name string, state io.
 func (a *Admin) SucceedKeyspace(ctx context.Context, name string, old wire.GroupID, state io.Reader,
 	confirm func(ctx context.Context, successor wire.GroupID) error,
 ) (wire.GroupID, error) {
-	id, _, err := a.replaceState(ctx, name, state, func(ctx context.Context, successor wire.GroupID) (wire.GroupID, error) {
-		if err := confirm(ctx, successor); err != nil {
-			return 0, &wire.Error{Code: wire.CodeConflict, Cause: err, Detail: "nothing was replaced"}
-		}
-		return old, nil
-	})
+	id, _, err := a.replaceState(
+		ctx,
+		name,
+		state,
+		func(ctx context.Context, successor wire.GroupID) (wire.GroupID, error) {
+			if err := confirm(ctx, successor); err != nil {
+				return 0, &wire.Error{
+					Code:   wire.CodeConflict,
+					Cause:  err,
+					Detail: "nothing was replaced",
+				}
+			}
+			return old, nil
+		},
+	)
 	return id, err
 }
 
@@ -188,7 +204,11 @@ func (a *Admin) DiscardKeyspace(ctx context.Context, id wire.GroupID) error {
 	}
 	r, err := a.s.propose(ctx, catalog.Discard{ID: id, Name: name})
 	if err == nil && r.Outcome.Refused() {
-		return &wire.Error{Code: wire.CodeConflict, Group: id, Detail: "the keyspace has been replaced meanwhile: try again"}
+		return &wire.Error{
+			Code:   wire.CodeConflict,
+			Group:  id,
+			Detail: "the keyspace has been replaced meanwhile: try again",
+		}
 	}
 	return err
 }
@@ -199,7 +219,9 @@ func (a *Admin) SetTenant(ctx context.Context, id wire.GroupID, tenant uint64) e
 	if a.s.cfg.Meta.View().Level() < level.Version05 {
 		return nil
 	}
-	return a.decideAndPropose(ctx, func(*catalog.View) (catalog.Change, error) { return catalog.SetTenant{ID: id, Tenant: tenant}, nil })
+	return a.decideAndPropose(ctx, func(*catalog.View) (catalog.Change, error) {
+		return catalog.SetTenant{ID: id, Tenant: tenant}, nil
+	})
 }
 
 // replaceState asks holder which group is to lose the name, just before that happens.
@@ -210,30 +232,40 @@ func (a *Admin) replaceState(ctx context.Context, name string, state io.Reader,
 	if err != nil {
 		return 0, "", stageError(err)
 	}
-	if err := a.RequireLevel(ctx, level.Tenants, "restoring in place"); err != nil { // only now, so that a bad input does not raise the level
+
+	// only now, so that a bad input does not raise the level
+	if err := a.RequireLevel(ctx, level.Tenants, "restoring in place"); err != nil {
 		return 0, "", errors.Join(err, staged.Discard())
 	}
+
 	successor := catalog.Import{Kind: catalog.KeyspaceKind, Name: successorName(name)}
-	id, err = a.importStaged(ctx, successor, time.Now().Add(replacedTTL).Unix(), staged, func(id wire.GroupID) error { return a.s.prepareSwap(ctx, id, name) })
+	id, err = a.importStaged(ctx, successor, time.Now().Add(replacedTTL).Unix(), staged, func(id wire.GroupID) error {
+		return a.s.prepareSwap(ctx, id, name)
+	})
 	if id == 0 {
 		return 0, "", err
 	}
+
 	var old wire.GroupID
 	if err == nil {
 		asking, cancel := context.WithTimeout(context.WithoutCancel(ctx), swapTimeout)
 		defer cancel()
 		old, err = holder(asking, id)
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), swapTimeout) // the holder may have read the whole successor meanwhile
+
+	// the holder may have read the whole successor meanwhile
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), swapTimeout)
 	defer cancel()
-	if g, _ := a.s.cfg.Meta.View().FindGroup(old); err == nil && old != 0 && g.Tenant == 0 { // the Swap passes on only a stored id
+	// the Swap passes on only a stored id
+	if g, _ := a.s.cfg.Meta.View().FindGroup(old); err == nil && old != 0 && g.Tenant == 0 {
 		err = a.SetTenant(ctx, old, a.s.cfg.Meta.View().TenantOf(old))
 	}
 	if err == nil {
 		oldName, err = a.s.swap(ctx, id, old, name)
 	}
 	if err != nil && wire.CodeOf(err) != wire.CodeUnknownOutcome {
-		_, _ = a.s.propose(ctx, catalog.Discard{ID: id, Name: successor.Name}) // otherwise it is deleted after a day
+		// otherwise it is deleted after a day
+		_, _ = a.s.propose(ctx, catalog.Discard{ID: id, Name: successor.Name})
 	}
 	if err != nil {
 		return 0, "", err
@@ -253,7 +285,11 @@ func (s *Steward) prepareSwap(ctx context.Context, id wire.GroupID, name string)
 			if g.Deleted || stalled || placement.Placed(v, &g) {
 				return nil
 			}
-			return &wire.Error{Code: wire.CodeNoLeader, Group: id, Detail: "too few nodes have received the restored keyspace"}
+			return &wire.Error{
+				Code:   wire.CodeNoLeader,
+				Group:  id,
+				Detail: "too few nodes have received the restored keyspace",
+			}
 		})
 	}
 	if err != nil {
@@ -265,12 +301,26 @@ func (s *Steward) prepareSwap(ctx context.Context, id wire.GroupID, name string)
 // swap moves a name from old, which may be 0, to the successor id. It returns the name that old has then.
 func (s *Steward) swap(ctx context.Context, id, old wire.GroupID, name string) (oldName string, _ error) {
 	oldName = derivedName(name, catalog.ReplacedSuffix(old))
-	r, err := s.proposeUntilDone(ctx, catalog.Swap{ID: id, Old: old, Name: name, OldName: oldName, Until: time.Now().Add(replacedTTL).Unix()})
+	r, err := s.proposeUntilDone(ctx, catalog.Swap{
+		ID:      id,
+		Old:     old,
+		Name:    name,
+		OldName: oldName,
+		Until:   time.Now().Add(replacedTTL).Unix(),
+	})
 	switch {
 	case err != nil:
-		return "", &wire.Error{Code: wire.CodeUnknownOutcome, Group: id, Cause: err, Detail: "it is not known whether the keyspace was replaced"}
+		return "", &wire.Error{
+			Code:   wire.CodeUnknownOutcome,
+			Group:  id,
+			Cause:  err,
+			Detail: "it is not known whether the keyspace was replaced",
+		}
 	case r.Outcome.Refused():
-		return "", &wire.Error{Code: wire.CodeConflict, Detail: "nothing was replaced, because the keyspaces have changed meanwhile: " + r.Outcome.String()}
+		return "", &wire.Error{
+			Code:   wire.CodeConflict,
+			Detail: "nothing was replaced, because the keyspaces have changed meanwhile: " + r.Outcome.String(),
+		}
 	case old == 0:
 		return "", nil
 	}

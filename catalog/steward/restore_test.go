@@ -11,7 +11,11 @@ import (
 )
 
 func TestOnlyKeyspacesPastTheirEndExpire(t *testing.T) {
-	v := &catalog.View{Groups: []catalog.Group{{ID: 1, Name: "live"}, {ID: 2, Name: "past", Until: 99}, {ID: 3, Name: "kept", Until: 101}}}
+	v := &catalog.View{
+		Groups: []catalog.Group{
+			{ID: 1, Name: "live"}, {ID: 2, Name: "past", Until: 99}, {ID: 3, Name: "kept", Until: 101},
+		},
+	}
 	if got := expired(v, time.Unix(100, 0)); !slices.Equal(got, []catalog.Discard{{ID: 2, Name: "past"}}) {
 		t.Errorf("%v", got)
 	}

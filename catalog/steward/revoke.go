@@ -48,6 +48,7 @@ func (a *Admin) RepeatRevocation(ctx context.Context, r catalog.Revocation) erro
 	if err := a.checkNotNodeCertificate(ctx, r); err != nil {
 		return err
 	}
+
 	now := time.Now()
 	r.At, r.Origin = min(r.At, uint64(now.Unix())), 0
 	if r.Until == 0 {
@@ -55,14 +56,18 @@ func (a *Admin) RepeatRevocation(ctx context.Context, r catalog.Revocation) erro
 			r.Until = max(r.Until, uint64(ca.NotAfter.Unix()))
 		}
 	}
+
 	switch result, err := a.s.propose(ctx, catalog.Revoke{Revocation: r}); {
 	case err != nil:
 		return err
 	case result.Outcome.Refused():
 		return revocationRefusal(result)
 	}
-	if r.Kind == catalog.RevokedKeyspace { // a certificate has only whole seconds, so one that is issued in this second is revoked too
-		_ = syncutil.Sleep(ctx, time.Until(time.Unix(int64(r.At)+1, 0))) // the revocation holds either way
+
+	// a certificate has only whole seconds, so one that is issued in this second is revoked too
+	if r.Kind == catalog.RevokedKeyspace {
+		// the revocation holds either way
+		_ = syncutil.Sleep(ctx, time.Until(time.Unix(int64(r.At)+1, 0)))
 	}
 	return nil
 }
@@ -75,14 +80,18 @@ func revocationRefusal(r catalog.Result) error {
 	case catalog.MaxRevocations:
 		return errBindingsFull
 	}
-	return conflictError("the revocations of keyspaces take all of their %d MiB: revoke the certificates by file or serial, "+
-		"or `flotilla cert unrevoke` names whose certificates have expired", r.Value>>20)
+	return conflictError(
+		"the revocations of keyspaces take all of their %d MiB: revoke the certificates by file or serial, "+
+			"or `flotilla cert unrevoke` names whose certificates have expired",
+		r.Value>>20,
+	)
 }
 
 // checkSpareRevocations keeps routine work from taking the last places in the list of revocations.
 func checkSpareRevocations(v *catalog.View) error {
 	if f := v.Usage(time.Now()).Revocations; f.Limit-f.Used <= reservedRevocations {
-		return conflictError("the last %d of %d revocations are kept for `flotilla cert revoke`: %s", reservedRevocations, f.Limit, makeRoom)
+		return conflictError("the last %d of %d revocations are kept for `flotilla cert revoke`: %s",
+			reservedRevocations, f.Limit, makeRoom)
 	}
 	return nil
 }
@@ -95,8 +104,11 @@ func checkRoomForPastTenant(v *catalog.View, name string) error {
 		return checkSpareRevocations(v)
 	}
 	if f := v.Usage(time.Now()).RevokedNames; f.Used >= f.Limit {
-		return conflictError("the revocations of keyspaces take %d MiB, and the rest is kept for `flotilla cert revoke`: "+
-			"`flotilla cert unrevoke` names whose certificates have expired", f.Limit>>20)
+		return conflictError(
+			"the revocations of keyspaces take %d MiB, and the rest is kept for `flotilla cert revoke`: "+
+				"`flotilla cert unrevoke` names whose certificates have expired",
+			f.Limit>>20,
+		)
 	}
 	return nil
 }
@@ -113,11 +125,15 @@ func (a *Admin) checkNotNodeCertificate(ctx context.Context, r catalog.Revocatio
 	if err := a.s.cfg.Meta.CatchUp(ctx); err != nil {
 		return err
 	}
+
 	if n, _ := a.s.cfg.Meta.View().Topology.Find(id); n.State == catalog.NodeRemoved {
 		return nil
 	}
-	return &wire.Error{Code: wire.CodeUnsafe, Detail: fmt.Sprintf("this is a certificate of node %d, and peers refuse only nodes that are removed: "+
-		"run `flotilla member remove %[1]d` first (after `member add`, if it has never joined)", id)}
+	return &wire.Error{
+		Code: wire.CodeUnsafe,
+		Detail: fmt.Sprintf("this is a certificate of node %d, and peers refuse only nodes that are removed: "+
+			"run `flotilla member remove %[1]d` first (after `member add`, if it has never joined)", id),
+	}
 }
 
 // Unrevoke removes the revocation with the Kind and Name of r. It is safe to repeat.
@@ -131,6 +147,7 @@ func (a *Admin) Unrevoke(ctx context.Context, r catalog.Revocation) error {
 	if err != nil && !full {
 		return err
 	}
+
 	err = a.decideAndPropose(ctx, func(v *catalog.View) (catalog.Change, error) {
 		if _, found := v.FindRevocation(r.Kind, r.Name); !found {
 			return nil, nil
@@ -140,7 +157,8 @@ func (a *Admin) Unrevoke(ctx context.Context, r catalog.Revocation) error {
 	if err != nil || !full {
 		return err
 	}
-	return a.bind(ctx, func(*catalog.View) []catalog.Change { return keepName }) // the name takes the place of its revocation
+	// the name takes the place of its revocation
+	return a.bind(ctx, func(*catalog.View) []catalog.Change { return keepName })
 }
 
 // Revocations returns those whose certificates have not expired, sorted. It sees every change that was acknowledged before the call.
@@ -175,7 +193,9 @@ func (a *Admin) RevocationsInUse(ctx context.Context, deleted ...string) ([]cata
 // reported changes list in place to what a client is told.
 func reported(list []catalog.Revocation) []catalog.Revocation {
 	now := uint64(time.Now().Unix())
-	list = slices.DeleteFunc(list, func(r catalog.Revocation) bool { return r.Until < now || certauth.IsRecord(r) })
+	list = slices.DeleteFunc(list, func(r catalog.Revocation) bool {
+		return r.Until < now || certauth.IsRecord(r)
+	})
 	for i := range list {
 		list[i].Origin = 0 // a client of version 0.4 could not read the list otherwise
 	}
@@ -201,10 +221,12 @@ func (a *Admin) DeleteKeyspaceAndRevoke(ctx context.Context, name string, how Re
 		return err
 	}
 	if v := a.s.cfg.Meta.View(); !v.Upgraded {
-		if _, err := a.s.decideLevel3(v); err != nil { // so that nothing is deleted where nothing can be revoked
+		// so that nothing is deleted where nothing can be revoked
+		if _, err := a.s.decideLevel3(v); err != nil {
 			return err
 		}
 	}
+
 	if err := checkRoomForPastTenant(a.s.cfg.Meta.View(), name); err != nil {
 		return err
 	}
@@ -213,7 +235,10 @@ func (a *Admin) DeleteKeyspaceAndRevoke(ctx context.Context, name string, how Re
 	}
 	if err := a.Revoke(ctx, catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: name}); err != nil {
 		return &wire.Error{Code: wire.CodeUnknownOutcome, Detail: fmt.Sprintf(
-			"it is deleted, but its certificates may not be revoked: run `flotilla cert revoke keyspace:%s` (%v)", name, err)}
+			"it is deleted, but its certificates may not be revoked: run `flotilla cert revoke keyspace:%s` (%v)",
+			name,
+			err,
+		)}
 	}
 	return nil
 }
@@ -222,16 +247,26 @@ func (a *Admin) DeleteKeyspaceAndRevoke(ctx context.Context, name string, how Re
 func (a *Admin) NameWarning(name string) string {
 	v := a.s.cfg.Meta.View()
 	var all []string
-	next := "to end them, run `flotilla cert revoke keyspace:" + name + "` before you issue new ones" // see ops.ForReturningClients
+	// see ops.ForReturningClients
+	next := "to end them, run `flotilla cert revoke keyspace:" + name + "` before you issue new ones"
 	switch {
 	case v.HadTenant(name):
 		all = append(all, "an earlier keyspace had the name "+name+", and its certificates open this one too: "+next)
 	case !v.Upgraded && (v.Spent > 0 || slices.ContainsFunc(v.Groups, func(g catalog.Group) bool { return g.Deleted })):
-		all = append(all, "this cluster has not recorded which names it has deleted; if "+name+" is one, the old certificates open it: "+next)
+		all = append(
+			all,
+			"this cluster has not recorded which names it has deleted; if "+name+
+				" is one, the old certificates open it: "+next,
+		)
 	}
+
 	if host := a.hostOfKeyspace(name); host != "" && name != "default" {
-		all = append(all, "clients that dial "+host+" now name keyspace "+name+", unless that is the host of --etcd-advertise; "+
-			"if it is the name of the whole cluster, delete the keyspace and run `flotilla keyspace forget "+name+"`")
+		all = append(
+			all,
+			"clients that dial "+host+" now name keyspace "+name+", unless that is the host of --etcd-advertise; "+
+				"if it is the name of the whole cluster, delete the keyspace and run `flotilla keyspace forget "+
+				name+"`",
+		)
 	}
 	return strings.Join(all, "; ")
 }

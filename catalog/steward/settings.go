@@ -43,16 +43,23 @@ type setting struct {
 
 var (
 	clusterSettings = map[string]setting{
-		"replication": {showReplication, setReplication}, "leader-zones": {showLeaderZones, setLeaderZones},
-		"replace-after": {showReplaceAfter, setReplaceAfter}, "maintenance": {showMaintenance, setMaintenance},
-		"balance":    boolSetting("balance", "load", "count", func(w *catalog.Wishes) *bool { return &w.CountOnly }),
+		"replication":   {showReplication, setReplication},
+		"leader-zones":  {showLeaderZones, setLeaderZones},
+		"replace-after": {showReplaceAfter, setReplaceAfter},
+		"maintenance":   {showMaintenance, setMaintenance},
+		"balance": boolSetting("balance", "load", "count", func(w *catalog.Wishes) *bool {
+			return &w.CountOnly
+		}),
 		"compaction": {showCompaction, setCompaction},
 	}
 	keyspaceSettings = map[string]setting{
-		"replication": {showReplication, setReplication}, "leader-zones": {showLeaderZones, setLeaderZones},
+		"replication":   {showReplication, setReplication},
+		"leader-zones":  {showLeaderZones, setLeaderZones},
 		"read-replicas": {showReadReplicas, setReadReplicas},
-		"audit-writes":  boolSetting("audit-writes", wordOff, wordOn, func(w *catalog.Wishes) *bool { return &w.AuditWrites }),
-		"compaction":    {showCompaction, setCompaction},
+		"audit-writes": boolSetting("audit-writes", wordOff, wordOn, func(w *catalog.Wishes) *bool {
+			return &w.AuditWrites
+		}),
+		"compaction": {showCompaction, setCompaction},
 	}
 )
 
@@ -118,8 +125,10 @@ func (a *Admin) show(id wire.GroupID, table map[string]setting) map[string]strin
 func (a *Admin) set(ctx context.Context, id wire.GroupID, table map[string]setting, name, value string) error {
 	s, found := table[name]
 	if !found {
-		return badRequest("%.40q is no setting here: there are %s", name, strings.Join(slices.Sorted(maps.Keys(table)), ", "))
+		return badRequest("%.40q is no setting here: there are %s",
+			name, strings.Join(slices.Sorted(maps.Keys(table)), ", "))
 	}
+
 	return a.decideAndPropose(ctx, func(v *catalog.View) (catalog.Change, error) {
 		g, _ := v.FindGroup(id)
 		was, shown := g.Wishes, s.show(v, &g)
@@ -143,7 +152,8 @@ func checkLength(v *catalog.View, g *catalog.Group, table map[string]setting) er
 		size += len(name + "=" + s.show(v, g) + "\n")
 	}
 	if size > maxText {
-		return conflictError("all settings together would have %d bytes, and %d fit: list fewer leader zones, or fewer nodes in maintenance", size, maxText)
+		return conflictError("all settings together would have %d bytes, and %d fit: list fewer leader zones, or fewer nodes in maintenance",
+			size, maxText)
 	}
 	return nil
 }
@@ -153,7 +163,9 @@ func conflictError(format string, args ...any) error {
 }
 
 func eligibleNodes(v *catalog.View) []catalog.Node {
-	return slices.DeleteFunc(slices.Clone(v.Topology.Nodes), func(n catalog.Node) bool { return !v.Eligible(n) })
+	return slices.DeleteFunc(slices.Clone(v.Topology.Nodes), func(n catalog.Node) bool {
+		return !v.Eligible(n)
+	})
 }
 
 // emptyWord is the value of a setting of g that is not set.
@@ -166,7 +178,9 @@ func emptyWord(g *catalog.Group) string {
 
 // items splits a list at commas and spaces, and sorts it.
 func items(list string) []string {
-	return slices.Compact(slices.Sorted(strings.FieldsFuncSeq(list, func(r rune) bool { return r == ',' || r == ' ' })))
+	return slices.Compact(slices.Sorted(strings.FieldsFuncSeq(list, func(r rune) bool {
+		return r == ',' || r == ' '
+	})))
 }
 
 func showReplication(v *catalog.View, g *catalog.Group) string {
@@ -186,7 +200,8 @@ func setReplication(v *catalog.View, g *catalog.Group, value string) error {
 		return badRequest("replication %.40q: a number from 1 to %d", value, maxReplication)
 	}
 	if nodes := uint64(len(eligibleNodes(v))); n > v.ReplicationOf(g) && n+g.Wishes.ReadReplicas > nodes {
-		return conflictError("that needs %d nodes that take replicas, and there are %d: let more join first", n+g.Wishes.ReadReplicas, nodes)
+		return conflictError("that needs %d nodes that take replicas, and there are %d: let more join first",
+			n+g.Wishes.ReadReplicas, nodes)
 	}
 	g.Wishes.Replication = n
 	return nil
@@ -203,7 +218,8 @@ func setReadReplicas(v *catalog.View, g *catalog.Group, value string) error {
 	}
 	need, nodes := n+v.ReplicationOf(g), uint64(len(eligibleNodes(v)))
 	if n > g.Wishes.ReadReplicas && need > nodes {
-		return conflictError("with its voters, that needs %d nodes that take replicas, and there are %d: let more join first", need, nodes)
+		return conflictError("with its voters, that needs %d nodes that take replicas, and there are %d: let more join first",
+			need, nodes)
 	}
 	g.Wishes.ReadReplicas = n
 	return nil
@@ -252,7 +268,8 @@ func setReplaceAfter(_ *catalog.View, g *catalog.Group, value string) error {
 	}
 	after, err := time.ParseDuration(value)
 	if err != nil || after < minReplaceAfter || after > maxReplaceAfter || after%time.Second != 0 {
-		return badRequest("replace-after %.40q: whole seconds from %v to %.0fh, such as 15m, or %s", value, minReplaceAfter, maxReplaceAfter.Hours(), wordOff)
+		return badRequest("replace-after %.40q: whole seconds from %v to %.0fh, such as 15m, or %s",
+			value, minReplaceAfter, maxReplaceAfter.Hours(), wordOff)
 	}
 	g.Wishes.ReplaceAfter = uint64(after / time.Second)
 	return nil
@@ -274,6 +291,7 @@ func setMaintenance(v *catalog.View, g *catalog.Group, value string) error {
 	if value == wordNone {
 		return nil
 	}
+
 	wrong := badRequest("maintenance %.80q: the ids of 1 to %d nodes, or %s", value, maxMaintenance, wordNone)
 	var ids []wire.NodeID
 	for _, item := range items(value) {

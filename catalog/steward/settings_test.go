@@ -15,9 +15,16 @@ func fiveNodes() *catalog.View {
 	v := &catalog.View{Upgraded: true, Settings: catalog.Settings{Replication: 3}}
 	all := []wire.NodeID{1, 2, 3, 4, 5}
 	for _, id := range all {
-		v.Topology.Nodes = append(v.Topology.Nodes, catalog.Node{ID: id, State: catalog.NodeActive, Zone: "z" + id.String()})
+		v.Topology.Nodes = append(v.Topology.Nodes, catalog.Node{
+			ID:    id,
+			State: catalog.NodeActive,
+			Zone:  "z" + id.String(),
+		})
 	}
-	v.Groups = []catalog.Group{catalog.Group{Voters: all}.Founded(), catalog.Group{ID: 1, Name: "k", Voters: all[:3]}.Founded()}
+	v.Groups = []catalog.Group{
+		catalog.Group{Voters: all}.Founded(),
+		catalog.Group{ID: 1, Name: "k", Voters: all[:3]}.Founded(),
+	}
 	return v
 }
 
@@ -100,7 +107,11 @@ func TestNodeIsOverdueOnlyAfterAnUnbrokenAbsence(t *testing.T) {
 		{201, []wire.NodeID{2}, nil},
 		{261, []wire.NodeID{2}, []wire.NodeID{2}},
 	} {
-		c := a.Observe(v, func(n wire.NodeID) bool { return !slices.Contains(step.down, n) }, time.Unix(int64(step.second), 0))
+		c := a.Observe(
+			v,
+			func(n wire.NodeID) bool { return !slices.Contains(step.down, n) },
+			time.Unix(int64(step.second), 0),
+		)
 		if !slices.Equal(c.Down, step.down) || !slices.Equal(c.Overdue, step.overdue) {
 			t.Errorf("at second %d: %+v, want %v overdue", step.second, c, step.overdue)
 		}

@@ -35,7 +35,8 @@ func (a *Admin) SetIssuers(ctx context.Context, name string, issuers []catalog.I
 	for _, issuer := range issuers {
 		_, err := x509.ParseCertificate([]byte(issuer.CA))
 		if err != nil || pki.ValidateCluster(issuer.Cluster) != nil {
-			return badRequest("the issuer %.64q is not the name of a cluster with the certificate of a CA", issuer.Cluster)
+			return badRequest("the issuer %.64q is not the name of a cluster with the certificate of a CA",
+				issuer.Cluster)
 		}
 	}
 	if len(issuers) > catalog.MaxAuthorities {
@@ -47,4 +48,6 @@ func (a *Admin) SetIssuers(ctx context.Context, name string, issuers []catalog.I
 }
 
 // Mirror copies revocations and bindings of another cluster. The call is safe to repeat.
-func (a *Admin) Mirror(ctx context.Context, m certauth.Mirror) error { return a.bind(ctx, m.Changes) }
+func (a *Admin) Mirror(ctx context.Context, m certauth.Mirror) error {
+	return a.bind(ctx, m.Changes)
+}

@@ -105,7 +105,12 @@ type Steward struct {
 
 // New returns a reconciler that does nothing before Run.
 func New(cfg Config) *Steward {
-	s := &Steward{cfg: cfg, queue: NewAgenda(), woken: make(chan struct{}, 1), stopped: make(chan struct{})}
+	s := &Steward{
+		cfg:     cfg,
+		queue:   NewAgenda(),
+		woken:   make(chan struct{}, 1),
+		stopped: make(chan struct{}),
+	}
 	s.mu.schedule = NewSchedule()
 	s.mu.imports = map[uint64]bool{}
 	s.precedence.groups = map[wire.GroupID]time.Time{}
@@ -136,6 +141,7 @@ func (s *Steward) Run(ctx context.Context) {
 	if s.cfg.Keyspaces != nil {
 		s.tasks.Go(func() { s.expireLoop(ctx) })
 	}
+
 	interval := ticks.NewTicker(LookEvery)
 	defer interval.Stop()
 	for woken := true; ctx.Err() == nil; {
@@ -163,6 +169,7 @@ func (s *Steward) startDueTasks(ctx context.Context) {
 	for id := range s.mu.touched {
 		s.queue.Touch(id)
 	}
+
 	clear(s.mu.touched)
 	s.mu.Unlock()
 	for more := true; more && ctx.Err() == nil; {
@@ -182,13 +189,21 @@ func (s *Steward) startDueTasks(ctx context.Context) {
 
 // observe returns what the node knows of the next groups that are due.
 func (s *Steward) observe() *Observation {
-	o := &Observation{Self: s.cfg.Self, Alive: s.alive(), CanReplaceDisk: s.cfg.Replace != nil, Bulk: placement.BulkIfLarge, Balanced: s.balanced}
+	o := &Observation{
+		Self:           s.cfg.Self,
+		Alive:          s.alive(),
+		CanReplaceDisk: s.cfg.Replace != nil,
+		Bulk:           placement.BulkIfLarge,
+		Balanced:       s.balanced,
+	}
 	s.mu.Lock()
 	o.Planning = s.planned || s.mu.schedule.Running(PlanKey())
 	freeSlots := s.mu.schedule.Room()
 	s.mu.Unlock()
-	o.View = s.cfg.Meta.View()              // after Planning, so that it includes a plan that has ended
-	if o.View.Spent != s.queue.view.Spent { // after garbage collection, the queue may never see the tombstones of deleted groups
+	// after Planning, so that it includes a plan that has ended
+	o.View = s.cfg.Meta.View()
+	// after garbage collection, the queue may never see the tombstones of deleted groups
+	if o.View.Spent != s.queue.view.Spent {
 		for _, id := range placement.Leftovers(o.View, s.cfg.Engine.Held()) {
 			s.queue.Touch(id)
 		}
@@ -196,16 +211,19 @@ func (s *Steward) observe() *Observation {
 		s.mu.schedule.forget(o.View.Swept)
 		s.mu.Unlock()
 	}
+
 	o.Conditions = s.absences.Observe(o.View, o.Alive, time.Now())
 	if s.cfg.Incarnations != nil {
 		o.Conditions.Unsteady = s.probation.observe(s.cfg.Incarnations(), s.cfg.Silence, time.Now())
 	}
+
 	s.loadState.observe(o)
 	o.Conditions.Full = s.fullNodes()
 	if !o.Conditions.Equal(s.conditions) {
 		s.reportOverdue(s.conditions.Overdue, o.Conditions.Overdue)
 		s.conditions, o.Balanced = o.Conditions, 0
 	}
+
 	s.queue.Follow(o.View, o.Alive, s.cfg.Engine.Changed())
 	o.Groups = s.queue.Take(freeSlots)
 	for _, id := range o.Groups {
@@ -215,6 +233,7 @@ func (s *Steward) observe() *Observation {
 			o.Strays = append(o.Strays, id)
 		}
 	}
+
 	s.mu.Lock()
 	o.Importing = s.isImportRunning
 	o.RunningImports = len(s.mu.imports)
@@ -231,6 +250,7 @@ func (s *Steward) start(ctx context.Context, t *Task) {
 	if !begun {
 		return
 	}
+
 	s.tasks.Go(func() {
 		err := s.runTask(ctx, t)
 		s.mu.Lock()

@@ -29,6 +29,7 @@ func TestStuckStepsAreReported(t *testing.T) {
 		if len(reported) != 1 || reported[0].Group != 1 || !errors.Is(reported[0].Err, context.DeadlineExceeded) {
 			t.Errorf("told %+v", reported)
 		}
+
 		ctx, cancel := context.WithCancel(t.Context())
 		s.start(ctx, &second)
 		cancel()
@@ -67,7 +68,12 @@ func (n *slowCreate) Create(context.Context, *catalog.Group) error {
 func TestTaskThatEndsDuringAPassIsNotRepeated(t *testing.T) {
 	n := &slowCreate{finish: make(chan struct{}), observed: func() {}}
 	view := &catalog.View{Groups: []catalog.Group{catalog.Group{ID: 1, Voters: []wire.NodeID{1}}.Founded()}}
-	s := New(Config{Self: 1, Engine: n, Meta: fixedMeta{view}, Peers: func() map[wire.NodeID]wire.Generation { return nil }})
+	s := New(Config{
+		Self:   1,
+		Engine: n,
+		Meta:   fixedMeta{view},
+		Peers:  func() map[wire.NodeID]wire.Generation { return nil },
+	})
 	s.startDueTasks(t.Context())
 	n.observed = func() {
 		close(n.finish)

@@ -15,8 +15,9 @@ type Task struct {
 	What    string
 	Actions []Action
 
-	backoff    time.Duration               // how long the key is blocked after a failure
-	maxBackoff time.Duration               // if set, the backoff doubles up to this with each further failure
+	backoff time.Duration // how long the key is blocked after a failure
+	// if set, the backoff doubles up to this with each further failure
+	maxBackoff time.Duration
 	refusal    func(catalog.Outcome) error // nil if every refusal is harmless
 }
 
@@ -98,7 +99,11 @@ type Schedule struct {
 
 // NewSchedule returns an empty schedule.
 func NewSchedule() *Schedule {
-	return &Schedule{running: map[TaskKey]bool{}, notBefore: map[TaskKey]time.Time{}, lastBackoff: map[TaskKey]time.Duration{}}
+	return &Schedule{
+		running:     map[TaskKey]bool{},
+		notBefore:   map[TaskKey]time.Time{},
+		lastBackoff: map[TaskKey]time.Duration{},
+	}
 }
 
 // Begin marks t as running. It returns false if t's key is in use or is backing off after a failure, or if too many tasks run.

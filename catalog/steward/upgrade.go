@@ -68,7 +68,8 @@ func (s *Steward) upgradeStatus(v *catalog.View) UpgradeStatus {
 		row := NodeVersion{ID: id, Version: n.Version, Level: n.Level(), Up: alive(id)}
 		if n.Generation == 0 {
 			row.Level = 0
-		} else if advertised := s.advertisedLevel(n); row.Up && advertised < row.Level { // it was downgraded, and has yet to register that
+		} else if advertised := s.advertisedLevel(n); row.Up && advertised < row.Level {
+			// it was downgraded, and has yet to register that
 			row.Version, row.Level = "", advertised
 		}
 		u.Nodes = append(u.Nodes, row)
@@ -81,12 +82,18 @@ func (s *Steward) upgradeStatus(v *catalog.View) UpgradeStatus {
 // cannot be undone: older versions can neither take part nor open the data afterwards. It is safe to repeat. Unless every node is
 // running and knows that level, the error names the others and has CodeConflict.
 func (a *Admin) FinalizeUpgrade(ctx context.Context) error {
-	return a.s.raise(ctx, a.UpgradeStatus().Top, "the operator has finalized the upgrade", func(v *catalog.View) (catalog.Change, error) {
-		if why := a.s.upgradeStatus(v).Obstacle(); why != "" {
-			return nil, conflictError("%s", why)
-		}
-		return catalog.RaiseLevel{To: level.Top}, nil // this node is no blocker, so no other knows a higher level
-	})
+	return a.s.raise(
+		ctx,
+		a.UpgradeStatus().Top,
+		"the operator has finalized the upgrade",
+		func(v *catalog.View) (catalog.Change, error) {
+			if why := a.s.upgradeStatus(v).Obstacle(); why != "" {
+				return nil, conflictError("%s", why)
+			}
+			// this node is no blocker, so no other knows a higher level
+			return catalog.RaiseLevel{To: level.Top}, nil
+		},
+	)
 }
 
 // BeginAtTop takes a new cluster to the top level, if all initial members know that level. Each one calls it before it registers,
@@ -99,7 +106,8 @@ func (s *Steward) BeginAtTop(ctx context.Context) error {
 		if err := syncutil.Sleep(ctx, joinPoll); err != nil {
 			return err
 		}
-		if s.cfg.Meta.View().Epoch == 0 { // the first epoch would fence the request off, and it would wait for its timeout
+		// the first epoch would fence the request off, and it would wait for its timeout
+		if s.cfg.Meta.View().Epoch == 0 {
 			continue
 		}
 		if unconfirmed, err := s.proposeTop(ctx); err == nil {
@@ -172,13 +180,19 @@ func (s *Steward) decideLevel3(v *catalog.View) (catalog.Change, error) {
 		return true
 	})
 	if len(old) > 0 {
-		return nil, conflictError("this needs every node to run a version after 0.2: upgrade, start or remove nodes %v", old)
+		return nil, conflictError("this needs every node to run a version after 0.2: upgrade, start or remove nodes %v",
+			old)
 	}
 	return c, nil
 }
 
 // raise proposes what decide returns, unless the cluster is at level to already.
-func (s *Steward) raise(ctx context.Context, to catalog.Level, cause string, decide func(*catalog.View) (catalog.Change, error)) error {
+func (s *Steward) raise(
+	ctx context.Context,
+	to catalog.Level,
+	cause string,
+	decide func(*catalog.View) (catalog.Change, error),
+) error {
 	if s.cfg.Meta.View().Level() >= to {
 		return nil
 	}
@@ -202,10 +216,17 @@ func (s *Steward) validateRaise(c catalog.Change, to catalog.Level) error {
 		return nil
 	}
 	if old := s.runningBelow(to); len(old) > 0 {
-		return &wire.Error{Code: wire.CodeNotApplied, Detail: fmt.Sprintf("nodes %v run a version that does not know upgrade level %d", old, to)}
+		return &wire.Error{
+			Code:   wire.CodeNotApplied,
+			Detail: fmt.Sprintf("nodes %v run a version that does not know upgrade level %d", old, to),
+		}
 	}
+
 	if r, _ := tryOn(v, c); r.Outcome != catalog.Done {
-		return &wire.Error{Code: wire.CodeNotApplied, Detail: "the nodes have changed while the upgrade was being finalized"}
+		return &wire.Error{
+			Code:   wire.CodeNotApplied,
+			Detail: "the nodes have changed while the upgrade was being finalized",
+		}
 	}
 	return nil
 }
@@ -213,7 +234,9 @@ func (s *Steward) validateRaise(c catalog.Change, to catalog.Level) error {
 // runningBelow returns the connected nodes that do not know a level.
 func (s *Steward) runningBelow(l catalog.Level) []wire.NodeID {
 	alive := s.alive()
-	return s.cfg.Meta.View().Doubtful(func(n catalog.Node) bool { return !alive(n.ID) || s.advertisedLevel(n) >= l })
+	return s.cfg.Meta.View().Doubtful(func(n catalog.Node) bool {
+		return !alive(n.ID) || s.advertisedLevel(n) >= l
+	})
 }
 
 // advertisedLevel returns the highest level that n knew when it last connected. One that has not connected counts as the oldest.

@@ -25,6 +25,7 @@ func TestRequireUpgraded(t *testing.T) {
 	if !strings.Contains(fmt.Sprint(err), "nodes [3 4]") || m.count() != 0 {
 		t.Errorf("%d proposals, %v", m.count(), err)
 	}
+
 	if err := s.Vet(catalog.Upgrade{}.Append(nil)); !strings.Contains(fmt.Sprint(err), "nodes [3]") {
 		t.Errorf("the leader's check: %v", err)
 	}
@@ -34,6 +35,7 @@ func TestRequireUpgraded(t *testing.T) {
 	if err != nil || !m.View().Upgraded || m.count() != 1 {
 		t.Fatalf("%d proposals, %v", m.count(), err)
 	}
+
 	old := admitRequest{Node: 2, Generation: 6, Addr: "a:1", Version: "0.2"}
 	for _, request := range [][]byte{old.append(nil), (*replaceRequest)(&old).append(nil)} {
 		_, err := s.HandleJoin(t.Context(), 2, request)
@@ -46,7 +48,14 @@ func TestRequireUpgraded(t *testing.T) {
 // atLevel2 returns the only node of a cluster at level 2, which knows all levels.
 func atLevel2(t *testing.T) (*Steward, *fakeMeta) {
 	s, m := newTestSteward(t)
-	m.view.Topology.Nodes = []catalog.Node{{ID: 1, Addr: "a:1", Generation: 5, State: catalog.NodeActive, Upgraded: true, TopLevel: level.Top}}
+	m.view.Topology.Nodes = []catalog.Node{{
+		ID:         1,
+		Addr:       "a:1",
+		Generation: 5,
+		State:      catalog.NodeActive,
+		Upgraded:   true,
+		TopLevel:   level.Top,
+	}}
 	s.cfg.Upgraded = func(catalog.Node) bool { return true }
 	s.cfg.TopLevel = func(catalog.Node) catalog.Level { return level.Top }
 	return s, m
@@ -74,12 +83,21 @@ func TestOnlyACommandThatTakesEffectRaisesTheLevel(t *testing.T) {
 func TestNewSettingWaitsForTheOperator(t *testing.T) {
 	s, m := atLevel2(t)
 	set := func() error {
-		return s.Admin().set(t.Context(), wire.MetadataGroup, map[string]setting{"novel": clusterSettings["balance"]}, "novel", "count")
+		return s.Admin().set(
+			t.Context(),
+			wire.MetadataGroup,
+			map[string]setting{"novel": clusterSettings["balance"]},
+			"novel",
+			"count",
+		)
 	}
 	err := set()
-	if wire.CodeOf(err) != wire.CodeConflict || !strings.Contains(fmt.Sprint(err), level.FinalizeCommand) || m.count() != 0 {
+	if wire.CodeOf(err) != wire.CodeConflict ||
+		!strings.Contains(fmt.Sprint(err), level.FinalizeCommand) ||
+		m.count() != 0 {
 		t.Fatalf("%d proposals, %v", m.count(), err)
 	}
+
 	err = errors.Join(s.Admin().FinalizeUpgrade(t.Context()), set())
 	if err != nil || !m.View().Wishes().CountOnly {
 		t.Errorf("after the upgrade: %v, %+v", err, m.View().Wishes())
@@ -99,7 +117,12 @@ func TestEverySettingNamesItsLevel(t *testing.T) {
 // An older node cannot read a rise, so one that group 0 would refuse or ignore harms it too, even if it is down meanwhile.
 func TestRiseThatWouldNotTakeEffectStaysOutOfTheLog(t *testing.T) {
 	s, m := atLevel2(t)
-	m.view.Topology.Nodes = append(m.view.Topology.Nodes, catalog.Node{ID: 2, Addr: "a:2", Generation: 5, State: catalog.NodeActive})
+	m.view.Topology.Nodes = append(m.view.Topology.Nodes, catalog.Node{
+		ID:         2,
+		Addr:       "a:2",
+		Generation: 5,
+		State:      catalog.NodeActive,
+	})
 	lateBootstrap := catalog.RaiseLevel{To: level.Top, Founders: []wire.NodeID{1}}
 	for _, c := range []catalog.Change{lateBootstrap, catalog.RaiseLevel{To: level.Top}, catalog.Upgrade{}} {
 		if err := s.Vet(c.Append(nil)); wire.CodeOf(err) != wire.CodeNotApplied {
@@ -111,7 +134,14 @@ func TestRiseThatWouldNotTakeEffectStaysOutOfTheLog(t *testing.T) {
 func TestOlderNodeDoesNotCallALaterUpgradeFinalized(t *testing.T) {
 	s, m := atLevel2(t)
 	m.view.Upgraded, m.view.Finalized = true, level.Top
-	later := catalog.Node{ID: 2, Addr: "a:2", Generation: 5, State: catalog.NodeActive, Upgraded: true, TopLevel: level.Top + 1}
+	later := catalog.Node{
+		ID:         2,
+		Addr:       "a:2",
+		Generation: 5,
+		State:      catalog.NodeActive,
+		Upgraded:   true,
+		TopLevel:   level.Top + 1,
+	}
 	m.view.Topology.Nodes = append(m.view.Topology.Nodes, later)
 	err := s.Admin().FinalizeUpgrade(t.Context())
 	if !strings.Contains(fmt.Sprint(err), "upgrade or remove nodes [1]") {

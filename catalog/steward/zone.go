@@ -12,5 +12,7 @@ func (s *Steward) RegisterZone(ctx context.Context, zone string) error {
 	if self, _ := s.cfg.Meta.View().Topology.Find(s.cfg.Self); self.Zone == zone {
 		return nil
 	}
-	return s.Admin().decideAndPropose(ctx, func(*catalog.View) (catalog.Change, error) { return catalog.SetZone{ID: s.cfg.Self, Zone: zone}, nil })
+	return s.Admin().decideAndPropose(ctx, func(*catalog.View) (catalog.Change, error) {
+		return catalog.SetZone{ID: s.cfg.Self, Zone: zone}, nil
+	})
 }

@@ -33,8 +33,14 @@ const (
 )
 
 var classText = [...]string{
-	ClassInternal: "internal", ClassUsage: "usage", ClassUnavailable: "unavailable", ClassPrecondition: "precondition",
-	ClassUnhealthy: "unhealthy", ClassAuth: "auth", ClassOutcomeUnknown: "outcome_unknown", ClassFenced: "fenced",
+	ClassInternal:       "internal",
+	ClassUsage:          "usage",
+	ClassUnavailable:    "unavailable",
+	ClassPrecondition:   "precondition",
+	ClassUnhealthy:      "unhealthy",
+	ClassAuth:           "auth",
+	ClassOutcomeUnknown: "outcome_unknown",
+	ClassFenced:         "fenced",
 }
 
 // String returns the class's name, as it appears in JSON.

@@ -33,26 +33,77 @@ var requests = []Request{
 
 func replies() []Reply {
 	status := &Status{
-		Cluster: "c", ClusterID: strings.Repeat("a", 32), Epoch: 3, Node: 1, Nodes: []NodeStatus{{ID: 1, Address: "127.0.0.1:7400", State: "up", Version: "v", Replicas: 5, Leads: 2}},
+		Cluster:   "c",
+		ClusterID: strings.Repeat("a", 32),
+		Epoch:     3,
+		Node:      1,
+		Nodes:     []NodeStatus{{ID: 1, Address: "127.0.0.1:7400", State: "up", Version: "v", Replicas: 5, Leads: 2}},
 		Groups: []GroupStatus{{
-			ID: 0, Leader: 1, Term: 2, Commit: 3, Applied: 3, Voters: []wire.NodeID{1, 2}, Learners: []wire.NodeID{},
-			Kind: "queue", WantedVoters: []wire.NodeID{1, 3}, WantedLearners: []wire.NodeID{2}, Preferred: 3, Moving: true,
+			ID:             0,
+			Leader:         1,
+			Term:           2,
+			Commit:         3,
+			Applied:        3,
+			Voters:         []wire.NodeID{1, 2},
+			Learners:       []wire.NodeID{},
+			Kind:           "queue",
+			WantedVoters:   []wire.NodeID{1, 3},
+			WantedLearners: []wire.NodeID{2},
+			Preferred:      3,
+			Moving:         true,
 		}},
-		Transfers: []TransferStatus{{Group: 3, Peer: 2, Direction: "out", Index: 1 << 40, BytesDone: 7, BytesBefore: 5, BytesTotal: 9, ElapsedMS: 1500}},
+		Transfers: []TransferStatus{{
+			Group:       3,
+			Peer:        2,
+			Direction:   "out",
+			Index:       1 << 40,
+			BytesDone:   7,
+			BytesBefore: 5,
+			BytesTotal:  9,
+			ElapsedMS:   1500,
+		}},
 	}
 	survey := &Status{
-		Verdict: Degraded, Findings: []Finding{{LevelFault, "disk", "full", "make room", 2, 0, 0}, {LevelFault, "link_down", "cut", "mend", 0, 2, 3}}, Summary: Summary{5, 4, 3, 2, 1},
+		Verdict: Degraded,
+		Findings: []Finding{
+			{LevelFault, "disk", "full", "make room", 2, 0, 0},
+			{LevelFault, "link_down", "cut", "mend", 0, 2, 3},
+		},
+		Summary: Summary{5, 4, 3, 2, 1},
 		Keyspaces: []KeyspaceStatus{{
-			Name: "a", Group: 1, State: GroupOK, Watches: 2, Measured: true, SizeBytes: 3, QuotaBytes: 4, Keys: 5, Revision: 6,
-			WritesPerSecond: 0.7, Alarm: AlarmNoSpace, Leases: 8,
-			Usage:   KeyspaceUsage{Connections: 9, Recent: Load{1, 2, 3, 4, 5, 6, 7, 8, 9}, Refused: Refusals{1, 2, 3, 4, 5, 6, 7, 8, 9}},
+			Name:            "a",
+			Group:           1,
+			State:           GroupOK,
+			Watches:         2,
+			Measured:        true,
+			SizeBytes:       3,
+			QuotaBytes:      4,
+			Keys:            5,
+			Revision:        6,
+			WritesPerSecond: 0.7,
+			Alarm:           AlarmNoSpace,
+			Leases:          8,
+			Usage: KeyspaceUsage{
+				Connections: 9,
+				Recent:      Load{1, 2, 3, 4, 5, 6, 7, 8, 9},
+				Refused:     Refusals{1, 2, 3, 4, 5, 6, 7, 8, 9},
+			},
 			Backup:  &KeyspaceBackup{5, 1.5, time.UnixMilli(1 << 40), "the bucket is full", time.Time{}},
 			History: &KeyspaceHistory{[]Load{{}, {Reads: 1}}, []KeyspaceEvent{{1 << 40, "created", "made"}}},
 		}, {Name: "b", Backup: &KeyspaceBackup{}}},
 		KeyspaceTotals: KeyspaceTotals{1, 2, 0.3, 4, 5},
-		Traffic:        []Second{{1, 2, 3}}, AllTransfers: []NodeTransfer{{7, status.Transfers[0]}},
-		Nodes:  []NodeStatus{{ID: 1}, {ID: wire.MaxNodeID, HTTP: "a:1", Reached: true, Report: &NodeReport{time.Unix(1<<32, 0), 9, -1}}},
-		Groups: []GroupStatus{{State: GroupShort, VotersDue: 3, Short: 1, Replicas: []ReplicaStatus{{2, ReplicaStuck, 8, 4, "why"}}}},
+		Traffic:        []Second{{1, 2, 3}},
+		AllTransfers:   []NodeTransfer{{7, status.Transfers[0]}},
+		Nodes: []NodeStatus{
+			{ID: 1},
+			{ID: wire.MaxNodeID, HTTP: "a:1", Reached: true, Report: &NodeReport{time.Unix(1<<32, 0), 9, -1}},
+		},
+		Groups: []GroupStatus{{
+			State:     GroupShort,
+			VotersDue: 3,
+			Short:     1,
+			Replicas:  []ReplicaStatus{{2, ReplicaStuck, 8, 4, "why"}},
+		}},
 	}
 	survey.Normalize()
 	listed := *survey
@@ -63,6 +114,7 @@ func replies() []Reply {
 	for i := range routes.Shards {
 		routes.Shards[i] = wire.GroupID(1 + i%4)
 	}
+
 	return []Reply{
 		{Kind: ReplyWrite, ID: 1, Outcome: OutcomeConflict, Revision: 9, Group: 2, Epoch: 7},
 		{Kind: ReplyValue, ID: 2, Outcome: OutcomeOK, Revision: 9, Group: 2, Value: []byte("v")},
@@ -108,9 +160,17 @@ func TestRepliesRoundTrip(t *testing.T) {
 func TestHostileBodies(t *testing.T) {
 	whole := AppendRequest(nil, &requests[0])
 	for name, b := range map[string][]byte{
-		"empty": {}, "nil": {0xc0}, "array bomb": {0xdd, 0xff, 0xff, 0xff, 0xff}, "bytes bomb": {0x95, 2, 1, 1, 0, 0xc6, 0xff, 0xff, 0xff, 0xff},
-		"map bomb": {0xdf, 0xff, 0xff, 0xff, 0xff}, "unknown kind": {0x93, 99, 1, 1}, "hello again": {0x93, 0, 1, 1}, "one short": whole[:len(whole)-1],
-		"trailing": append(bytes.Clone(whole), 0), "wrong length": {0x94, byte(KindStatus), 1, 1, 1}, "nested": bytes.Repeat([]byte{0x91}, 1000),
+		"empty":        {},
+		"nil":          {0xc0},
+		"array bomb":   {0xdd, 0xff, 0xff, 0xff, 0xff},
+		"bytes bomb":   {0x95, 2, 1, 1, 0, 0xc6, 0xff, 0xff, 0xff, 0xff},
+		"map bomb":     {0xdf, 0xff, 0xff, 0xff, 0xff},
+		"unknown kind": {0x93, 99, 1, 1},
+		"hello again":  {0x93, 0, 1, 1},
+		"one short":    whole[:len(whole)-1],
+		"trailing":     append(bytes.Clone(whole), 0),
+		"wrong length": {0x94, byte(KindStatus), 1, 1, 1},
+		"nested":       bytes.Repeat([]byte{0x91}, 1000),
 	} {
 		var q Request
 		var de *wire.DecodeError
@@ -118,10 +178,15 @@ func TestHostileBodies(t *testing.T) {
 			t.Errorf("request %s: %v", name, err)
 		}
 	}
+
 	for name, b := range map[string][]byte{
-		"empty": {}, "outcome 0": {0x94, byte(ReplySession), 1, 0, 1}, "page of 2": {0x94, byte(ReplyPage), 1, 0xc2, 0xc0}, "page bomb": {0xdd, 0, 0, 0x0b, 0xbb, byte(ReplyPage), 1, 0xc2},
+		"empty":          {},
+		"outcome 0":      {0x94, byte(ReplySession), 1, 0, 1},
+		"page of 2":      {0x94, byte(ReplyPage), 1, 0xc2, 0xc0},
+		"page bomb":      {0xdd, 0, 0, 0x0b, 0xbb, byte(ReplyPage), 1, 0xc2},
 		"status bomb":    {0x93, byte(ReplyStatus), 1, 0x96, 0xa0, 0xa0, 0, 0, 0xdd, 0, 0, 0, 99, 0xc0},
-		"transfers bomb": {0x93, byte(ReplyStatus), 1, 0x97, 0xa0, 0xa0, 0, 0, 0x90, 0x90, 0xdd, 0, 0, 4, 0, 0xc0}, "status of 5": {0x93, byte(ReplyStatus), 1, 0x95, 0xa0, 0xa0, 0, 0, 0x90, 0x90},
+		"transfers bomb": {0x93, byte(ReplyStatus), 1, 0x97, 0xa0, 0xa0, 0, 0, 0x90, 0x90, 0xdd, 0, 0, 4, 0, 0xc0},
+		"status of 5":    {0x93, byte(ReplyStatus), 1, 0x95, 0xa0, 0xa0, 0, 0, 0x90, 0x90},
 	} {
 		var p Reply
 		var de *wire.DecodeError
@@ -167,6 +232,7 @@ func TestProblems(t *testing.T) {
 			t.Errorf("code %s has class %s", code, p.Class)
 		}
 	}
+
 	b, err := json.Marshal(Problem{Code: "conflict", Class: ClassPrecondition, Message: "m"})
 	want := `{"code":"conflict","class":"precondition","message":"m","hint":""}`
 	if err != nil || string(b) != want {
@@ -180,8 +246,22 @@ func TestProblems(t *testing.T) {
 // TestStatusJSON pins the shape that scripts depend on.
 func TestStatusJSON(t *testing.T) {
 	s := Status{
-		Cluster: "c", ClusterID: "00", Epoch: 2, Node: 1, Nodes: []NodeStatus{{ID: 1, Address: "a", State: "up", Version: "v"}}, Groups: []GroupStatus{{Term: 1}},
-		Transfers: []TransferStatus{{Group: 1, Peer: 2, Direction: "in", Index: 3, BytesDone: 5, BytesBefore: 4, BytesTotal: 6, ElapsedMS: 7}},
+		Cluster:   "c",
+		ClusterID: "00",
+		Epoch:     2,
+		Node:      1,
+		Nodes:     []NodeStatus{{ID: 1, Address: "a", State: "up", Version: "v"}},
+		Groups:    []GroupStatus{{Term: 1}},
+		Transfers: []TransferStatus{{
+			Group:       1,
+			Peer:        2,
+			Direction:   "in",
+			Index:       3,
+			BytesDone:   5,
+			BytesBefore: 4,
+			BytesTotal:  6,
+			ElapsedMS:   7,
+		}},
 	}
 	s.Normalize()
 	b, err := json.Marshal(s)
@@ -191,6 +271,7 @@ func TestStatusJSON(t *testing.T) {
 	if err != nil || string(b) != want {
 		t.Errorf("got  %s\nwant %s\n%v", b, want, err)
 	}
+
 	s = (Status{})
 	if true {
 		s.Normalize()

@@ -47,6 +47,7 @@ func (f *FrameReader) Next() ([]byte, error) {
 	if err != nil {
 		return nil, unexpectedEOF(err, len(header))
 	}
+
 	n := byteio.FrameLength(header)
 	if n == 0 || n > MaxFrameBytes {
 		return nil, fmt.Errorf("frame of %d bytes: %w", n, ErrFrame)
@@ -59,6 +60,7 @@ func (f *FrameReader) Next() ([]byte, error) {
 		}
 		return body, nil
 	}
+
 	whole, err := f.r.Peek(headerBytes + int(n))
 	if err != nil {
 		return nil, unexpectedEOF(err, len(whole))

@@ -22,12 +22,19 @@ func frame(body []byte) []byte {
 func TestFramesComeBackWhole(t *testing.T) {
 	var stream []byte
 	var bodies [][]byte
-	for _, n := range []int{1, 2, 100, readBufferBytes - 5, readBufferBytes - 4, readBufferBytes, growBytes - 1, growBytes, growBytes + 1, 3*growBytes + 7, MaxFrameBytes} {
+	for _, n := range []int{
+		1, 2, 100, readBufferBytes - 5, readBufferBytes - 4, readBufferBytes, growBytes - 1, growBytes,
+		growBytes + 1, 3*growBytes + 7, MaxFrameBytes,
+	} {
 		body := bytes.Repeat([]byte{byte(n)}, n)
 		bodies = append(bodies, body)
 		stream = append(stream, frame(body)...)
 	}
-	for name, r := range map[string]io.Reader{"whole": bytes.NewReader(stream), "halves": iotest.HalfReader(bytes.NewReader(stream))} {
+
+	for name, r := range map[string]io.Reader{
+		"whole":  bytes.NewReader(stream),
+		"halves": iotest.HalfReader(bytes.NewReader(stream)),
+	} {
 		fr := NewFrameReader(r)
 		for i, want := range bodies {
 			if got, err := fr.Next(); err != nil || !bytes.Equal(got, want) {
@@ -38,6 +45,7 @@ func TestFramesComeBackWhole(t *testing.T) {
 			t.Errorf("%s: end: %v", name, err)
 		}
 	}
+
 	for cut := 1; cut < 9; cut++ {
 		_, err := NewFrameReader(bytes.NewReader(frame([]byte("hello"))[:cut])).Next()
 		if err != io.ErrUnexpectedEOF {
@@ -54,6 +62,7 @@ func TestDeclaredLengthsAreNotTrusted(t *testing.T) {
 			t.Errorf("length %d: %v", n, err)
 		}
 	}
+
 	overstated := append(binary.BigEndian.AppendUint32(nil, MaxFrameBytes), make([]byte, 100)...)
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
@@ -62,6 +71,7 @@ func TestDeclaredLengthsAreNotTrusted(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	runtime.ReadMemStats(&after)
 	if perFrame := (after.TotalAlloc - before.TotalAlloc) / 100; perFrame > 2*(growBytes+readBufferBytes) {
 		t.Errorf("a frame that lies about its length cost %d bytes", perFrame)
@@ -96,6 +106,7 @@ func TestWriterSendsEverythingPendingAtOnce(t *testing.T) {
 	for range 100 {
 		wg.Go(add)
 	}
+
 	wg.Wait()
 	g.release <- nil
 	fr := NewFrameReader(bytes.NewReader(<-g.started))
@@ -110,6 +121,7 @@ func TestWriterSendsEverythingPendingAtOnce(t *testing.T) {
 	if n != 100 {
 		t.Errorf("second Write had %d frames, want 100", n)
 	}
+
 	w.Close()
 	g.release <- nil
 	testenv.NoError(t, <-ended)
@@ -129,6 +141,7 @@ func TestWriterIsBounded(t *testing.T) {
 	if err != ErrBacklog || added != 5 {
 		t.Errorf("after %d replies: %v", added, err)
 	}
+
 	g := &gate{make(chan []byte), make(chan error)}
 	ended := make(chan error, 1)
 	go func() { ended <- w.Run(g) }()
@@ -136,6 +149,7 @@ func TestWriterIsBounded(t *testing.T) {
 	if err := w.Reply(&p); err != ErrBacklog {
 		t.Errorf("while those bytes are being written: %v", err)
 	}
+
 	g.release <- io.ErrClosedPipe
 	if err := <-ended; err != io.ErrClosedPipe {
 		t.Error(err)
@@ -158,6 +172,7 @@ func TestWriterBelow(t *testing.T) {
 	if err := errors.Join(w.Below(t.Context(), 200), w.Reply(&p)); err != nil {
 		t.Fatal(err)
 	}
+
 	<-g.started
 	ctx, cancel := context.WithCancelCause(t.Context())
 	go below(ctx)
@@ -166,6 +181,7 @@ func TestWriterBelow(t *testing.T) {
 	if err := <-waits; err != left {
 		t.Errorf("who left: %v", err)
 	}
+
 	for range 3 {
 		go below(t.Context())
 	}
@@ -174,6 +190,7 @@ func TestWriterBelow(t *testing.T) {
 		t.Errorf("no wait while 300 bytes are being written: %v", err)
 	case <-time.After(20 * time.Millisecond):
 	}
+
 	g.release <- nil
 	for range 3 {
 		testenv.NoError(t, <-waits)
@@ -181,6 +198,7 @@ func TestWriterBelow(t *testing.T) {
 	if err := w.Reply(&p); err != nil {
 		t.Fatal(err)
 	}
+
 	<-g.started
 	go below(t.Context())
 	g.release <- io.ErrClosedPipe
@@ -213,7 +231,16 @@ func FuzzFrameReader(f *testing.F) {
 
 func BenchmarkWriteRequest(b *testing.B) {
 	w := NewWriter(1<<30, time.Second)
-	q := Request{Kind: KindPut, ID: 1 << 20, Group: 3, Session: 9, Sequence: 1 << 20, Acked: 1 << 20, Key: make([]byte, 16), Value: make([]byte, 128)}
+	q := Request{
+		Kind:     KindPut,
+		ID:       1 << 20,
+		Group:    3,
+		Session:  9,
+		Sequence: 1 << 20,
+		Acked:    1 << 20,
+		Key:      make([]byte, 16),
+		Value:    make([]byte, 128),
+	}
 	b.ReportAllocs()
 	for b.Loop() {
 		if err := w.Request(&q); err != nil {
@@ -242,6 +269,7 @@ func TestReuseGivesALargeBodyToTheNextFrameOnly(t *testing.T) {
 	for i := range steps {
 		stream = append(stream, frame(content(i))...)
 	}
+
 	frames := NewFrameReader(iotest.HalfReader(bytes.NewReader(stream)))
 	for i, step := range steps {
 		body, err := frames.Next()

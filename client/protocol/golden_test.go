@@ -17,15 +17,29 @@ import (
 func statusOfVersion(v Version) *Status {
 	s := &Status{
 		Cluster: "alpha", ClusterID: strings.Repeat("a", 32), Epoch: math.MaxUint64, Node: 200,
-		Nodes: []NodeStatus{{ID: wire.MaxNodeID, Address: strings.Repeat("h", 300), State: "up", Version: "v", Replicas: 40_000, Leads: 2}, {}},
+		Nodes: []NodeStatus{
+			{ID: wire.MaxNodeID, Address: strings.Repeat("h", 300), State: "up", Version: "v", Replicas: 40_000, Leads: 2},
+			{},
+		},
 		Groups: []GroupStatus{{
-			ID: 70_000, Leader: 1, Term: 2, Commit: 1 << 40, Applied: 3, Voters: []wire.NodeID{5, 4}, Learners: []wire.NodeID{6},
-			Kind: "queue", WantedVoters: []wire.NodeID{7}, WantedLearners: []wire.NodeID{8}, Preferred: 9, Moving: true,
+			ID:             70_000,
+			Leader:         1,
+			Term:           2,
+			Commit:         1 << 40,
+			Applied:        3,
+			Voters:         []wire.NodeID{5, 4},
+			Learners:       []wire.NodeID{6},
+			Kind:           "queue",
+			WantedVoters:   []wire.NodeID{7},
+			WantedLearners: []wire.NodeID{8},
+			Preferred:      9,
+			Moving:         true,
 		}, {Voters: []wire.NodeID{}}},
 	}
 	if v >= VersionTransfers {
 		s.Transfers = []TransferStatus{{1, 2, "out", 1 << 40, 7, 5, 9, 1500}, {}}
 	}
+
 	if v >= VersionSurvey {
 		s.Verdict = Degraded
 		s.Summary = Summary{5, 4, 20_000, 2, 1}
@@ -41,15 +55,28 @@ func statusOfVersion(v Version) *Status {
 	}
 	if v >= VersionKeyspaces {
 		s.KeyspaceTotals = KeyspaceTotals{1, 2, 0.3, 4, 5}
-		s.Keyspaces = []KeyspaceStatus{{Name: "a", Group: 1, State: GroupOK, Watches: 2, Measured: true, Keys: 3, WritesPerSecond: 0.7}}
+		s.Keyspaces = []KeyspaceStatus{{
+			Name:            "a",
+			Group:           1,
+			State:           GroupOK,
+			Watches:         2,
+			Measured:        true,
+			Keys:            3,
+			WritesPerSecond: 0.7,
+		}}
 	}
 	return s
 }
 
 func TestGoldenStatus(t *testing.T) {
 	for name, s := range map[string]*Status{
-		"status-1": statusOfVersion(1), "status-2": statusOfVersion(2), "status-3": statusOfVersion(3), "status-4": statusOfVersion(4),
-		"status-empty": {}, "status-no-transfers": {Transfers: []TransferStatus{}}, "survey-empty": {Verdict: Healthy},
+		"status-1":            statusOfVersion(1),
+		"status-2":            statusOfVersion(2),
+		"status-3":            statusOfVersion(3),
+		"status-4":            statusOfVersion(4),
+		"status-empty":        {},
+		"status-no-transfers": {Transfers: []TransferStatus{}},
+		"survey-empty":        {Verdict: Healthy},
 	} {
 		b := AppendReply(nil, &Reply{Kind: ReplyStatus, ID: 1, Status: s})
 		testenv.Golden(t, name, b)
@@ -66,8 +93,11 @@ func TestGoldenStatus(t *testing.T) {
 func TestGoldenOverlongStatus(t *testing.T) {
 	long := strings.Repeat("x", MaxTextBytes+1)
 	s := &Status{
-		Cluster: long, Verdict: Healthy, Findings: make([]Finding, MaxFindings+1), Traffic: make([]Second, maxSeconds+1),
-		Nodes: []NodeStatus{{Address: long}},
+		Cluster:  long,
+		Verdict:  Healthy,
+		Findings: make([]Finding, MaxFindings+1),
+		Traffic:  make([]Second, maxSeconds+1),
+		Nodes:    []NodeStatus{{Address: long}},
 	}
 	s.Findings[0].Text = long
 	b := AppendReply(nil, &Reply{Kind: ReplyStatus, Status: s})
@@ -95,7 +125,11 @@ func TestGoldenAdministration(t *testing.T) {
 func TestGoldenGreetings(t *testing.T) {
 	testenv.Golden(t, "hello", AppendHello(nil, Hello{1, 900}))
 	testenv.Golden(t, "welcome-2", AppendWelcome(nil, Welcome{2, 300, "alpha", "not sent"}))
-	for name, w := range map[string]Welcome{"welcome-3": {3, 300, "alpha", "0a"}, "welcome-no-id": {3, 300, "alpha", ""}, "welcome-none": {}} {
+	for name, w := range map[string]Welcome{
+		"welcome-3":     {3, 300, "alpha", "0a"},
+		"welcome-no-id": {3, 300, "alpha", ""},
+		"welcome-none":  {},
+	} {
 		b := AppendWelcome(nil, w)
 		testenv.Golden(t, name, b)
 		if got, err := DecodeWelcome(b); err != nil || got != w {
@@ -109,10 +143,21 @@ func BenchmarkLargeStatus(b *testing.B) {
 	s, voters := statusOfVersion(VersionSurvey), []wire.NodeID{1, 2, 3}
 	for id := range wire.GroupID(10_000) {
 		s.Groups = append(s.Groups, GroupStatus{
-			ID: id, Leader: 1, Term: 3, Commit: 70_000, Applied: 70_000, Voters: voters, Kind: "keyspace", WantedVoters: voters, State: GroupOK,
-			Replicas: []ReplicaStatus{{1, ReplicaOK, 70_000, 0, ""}, {2, ReplicaOK, 70_000, 0, ""}, {3, ReplicaOK, 70_000, 0, ""}},
+			ID:           id,
+			Leader:       1,
+			Term:         3,
+			Commit:       70_000,
+			Applied:      70_000,
+			Voters:       voters,
+			Kind:         "keyspace",
+			WantedVoters: voters,
+			State:        GroupOK,
+			Replicas: []ReplicaStatus{
+				{1, ReplicaOK, 70_000, 0, ""}, {2, ReplicaOK, 70_000, 0, ""}, {3, ReplicaOK, 70_000, 0, ""},
+			},
 		})
 	}
+
 	reply := &Reply{Kind: ReplyStatus, Status: s}
 	frame := AppendReply(nil, reply)
 	b.Run("append", func(b *testing.B) {

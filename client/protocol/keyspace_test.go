@@ -17,6 +17,7 @@ func TestStoredKeyspaceMessages(t *testing.T) {
 			t.Errorf("%q is read as %+v, %v, and written as %q", stored, got, err, written)
 		}
 	}
+
 	const stored = "\x97\x49\x01\x01\x03\x04\xa1n\xc3"
 	got := Reply{}
 	want := Reply{Kind: ReplyKeyspace, ID: 1, Outcome: OutcomeOK, Group: 3, Revision: 4, Text: "n", More: true}

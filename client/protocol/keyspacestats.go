@@ -62,21 +62,35 @@ type KeyspaceTotals struct {
 func appendKeyspaceStats(dst []byte, s *Status, limit, end int) []byte {
 	t := &s.KeyspaceTotals
 	fields, columns := 6, 11
-	if slices.ContainsFunc(s.Keyspaces, KeyspaceStatus.HasAccess) { // an extra field signals that the rows have two more columns
+	// an extra field signals that the rows have two more columns
+	if slices.ContainsFunc(s.Keyspaces, KeyspaceStatus.HasAccess) {
 		fields, columns = 7, 13
 	}
+
 	usage := usageRecords(s.Keyspaces[:min(len(s.Keyspaces), limit)])
 	if len(usage) > 0 {
 		fields = 8
 	}
-	dst = appendCounts(wire.AppendArray(dst, fields), t.Count, t.SizeBytes, tenths(t.WritesPerSecond), t.Watches, t.Alarms)
+
+	dst = appendCounts(
+		wire.AppendArray(dst, fields),
+		t.Count,
+		t.SizeBytes,
+		tenths(t.WritesPerSecond),
+		t.Watches,
+		t.Alarms,
+	)
 	if fields >= 7 {
 		dst = wire.AppendBool(dst, columns > 11)
 	}
+
 	dst = appendList(dst, s.Keyspaces, limit, columns, func(dst []byte, k *KeyspaceStatus) []byte {
 		dst = appendState(wire.AppendUint(wire.AppendString(dst, cut(k.Name)), uint64(k.Group)), groupStates, k.State)
 		dst = wire.AppendBool(appendCounts(dst, k.Watches), k.Measured)
-		dst = wire.AppendString(appendCounts(dst, k.SizeBytes, k.QuotaBytes, k.Keys, k.Revision, tenths(k.WritesPerSecond)), cut(k.Alarm))
+		dst = wire.AppendString(
+			appendCounts(dst, k.SizeBytes, k.QuotaBytes, k.Keys, k.Revision, tenths(k.WritesPerSecond)),
+			cut(k.Alarm),
+		)
 		if columns > 11 {
 			dst = appendCounts(wire.AppendBool(dst, k.Open), k.Authorities)
 		}
@@ -99,10 +113,20 @@ func readKeyspaceStats(r *wire.Reader, s *Status) {
 	if fields >= 7 && r.Bool() {
 		columns = 13
 	}
+
 	s.Keyspaces = readList(r, MaxGroups, columns, func() KeyspaceStatus {
 		k := KeyspaceStatus{
-			Name: r.String(MaxTextBytes), Group: wire.GroupID(r.Uint()), State: readState(r, groupStates), Watches: count(), Measured: r.Bool(),
-			SizeBytes: count(), QuotaBytes: count(), Keys: count(), Revision: count(), WritesPerSecond: rate(), Alarm: r.String(MaxTextBytes),
+			Name:            r.String(MaxTextBytes),
+			Group:           wire.GroupID(r.Uint()),
+			State:           readState(r, groupStates),
+			Watches:         count(),
+			Measured:        r.Bool(),
+			SizeBytes:       count(),
+			QuotaBytes:      count(),
+			Keys:            count(),
+			Revision:        count(),
+			WritesPerSecond: rate(),
+			Alarm:           r.String(MaxTextBytes),
 		}
 		if columns == 13 {
 			k.Open, k.Authorities = r.Bool(), count()

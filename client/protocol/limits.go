@@ -39,6 +39,13 @@ const (
 
 // codec encodes the structs of this package that are records. Their tags name these limits.
 var codec = record.Codec{Limits: record.Limits{
-	"text": MaxTextBytes, "nodes": MaxNodes, "groups": MaxGroups, "hosted": 2 * MaxGroups, "replicas": MaxReplicas,
-	"transfers": MaxTransfers, "findings": MaxFindings, "seconds": maxSeconds, "one": 1,
+	"text":      MaxTextBytes,
+	"nodes":     MaxNodes,
+	"groups":    MaxGroups,
+	"hosted":    2 * MaxGroups,
+	"replicas":  MaxReplicas,
+	"transfers": MaxTransfers,
+	"findings":  MaxFindings,
+	"seconds":   maxSeconds,
+	"one":       1,
 }}

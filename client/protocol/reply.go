@@ -138,7 +138,11 @@ func DecodeReply(body []byte, p *Reply) error {
 		want = n - n%3
 		p.More = r.Bool()
 		for range n/3 - 1 {
-			p.Items = append(p.Items, Item{Key: r.Bytes(), Value: r.Bytes(), Revision: Revision(r.Uint())})
+			p.Items = append(p.Items, Item{
+				Key:      r.Bytes(),
+				Value:    r.Bytes(),
+				Revision: Revision(r.Uint()),
+			})
 		}
 	case ReplySession:
 		want = 4
@@ -176,6 +180,7 @@ func DecodeReply(body []byte, p *Reply) error {
 	default:
 		want = -1
 	}
+
 	if n != want {
 		r.Fail("reply", wire.ErrInvalid)
 	}

@@ -80,7 +80,9 @@ func AppendRequest(dst []byte, q *Request) []byte {
 	dst = wire.AppendUint(dst, uint64(max(q.Timeout, 0).Milliseconds()))
 	switch q.Kind {
 	case KindPut, KindDelete:
-		dst = kvwire.AppendWrite(wire.AppendUint(dst, uint64(q.Group)), q.Session, q.Sequence, q.Acked, q.Require, q.Key)
+		dst = kvwire.AppendWrite(
+			wire.AppendUint(dst, uint64(q.Group)), q.Session, q.Sequence, q.Acked, q.Require, q.Key,
+		)
 		if q.Kind == KindPut {
 			dst = wire.AppendBytes(dst, q.Value)
 		}
@@ -113,8 +115,21 @@ func AppendRequest(dst []byte, q *Request) []byte {
 
 // requestLengths is the number of elements of each kind of request, and 0 for an unknown kind.
 var requestLengths = [math.MaxUint8 + 1]int{
-	KindPut: 10, KindGet: 5, KindDelete: 9, KindScan: 8, KindStatus: 3, KindOpenSession: 4, KindCloseSession: 5, KindRoutes: 3,
-	KindReport: 3, KindSurvey: 3, KindCommand: 5, KindAdmin: 8, KindExport: 4, KindKeyspace: 6, KindPiece: 4,
+	KindPut:          10,
+	KindGet:          5,
+	KindDelete:       9,
+	KindScan:         8,
+	KindStatus:       3,
+	KindOpenSession:  4,
+	KindCloseSession: 5,
+	KindRoutes:       3,
+	KindReport:       3,
+	KindSurvey:       3,
+	KindCommand:      5,
+	KindAdmin:        8,
+	KindExport:       4,
+	KindKeyspace:     6,
+	KindPiece:        4,
 }
 
 // length returns the number of elements of q.
@@ -137,6 +152,7 @@ func DecodeRequest(body []byte, q *Request) error {
 	if r.Err() == nil && (requestLengths[q.Kind] == 0 || n != requestLengths[q.Kind] && q.Kind != KindKeyspace) {
 		r.Fail("request", wire.ErrInvalid)
 	}
+
 	switch q.Kind {
 	case KindPut, KindDelete:
 		q.Group = wire.GroupID(r.Uint())

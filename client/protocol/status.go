@@ -122,6 +122,7 @@ func (s *Status) Normalize() {
 			s.Groups[i].LeaderText = s.Groups[i].Leader.String()
 		}
 	}
+
 	s.Nodes, s.Groups, s.Transfers = orEmpty(s.Nodes), orEmpty(s.Groups), orEmpty(s.Transfers)
 	nameOf := s.Names()
 	for i := range s.Groups {
@@ -161,6 +162,7 @@ func appendStatus(dst []byte, s *Status) []byte {
 	case s.Transfers != nil:
 		size = 7
 	}
+
 	dst = codec.AppendFields(wire.AppendArray(dst, size), s)
 	if size > 6 {
 		dst = codec.Append(dst, new(s.Transfers[:min(len(s.Transfers), MaxTransfers)]))
@@ -168,6 +170,7 @@ func appendStatus(dst []byte, s *Status) []byte {
 	if size < 8 {
 		return dst
 	}
+
 	const replyHead = 16 // array, kind, id
 	// If the frame is too small, the replicas go first, then the usage of the least busy keyspaces, then keyspaces.
 	for replicas, keyspaces := true, min(len(s.Keyspaces), MaxGroups); ; replicas = false {
@@ -193,6 +196,7 @@ func readStatus(r *wire.Reader) *Status {
 	if size < 6 {
 		r.Fail("status", wire.ErrInvalid)
 	}
+
 	s := &Status{}
 	codec.ReadFields(r, s, 6)
 	if size > 6 {

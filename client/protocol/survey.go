@@ -75,10 +75,13 @@ const ReasonLeftClosed = "it is left closed (--leave-closed)"
 // The position in these lists is a state's number on the wire. An unknown number reads as "".
 var (
 	groupStates = []string{
-		"", GroupLeaderless, GroupStuck, GroupElecting, GroupShort, GroupUnknown, GroupLagging, GroupOK, GroupSuspended, GroupFenced,
+		"", GroupLeaderless, GroupStuck, GroupElecting, GroupShort, GroupUnknown, GroupLagging, GroupOK,
+		GroupSuspended, GroupFenced,
 		GroupAlarmed, GroupDisksFull,
 	}
-	replicaStates = []string{"", ReplicaOK, ReplicaLagging, ReplicaStuck, ReplicaOutOfService, ReplicaEmpty, ReplicaDown, ReplicaUnknown}
+	replicaStates = []string{
+		"", ReplicaOK, ReplicaLagging, ReplicaStuck, ReplicaOutOfService, ReplicaEmpty, ReplicaDown, ReplicaUnknown,
+	}
 )
 
 // Finding is one thing that an operator should know. Code is for programs; Text and the optional Next step are for people.
@@ -167,6 +170,7 @@ func appendSurvey(dst []byte, s *Status, replicas bool) []byte {
 	if zoned {
 		fields++
 	}
+
 	dst = appendList(dst, s.Nodes, MaxNodes, fields, func(dst []byte, n *NodeStatus) []byte {
 		dst = appendNodeReport(wire.AppendBool(wire.AppendString(dst, cut(n.HTTP)), n.Reached), n.Report)
 		if zoned {
@@ -178,8 +182,12 @@ func appendSurvey(dst []byte, s *Status, replicas bool) []byte {
 	if replicas {
 		limit = 2 * MaxReplicas
 	}
+
 	return appendList(dst, s.Groups, MaxGroups, 4, func(dst []byte, g *GroupStatus) []byte {
-		dst = wire.AppendUint(wire.AppendUint(appendState(dst, groupStates, g.State), uint64(g.VotersDue)), uint64(g.Short))
+		dst = wire.AppendUint(
+			wire.AppendUint(appendState(dst, groupStates, g.State), uint64(g.VotersDue)),
+			uint64(g.Short),
+		)
 		return appendList(dst, g.Replicas, limit, 5, func(dst []byte, x *ReplicaStatus) []byte {
 			dst = appendState(wire.AppendUint(dst, uint64(x.Node)), replicaStates, x.State)
 			return wire.AppendString(wire.AppendUint(wire.AppendUint(dst, uint64(x.Applied)), x.Lag), cut(x.Reason))
@@ -194,6 +202,7 @@ func readSurvey(r *wire.Reader, s *Status) {
 	if s.Verdict == "" {
 		r.Fail("verdict", wire.ErrInvalid)
 	}
+
 	r.Array(len(s.Nodes))
 	for i := range s.Nodes {
 		fields := r.ArrayLen(4)
@@ -205,13 +214,18 @@ func readSurvey(r *wire.Reader, s *Status) {
 			s.Nodes[i].Zone = text()
 		}
 	}
+
 	r.Array(len(s.Groups))
 	for i := range s.Groups {
 		g := &s.Groups[i]
 		r.Array(4)
-		g.State, g.VotersDue, g.Short = readState(r, groupStates), int(r.UintMax(wire.MaxMembers)), int(r.UintMax(wire.MaxMembers))
+		g.State, g.VotersDue, g.Short = readState(r, groupStates), int(
+			r.UintMax(wire.MaxMembers),
+		), int(r.UintMax(wire.MaxMembers))
 		g.Replicas = readList(r, 2*MaxReplicas, 5, func() ReplicaStatus {
-			return ReplicaStatus{wire.NodeID(r.Uint()), readState(r, replicaStates), wire.Index(r.Uint()), r.Uint(), text()}
+			return ReplicaStatus{
+				wire.NodeID(r.Uint()), readState(r, replicaStates), wire.Index(r.Uint()), r.Uint(), text(),
+			}
 		})
 	}
 }

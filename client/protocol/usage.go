@@ -75,9 +75,15 @@ type Refusals struct {
 // ByLimit yields each counter of r under the name that it has in JSON.
 func (r *Refusals) ByLimit() iter.Seq2[string, *int64] {
 	return func(yield func(string, *int64) bool) {
-		_ = yield("connections", &r.Connections) && yield("requests", &r.Requests) && yield("streams", &r.Streams) &&
-			yield("watches", &r.Watches) && yield("bytes", &r.Bytes) && yield("size", &r.Size) && yield("memory", &r.Memory) &&
-			yield("space", &r.Space) && yield("queue", &r.Queue)
+		_ = yield("connections", &r.Connections) &&
+			yield("requests", &r.Requests) &&
+			yield("streams", &r.Streams) &&
+			yield("watches", &r.Watches) &&
+			yield("bytes", &r.Bytes) &&
+			yield("size", &r.Size) &&
+			yield("memory", &r.Memory) &&
+			yield("space", &r.Space) &&
+			yield("queue", &r.Queue)
 	}
 }
 
@@ -89,7 +95,8 @@ func (r Refusals) Sum() int64 {
 // Add adds the refusals of another node.
 func (r *Refusals) Add(o Refusals) {
 	*r = Refusals{
-		r.Connections + o.Connections, r.Requests + o.Requests, r.Streams + o.Streams, r.Watches + o.Watches, r.Bytes + o.Bytes,
+		r.Connections + o.Connections, r.Requests + o.Requests, r.Streams + o.Streams, r.Watches + o.Watches,
+		r.Bytes + o.Bytes,
 		r.Size + o.Size, r.Memory + o.Memory, r.Space + o.Space, r.Queue + o.Queue,
 	}
 }
@@ -150,12 +157,17 @@ func usageRecords(list []KeyspaceStatus) (records []usageRecord) {
 		u.Usage.Total = Load{}
 		if b := k.Backup; b != nil {
 			u.Backup = []backupRecord{{
-				max(b.Revision, 0), int64(math.Round(1000 * max(b.BehindSeconds, 0))), max(b.Shipped.UnixMilli(), 0), b.Error, max(b.Whole.UnixMilli(), 0),
+				max(b.Revision, 0),
+				int64(math.Round(1000 * max(b.BehindSeconds, 0))),
+				max(b.Shipped.UnixMilli(), 0),
+				b.Error,
+				max(b.Whole.UnixMilli(), 0),
 			}}
 		}
 		if k.History != nil {
 			u.History = []KeyspaceHistory{*k.History}
 		}
+
 		if k.Link != nil {
 			u.Link = []KeyspaceLink{*k.Link}
 		}
@@ -163,8 +175,11 @@ func usageRecords(list []KeyspaceStatus) (records []usageRecord) {
 			records = append(records, u)
 		}
 	}
+
 	requests := func(l Load) int64 { return l.Reads + l.Writes + l.Refusals }
-	slices.SortStableFunc(records, func(a, b usageRecord) int { return cmp.Compare(requests(b.Usage.Recent), requests(a.Usage.Recent)) })
+	slices.SortStableFunc(records, func(a, b usageRecord) int {
+		return cmp.Compare(requests(b.Usage.Recent), requests(a.Usage.Recent))
+	})
 	return records
 }
 
@@ -191,11 +206,16 @@ func readUsage(r *wire.Reader, list []KeyspaceStatus) {
 			r.Fail("usage", wire.ErrInvalid)
 			return
 		}
+
 		k := &list[u.Row]
 		k.Leases, k.Usage = u.Leases, u.Usage
 		for _, b := range u.Backup {
 			const endMS = 253_402_300_799_000 // JSON knows no time after the year 9999
-			k.Backup = &KeyspaceBackup{Revision: b.Revision, BehindSeconds: float64(min(b.BehindMS, endMS)) / 1000, Error: b.Error}
+			k.Backup = &KeyspaceBackup{
+				Revision:      b.Revision,
+				BehindSeconds: float64(min(b.BehindMS, endMS)) / 1000,
+				Error:         b.Error,
+			}
 			if b.WholeUnixMS > 0 {
 				k.Backup.Whole = time.UnixMilli(min(b.WholeUnixMS, endMS)).UTC()
 			}
@@ -203,6 +223,7 @@ func readUsage(r *wire.Reader, list []KeyspaceStatus) {
 				k.Backup.Shipped = time.UnixMilli(min(b.ShippedUnixMS, endMS)).UTC()
 			}
 		}
+
 		for _, l := range u.Link {
 			k.Link = &l
 		}

@@ -96,6 +96,7 @@ func (w *Writer) Below(ctx context.Context, bytes int) error {
 		if w.mu.progressed == nil {
 			w.mu.progressed = make(chan struct{})
 		}
+
 		progressed := w.mu.progressed
 		w.mu.Unlock()
 		select {

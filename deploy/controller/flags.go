@@ -39,12 +39,18 @@ func (o *options) flags() *flag.FlagSet {
 	f.StringVar(&o.Domain, "domain", "cluster.local", "DNS `DOMAIN` of Kubernetes")
 	f.StringVar(&o.cluster, "cluster", "flotilla", "`NAME` of the cluster in the certificates")
 	f.Func("endpoints", "`HOST:PORT[,...]` of the nodes' native ports", listInto(&o.Endpoints))
-	f.Func("etcd-endpoints", "`HOST:PORT[,...]` of the nodes' etcd ports, to check that tenants can verify them (default: no check)", listInto(&o.EtcdEndpoints))
+	f.Func("etcd-endpoints", "`HOST:PORT[,...]` of the nodes' etcd ports, to check that tenants can verify them (default: no check)",
+		listInto(&o.EtcdEndpoints))
 	f.StringVar(&o.tlsDir, "tls-dir", "", "`DIR` with ca.crt, client.crt and client.key of an administrator")
 	f.Func("watch-namespaces", "`NAMESPACE[,...]` whose resources are served (default: all)", listInto(&o.Namespaces))
 	f.BoolVar(&o.DefaultCluster, "default-cluster", true, "take the resources that have no spec.cluster")
 	f.StringVar(&o.LimitsFile, "limits", "", "`FILE` in YAML or JSON that says what each namespace may have")
-	f.DurationVar(&o.Validity, "validity", pki.NodeValidity, "how long a tenant's certificate is valid; it is renewed after a third of that")
+	f.DurationVar(
+		&o.Validity,
+		"validity",
+		pki.NodeValidity,
+		"how long a tenant's certificate is valid; it is renewed after a third of that",
+	)
 	f.StringVar(&o.Compaction, "compaction", "1h", "`RETENTION` of new keyspaces if neither the resource nor the cluster sets one, or off")
 	f.StringVar(&o.Address, "address", "", "`HOST:PORT` that clients are told to dial (default: the release's Service)")
 	f.StringVar(&o.ServerCAFile, "server-ca", "", "`FILE` with further CAs that clients need to verify the nodes, as with --etcd-cert")
@@ -77,12 +83,17 @@ func (o *options) parse(args []string) error {
 	if !o.removeFinalizers && (len(o.Endpoints) == 0 || o.tlsDir == "") {
 		faults = append(faults, errors.New("--endpoints and --tls-dir are required"))
 	}
+
 	if o.Validity < tenancy.MinValidity {
 		faults = append(faults, fmt.Errorf("--validity %v: want %v or more", o.Validity, tenancy.MinValidity))
 	}
 	if _, err := retention.Parse(o.Compaction); err != nil {
-		faults = append(faults, fmt.Errorf("--compaction %q: want a duration such as 1h, a number such as '10000 revisions', or off", o.Compaction))
+		faults = append(faults, fmt.Errorf(
+			"--compaction %q: want a duration such as 1h, a number such as '10000 revisions', or off",
+			o.Compaction,
+		))
 	}
+
 	_, _, err := net.SplitHostPort(o.Address)
 	if o.Address != "" && (err != nil || strings.Contains(o.Address, "/")) {
 		faults = append(faults, fmt.Errorf("--address %q: want HOST:PORT, without a scheme", o.Address))

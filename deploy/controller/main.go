@@ -58,10 +58,12 @@ func run(ctx context.Context, o *options) error {
 	if err := corev1.AddToScheme(scheme); err != nil {
 		return err
 	}
+
 	apiServer, err := config.GetConfig()
 	if err != nil {
 		return err
 	}
+
 	o.API, err = kube.New(apiServer, kube.Options{Scheme: scheme})
 	if err != nil {
 		return err
@@ -72,33 +74,49 @@ func run(ctx context.Context, o *options) error {
 	if err := o.renewal.open(o); err != nil {
 		return err
 	}
+
 	o.Credentials, err = pki.OpenClient(o.tlsDir, o.cluster)
 	if err != nil {
-		o.renewal.renewDue(ctx) // if the controller's own certificate has expired, a later start finds the new one
+		// if the controller's own certificate has expired, a later start finds the new one
+		o.renewal.renewDue(ctx)
 		return err
 	}
+
 	access := tenancy.NewAccess(o.API, o.Namespaces)
 	o.Namespaces, err = access.Served(ctx)
 	if err != nil {
 		o.renewal.renewDue(ctx) // the nodes' certificates must not expire over a tenant's namespace
 		return err
 	}
+
 	m, err := manager.New(apiServer, manager.Options{
-		Scheme: scheme, Cache: cacheOptions(o), HealthProbeBindAddress: o.healthListen, Metrics: metricsserver.Options{BindAddress: o.metricsListen},
-		LeaderElection: true, LeaderElectionNamespace: o.Release.Namespace, LeaderElectionID: o.Release.Name + "-controller",
-		LeaderElectionReleaseOnCancel: true, LeaseDuration: new(leaseDuration), RenewDeadline: new(renewDeadline), RetryPeriod: new(retryPeriod),
+		Scheme:                        scheme,
+		Cache:                         cacheOptions(o),
+		HealthProbeBindAddress:        o.healthListen,
+		Metrics:                       metricsserver.Options{BindAddress: o.metricsListen},
+		LeaderElection:                true,
+		LeaderElectionNamespace:       o.Release.Namespace,
+		LeaderElectionID:              o.Release.Name + "-controller",
+		LeaderElectionReleaseOnCancel: true,
+		LeaseDuration:                 new(leaseDuration),
+		RenewDeadline:                 new(renewDeadline),
+		RetryPeriod:                   new(retryPeriod),
 	})
 	if err != nil {
 		return err
 	}
+
 	o.Events = m.GetEventRecorder(v1alpha1.Group + "/controller")
 	c, err := tenancy.New(o.Config)
 	if err != nil {
 		return err
 	}
+
 	o.renewal.release.Revoked = c.Revocations
 	// The probes do not depend on flotilla. A restart would not help, and Helm waits for this pod while the nodes still start.
-	if err := errors.Join(c.AddTo(m), access.AddTo(m), m.Add(&o.renewal), m.AddHealthzCheck("ping", healthz.Ping)); err != nil {
+	if err := errors.Join(
+		c.AddTo(m), access.AddTo(m), m.Add(&o.renewal), m.AddHealthzCheck("ping", healthz.Ping),
+	); err != nil {
 		return err
 	}
 	return m.Start(ctx)

@@ -26,9 +26,16 @@ const (
 type renewal struct{ release helm.Release }
 
 func (r *renewal) addFlags(f *flag.FlagSet) {
-	f.DurationVar(&r.release.Validity, "renew-validity", 0, "renew the release's own certificates, with this validity; works only in a pod of the release")
-	f.Func("renew-hosts", "`HOST[,...]`: further names and addresses for the nodes' certificates", listInto(&r.release.Hosts))
-	f.Func("renew-keyspaces", "`NAME[,...]` of the keyspaces that have a Secret of the release", listInto(&r.release.Keyspaces))
+	f.DurationVar(
+		&r.release.Validity,
+		"renew-validity",
+		0,
+		"renew the release's own certificates, with this validity; works only in a pod of the release",
+	)
+	f.Func("renew-hosts", "`HOST[,...]`: further names and addresses for the nodes' certificates",
+		listInto(&r.release.Hosts))
+	f.Func("renew-keyspaces", "`NAME[,...]` of the keyspaces that have a Secret of the release",
+		listInto(&r.release.Keyspaces))
 }
 
 // open does nothing unless --renew-validity is given, and then neither do the other methods.
@@ -38,7 +45,9 @@ func (r *renewal) open(o *options) (err error) {
 		r.release.Domain = o.Domain
 		r.release.Cluster = o.cluster
 		r.release.Log = slog.New(logr.ToSlogHandler(log.Log))
-		r.release.Dial = func(ctx context.Context, c client.Config) (helm.Nodes, error) { return client.Dial(ctx, c) }
+		r.release.Dial = func(ctx context.Context, c client.Config) (helm.Nodes, error) {
+			return client.Dial(ctx, c)
+		}
 		r.release.API, err = helm.InPod()
 	}
 	return err

@@ -19,11 +19,17 @@ func main() {
 	dir, err := os.MkdirTemp("", "backup-")
 	must(err)
 	defer os.RemoveAll(dir)
+
 	caDir := filepath.Join(dir, "ca")
 	file := filepath.Join(dir, "night.snap")
 
 	old, err := server.Open(ctx, flotilla.Config{
-		NodeID: 1, Bootstrap: true, Listen: "127.0.0.1:0", Dir: filepath.Join(dir, "old"), CADir: caDir, NewMachine: counter.New,
+		NodeID:     1,
+		Bootstrap:  true,
+		Listen:     "127.0.0.1:0",
+		Dir:        filepath.Join(dir, "old"),
+		CADir:      caDir,
+		NewMachine: counter.New,
 	}, server.Config{})
 	must(err)
 	must(old.WaitReady(ctx))
@@ -40,7 +46,12 @@ func main() {
 		Nodes: map[flotilla.NodeID]string{1: socket.LocalAddr().String()},
 	})
 	must(err)
-	restored, err := flotilla.Open(ctx, flotilla.Config{Conn: socket, Dir: filepath.Join(dir, "new"), CADir: caDir, NewMachine: counter.New})
+	restored, err := flotilla.Open(ctx, flotilla.Config{
+		Conn:       socket,
+		Dir:        filepath.Join(dir, "new"),
+		CADir:      caDir,
+		NewMachine: counter.New,
+	})
 	must(err)
 	defer restored.Close(ctx)
 	fmt.Println("the restored cluster goes on with:", add(ctx, restored))

@@ -60,7 +60,13 @@ func TestMachineKeepsTheContract(t *testing.T) {
 		New: func(t testing.TB) multiraft.Snapshotter { return machineOf(t, nil) },
 		Command: func(rng *rand.Rand) []byte {
 			serial++
-			return fmt.Appendf(nil, `{"Counter":"%d","Client":"%d","Serial":%d}`, rng.IntN(9), rng.IntN(4), serial-rng.IntN(4))
+			return fmt.Appendf(
+				nil,
+				`{"Counter":"%d","Client":"%d","Serial":%d}`,
+				rng.IntN(9),
+				rng.IntN(4),
+				serial-rng.IntN(4),
+			)
 		},
 		Query:  func(rng *rand.Rand) []byte { return fmt.Append(nil, rng.IntN(9)) },
 		Reopen: reopen, Crash: reopen,
@@ -109,6 +115,7 @@ func TestOldDataAndEveryCommandSurviveKills(t *testing.T) {
 					}
 				})
 			}
+
 			time.Sleep(time.Duration(10+round) * time.Millisecond) // commands are under way
 			c.Kill(leader)
 			sending.Wait()
@@ -119,6 +126,7 @@ func TestOldDataAndEveryCommandSurviveKills(t *testing.T) {
 				c.Restart(id)
 			}
 		}
+
 		c.Leader(group)
 		for id := range stores {
 			got, err := groupAt(id).Query(t.Context(), []byte("visits"))

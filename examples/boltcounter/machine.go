@@ -113,7 +113,11 @@ func execute(b *bbolt.Bucket, command []byte) ([]byte, error) {
 		return []byte("outdated"), nil
 	case c.Serial > last:
 		n := get(b, counterKey+c.Counter) + 1
-		err = errors.Join(put(b, counterKey+c.Counter, n), put(b, serialKey+c.Client, c.Serial), put(b, answerKey+c.Client, n))
+		err = errors.Join(
+			put(b, counterKey+c.Counter, n),
+			put(b, serialKey+c.Client, c.Serial),
+			put(b, answerKey+c.Client, n),
+		)
 	}
 	return strconv.AppendUint(nil, get(b, answerKey+c.Client), 10), err
 }

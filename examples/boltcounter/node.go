@@ -20,8 +20,10 @@ const kind = "counters"
 func (s *Store) Config() flotilla.Config {
 	return flotilla.Config{
 		Groups: 1, OpenMachine: s.Machine, // every cluster has a group 1, which stays empty here
-		Kinds:    map[string]flotilla.Kind{kind: {}},
-		OpenKind: func(_ string, id flotilla.GroupID) (flotilla.StateMachine, error) { return s.Machine(id) },
+		Kinds: map[string]flotilla.Kind{kind: {}},
+		OpenKind: func(_ string, id flotilla.GroupID) (flotilla.StateMachine, error) {
+			return s.Machine(id)
+		},
 	}
 }
 
@@ -65,13 +67,16 @@ func Send(ctx context.Context, group *flotilla.Group, c Increment) (uint64, erro
 	if err != nil {
 		return 0, err
 	}
+
 	result, err := group.ProposeWait(ctx, command)
 	for flotilla.CodeOf(err) == flotilla.CodeUnknownOutcome && ctx.Err() == nil {
-		result, err = group.ProposeWait(ctx, command) // safe only because the machine recognises a repeat
+		// safe only because the machine recognises a repeat
+		result, err = group.ProposeWait(ctx, command)
 	}
 	if err != nil {
 		return 0, err
 	}
+
 	n, err := strconv.ParseUint(string(result.Value), 10, 64)
 	if err != nil {
 		return 0, fmt.Errorf("the command is %s", result.Value)

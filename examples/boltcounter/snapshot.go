@@ -31,7 +31,9 @@ type frozen struct {
 	bucket []byte
 }
 
-func (f frozen) WriteTo(w io.Writer) (int64, error) { return writePairs(w, "", f.tx.Bucket(f.bucket)) }
+func (f frozen) WriteTo(w io.Writer) (int64, error) {
+	return writePairs(w, "", f.tx.Bucket(f.bucket))
+}
 
 func (f frozen) Close() error { return f.tx.Rollback() }
 
@@ -48,7 +50,9 @@ func writePairs(w io.Writer, prefix string, b *bbolt.Bucket) (written int64, err
 		return err
 	}
 	if b != nil {
-		err = b.ForEach(func(k, v []byte) error { return write(pair{Key: append([]byte(prefix), k...), Value: v}) })
+		err = b.ForEach(func(k, v []byte) error {
+			return write(pair{Key: append([]byte(prefix), k...), Value: v})
+		})
 	}
 	if err == nil {
 		err = write(pair{End: true})
@@ -88,6 +92,7 @@ func readPairs(state io.Reader, b *bbolt.Bucket) error {
 			return err
 		}
 	}
+
 	if _, err := lines.Token(); err != io.EOF { // only io.EOF says that the checksums were right
 		return errors.Join(errors.New("the snapshot does not end after its last line"), err)
 	}

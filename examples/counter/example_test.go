@@ -14,18 +14,25 @@ import (
 func Example() {
 	run := func(ctx context.Context) error {
 		node, err := flotilla.Open(ctx, flotilla.Config{
-			NodeID: 1, Listen: "10.0.0.1:7400", Dir: "data", CADir: "ca", NewMachine: counter.New, Logger: slog.Default(),
+			NodeID:         1,
+			Listen:         "10.0.0.1:7400",
+			Dir:            "data",
+			CADir:          "ca",
+			NewMachine:     counter.New,
+			Logger:         slog.Default(),
 			InitialCluster: map[flotilla.NodeID]string{1: "10.0.0.1:7400", 2: "10.0.0.2:7400", 3: "10.0.0.3:7400"},
 		})
 		if err != nil {
 			return err
 		}
 		defer node.Close(ctx)
+
 		if err := node.WaitReady(ctx); err != nil {
 			return err // the disk has failed, the cluster refuses the node, or ctx has ended
 		}
 
-		result, err := node.Group(1).ProposeWait(ctx, []byte("visits")) // at any node; applied once a majority has it on disk
+		// at any node; applied once a majority has it on disk
+		result, err := node.Group(1).ProposeWait(ctx, []byte("visits"))
 		switch {
 		case err == nil:
 			fmt.Printf("the counter is at %s\n", result.Value)
@@ -34,7 +41,8 @@ func Example() {
 		default:
 			// It was not applied, and never will be.
 		}
-		count, err := node.Group(1).Query(ctx, []byte("visits")) // sees every write that was answered before
+		// sees every write that was answered before
+		count, err := node.Group(1).Query(ctx, []byte("visits"))
 		fmt.Printf("%s\n", count)
 		return err
 	}

@@ -43,6 +43,7 @@ func main() {
 		defer node.Close(ctx)
 		go node.Group(1).WhileLeader(ctx, func(ctx context.Context) { tick(ctx, node, ticked) })
 	}
+
 	first := <-ticked
 	fmt.Printf("node %d leads and does the work\n", first)
 	must(nodes[first].Close(ctx))
@@ -63,6 +64,7 @@ func startNodes(ctx context.Context, dir string) map[flotilla.NodeID]*flotilla.H
 		must(err)
 		sockets[id], addrs[id] = socket, socket.LocalAddr().String()
 	}
+
 	nodes := map[flotilla.NodeID]*flotilla.Host{}
 	for id, socket := range sockets {
 		node, err := flotilla.Open(ctx, flotilla.Config{

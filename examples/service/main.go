@@ -20,16 +20,24 @@ func main() {
 	flag.Parse()
 	addr := func(id int) string { return fmt.Sprint("127.0.0.1:", *port+id) }
 	cfg := flotilla.Config{
-		NodeID: flotilla.NodeID(*id), Listen: addr(*id), Dir: fmt.Sprint("data/", *id), CADir: "data/ca", Logger: slog.Default(),
-		InitialCluster: map[flotilla.NodeID]string{1: addr(1), 2: addr(2), 3: addr(3)}, Groups: 1, NewMachine: counter.New,
+		NodeID:         flotilla.NodeID(*id),
+		Listen:         addr(*id),
+		Dir:            fmt.Sprint("data/", *id),
+		CADir:          "data/ca",
+		Logger:         slog.Default(),
+		InitialCluster: map[flotilla.NodeID]string{1: addr(1), 2: addr(2), 3: addr(3)},
+		Groups:         1,
+		NewMachine:     counter.New,
 	}
 	if *id > 3 {
 		cfg.InitialCluster, cfg.Join = nil, []string{addr(1), addr(2), addr(3)}
 	}
+
 	node, err := server.Open(context.Background(), cfg, server.Config{LocalNames: true})
 	if err != nil {
 		log.Fatal(err)
 	}
+
 	reply := func(w http.ResponseWriter, count []byte, err error) {
 		if err != nil {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)

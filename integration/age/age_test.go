@@ -59,6 +59,7 @@ func TestPastTenantsCostOnlyTheirNames(t *testing.T) {
 			case 2 * awayUntil:
 				w.warnings.fail.Store(true)
 			}
+
 			number := wave * len(quarters) / waves
 			q := &quarters[number]
 			q.turnovers.add(w, perWave, func() {
@@ -66,7 +67,8 @@ func TestPastTenantsCostOnlyTheirNames(t *testing.T) {
 				q.creates.add(w, perWave, func() { w.create(perWave) })
 				w.write(wave)
 				w.delete(leaving)
-				time.Sleep(waveTime - time.Since(began)) // waves of equal length make the run span a known number of retention periods
+				// waves of equal length make the run span a known number of retention periods
+				time.Sleep(waveTime - time.Since(began))
 			})
 			if wave%sampleEvery == sampleEvery-1 {
 				q.sample(w)
@@ -75,6 +77,7 @@ func TestPastTenantsCostOnlyTheirNames(t *testing.T) {
 				writeHeapProfile(t, number)
 			}
 		}
+
 		compare(t, &quarters, float64(perWave*waves/len(quarters)))
 
 		w.delete(w.present)
@@ -114,7 +117,8 @@ func compare(t *testing.T, quarters *[4]quarter, gone float64) {
 		third, last := row.of(&quarters[2]), row.of(&quarters[3])
 		t.Logf("%-32s %12.1f %12.1f %12.1f %12.1f", row.what, row.of(&quarters[0]), row.of(&quarters[1]), third, last)
 		if limit := third*(1+row.share) + row.amount; third == 0 || last > limit {
-			t.Errorf("%s: %.1f in the third quarter and %.1f in the last, want %.1f at most", row.what, third, last, limit)
+			t.Errorf("%s: %.1f in the third quarter and %.1f in the last, want %.1f at most",
+				row.what, third, last, limit)
 		}
 	}
 }

@@ -55,7 +55,8 @@ func (q *quarter) sample(w *world) {
 	for _, id := range w.c.Running() {
 		w.walk(w.c.Node(id).Dir, func(path string, info fs.FileInfo) {
 			files++
-			switch used := info.Sys().(*syscall.Stat_t).Blocks * 512; { // the files of the log are sparse
+			// the files of the log are sparse
+			switch used := info.Sys().(*syscall.Stat_t).Blocks * 512; {
 			case strings.HasPrefix(path, "log/"):
 				logs += used
 			case path == "catalog.db":
@@ -65,6 +66,7 @@ func (q *quarter) sample(w *world) {
 			}
 		})
 	}
+
 	q.files.add(files)
 	q.logs.add(logs)
 	q.catalogs.add(catalogs)

@@ -75,16 +75,27 @@ func (w *warnings) Write(line []byte) (int, error) {
 }
 
 func newWorld(t *testing.T) *world {
-	w := &world{t: t, bucket: filepath.Join(t.TempDir(), "bucket"), warnings: &warnings{t: t}, certificates: map[string]*tls.Config{}}
-	w.c = etcdtest.Simulate(t, etcdtest.Options{Nodes: nodes, TLS: true, Validity: validity, Memory: memory, Host: func(cfg *flotilla.Config) {
-		cfg.Heartbeat = 500 * time.Millisecond
-		cfg.ElectionTimeout = 3 * time.Second
-		cfg.SnapshotThreshold = snapshotThreshold
-		cfg.Logger = slog.New(slog.NewTextHandler(w.warnings, &slog.HandlerOptions{Level: slog.LevelWarn})).With("node", cfg.NodeID)
-	}})
+	w := &world{
+		t:            t,
+		bucket:       filepath.Join(t.TempDir(), "bucket"),
+		warnings:     &warnings{t: t},
+		certificates: map[string]*tls.Config{},
+	}
+	w.c = etcdtest.Simulate(
+		t,
+		etcdtest.Options{Nodes: nodes, TLS: true, Validity: validity, Memory: memory, Host: func(cfg *flotilla.Config) {
+			cfg.Heartbeat = 500 * time.Millisecond
+			cfg.ElectionTimeout = 3 * time.Second
+			cfg.SnapshotThreshold = snapshotThreshold
+			cfg.Logger = slog.New(slog.NewTextHandler(w.warnings, &slog.HandlerOptions{
+				Level: slog.LevelWarn,
+			})).With("node", cfg.NodeID)
+		}},
+	)
 	for i := range stayers {
 		w.staying = append(w.staying, fmt.Sprint("stays-", i))
 	}
+
 	w.each(w.staying, createKeyspace)
 	must(t, w.host().Admin().Set(t.Context(), "compaction", "1"))
 	native := w.c.Client()
@@ -101,7 +112,8 @@ func (w *world) host() *flotilla.Host { return w.c.Node(1).Host }
 // stopNode kills the last node, and waits until the others have elected new leaders.
 func (w *world) stopNode() {
 	w.c.Kill(nodes)
-	time.Sleep(3 * waveTime) // many election timeouts, so that no request of the next wave goes to a dead leader
+	// many election timeouts, so that no request of the next wave goes to a dead leader
+	time.Sleep(3 * waveTime)
 }
 
 func (w *world) startNode() {
@@ -150,7 +162,11 @@ func (w *world) write(wave int) {
 			if err == nil {
 				value := make([]byte, bytes)
 				rand.Read(value)
-				request := mvccwire.AppendBytes(mvccwire.AppendBytes(nil, etcdfield.PutRequestKey, []byte("key")), etcdfield.PutRequestValue, value)
+				request := mvccwire.AppendBytes(
+					mvccwire.AppendBytes(nil, etcdfield.PutRequestKey, []byte("key")),
+					etcdfield.PutRequestValue,
+					value,
+				)
 				_, err = n.Keyspaces.Propose(ctx, g, mvccwire.Request(mvccwire.OpPut, request))
 			}
 			return err
@@ -190,8 +206,13 @@ func (w *world) roots() *x509.CertPool {
 
 // putWith writes a key through the etcd port. Cluster.Dial would keep the connection until the test ends.
 func (w *world) putWith(certificate *tls.Config, node flotilla.NodeID, name string) error {
-	conn, err := grpc.NewClient("passthrough:///"+w.c.Node(node).Addr, grpc.WithTransportCredentials(credentials.NewTLS(certificate)),
-		grpc.WithAuthority(name+"."+etcdtest.Domain), grpc.WithNoProxy(), grpc.WithContextDialer(w.c.DialTCP))
+	conn, err := grpc.NewClient(
+		"passthrough:///"+w.c.Node(node).Addr,
+		grpc.WithTransportCredentials(credentials.NewTLS(certificate)),
+		grpc.WithAuthority(name+"."+etcdtest.Domain),
+		grpc.WithNoProxy(),
+		grpc.WithContextDialer(w.c.DialTCP),
+	)
 	must(w.t, err)
 	defer conn.Close()
 	ctx, cancel := context.WithTimeout(w.t.Context(), time.Minute)
@@ -208,7 +229,8 @@ func (w *world) wantNoTraces() {
 		view := n.Host.View()
 		names, replicas := len(view.Keyspaces()), len(n.Host.Replicas())
 		if names != stayers+1 || replicas != names+2 {
-			w.t.Errorf("node %d knows %d keyspaces and has %d replicas, want those that stay, default, group 0 and that of kv", id, names, replicas)
+			w.t.Errorf("node %d knows %d keyspaces and has %d replicas, want those that stay, default, group 0 and that of kv",
+				id, names, replicas)
 		}
 		w.walk(n.Dir, func(path string, _ fs.FileInfo) {
 			number, _, _ := strings.Cut(filepath.Base(path), ".")
@@ -223,7 +245,10 @@ func (w *world) wantNoTraces() {
 
 // wantRestorable requires that the retention has left a tenant that stays, and one that has just gone, with its terms.
 func (w *world) wantRestorable() {
-	r, err := backup.Open(w.t.Context(), backup.Source{Location: bucket.Location{URL: w.bucket}, TempDir: w.t.TempDir()})
+	r, err := backup.Open(w.t.Context(), backup.Source{
+		Location: bucket.Location{URL: w.bucket},
+		TempDir:  w.t.TempDir(),
+	})
 	must(w.t, err)
 	defer r.Close()
 	lately := w.came - 1 - w.came/waves*int(keep/waveTime*3/4)

@@ -67,7 +67,9 @@ type recording struct {
 func (d *recording) since(t time.Time) []checkpoint {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return slices.DeleteFunc(slices.Clone(d.checkpoints), func(p checkpoint) bool { return !p.time.After(t) })
+	return slices.DeleteFunc(slices.Clone(d.checkpoints), func(p checkpoint) bool {
+		return !p.time.After(t)
+	})
 }
 
 func (r *run) bucketPath() string { return filepath.Join(r.dir, workDir, "bucket") }
@@ -84,13 +86,18 @@ func (r *run) startRecording(ctx context.Context) error {
 	if err := r.retryCommand(ctx, "backup", "configure", "--to", r.bucketPath()); err != nil {
 		return err
 	}
-	if err := r.retryCommand(ctx, "backup", "verify", recordedName); err != nil { // this waits for the first base
+
+	// this waits for the first base
+	if err := r.retryCommand(ctx, "backup", "verify", recordedName); err != nil {
 		return err
 	}
+
 	r.recording.started = true
 	r.background.Go(func() {
 		for turn, n := 0, 0; testbed.Sleep(ctx, checkpointMargin); n++ {
-			write := func(ctx context.Context, conn *grpc.ClientConn) error { return r.recording.write(ctx, conn, n) }
+			write := func(ctx context.Context, conn *grpc.ClientConn) error {
+				return r.recording.write(ctx, conn, n)
+			}
 			if !r.churn.quiet.Load() && r.callAt(ctx, turn, recordedName, write) != nil {
 				turn++
 			}
@@ -110,7 +117,10 @@ func (d *recording) write(ctx context.Context, conn *grpc.ClientConn, n int) (er
 		put, err = pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: key, Lease: int64(n)})
 	case 2:
 		if n%50 == 2 {
-			_, err = pb.NewAuthClient(conn).UserAdd(ctx, &pb.AuthUserAddRequest{Name: fmt.Sprint("user-", n), Options: &authpb.UserAddOptions{NoPassword: true}})
+			_, err = pb.NewAuthClient(conn).UserAdd(ctx, &pb.AuthUserAddRequest{
+				Name:    fmt.Sprint("user-", n),
+				Options: &authpb.UserAddOptions{NoPassword: true},
+			})
 		} else {
 			_, err = pb.NewKVClient(conn).DeleteRange(ctx, &pb.DeleteRangeRequest{Key: key})
 		}
@@ -120,10 +130,12 @@ func (d *recording) write(ctx context.Context, conn *grpc.ClientConn, n int) (er
 	if err != nil {
 		return err
 	}
+
 	before, err := readCheckpoint(ctx, conn)
 	if err != nil {
 		return err
 	}
+
 	testbed.Sleep(ctx, checkpointMargin)
 	at := time.Now()
 	testbed.Sleep(ctx, checkpointMargin)
@@ -142,22 +154,29 @@ func readCheckpoint(ctx context.Context, conn *grpc.ClientConn) (checkpoint, err
 	if err != nil {
 		return checkpoint{}, err
 	}
+
 	leases, err := pb.NewLeaseClient(conn).LeaseLeases(ctx, &pb.LeaseLeasesRequest{})
 	if err != nil {
 		return checkpoint{}, err
 	}
+
 	users, err := pb.NewAuthClient(conn).UserList(ctx, &pb.AuthUserListRequest{})
 	if err != nil {
 		return checkpoint{}, err
 	}
+
 	lines := slices.Clone(users.Users)
 	for _, l := range leases.Leases {
 		lines = append(lines, fmt.Sprint("lease ", l.ID))
 	}
+
 	for _, kv := range keys.Kvs {
 		lines = append(lines, fmt.Sprintln(kv.Key, kv.Value, kv.CreateRevision, kv.ModRevision, kv.Version, kv.Lease))
 	}
-	p := checkpoint{revision: keys.Header.Revision, keys: sha256.Sum256([]byte(strings.Join(lines[len(lines)-len(keys.Kvs):], "\n")))}
+	p := checkpoint{
+		revision: keys.Header.Revision,
+		keys:     sha256.Sum256([]byte(strings.Join(lines[len(lines)-len(keys.Kvs):], "\n"))),
+	}
 	slices.Sort(lines)
 	p.sum = sha256.Sum256([]byte(strings.Join(lines, "\n")))
 	return p, nil
@@ -200,22 +219,29 @@ func (r *run) shippedCheckpoints(ctx context.Context) ([]checkpoint, error) {
 		return nil, nil
 	}
 	last := checkpoints[len(checkpoints)-1].revision
-	return slices.DeleteFunc(checkpoints, func(p checkpoint) bool { return p.revision == last }), r.awaitShipping(ctx, judgeBackup, recordedName, last)
+	return slices.DeleteFunc(checkpoints, func(p checkpoint) bool {
+		return p.revision == last
+	}), r.awaitShipping(ctx, judgeBackup, recordedName, last)
 }
 
 func (r *run) awaitShipping(ctx context.Context, by judge.Name, name string, revision int64) error {
-	return r.eventually(ctx, by, fmt.Sprintf("revision %d of %s is shipped", revision, name), func(ctx context.Context) error {
-		status, err := r.survey(ctx, r.cluster.Members())
-		if err != nil {
-			return err
-		}
-		for _, k := range status.Keyspaces {
-			if k.Name == name && k.Backup != nil && k.Backup.Revision >= revision {
-				return nil
+	return r.eventually(
+		ctx,
+		by,
+		fmt.Sprintf("revision %d of %s is shipped", revision, name),
+		func(ctx context.Context) error {
+			status, err := r.survey(ctx, r.cluster.Members())
+			if err != nil {
+				return err
 			}
-		}
-		return errors.New(describe(status))
-	})
+			for _, k := range status.Keyspaces {
+				if k.Name == name && k.Backup != nil && k.Backup.Revision >= revision {
+					return nil
+				}
+			}
+			return errors.New(describe(status))
+		},
+	)
 }
 
 // checkRestores restores the recorded keyspace to random times and revisions.
@@ -224,6 +250,7 @@ func (r *run) checkRestores(ctx context.Context, restores int) error {
 	if err != nil || !slices.ContainsFunc(checkpoints, func(p checkpoint) bool { return p.byPut }) {
 		return err
 	}
+
 	verify := []string{"backup", "verify", recordedName}
 	if !r.recording.completeFrom.IsZero() { // after a loss, the past has gaps
 		verify = append(verify, "--latest")
@@ -231,6 +258,7 @@ func (r *run) checkRestores(ctx context.Context, restores int) error {
 	if err := r.retryCommand(ctx, verify...); err != nil {
 		return err
 	}
+
 	byTime := 0
 	rng := rand.New(rand.NewPCG(r.Seed, uint64(r.recording.restores)))
 	restoring, ctx := errgroup.WithContext(ctx)
@@ -252,6 +280,7 @@ func (r *run) checkRestores(ctx context.Context, restores int) error {
 		})
 		i++
 	}
+
 	if err := restoring.Wait(); err != nil {
 		return err
 	}
@@ -260,7 +289,9 @@ func (r *run) checkRestores(ctx context.Context, restores int) error {
 	return nil
 }
 
-func (r *run) clocksAreTrue() bool { return !r.has(schedule.ClockJump) && !r.has(schedule.ClockDrift) }
+func (r *run) clocksAreTrue() bool {
+	return !r.has(schedule.ClockJump) && !r.has(schedule.ClockDrift)
+}
 
 // checkLatest restores the latest states of a small keyspace that never changes, and of the large one.
 func (r *run) checkLatest(ctx context.Context, by judge.Name) error {
@@ -274,10 +305,12 @@ func (r *run) checkLatest(ctx context.Context, by judge.Name) error {
 	if err := r.awaitShippedBulk(ctx, by); err != nil {
 		return err
 	}
+
 	name, err = r.restore(ctx, by, bulkName)
 	if err != nil {
 		return err
 	}
+
 	for _, o := range r.listBucket() {
 		if strings.HasPrefix(o.Name(), "base-") {
 			r.sizes.observe(baseSize, o.Size())
@@ -301,7 +334,11 @@ func (r *run) restore(ctx context.Context, by judge.Name, source string, flags .
 // tryRestore restores a keyspace under a new name, which it returns.
 func (r *run) tryRestore(ctx context.Context, source string, flags ...string) (string, error) {
 	name := "restored-" + r.tenants.newName()
-	err := r.cluster.Command(ctx, r.cluster.Members(), append([]string{"keyspace", "restore", source, "--as", name}, flags...)...)
+	err := r.cluster.Command(
+		ctx,
+		r.cluster.Members(),
+		append([]string{"keyspace", "restore", source, "--as", name}, flags...)...,
+	)
 	if err != nil {
 		r.logf("restore %s %v: %v", source, flags, err)
 	}
@@ -324,7 +361,8 @@ func (r *run) checkCheckpoint(ctx context.Context, name, moment string, want che
 		got.sum, want.sum = got.keys, want.keys
 	}
 	if got.sum != want.sum || got.revision != want.revision {
-		r.board.Reject(judgeBackup, "restore %s gives revision %d with the hash %.4x, not %d with %.4x", moment, got.revision, got.sum, want.revision, want.sum)
+		r.board.Reject(judgeBackup, "restore %s gives revision %d with the hash %.4x, not %d with %.4x",
+			moment, got.revision, got.sum, want.revision, want.sum)
 		return errRejected
 	}
 	return r.discard(ctx, name)

@@ -51,6 +51,7 @@ func (r *run) loseObjects(ctx context.Context, x *activeFault) error {
 	if err != nil {
 		return err
 	}
+
 	past := r.recording.since(time.Now().Add(-shortRetention / 2))
 	objects := r.listBucket()
 	lost := objects
@@ -60,11 +61,13 @@ func (r *run) loseObjects(ctx context.Context, x *activeFault) error {
 	if x.Variant != schedule.AllObjects {
 		lost = lost[:len(lost)/2]
 	}
+
 	for _, o := range lost {
 		if err := os.Remove(o.path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 	}
+
 	x.detail = fmt.Sprintf("%d of %d objects", len(lost), len(objects))
 	x.noEffect = len(lost) == 0
 	x.rand.Shuffle(len(past), func(i, j int) { past[i], past[j] = past[j], past[i] })
@@ -75,7 +78,8 @@ func (r *run) loseObjects(ctx context.Context, x *activeFault) error {
 		if err := r.checkLostCheckpoints(ctx, past[:min(len(past), 4)]); err != nil {
 			return err
 		}
-		r.recording.completeFrom = time.Now().Add(shortRetention / 4) // a check of the bucket that is under way may still begin a new span
+		// a check of the bucket that is under way may still begin a new span
+		r.recording.completeFrom = time.Now().Add(shortRetention / 4)
 		return r.retryCommand(ctx, "backup", "configure", "--to", r.bucketPath())
 	}
 	return nil
@@ -86,28 +90,37 @@ func (r *run) awaitRefill(ctx context.Context) error {
 	var want checkpoint
 	var name, moment string
 	loss := time.Now()
-	err := r.eventually(ctx, judgeRefill, "a state after the loss can be restored", func(ctx context.Context) (err error) {
-		testbed.Sleep(ctx, restoreBackoff)
-		checkpoints := slices.DeleteFunc(r.recording.since(loss), func(p checkpoint) bool { return !p.byPut })
-		if len(checkpoints) == 0 {
-			return errors.New("none is recorded")
-		}
-		moment, want = r.nearLoss(checkpoints[len(checkpoints)-1])
-		if err := r.awaitShipping(ctx, judgeRefill, recordedName, want.revision); err != nil {
+	err := r.eventually(
+		ctx,
+		judgeRefill,
+		"a state after the loss can be restored",
+		func(ctx context.Context) (err error) {
+			testbed.Sleep(ctx, restoreBackoff)
+			checkpoints := slices.DeleteFunc(r.recording.since(loss), func(p checkpoint) bool {
+				return !p.byPut
+			})
+			if len(checkpoints) == 0 {
+				return errors.New("none is recorded")
+			}
+			moment, want = r.nearLoss(checkpoints[len(checkpoints)-1])
+			if err := r.awaitShipping(ctx, judgeRefill, recordedName, want.revision); err != nil {
+				return err
+			}
+			name, err = r.tryRestore(ctx, recordedName, moment)
 			return err
-		}
-		name, err = r.tryRestore(ctx, recordedName, moment)
-		return err
-	})
+		},
+	)
 	if err != nil {
 		return err
 	}
+
 	if err := r.checkCheckpoint(ctx, name, moment, want); err != nil {
 		return err
 	}
 	if err := r.checkLatest(ctx, judgeRefill); err != nil {
 		return err
 	}
+
 	return r.eventually(ctx, judgeRefill, "a cluster can be assembled", func(ctx context.Context) error {
 		path := filepath.Join(r.dir, workDir, "assembled.snap")
 		defer os.Remove(path)

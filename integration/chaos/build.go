@@ -37,10 +37,12 @@ func build(ctx context.Context, o options, dir string) error {
 	if !o.has(schedule.Upgrade) {
 		return nil
 	}
+
 	commit := releases[o.from]
 	if exec.CommandContext(ctx, "git", "-C", o.source, "cat-file", "-e", commit+"^{commit}").Run() != nil {
 		return ctx.Err() // the run finds no release, and says that it leaves the upgrade out
 	}
+
 	release, err := buildRelease(ctx, o.source, commit)
 	if err != nil {
 		return fmt.Errorf("build version %s: %w", o.from, err)
@@ -61,14 +63,17 @@ func buildProgram(ctx context.Context, o options, dir string) error {
 		}
 		return os.WriteFile(filepath.Join(dir, programFile), content, 0o700)
 	}
+
 	fmt.Printf("building %s; the first time takes minutes\n", o.subject)
 	if o.subject == cluster.Etcd {
 		return linkEtcd(o.source, filepath.Join(dir, programFile))
 	}
+
 	overlay, err := writeOverlay(ctx, o, filepath.Join(dir, "overlay"))
 	if err != nil {
 		return err
 	}
+
 	flags := []string{"-tags=crashpoints"}
 	if o.cover {
 		flags = cover.BuildFlags()
@@ -112,6 +117,7 @@ func writeOverlay(ctx context.Context, o options, dir string) (string, error) {
 			return "", err
 		}
 	}
+
 	if o.plant != "" {
 		row, _ := mutant.Find(plants[o.plant].row)
 		patched, err := mutant.Plant(os.DirFS(o.source), []mutant.Mutant{row})
@@ -126,6 +132,7 @@ func writeOverlay(ctx context.Context, o options, dir string) (string, error) {
 			overlay.Replace[filepath.Join(o.source, file)] = path
 		}
 	}
+
 	index, err := json.Marshal(overlay)
 	if err != nil {
 		return "", err
@@ -140,11 +147,13 @@ func buildRelease(ctx context.Context, source, commit string) (string, error) {
 	if _, err := os.Stat(path); err == nil {
 		return path, nil
 	}
+
 	tree, err := os.MkdirTemp("", "flotilla-"+commit+"-")
 	if err != nil {
 		return "", err
 	}
 	defer os.RemoveAll(tree)
+
 	archive := filepath.Join(tree, "source.tar")
 	_, err = testbed.Output(exec.CommandContext(ctx, "git", "-C", source, "archive", "-o", archive, commit))
 	if err != nil {
@@ -153,6 +162,7 @@ func buildRelease(ctx context.Context, source, commit string) (string, error) {
 	if _, err := testbed.Output(exec.CommandContext(ctx, "tar", "-xf", archive, "-C", tree)); err != nil {
 		return "", err
 	}
+
 	partial := fmt.Sprintf("%s.%d", path, os.Getpid()) // another run may look for it meanwhile
 	if err := compile(ctx, tree, partial); err != nil {
 		return "", err

@@ -61,7 +61,9 @@ func putOp(put *pb.PutRequest) *pb.RequestOp {
 
 // startBulk makes and fills the keyspace, if the run has a fault that needs it.
 func (r *run) startBulk(ctx context.Context) error {
-	needs := []schedule.Kind{schedule.LargeWrite, schedule.SlowSyncs, schedule.Rot, schedule.DamageAll, schedule.BucketLoses}
+	needs := []schedule.Kind{
+		schedule.LargeWrite, schedule.SlowSyncs, schedule.Rot, schedule.DamageAll, schedule.BucketLoses,
+	}
 	if !slices.ContainsFunc(needs, r.has) {
 		return nil
 	}
@@ -99,25 +101,33 @@ func (r *run) bulkTxn(ctx context.Context, what string, txn *pb.TxnRequest) (res
 func (r *run) putBulk(ctx context.Context, first, end int, put func(i int) *pb.PutRequest) (int64, error) {
 	// Only one try takes effect. Otherwise those that time out on a slow node would pile up there.
 	txn := pb.TxnRequest{
-		Compare: []*pb.Compare{{Key: bulkKey(first), Target: pb.Compare_MOD, TargetUnion: &pb.Compare_ModRevision{ModRevision: r.bulk.written[first]}}},
+		Compare: []*pb.Compare{{
+			Key:         bulkKey(first),
+			Target:      pb.Compare_MOD,
+			TargetUnion: &pb.Compare_ModRevision{ModRevision: r.bulk.written[first]},
+		}},
 		Failure: []*pb.RequestOp{rangeOp(&pb.RangeRequest{Key: bulkKey(first), KeysOnly: true})},
 	}
 	for i := first; i < end; i++ {
 		txn.Success = append(txn.Success, putOp(put(i)))
 	}
+
 	response, err := r.bulkTxn(ctx, fmt.Sprint(end-first, " puts"), &txn)
 	if err != nil {
 		return 0, err
 	}
+
 	revision := response.Header.Revision
 	if !response.Succeeded {
 		found := response.Responses[0].GetResponseRange().Kvs
 		if len(found) == 0 || found[0].ModRevision <= r.bulk.written[first] {
-			r.board.Reject(judgeBulk, "the write of %s at revision %d is lost: there is %v", bulkKey(first), r.bulk.written[first], found)
+			r.board.Reject(judgeBulk, "the write of %s at revision %d is lost: there is %v",
+				bulkKey(first), r.bulk.written[first], found)
 			return 0, errRejected
 		}
 		revision = found[0].ModRevision
 	}
+
 	for i := first; i < end; i++ {
 		r.bulk.written[i] = revision
 	}
@@ -129,7 +139,9 @@ func (r *run) putBulk(ctx context.Context, first, end int, put func(i int) *pb.P
 func (r *run) overwrite(ctx context.Context, values int) error {
 	for b := &r.bulk; values > 0; {
 		end := min(b.next+min(values, bulkPuts), len(b.written))
-		_, err := r.putBulk(ctx, b.next, end, func(i int) *pb.PutRequest { return &pb.PutRequest{Key: bulkKey(i), Value: bulkValue(i)} })
+		_, err := r.putBulk(ctx, b.next, end, func(i int) *pb.PutRequest {
+			return &pb.PutRequest{Key: bulkKey(i), Value: bulkValue(i)}
+		})
 		if err != nil {
 			return err
 		}
@@ -146,7 +158,9 @@ func (r *run) overwrite(ctx context.Context, values int) error {
 
 // bulkReplicas returns the members that had a replica when the cluster last healed.
 func (r *run) bulkReplicas() []*cluster.Node {
-	return slices.DeleteFunc(r.cluster.Members(), func(n *cluster.Node) bool { return !r.observer.votes(n.ID, bulkName) })
+	return slices.DeleteFunc(r.cluster.Members(), func(n *cluster.Node) bool {
+		return !r.observer.votes(n.ID, bulkName)
+	})
 }
 
 // checkBulkEverywhere reads all values at each replica.
@@ -166,13 +180,17 @@ func (r *run) checkBulk(ctx context.Context, by judge.Name, name string, n *clus
 		end := min(first+bulkPage, len(r.bulk.written))
 		err := r.eventually(ctx, by, fmt.Sprintf("node %d lists %s", n.ID, name), func(ctx context.Context) error {
 			return callNode(ctx, n, name, bulkTimeout, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
-				response, err = pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: bulkKey(first), RangeEnd: bulkKey(end)})
+				response, err = pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{
+					Key:      bulkKey(first),
+					RangeEnd: bulkKey(end),
+				})
 				return err
 			})
 		})
 		if err != nil {
 			return err
 		}
+
 		if err := r.bulk.compare(first, end, response.Kvs); err != nil {
 			r.board.Reject(by, "%s at node %d: %v", name, n.ID, err)
 			return errRejected

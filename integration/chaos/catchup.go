@@ -22,7 +22,8 @@ const (
 
 func (r *run) setSyncTime(t time.Duration) {
 	for _, n := range r.cluster.Members() {
-		_ = n.Disk.SetSyncTime(t) // fails only for a plain disk, and a run on those leaves slow syncs out
+		// fails only for a plain disk, and a run on those leaves slow syncs out
+		_ = n.Disk.SetSyncTime(t)
 	}
 }
 
@@ -34,7 +35,9 @@ func (r *run) catchUp(ctx context.Context, x *activeFault) error {
 	if err := r.overwrite(ctx, len(r.bulk.written)); err != nil {
 		return err
 	}
-	if err := r.awaitShippedBulk(ctx, judgeBackup); err != nil { // until then the others keep their logs
+
+	// until then the others keep their logs
+	if err := r.awaitShippedBulk(ctx, judgeBackup); err != nil {
 		return err
 	}
 	if err := r.overwrite(ctx, len(r.bulk.written)/4); err != nil {
@@ -43,27 +46,45 @@ func (r *run) catchUp(ctx context.Context, x *activeFault) error {
 	if err := n.Start(); err != nil {
 		return err
 	}
+
 	began, writes := time.Now(), 0
-	err := r.eventually(ctx, judgeCatchUp, fmt.Sprintf("node %d catches up under writes", n.ID), func(ctx context.Context) error {
-		if err := r.overwrite(ctx, bulkPuts); err != nil {
-			return err
-		}
-		writes++
-		// The wait is short, because an idle writer would let any replica catch up.
-		return callNode(ctx, n, bulkName, 500*time.Millisecond, func(ctx context.Context, conn *grpc.ClientConn) error {
-			response, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: bulkKey(0), CountOnly: true, Serializable: true})
-			last := slices.Max(r.bulk.written)
-			if err == nil && response.Header.Revision < last-nearRevisions {
-				err = fmt.Errorf("it has revision %d of %d", response.Header.Revision, last)
+	err := r.eventually(
+		ctx,
+		judgeCatchUp,
+		fmt.Sprintf("node %d catches up under writes", n.ID),
+		func(ctx context.Context) error {
+			if err := r.overwrite(ctx, bulkPuts); err != nil {
+				return err
 			}
-			return err
-		})
-	})
+			writes++
+			// The wait is short, because an idle writer would let any replica catch up.
+			return callNode(
+				ctx,
+				n,
+				bulkName,
+				500*time.Millisecond,
+				func(ctx context.Context, conn *grpc.ClientConn) error {
+					response, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{
+						Key:          bulkKey(0),
+						CountOnly:    true,
+						Serializable: true,
+					})
+					last := slices.Max(r.bulk.written)
+					if err == nil && response.Header.Revision < last-nearRevisions {
+						err = fmt.Errorf("it has revision %d of %d", response.Header.Revision, last)
+					}
+					return err
+				},
+			)
+		},
+	)
 	if err != nil {
 		return err
 	}
+
 	received, _ := n.Metric(ctx, "flotilla_snapshot_received_bytes_total") // only for the report
-	x.detail = fmt.Sprintf("caught up after %.1f s, %d writes of 1 MiB and %s of snapshots", time.Since(began).Seconds(), writes, mib(int64(received)))
+	x.detail = fmt.Sprintf("caught up after %.1f s, %d writes of 1 MiB and %s of snapshots",
+		time.Since(began).Seconds(), writes, mib(int64(received)))
 	return r.checkBulk(ctx, judgeBulk, bulkName, n)
 }
 

@@ -33,7 +33,8 @@ func (r *run) startChurn(ctx context.Context) error {
 	r.background.Go(func() {
 		for turn := 0; testbed.Sleep(ctx, churnInterval/5); turn++ {
 			members := r.cluster.Members()
-			_ = r.churn.write(ctx, members[turn%len(members)]) // faults make it fail, and nothing depends on one write
+			// faults make it fail, and nothing depends on one write
+			_ = r.churn.write(ctx, members[turn%len(members)])
 		}
 	})
 	return nil
@@ -45,6 +46,7 @@ func (b *churnWriter) write(ctx context.Context, n *cluster.Node) error {
 		return err
 	}
 	defer conn.Close()
+
 	kv := pb.NewKVClient(conn)
 	value := make([]byte, churnBytes)
 	put := func(i int) error {

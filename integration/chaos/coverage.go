@@ -31,6 +31,7 @@ func (r *run) readCoverage() (never []string, _ error) {
 	if err != nil {
 		return nil, err
 	}
+
 	for _, root := range cover.Roots {
 		all, earlier := 0, len(never)
 		for function, was := range entered {
@@ -44,6 +45,7 @@ func (r *run) readCoverage() (never []string, _ error) {
 		}
 		r.record.addFact("coverage", fmt.Sprintf("%s: %d of %d functions never entered", root, len(never)-earlier, all))
 	}
+
 	slices.Sort(never)
 	path := filepath.Join(r.dir, "never-entered.txt")
 	r.record.addFact("coverage", "they are listed in "+path)

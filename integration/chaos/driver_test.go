@@ -20,8 +20,13 @@ import (
 
 func TestPrintedCommandRepeatsTheSchedule(t *testing.T) {
 	for _, args := range []string{
-		"", "--seed 2 --nodes 7 --spare", "--faults disk,-eio,upgrade --alone --time 90s", "--subject etcd", "--plant no-fsync --from 0.2",
-		"--cover --size 40", "--program old",
+		"",
+		"--seed 2 --nodes 7 --spare",
+		"--faults disk,-eio,upgrade --alone --time 90s",
+		"--subject etcd",
+		"--plant no-fsync --from 0.2",
+		"--cover --size 40",
+		"--program old",
 	} {
 		first, err := parseOptions(strings.Fields(args), "")
 		if err != nil {
@@ -44,7 +49,8 @@ func TestPrintedCommandRepeatsTheSchedule(t *testing.T) {
 
 func TestWrongFlagsAreRefused(t *testing.T) {
 	for _, args := range []string{
-		"--nodes 2", "--time 0s", "--faults kil", "--replication 7", "--subject zookeeper", "--plant weed", "--from 0.9",
+		"--nodes 2", "--time 0s", "--faults kil", "--replication 7", "--subject zookeeper", "--plant weed",
+		"--from 0.9",
 		"--faults kill --from 0.1", "--subject etcd --plant no-fsync", "--subject etcd --replication 3", "10m",
 		"--size 1", "--program old --cover", "--cover --subject etcd",
 	} {
@@ -100,7 +106,8 @@ func TestVictimsCostOnlyTheCatalogItsMajority(t *testing.T) {
 	} {
 		got := cluster.IDs(victims(nodes, nodes[:c.killable], c.catalog, c.keyspace))
 		if !slices.Equal(got, c.want) {
-			t.Errorf("group 0 at %v, a keyspace at %v, %d mortal nodes: %v, want %v", c.catalog.Voters, c.keyspace.Voters, c.killable, got, c.want)
+			t.Errorf("group 0 at %v, a keyspace at %v, %d mortal nodes: %v, want %v",
+				c.catalog.Voters, c.keyspace.Voters, c.killable, got, c.want)
 		}
 	}
 }
@@ -115,10 +122,12 @@ func TestOnlyItsOwnFaultExplainsTheEndOfANode(t *testing.T) {
 	if _, ok := e.match(target, 2); ok {
 		t.Error("damage explains a panic")
 	}
+
 	_, ok := e.match(target, exitCorrupt)
 	if !ok || e.takeRemedy(target) != wipeAndJoin || e.takeRemedy(target) != 0 {
 		t.Error("the documented end does not lead to its remedy, once")
 	}
+
 	e.forget()
 	if _, ok := e.match(target, exitCorrupt); ok {
 		t.Error("a fault that has healed explains an end")

@@ -40,8 +40,9 @@ type expectedExit struct {
 type exits struct {
 	mu       sync.Mutex
 	expected []expectedExit
-	due      map[*cluster.Node]expectedExit // by the nodes that have ended, and wait for their remedy
-	damaged  []*cluster.Node                // these may give up their directories
+	// by the nodes that have ended, and wait for their remedy
+	due     map[*cluster.Node]expectedExit
+	damaged []*cluster.Node // these may give up their directories
 }
 
 func (e *exits) recordDamage(n *cluster.Node) {
@@ -73,7 +74,9 @@ func (e *exits) forget() {
 func (e *exits) match(n *cluster.Node, code int) (expectedExit, bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	i := slices.IndexFunc(e.expected, func(x expectedExit) bool { return x.node == n && x.code == code })
+	i := slices.IndexFunc(e.expected, func(x expectedExit) bool {
+		return x.node == n && x.code == code
+	})
 	if i < 0 {
 		return expectedExit{}, false
 	}

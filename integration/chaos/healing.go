@@ -35,26 +35,36 @@ func (r *run) awaitHealing(ctx context.Context) error {
 		}
 		return errors.Join(append(errs, r.observer.servedSince(since))...)
 	}
-	if err := r.eventually(ctx, judgeHealing, "all nodes are ready and all groups take writes", serves); err != nil || r.cluster.IsEtcd() {
+	if err := r.eventually(ctx, judgeHealing, "all nodes are ready and all groups take writes", serves); err != nil ||
+		r.cluster.IsEtcd() {
 		return err
 	}
-	if err := r.checkStandby(ctx); err != nil { // this comes before the status, because it may have to wait for a new copy
+
+	// this comes before the status, because it may have to wait for a new copy
+	if err := r.checkStandby(ctx); err != nil {
 		return err
 	}
+
 	var status *protocol.Status
-	err := r.eventually(ctx, judgeStatus, "a cluster that serves is reported healthy", func(ctx context.Context) (err error) {
-		if err := serves(ctx); err != nil { // a node may have found its damage only now
-			return err
-		}
-		status, err = r.survey(ctx, r.cluster.Members())
-		if err != nil {
-			return err
-		}
-		return r.settled(status)
-	})
+	err := r.eventually(
+		ctx,
+		judgeStatus,
+		"a cluster that serves is reported healthy",
+		func(ctx context.Context) (err error) {
+			if err := serves(ctx); err != nil { // a node may have found its damage only now
+				return err
+			}
+			status, err = r.survey(ctx, r.cluster.Members())
+			if err != nil {
+				return err
+			}
+			return r.settled(status)
+		},
+	)
 	if err != nil {
 		return err
 	}
+
 	r.observer.updateGroups(status)
 	for _, k := range status.Keyspaces {
 		r.sizes.observe(keyspaceSize, k.SizeBytes)
@@ -64,7 +74,9 @@ func (r *run) awaitHealing(ctx context.Context) error {
 
 // survey asks one of the nodes for the status, and rejects a divergence in it. The nodes take turns, and upgraded ones come first.
 func (r *run) survey(ctx context.Context, nodes []*cluster.Node) (*protocol.Status, error) {
-	upgraded := slices.DeleteFunc(slices.Clone(nodes), func(n *cluster.Node) bool { return n.Version() != "" })
+	upgraded := slices.DeleteFunc(slices.Clone(nodes), func(n *cluster.Node) bool {
+		return n.Version() != ""
+	})
 	if len(upgraded) > 0 {
 		nodes = upgraded
 	}
@@ -91,12 +103,14 @@ func (r *run) settled(status *protocol.Status) error {
 			active = append(active, int(n.ID))
 		}
 	}
+
 	if members := cluster.IDs(r.cluster.Members()); !slices.Equal(active, members) {
 		return fmt.Errorf("node %d lists the members %v, not %v", status.Node, active, members)
 	}
 	for _, g := range status.Groups {
 		if g.Moving {
-			return fmt.Errorf("group %d has the voters %v and learners %v, and wants %v", g.ID, g.Voters, g.Learners, g.WantedVoters)
+			return fmt.Errorf("group %d has the voters %v and learners %v, and wants %v",
+				g.ID, g.Voters, g.Learners, g.WantedVoters)
 		}
 	}
 	return nil
@@ -130,6 +144,7 @@ func (r *run) awaitReport(ctx context.Context, x *activeFault) error {
 	if x.Kind.Family() == "disk" && !r.observer.votesInSteadyGroup(n.ID) {
 		return nil // nothing may be written there
 	}
+
 	limit := max(reportTimeout, r.healTimeout/3)
 	err := retry(ctx, limit, func(ctx context.Context) error {
 		if x.Kind != schedule.Pause && n.Running() {
@@ -185,6 +200,7 @@ func (r *run) searchLog(n *cluster.Node) error {
 	if _, err := log.Seek(r.logsRead[n.Host()], io.SeekStart); err != nil {
 		return err
 	}
+
 	r.board.Count(judgeDataKept, 1)
 	r.board.Count(judgePanics, 1)
 	for lines := bufio.NewReader(log); ; {
@@ -194,6 +210,7 @@ func (r *run) searchLog(n *cluster.Node) error {
 		} else if err != nil {
 			return err
 		}
+
 		r.logsRead[n.Host()] += int64(len(line))
 		line = strings.TrimSpace(line)
 		switch {
@@ -239,6 +256,7 @@ func (r *run) lastChecks(ctx context.Context) error {
 	if err := r.awaitHealing(ctx); err != nil {
 		return err
 	}
+
 	r.judgeLeaks()
 	if r.cluster.IsEtcd() {
 		return nil
@@ -249,6 +267,7 @@ func (r *run) lastChecks(ctx context.Context) error {
 	if err := r.checkSwitchCount(); err != nil {
 		return err
 	}
+
 	if err := r.checkBulkEverywhere(ctx, judgeBulk); err != nil {
 		return err
 	}
@@ -258,6 +277,7 @@ func (r *run) lastChecks(ctx context.Context) error {
 	if err := r.countChecks(ctx); err != nil {
 		return err
 	}
+
 	r.printf("stopping the nodes, and verifying their files")
 	var stopping errgroup.Group
 	for _, n := range r.allNodes() {
@@ -266,6 +286,7 @@ func (r *run) lastChecks(ctx context.Context) error {
 	if err := stopping.Wait(); err != nil {
 		return err
 	}
+
 	for _, n := range r.allNodes() {
 		r.board.Count(judgeExits, 1)
 		r.board.Count(judgeFiles, 1)

@@ -39,18 +39,27 @@ func (r *run) writeLarge(ctx context.Context, x *activeFault) (err error) {
 // writeBatch repeats txnOps values in one revision, which a watch must then deliver whole.
 func (r *run) writeBatch(ctx context.Context, first int) error {
 	end := first + txnOps
-	revision, err := r.putBulk(ctx, first, end, func(i int) *pb.PutRequest { return &pb.PutRequest{Key: bulkKey(i), IgnoreValue: true} })
+	revision, err := r.putBulk(ctx, first, end, func(i int) *pb.PutRequest {
+		return &pb.PutRequest{Key: bulkKey(i), IgnoreValue: true}
+	})
 	if err != nil {
 		return err
 	}
+
 	var got []*mvccpb.KeyValue
 	err = r.callBulk(ctx, "a watch", func(ctx context.Context, conn *grpc.ClientConn) (err error) {
-		got, err = watchRevision(ctx, conn, &pb.WatchCreateRequest{Key: bulkKey(first), RangeEnd: bulkKey(end), StartRevision: revision, Fragment: true})
+		got, err = watchRevision(ctx, conn, &pb.WatchCreateRequest{
+			Key:           bulkKey(first),
+			RangeEnd:      bulkKey(end),
+			StartRevision: revision,
+			Fragment:      true,
+		})
 		return err
 	})
 	if err != nil {
 		return err
 	}
+
 	if err := r.bulk.compare(first, end, got); err != nil {
 		r.board.Reject(judgeBulk, "a watch of revision %d: %v", revision, err)
 		return errRejected
@@ -59,15 +68,21 @@ func (r *run) writeBatch(ctx context.Context, first int) error {
 }
 
 // watchRevision returns the pairs of the first response to a watch, from all its fragments.
-func watchRevision(ctx context.Context, conn *grpc.ClientConn, watch *pb.WatchCreateRequest) (got []*mvccpb.KeyValue, _ error) {
+func watchRevision(
+	ctx context.Context,
+	conn *grpc.ClientConn,
+	watch *pb.WatchCreateRequest,
+) (got []*mvccpb.KeyValue, _ error) {
 	stream, err := pb.NewWatchClient(conn).Watch(ctx)
 	if err != nil {
 		return nil, err
 	}
+
 	err = stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: watch}})
 	if err != nil {
 		return nil, err
 	}
+
 	for {
 		response, err := stream.Recv()
 		if err != nil {
@@ -94,28 +109,46 @@ func (r *run) writeManyKeys(ctx context.Context) error {
 	end := []byte("crowd0")
 	counter := []byte("crowds")
 	// The deletion raises the counter's version, so that a try which arrives after it has no effect.
-	open := []*pb.Compare{{Key: counter, Target: pb.Compare_VERSION, TargetUnion: &pb.Compare_Version{Version: r.bulk.manyKeysRounds}}}
+	open := []*pb.Compare{{
+		Key:         counter,
+		Target:      pb.Compare_VERSION,
+		TargetUnion: &pb.Compare_Version{Version: r.bulk.manyKeysRounds},
+	}}
 	var puts, gets []*pb.RequestOp
 	for i := range keys {
 		key := fmt.Appendf(nil, "%s%-*d", first, longKeyBytes-len(first), 1_000_000+i)
 		puts, gets = append(puts, putOp(&pb.PutRequest{Key: key})), append(gets, rangeOp(&pb.RangeRequest{Key: key}))
 	}
+
 	for ops := range slices.Chunk(puts, txnOps) {
 		if _, err := r.bulkTxn(ctx, "many keys", &pb.TxnRequest{Compare: open, Success: ops}); err != nil {
 			return err
 		}
 	}
+
 	for ops := range slices.Chunk(gets, txnOps) {
 		if err := r.countKeys(ctx, len(ops), ops...); err != nil {
 			return err
 		}
 	}
-	newest := rangeOp(&pb.RangeRequest{Key: first, RangeEnd: end, Limit: 10, SortTarget: pb.RangeRequest_MOD, SortOrder: pb.RangeRequest_DESCEND})
+
+	newest := rangeOp(&pb.RangeRequest{
+		Key:        first,
+		RangeEnd:   end,
+		Limit:      10,
+		SortTarget: pb.RangeRequest_MOD,
+		SortOrder:  pb.RangeRequest_DESCEND,
+	})
 	if err := r.countKeys(ctx, keys, newest); err != nil {
 		return err
 	}
+
 	_, err := r.bulkTxn(ctx, "a large deletion", &pb.TxnRequest{Compare: open, Success: []*pb.RequestOp{
-		{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: first, RangeEnd: end}}},
+		{
+			Request: &pb.RequestOp_RequestDeleteRange{
+				RequestDeleteRange: &pb.DeleteRangeRequest{Key: first, RangeEnd: end},
+			},
+		},
 		putOp(&pb.PutRequest{Key: counter}),
 	}})
 	if err != nil {
@@ -142,7 +175,8 @@ func (r *run) countKeys(ctx context.Context, want int, ranges ...*pb.RequestOp) 
 	}
 	r.board.Count(judgeBulk, 1)
 	if got != want {
-		r.board.Reject(judgeBulk, "%d ranges from %.13s on have %d keys, not %d", len(ranges), ranges[0].GetRequestRange().Key, got, want)
+		r.board.Reject(judgeBulk, "%d ranges from %.13s on have %d keys, not %d",
+			len(ranges), ranges[0].GetRequestRange().Key, got, want)
 		return errRejected
 	}
 	return nil

@@ -28,7 +28,8 @@ func (r *run) holdNetworkFault(ctx context.Context, x *activeFault, fault networ
 	after := r.network.Counts()
 	x.noEffect = after.Seen == before.Seen
 	x.detail = fmt.Sprintf("%s; meanwhile %d packets were dropped, %d delayed and %d doubled",
-		description(fault), after.Dropped-before.Dropped, after.Delayed-before.Delayed, after.Duplicated-before.Duplicated)
+		description(fault), after.Dropped-before.Dropped, after.Delayed-before.Delayed,
+		after.Duplicated-before.Duplicated)
 	return errors.Join(err, heal())
 }
 
@@ -69,7 +70,11 @@ func (r *run) cutSites(ctx context.Context, x *activeFault) error {
 	case schedule.Flapping:
 		fault.Flap = time.Duration(200+x.rand.IntN(1300)) * time.Millisecond
 	case schedule.Distant:
-		fault = network.Fault{Delay: 40 * time.Millisecond, Jitter: 20 * time.Millisecond, Loss: 0.02}
+		fault = network.Fault{
+			Delay:  40 * time.Millisecond,
+			Jitter: 20 * time.Millisecond,
+			Loss:   0.02,
+		}
 	}
 	return r.holdNetworkFault(ctx, x, fault, r.linksToOtherSite(x.nodes))
 }

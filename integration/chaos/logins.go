@@ -42,10 +42,12 @@ func (r *run) restartUnderLogins(ctx context.Context, x *activeFault) error {
 	if err != nil {
 		return err
 	}
+
 	plain, guarded := names[:1], names[1:]
 	if err := each(ctx, guarded, r.enableAuth); err != nil {
 		return err
 	}
+
 	var clients []*passwordClient
 	for i, members := 0, r.cluster.Members(); i < loginKeyspaces*clientsPerKeyspace; i++ {
 		c := &passwordClient{keyspace: guarded[i/clientsPerKeyspace], node: members[i%len(members)]}
@@ -53,6 +55,7 @@ func (r *run) restartUnderLogins(ctx context.Context, x *activeFault) error {
 		defer c.disconnect()
 		clients = append(clients, c)
 	}
+
 	err = each(ctx, clients, func(try context.Context, c *passwordClient) error {
 		err := r.eventually(try, judgeLogins, c.key+" logs in", func(context.Context) (err error) {
 			c.Client, err = r.cluster.Connect([]*cluster.Node{c.node}, c.keyspace, loginUser, loginPassword)
@@ -61,13 +64,15 @@ func (r *run) restartUnderLogins(ctx context.Context, x *activeFault) error {
 		if err != nil {
 			return err
 		}
-		defer time.AfterFunc(r.healTimeout, func() { _ = c.Watcher.Close() }).Stop() // Watch waits for the node's answer
+		// Watch waits for the node's answer
+		defer time.AfterFunc(r.healTimeout, func() { _ = c.Watcher.Close() }).Stop()
 		c.watch = c.Watch(ctx, c.key, clientv3.WithRev(1))
 		return r.checkClient(try, c)
 	})
 	if err != nil {
 		return err
 	}
+
 	if err := r.kill(ctx, x); err != nil {
 		return err
 	}
@@ -112,6 +117,7 @@ func (r *run) checkClient(ctx context.Context, c *passwordClient) error {
 		if errors.Is(err, rpctypes.ErrAuthFailed) || errors.Is(err, rpctypes.ErrPermissionDenied) {
 			r.board.Reject(judgeLogins, "%s is refused: %v", c.key, err)
 		}
+
 		for err == nil {
 			select {
 			case <-bounded.Done():

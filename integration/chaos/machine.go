@@ -54,7 +54,8 @@ func (r *run) fillDisk(ctx context.Context, x *activeFault) error {
 	}
 	defer n.Disk.Heal()
 	err := r.holdFault(ctx, x)
-	x.detail = fmt.Sprintf("%d MiB were left, and %d calls got ENOSPC", leave>>20, n.Disk.Stats().Refused-before.Refused)
+	x.detail = fmt.Sprintf("%d MiB were left, and %d calls got ENOSPC",
+		leave>>20, n.Disk.Stats().Refused-before.Refused)
 	return err
 }
 
@@ -69,13 +70,20 @@ func (r *run) failDisk(ctx context.Context, x *activeFault) error {
 		return err
 	}
 	err := r.holdFault(ctx, x)
-	x.recordAffected(n.Disk.Stats().Failed-before.Failed, "failed: "+[]string{"syncs", "writes", "reads", "of all kinds"}[i])
+	x.recordAffected(
+		n.Disk.Stats().Failed-before.Failed,
+		"failed: "+[]string{"syncs", "writes", "reads", "of all kinds"}[i],
+	)
 	return err
 }
 
 var fileKinds = map[string]disk.Kind{
-	schedule.CatalogFile: disk.Catalog, schedule.LogFile: disk.Log, schedule.JournalFile: disk.Journal,
-	schedule.SnapshotFile: disk.Snapshot, schedule.KeyspaceFile: disk.Keyspace, schedule.RecordFile: disk.Small,
+	schedule.CatalogFile:  disk.Catalog,
+	schedule.LogFile:      disk.Log,
+	schedule.JournalFile:  disk.Journal,
+	schedule.SnapshotFile: disk.Snapshot,
+	schedule.KeyspaceFile: disk.Keyspace,
+	schedule.RecordFile:   disk.Small,
 }
 
 // damage flips a bit or cuts a file. The step does not end before the node has read all its files, because damage that is
@@ -85,8 +93,10 @@ func (r *run) damage(ctx context.Context, x *activeFault) error {
 	if !running {
 		cluster.Kill(x.nodes...)
 	}
+
 	var damages []string
-	scrubs := map[*cluster.Node]float64{} // the count of passes that shows a whole pass since the damage
+	// the count of passes that shows a whole pass since the damage
+	scrubs := map[*cluster.Node]float64{}
 	for _, n := range x.nodes {
 		corrupt := n.Disk.Flip
 		if x.Kind == schedule.CutFile {
@@ -95,21 +105,25 @@ func (r *run) damage(ctx context.Context, x *activeFault) error {
 		if x.Variant == schedule.CatalogFile {
 			r.exits.expect(n, x, wipeAndJoin, exitCorrupt)
 		}
+
 		description, err := corrupt(fileKinds[x.Variant])
 		if errors.Is(err, disk.ErrNoFile) {
 			continue
 		} else if err != nil {
 			return err
 		}
+
 		damages = append(damages, fmt.Sprintf("node %d: %s", n.ID, description))
 		scrubs[n] = 1
 		r.exits.recordDamage(n)
 		x.onHealed = append(x.onHealed, r.load.DiskMayBeLost(n.ID)) // it may give up its directory
 		if running {
-			passes, _ := n.Metric(ctx, scrubPasses) // without an answer, two passes since its start will have to do
+			// without an answer, two passes since its start will have to do
+			passes, _ := n.Metric(ctx, scrubPasses)
 			scrubs[n] = passes + 2
 		}
 	}
+
 	x.detail = strings.Join(damages, "; ")
 	x.noEffect = len(damages) == 0
 	x.afterStep = func(ctx context.Context) error { return r.awaitScrubs(ctx, scrubs) }
@@ -122,19 +136,25 @@ func (r *run) awaitScrubs(ctx context.Context, wanted map[*cluster.Node]float64)
 	// A scrub yields to commits, down to 0.5 MiB/s. Each of two passes may meet the large keyspace in a file, a snapshot and the log.
 	limit := r.healTimeout + time.Duration(r.sizeMiB)*12*time.Second
 	for n, want := range wanted {
-		err := r.eventuallyWithin(ctx, limit, judgeHealing, fmt.Sprintf("node %d checks its files", n.ID), func(ctx context.Context) error {
-			if err := r.restartIfDown(n); err != nil {
+		err := r.eventuallyWithin(
+			ctx,
+			limit,
+			judgeHealing,
+			fmt.Sprintf("node %d checks its files", n.ID),
+			func(ctx context.Context) error {
+				if err := r.restartIfDown(n); err != nil {
+					return err
+				}
+				passes, err := n.Metric(ctx, scrubPasses)
+				if err == nil && passes < want-2 { // it has rejoined, and counts from 0
+					want = 1
+				}
+				if err == nil && passes < want {
+					err = fmt.Errorf("its scrub has made %v passes of %v", passes, want)
+				}
 				return err
-			}
-			passes, err := n.Metric(ctx, scrubPasses)
-			if err == nil && passes < want-2 { // it has rejoined, and counts from 0
-				want = 1
-			}
-			if err == nil && passes < want {
-				err = fmt.Errorf("its scrub has made %v passes of %v", passes, want)
-			}
-			return err
-		})
+			},
+		)
 		if err != nil {
 			return err
 		}

@@ -33,9 +33,11 @@ The numbers in brackets are ranks, not node ids: the run ranks the nodes again f
 `
 
 func main() {
-	if !network.Restarted() { // an inherited name would have the run use and delete a folder that is not its own
+	// an inherited name would have the run use and delete a folder that is not its own
+	if !network.Restarted() {
 		_, _ = os.Unsetenv(dirVariable), os.Unsetenv(seedVariable)
 	}
+
 	o, err := parseOptions(os.Args[1:], os.Getenv(seedVariable))
 	switch {
 	case errors.Is(err, flag.ErrHelp):
@@ -51,6 +53,7 @@ func main() {
 		}
 		return
 	}
+
 	code, err := work(o)
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "chaos:", err)
@@ -65,6 +68,7 @@ func work(o options) (code int, err error) {
 			return code, err
 		}
 	}
+
 	isolation := network.Isolate()
 
 	signals := make(chan os.Signal, 2)
@@ -72,6 +76,7 @@ func work(o options) (code int, err error) {
 	signal.Ignore(syscall.SIGPIPE) // Ctrl-C also ends a tee that reads the output
 	ctx, abandon := context.WithCancel(context.Background())
 	defer abandon()
+
 	r := newRun(o, os.Getenv(dirVariable))
 	go func() {
 		<-signals
@@ -90,10 +95,12 @@ func prepare(o options) (code int, err error) {
 	if err := os.MkdirAll(o.out, 0o755); err != nil {
 		return exitUsage, err
 	}
+
 	dir, err := os.MkdirTemp(o.out, fmt.Sprintf("chaos-%d-", o.Seed))
 	if err != nil {
 		return exitUsage, err
 	}
+
 	// Under sudo the folder belongs to root, and the user's browser must still read the report. The private keys lie in workDir, which
 	// only its owner can read.
 	if err := os.Chmod(dir, 0o755); err != nil {

@@ -41,6 +41,7 @@ func (r *run) makeCanaries(ctx context.Context, x *activeFault, count int) (name
 		}
 		names = append(names, name)
 	}
+
 	x.afterStep = func(ctx context.Context) error {
 		return each(ctx, names, r.discard)
 	}
@@ -68,14 +69,24 @@ func each[T any](ctx context.Context, items []T, do func(context.Context, T) err
 }
 
 // groupsAt asks n for the groups, until it names the keyspaces.
-func (r *run) groupsAt(ctx context.Context, n *cluster.Node, names []string) (groups map[string]protocol.GroupStatus, _ error) {
-	err := r.eventually(ctx, judgeStatus, fmt.Sprintf("node %d gives its status", n.ID), func(ctx context.Context) (err error) {
-		groups, err = n.Groups(ctx)
-		if err == nil && slices.ContainsFunc(names, func(name string) bool { return len(groups[name].Voters) == 0 }) {
-			err = fmt.Errorf("it lacks the voters of one of %v", names)
-		}
-		return err
-	})
+func (r *run) groupsAt(
+	ctx context.Context,
+	n *cluster.Node,
+	names []string,
+) (groups map[string]protocol.GroupStatus, _ error) {
+	err := r.eventually(
+		ctx,
+		judgeStatus,
+		fmt.Sprintf("node %d gives its status", n.ID),
+		func(ctx context.Context) (err error) {
+			groups, err = n.Groups(ctx)
+			if err == nil &&
+				slices.ContainsFunc(names, func(name string) bool { return len(groups[name].Voters) == 0 }) {
+				err = fmt.Errorf("it lacks the voters of one of %v", names)
+			}
+			return err
+		},
+	)
 	return groups, err
 }
 
@@ -89,19 +100,34 @@ func (r *run) checkMajorities(ctx context.Context, x *activeFault, working []*cl
 	if err != nil {
 		return err
 	}
-	names = slices.DeleteFunc(names, func(name string) bool { return !cluster.HaveMajority(working, groups[name]) })
-	err = each(ctx, names, func(ctx context.Context, name string) error { return r.checkMajority(ctx, x, working, groups[name]) })
+	names = slices.DeleteFunc(names, func(name string) bool {
+		return !cluster.HaveMajority(working, groups[name])
+	})
+	err = each(ctx, names, func(ctx context.Context, name string) error {
+		return r.checkMajority(ctx, x, working, groups[name])
+	})
 	x.noEffect = x.noEffect || len(names) == 0
-	x.detail += fmt.Sprintf("%d keyspaces were judged at the nodes %v in %.1f s", len(names), cluster.IDs(working), time.Since(began).Seconds())
+	x.detail += fmt.Sprintf("%d keyspaces were judged at the nodes %v in %.1f s",
+		len(names), cluster.IDs(working), time.Since(began).Seconds())
 	return err
 }
 
 // checkMajority demands that a keyspace serves at each working node, that its voters among them ask for traffic, and that a write
 // which is made now gets into an export and into the bucket.
-func (r *run) checkMajority(ctx context.Context, x *activeFault, working []*cluster.Node, g protocol.GroupStatus) error {
+func (r *run) checkMajority(
+	ctx context.Context,
+	x *activeFault,
+	working []*cluster.Node,
+	g protocol.GroupStatus,
+) error {
 	name := g.Keyspace
 	require := func(what string, try func(context.Context) error) error {
-		return r.eventually(ctx, judgeMajority, fmt.Sprintf("during %s, %s with the voters %v %s", x.Name(), name, g.Voters, what), try)
+		return r.eventually(
+			ctx,
+			judgeMajority,
+			fmt.Sprintf("during %s, %s with the voters %v %s", x.Name(), name, g.Voters, what),
+			try,
+		)
 	}
 	var last written
 	for _, n := range working {
@@ -113,11 +139,13 @@ func (r *run) checkMajority(ctx context.Context, x *activeFault, working []*clus
 			return err
 		}
 	}
+
 	for _, n := range cluster.Among(working, g.Voters) {
 		if err := require(fmt.Sprint("gets traffic at node ", n.ID), n.Ready); err != nil {
 			return err
 		}
 	}
+
 	err := require("can be exported", func(ctx context.Context) error {
 		err := r.cluster.Export(ctx, working, name, last.value)
 		if errors.Is(err, cluster.ErrStaleExport) {
@@ -128,6 +156,7 @@ func (r *run) checkMajority(ctx context.Context, x *activeFault, working []*clus
 	if err != nil {
 		return err
 	}
+
 	return require("is backed up", func(ctx context.Context) error {
 		testbed.Sleep(ctx, restoreBackoff)
 		return r.inBucket(ctx, name, last.revision)
@@ -151,15 +180,18 @@ func probe(ctx context.Context, n *cluster.Node, name string) (written, error) {
 		if err != nil {
 			return fmt.Errorf("put: %w", err)
 		}
+
 		w.revision = put.Header.Revision
 		got, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: key})
 		if err != nil || len(got.Kvs) != 1 || string(got.Kvs[0].Value) != w.value {
 			return errors.Join(fmt.Errorf("a read gives %v", got), err)
 		}
+
 		watch, err := pb.NewWatchClient(conn).Watch(ctx)
 		if err != nil {
 			return err
 		}
+
 		create := &pb.WatchCreateRequest{Key: key, StartRevision: w.revision}
 		err = watch.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}})
 		var response *pb.WatchResponse
@@ -180,6 +212,7 @@ func (r *run) inBucket(ctx context.Context, name string, revision int64) error {
 	if err != nil {
 		return err
 	}
+
 	var shipped int64
 	for line := range strings.Lines(list) {
 		var span struct {

@@ -37,12 +37,17 @@ func (r *run) leave(ctx context.Context, x *activeFault) error {
 	n := x.nodes[0]
 	r.exits.expect(n, x, stayDown, exitRemoved)
 	x.afterStep = func(ctx context.Context) error {
-		err := r.eventually(ctx, judgeHealing, fmt.Sprintf("node %d ends after its removal", n.ID), func(context.Context) error {
-			if n.Running() {
-				return errors.New("it runs")
-			}
-			return nil
-		})
+		err := r.eventually(
+			ctx,
+			judgeHealing,
+			fmt.Sprintf("node %d ends after its removal", n.ID),
+			func(context.Context) error {
+				if n.Running() {
+					return errors.New("it runs")
+				}
+				return nil
+			},
+		)
 		if err != nil {
 			return err
 		}

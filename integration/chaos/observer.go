@@ -55,6 +55,7 @@ func (r *run) observe(ctx context.Context) {
 			sampled = time.Now()
 			r.observer.recordLoadAverage()
 		}
+
 		var asking sync.WaitGroup
 		for i, n := range members {
 			if !n.Running() {
@@ -100,7 +101,12 @@ func (o *observer) machine() string {
 }
 
 // recordLeaders takes for each group the node that reports itself as leader with the highest term.
-func (o *observer) recordLeaders(at time.Duration, members []*cluster.Node, termsByNode []map[uint64]uint64, isEtcd bool) {
+func (o *observer) recordLeaders(
+	at time.Duration,
+	members []*cluster.Node,
+	termsByNode []map[uint64]uint64,
+	isEtcd bool,
+) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.leaders = map[string]int{}
@@ -116,6 +122,7 @@ func (o *observer) recordLeaders(at time.Duration, members []*cluster.Node, term
 			}
 		}
 	}
+
 	for _, name := range o.targetGroupsLocked() {
 		last := len(o.history) - 1
 		for last >= 0 && o.history[last].Group != name {
@@ -179,11 +186,15 @@ func (o *observer) steadyGroups() []string {
 }
 
 func (o *observer) leadsSteadyGroup(id int) bool {
-	return slices.ContainsFunc(o.steadyGroups(), func(group string) bool { return o.leader(group) == id })
+	return slices.ContainsFunc(o.steadyGroups(), func(group string) bool {
+		return o.leader(group) == id
+	})
 }
 
 func (o *observer) votesInSteadyGroup(id int) bool {
-	return slices.ContainsFunc(o.steadyGroups(), func(group string) bool { return o.votes(id, group) })
+	return slices.ContainsFunc(o.steadyGroups(), func(group string) bool {
+		return o.votes(id, group)
+	})
 }
 
 // recordWrite takes a write of a steady writer.

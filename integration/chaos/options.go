@@ -52,7 +52,12 @@ Exit codes: 0 passed, 1 failed, 2 wrong usage, 3 the run itself broke, 130 inter
 `
 
 // releases has the commit of each released version; see docs/upgrading.md.
-var releases = map[string]string{"0.1": "9afe1c3", "0.2": "36900b6", "0.3": "2f946b7", "0.4": "d2de8835"}
+var releases = map[string]string{
+	"0.1": "9afe1c3",
+	"0.2": "36900b6",
+	"0.3": "2f946b7",
+	"0.4": "d2de8835",
+}
 
 // options are the flags, with every default filled in.
 type options struct {
@@ -92,6 +97,7 @@ func parseOptions(args []string, chosenSeed string) (o options, err error) {
 	if err != nil {
 		seed = rand.Uint64N(1_000_000)
 	}
+
 	flags := flag.NewFlagSet("chaos", flag.ContinueOnError)
 	flags.SetOutput(io.Discard)
 	flags.DurationVar(&o.Time, "time", 10*time.Minute, "")
@@ -115,6 +121,7 @@ func parseOptions(args []string, chosenSeed string) (o options, err error) {
 	if err := flags.Parse(args); err != nil {
 		return o, err
 	}
+
 	if flags.NArg() > 0 {
 		return o, fmt.Errorf("%q is no flag", flags.Arg(0))
 	}
@@ -122,10 +129,12 @@ func parseOptions(args []string, chosenSeed string) (o options, err error) {
 	if err != nil {
 		return o, err
 	}
+
 	o.out, err = filepath.Abs(o.out)
 	if err != nil {
 		return o, err
 	}
+
 	o.source, err = filepath.Abs(o.source)
 	if err != nil {
 		return o, err
@@ -157,6 +166,7 @@ func (o *options) fillDefaults() {
 	if o.plant == divergingApply {
 		o.Kinds, o.faults = nil, "none"
 	}
+
 	switch {
 	case o.Replication != 0:
 	case o.subject == cluster.Etcd:
@@ -179,9 +189,14 @@ func (o *options) validate() error {
 		}
 	}
 	isEtcd := o.subject == cluster.Etcd
-	refuse(o.Time <= 0 || o.healTimeout <= 0 || o.rate < 0, "--time and --heal must be above 0, and --rate not below it")
-	refuse(o.faults != "none" && !slices.ContainsFunc(o.Kinds, func(k schedule.Kind) bool { return k != schedule.Sleep }),
-		"--faults leaves no fault to inject; to run without any, say none")
+	refuse(
+		o.Time <= 0 || o.healTimeout <= 0 || o.rate < 0,
+		"--time and --heal must be above 0, and --rate not below it",
+	)
+	refuse(
+		o.faults != "none" && !slices.ContainsFunc(o.Kinds, func(k schedule.Kind) bool { return k != schedule.Sleep }),
+		"--faults leaves no fault to inject; to run without any, say none",
+	)
 	refuse(o.Time > 30*24*time.Hour, "--time is 720h at most")
 	refuse(o.Nodes < 3 || o.Nodes > 9, "--nodes must be from 3 to 9")
 	refuse(o.Replication < 3 || o.Replication > max(o.Nodes, 3), "--replication must be from 3 to the number of nodes")
@@ -192,7 +207,10 @@ func (o *options) validate() error {
 	refuse(o.plant != "" && plants[o.plant].row == "", "--plant must be one of %s", names(plants))
 	refuse(o.plant != "" && isEtcd, "--plant needs flotilla")
 	refuse(o.cover && (isEtcd || o.plant != ""), "--cover needs flotilla without a planted fault")
-	refuse(o.program != "" && (isEtcd || o.plant != "" || o.cover), "--program goes with none of --subject etcd, --plant and --cover")
+	refuse(
+		o.program != "" && (isEtcd || o.plant != "" || o.cover),
+		"--program goes with none of --subject etcd, --plant and --cover",
+	)
 	refuse(o.sizeMiB < minSizeMiB || o.sizeMiB > 256, "--size must be from %d to 256", minSizeMiB)
 	return errors.Join(faults...)
 }

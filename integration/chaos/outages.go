@@ -24,10 +24,12 @@ func (r *run) takeCatalogDown(ctx context.Context, x *activeFault) error {
 	if err != nil {
 		return err
 	}
+
 	groups, err := r.groupsAt(ctx, x.others[0], names)
 	if err != nil {
 		return err
 	}
+
 	for i := 0; i < len(names) && x.nodes == nil; i++ {
 		x.nodes = victims(x.others, r.killable(x.others), groups[cluster.Catalog], groups[names[i]])
 	}
@@ -36,6 +38,7 @@ func (r *run) takeCatalogDown(ctx context.Context, x *activeFault) error {
 		x.detail = "no keyspace would keep its majority"
 		return nil
 	}
+
 	working := r.cluster.Without(x.nodes...)
 	end := func() error { return cluster.Start(x.nodes...) }
 	switch {
@@ -50,11 +53,14 @@ func (r *run) takeCatalogDown(ctx context.Context, x *activeFault) error {
 	if err != nil {
 		return err
 	}
+
 	testbed.Sleep(ctx, x.For) // a node takes some time to conclude that group 0 is gone
 	if err := r.checkMajorities(ctx, x, working, names); err != nil {
 		return err
 	}
-	if leader := r.observer.leader(cluster.Catalog); leader != 0 { // its voters have changed at the last moment
+
+	// its voters have changed at the last moment
+	if leader := r.observer.leader(cluster.Catalog); leader != 0 {
 		x.noEffect, x.detail = true, fmt.Sprintf("node %d leads group 0", leader)
 	}
 	return end()
@@ -64,7 +70,9 @@ func (r *run) takeCatalogDown(ctx context.Context, x *activeFault) error {
 // are no such nodes.
 func victims(members, killable []*cluster.Node, lose, keep protocol.GroupStatus) (chosen []*cluster.Node) {
 	for _, n := range cluster.Among(killable, lose.Voters) {
-		others := slices.DeleteFunc(slices.Clone(members), func(m *cluster.Node) bool { return m == n })
+		others := slices.DeleteFunc(slices.Clone(members), func(m *cluster.Node) bool {
+			return m == n
+		})
 		if cluster.HaveMajority(others, keep) {
 			members, chosen = others, append(chosen, n)
 		}
@@ -77,12 +85,17 @@ func victims(members, killable []*cluster.Node, lose, keep protocol.GroupStatus)
 
 // killable returns nodes without the one that --spare protects.
 func (r *run) killable(nodes []*cluster.Node) []*cluster.Node {
-	return slices.DeleteFunc(slices.Clone(nodes), func(n *cluster.Node) bool { return r.Spare && n.ID == r.Nodes })
+	return slices.DeleteFunc(slices.Clone(nodes), func(n *cluster.Node) bool {
+		return r.Spare && n.ID == r.Nodes
+	})
 }
 
 // isolate cuts each of the nodes off from all other members.
 func (r *run) isolate(nodes []*cluster.Node) (heal func() error, err error) {
-	return r.network.Inject(network.Fault{Cut: true}, network.Between(cluster.IDs(nodes), cluster.IDs(r.cluster.Members())))
+	return r.network.Inject(
+		network.Fault{Cut: true},
+		network.Between(cluster.IDs(nodes), cluster.IDs(r.cluster.Members())),
+	)
 }
 
 // silenceNameServers makes the nodes dial each other again while name servers are dead. They are dead for the commands too.
@@ -91,10 +104,12 @@ func (r *run) silenceNameServers(ctx context.Context, x *activeFault) error {
 	if err != nil {
 		return err
 	}
+
 	dead := r.nameServers
 	if x.Variant == schedule.FirstServer {
 		dead = dead[:1]
 	}
+
 	for _, s := range dead {
 		s.Dropped.Store(0)
 		s.Silent.Store(true)
@@ -112,6 +127,7 @@ func (r *run) silenceNameServers(ctx context.Context, x *activeFault) error {
 	if err != nil {
 		return err
 	}
+
 	err = r.checkMajorities(ctx, x, r.cluster.Members(), names)
 	dropped := dead[0].Dropped.Load()
 	x.noEffect = x.noEffect || dropped == 0
@@ -133,27 +149,32 @@ func (r *run) crashInLoop(ctx context.Context, x *activeFault) error {
 	if err != nil {
 		return err
 	}
+
 	groups, err := r.groupsAt(ctx, x.others[0], names)
 	if err != nil {
 		return err
 	}
+
 	x.nodes = x.others[:1] // in case the keyspace has no leader, or the one that --spare protects
 	for _, n := range r.killable(r.cluster.Members()) {
 		if n.ID == int(groups[names[0]].Leader) {
 			x.nodes = []*cluster.Node{n}
 		}
 	}
+
 	n, working, kills := x.nodes[0], r.cluster.Without(x.nodes...), 0
 	tasks, ctx := errgroup.WithContext(ctx)
 	looping, stop := context.WithCancel(ctx)
 	defer stop()
+
 	tasks.Go(func() error {
 		for ; looping.Err() == nil; kills++ {
 			cluster.Kill(n)
 			if err := n.Start(); err != nil {
 				return err
 			}
-			_ = retry(looping, probeTimeout, n.Ready) // a node that does not get so far is killed all the same
+			// a node that does not get so far is killed all the same
+			_ = retry(looping, probeTimeout, n.Ready)
 			testbed.Sleep(looping, loopUptime)
 		}
 		return nil
@@ -161,7 +182,9 @@ func (r *run) crashInLoop(ctx context.Context, x *activeFault) error {
 	tasks.Go(func() error {
 		defer stop()
 		end := time.Now().Add(x.For)
-		err := each(ctx, names, func(ctx context.Context, name string) error { return r.checkExpiry(ctx, working[0], name) })
+		err := each(ctx, names, func(ctx context.Context, name string) error {
+			return r.checkExpiry(ctx, working[0], name)
+		})
 		if err != nil {
 			return err
 		}

@@ -17,10 +17,13 @@ const zones = 3
 // killZone kills the nodes of one zone. Unless the cluster itself says that they cannot stop, all groups must take writes without them.
 func (r *run) killZone(ctx context.Context, x *activeFault) error {
 	zone := x.nodes[0].Zone
-	x.nodes = slices.DeleteFunc(r.cluster.Members(), func(n *cluster.Node) bool { return n.Zone != zone || r.Spare && n.ID == r.Nodes })
+	x.nodes = slices.DeleteFunc(r.cluster.Members(), func(n *cluster.Node) bool {
+		return n.Zone != zone || r.Spare && n.ID == r.Nodes
+	})
 	x.detail = fmt.Sprintf("zone %s, nodes %v", zone, cluster.IDs(x.nodes))
 	// Three voters must survive in three zones, whatever the cluster says.
-	safe := r.Replication == zones || r.cluster.Command(ctx, r.cluster.Members(), "member", "can-stop", "--zone", zone) == nil
+	safe := r.Replication == zones ||
+		r.cluster.Command(ctx, r.cluster.Members(), "member", "can-stop", "--zone", zone) == nil
 	cluster.Kill(x.nodes...)
 	if safe {
 		if err := r.awaitWrites(ctx, "without zone "+zone); err != nil {
@@ -32,7 +35,9 @@ func (r *run) killZone(ctx context.Context, x *activeFault) error {
 
 func (r *run) awaitWrites(ctx context.Context, when string) error {
 	since := time.Now()
-	return r.eventually(ctx, judgePlacement, "all groups take writes "+when, func(context.Context) error { return r.observer.servedSince(since) })
+	return r.eventually(ctx, judgePlacement, "all groups take writes "+when, func(context.Context) error {
+		return r.observer.servedSince(since)
+	})
 }
 
 // killForLong keeps a node down until all data groups have their voters again without it. No command tells the cluster of its death.
@@ -41,25 +46,35 @@ func (r *run) killForLong(ctx context.Context, x *activeFault) error {
 	if err := r.retryCommand(ctx, "cluster", "set", "replace-after", schedule.ReplaceAfter.String()); err != nil {
 		return err
 	}
+
 	cluster.Kill(x.nodes...)
-	err := r.eventually(ctx, judgePlacement, fmt.Sprintf("the dead node %d is replaced", dead), func(ctx context.Context) error {
-		status, err := r.survey(ctx, x.others)
-		if err != nil {
-			return err
-		}
-		for _, g := range status.Groups {
-			if g.ID != wire.MetadataGroup && (g.Moving || slices.Contains(g.Voters, dead) || len(g.Voters) != r.Replication) {
-				return fmt.Errorf("group %d has the voters %v, and wants %v", g.ID, g.Voters, g.WantedVoters)
+	err := r.eventually(
+		ctx,
+		judgePlacement,
+		fmt.Sprintf("the dead node %d is replaced", dead),
+		func(ctx context.Context) error {
+			status, err := r.survey(ctx, x.others)
+			if err != nil {
+				return err
 			}
-		}
-		return nil
-	})
+			for _, g := range status.Groups {
+				if g.ID != wire.MetadataGroup &&
+					(g.Moving || slices.Contains(g.Voters, dead) || len(g.Voters) != r.Replication) {
+					return fmt.Errorf("group %d has the voters %v, and wants %v", g.ID, g.Voters, g.WantedVoters)
+				}
+			}
+			return nil
+		},
+	)
 	if err != nil {
 		return err
 	}
+
 	if err := r.awaitWrites(ctx, fmt.Sprint("without node ", dead)); err != nil {
 		return err
 	}
-	x.afterStep = func(ctx context.Context) error { return r.retryCommand(ctx, "cluster", "set", "replace-after", "15m") }
+	x.afterStep = func(ctx context.Context) error {
+		return r.retryCommand(ctx, "cluster", "set", "replace-after", "15m")
+	}
 	return r.restartLater(ctx, x)
 }

@@ -69,16 +69,21 @@ func (r *run) diverge(ctx context.Context) error {
 			return err
 		}
 	}
+
 	r.printf("node %d stores a wrong value in keyspace %s", divergingNode, name)
-	if err := r.fill(ctx, name); err != nil { // the planted fault acts at the 50th put of a key that exists
+	// the planted fault acts at the 50th put of a key that exists
+	if err := r.fill(ctx, name); err != nil {
 		return err
 	}
+
 	err := r.eventually(ctx, judgeDiverged, "the replica is reported and rebuilt", func(ctx context.Context) error {
 		status, err := r.cluster.Members()[1].Survey(ctx)
 		if err != nil {
 			return err
 		}
-		if !slices.ContainsFunc(status.Findings, func(f protocol.Finding) bool { return f.Code == "replica_diverged" && f.Node == divergingNode }) {
+		if !slices.ContainsFunc(status.Findings, func(f protocol.Finding) bool {
+			return f.Code == "replica_diverged" && f.Node == divergingNode
+		}) {
 			return errors.New(describe(status))
 		}
 		return errors.Join(r.settled(status), r.checkReplicaKeys(ctx, name))

@@ -67,6 +67,7 @@ func (r *run) crash(ctx context.Context, x *activeFault) error {
 	if x.Kind == schedule.CrashImport {
 		r.importAt(ctx, x.nodes)
 	}
+
 	x.noEffect = nil != retry(ctx, crashTimeout, func(context.Context) error {
 		if n.Running() {
 			return errors.New("it runs")

@@ -28,9 +28,16 @@ type record struct {
 }
 
 var colours = map[string]report.Family{
-	"process": report.Process, "crash": report.Process, "network": report.Network, "disk": report.Disk, "clock": report.Clock,
-	"members": report.Members, "placement": report.Members, "keyspaces": report.Members, "outage": report.Process,
-	"standby": report.Members,
+	"process":   report.Process,
+	"crash":     report.Process,
+	"network":   report.Network,
+	"disk":      report.Disk,
+	"clock":     report.Clock,
+	"members":   report.Members,
+	"placement": report.Members,
+	"keyspaces": report.Members,
+	"outage":    report.Process,
+	"standby":   report.Members,
 }
 
 // add records a fault that has ended. leads says that one of its nodes led a group whose gaps are measured.
@@ -39,6 +46,7 @@ func (c *record) add(x *activeFault, leads bool, start, end time.Duration) {
 	if x.noEffect {
 		return
 	}
+
 	kind := string(x.Kind)
 	// What these cost depends on whether they meet a leader, so the table of gaps has two rows for each.
 	if leads && slices.Contains([]schedule.Kind{
@@ -47,10 +55,15 @@ func (c *record) add(x *activeFault, leads bool, start, end time.Duration) {
 	}, x.Kind) {
 		kind += ", leader"
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.faults = append(c.faults, report.Fault{
-		Kind: kind, Family: colours[x.Kind.Family()], Nodes: cluster.IDs(x.nodes), Start: start, End: end,
+		Kind:   kind,
+		Family: colours[x.Kind.Family()],
+		Nodes:  cluster.IDs(x.nodes),
+		Start:  start,
+		End:    end,
 		Detail: strings.TrimSpace(x.Variant + " " + x.detail),
 	})
 }
@@ -97,8 +110,10 @@ func (c *record) addFact(name, value string) {
 func (c *record) summary() (facts []report.Fact) {
 	steps := fmt.Sprintf("%d of %d", len(c.healings), c.planned)
 	if h := slices.Sorted(slices.Values(c.healings)); len(h) > 0 {
-		steps += fmt.Sprintf("; healed after %.1f s in the median, %.1f s at worst", h[len(h)/2].Seconds(), h[len(h)-1].Seconds())
+		steps += fmt.Sprintf("; healed after %.1f s in the median, %.1f s at worst",
+			h[len(h)/2].Seconds(), h[len(h)-1].Seconds())
 	}
+
 	facts = append(facts, report.Fact{Name: "steps", Value: steps})
 	for _, k := range schedule.Kinds() {
 		if c.injected[k]+c.missed[k] == 0 {
@@ -131,7 +146,13 @@ func (r *run) logf(format string, args ...any) {
 	}
 	defer log.Close()
 	now := time.Now()
-	fmt.Fprintf(log, "time=%s %.1fs %s\n", now.Format("2006-01-02T15:04:05.000Z07:00"), now.Sub(r.began).Seconds(), fmt.Sprintf(format, args...))
+	fmt.Fprintf(
+		log,
+		"time=%s %.1fs %s\n",
+		now.Format("2006-01-02T15:04:05.000Z07:00"),
+		now.Sub(r.began).Seconds(),
+		fmt.Sprintf(format, args...),
+	)
 }
 
 // judges joins the results of the driver and of all loads, by judge.
@@ -148,15 +169,24 @@ func (r *run) judges() (judges []report.Judge) {
 		j.Rejected = j.Rejected + v.Rejected
 		j.Violations = append(j.Violations, v.Violations...)
 	}
+
 	for _, v := range joined {
 		lines := []string{fmt.Sprintf("%d checked", v.Checked)}
 		if !v.OK() {
 			lines[0] = fmt.Sprintf("%d rejected", v.Rejected)
 		}
 		for _, f := range v.Violations {
-			lines = append(lines, fmt.Sprintf("at %.1f s: %s", f.At.Sub(r.began).Seconds(), strings.TrimPrefix(f.String(), string(f.Judge)+": ")))
+			lines = append(lines, fmt.Sprintf(
+				"at %.1f s: %s",
+				f.At.Sub(r.began).Seconds(),
+				strings.TrimPrefix(f.String(), string(f.Judge)+": "),
+			))
 		}
-		judges = append(judges, report.Judge{Name: string(v.Judge), Passed: v.OK(), Detail: strings.Join(lines, "\n")})
+		judges = append(judges, report.Judge{
+			Name:   string(v.Judge),
+			Passed: v.OK(),
+			Detail: strings.Join(lines, "\n"),
+		})
 	}
 	return judges
 }
@@ -169,6 +199,7 @@ func (r *run) conclude(cause error, abandoned bool) (code int, err error) {
 	if r.standby.site != nil {
 		r.record.addFact("switches", r.standby.summary())
 	}
+
 	for _, line := range r.sizes.lines() {
 		r.record.addFact("largest", line)
 	}
@@ -177,12 +208,21 @@ func (r *run) conclude(cause error, abandoned bool) (code int, err error) {
 			r.printf("FAILED: %s: %s", j.Name, j.Detail)
 		}
 	}
+
 	unentered, coverErr := r.readCoverage()
 	cause = errors.Join(cause, coverErr)
 	r.record.addFact("machine", r.observer.machine())
 	page := report.Run{
-		Title: fmt.Sprintf("%d nodes of %s under faults", r.Nodes, r.subject), Seed: r.Seed, Command: r.command(), Length: time.Since(r.began),
-		Facts: r.record.summary(), LeftOut: r.leftOut, Judges: r.judges(), Faults: r.record.faults, Leaders: r.observer.history, Samples: &r.samples,
+		Title:        fmt.Sprintf("%d nodes of %s under faults", r.Nodes, r.subject),
+		Seed:         r.Seed,
+		Command:      r.command(),
+		Length:       time.Since(r.began),
+		Facts:        r.record.summary(),
+		LeftOut:      r.leftOut,
+		Judges:       r.judges(),
+		Faults:       r.record.faults,
+		Leaders:      r.observer.history,
+		Samples:      &r.samples,
 		NeverEntered: unentered,
 	}
 	result := "PASSED"
@@ -191,7 +231,10 @@ func (r *run) conclude(cause error, abandoned bool) (code int, err error) {
 		code, result = exitFailed, "FAILED"
 	case abandoned:
 		code, result = exitInterrupted, "ABANDONED"
-		page.Judges = append(page.Judges, report.Judge{Name: "the run came to its end", Detail: "it was interrupted before all was read back"})
+		page.Judges = append(page.Judges, report.Judge{
+			Name:   "the run came to its end",
+			Detail: "it was interrupted before all was read back",
+		})
 	case cause != nil:
 		code, result = exitBroken, "BROKEN"
 		page.Judges = append(page.Judges, report.Judge{Name: "the run came to its end", Detail: cause.Error()})
@@ -199,27 +242,37 @@ func (r *run) conclude(cause error, abandoned bool) (code int, err error) {
 		code = exitInterrupted
 		result = "INTERRUPTED, and passed until then"
 	}
+
 	keep := code == exitFailed || code == exitBroken
 	if keep {
 		err = r.keepEvidence()
 	}
+
 	closed := errors.Join(r.cluster.Close(), r.standby.close(), r.nameServers.Close(), r.network.Close())
 	if closed != nil {
 		err = errors.Join(err, closed)
 	} else if !keep {
 		err = os.RemoveAll(filepath.Join(r.dir, workDir))
 	}
+
 	text := summarize(page)
 	if r.plant != "" && (code == exitPassed || code == exitFailed) {
 		code, result = r.plantResult(code, page.Judges)
 	}
-	text += fmt.Sprintf("\n%s after %v\nreport:   %s\n", result, page.Length.Round(time.Second), filepath.Join(r.dir, "report.html"))
+
+	text += fmt.Sprintf("\n%s after %v\nreport:   %s\n",
+		result, page.Length.Round(time.Second), filepath.Join(r.dir, "report.html"))
 	if keep {
 		text += fmt.Sprintf("evidence: %s\n", r.dir)
 	}
+
 	text += fmt.Sprintf("repeat:   %s\n", r.command())
 	fmt.Print(text)
-	err = errors.Join(err, writePage(page, filepath.Join(r.dir, "report.html")), os.WriteFile(filepath.Join(r.dir, "result.txt"), []byte(text), 0o644))
+	err = errors.Join(
+		err,
+		writePage(page, filepath.Join(r.dir, "report.html")),
+		os.WriteFile(filepath.Join(r.dir, "result.txt"), []byte(text), 0o644),
+	)
 	if err != nil && code == exitPassed {
 		code = exitBroken
 	}
@@ -235,10 +288,12 @@ func summarize(page report.Run) string {
 	if kinds := page.Kinds(); len(kinds) > 0 {
 		fmt.Fprintf(&b, "\n%s\n%s", gapLegend, report.Markdown(kinds))
 	}
+
 	b.WriteString("\n")
 	for _, f := range page.Facts {
 		fmt.Fprintf(&b, "%-10s %s\n", f.Name, f.Value)
 	}
+
 	for _, what := range page.LeftOut {
 		fmt.Fprintf(&b, "%-10s %s\n", "LEFT OUT", what)
 	}
@@ -266,14 +321,19 @@ func (r *run) keepEvidence() error {
 	members := r.allNodes()
 	var asking sync.WaitGroup
 	for _, n := range members {
-		for suffix, path := range map[string]string{"status.json": "/v1/status", "goroutines.txt": "/debug/pprof/goroutine?debug=2"} {
+		for suffix, path := range map[string]string{
+			"status.json":    "/v1/status",
+			"goroutines.txt": "/debug/pprof/goroutine?debug=2",
+		} {
 			asking.Go(func() {
-				if body, err := n.Get(context.Background(), path); err == nil { // a node that is down has only its log
+				// a node that is down has only its log
+				if body, err := n.Get(context.Background(), path); err == nil {
 					_ = os.WriteFile(strings.TrimSuffix(n.Log(), "log")+suffix, body, 0o644)
 				}
 			})
 		}
 	}
+
 	asking.Wait()
 	cluster.Kill(members...)
 	var errs []error

@@ -26,6 +26,7 @@ func (r *run) rot(ctx context.Context, x *activeFault) (err error) {
 	case schedule.CatalogFile:
 		r.exits.expect(n, x, wipeAndJoin, exitCorrupt)
 	}
+
 	r.exits.recordDamage(n)
 	x.onHealed = append(x.onHealed, r.load.DiskMayBeLost(n.ID))
 	x.detail, err = n.Disk.Rot(fileKinds[x.Variant], text)
@@ -33,6 +34,7 @@ func (r *run) rot(ctx context.Context, x *activeFault) (err error) {
 	if x.noEffect {
 		return nil
 	}
+
 	x.afterStep = func(ctx context.Context) error {
 		if err := r.awaitRepair(ctx, x); err != nil {
 			return err
@@ -59,15 +61,22 @@ func (r *run) awaitRepair(ctx context.Context, x *activeFault) error {
 			wanted[n] = 1
 			continue
 		}
-		err := r.eventually(ctx, judgeHealing, fmt.Sprintf("node %d has metrics", n.ID), func(ctx context.Context) error {
-			passes, err := n.Metric(ctx, scrubPasses)
-			wanted[n] = passes + 2
-			return errors.Join(err, r.restartIfDown(n))
-		})
+
+		err := r.eventually(
+			ctx,
+			judgeHealing,
+			fmt.Sprintf("node %d has metrics", n.ID),
+			func(ctx context.Context) error {
+				passes, err := n.Metric(ctx, scrubPasses)
+				wanted[n] = passes + 2
+				return errors.Join(err, r.restartIfDown(n))
+			},
+		)
 		if err != nil {
 			return err
 		}
 	}
+
 	if err := r.awaitScrubs(ctx, wanted); err != nil {
 		return err
 	}
@@ -86,8 +95,11 @@ func (r *run) damageAll(ctx context.Context, x *activeFault) error {
 		return err
 	}
 	if x.Variant == schedule.Down {
-		cluster.Kill(slices.DeleteFunc(slices.Clone(x.nodes), func(n *cluster.Node) bool { return r.Spare && n.ID == r.Nodes })...)
+		cluster.Kill(slices.DeleteFunc(slices.Clone(x.nodes), func(n *cluster.Node) bool {
+			return r.Spare && n.ID == r.Nodes
+		})...)
 	}
+
 	if err := r.corruptRecords(x); err != nil {
 		return err
 	}
@@ -100,6 +112,7 @@ func (r *run) damageAll(ctx context.Context, x *activeFault) error {
 		if err := r.awaitRepair(ctx, x); err != nil {
 			return err
 		}
+
 		for _, n := range x.nodes {
 			if err := n.Disk.DropCache(); err != nil {
 				return err
@@ -141,17 +154,24 @@ func (r *run) corruptRecords(x *activeFault) error {
 
 // hashBulk returns a node's hash of the large keyspace at its last acknowledged write.
 func (r *run) hashBulk(ctx context.Context, n *cluster.Node) (hash uint32, _ error) {
-	err := r.eventually(ctx, judgeRepair, fmt.Sprintf("node %d hashes the large keyspace", n.ID), func(ctx context.Context) error {
-		return callNode(ctx, n, bulkName, bulkTimeout, func(ctx context.Context, conn *grpc.ClientConn) error {
-			// The hash depends on the last compaction, which a replica has applied once it answers a linearizable read.
-			_, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: bulkKey(0), CountOnly: true})
-			if err != nil {
+	err := r.eventually(
+		ctx,
+		judgeRepair,
+		fmt.Sprintf("node %d hashes the large keyspace", n.ID),
+		func(ctx context.Context) error {
+			return callNode(ctx, n, bulkName, bulkTimeout, func(ctx context.Context, conn *grpc.ClientConn) error {
+				// The hash depends on the last compaction, which a replica has applied once it answers a linearizable read.
+				_, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: bulkKey(0), CountOnly: true})
+				if err != nil {
+					return err
+				}
+				response, err := pb.NewMaintenanceClient(conn).HashKV(ctx, &pb.HashKVRequest{
+					Revision: slices.Max(r.bulk.written),
+				})
+				hash = response.GetHash()
 				return err
-			}
-			response, err := pb.NewMaintenanceClient(conn).HashKV(ctx, &pb.HashKVRequest{Revision: slices.Max(r.bulk.written)})
-			hash = response.GetHash()
-			return err
-		})
-	})
+			})
+		},
+	)
 	return hash, err
 }

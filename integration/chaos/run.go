@@ -98,8 +98,12 @@ type run struct {
 
 func newRun(o options, dir string) *run {
 	return &run{
-		options: o, dir: dir, began: time.Now(), interrupted: make(chan struct{}), logsRead: map[int]int64{},
-		board: judge.NewBoard(filepath.Join(dir, "histories")),
+		options:     o,
+		dir:         dir,
+		began:       time.Now(),
+		interrupted: make(chan struct{}),
+		logsRead:    map[int]int64{},
+		board:       judge.NewBoard(filepath.Join(dir, "histories")),
 	}
 }
 
@@ -141,16 +145,27 @@ func (r *run) setUp(ctx context.Context, isolation network.Isolation) (err error
 	}
 	if why := r.network.LeftOut(); why != "" {
 		r.leaveOut(why, func(k schedule.Kind) bool {
-			return k.Family() == "network" || k == schedule.DeadNameServer || k == schedule.CutSites || k == schedule.SourceCutOff
+			return k.Family() == "network" ||
+				k == schedule.DeadNameServer ||
+				k == schedule.CutSites ||
+				k == schedule.SourceCutOff
 		})
 	}
+
 	if err := r.prepareCoverage(); err != nil {
 		return err
 	}
 	work := filepath.Join(r.dir, workDir)
 	cfg := cluster.Config{
-		Dir: work, LogDir: filepath.Join(r.dir, "logs"), Program: cluster.Program{Path: filepath.Join(work, programFile)},
-		Nodes: r.Nodes, Replication: r.Replication, Network: r.network, Disk: disk.Mount, Seed: r.Seed, Exited: r.exited,
+		Dir:         work,
+		LogDir:      filepath.Join(r.dir, "logs"),
+		Program:     cluster.Program{Path: filepath.Join(work, programFile)},
+		Nodes:       r.Nodes,
+		Replication: r.Replication,
+		Network:     r.network,
+		Disk:        disk.Mount,
+		Seed:        r.Seed,
+		Exited:      r.exited,
 	}
 	trial, err := disk.Mount(filepath.Join(work, "trial"), 0)
 	switch {
@@ -165,6 +180,7 @@ func (r *run) setUp(ctx context.Context, isolation network.Isolation) (err error
 	if err != nil {
 		return err
 	}
+
 	if r.subject == cluster.Etcd {
 		cfg.Program.Version = cluster.Etcd
 	}
@@ -174,15 +190,20 @@ func (r *run) setUp(ctx context.Context, isolation network.Isolation) (err error
 	if r.has(schedule.DeadNameServer) {
 		r.nameServers, err = nameserver.Install(r.network, work)
 		if err != nil {
-			r.leaveOut(err.Error(), func(k schedule.Kind) bool { return k == schedule.DeadNameServer })
+			r.leaveOut(err.Error(), func(k schedule.Kind) bool {
+				return k == schedule.DeadNameServer
+			})
 		} else {
 			cfg.HostName = nameserver.Name
 		}
 	}
+
 	cfg.Env = r.plantedEnv
 	cfg.InitialProgram = cluster.Program{Path: filepath.Join(work, releaseFile), Version: r.from}
 	if _, err := os.Stat(cfg.InitialProgram.Path); err != nil {
-		r.leaveOut("the git history lacks the release; try: git fetch --unshallow", func(k schedule.Kind) bool { return k == schedule.Upgrade })
+		r.leaveOut("the git history lacks the release; try: git fetch --unshallow", func(k schedule.Kind) bool {
+			return k == schedule.Upgrade
+		})
 		cfg.InitialProgram = cfg.Program
 	}
 	r.cluster, err = cluster.New(ctx, cfg)
@@ -204,10 +225,12 @@ func (r *run) drive(ctx context.Context) error {
 	if r.plant == divergingApply {
 		return r.diverge(ctx)
 	}
+
 	r.background.Go(func() { r.observe(ctx) })
 	if err := r.startLoad(ctx); err != nil {
 		return err
 	}
+
 	start, steps := time.Now(), schedule.Plan(r.Config)
 	r.record.planned = len(steps)
 	for _, s := range steps {
@@ -217,7 +240,8 @@ func (r *run) drive(ctx context.Context) error {
 		if err := r.runStep(ctx, s); err != nil {
 			return err
 		}
-		if s.Faults[0].Kind == schedule.Upgrade && r.oldVersion() == "" { // now the cluster takes every workload
+		// now the cluster takes every workload
+		if s.Faults[0].Kind == schedule.Upgrade && r.oldVersion() == "" {
 			if err := r.finishLoad(ctx); err != nil {
 				return err
 			}
@@ -226,6 +250,7 @@ func (r *run) drive(ctx context.Context) error {
 			}
 		}
 	}
+
 	r.waitUntil(ctx, start.Add(r.Time))
 	if err := r.finishLoad(ctx); err != nil {
 		return err
@@ -266,8 +291,15 @@ func (r *run) oldVersion() string {
 func (r *run) startLoad(ctx context.Context) error {
 	r.loads++
 	cfg := load.Config{
-		Nodes: loadNodes(r.cluster), NativeTLS: r.cluster.NativeTLS, EtcdTLS: r.cluster.EtcdTLS, HTTP: r.cluster.HTTP, Etcd: r.cluster.IsEtcd(),
-		Rate: r.rate, Seed: r.Seed + uint64(r.loads)<<32, Dir: filepath.Join(r.dir, "histories", fmt.Sprint("load-", r.loads)), Sample: r.sample,
+		Nodes:     loadNodes(r.cluster),
+		NativeTLS: r.cluster.NativeTLS,
+		EtcdTLS:   r.cluster.EtcdTLS,
+		HTTP:      r.cluster.HTTP,
+		Etcd:      r.cluster.IsEtcd(),
+		Rate:      r.rate,
+		Seed:      r.Seed + uint64(r.loads)<<32,
+		Dir:       filepath.Join(r.dir, "histories", fmt.Sprint("load-", r.loads)),
+		Sample:    r.sample,
 	}
 	switch r.oldVersion() {
 	case "0.1":
@@ -277,17 +309,21 @@ func (r *run) startLoad(ctx context.Context) error {
 			load.Steady, load.SteadyKV, load.Sleepers, load.Rounds, load.KV, load.Leases, load.Locks, load.Epochs,
 		}
 	}
+
 	if r.rate == 0 && r.oldVersion() != "0.1" {
 		cfg.Workloads = []load.Workload{load.Steady}
 	}
 	// These faults act on files and keyspaces, which the churn writer and the tenants supply.
-	needsFiles := slices.ContainsFunc(r.Kinds, func(k schedule.Kind) bool { return k.Family() != "process" && k.Family() != "network" })
+	needsFiles := slices.ContainsFunc(r.Kinds, func(k schedule.Kind) bool {
+		return k.Family() != "process" && k.Family() != "network"
+	})
 	if r.oldVersion() == "" && !r.cluster.IsEtcd() && (r.rate > 0 || needsFiles) {
 		err := errors.Join(r.prepareTenants(ctx), r.startChurn(ctx), r.startBulk(ctx), r.startRecording(ctx))
 		if err != nil {
 			return err
 		}
 	}
+
 	// On a busy machine a request of the set-up can time out. With another seed, the next try meets nothing that is left over.
 	err := retry(ctx, r.healTimeout, func(ctx context.Context) (err error) {
 		cfg.Seed++
@@ -298,6 +334,7 @@ func (r *run) startLoad(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	r.onClose(ctx, r.load.Failed(), func() {
 		r.loadFailed.Store(ctx.Err() == nil)
 		r.fail()
@@ -312,7 +349,13 @@ func (r *run) startLoad(ctx context.Context) error {
 func loadNodes(site *cluster.Cluster) func() []load.Node {
 	return func() []load.Node {
 		return testbed.Map(site.Members(), func(n *cluster.Node) load.Node {
-			return load.Node{ID: n.Host(), Native: n.Peer, Etcd: n.Addr, HTTP: "http://" + n.HTTP, EtcdTLS: site.EtcdTLS}
+			return load.Node{
+				ID:      n.Host(),
+				Native:  n.Peer,
+				Etcd:    n.Addr,
+				HTTP:    "http://" + n.HTTP,
+				EtcdTLS: site.EtcdTLS,
+			}
 		})
 	}
 }
@@ -320,7 +363,12 @@ func loadNodes(site *cluster.Cluster) func() []load.Node {
 // sample takes a request of the load. Only the steady writers measure gaps, because the others pause by themselves. That of the moving
 // tenant measures none either, because its gaps depend on when the driver moves it.
 func (r *run) sample(s load.Sample) {
-	op := report.Op{Start: s.Begin.Sub(r.began), End: s.Begin.Sub(r.began) + s.Latency, Write: s.Write, Failed: s.Outcome != history.OK}
+	op := report.Op{
+		Start:  s.Begin.Sub(r.began),
+		End:    s.Begin.Sub(r.began) + s.Latency,
+		Write:  s.Write,
+		Failed: s.Outcome != history.OK,
+	}
 	if s.Write && (s.Workload == load.Steady || s.Workload == load.SteadyKV) {
 		op.Group = s.Group
 	}
@@ -338,13 +386,16 @@ func (r *run) finishLoad(ctx context.Context) error {
 	r.printf("reading back, and judging the histories")
 	bounded, cancel := context.WithTimeout(ctx, max(finishTimeout, 3*r.healTimeout))
 	defer cancel()
+
 	results := r.load.Finish(bounded)
 	r.load.Close()
 	r.load = nil
 	r.observer.forgetWrites()
-	if ctx.Err() != nil && !r.loadFailed.Load() { // what it could not read back then is no fault of the cluster
+	// what it could not read back then is no fault of the cluster
+	if ctx.Err() != nil && !r.loadFailed.Load() {
 		return ctx.Err()
 	}
+
 	r.results = append(r.results, results...)
 	if slices.ContainsFunc(results, func(v judge.Result) bool { return !v.OK() }) {
 		return errRejected
@@ -355,7 +406,11 @@ func (r *run) finishLoad(ctx context.Context) error {
 // keepViolations keeps what a load has found that is abandoned before its end.
 func (r *run) keepViolations(violations []judge.Violation) {
 	for _, f := range violations {
-		r.results = append(r.results, judge.Result{Judge: f.Judge, Rejected: 1, Violations: []judge.Violation{f}})
+		r.results = append(r.results, judge.Result{
+			Judge:      f.Judge,
+			Rejected:   1,
+			Violations: []judge.Violation{f},
+		})
 	}
 }
 
@@ -364,7 +419,13 @@ func (r *run) eventually(ctx context.Context, name judge.Name, what string, try 
 	return r.eventuallyWithin(ctx, r.healTimeout, name, what, try)
 }
 
-func (r *run) eventuallyWithin(ctx context.Context, limit time.Duration, name judge.Name, what string, try func(context.Context) error) error {
+func (r *run) eventuallyWithin(
+	ctx context.Context,
+	limit time.Duration,
+	name judge.Name,
+	what string,
+	try func(context.Context) error,
+) error {
 	err := retry(ctx, limit, try)
 	switch {
 	case ctx.Err() != nil:

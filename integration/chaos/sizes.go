@@ -37,13 +37,15 @@ var thresholds = [measures]struct {
 	name string
 	list []threshold
 }{
-	keyspaceSize: {"keyspace", []threshold{{32 << 10, "reference snapshots"}, {1 << 20, "reading them in pieces"}}}, // mvcc
+	// mvcc
+	keyspaceSize: {"keyspace", []threshold{{32 << 10, "reference snapshots"}, {1 << 20, "reading them in pieces"}}},
 	fileSize:     {"file of a keyspace", []threshold{{nodeMemory / 256, "scrubs, sweeps and rewrites in slices"}}},
 	revisionSize: {"revision", []threshold{ // mvcc, server/keyspaces
 		{nodeMemory / 256, "a flush by size"}, {1 << 20, "watches in slices"}, {nodeMemory / 32, "a large batch"},
 	}},
 	manyKeysSize: {"set of keys read and deleted", []threshold{{4096 * longKeyBytes, "deletion in slices"}, {nodeMemory / 16, "the cache"}}},
-	snapshotSize: {"snapshot on a disk", []threshold{{4 << 20, "a transfer's window and syncs"}, {16 << 20, "its recheck"}}}, // snapshotstream
+	// snapshotstream
+	snapshotSize: {"snapshot on a disk", []threshold{{4 << 20, "a transfer's window and syncs"}, {16 << 20, "its recheck"}}},
 	logSize:      {"file of the log", nil},
 	baseSize: {"base in the backup", []threshold{ // server/backup
 		{256 << 10, "an object of its own"}, {4 << 20, "streaming and renewal by size"}, {16 << 20, "a whole pack"},
@@ -76,6 +78,7 @@ func (s *sizes) lines() (lines []string) {
 	if s.largest[keyspaceSize] == 0 { // as with etcd
 		return nil
 	}
+
 	for m, row := range thresholds {
 		parts := []string{row.name + ": " + mib(s.largest[m])}
 		for _, t := range row.list {

@@ -75,7 +75,8 @@ func (r *run) allNodes() []*cluster.Node {
 
 // startStandby starts the other site and the moving tenant, if the run has faults for them and no member runs a released version.
 func (r *run) startStandby(ctx context.Context) (err error) {
-	if r.oldVersion() != "" || !slices.ContainsFunc(r.Kinds, func(k schedule.Kind) bool { return k.Family() == "standby" }) {
+	if r.oldVersion() != "" ||
+		!slices.ContainsFunc(r.Kinds, func(k schedule.Kind) bool { return k.Family() == "standby" }) {
 		return nil
 	}
 	if r.cluster.InitialProgram != r.cluster.Program { // links need it
@@ -83,18 +84,30 @@ func (r *run) startStandby(ctx context.Context) (err error) {
 			return err
 		}
 	}
+
 	dir := filepath.Join(r.cluster.Dir, "other-site")
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		return err
 	}
+
 	r.standby.site, err = cluster.New(ctx, cluster.Config{
-		Dir: dir, LogDir: filepath.Join(r.cluster.LogDir, "other-site"), Site: 1, Nodes: 1, Replication: 1,
-		Program: r.cluster.Program, InitialProgram: r.cluster.Program, Env: r.cluster.Env, Network: r.network, Disk: r.cluster.Disk,
-		Seed: r.Seed + 1, Exited: r.exited,
+		Dir:            dir,
+		LogDir:         filepath.Join(r.cluster.LogDir, "other-site"),
+		Site:           1,
+		Nodes:          1,
+		Replication:    1,
+		Program:        r.cluster.Program,
+		InitialProgram: r.cluster.Program,
+		Env:            r.cluster.Env,
+		Network:        r.network,
+		Disk:           r.cluster.Disk,
+		Seed:           r.Seed + 1,
+		Exited:         r.exited,
 	})
 	if err != nil {
 		return err
 	}
+
 	if err := cluster.Start(r.standby.site.Members()...); err != nil {
 		return err
 	}
@@ -108,12 +121,20 @@ func (r *run) startStandby(ctx context.Context) (err error) {
 
 // newMovingTenant creates a keyspace at source and starts its clients. Nothing follows it yet.
 func (r *run) newMovingTenant(
-	ctx context.Context, name string, source, standby *cluster.Cluster, start func(string, func() []load.Node) *load.Tenant,
+	ctx context.Context,
+	name string,
+	source, standby *cluster.Cluster,
+	start func(string, func() []load.Node) *load.Tenant,
 ) (_ *movingTenant, err error) {
 	if err := r.retryCommandAt(ctx, source, "keyspace", "create", name); err != nil {
 		return nil, err
 	}
-	t := &movingTenant{name: name, source: source, standby: standby, credentials: map[*cluster.Cluster]string{}}
+	t := &movingTenant{
+		name:        name,
+		source:      source,
+		standby:     standby,
+		credentials: map[*cluster.Cluster]string{},
+	}
 	for _, site := range []*cluster.Cluster{source, standby} {
 		t.credentials[site], err = site.Credentials(ctx, name)
 		if err != nil {
@@ -140,11 +161,24 @@ func (t *movingTenant) tryFollow(ctx context.Context, forward bool) error {
 	if !forward {
 		t.clients.MoveTo(loadNodes(t.source))
 	}
-	err := t.standby.Command(ctx, t.standby.Members(), "keyspace", "follow", t.name, "--from", from, "--credentials", t.credentials[t.source],
-		fmt.Sprint("--forward=", forward), "--yes")
+
+	err := t.standby.Command(
+		ctx,
+		t.standby.Members(),
+		"keyspace",
+		"follow",
+		t.name,
+		"--from",
+		from,
+		"--credentials",
+		t.credentials[t.source],
+		fmt.Sprint("--forward=", forward),
+		"--yes",
+	)
 	if err != nil {
 		return err
 	}
+
 	t.from, t.forward = from, forward
 	if forward {
 		t.clients.MoveTo(loadNodes(t.standby))
@@ -153,10 +187,17 @@ func (t *movingTenant) tryFollow(ctx context.Context, forward bool) error {
 }
 
 // callSite makes one try at a member of a site. The members take turns.
-func (r *run) callSite(ctx context.Context, site *cluster.Cluster, name string, call func(context.Context, pb.KVClient) error) error {
+func (r *run) callSite(
+	ctx context.Context,
+	site *cluster.Cluster,
+	name string,
+	call func(context.Context, pb.KVClient) error,
+) error {
 	members := site.Members()
 	return callNode(ctx, members[int(r.standby.turns.Add(1))%len(members)], name, 3*time.Second,
-		func(ctx context.Context, conn *grpc.ClientConn) error { return call(ctx, pb.NewKVClient(conn)) })
+		func(ctx context.Context, conn *grpc.ClientConn) error {
+			return call(ctx, pb.NewKVClient(conn))
+		})
 }
 
 // tryWrite deletes a key that does not exist. That is a write like any other, but makes no revision that the clients' judges would miss.
@@ -184,13 +225,18 @@ func (r *run) tryRefusal(ctx context.Context, site *cluster.Cluster, name string
 
 // checkRefusal judges a side that must not take a single write. role names that side.
 func (r *run) checkRefusal(ctx context.Context, site *cluster.Cluster, name, role string) error {
-	return r.eventually(ctx, judgeOneWriter, fmt.Sprintf("%s of %s refuses writes", role, name), func(ctx context.Context) error {
-		err := r.tryRefusal(ctx, site, name)
-		if errors.Is(err, errWritable) {
-			r.board.Reject(judgeOneWriter, "%s of %s has taken a write", role, name)
-		}
-		return errors.Join(err, r.restartDue())
-	})
+	return r.eventually(
+		ctx,
+		judgeOneWriter,
+		fmt.Sprintf("%s of %s refuses writes", role, name),
+		func(ctx context.Context) error {
+			err := r.tryRefusal(ctx, site, name)
+			if errors.Is(err, errWritable) {
+				r.board.Reject(judgeOneWriter, "%s of %s has taken a write", role, name)
+			}
+			return errors.Join(err, r.restartDue())
+		},
+	)
 }
 
 // checkStandby judges the standby of the moving tenant while no fault is in force. It must catch up by itself, be equal to the source,
@@ -200,6 +246,7 @@ func (r *run) checkStandby(ctx context.Context) error {
 	if t == nil {
 		return nil
 	}
+
 	err := r.eventually(ctx, judgeStandby, "the standby of "+t.name+" is current", func(ctx context.Context) error {
 		for _, n := range r.allNodes() { // a node may have found its damage only now
 			if err := r.restartIfDown(n); err != nil {
@@ -209,6 +256,7 @@ func (r *run) checkStandby(ctx context.Context) error {
 		if err := t.tryFollow(ctx, t.forward); err != nil {
 			return err
 		}
+
 		if _, err := r.compareKeys(ctx, t); err != nil {
 			return err
 		}
@@ -242,14 +290,17 @@ func (r *run) compareKeys(ctx context.Context, t *movingTenant) (revision int64,
 	if err != nil {
 		return 0, fmt.Errorf("the source: %w", err)
 	}
+
 	copied, err := all(t.standby, &pb.RangeRequest{Serializable: true})
 	if err != nil {
 		return 0, fmt.Errorf("the standby: %w", err)
 	}
+
 	revision = copied.Header.Revision
 	if revision < source.Header.Revision {
 		return 0, fmt.Errorf("the standby has revision %d of %d", revision, source.Header.Revision)
 	}
+
 	source, err = all(t.source, &pb.RangeRequest{Revision: revision})
 	if err != nil {
 		return 0, fmt.Errorf("the source, at the standby's revision %d: %w", revision, err)
@@ -288,25 +339,31 @@ func (r *run) linkOf(ctx context.Context, t *movingTenant) (*protocol.KeyspaceLi
 // discardCopies deletes at both sites the keyspaces whose names begin with prefix, and counts those that a new copy has replaced.
 func (r *run) discardCopies(ctx context.Context, t *movingTenant, prefix string) error {
 	for _, site := range []*cluster.Cluster{t.standby, t.source} {
-		err := r.eventually(ctx, judgeHealing, "the keyspaces "+prefix+"* are deleted", func(ctx context.Context) error {
-			status, err := r.survey(ctx, site.Members())
-			if err != nil {
-				return errors.Join(err, r.restartDue())
-			}
-			for _, k := range status.Keyspaces {
-				if !strings.HasPrefix(k.Name, prefix) {
-					continue
-				}
-				err := site.Command(ctx, site.Members(), "keyspace", "delete", k.Name, "--yes")
+		err := r.eventually(
+			ctx,
+			judgeHealing,
+			"the keyspaces "+prefix+"* are deleted",
+			func(ctx context.Context) error {
+				status, err := r.survey(ctx, site.Members())
 				if err != nil {
 					return errors.Join(err, r.restartDue())
 				}
-				if k.Name != t.name {
-					r.standby.replaced.Add(1)
+
+				for _, k := range status.Keyspaces {
+					if !strings.HasPrefix(k.Name, prefix) {
+						continue
+					}
+					err := site.Command(ctx, site.Members(), "keyspace", "delete", k.Name, "--yes")
+					if err != nil {
+						return errors.Join(err, r.restartDue())
+					}
+					if k.Name != t.name {
+						r.standby.replaced.Add(1)
+					}
 				}
-			}
-			return nil
-		})
+				return nil
+			},
+		)
 		if err != nil {
 			return err
 		}

@@ -37,36 +37,68 @@ type activeFault struct {
 
 // injectors has for each kind the method that injects it, holds it and ends it. One that returns an error ends the run.
 var injectors = map[schedule.Kind]func(*run, context.Context, *activeFault) error{
-	schedule.Kill: (*run).kill, schedule.KillMajority: (*run).kill, schedule.KillAll: (*run).kill,
-	schedule.Pause: (*run).pause, schedule.PauseCut: (*run).pauseCut, schedule.Upgrade: (*run).upgrade,
+	schedule.Kill:         (*run).kill,
+	schedule.KillMajority: (*run).kill,
+	schedule.KillAll:      (*run).kill,
+	schedule.Pause:        (*run).pause,
+	schedule.PauseCut:     (*run).pauseCut,
+	schedule.Upgrade:      (*run).upgrade,
 
-	schedule.Partition: (*run).injectNetworkFault, schedule.OneWay: (*run).injectNetworkFault,
-	schedule.Bridge: (*run).injectNetworkFault, schedule.Flap: (*run).injectNetworkFault,
-	schedule.Loss: (*run).injectNetworkFault, schedule.Delay: (*run).injectNetworkFault,
-	schedule.Duplicate: (*run).injectNetworkFault, schedule.SmallMTU: (*run).injectNetworkFault,
+	schedule.Partition: (*run).injectNetworkFault,
+	schedule.OneWay:    (*run).injectNetworkFault,
+	schedule.Bridge:    (*run).injectNetworkFault,
+	schedule.Flap:      (*run).injectNetworkFault,
+	schedule.Loss:      (*run).injectNetworkFault,
+	schedule.Delay:     (*run).injectNetworkFault,
+	schedule.Duplicate: (*run).injectNetworkFault,
+	schedule.SmallMTU:  (*run).injectNetworkFault,
 
-	schedule.PowerCut: (*run).cutPower, schedule.PowerCutAll: (*run).cutPower,
-	schedule.SlowDisk: (*run).slowDisk, schedule.HungDisk: (*run).hangDisk, schedule.FullDisk: (*run).fillDisk, schedule.EIO: (*run).failDisk,
-	schedule.FlipBit: (*run).damage, schedule.CutFile: (*run).damage,
-	schedule.SlowSyncs: (*run).catchUp, schedule.Rot: (*run).rot, schedule.DamageAll: (*run).damageAll,
+	schedule.PowerCut:    (*run).cutPower,
+	schedule.PowerCutAll: (*run).cutPower,
+	schedule.SlowDisk:    (*run).slowDisk,
+	schedule.HungDisk:    (*run).hangDisk,
+	schedule.FullDisk:    (*run).fillDisk,
+	schedule.EIO:         (*run).failDisk,
+	schedule.FlipBit:     (*run).damage,
+	schedule.CutFile:     (*run).damage,
+	schedule.SlowSyncs:   (*run).catchUp,
+	schedule.Rot:         (*run).rot,
+	schedule.DamageAll:   (*run).damageAll,
 
-	schedule.CrashJournal: (*run).crash, schedule.CrashFlush: (*run).crash, schedule.CrashSweep: (*run).crash,
-	schedule.CrashRewrite: (*run).crash, schedule.CrashImport: (*run).crash,
+	schedule.CrashJournal: (*run).crash,
+	schedule.CrashFlush:   (*run).crash,
+	schedule.CrashSweep:   (*run).crash,
+	schedule.CrashRewrite: (*run).crash,
+	schedule.CrashImport:  (*run).crash,
 
-	schedule.ClockJump: (*run).jumpClock, schedule.ClockDrift: (*run).driftClock,
+	schedule.ClockJump:  (*run).jumpClock,
+	schedule.ClockDrift: (*run).driftClock,
 
-	schedule.Join: (*run).join, schedule.Drain: (*run).drain, schedule.Leave: (*run).leave, schedule.LoseDisk: (*run).loseDisk,
+	schedule.Join:     (*run).join,
+	schedule.Drain:    (*run).drain,
+	schedule.Leave:    (*run).leave,
+	schedule.LoseDisk: (*run).loseDisk,
 
-	schedule.KillZone: (*run).killZone, schedule.DeadNode: (*run).killForLong,
+	schedule.KillZone: (*run).killZone,
+	schedule.DeadNode: (*run).killForLong,
 
-	schedule.CatalogDown: (*run).takeCatalogDown, schedule.DeadNameServer: (*run).silenceNameServers,
-	schedule.CrashLoop: (*run).crashInLoop, schedule.ColdLogins: (*run).restartUnderLogins,
+	schedule.CatalogDown:    (*run).takeCatalogDown,
+	schedule.DeadNameServer: (*run).silenceNameServers,
+	schedule.CrashLoop:      (*run).crashInLoop,
+	schedule.ColdLogins:     (*run).restartUnderLogins,
 
-	schedule.CreateKeyspace: (*run).createTenant, schedule.DeleteKeyspace: (*run).deleteTenant, schedule.ImportKeyspace: (*run).importTenant,
-	schedule.BucketDown: (*run).takeBucketAway, schedule.BucketLoses: (*run).loseObjects, schedule.LargeWrite: (*run).writeLarge,
+	schedule.CreateKeyspace: (*run).createTenant,
+	schedule.DeleteKeyspace: (*run).deleteTenant,
+	schedule.ImportKeyspace: (*run).importTenant,
+	schedule.BucketDown:     (*run).takeBucketAway,
+	schedule.BucketLoses:    (*run).loseObjects,
+	schedule.LargeWrite:     (*run).writeLarge,
 
-	schedule.Switch: (*run).switchPlanned, schedule.CrashSwitch: (*run).crashInSwitch,
-	schedule.SourceKilled: (*run).loseSource, schedule.SourceCutOff: (*run).loseSource, schedule.CutSites: (*run).cutSites,
+	schedule.Switch:       (*run).switchPlanned,
+	schedule.CrashSwitch:  (*run).crashInSwitch,
+	schedule.SourceKilled: (*run).loseSource,
+	schedule.SourceCutOff: (*run).loseSource,
+	schedule.CutSites:     (*run).cutSites,
 }
 
 // runStep does one step, and returns when the cluster has healed from it.
@@ -76,6 +108,7 @@ func (r *run) runStep(ctx context.Context, s schedule.Step) error {
 	if err != nil {
 		return err
 	}
+
 	wake := func() {}
 	if s.Asleep {
 		wake = r.idleUntilAsleep(ctx, time.Duration(rng.IntN(5000))*time.Millisecond)
@@ -85,23 +118,33 @@ func (r *run) runStep(ctx context.Context, s schedule.Step) error {
 		r.setSyncTime(slowSync)
 		defer r.setSyncTime(0)
 	}
+
 	ranked := r.rank(s, rng)
 	var active []*activeFault
 	faults, faultsCtx := errgroup.WithContext(ctx)
 	for _, f := range s.Faults {
-		x := &activeFault{Fault: f, rand: rand.New(rand.NewPCG(f.Seed, 0)), awaitReport: s.AwaitReport, tenants: moving}
+		x := &activeFault{
+			Fault:       f,
+			rand:        rand.New(rand.NewPCG(f.Seed, 0)),
+			awaitReport: s.AwaitReport,
+			tenants:     moving,
+		}
 		for _, rank := range f.Ranks {
 			x.nodes = append(x.nodes, ranked[rank])
 		}
-		x.others = slices.DeleteFunc(slices.Clone(ranked), func(n *cluster.Node) bool { return slices.Contains(x.nodes, n) })
+		x.others = slices.DeleteFunc(slices.Clone(ranked), func(n *cluster.Node) bool {
+			return slices.Contains(x.nodes, n)
+		})
 		active = append(active, x)
 		faults.Go(func() error { return r.inject(faultsCtx, x) })
 	}
+
 	err = faults.Wait()
 	wake()
 	if err != nil {
 		return err
 	}
+
 	ended := time.Now()
 	for _, x := range active {
 		if x.afterStep != nil {
@@ -110,6 +153,7 @@ func (r *run) runStep(ctx context.Context, s schedule.Step) error {
 			}
 		}
 	}
+
 	if err := r.awaitHealing(ctx); err != nil {
 		return err
 	}
@@ -118,6 +162,7 @@ func (r *run) runStep(ctx context.Context, s schedule.Step) error {
 			f()
 		}
 	}
+
 	r.exits.forget()
 	r.record.healed(time.Since(ended))
 	r.logf("healed after %.1f s", time.Since(ended).Seconds())
@@ -134,6 +179,7 @@ func (r *run) rank(s schedule.Step, rng *rand.Rand) []*cluster.Node {
 		i := slices.IndexFunc(nodes, func(n *cluster.Node) bool { return n.ID == r.Nodes })
 		nodes[i], nodes[killable] = nodes[killable], nodes[i]
 	}
+
 	prefer := func(among int, wanted func(*cluster.Node) bool) {
 		if i := slices.IndexFunc(nodes[:among], wanted); i >= 0 {
 			nodes[0], nodes[i] = nodes[i], nodes[0]
@@ -144,12 +190,18 @@ func (r *run) rank(s schedule.Step, rng *rand.Rand) []*cluster.Node {
 		prefer(len(nodes), func(n *cluster.Node) bool { return n.Version() != "" })
 	case first == schedule.CrashFlush, first == schedule.CrashSweep, first == schedule.CrashRewrite:
 		prefer(killable, func(n *cluster.Node) bool { return r.observer.votes(n.ID, churnName) })
-		prefer(killable, func(n *cluster.Node) bool { return s.AtLeader && r.observer.leader(churnName) == n.ID })
+		prefer(killable, func(n *cluster.Node) bool {
+			return s.AtLeader && r.observer.leader(churnName) == n.ID
+		})
 	case first == schedule.SlowSyncs, first == schedule.Rot:
 		prefer(killable, func(n *cluster.Node) bool { return r.observer.votes(n.ID, bulkName) })
-		prefer(killable, func(n *cluster.Node) bool { return s.AtLeader && r.observer.leader(bulkName) == n.ID })
+		prefer(killable, func(n *cluster.Node) bool {
+			return s.AtLeader && r.observer.leader(bulkName) == n.ID
+		})
 	case first.Switches() && s.AtLeader:
-		prefer(killable, func(n *cluster.Node) bool { return r.observer.leader(movingName) == n.ID })
+		prefer(killable, func(n *cluster.Node) bool {
+			return r.observer.leader(movingName) == n.ID
+		})
 	case s.AtLeader:
 		groups := r.observer.targetGroups()
 		if r.Alone && len(groups) > 1 { // the last is the catalog's, whose gaps are not measured
@@ -172,6 +224,7 @@ func (r *run) inject(ctx context.Context, x *activeFault) error {
 	if len(ids) > 0 {
 		line += " at " + strings.Trim(fmt.Sprint(ids), "[]")
 	}
+
 	r.printf("%s", line)
 	start := time.Since(r.began)
 	err := injectors[x.Kind](r, ctx, x)
@@ -217,6 +270,7 @@ func (r *run) idleUntilAsleep(ctx context.Context, quiet time.Duration) (wake fu
 	} else {
 		r.printf("the groups sleep")
 	}
+
 	r.record.count(schedule.Sleep, err != nil)
 	waiting, stop := context.WithTimeout(ctx, quiet)
 	resumed := make(chan struct{})

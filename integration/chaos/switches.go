@@ -42,16 +42,25 @@ func (r *run) prepareSwitch(ctx context.Context, f schedule.Fault, rng *rand.Ran
 		return nil, nil
 	}
 	steady := r.standby.tenant
-	tenants, forward := []*movingTenant{steady}, f.Variant == schedule.Forwarded || f.Kind == schedule.CrashSwitch && rng.IntN(2) == 0
+	tenants, forward := []*movingTenant{steady}, f.Variant == schedule.Forwarded ||
+		f.Kind == schedule.CrashSwitch && rng.IntN(2) == 0
 	if f.Kind == schedule.Switch || f.Kind == schedule.CrashSwitch {
 		// The suffix keeps the name from being a prefix of another.
-		round, err := r.newMovingTenant(ctx, r.tenants.newName()+"-round", steady.source, steady.standby, r.load.StartRoundTenant)
+		round, err := r.newMovingTenant(
+			ctx,
+			r.tenants.newName()+"-round",
+			steady.source,
+			steady.standby,
+			r.load.StartRoundTenant,
+		)
 		if err != nil {
 			return nil, err
 		}
 		tenants = append(tenants, round)
 	}
-	return tenants, each(ctx, tenants, func(ctx context.Context, t *movingTenant) error { return r.follow(ctx, t, forward) })
+	return tenants, each(ctx, tenants, func(ctx context.Context, t *movingTenant) error {
+		return r.follow(ctx, t, forward)
+	})
 }
 
 // switchPlanned moves the tenants there, back and there again. The clients' judges allow for no loss.
@@ -59,18 +68,29 @@ func (r *run) switchPlanned(ctx context.Context, x *activeFault) error {
 	steady, round := x.tenants[0], x.tenants[1]
 	x.afterStep = func(ctx context.Context) error {
 		judged := round.clients.EndRound()
-		err := r.eventuallyWithin(ctx, r.healTimeout+time.Minute, judgeSwitches, round.name+" is read back and judged", func(context.Context) error {
-			select {
-			case <-judged:
-				return nil
-			default:
-				return errors.Join(errors.New("that goes on"), r.restartDue())
-			}
-		})
-		if err != nil || len(r.load.Violations()) > 0 { // after a violation the keyspaces are evidence
+		err := r.eventuallyWithin(
+			ctx,
+			r.healTimeout+time.Minute,
+			judgeSwitches,
+			round.name+" is read back and judged",
+			func(context.Context) error {
+				select {
+				case <-judged:
+					return nil
+				default:
+					return errors.Join(errors.New("that goes on"), r.restartDue())
+				}
+			},
+		)
+		// after a violation the keyspaces are evidence
+		if err != nil || len(r.load.Violations()) > 0 {
 			return err
 		}
-		return errors.Join(r.discardCopies(ctx, round, round.name), r.discardCopies(ctx, steady, steady.name+"-replaced-"))
+
+		return errors.Join(
+			r.discardCopies(ctx, round, round.name),
+			r.discardCopies(ctx, steady, steady.name+"-replaced-"),
+		)
 	}
 	moving, ctx := errgroup.WithContext(ctx)
 	for i, t := range x.tenants {
@@ -93,6 +113,7 @@ func (r *run) movePlanned(ctx context.Context, t *movingTenant, rng *rand.Rand) 
 	if t.forward {
 		flags = []string{"--quiet-period", quietPeriod}
 	}
+
 	var result switchResult
 	err := r.eventually(ctx, judgeSwitches, "a planned switch of "+t.name, func(ctx context.Context) (err error) {
 		result, err = r.trySwitch(ctx, t, flags...)
@@ -104,6 +125,7 @@ func (r *run) movePlanned(ctx context.Context, t *movingTenant, rng *rand.Rand) 
 	if err != nil {
 		return err
 	}
+
 	t.clients.MoveTo(loadNodes(t.standby))
 	if err := r.checkRefusal(ctx, t.source, t.name, "the fenced source"); err != nil {
 		return err
@@ -116,7 +138,11 @@ func (r *run) trySwitch(ctx context.Context, t *movingTenant, flags ...string) (
 	if err := r.restartDue(); err != nil {
 		return result, err
 	}
-	out, err := t.standby.Output(ctx, t.standby.Members(), append([]string{"keyspace", "switch", t.name, "--yes"}, flags...)...)
+	out, err := t.standby.Output(
+		ctx,
+		t.standby.Members(),
+		append([]string{"keyspace", "switch", t.name, "--yes"}, flags...)...,
+	)
 	if err == nil {
 		err = json.Unmarshal([]byte(out), &result)
 		if err == nil && !result.Switched {
@@ -137,17 +163,22 @@ func (r *run) trySwitch(ctx context.Context, t *movingTenant, flags ...string) (
 // or the switch turns out to be committed. It also brings the link's URLs up to date for the next try.
 func (r *run) checkFailedSwitch(ctx context.Context, t *movingTenant) error {
 	var refusal error
-	err := r.eventually(ctx, judgeSwitches, "after a failed switch, a side of "+t.name+" takes writes", func(ctx context.Context) error {
-		refusal = r.tryWrite(ctx, t.source, t.name)
-		if refusal == nil {
-			return nil
-		}
-		link, err := r.linkOf(ctx, t)
-		if err == nil && link.State != "switched" {
-			err = fmt.Errorf("the link is %+v, and the source says: %w", *link, refusal)
-		}
-		return errors.Join(err, r.restartDue())
-	})
+	err := r.eventually(
+		ctx,
+		judgeSwitches,
+		"after a failed switch, a side of "+t.name+" takes writes",
+		func(ctx context.Context) error {
+			refusal = r.tryWrite(ctx, t.source, t.name)
+			if refusal == nil {
+				return nil
+			}
+			link, err := r.linkOf(ctx, t)
+			if err == nil && link.State != "switched" {
+				err = fmt.Errorf("the link is %+v, and the source says: %w", *link, refusal)
+			}
+			return errors.Join(err, r.restartDue())
+		},
+	)
 	if err != nil || refusal != nil {
 		return err
 	}
@@ -160,6 +191,7 @@ func (r *run) crashInSwitch(ctx context.Context, x *activeFault) error {
 	if len(crash.nodes) == 0 {
 		crash.nodes = r.standby.site.Members()
 	}
+
 	both, ctx := errgroup.WithContext(ctx)
 	both.Go(func() error {
 		defer crash.ended.Store(true)
@@ -180,17 +212,24 @@ func (r *run) crashInSwitch(ctx context.Context, x *activeFault) error {
 func (r *run) loseSource(ctx context.Context, x *activeFault) error {
 	t := x.tenants[0]
 	var copied int64
-	err := r.eventually(ctx, judgeStandby, "the standby of "+t.name+" is current", func(ctx context.Context) (err error) {
-		copied, err = r.compareKeys(ctx, t)
-		return errors.Join(err, r.restartDue())
-	})
+	err := r.eventually(
+		ctx,
+		judgeStandby,
+		"the standby of "+t.name+" is current",
+		func(ctx context.Context) (err error) {
+			copied, err = r.compareKeys(ctx, t)
+			return errors.Join(err, r.restartDue())
+		},
+	)
 	if err != nil {
 		return err
 	}
+
 	lost := x.nodes
 	if len(lost) == 0 {
 		lost = t.source.Members()
 	}
+
 	end := func() error { return cluster.Start(lost...) }
 	if x.Kind == schedule.SourceKilled {
 		cluster.Kill(lost...)
@@ -200,40 +239,64 @@ func (r *run) loseSource(ctx context.Context, x *activeFault) error {
 			return err
 		}
 	}
+
 	var result switchResult
-	err = r.eventually(ctx, judgeSwitches, "a switch of "+t.name+" without its source", func(ctx context.Context) (err error) {
-		result, err = r.trySwitch(ctx, t, "--source-lost")
-		return err
-	})
+	err = r.eventually(
+		ctx,
+		judgeSwitches,
+		"a switch of "+t.name+" without its source",
+		func(ctx context.Context) (err error) {
+			result, err = r.trySwitch(ctx, t, "--source-lost")
+			return err
+		},
+	)
 	if err != nil {
 		return err
 	}
+
 	x.detail = fmt.Sprintf("at revision %d", result.Final)
 	if result.Final < copied {
-		r.board.Reject(judge.NothingLost, "the standby of %s had revision %d, and gives up all after %d", t.name, copied, result.Final)
+		r.board.Reject(judge.NothingLost, "the standby of %s had revision %d, and gives up all after %d",
+			t.name, copied, result.Final)
 		return errRejected
 	}
 	if !t.forward { // a forwarded write is acknowledged only once the standby has it
 		t.clients.Lose(result.Final, result.Revision)
 	}
+
 	t.clients.MoveTo(loadNodes(t.standby))
 	if err := errors.Join(r.holdFault(ctx, x), end()); err != nil {
 		return err
 	}
-	err = r.eventually(ctx, judgeOneWriter, "the source of "+t.name+" is fenced after its return", func(ctx context.Context) error {
-		return errors.Join(r.tryRefusal(ctx, t.source, t.name), r.restartDue())
-	})
+
+	err = r.eventually(
+		ctx,
+		judgeOneWriter,
+		"the source of "+t.name+" is fenced after its return",
+		func(ctx context.Context) error {
+			return errors.Join(r.tryRefusal(ctx, t.source, t.name), r.restartDue())
+		},
+	)
 	if err != nil {
 		return err
 	}
+
 	r.standby.forced.Add(1)
-	x.afterStep = func(ctx context.Context) error { return r.discardCopies(ctx, t, t.name+"-replaced-") }
+	x.afterStep = func(ctx context.Context) error {
+		return r.discardCopies(ctx, t, t.name+"-replaced-")
+	}
 	return r.turnAround(ctx, t, result, x.rand, "--force")
 }
 
 // turnAround waits until the clients write at the side that has taken over, and makes the fenced source its standby. Half the time that
 // happens in place, and otherwise the link is finished and the old keyspace deleted first.
-func (r *run) turnAround(ctx context.Context, t *movingTenant, result switchResult, rng *rand.Rand, finishFlags ...string) error {
+func (r *run) turnAround(
+	ctx context.Context,
+	t *movingTenant,
+	result switchResult,
+	rng *rand.Rand,
+	finishFlags ...string,
+) error {
 	t.source, t.standby, t.from, t.forward = t.standby, t.source, "", false
 	if err := r.awaitClientWrite(ctx, t, result.Revision); err != nil {
 		return err
@@ -255,15 +318,26 @@ func (r *run) turnAround(ctx context.Context, t *movingTenant, result switchResu
 
 // awaitClientWrite waits until the source has a revision above the given one. So no switch passes with clients that do nothing.
 func (r *run) awaitClientWrite(ctx context.Context, t *movingTenant, after int64) error {
-	return r.eventually(ctx, judgeSwitches, "the clients of "+t.name+" write after a switch", func(ctx context.Context) error {
-		return errors.Join(r.restartDue(), r.callSite(ctx, t.source, t.name, func(ctx context.Context, kv pb.KVClient) error {
-			response, err := kv.Range(ctx, &pb.RangeRequest{Key: []byte("absent")})
-			if err == nil && response.Header.Revision <= after {
-				err = fmt.Errorf("it is at revision %d, and has switched at %d", response.Header.Revision, after)
-			}
-			return err
-		}))
-	})
+	return r.eventually(
+		ctx,
+		judgeSwitches,
+		"the clients of "+t.name+" write after a switch",
+		func(ctx context.Context) error {
+			return errors.Join(r.restartDue(), r.callSite(
+				ctx,
+				t.source,
+				t.name,
+				func(ctx context.Context, kv pb.KVClient) error {
+					response, err := kv.Range(ctx, &pb.RangeRequest{Key: []byte("absent")})
+					if err == nil && response.Header.Revision <= after {
+						err = fmt.Errorf("it is at revision %d, and has switched at %d",
+							response.Header.Revision, after)
+					}
+					return err
+				},
+			))
+		},
+	)
 }
 
 // checkSwitchCount judges that the run has made enough switches for its length.
@@ -273,7 +347,8 @@ func (r *run) checkSwitchCount() error {
 	}
 	took := time.Since(r.standby.began)
 	if made, due := r.standby.planned.Load()+r.standby.forced.Load(), int64(took/switchInterval); made < due {
-		r.board.Reject(judge.RealLoad, "%d switches were made in %v, and %d were due", made, took.Round(time.Second), due)
+		r.board.Reject(judge.RealLoad, "%d switches were made in %v, and %d were due",
+			made, took.Round(time.Second), due)
 		return errRejected
 	}
 	return nil

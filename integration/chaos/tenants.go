@@ -105,7 +105,9 @@ func (r *run) fill(ctx context.Context, name string) error {
 	var fill pb.TxnRequest
 	for i := range tenantKeys {
 		key, value := tenantPair(i)
-		fill.Success = append(fill.Success, &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: key, Value: value}}})
+		fill.Success = append(fill.Success, &pb.RequestOp{
+			Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: key, Value: value}},
+		})
 	}
 	err := r.callKeyspace(ctx, name, func(ctx context.Context, kv pb.KVClient) error {
 		_, err := kv.Txn(ctx, &fill)
@@ -125,17 +127,31 @@ func (r *run) callKeyspace(ctx context.Context, name string, call func(context.C
 			return err
 		}
 		turn++
-		return r.callAt(ctx, turn, name, func(ctx context.Context, conn *grpc.ClientConn) error { return call(ctx, pb.NewKVClient(conn)) })
+		return r.callAt(ctx, turn, name, func(ctx context.Context, conn *grpc.ClientConn) error {
+			return call(ctx, pb.NewKVClient(conn))
+		})
 	})
 }
 
 // callAt makes one try at the member whose turn it is.
-func (r *run) callAt(ctx context.Context, turn int, name string, call func(context.Context, *grpc.ClientConn) error) error {
+func (r *run) callAt(
+	ctx context.Context,
+	turn int,
+	name string,
+	call func(context.Context, *grpc.ClientConn) error,
+) error {
 	members := r.cluster.Members()
-	return callNode(ctx, members[turn%len(members)], name, 3*time.Second, call) // the node may be paused
+	// the node may be paused
+	return callNode(ctx, members[turn%len(members)], name, 3*time.Second, call)
 }
 
-func callNode(ctx context.Context, n *cluster.Node, name string, limit time.Duration, call func(context.Context, *grpc.ClientConn) error) error {
+func callNode(
+	ctx context.Context,
+	n *cluster.Node,
+	name string,
+	limit time.Duration,
+	call func(context.Context, *grpc.ClientConn) error,
+) error {
 	conn, err := n.Dial(name)
 	if err != nil {
 		return err
@@ -200,17 +216,24 @@ func (r *run) checkTenants(ctx context.Context, chosen func(*tenant) bool) error
 		t.changed = false
 		listed := false
 		// A node's catalog may be a moment behind, so the check is retried.
-		err := r.eventually(ctx, judgeTenants, "the list of keyspaces fits the answers to the commands", func(ctx context.Context) error {
-			status, err := r.survey(ctx, r.cluster.Members())
-			if err != nil {
-				return err
-			}
-			listed = slices.ContainsFunc(status.Keyspaces, func(k protocol.KeyspaceStatus) bool { return k.Name == t.name })
-			if listed && t.is == absent || !listed && t.is == present {
-				return fmt.Errorf("%s is listed: %v", t.name, listed)
-			}
-			return nil
-		})
+		err := r.eventually(
+			ctx,
+			judgeTenants,
+			"the list of keyspaces fits the answers to the commands",
+			func(ctx context.Context) error {
+				status, err := r.survey(ctx, r.cluster.Members())
+				if err != nil {
+					return err
+				}
+				listed = slices.ContainsFunc(status.Keyspaces, func(k protocol.KeyspaceStatus) bool {
+					return k.Name == t.name
+				})
+				if listed && t.is == absent || !listed && t.is == present {
+					return fmt.Errorf("%s is listed: %v", t.name, listed)
+				}
+				return nil
+			},
+		)
 		if err == nil && listed {
 			t.is, err = present, r.checkKeys(ctx, t.name)
 		}
@@ -230,13 +253,15 @@ func (r *run) checkKeys(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
+
 	whole := len(response.Kvs) == tenantKeys
 	for i, got := range response.Kvs {
 		key, value := tenantPair(i)
 		whole = whole && bytes.Equal(got.Key, key) && bytes.Equal(got.Value, value)
 	}
 	if !whole {
-		r.board.Reject(judgeTenants, "the %d keys of %s are not the %d that it was given", len(response.Kvs), name, tenantKeys)
+		r.board.Reject(judgeTenants, "the %d keys of %s are not the %d that it was given",
+			len(response.Kvs), name, tenantKeys)
 		return errRejected
 	}
 	return nil

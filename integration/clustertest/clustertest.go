@@ -63,9 +63,16 @@ func StartEach(t testing.TB, n int, config func(flotilla.NodeID) flotilla.Config
 	if n < 1 {
 		t.Fatalf("a cluster of %d nodes", n)
 	}
+
 	c := &Cluster{
-		t: t, config: config, dir: t.TempDir(), network: quictest.NewNetwork(delay), size: flotilla.NodeID(n),
-		founders: map[flotilla.NodeID]string{}, running: map[flotilla.NodeID]*flotilla.Host{}, cut: map[link]bool{},
+		t:        t,
+		config:   config,
+		dir:      t.TempDir(),
+		network:  quictest.NewNetwork(delay),
+		size:     flotilla.NodeID(n),
+		founders: map[flotilla.NodeID]string{},
+		running:  map[flotilla.NodeID]*flotilla.Host{},
+		cut:      map[link]bool{},
 	}
 	t.Cleanup(func() {
 		defer c.network.Close()
@@ -78,6 +85,7 @@ func StartEach(t testing.TB, n int, config func(flotilla.NodeID) flotilla.Config
 	for id := range c.size {
 		c.founders[id+1] = addr(id + 1)
 	}
+
 	for id := range c.size {
 		c.open(id + 1)
 	}
@@ -105,6 +113,7 @@ func (c *Cluster) open(id flotilla.NodeID) {
 	if cfg.Logger != nil {
 		cfg.Logger = cfg.Logger.With("node", id)
 	}
+
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	node, err := flotilla.Open(ctx, cfg)

@@ -28,6 +28,7 @@ func TestLossOfAllNodes(t *testing.T) {
 	f.admin("backup", "verify")
 	writers, disconnect := f.connect(f.names, f.Members)
 	defer disconnect()
+
 	var acknowledged []time.Time
 	for began := time.Now(); time.Since(began) < 14*time.Second; testbed.Sleep(t.Context(), interval) {
 		must(t, rig.Eventually(t.Context(), func(ctx context.Context) error {
@@ -36,6 +37,7 @@ func TestLossOfAllNodes(t *testing.T) {
 		}))
 		acknowledged = append(acknowledged, time.Now())
 	}
+
 	for _, m := range f.Members {
 		must(t, m.Kill())
 	}
@@ -44,6 +46,7 @@ func TestLossOfAllNodes(t *testing.T) {
 	fresh.admin("keyspace", "restore", "k0", "--from", bucket)
 	readers, disconnect := fresh.connect(f.names, fresh.Members)
 	defer disconnect()
+
 	back, err := readers[0].kv.Range(testContext(t), &pb.RangeRequest{Key: []byte("n"), RangeEnd: []byte("o")})
 	must(t, err)
 	for i, kv := range back.Kvs {
@@ -54,6 +57,7 @@ func TestLossOfAllNodes(t *testing.T) {
 	if len(back.Kvs) == 0 {
 		t.Fatal("no write is back")
 	}
+
 	lost := acknowledged[len(acknowledged)-1].Sub(acknowledged[len(back.Kvs)-1])
 	t.Logf("%d of %d writes are back; those of the last %v are lost", len(back.Kvs), len(acknowledged), lost)
 	if *fullBackup && lost > 10*time.Second {
@@ -88,11 +92,14 @@ func TestKeyspaceWithoutAMajorityComesBack(t *testing.T) {
 	left := f.Members[voters[0]-1 : voters[0]]
 	writers, disconnect := f.connect(f.names, left)
 	defer disconnect()
-	before, err := writers[0].kv.Range(testContext(t), &pb.RangeRequest{Key: []byte("key")}) // so the last replica has applied the put
+
+	// so the last replica has applied the put
+	before, err := writers[0].kv.Range(testContext(t), &pb.RangeRequest{Key: []byte("key")})
 	must(t, err)
 	must(t, errors.Join(f.Members[voters[1]-1].Kill(), f.Members[voters[2]-1].Kill()))
 
-	must(t, rig.Eventually(t.Context(), func(ctx context.Context) error { // group 0 may have lost its leader
+	// group 0 may have lost its leader
+	must(t, rig.Eventually(t.Context(), func(ctx context.Context) error {
 		_, err := f.Admin(ctx, "keyspace", "create", "other")
 		return err
 	}))
@@ -102,6 +109,7 @@ func TestKeyspaceWithoutAMajorityComesBack(t *testing.T) {
 	if strings.Contains(saved, `"k0"`) || !strings.Contains(saved, `"other"`) {
 		t.Errorf("the partial file has %s", saved)
 	}
+
 	f.admin("keyspace", "export", "k0", filepath.Join(dir, "k0"), "--stale")
 	f.admin("keyspace", "restore", "k0", "--from", filepath.Join(dir, "k0"), "--yes")
 	f.putEverywhere(writers)

@@ -21,6 +21,7 @@ func TestCostOfBackup(t *testing.T) {
 	writers, disconnect := f.connect(f.names, f.Members)
 	defer disconnect()
 	defer f.keepWriting(writers, time.Second/3)()
+
 	var perCommand [2]float64
 	for round := range 4 {
 		if round%2 == 1 {
@@ -31,8 +32,10 @@ func TestCostOfBackup(t *testing.T) {
 		}
 		spent := f.total(period, "process_cpu_seconds_total", "flotilla_applied_commands_total", requestsMetric)
 		perCommand[round%2] += spent[0] / spent[1]
-		t.Logf("backup %v: %.1f s of processor time, %.0f commands applied, %.0f requests in %v", round%2 == 1, spent[0], spent[1], spent[2], period)
+		t.Logf("backup %v: %.1f s of processor time, %.0f commands applied, %.0f requests in %v",
+			round%2 == 1, spent[0], spent[1], spent[2], period)
 	}
+
 	f.admin("backup", "stop")
 	more := 100 * (perCommand[1]/perCommand[0] - 1)
 	t.Logf("with the backup, a command takes %.1f %% more processor time", more)
@@ -73,6 +76,7 @@ func TestTimeOfRestoreAndCopy(t *testing.T) {
 		_, err := writers[0].kv.Txn(testContext(t), &txn)
 		must(t, err)
 	}
+
 	f.admin("backup", "verify", "k0")
 	for _, args := range [][]string{{"keyspace", "copy", "k0", "twin"}, {"keyspace", "restore", "k0", "--yes"}} {
 		began := time.Now()

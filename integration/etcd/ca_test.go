@@ -31,7 +31,11 @@ type testCA struct {
 // newTestCA makes a CA, and a certificate for a server on loopback.
 func newTestCA(t *testing.T) *testCA {
 	a := &testCA{t: t, dir: t.TempDir()}
-	a.cert, a.key = a.issue("ca", &x509.Certificate{IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign})
+	a.cert, a.key = a.issue("ca", &x509.Certificate{
+		IsCA:                  true,
+		BasicConstraintsValid: true,
+		KeyUsage:              x509.KeyUsageCertSign,
+	})
 	a.issue("server", &x509.Certificate{IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}})
 	return a
 }
@@ -42,17 +46,26 @@ func (a *testCA) path(file string) string { return filepath.Join(a.dir, file) }
 func (a *testCA) issue(name string, template *x509.Certificate) (*x509.Certificate, *ecdsa.PrivateKey) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	must(a.t, err)
-	template.Subject, template.NotBefore, template.NotAfter = pkix.Name{CommonName: name}, time.Now().Add(-time.Hour), time.Now().Add(24*time.Hour)
+	template.Subject, template.NotBefore, template.NotAfter = pkix.Name{
+		CommonName: name,
+	}, time.Now().Add(-time.Hour), time.Now().Add(
+		24*time.Hour,
+	)
 	parent, signer := a.cert, a.key
 	if parent == nil {
 		parent, signer = template, key
 	}
+
 	der, err := x509.CreateCertificate(rand.Reader, template, parent, key.Public(), signer)
 	must(a.t, err)
 	keyDER, err := x509.MarshalECPrivateKey(key)
 	must(a.t, err)
 	must(a.t, os.WriteFile(a.path(name+".crt"), pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), 0o600))
-	must(a.t, os.WriteFile(a.path(name+".key"), pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Bytes: keyDER}), 0o600))
+	must(a.t, os.WriteFile(
+		a.path(name+".key"),
+		pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Bytes: keyDER}),
+		0o600,
+	))
 	cert, err := x509.ParseCertificate(der)
 	must(a.t, err)
 	return cert, key

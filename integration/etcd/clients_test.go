@@ -52,7 +52,12 @@ func TestClientPackages(t *testing.T) {
 	t.Parallel()
 	c := startOne(t, subject)
 	for name, test := range map[string]func(t *testing.T, a, b *clientv3.Client){
-		"mutex": testMutex, "election": testElection, "stm": testSTM, "leasing": testLeasing, "mirror": testMirror, "sync": testSync,
+		"mutex":    testMutex,
+		"election": testElection,
+		"stm":      testSTM,
+		"leasing":  testLeasing,
+		"mirror":   testMirror,
+		"sync":     testSync,
 	} {
 		t.Run(name, func(t *testing.T) {
 			test(t, connect(t, rig.Default, c.Endpoints()...), connect(t, rig.Default, c.Endpoints()...))
@@ -67,7 +72,10 @@ func testMutex(t *testing.T, a, b *clientv3.Client) {
 	must(t, mutex.Lock(ctx))
 	var waiter errgroup.Group
 	waiter.Go(func() error {
-		_, err := lockpb.NewLockClient(b.ActiveConnection()).Lock(ctx, &lockpb.LockRequest{Name: []byte("mutex"), Lease: int64(holder.Lease())})
+		_, err := lockpb.NewLockClient(b.ActiveConnection()).Lock(ctx, &lockpb.LockRequest{
+			Name:  []byte("mutex"),
+			Lease: int64(holder.Lease()),
+		})
 		if err != nil {
 			return err
 		}
@@ -79,6 +87,7 @@ func testMutex(t *testing.T, a, b *clientv3.Client) {
 	if err := mutex.TryLock(ctx); err != concurrency.ErrLocked {
 		t.Fatalf("TryLock of a held lock: %v", err)
 	}
+
 	waiter.Go(func() error { return mutex.Lock(ctx) })
 	awaitKeys(t, a, "mutex/", 2)
 	must(t, holder.Close())
@@ -140,10 +149,12 @@ func testLeasing(t *testing.T, a, b *clientv3.Client) {
 	writer, closeWriter, err := leasing.NewKV(b, "owners/")
 	must(t, err)
 	defer closeWriter()
+
 	for _, key := range []string{"cached/1", "cached/2"} {
 		put(t, writer, key, "old")
 		wantValue(t, reader, key, "old")
 	}
+
 	must(t, hasKeys(testContext(t), a, "owners/", 2))
 	put(t, writer, "cached/1", "new")
 	wantValue(t, reader, "cached/1", "new")
@@ -167,6 +178,7 @@ func testMirror(t *testing.T, a, b *clientv3.Client) {
 		_, err := a.Txn(ctx).Then(ops...).Commit()
 		must(t, err)
 	}
+
 	syncer, copied := mirror.NewSyncer(b, "mirror/", 0), 0
 	pages, errs := syncer.SyncBase(ctx)
 	put(t, a, "mirror/2099", "new")
@@ -178,6 +190,7 @@ func testMirror(t *testing.T, a, b *clientv3.Client) {
 			copied++
 		}
 	}
+
 	must(t, <-errs)
 	events := (<-syncer.SyncUpdates(ctx)).Events
 	if copied != 2100 || len(events) != 1 || string(events[0].Kv.Value) != "new" {
@@ -199,7 +212,8 @@ func TestOrdering(t *testing.T) {
 	t.Parallel()
 	c := start(t, rig.Options{Server: subject, Nodes: 3})
 	client := connect(t, rig.Default, c.Endpoints()...)
-	kv := ordering.NewKV(client.KV, func(clientv3.Op, clientv3.OpResponse, int64) error { return nil }) // asks again
+	// asks again
+	kv := ordering.NewKV(client.KV, func(clientv3.Op, clientv3.OpResponse, int64) error { return nil })
 	for i := range 30 {
 		key := fmt.Sprint("key/", i)
 		must(t, rig.Eventually(t.Context(), func(ctx context.Context) error {
@@ -208,18 +222,23 @@ func TestOrdering(t *testing.T) {
 		}))
 		wantValue(t, kv, key, "there", clientv3.WithSerializable())
 	}
+
 	must(t, rig.Eventually(t.Context(), func(ctx context.Context) error {
 		members, err := client.MemberList(ctx)
 		if err != nil {
 			return err
 		}
+
 		ids := map[string]uint64{}
 		for _, m := range members.Members {
 			ids[fmt.Sprint(m.ClientURLs)] = m.ID
 		}
+
 		for _, addr := range c.Endpoints() {
 			st, err := client.Status(ctx, addr)
-			if err != nil || st.Header.MemberId != ids["[http://"+addr+"]"] || st.Header.ClusterId != members.Header.ClusterId {
+			if err != nil ||
+				st.Header.MemberId != ids["[http://"+addr+"]"] ||
+				st.Header.ClusterId != members.Header.ClusterId {
 				return fmt.Errorf("%s has the status %v (%v) among %v", addr, st, err, members)
 			}
 		}
@@ -232,29 +251,58 @@ func TestServicesSameAsEtcd(t *testing.T) {
 	t.Parallel()
 	p, name := startPair(t), []byte("name")
 	p.vagueCodes = true // etcd's Lock and Election lose the code of an inner error
-	call[*grpc_health_v1.HealthCheckResponse](p, grpc_health_v1.Health_Check_FullMethodName, &grpc_health_v1.HealthCheckRequest{})
+	call[*grpc_health_v1.HealthCheckResponse](
+		p, grpc_health_v1.Health_Check_FullMethodName, &grpc_health_v1.HealthCheckRequest{},
+	)
 	call[*pb.LeaseGrantResponse](p, pb.Lease_LeaseGrant_FullMethodName, &pb.LeaseGrantRequest{ID: 0xab, TTL: 3000})
 	for _, lease := range []int64{0xab, 404} {
 		call[*lockpb.LockResponse](p, lockpb.Lock_Lock_FullMethodName, &lockpb.LockRequest{Name: name, Lease: lease})
 	}
+
 	for _, key := range []string{"name/ab", "name/ab", ""} {
 		call[*lockpb.UnlockResponse](p, lockpb.Lock_Unlock_FullMethodName, &lockpb.UnlockRequest{Key: []byte(key)})
 	}
 	var leader *electionpb.LeaderKey
 	for i, lease := range []int64{404, 0xab} {
-		won, _ := call[*electionpb.CampaignResponse](p, electionpb.Election_Campaign_FullMethodName, &electionpb.CampaignRequest{Name: name, Lease: lease, Value: []byte{byte(i)}})
+		won, _ := call[*electionpb.CampaignResponse](
+			p,
+			electionpb.Election_Campaign_FullMethodName,
+			&electionpb.CampaignRequest{Name: name, Lease: lease, Value: []byte{byte(i)}},
+		)
 		leader = won.GetLeader()
 	}
+
 	former := &electionpb.LeaderKey{Name: name, Key: leader.Key, Rev: leader.Rev - 1, Lease: leader.Lease}
 	for _, key := range []*electionpb.LeaderKey{nil, former, leader, leader} {
-		call[*electionpb.ProclaimResponse](p, electionpb.Election_Proclaim_FullMethodName, &electionpb.ProclaimRequest{Leader: key, Value: []byte("news")})
-		call[*electionpb.LeaderResponse](p, electionpb.Election_Leader_FullMethodName, &electionpb.LeaderRequest{Name: name})
-		call[*electionpb.ResignResponse](p, electionpb.Election_Resign_FullMethodName, &electionpb.ResignRequest{Leader: key})
+		call[*electionpb.ProclaimResponse](
+			p,
+			electionpb.Election_Proclaim_FullMethodName,
+			&electionpb.ProclaimRequest{Leader: key, Value: []byte("news")},
+		)
+		call[*electionpb.LeaderResponse](
+			p,
+			electionpb.Election_Leader_FullMethodName,
+			&electionpb.LeaderRequest{Name: name},
+		)
+		call[*electionpb.ResignResponse](
+			p,
+			electionpb.Election_Resign_FullMethodName,
+			&electionpb.ResignRequest{Leader: key},
+		)
 	}
+
 	for range 2 {
-		compareBoth(p, "a repeated claim keeps its place", func(ctx context.Context, s *side) (*electionpb.LeaderKey, error) {
-			won, err := electionpb.NewElectionClient(s.conn).Campaign(ctx, &electionpb.CampaignRequest{Name: name, Lease: 0xab})
-			return won.GetLeader(), err // the revisions diverge here: only a keyspace writes the key again
-		})
+		compareBoth(
+			p,
+			"a repeated claim keeps its place",
+			func(ctx context.Context, s *side) (*electionpb.LeaderKey, error) {
+				won, err := electionpb.NewElectionClient(s.conn).Campaign(
+					ctx,
+					&electionpb.CampaignRequest{Name: name, Lease: 0xab},
+				)
+				// the revisions diverge here: only a keyspace writes the key again
+				return won.GetLeader(), err
+			},
+		)
 	}
 }

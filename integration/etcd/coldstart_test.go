@@ -32,29 +32,36 @@ func TestColdStartWithLogins(t *testing.T) {
 	if *coldMemory != "" {
 		flags = append(flags, "--memory", *coldMemory)
 	}
+
 	c := start(t, rig.Options{Server: subject, Nodes: 3, Secure: true, FastElections: *coldWithin == 0, Flags: flags})
 	for i := range *coldKeyspaces {
 		addPasswordTenant(t, c, fmt.Sprint("t", i))
 	}
+
 	clients := make([]passwordClient, *coldClients)
 	outcomes := make(chan error, *coldClients)
 	for i := range clients {
 		client, keyspace := &clients[i], fmt.Sprint("t", i%*coldKeyspaces)
 		client.key = fmt.Sprint("client-", i)
 		go func() {
-			outcomes <- rig.Eventually(t.Context(), func(context.Context) error { return client.connect(t.Context(), c, keyspace) })
+			outcomes <- rig.Eventually(t.Context(), func(context.Context) error {
+				return client.connect(t.Context(), c, keyspace)
+			})
 		}()
 	}
+
 	for range clients {
 		must(t, <-outcomes)
 	}
 	for _, m := range c.Members {
 		must(t, m.Kill())
 	}
+
 	ctx, began := testContext(t), time.Now()
 	for _, m := range c.Members {
 		must(t, m.Start())
 	}
+
 	for _, client := range clients {
 		go func() { outcomes <- client.comeBack(ctx) }()
 	}
@@ -63,8 +70,10 @@ func TestColdStartWithLogins(t *testing.T) {
 		must(t, <-outcomes)
 		took = append(took, time.Since(began).Round(100*time.Millisecond))
 	}
+
 	last := slices.Max(took)
-	t.Logf("%d clients of %d keyspaces: the first was back after %v, half after %v, all after %v", len(took), *coldKeyspaces, took[0], took[len(took)/2], last)
+	t.Logf("%d clients of %d keyspaces: the first was back after %v, half after %v, all after %v",
+		len(took), *coldKeyspaces, took[0], took[len(took)/2], last)
 	if *coldWithin > 0 && last > *coldWithin {
 		t.Errorf("want all back within %v", *coldWithin)
 	}

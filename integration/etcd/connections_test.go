@@ -41,7 +41,9 @@ func (s *side) exchange(t *testing.T, text string, answers int) (e exchange) {
 		must(t, err)
 		e.Answers = append(e.Answers, a)
 	}
-	_, _ = io.WriteString(conn, rawPost("/v3/kv/range", `{"key":"YQ=="}`)) // an error shows in the answer
+
+	// an error shows in the answer
+	_, _ = io.WriteString(conn, rawPost("/v3/kv/range", `{"key":"YQ=="}`))
 	r, err := http.ReadResponse(from, nil)
 	e.Usable = err == nil && r.StatusCode == http.StatusOK
 	if err == nil {
@@ -65,8 +67,10 @@ func TestConnectionsSameAsEtcd(t *testing.T) {
 
 func (p *pair) compareExchanges() {
 	const key = `{"key":"YQ=="}`
-	anyBody := func(a *httpResponse) { a.Body = nil }                 // a parser's message, or a version
-	anyType := func(a *httpResponse) { a.Header.Del("Content-Type") } // etcd calls its JSON plain text
+	// a parser's message, or a version
+	anyBody := func(a *httpResponse) { a.Body = nil }
+	// etcd calls its JSON plain text
+	anyType := func(a *httpResponse) { a.Header.Del("Content-Type") }
 	alsoHead := func(a *httpResponse) { a.Header.Set("Allow", strings.TrimSuffix(a.Header.Get("Allow"), ", HEAD")) }
 	for _, c := range []struct {
 		name, text string
@@ -114,14 +118,22 @@ func (p *pair) compareExchanges() {
 // compareOddCalls makes calls of gRPC that fail before they reach the store. The connection outlives them.
 func (p *pair) compareOddCalls() {
 	call[*pb.PutResponse](p, pb.KV_Put_FullMethodName, &pb.PutRequest{Key: []byte("a"), Value: make([]byte, 3<<20)})
-	call[*grpc_health_v1.HealthCheckResponse](p, grpc_health_v1.Health_Check_FullMethodName, &grpc_health_v1.HealthCheckRequest{Service: "unknown"})
+	call[*grpc_health_v1.HealthCheckResponse](
+		p,
+		grpc_health_v1.Health_Check_FullMethodName,
+		&grpc_health_v1.HealthCheckRequest{Service: "unknown"},
+	)
 	for _, method := range []string{"/etcdserverpb.KV/None", "/none.Service/Range"} {
 		var codes []string
 		for _, s := range p.sides() {
-			codes = append(codes, status.Code(s.conn.Invoke(testContext(p.t), method, &pb.RangeRequest{}, &pb.RangeResponse{})).String())
+			codes = append(
+				codes,
+				status.Code(s.conn.Invoke(testContext(p.t), method, &pb.RangeRequest{}, &pb.RangeResponse{})).String(),
+			)
 		}
 		p.wantSame(method, codes[0], codes[1])
 	}
+
 	for _, pairs := range [][]string{
 		{rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader},
 		{rpctypes.MetadataClientAPIVersionKey, "3.4"},
@@ -129,7 +141,10 @@ func (p *pair) compareOddCalls() {
 		{"traceparent", strings.Repeat("x", 8000)},
 	} {
 		compareBoth(p, pairs[0], func(ctx context.Context, s *side) (*pb.RangeResponse, error) {
-			return pb.NewKVClient(s.conn).Range(metadata.AppendToOutgoingContext(ctx, pairs...), &pb.RangeRequest{Key: []byte("a")})
+			return pb.NewKVClient(s.conn).Range(
+				metadata.AppendToOutgoingContext(ctx, pairs...),
+				&pb.RangeRequest{Key: []byte("a")},
+			)
 		})
 	}
 	call[*pb.RangeResponse](p, pb.KV_Range_FullMethodName, &pb.RangeRequest{Key: []byte("a")})

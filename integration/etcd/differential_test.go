@@ -51,7 +51,8 @@ func TestSameAsEtcd(t *testing.T) {
 	t.Parallel()
 	for seed := *firstSeed; seed < *firstSeed+*seeds; seed++ {
 		for i, s := range []setting{{4, true}, {4, false}, {1, true}, {1, false}} {
-			if testenv.Quick() && *seeds == 1 && s.users != (s.nodes == 4) { // two settings still have each value of both fields
+			// two settings still have each value of both fields
+			if testenv.Quick() && *seeds == 1 && s.users != (s.nodes == 4) {
 				continue
 			}
 			t.Run(fmt.Sprintf("seed=%d,nodes=%d,users=%t", seed, s.nodes, s.users), func(t *testing.T) {
@@ -75,7 +76,9 @@ func (g *randomRun) runPhase(phase int) {
 	if phase%3 == 1 && (subject != rig.Etcd || g.users == nil) { // etcd forgets its tokens
 		g.restart(phase%2 == 0)
 	}
-	g.compactionPending = g.compactionPending || len(g.etcd.Members) > 1 // a physical compaction has waited for only one node
+
+	// a physical compaction has waited for only one node
+	g.compactionPending = g.compactionPending || len(g.etcd.Members) > 1
 	g.compareMember()
 	g.openWatches()
 	for step := *steps * phase / phases; step < *steps*(phase+1)/phases; step++ {
@@ -86,6 +89,7 @@ func (g *randomRun) runPhase(phase int) {
 			g.step()
 		}
 	}
+
 	g.closeWatches()
 	if len(g.subject.Members) > 3 && !g.subject.hasReplica(g.t) {
 		g.phasesWithoutReplica++
@@ -112,7 +116,10 @@ type randomRun struct {
 // checkCoverage fails a run whose random operations did not cover the intended cases.
 func (g *randomRun) checkCoverage() {
 	g.t.Logf("revision %d, %d events, outcomes %#v", g.random.revision, g.events, g.outcomes)
-	for _, err := range []error{rpctypes.ErrEmptyKey, rpctypes.ErrKeyNotFound, rpctypes.ErrDuplicateKey, rpctypes.ErrCompacted, rpctypes.ErrFutureRev, rpctypes.ErrLeaseNotFound, rpctypes.ErrLeaseExist} {
+	for _, err := range []error{
+		rpctypes.ErrEmptyKey, rpctypes.ErrKeyNotFound, rpctypes.ErrDuplicateKey, rpctypes.ErrCompacted,
+		rpctypes.ErrFutureRev, rpctypes.ErrLeaseNotFound, rpctypes.ErrLeaseExist,
+	} {
 		if *steps >= 2000 && g.outcomes[err.Error()] == 0 {
 			g.t.Errorf("no operation met %q", err)
 		}
@@ -136,7 +143,8 @@ func (g *randomRun) step() {
 		compareCall[*pb.RangeResponse](g, pb.KV_Range_FullMethodName, "/v3/kv/range", r.anyRange())
 	case n < 162:
 		q := oneOf(r, r.plainRange, r.plainRange, r.anyRange)()
-		if q.SortOrder == pb.RangeRequest_NONE { // etcd would sort each chunk by the target, and so skip or repeat keys
+		// etcd would sort each chunk by the target, and so skip or repeat keys
+		if q.SortOrder == pb.RangeRequest_NONE {
 			q.SortTarget = pb.RangeRequest_KEY
 		}
 		call[*pb.RangeStreamResponse](g.pair, pb.KV_RangeStream_FullMethodName, q)
@@ -166,7 +174,10 @@ func compareCall[R proto.Message](g *randomRun, method, path string, request pro
 
 // json writes a request in one of the spellings that the gateway takes.
 func (g *randomRun) json(request proto.Message) string {
-	body, err := protojson.MarshalOptions{UseProtoNames: g.random.oneIn(2), UseEnumNumbers: g.random.oneIn(2)}.Marshal(request)
+	body, err := protojson.MarshalOptions{
+		UseProtoNames:  g.random.oneIn(2),
+		UseEnumNumbers: g.random.oneIn(2),
+	}.Marshal(request)
 	must(g.t, err)
 	return string(body)
 }
@@ -199,6 +210,7 @@ func (g *randomRun) write() {
 		q = g.random.txn(g.random.IntN(3))
 		compareCall[*pb.TxnResponse](g, pb.KV_Txn_FullMethodName, "/v3/kv/txn", q)
 	}
+
 	g.compareState(q)
 	if txn, ok := q.(*pb.TxnRequest); ok && g.random.revision > before && len(putsAfterDelete(txn)) > 0 {
 		g.fragile = append(g.fragile, g.random.revision)
@@ -214,9 +226,16 @@ func (g *randomRun) lease() {
 		compareCall[*pb.LeaseRevokeResponse](g, pb.Lease_LeaseRevoke_FullMethodName, "/v3/lease/revoke", q)
 		g.compareState(q)
 	case 4:
-		compareCall[*pb.LeaseKeepAliveResponse](g, pb.Lease_LeaseKeepAlive_FullMethodName, "/v3/lease/keepalive", &pb.LeaseKeepAliveRequest{ID: id})
+		compareCall[*pb.LeaseKeepAliveResponse](
+			g,
+			pb.Lease_LeaseKeepAlive_FullMethodName,
+			"/v3/lease/keepalive",
+			&pb.LeaseKeepAliveRequest{ID: id},
+		)
 	case 5:
-		compareCall[*pb.LeaseLeasesResponse](g, pb.Lease_LeaseLeases_FullMethodName, "/v3/lease/leases", &pb.LeaseLeasesRequest{})
+		compareCall[*pb.LeaseLeasesResponse](
+			g, pb.Lease_LeaseLeases_FullMethodName, "/v3/lease/leases", &pb.LeaseLeasesRequest{},
+		)
 	default:
 		q := &pb.LeaseTimeToLiveRequest{ID: id, Keys: !g.random.oneIn(4)}
 		compareCall[*pb.LeaseTimeToLiveResponse](g, pb.Lease_LeaseTimeToLive_FullMethodName, "/v3/lease/timetolive", q)
@@ -238,7 +257,8 @@ func (g *randomRun) compact() {
 
 func (g *randomRun) hash() {
 	q := &pb.HashKVRequest{Revision: rarely(g.random, 2, g.random.someRevision())}
-	if slices.Contains(g.compactions, q.Revision) { // etcd answers from a cache, with the hash from before that compaction
+	// etcd answers from a cache, with the hash from before that compaction
+	if slices.Contains(g.compactions, q.Revision) {
 		return
 	}
 	compareBoth(g.pair, q, func(ctx context.Context, s *side) (*pb.HashKVResponse, error) {
@@ -252,11 +272,16 @@ func (g *randomRun) hash() {
 
 // underAlarm raises NOSPACE by hand for a few operations.
 func (g *randomRun) underAlarm() {
-	defer g.actAs(rootUser)() // of two reasons to refuse a put, etcd names the alarm and a keyspace the missing right
+	// of two reasons to refuse a put, etcd names the alarm and a keyspace the missing right
+	defer g.actAs(rootUser)()
 	alarm := func(actions ...pb.AlarmRequest_AlarmAction) {
 		for _, action := range actions {
 			compareBoth(g.pair, action, func(ctx context.Context, s *side) (*pb.AlarmResponse, error) {
-				return pb.NewMaintenanceClient(s.conn).Alarm(ctx, &pb.AlarmRequest{Action: action, MemberID: s.member, Alarm: pb.AlarmType_NOSPACE})
+				return pb.NewMaintenanceClient(s.conn).Alarm(ctx, &pb.AlarmRequest{
+					Action:   action,
+					MemberID: s.member,
+					Alarm:    pb.AlarmType_NOSPACE,
+				})
 			})
 		}
 	}
@@ -271,7 +296,12 @@ func (g *randomRun) underAlarm() {
 func (g *randomRun) openWatches() {
 	defer g.actAs(rootUser)()
 	g.openStreams()
-	g.watch(&pb.WatchCreateRequest{Key: []byte{0}, RangeEnd: []byte{0}, StartRevision: g.random.compacted + 1, PrevKv: true})
+	g.watch(&pb.WatchCreateRequest{
+		Key:           []byte{0},
+		RangeEnd:      []byte{0},
+		StartRevision: g.random.compacted + 1,
+		PrevKv:        true,
+	})
 }
 
 // openStreams opens a stream of watches at each side. The stream keeps the login of g.caller, even after that has changed.
@@ -299,7 +329,9 @@ func (g *randomRun) closeWatches() {
 }
 
 func (g *randomRun) control(q *pb.WatchRequest) *pb.WatchResponse {
-	answer, err := compareBoth(g.pair, q, func(ctx context.Context, s *side) (*pb.WatchResponse, error) { return s.watches.control(ctx, q) })
+	answer, err := compareBoth(g.pair, q, func(ctx context.Context, s *side) (*pb.WatchResponse, error) {
+		return s.watches.control(ctx, q)
+	})
 	must(g.t, err)
 	return answer
 }
@@ -326,15 +358,19 @@ func (g *randomRun) cancel() {
 // compareEvents waits until every watch has caught up, and compares what each has received.
 func (g *randomRun) compareEvents() {
 	defer g.actAs(rootUser)()
-	goal := g.random.revision + 1 // a late answer to an earlier progress request cannot name this one
+	// a late answer to an earlier progress request cannot name this one
+	goal := g.random.revision + 1
 	for _, q := range g.watches {
-		goal = max(goal, q.StartRevision) // etcd reports no progress while a watch waits for its start
+		// etcd reports no progress while a watch waits for its start
+		goal = max(goal, q.StartRevision)
 	}
+
 	for g.random.revision < goal {
 		put, err := call[*pb.PutResponse](g.pair, pb.KV_Put_FullMethodName, &pb.PutRequest{Key: []byte("a")})
 		must(g.t, err)
 		g.random.revision = put.Header.Revision
 	}
+
 	compareBoth(g.pair, progressRequest, func(ctx context.Context, s *side) (*pb.WatchResponse, error) {
 		return s.watches.progress(ctx, g.random.revision)
 	})
@@ -362,19 +398,29 @@ func TestLargeSameAsEtcd(t *testing.T) {
 	for batch := range 24 {
 		q := &pb.TxnRequest{}
 		for i := range 128 {
-			put := &pb.PutRequest{Key: fmt.Appendf(nil, "key/%d", (batch*128+i)*7%2500), Value: bytes.Repeat([]byte{byte(batch)}, 8*i)}
+			put := &pb.PutRequest{
+				Key:   fmt.Appendf(nil, "key/%d", (batch*128+i)*7%2500),
+				Value: bytes.Repeat([]byte{byte(batch)}, 8*i),
+			}
 			q.Success = append(q.Success, &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: put}})
 		}
 		call[*pb.TxnResponse](g.pair, pb.KV_Txn_FullMethodName, q)
 	}
+
 	for i, size := range []int{1535 << 10, 1535 << 10, 1536 << 10, 2 << 20} {
-		call[*pb.PutResponse](g.pair, pb.KV_Put_FullMethodName, &pb.PutRequest{Key: fmt.Appendf(nil, "large/%d", i), Value: make([]byte, size)})
+		call[*pb.PutResponse](g.pair, pb.KV_Put_FullMethodName, &pb.PutRequest{
+			Key:   fmt.Appendf(nil, "large/%d", i),
+			Value: make([]byte, size),
+		})
 	}
+
 	for _, size := range []int{1 << 10, 40 << 10, 41 << 10} { // bbolt's keys end at 32 KiB
 		call[*pb.PutResponse](g.pair, pb.KV_Put_FullMethodName, &pb.PutRequest{Key: bytes.Repeat([]byte("k"), size)})
 	}
 	read := func() {
-		for _, q := range []*pb.RangeRequest{{}, {Limit: 1500}, {Revision: 20}, {KeysOnly: true, Limit: 2500}, {CountOnly: true}} {
+		for _, q := range []*pb.RangeRequest{
+			{}, {Limit: 1500}, {Revision: 20}, {KeysOnly: true, Limit: 2500}, {CountOnly: true},
+		} {
 			q.Key, q.RangeEnd = []byte("k"), []byte{0}
 			call[*pb.RangeResponse](g.pair, pb.KV_Range_FullMethodName, q)
 			call[*pb.RangeStreamResponse](g.pair, pb.KV_RangeStream_FullMethodName, q)
@@ -387,7 +433,11 @@ func TestLargeSameAsEtcd(t *testing.T) {
 	read()
 	g.openWatches()
 	g.watch(&pb.WatchCreateRequest{RangeEnd: []byte{0}, PrevKv: true, Fragment: true})
-	call[*pb.DeleteRangeResponse](g.pair, pb.KV_DeleteRange_FullMethodName, &pb.DeleteRangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, PrevKv: true})
+	call[*pb.DeleteRangeResponse](
+		g.pair,
+		pb.KV_DeleteRange_FullMethodName,
+		&pb.DeleteRangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, PrevKv: true},
+	)
 	g.compareState("the delete")
 	g.closeWatches()
 }

@@ -44,18 +44,32 @@ func TestEtcdctlSameAsEtcd(t *testing.T) {
 		}
 	}
 	compare(false,
-		"put k1 c", "put k2 a --lease ab", "put k3 < b", "put k1 d --prev-kv", "put k2 e --ignore-lease", "put k3 --ignore-value --lease ab",
-		"get k1 --rev 2", "get k1 k3 --consistency s", "get k --prefix --stream", "get k2 --from-key --keys-only --limit 1",
+		"put k1 c", "put k2 a --lease ab", "put k3 < b", "put k1 d --prev-kv", "put k2 e --ignore-lease",
+		"put k3 --ignore-value --lease ab",
+		"get k1 --rev 2", "get k1 k3 --consistency s", "get k --prefix --stream",
+		"get k2 --from-key --keys-only --limit 1",
 		"get k --prefix --sort-by VALUE", "get k --prefix --sort-by MODIFY --order DESCEND --max-mod-rev 6 --limit 1",
 		"get k --prefix --sort-by CREATE --min-create-rev 3 --max-create-rev 4 --min-mod-rev 7",
 		"txn < value(\"k1\") = \"d\"\nmod(\"k2\") > \"1\"\n\nput k4 f\nget k --prefix\n\ndel k1\n\n",
 		"txn < version(\"k1\") = \"9\"\n\nput k4 g\n\ndel k1\n\n",
 		"lease list", "lease keep-alive --once ab", "lease revoke ab", "lease timetolive ab",
-		"del k --prefix --prev-kv", "compaction 5 --physical", "alarm list", "alarm disarm", "lock --ttl 600 name echo held")
-	compare(true, "get k1 --rev 4", "get k1 --rev 99", "compaction 5", "put k v --lease ab", "put k --ignore-value", "lease revoke ab", "watch k1 --rev 2")
+		"del k --prefix --prev-kv", "compaction 5 --physical", "alarm list", "alarm disarm",
+		"lock --ttl 600 name echo held")
+	compare(
+		true,
+		"get k1 --rev 4",
+		"get k1 --rev 99",
+		"compaction 5",
+		"put k v --lease ab",
+		"put k --ignore-value",
+		"lease revoke ab",
+		"watch k1 --rev 2",
+	)
 	compare(false,
-		"user add root:secret", "user grant-role root root", "user add app:word", "role add app", "user grant-role app app",
-		"role grant-permission app readwrite app/ --prefix", "auth enable", "put app/k v --user app:word", "user get app --detail --user root:secret")
+		"user add root:secret", "user grant-role root root", "user add app:word", "role add app",
+		"user grant-role app app",
+		"role grant-permission app readwrite app/ --prefix", "auth enable", "put app/k v --user app:word",
+		"user get app --detail --user root:secret")
 	compare(true, "get app/k", "get k --user app:word", "get app/k --user app:wrong", "auth disable --user app:word")
 }
 
@@ -103,14 +117,19 @@ func TestEtcdctl(t *testing.T) {
 
 	file := filepath.Join(t.TempDir(), "snapshot.db")
 	for line, pattern := range map[string]string{
-		"endpoint health --cluster": `is healthy`, "endpoint hashkv": `, \d+`, "defrag": `Finished defragmenting`,
-		"endpoint status -w fields": `(?s)"Version" : "3\.7\..*"DBSize" : [1-9].*"Leader" : [1-9].*"RaftIndex" : [1-9]`,
-		"member list":               `, started, .*http://` + c.Members[0].Addr + `, false`, "auth status": `Authentication Status: false`,
+		"endpoint health --cluster":        `is healthy`,
+		"endpoint hashkv":                  `, \d+`,
+		"defrag":                           `Finished defragmenting`,
+		"endpoint status -w fields":        `(?s)"Version" : "3\.7\..*"DBSize" : [1-9].*"Leader" : [1-9].*"RaftIndex" : [1-9]`,
+		"member list":                      `, started, .*http://` + c.Members[0].Addr + `, false`,
+		"auth status":                      `Authentication Status: false`,
 		"lease timetolive --keys " + lease: `TTL\(3000s\), remaining\(\d{4}s\), attached keys\(\[key\]\)`,
-		"get key --count-only -w fields":   `"Count" : 1`, "snapshot save " + file: `Snapshot saved`,
+		"get key --count-only -w fields":   `"Count" : 1`,
+		"snapshot save " + file:            `Snapshot saved`,
 	} {
 		wantMatch(t, line, transcript(t, c, line), pattern)
 	}
+
 	saved, err := rig.Etcdutl.Run(testContext(t), "snapshot", "status", file, "-w", "json")
 	must(t, err)
 	wantMatch(t, "snapshot status", saved, `"revision":2,`)

@@ -72,7 +72,10 @@ func headOf(r *http.Response) httpResponse {
 	header := r.Header.Clone()
 	maps.DeleteFunc(header, func(name string, _ []string) bool {
 		return strings.HasPrefix(name, "Access-Control-") ||
-			slices.Contains([]string{"Date", "Content-Length", "X-Content-Type-Options", "Grpc-Metadata-Content-Type"}, name)
+			slices.Contains(
+				[]string{"Date", "Content-Length", "X-Content-Type-Options", "Grpc-Metadata-Content-Type"},
+				name,
+			)
 	})
 	return httpResponse{Status: r.StatusCode, Header: header, Trailer: r.Trailer, Closes: r.Close}
 }
@@ -97,11 +100,15 @@ func (s *side) normalizeJSON(v any) any {
 			s.normalizeJSON(element)
 		}
 	case map[string]any:
-		if text, ok := v["error"].(string); ok && v["message"] == text { // a keyspace adds it for clients written for etcd 3.5
+		// a keyspace adds it for clients written for etcd 3.5
+		if text, ok := v["error"].(string); ok && v["message"] == text {
 			delete(v, "error")
 		}
-		if v["grpc_code"] != nil && v["grpc_code"] == v["code"] { // and these to the error of a stream
-			maps.DeleteFunc(v, func(name string, _ any) bool { return name == "grpc_code" || strings.HasPrefix(name, "http_") })
+		// and these to the error of a stream
+		if v["grpc_code"] != nil && v["grpc_code"] == v["code"] {
+			maps.DeleteFunc(v, func(name string, _ any) bool {
+				return name == "grpc_code" || strings.HasPrefix(name, "http_")
+			})
 		}
 		if token, ok := v["token"].(string); ok {
 			v["token"] = s.recordToken(token)
@@ -163,6 +170,7 @@ func (p *pair) postStream(path, body string) (next, leave func()) {
 		must(p.t, err)
 		answers[i], streams[i] = r, json.NewDecoder(r.Body)
 	}
+
 	leave = func() { _, _ = conns[0].Close(), conns[1].Close() }
 	p.wantSame(path+" "+body, headOf(answers[0]), headOf(answers[1]))
 	return func() {
@@ -179,7 +187,10 @@ func TestGatewaySameAsEtcd(t *testing.T) {
 	t.Parallel()
 	p := startPair(t)
 	p.post("/v3/kv/range", `{"key":"L3Mv","range_end":"L3Mw","serializable":true}`)
-	next, _ := p.postStream("/v3/watch", `{"create_request":{"key":"L3Mv","range_end":"L3Mw","start_revision":2,"filters":[],"prev_kv":true}}`)
+	next, _ := p.postStream(
+		"/v3/watch",
+		`{"create_request":{"key":"L3Mv","range_end":"L3Mw","start_revision":2,"filters":[],"prev_kv":true}}`,
+	)
 	next()
 	p.post("/v3/lease/grant", `{"TTL":3000,"ID":7}`)
 	const lead = `{"compare":[{"key":"L3MvbA==","target":"VALUE","value":"bWU="}],
@@ -190,6 +201,7 @@ func TestGatewaySameAsEtcd(t *testing.T) {
 		p.post("/v3/kv/txn", lead)
 		next()
 	}
+
 	for _, id := range []string{`"7"`, `8`} {
 		p.post("/v3/lease/keepalive", `{"ID":`+id+`}`)
 		p.post("/v3/lease/timetolive", `{"ID":`+id+`}`)
@@ -198,22 +210,29 @@ func TestGatewaySameAsEtcd(t *testing.T) {
 		p.post("/v3/kv/lease/leases", ``)
 		p.post("/v3/kv/lease/revoke", `{"ID":`+id+`}`)
 	}
+
 	next()
 	p.post("/v3/kv/put", `{"key":"L3MvbA==","value":"bWU=","lease":"7"}`)
 	p.post("/v3/kv/put", `{"key":"L3Mv","value":"aW5pdF9kaXI=","lease":0,"prev_kv":null,"unknown":1}`)
 	next()
-	p.post("/v3/kv/range", `{"key":"L3Mv","range_end":"L3Mw","limit":0,"sort_order":0,"sort_target":"KEY","keys_only":false}`)
+	p.post(
+		"/v3/kv/range",
+		`{"key":"L3Mv","range_end":"L3Mw","limit":0,"sort_order":0,"sort_target":"KEY","keys_only":false}`,
+	)
 	p.post("/v3beta/kv/range", `{"key":"L3Mv"}`)
 	p.post("/v3/kv/deleterange", `{"key":"L3Mv","range_end":"L3Mw","prev_kv":true}`)
 	next()
 	p.post("/v3/kv/compaction", `{"revision":"4"}`)
 	p.post("/v3/kv/range", `{"key":"L3Mv","revision":2}`)
-	compacted, _ := p.postStream("/v3/watch", `{"create_request":{"key":"L3Mv","range_end":"L3Mw","start_revision":"2"}}`)
+	compacted, _ := p.postStream(
+		"/v3/watch", `{"create_request":{"key":"L3Mv","range_end":"L3Mw","start_revision":"2"}}`,
+	)
 	compacted()
 	compacted()
 	refused, _ := p.postStream("/v3/watch", `{"create_request":{"key":"L3Mw","range_end":"L3Mv"}}`)
 	refused()
-	p.post("/v3/auth/user/add", `{"name":"patroni","options":{"no_password":true}}`) // a keyspace without users gives everybody a token
+	// a keyspace without users gives everybody a token
+	p.post("/v3/auth/user/add", `{"name":"patroni","options":{"no_password":true}}`)
 	p.post("/v3/auth/authenticate", `{"name":"patroni","password":"none"}`)
 	p.post("/v3/maintenance/alarm", `{}`)
 	p.post("/v3/lease/grant", `{"TTL":3000,"ID":9}`)
@@ -223,7 +242,12 @@ func TestGatewaySameAsEtcd(t *testing.T) {
 	p.post("/v3/election/leader", `{"name":"bWU="}`)
 	p.post("/v3/lease/grant", `{"TTL":0,"ID":10}`)
 	p.wantSame("/health", p.fetch(p.etcd, "GET", "/health", "").Body, p.fetch(p.subject, "GET", "/health", "").Body)
-	for _, q := range [][3]string{{"POST", "/v3/kv/put", `{"key":`}, {"POST", "/v3/kv/put", `{"key":"!"}`}, {"POST", "/v3/kv/none", `{}`}, {"GET", "/v3/kv/put", ``}} {
+	for _, q := range [][3]string{
+		{"POST", "/v3/kv/put", `{"key":`},
+		{"POST", "/v3/kv/put", `{"key":"!"}`},
+		{"POST", "/v3/kv/none", `{}`},
+		{"GET", "/v3/kv/put", ``},
+	} {
 		p.wantSame(q, p.fetch(p.etcd, q[0], q[1], q[2]).Status, p.fetch(p.subject, q[0], q[1], q[2]).Status)
 	}
 	p.checkDiscovery()
@@ -235,7 +259,11 @@ func (p *pair) checkDiscovery() {
 		m, _ := object.(map[string]any)
 		return m[name]
 	}
-	p.wantSame("/version", field(p.fetch(p.etcd, "GET", "/version", "").Body, "etcdcluster"), field(p.fetch(p.subject, "GET", "/version", "").Body, "etcdcluster"))
+	p.wantSame(
+		"/version",
+		field(p.fetch(p.etcd, "GET", "/version", "").Body, "etcdcluster"),
+		field(p.fetch(p.subject, "GET", "/version", "").Body, "etcdcluster"),
+	)
 	members, _ := field(p.fetch(p.subject, "POST", "/v3/cluster/member/list", "{}").Body, "members").([]any)
 	if len(members) != 1 {
 		p.t.Fatalf("members: %v", members)

@@ -24,7 +24,8 @@ func TestMain(m *testing.M) {
 	if *name == rig.Etcd.Name {
 		subject = rig.Etcd
 	}
-	for _, p := range []*rig.Program{subject, rig.Etcd, rig.Etcdctl, rig.Etcdutl} { // no test's deadline includes a build
+	// no test's deadline includes a build
+	for _, p := range []*rig.Program{subject, rig.Etcd, rig.Etcdctl, rig.Etcdutl} {
 		if _, err := p.Path(); err != nil {
 			log.Fatal(err)
 		}
@@ -77,7 +78,13 @@ func dial(t testing.TB, m *rig.Member) *grpc.ClientConn {
 // etcdctlArgs aims a command of etcdctl at the cluster's default keyspace.
 func etcdctlArgs(c *rig.Cluster, args ...string) []string {
 	wait := rig.Timeout.String()
-	return append([]string{"--endpoints", strings.Join(c.Endpoints(), ","), "--dial-timeout", wait, "--command-timeout", wait, "--keepalive-timeout", wait}, args...)
+	return append(
+		[]string{
+			"--endpoints", strings.Join(c.Endpoints(), ","), "--dial-timeout", wait, "--command-timeout",
+			wait, "--keepalive-timeout", wait,
+		},
+		args...,
+	)
 }
 
 // etcdctl runs a command that must succeed, and returns what it printed.

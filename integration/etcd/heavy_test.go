@@ -36,12 +36,14 @@ const (
 // But no node may exceed its memory or turn unready, and no quiet tenant may get an error.
 func TestHeavyTenant(t *testing.T) {
 	onlyFlotilla(t)
-	t.Setenv("GOGC", "100") // the nodes' memory is judged, so they get the default whatever the gate has set
+	// the nodes' memory is judged, so they get the default whatever the gate has set
+	t.Setenv("GOGC", "100")
 	c := start(t, rig.Options{Server: rig.Flotilla, Nodes: 3, Flags: []string{"--memory", fmt.Sprint(nodeMiB, "MiB")}})
 	names := make([]string, quietTenants)
 	for i := range names {
 		names[i] = fmt.Sprint("quiet-", i)
 	}
+
 	_, err := c.Admin(t.Context(), append([]string{"keyspace", "create"}, names...)...)
 	must(t, err)
 	_, err = c.Admin(t.Context(), "keyspace", "quota", rig.Default, "4GiB")
@@ -51,6 +53,7 @@ func TestHeavyTenant(t *testing.T) {
 	var watchers sync.WaitGroup
 	defer watchers.Wait()
 	defer stop()
+
 	for _, name := range names {
 		client := connect(t, name, c.Endpoints()...)
 		must(t, rig.Eventually(watching, func(ctx context.Context) error {
@@ -59,6 +62,7 @@ func TestHeavyTenant(t *testing.T) {
 		}))
 		watchers.Go(func() { runQuietTenant(watching, t, name, client) })
 	}
+
 	for _, m := range c.Members {
 		must(t, rig.Eventually(watching, func(ctx context.Context) error { return askReady(ctx, m) }))
 		watchers.Go(func() { watchMemory(watching, t, m) })
@@ -71,6 +75,7 @@ func TestHeavyTenant(t *testing.T) {
 	for _, r := range reads {
 		h.step(r.name, r.do)
 	}
+
 	h.step("all reads at once", func(ctx context.Context) error {
 		return h.together(len(reads), func(i int) error { return reads[i].do(ctx) })
 	})
@@ -189,10 +194,12 @@ func (*heavyTenant) together(n int, do func(i int) error) error {
 	for i := range n {
 		calls.Go(func() { errs[i] = do(i) })
 	}
+
 	calls.Wait()
 	for _, err := range errs {
 		code := status.Code(err)
-		if e, ok := err.(interface{ Code() codes.Code }); ok { // etcd's client has a type for the errors that it knows
+		// etcd's client has a type for the errors that it knows
+		if e, ok := err.(interface{ Code() codes.Code }); ok {
 			code = e.Code()
 		}
 		if code != codes.OK && code != codes.ResourceExhausted && code != codes.Unavailable {
@@ -247,14 +254,30 @@ func (h *heavyTenant) reads() []heavyRead {
 		ask("lists of the small keys", 6, clientv3.OpGet("small/", prefix)),
 		ask("lists of 100 MiB", 9, clientv3.OpGet("large/", prefix, clientv3.WithLimit(100))),
 		ask("lists of keys only", 3, clientv3.OpGet("", clientv3.WithFromKey(), keysOnly)),
-		ask("a sort", 3, clientv3.OpGet("small/", prefix, clientv3.WithSort(clientv3.SortByModRevision, clientv3.SortDescend), clientv3.WithLimit(10))),
-		ask("a sort by value", 1, clientv3.OpGet("large/", prefix, keysOnly, clientv3.WithSort(clientv3.SortByValue, clientv3.SortAscend))),
+		ask("a sort", 3, clientv3.OpGet(
+			"small/",
+			prefix,
+			clientv3.WithSort(clientv3.SortByModRevision, clientv3.SortDescend),
+			clientv3.WithLimit(10),
+		)),
+		ask("a sort by value", 1, clientv3.OpGet(
+			"large/",
+			prefix,
+			keysOnly,
+			clientv3.WithSort(clientv3.SortByValue, clientv3.SortAscend),
+		)),
 		ask("transactions of lists", 3, repeat(128, clientv3.OpGet("large/", prefix, clientv3.WithLimit(6)))...),
 		ask("transactions of counts", 6, repeat(15, clientv3.OpGet("small/", prefix, clientv3.WithCountOnly()))...),
-		ask("writes with large answers", 9, clientv3.OpDelete("none"), clientv3.OpGet("large/", prefix, clientv3.WithLimit(60))),
+		ask("writes with large answers",
+			9, clientv3.OpDelete("none"), clientv3.OpGet("large/", prefix, clientv3.WithLimit(60))),
 		{"lists as JSON", func(ctx context.Context) error {
 			return h.together(3, func(i int) error { // from "large/" to "large0"
-				_, _, err := fetch(ctx, http.MethodPost, "http://"+h.cluster.Members[i].Addr+"/v3/kv/range", `{"key":"bGFyZ2Uv","range_end":"bGFyZ2Uw","limit":100}`)
+				_, _, err := fetch(
+					ctx,
+					http.MethodPost,
+					"http://"+h.cluster.Members[i].Addr+"/v3/kv/range",
+					`{"key":"bGFyZ2Uv","range_end":"bGFyZ2Uw","limit":100}`,
+				)
 				return err
 			})
 		}},
@@ -278,11 +301,20 @@ func (h *heavyTenant) deleteAll(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+
 		create := &pb.WatchCreateRequest{Key: []byte("other"), PrevKv: true}
 		if i < 12 {
-			create = &pb.WatchCreateRequest{Key: []byte("large/"), RangeEnd: []byte("small0"), PrevKv: i%2 == 0, Fragment: i%4 < 2}
+			create = &pb.WatchCreateRequest{
+				Key:      []byte("large/"),
+				RangeEnd: []byte("small0"),
+				PrevKv:   i%2 == 0,
+				Fragment: i%4 < 2,
+			}
 		}
-		if err := stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}}); err != nil {
+
+		if err := stream.Send(&pb.WatchRequest{
+			RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create},
+		}); err != nil {
 			return err
 		}
 		if _, err := stream.Recv(); err != nil {
@@ -292,11 +324,13 @@ func (h *heavyTenant) deleteAll(ctx context.Context) error {
 			unrelated = append(unrelated, stream)
 			continue
 		}
+
 		go func() {
 			for err := error(nil); err == nil; _, err = stream.Recv() {
 			}
 		}()
 	}
+
 	for _, op := range []clientv3.Op{
 		clientv3.OpDelete("large/", clientv3.WithPrefix()), clientv3.OpDelete("small/", clientv3.WithPrefix()),
 		clientv3.OpPut("other", ""), clientv3.OpDelete("other"),
@@ -309,6 +343,7 @@ func (h *heavyTenant) deleteAll(ctx context.Context) error {
 			return fmt.Errorf("delete: %s", err.Error())
 		}
 	}
+
 	for _, stream := range unrelated {
 		if r, err := stream.Recv(); len(r.GetEvents()) == 0 {
 			return fmt.Errorf("a watch of another key got %v, %v", r, err)

@@ -48,21 +48,25 @@ func TestKamaji(t *testing.T) {
 
 func replayKamaji(t *testing.T, ca *testCA, c *rig.Cluster) {
 	ctx, kamaji := testContext(t), mustConnectWith(t, ca.settings("root"), c)
-	must(t, rig.Eventually(ctx, func(ctx context.Context) error { return errorOf(kamaji.AuthStatus(ctx)) })) // its health check
+	// its health check
+	must(t, rig.Eventually(ctx, func(ctx context.Context) error { return errorOf(kamaji.AuthStatus(ctx)) }))
 	must(t, rig.EnableAuth(ctx, kamaji, ""))
 	if status, err := kamaji.AuthStatus(ctx); err != nil || !status.Enabled {
 		t.Fatalf("AuthStatus: %v, %v", status, err)
 	}
+
 	planes := map[string]*clientv3.Client{}
 	for _, name := range []string{"default_red", "default_red2"} {
 		addControlPlane(t, kamaji, name)
 		planes[name] = mustConnectWith(t, ca.settings(name), c)
 		useAsAPIServer(t, planes[name], "/"+name+"/")
 	}
+
 	red := planes["default_red"]
 	wantNoAccess(t, red, "/default_red2/")
 	wantError(t, "a control plane lists the users", errorOf(red.UserList(ctx)), rpctypes.ErrPermissionDenied)
-	wantError(t, "a control plane makes itself root", errorOf(red.UserGrantRole(ctx, "default_red", "root")), rpctypes.ErrPermissionDenied)
+	wantError(t, "a control plane makes itself root",
+		errorOf(red.UserGrantRole(ctx, "default_red", "root")), rpctypes.ErrPermissionDenied)
 	wantNoAccess(t, mustConnectWith(t, ca.settings("nobody"), c), "/default_red/")
 
 	// The control plane is deleted.
@@ -70,7 +74,8 @@ func replayKamaji(t *testing.T, ca *testCA, c *rig.Cluster) {
 	must(t, errorOf(kamaji.Delete(ctx, "/default_red/", clientv3.WithPrefix())))
 	must(t, errorOf(kamaji.UserDelete(ctx, "default_red")))
 	wantError(t, "the deleted user", errorOf(kamaji.UserGet(ctx, "default_red")), rpctypes.ErrUserNotFound)
-	wantError(t, "the deleted user's write", errorOf(red.Put(ctx, "/default_red/pods/a", "")), rpctypes.ErrPermissionDenied)
+	wantError(t, "the deleted user's write",
+		errorOf(red.Put(ctx, "/default_red/pods/a", "")), rpctypes.ErrPermissionDenied)
 	must(t, hasKeys(ctx, kamaji, "/default_red/", 0))
 	wantValue(t, planes["default_red2"], "/default_red2/pods/a", "pod")
 }
@@ -87,6 +92,7 @@ func addControlPlane(t *testing.T, kamaji *clientv3.Client, name string) {
 	if user, err := kamaji.UserGet(ctx, name); err != nil || !slices.Equal(user.Roles, []string{name}) {
 		t.Fatalf("UserGet: %v, %v", user, err)
 	}
+
 	role, err := kamaji.RoleGet(ctx, name)
 	if err != nil || len(role.Perm) != 1 || string(role.Perm[0].Key) != prefix {
 		t.Fatalf("RoleGet: %v, %v", role, err)
@@ -102,13 +108,22 @@ func useAsAPIServer(t *testing.T, c *clientv3.Client, prefix string) {
 	must(t, errorOf(c.Status(ctx, c.Endpoints()[0])))
 	health, err := c.Get(ctx, prefix+"health")
 	must(t, err)
-	events := c.Watch(clientv3.WithRequireLeader(ctx), prefix, clientv3.WithPrefix(), clientv3.WithPrevKV(), clientv3.WithRev(health.Header.Revision+1))
+	events := c.Watch(
+		clientv3.WithRequireLeader(ctx),
+		prefix,
+		clientv3.WithPrefix(),
+		clientv3.WithPrevKV(),
+		clientv3.WithRev(health.Header.Revision+1),
+	)
 	lease, err := c.Grant(ctx, 3600)
 	must(t, err)
-	made, err := c.Txn(ctx).If(clientv3.Compare(clientv3.ModRevision(key), "=", 0)).Then(clientv3.OpPut(key, "pod", clientv3.WithLease(lease.ID))).Commit()
+	made, err := c.Txn(ctx).If(clientv3.Compare(
+		clientv3.ModRevision(key), "=", 0,
+	)).Then(clientv3.OpPut(key, "pod", clientv3.WithLease(lease.ID))).Commit()
 	if err != nil || !made.Succeeded {
 		t.Fatalf("creating %s: %v, %v", key, made, err)
 	}
+
 	if r := <-events; len(r.Events) != 1 || string(r.Events[0].Kv.Key) != key {
 		t.Errorf("the watch of %s: %v, %v", prefix, r.Events, r.Err())
 	}
@@ -120,9 +135,13 @@ func wantNoAccess(t *testing.T, c *clientv3.Client, prefix string) {
 	t.Helper()
 	ctx := testContext(t)
 	for what, op := range map[string]clientv3.Op{
-		"get": clientv3.OpGet(prefix, clientv3.WithPrefix()), "get of all keys": clientv3.OpGet("", clientv3.WithPrefix()),
-		"put": clientv3.OpPut(prefix+"key", ""), "delete": clientv3.OpDelete(prefix, clientv3.WithPrefix()),
-		"compare": clientv3.OpTxn([]clientv3.Cmp{clientv3.Compare(clientv3.Version(prefix+"key"), "=", 0)}, nil, nil),
+		"get":             clientv3.OpGet(prefix, clientv3.WithPrefix()),
+		"get of all keys": clientv3.OpGet("", clientv3.WithPrefix()),
+		"put":             clientv3.OpPut(prefix+"key", ""),
+		"delete":          clientv3.OpDelete(prefix, clientv3.WithPrefix()),
+		"compare": clientv3.OpTxn(
+			[]clientv3.Cmp{clientv3.Compare(clientv3.Version(prefix+"key"), "=", 0)}, nil, nil,
+		),
 	} {
 		wantError(t, what+" at "+prefix, errorOf(c.Do(ctx, op)), rpctypes.ErrPermissionDenied)
 	}

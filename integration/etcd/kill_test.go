@@ -23,26 +23,37 @@ import (
 
 var (
 	killFor      = flag.Duration("kill-for", 6*time.Second, "length of TestUnderKills")
-	killInterval = flag.Duration("kill-every", 2*time.Second, "time between kills; a node stays down for up to half of it")
-	killNodes    = flag.Int("kill-nodes", 3, "nodes of TestUnderKills; beyond three, some have no replica")
-	pace         = flag.Duration("pace", 10*time.Millisecond, "a client's pause between calls")
-	staleReads   = flag.Bool("stale-reads", false, "read without the leader, to see TestUnderKills fail")
+	killInterval = flag.Duration(
+		"kill-every", 2*time.Second, "time between kills; a node stays down for up to half of it",
+	)
+	killNodes  = flag.Int("kill-nodes", 3, "nodes of TestUnderKills; beyond three, some have no replica")
+	pace       = flag.Duration("pace", 10*time.Millisecond, "a client's pause between calls")
+	staleReads = flag.Bool("stale-reads", false, "read without the leader, to see TestUnderKills fail")
 )
 
 // TestUnderKills kills nodes under clients of every kind: nothing is lost, no watch has a gap or a repetition, and the replicas agree.
 func TestUnderKills(t *testing.T) {
 	t.Parallel()
 	c := start(t, rig.Options{Server: subject, Nodes: *killNodes, FastElections: true, Flags: frequentSnapshots()})
-	l := &load{t: t, cluster: c, client: connect(t, rig.Default, c.Endpoints()...), began: time.Now(), values: map[string]string{}, done: map[string]int{}}
+	l := &load{
+		t:       t,
+		cluster: c,
+		client:  connect(t, rig.Default, c.Endpoints()...),
+		began:   time.Now(),
+		values:  map[string]string{},
+		done:    map[string]int{},
+	}
 	for _, m := range c.Members {
 		l.conns = append(l.conns, dial(t, m))
 	}
+
 	var clients, logger sync.WaitGroup
 	t.Cleanup(clients.Wait)
 	t.Cleanup(logger.Wait)
 	logger.Go(func() { l.keepLog(t.Context()) })
 	running, stop := context.WithCancel(t.Context())
 	defer stop()
+
 	for _, a := range l.activities() {
 		for range a.clients {
 			clients.Go(func() { l.repeat(running, a) })
@@ -60,6 +71,7 @@ func TestUnderKills(t *testing.T) {
 		time.Sleep(rand.N(*killInterval / 2))
 		must(t, victim.Start())
 	}
+
 	l.forceSnapshot()
 	l.eventually("every activity succeeds once", func(context.Context) (err error) {
 		l.locked(func() {
@@ -73,7 +85,8 @@ func TestUnderKills(t *testing.T) {
 	clients.Wait()
 	final := l.settle()
 	l.locked(func() { l.judge(final) })
-	t.Logf("%d kills, %d revisions, %d calls, rounds without an error: %v", kills, final.Header.Revision, len(l.calls), l.done)
+	t.Logf("%d kills, %d revisions, %d calls, rounds without an error: %v",
+		kills, final.Header.Revision, len(l.calls), l.done)
 }
 
 func (l *load) leader() (leader *rig.Member) {
@@ -102,6 +115,7 @@ func (l *load) forceSnapshot() {
 				return err
 			})
 		}
+
 		must(l.t, victim.Start())
 		must(l.t, l.cluster.Wait(l.t.Context()))
 		r, err := web.Get("http://" + victim.HTTP + "/metrics")
@@ -122,10 +136,13 @@ func (l *load) settle() (final *pb.RangeResponse) {
 		if err != nil {
 			return err
 		}
+
 		final = (*pb.RangeResponse)(all)
 		if l.logged.Load() != all.Header.Revision {
-			return fmt.Errorf("the watch of all keys is at revision %d, the store at %d", l.logged.Load(), all.Header.Revision)
+			return fmt.Errorf("the watch of all keys is at revision %d, the store at %d",
+				l.logged.Load(), all.Header.Revision)
 		}
+
 		hashes := map[string]bool{}
 		for _, conn := range l.conns {
 			h, err := pb.NewMaintenanceClient(conn).HashKV(ctx, &pb.HashKVRequest{Revision: all.Header.Revision})

@@ -84,7 +84,8 @@ func (l *load) repeat(running context.Context, a activity) {
 		switch code := status.Code(err); {
 		case err == nil:
 			l.locked(func() { l.done[a.name]++ })
-		case code != codes.Unavailable && code != codes.DeadlineExceeded && ctx.Err() == nil && subject == rig.Flotilla: // etcd passes on errors of its Raft as Unknown
+		case code != codes.Unavailable && code != codes.DeadlineExceeded && ctx.Err() == nil && subject == rig.Flotilla:
+			// etcd passes on errors of its Raft as Unknown
 			l.t.Errorf("%s: %v", a.name, err)
 		}
 		cancel()
@@ -94,9 +95,15 @@ func (l *load) repeat(running context.Context, a activity) {
 // record makes one random call on one of a few keys.
 func (l *load) record(ctx context.Context, send func(context.Context, *pb.TxnRequest) (*pb.TxnResponse, error)) error {
 	kinds := []history.Kind{
-		history.Get, history.Get, history.Get, history.Put, history.Put, history.PutIfValue, history.PutIfValue, history.Delete,
+		history.Get, history.Get, history.Get, history.Put, history.Put, history.PutIfValue,
+		history.PutIfValue, history.Delete,
 	}
-	c := history.Op{Kind: kinds[rand.N(len(kinds))], Key: fmt.Sprint("key/", rand.N(6)), Value: fmt.Sprint("v", l.serial.Add(1)), IfValue: "none"}
+	c := history.Op{
+		Kind:    kinds[rand.N(len(kinds))],
+		Key:     fmt.Sprint("key/", rand.N(6)),
+		Value:   fmt.Sprint("v", l.serial.Add(1)),
+		IfValue: "none",
+	}
 	var term uint64
 	l.locked(func() {
 		term = l.term
@@ -120,6 +127,7 @@ func (l *load) record(ctx context.Context, send func(context.Context, *pb.TxnReq
 			l.t.Errorf("raft_term falls from %d: %v", term, answer.Header)
 		}
 	}
+
 	l.locked(func() {
 		l.calls, l.term = append(l.calls, c), max(l.term, answer.GetHeader().GetRaftTerm())
 		if answer.GetSucceeded() && c.Kind != history.Get {
@@ -130,13 +138,19 @@ func (l *load) record(ctx context.Context, send func(context.Context, *pb.TxnReq
 }
 
 func putOp(key, value string) *pb.RequestOp {
-	return &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte(key), Value: []byte(value), PrevKv: true}}}
+	return &pb.RequestOp{
+		Request: &pb.RequestOp_RequestPut{
+			RequestPut: &pb.PutRequest{Key: []byte(key), Value: []byte(value), PrevKv: true},
+		},
+	}
 }
 
 // txnOf returns c as a transaction whose first answer holds the key's former value.
 func txnOf(c history.Op) *pb.TxnRequest {
 	key := []byte(c.Key)
-	get := []*pb.RequestOp{{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: key, Serializable: *staleReads}}}}
+	get := []*pb.RequestOp{{
+		Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: key, Serializable: *staleReads}},
+	}}
 	put := []*pb.RequestOp{putOp(c.Key, c.Value)}
 	switch c.Kind {
 	case history.Get:
@@ -144,10 +158,17 @@ func txnOf(c history.Op) *pb.TxnRequest {
 	case history.Put:
 		return &pb.TxnRequest{Success: put}
 	case history.PutIfValue:
-		holds := &pb.Compare{Key: key, Target: pb.Compare_VALUE, TargetUnion: &pb.Compare_Value{Value: []byte(c.IfValue)}}
+		holds := &pb.Compare{
+			Key:         key,
+			Target:      pb.Compare_VALUE,
+			TargetUnion: &pb.Compare_Value{Value: []byte(c.IfValue)},
+		}
 		return &pb.TxnRequest{Compare: []*pb.Compare{holds}, Success: put, Failure: get}
 	}
-	remove := &pb.RequestOp{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: key}}}
+
+	remove := &pb.RequestOp{
+		Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: key}},
+	}
 	return &pb.TxnRequest{Success: append(get, remove, putOp("key/deleted", c.Value))}
 }
 
@@ -159,10 +180,18 @@ func (l *load) overGRPC(ctx context.Context, q *pb.TxnRequest) (*pb.TxnResponse,
 	}
 	if put := q.Success[0].GetRequestPut(); put != nil {
 		a, err := kv.Put(ctx, put, failFast)
-		return &pb.TxnResponse{Header: a.GetHeader(), Succeeded: true, Responses: []*pb.ResponseOp{{Response: &pb.ResponseOp_ResponsePut{ResponsePut: a}}}}, err
+		return &pb.TxnResponse{
+			Header:    a.GetHeader(),
+			Succeeded: true,
+			Responses: []*pb.ResponseOp{{Response: &pb.ResponseOp_ResponsePut{ResponsePut: a}}},
+		}, err
 	}
+
 	a, err := kv.Range(ctx, q.Success[0].GetRequestRange(), failFast)
-	return &pb.TxnResponse{Header: a.GetHeader(), Responses: []*pb.ResponseOp{{Response: &pb.ResponseOp_ResponseRange{ResponseRange: a}}}}, err
+	return &pb.TxnResponse{
+		Header:    a.GetHeader(),
+		Responses: []*pb.ResponseOp{{Response: &pb.ResponseOp_ResponseRange{ResponseRange: a}}},
+	}, err
 }
 
 func (l *load) overGateway(ctx context.Context, q *pb.TxnRequest) (*pb.TxnResponse, error) {
@@ -202,14 +231,24 @@ const keptRevisions = 100
 func (l *load) watch(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	w := check.Watch{Prefix: []string{"key/", "key/1", "l"}[rand.N(3)], Start: max(1, l.logged.Load()+1-rand.Int64N(2)*rand.Int64N(2*keptRevisions))}
+	w := check.Watch{
+		Prefix: []string{"key/", "key/1", "l"}[rand.N(3)],
+		Start:  max(1, l.logged.Load()+1-rand.Int64N(2)*rand.Int64N(2*keptRevisions)),
+	}
 	defer l.locked(func() { l.watches = append(l.watches, w) })
-	stream, err := pb.NewWatchClient(l.anyNode()).Watch(ctx) // it waits for a node that is down, and so meets one that lags
+
+	// it waits for a node that is down, and so meets one that lags
+	stream, err := pb.NewWatchClient(l.anyNode()).Watch(ctx)
 	if err != nil {
 		return err
 	}
+
 	go func() {
-		q := createWatch(&pb.WatchCreateRequest{Key: []byte(w.Prefix), RangeEnd: []byte(clientv3.GetPrefixRangeEnd(w.Prefix)), StartRevision: w.Start})
+		q := createWatch(&pb.WatchCreateRequest{
+			Key:           []byte(w.Prefix),
+			RangeEnd:      []byte(clientv3.GetPrefixRangeEnd(w.Prefix)),
+			StartRevision: w.Start,
+		})
 		for stream.Send(q) == nil && testbed.Sleep(ctx, rand.N(40*time.Millisecond)) {
 			q = progressRequest
 		}
@@ -228,7 +267,9 @@ func (l *load) watch(ctx context.Context) error {
 }
 
 func (l *load) compact(ctx context.Context) error {
-	_, err := pb.NewKVClient(l.anyNode()).Compact(ctx, &pb.CompactionRequest{Revision: max(1, l.logged.Load()-keptRevisions)}, failFast)
+	_, err := pb.NewKVClient(l.anyNode()).Compact(
+		ctx, &pb.CompactionRequest{Revision: max(1, l.logged.Load()-keptRevisions)}, failFast,
+	)
 	if rpctypes.Error(err) == rpctypes.ErrCompacted {
 		return nil
 	}
@@ -262,20 +303,34 @@ func (l *load) countUnderLock(ctx context.Context) error {
 		}
 		return nil
 	})
-	lock, err := lockpb.NewLockClient(node).Lock(ctx, &lockpb.LockRequest{Name: []byte("lock"), Lease: lease.ID}, failFast)
+
+	lock, err := lockpb.NewLockClient(node).Lock(
+		ctx, &lockpb.LockRequest{Name: []byte("lock"), Lease: lease.ID}, failFast,
+	)
 	if err != nil {
 		return err
 	}
+
 	read, err := pb.NewKVClient(node).Range(ctx, &pb.RangeRequest{Key: []byte(counter)}, failFast)
 	if err != nil {
 		return err
 	}
+
 	next := int64(1)
 	if len(read.Kvs) > 0 {
 		next += read.Kvs[0].Version
 	}
-	held := &pb.Compare{Key: lock.Key, Result: pb.Compare_GREATER} // stops a write that arrives after its client gave up
-	wrote, err := pb.NewKVClient(node).Txn(ctx, &pb.TxnRequest{Compare: []*pb.Compare{held}, Success: []*pb.RequestOp{putOp(counter, strconv.FormatInt(next, 10))}}, failFast)
+
+	// stops a write that arrives after its client gave up
+	held := &pb.Compare{Key: lock.Key, Result: pb.Compare_GREATER}
+	wrote, err := pb.NewKVClient(node).Txn(
+		ctx,
+		&pb.TxnRequest{
+			Compare: []*pb.Compare{held},
+			Success: []*pb.RequestOp{putOp(counter, strconv.FormatInt(next, 10))},
+		},
+		failFast,
+	)
 	if err == nil && !wrote.Succeeded {
 		l.t.Errorf("the lock %s was lost", lock.Key)
 	}
@@ -289,6 +344,7 @@ func (l *load) outliveLease(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	key, id := fmt.Sprintf("lease/%016x", lease.ID), clientv3.LeaseID(lease.ID)
 	_, err = pb.NewKVClient(l.anyNode()).Put(ctx, &pb.PutRequest{Key: []byte(key), Lease: lease.ID}, failFast)
 	if err != nil && rpctypes.Error(err) != rpctypes.ErrLeaseNotFound {
@@ -300,6 +356,7 @@ func (l *load) outliveLease(ctx context.Context) error {
 			renewed = asked
 		}
 	}
+
 	l.eventually("wait for a lease's end", func(ctx context.Context) error { return hasKeys(ctx, l.client, key, 0) })
 	if lived := time.Since(renewed); lived < time.Duration(lease.TTL)*time.Second {
 		l.t.Errorf("a lease of %d s ended after %v", lease.TTL, lived)

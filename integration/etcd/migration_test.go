@@ -30,7 +30,11 @@ type migration struct {
 func TestUsersMoveInAndOut(t *testing.T) {
 	t.Parallel()
 	onlyFlotilla(t)
-	for name, m := range map[string]*migration{"passwords": {}, "passwords over TLS": {tls: true}, "certificates": {tls: true, certificates: true}} {
+	for name, m := range map[string]*migration{
+		"passwords":          {},
+		"passwords over TLS": {tls: true},
+		"certificates":       {tls: true, certificates: true},
+	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			m.t, m.ca, m.clients = t, newTestCA(t), map[string]clientv3.Config{}
@@ -57,6 +61,7 @@ func (m *migration) run() {
 	if diff := cmp.Diff(users, m.check(fleet)); diff != "" {
 		t.Errorf("after the import (-etcd +keyspace): %s", diff)
 	}
+
 	must(t, rig.AddUser(ctx, m.connect("root", fleet), "late", m.password("late"), "/late/", mayWrite))
 	put(t, m.connect("late", fleet), "/late/key", "written in the keyspace")
 	users = m.check(fleet)
@@ -110,6 +115,7 @@ func (m *migration) startEtcd() *rig.Cluster {
 	if m.tls {
 		o.Flags = m.ca.etcdFlags(m.certificates)
 	}
+
 	o.Flags = append(o.Flags, "--bcrypt-cost", "4") // for speed, and a hash keeps its cost
 	etcd := start(t, o)
 	ctx, root := testContext(t), m.connect("root", etcd)
@@ -151,7 +157,9 @@ func (m *migration) check(c *rig.Cluster) []string {
 	root := m.connect("root", c)
 	app := m.connect("app", c)
 	viewer := m.connect(reader, c)
-	must(t, rig.Eventually(ctx, func(ctx context.Context) error { return errorOf(root.Delete(ctx, "/app/", clientv3.WithPrefix())) }))
+	must(t, rig.Eventually(ctx, func(ctx context.Context) error {
+		return errorOf(root.Delete(ctx, "/app/", clientv3.WithPrefix()))
+	}))
 	wantValue(t, root, "/secret/key", "only for root")
 	useAsAPIServer(t, app, "/app/")
 	put(t, app, "/drop-box", "")
@@ -164,11 +172,17 @@ func (m *migration) check(c *rig.Cluster) []string {
 		wantNoAccess(t, m.connect("former", c), "/secret/")
 		return describeUsers(t, root)
 	}
+
 	wrong := m.settings("app")
 	wrong.Password = m.password("root")
 	wantError(t, "a wrong password", errorOf(connectWith(t, wrong, c)), rpctypes.ErrAuthFailed)
 	wantError(t, "a deleted user", errorOf(connectWith(t, m.settings("former"), c)), rpctypes.ErrAuthFailed)
-	wantError(t, "no login", errorOf(mustConnectWith(t, m.anonymous(), c).Get(ctx, "/app/pods/a")), rpctypes.ErrUserEmpty)
+	wantError(
+		t,
+		"no login",
+		errorOf(mustConnectWith(t, m.anonymous(), c).Get(ctx, "/app/pods/a")),
+		rpctypes.ErrUserEmpty,
+	)
 	return describeUsers(t, root)
 }
 
@@ -184,6 +198,7 @@ func describeUsers(t *testing.T, root *clientv3.Client) []string {
 		must(t, err)
 		lines = append(lines, fmt.Sprint("user ", name, user.Roles))
 	}
+
 	roles, err := root.RoleList(ctx)
 	must(t, err)
 	for _, name := range roles.Roles {

@@ -74,7 +74,8 @@ func (p *pair) wantSame(request, want, got any) {
 	if diff == "" {
 		return
 	}
-	p.t.Errorf("%sas %q at node %d: %T %.1500s\n(-etcd +subject) %.2500s", p.where, p.caller, p.subject.node.ID, request, fmt.Sprint(request), diff)
+	p.t.Errorf("%sas %q at node %d: %T %.1500s\n(-etcd +subject) %.2500s",
+		p.where, p.caller, p.subject.node.ID, request, fmt.Sprint(request), diff)
 	p.differences++
 	if p.differences == *maxDifferences {
 		p.t.FailNow()
@@ -99,6 +100,7 @@ func compareBoth[R proto.Message](p *pair, request any, ask func(context.Context
 		}
 		return want, wantErr
 	}
+
 	p.etcd.normalize(want)
 	p.subject.normalize(got)
 	if !proto.Equal(want, got) {
@@ -125,10 +127,12 @@ func call[R proto.Message](p *pair, method string, request proto.Message) (R, er
 			return answer, err
 		}
 		defer func() { envelopes[s] = s.envelopeOf(stream) }()
+
 		err = stream.SendMsg(request)
 		if errors.Is(err, io.EOF) { // the server has answered before it read all
 			err = nil
 		}
+
 		for err == nil {
 			part := answer.ProtoReflect().New().Interface()
 			err = stream.RecvMsg(part)
@@ -165,11 +169,14 @@ func (s *side) normalize(answer proto.Message) {
 		s.normalize(a.RangeResponse)
 	case *pb.LeaseTimeToLiveResponse:
 		slices.SortFunc(a.Keys, slices.Compare)
-		if a.TTL > a.GrantedTTL*9/10 && a.TTL < a.GrantedTTL+5 { // a new leader adds an election timeout
+		// a new leader adds an election timeout
+		if a.TTL > a.GrantedTTL*9/10 && a.TTL < a.GrantedTTL+5 {
 			a.TTL = a.GrantedTTL
 		}
 	case *pb.LeaseLeasesResponse:
-		slices.SortFunc(a.Leases, func(x, y *pb.LeaseStatus) int { return slices.Compare([]int64{x.ID}, []int64{y.ID}) })
+		slices.SortFunc(a.Leases, func(x, y *pb.LeaseStatus) int {
+			return slices.Compare([]int64{x.ID}, []int64{y.ID})
+		})
 	case *pb.AuthenticateResponse:
 		a.Token = s.recordToken(a.Token)
 	case *pb.AlarmResponse:

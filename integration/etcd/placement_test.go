@@ -25,7 +25,9 @@ import (
 
 var (
 	fullPlacement = flag.Bool("placement", false, "run the tests of placement at full size, and judge their times")
-	stableFor     = flag.Duration("placement-rest", 10*time.Minute, "for how long nothing may move once the load is even")
+	stableFor     = flag.Duration(
+		"placement-rest", 10*time.Minute, "for how long nothing may move once the load is even",
+	)
 )
 
 // fleet is a cluster with many keyspaces.
@@ -74,7 +76,10 @@ func groups(ctx context.Context, m *rig.Member) (map[string]protocol.GroupStatus
 }
 
 // awaitStable waits until all keyspaces are healthy, are placed as planned and pass check, in two surveys with equal results.
-func (f *fleet) awaitStable(at *rig.Member, check func(protocol.GroupStatus) bool) (last map[string]protocol.GroupStatus) {
+func (f *fleet) awaitStable(
+	at *rig.Member,
+	check func(protocol.GroupStatus) bool,
+) (last map[string]protocol.GroupStatus) {
 	f.t.Helper()
 	must(f.t, rig.Eventually(f.t.Context(), func(ctx context.Context) (err error) {
 		before := last
@@ -172,6 +177,7 @@ func (f *fleet) keepWriting(writers []*writer, interval time.Duration) (stop fun
 			}
 		})
 	}
+
 	stop = func() {
 		cancel()
 		all.Wait()
@@ -187,6 +193,7 @@ func TestZonesAndADeadNode(t *testing.T) {
 		keyspaces, zones = 20, 1
 		t.Parallel()
 	}
+
 	f := startFleet(t, rig.Options{Nodes: 6, Zones: "aabbcc", FastElections: !*fullPlacement}, keyspaces)
 	for zone := range zones {
 		lost, others := f.Members[2*zone:2*zone+2], slices.Delete(slices.Clone(f.Members), 2*zone, 2*zone+2)
@@ -211,7 +218,9 @@ func TestZonesAndADeadNode(t *testing.T) {
 	defer disconnect()
 	stop, began := f.keepWriting(writers, 500*time.Millisecond), time.Now()
 	must(t, f.Members[5].Kill())
-	f.awaitStable(f.Members[0], func(g protocol.GroupStatus) bool { return len(g.Voters) == 3 && !slices.Contains(g.Voters, 6) })
+	f.awaitStable(f.Members[0], func(g protocol.GroupStatus) bool {
+		return len(g.Voters) == 3 && !slices.Contains(g.Voters, 6)
+	})
 	t.Logf("%v after the death of node 6, all keyspaces were whole and at rest", time.Since(began))
 	stop()
 	interrupted := 0
@@ -221,7 +230,8 @@ func TestZonesAndADeadNode(t *testing.T) {
 			t.Errorf("%s was upset %d times; the last error: %v", w.name, w.interruptions, w.failure)
 		}
 	}
-	t.Logf("%d of %d tenants that wrote twice a second had puts that failed or took over %v", interrupted, len(writers), slowPut)
+	t.Logf("%d of %d tenants that wrote twice a second had puts that failed or took over %v",
+		interrupted, len(writers), slowPut)
 }
 
 func TestReplicationRisesAndFalls(t *testing.T) {
@@ -230,6 +240,7 @@ func TestReplicationRisesAndFalls(t *testing.T) {
 		keyspaces = 5
 		t.Parallel()
 	}
+
 	f := startFleet(t, rig.Options{Nodes: 5}, keyspaces)
 	writers, disconnect := f.connect(f.names, f.Members)
 	defer disconnect()
@@ -240,6 +251,7 @@ func TestReplicationRisesAndFalls(t *testing.T) {
 		f.awaitStable(f.Members[0], func(g protocol.GroupStatus) bool { return len(g.Voters) == voters })
 		t.Logf("all keyspaces had %d voters after %v", voters, time.Since(began))
 	}
+
 	stop()
 	puts := 0
 	for _, w := range writers {
@@ -273,7 +285,10 @@ func (f *fleet) counters(names ...string) (sums []float64) {
 // or led, and in processor time.
 func (f *fleet) spreadOver(d time.Duration) (work, processor float64) {
 	measure := func() [2][]float64 {
-		return [2][]float64{f.counters("flotilla_applied_commands_total", "flotilla_work_total"), f.counters("process_cpu_seconds_total")}
+		return [2][]float64{
+			f.counters("flotilla_applied_commands_total", "flotilla_work_total"),
+			f.counters("process_cpu_seconds_total"),
+		}
 	}
 	before := measure()
 	testbed.Sleep(f.t.Context(), d)

@@ -25,14 +25,18 @@ func TestCallersOfGRPCProxyHaveTheirOwnRights(t *testing.T) {
 		dir, err := c.Certificate(ctx, role, "--role", role, "--keyspace", rig.Default)
 		must(t, err)
 		return []string{
-			"grpc-proxy", "start", "--endpoints", "https://" + c.Endpoints()[0], "--listen-addr", addr, "--advertise-client-url", addr,
+			"grpc-proxy", "start", "--endpoints", "https://" + c.Endpoints()[0], "--listen-addr", addr,
+			"--advertise-client-url", addr,
 			"--data-dir", filepath.Join(c.Dir, "proxy"),
-			"--cacert", filepath.Join(dir, "ca.crt"), "--cert", filepath.Join(dir, "client.crt"), "--key", filepath.Join(dir, "client.key"),
+			"--cacert", filepath.Join(dir, "ca.crt"), "--cert", filepath.Join(dir, "client.crt"), "--key",
+			filepath.Join(dir, "client.key"),
 		}
 	}
-	if _, err := rig.Etcd.Run(ctx, proxyArgs("keyspace")...); err == nil || !strings.Contains(err.Error(), "non empty Common Name") {
+	if _, err := rig.Etcd.Run(ctx, proxyArgs("keyspace")...); err == nil ||
+		!strings.Contains(err.Error(), "non empty Common Name") {
 		t.Fatalf("the proxy with the certificate of the keyspace's owner: %v", err)
 	}
+
 	bin, err := rig.Etcd.Path()
 	must(t, err)
 	proxy, err := testbed.StartProcess(bin, filepath.Join(c.Dir, "proxy.log"), proxyArgs("proxy")...)
@@ -49,6 +53,7 @@ func TestCallersOfGRPCProxyHaveTheirOwnRights(t *testing.T) {
 	if _, err := anonymous.Get(ctx, "private"); !errors.Is(err, rpctypes.ErrUserEmpty) {
 		t.Errorf("a read without a login: %v", err)
 	}
+
 	if _, err := anonymous.AuthDisable(ctx); !errors.Is(err, rpctypes.ErrUserEmpty) {
 		t.Errorf("auth disable without a login: %v", err)
 	}
@@ -59,6 +64,7 @@ func TestCallersOfGRPCProxyHaveTheirOwnRights(t *testing.T) {
 	if _, err := app.Get(ctx, "private"); !errors.Is(err, rpctypes.ErrPermissionDenied) {
 		t.Errorf("a read outside the user's role: %v", err)
 	}
+
 	put, err := app.Put(ctx, "app/k", "v")
 	must(t, err)
 	from := clientv3.WithRev(put.Header.Revision)

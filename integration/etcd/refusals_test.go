@@ -28,20 +28,25 @@ func TestRefusalsSameAsEtcd(t *testing.T) {
 		g.etcd.node.AddFlags("--auth-token-ttl", "300")
 		g.restartEtcd()
 	}
+
 	g.startUsers()
 	g.subject.node.AddFlags("--etcd-unsafe-plaintext") // loopback then gives no rights
 	g.restart(false)
 	const ended, limited, idle = "alice", "bob", "carol@example.com"
 	g.changePassword(ended, true)
 	for user, why := range map[string]error{
-		nobody: rpctypes.ErrUserEmpty, forger: rpctypes.ErrInvalidAuthToken, ended: rpctypes.ErrInvalidAuthToken, limited: rpctypes.ErrPermissionDenied,
+		nobody:  rpctypes.ErrUserEmpty,
+		forger:  rpctypes.ErrInvalidAuthToken,
+		ended:   rpctypes.ErrInvalidAuthToken,
+		limited: rpctypes.ErrPermissionDenied,
 	} {
 		g.compareRefusals(user, why)
 	}
 	if *agedTokens {
 		for range 6 {
 			time.Sleep(time.Minute)
-			g.compareRefusals(limited, rpctypes.ErrPermissionDenied) // a token in use does not expire
+			// a token in use does not expire
+			g.compareRefusals(limited, rpctypes.ErrPermissionDenied)
 		}
 		g.compareRefusals(idle, rpctypes.ErrInvalidAuthToken)
 	}
@@ -55,6 +60,7 @@ func (g *randomRun) compareRefusals(user string, why error) {
 	if fmt.Sprint(rpctypes.Error(err)) != why.Error() {
 		g.t.Errorf("etcd answers %q with %v, want %v", user, err, why)
 	}
+
 	flat := &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestRange{RequestRange: read}}}}
 	for _, c := range []struct {
 		method, path string
@@ -73,7 +79,12 @@ func (g *randomRun) compareRefusals(user string, why error) {
 		_, _ = call[*emptypb.Empty](g.pair, c.method, c.request) // call reports any difference
 		g.post("/v3/"+c.path, g.json(c.request))
 	}
-	_, _ = call[*pb.LeaseKeepAliveResponse](g.pair, pb.Lease_LeaseKeepAlive_FullMethodName, &pb.LeaseKeepAliveRequest{ID: 7})
+
+	_, _ = call[*pb.LeaseKeepAliveResponse](
+		g.pair,
+		pb.Lease_LeaseKeepAlive_FullMethodName,
+		&pb.LeaseKeepAliveRequest{ID: 7},
+	)
 	create := createWatch(&pb.WatchCreateRequest{Key: read.Key})
 	_, _ = compareBoth(g.pair, create, func(ctx context.Context, s *side) (r *pb.WatchResponse, _ error) {
 		w, err := openWatchStream(ctx, s.conn)
@@ -105,7 +116,11 @@ func TestHashAtACompactionIsThatOfARestartedEtcd(t *testing.T) {
 		put(t, client, "key", "old")
 		put(t, client, "key", "new")
 	}
-	must(t, errorOf(call[*pb.CompactionResponse](p, pb.KV_Compact_FullMethodName, &pb.CompactionRequest{Revision: 3, Physical: true})))
+	must(t, errorOf(call[*pb.CompactionResponse](
+		p,
+		pb.KV_Compact_FullMethodName,
+		&pb.CompactionRequest{Revision: 3, Physical: true},
+	)))
 	p.restartEtcd()
 	must(t, errorOf(call[*pb.HashKVResponse](p, pb.Maintenance_HashKV_FullMethodName, &pb.HashKVRequest{Revision: 3})))
 }

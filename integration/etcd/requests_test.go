@@ -19,7 +19,9 @@ type requests struct {
 }
 
 // keys are twelve, because etcd's sort keeps ties in the order of their keys only up to that number.
-var keys = []string{"\x00", "a", "a\x00", "a\x00\x00", "a\x00\x01", "a/1", "a/2", "a\xff", "b", "b/1", "\xff", "\xff\xff"}
+var keys = []string{
+	"\x00", "a", "a\x00", "a\x00\x00", "a\x00\x01", "a/1", "a/2", "a\xff", "b", "b/1", "\xff", "\xff\xff",
+}
 
 func oneOf[T any](r *requests, choices ...T) T { return choices[r.IntN(len(choices))] }
 
@@ -90,8 +92,11 @@ func (r *requests) someRevision() int64 {
 
 func (r *requests) plainRange() *pb.RangeRequest {
 	q := &pb.RangeRequest{
-		Limit: rarely(r, 2, oneOf[int64](r, 1, 1, 2, 3, 5, 11, -1, math.MaxInt64)), Revision: rarely(r, 3, r.someRevision()),
-		Serializable: r.oneIn(4), KeysOnly: r.oneIn(5), CountOnly: r.oneIn(8),
+		Limit:        rarely(r, 2, oneOf[int64](r, 1, 1, 2, 3, 5, 11, -1, math.MaxInt64)),
+		Revision:     rarely(r, 3, r.someRevision()),
+		Serializable: r.oneIn(4),
+		KeysOnly:     r.oneIn(5),
+		CountOnly:    r.oneIn(8),
 	}
 	q.Key, q.RangeEnd = r.span()
 	return q
@@ -134,6 +139,7 @@ func (r *requests) compare() *pb.Compare {
 	if r.oneIn(12) { // one of another target, or none
 		operand = pb.Compare_CompareTarget(r.IntN(6))
 	}
+
 	switch operand {
 	case pb.Compare_VERSION:
 		c.TargetUnion = &pb.Compare_Version{Version: r.Int64N(5) - 1}
@@ -187,7 +193,9 @@ func (r *requests) ops(depth int) (ops []*pb.RequestOp) {
 // crashesEtcd reports whether q may delete a key and then put it with ignore_value or ignore_lease. If the delete's range is open,
 // etcd misses the overlap and panics in the middle of the write. A keyspace refuses the transaction.
 func crashesEtcd(q *pb.TxnRequest) bool {
-	return slices.ContainsFunc(putsAfterDelete(q), func(p *pb.PutRequest) bool { return p.IgnoreValue || p.IgnoreLease })
+	return slices.ContainsFunc(putsAfterDelete(q), func(p *pb.PutRequest) bool {
+		return p.IgnoreValue || p.IgnoreLease
+	})
 }
 
 // putsAfterDelete returns the puts of q that follow a delete, in any branch.
@@ -209,7 +217,10 @@ func putsAfterDelete(q *pb.TxnRequest) (puts []*pb.PutRequest) {
 
 // grant asks for a lease that outlives the test.
 func (r *requests) grant() *pb.LeaseGrantRequest {
-	return &pb.LeaseGrantRequest{ID: r.lease(), TTL: oneOf[int64](r, 100_000, 200_000, 300_000, 9_000_000_000, 9_000_000_001)}
+	return &pb.LeaseGrantRequest{
+		ID:  r.lease(),
+		TTL: oneOf[int64](r, 100_000, 200_000, 300_000, 9_000_000_000, 9_000_000_001),
+	}
 }
 
 func (r *requests) watch() *pb.WatchCreateRequest {

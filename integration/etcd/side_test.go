@@ -37,7 +37,10 @@ func startSide(t *testing.T, server *rig.Program, nodes int, flags ...string) *s
 			flags = append(flags, "--election-timeout", "3000")
 		}
 	}
-	return &side{Cluster: start(t, rig.Options{Server: server, Nodes: nodes, Flags: flags}), tokens: map[string]string{}}
+	return &side{
+		Cluster: start(t, rig.Options{Server: server, Nodes: nodes, Flags: flags}),
+		tokens:  map[string]string{},
+	}
 }
 
 // as adds the token of user, if there is one.
@@ -95,19 +98,23 @@ func (s *side) checkMember(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	st, err := pb.NewMaintenanceClient(s.conn).Status(ctx, &pb.StatusRequest{})
 	if err != nil {
 		return err
 	}
+
 	list, err := pb.NewClusterClient(s.conn).MemberList(ctx, &pb.MemberListRequest{})
 	if err != nil {
 		return err
 	}
+
 	for _, h := range []*pb.ResponseHeader{read.Header, st.Header, list.Header} {
 		if h.RaftTerm != st.RaftTerm || h.MemberId != s.member || h.ClusterId != read.Header.ClusterId {
 			return fmt.Errorf("%s %d: the header %v does not fit the status %v", s.Server.Name, s.node.ID, h, st)
 		}
 	}
+
 	urls := map[uint64]string{}
 	for _, m := range list.Members {
 		urls[m.ID] = fmt.Sprint(m.ClientURLs)

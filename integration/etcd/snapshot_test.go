@@ -27,6 +27,7 @@ func everything(t *testing.T, c *clientv3.Client, from int64) (lines []string) {
 			lines = append(lines, fmt.Sprint(at, r.Kvs))
 		}
 	}
+
 	for r := range c.Watch(ctx, "k", clientv3.WithPrefix(), clientv3.WithRev(from), clientv3.WithPrevKV()) {
 		must(t, r.Err())
 		for _, e := range r.Events {
@@ -37,6 +38,7 @@ func everything(t *testing.T, c *clientv3.Client, from int64) (lines []string) {
 			break
 		}
 	}
+
 	leases, err := c.Leases(ctx)
 	must(t, err)
 	for _, l := range leases.Leases {
@@ -57,10 +59,14 @@ func writeHistory(t *testing.T, c *clientv3.Client) {
 	_, err = c.Put(ctx, "k-leased", "", clientv3.WithLease(lease.ID))
 	must(t, err)
 	for i := range 40 {
-		_, err = c.Txn(ctx).Then(clientv3.OpPut(fmt.Sprint("k", i%7), strings.Repeat("v", i*20)), clientv3.OpDelete(fmt.Sprint("k", 7+i%3)),
-			clientv3.OpPut(fmt.Sprint("k", 7+(i+1)%3), "")).Commit()
+		_, err = c.Txn(ctx).Then(
+			clientv3.OpPut(fmt.Sprint("k", i%7), strings.Repeat("v", i*20)),
+			clientv3.OpDelete(fmt.Sprint("k", 7+i%3)),
+			clientv3.OpPut(fmt.Sprint("k", 7+(i+1)%3), ""),
+		).Commit()
 		must(t, err)
 	}
+
 	_, err = c.Delete(ctx, "k2", clientv3.WithRange("k5"))
 	must(t, err)
 	_, err = c.UserAdd(ctx, "somebody", "secret")
@@ -70,7 +76,9 @@ func writeHistory(t *testing.T, c *clientv3.Client) {
 // restoreEtcd replaces the data of a stopped etcd of one node.
 func restoreEtcd(t *testing.T, m *rig.Member, file string, flags ...string) {
 	must(t, os.RemoveAll(m.Data))
-	_, err := rig.Etcdutl.Run(testContext(t), append([]string{"snapshot", "restore", file, "--data-dir", m.Data}, flags...)...)
+	_, err := rig.Etcdutl.Run(testContext(t), append(
+		[]string{"snapshot", "restore", file, "--data-dir", m.Data}, flags...,
+	)...)
 	must(t, err)
 }
 
@@ -78,7 +86,13 @@ func TestSnapshotsGoInAndOut(t *testing.T) {
 	t.Parallel()
 	onlyFlotilla(t)
 	// The number is the first revision that can be read.
-	for name, from := range map[string]int64{"empty": 1, "history": 1, "compacted": 20, "compacted-fully": 43, "bumped": 1043} {
+	for name, from := range map[string]int64{
+		"empty":           1,
+		"history":         1,
+		"compacted":       20,
+		"compacted-fully": 43,
+		"bumped":          1043,
+	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			snapshotRoundTrip(t, name, from)
@@ -102,12 +116,14 @@ func snapshotRoundTrip(t *testing.T, name string, from int64) {
 	if strings.HasPrefix(name, "compacted") {
 		etcdctl(t, etcd, "compact", "--physical", fmt.Sprint(from))
 	}
+
 	etcdctl(t, etcd, "snapshot", "save", in)
 	must(t, member.Kill())
 	if name == "bumped" { // a bare database whose compaction is only scheduled
 		restoreEtcd(t, member, in, "--bump-revision", "1000", "--mark-compacted")
 		in = filepath.Join(member.Data, "member", "snap", "db")
 	}
+
 	admin("delete", rig.Default, "--yes")
 	admin("import", rig.Default, in)
 	admin("export", rig.Default, out+"1")

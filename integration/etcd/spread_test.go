@@ -18,6 +18,7 @@ func TestBusyKeyspacesSpreadOut(t *testing.T) {
 	busy := slices.DeleteFunc(slices.Clone(f.names), func(name string) bool { return first[name].Leader != 1 })[:20]
 	writers, disconnect := f.connect(busy, f.Members)
 	defer disconnect()
+
 	stop := f.keepWriting(writers, 40*time.Millisecond)
 	work, processor := f.spreadOver(20 * time.Second)
 	t.Logf("at first the nodes differ by %.0f %% in work, and %.0f %% in processor time", work, processor)
@@ -29,18 +30,21 @@ func TestBusyKeyspacesSpreadOut(t *testing.T) {
 	if work > 25 {
 		t.Error("that is over 25 %")
 	}
+
 	last, err := groups(testContext(t), f.Members[0])
 	must(t, err)
 	stop()
 	if moved := changed(even, last); len(moved) > 0 {
 		t.Errorf("%v have moved after that", moved)
 	}
+
 	t.Logf("%d keyspaces have moved in all", len(changed(first, last)))
 	for _, name := range changed(first, last) {
 		if !slices.Contains(busy, name) {
 			t.Errorf("%s slept, and has moved", name)
 		}
 	}
+
 	for _, w := range writers {
 		if w.failure != nil {
 			t.Errorf("%s: %v", w.name, w.failure)

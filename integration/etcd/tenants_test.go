@@ -42,8 +42,14 @@ func (c tenants) certificate(flags ...string) string {
 func (c tenants) connect(certificate, serverName string) *clientv3.Client {
 	config, err := rig.ClientTLS(certificate, serverName)
 	must(c.t, err)
-	named := []grpc.DialOption{grpc.WithAuthority(serverName)} // else the client sends the endpoint's host
-	client, err := clientv3.New(clientv3.Config{DialOptions: named, Endpoints: c.Endpoints(), TLS: config, Logger: zap.NewNop()})
+	// else the client sends the endpoint's host
+	named := []grpc.DialOption{grpc.WithAuthority(serverName)}
+	client, err := clientv3.New(clientv3.Config{
+		DialOptions: named,
+		Endpoints:   c.Endpoints(),
+		TLS:         config,
+		Logger:      zap.NewNop(),
+	})
 	must(c.t, err)
 	c.t.Cleanup(func() { _ = client.Close() })
 	return client
@@ -63,12 +69,14 @@ func TestKeyspacesAreApart(t *testing.T) {
 	for range 3 {
 		put(t, a, "key", "of a")
 	}
+
 	_, err := a.Compact(ctx, 4)
 	must(t, err)
 	must(t, hasKeys(ctx, b, "", 0))
 	if _, err := b.Revoke(ctx, session(t, a).Lease()); err != rpctypes.ErrLeaseNotFound {
 		t.Errorf("revoking the other's lease: %v", err)
 	}
+
 	put(t, b, "key", "of b")
 	wantValue(t, a, "key", "of a")
 	wantValue(t, b, "key", "of b", clientv3.WithRev(2))
@@ -91,27 +99,47 @@ func TestCertificatesChoose(t *testing.T) {
 	for _, name := range []string{"a", "b", rig.Default} {
 		put(t, c.connect(c.AdminCertificate(), rig.ServerName(name)), "key", "of "+name)
 	}
+
 	wantValue(t, c.connect(c.AdminCertificate(), ""), "key", "of default")
 	got, err := c.connect(forA, rig.ServerName("b")).Get(ctx, "key")
 	if !denied(err) && (err != nil || len(got.Kvs) != 1 || string(got.Kvs[0].Value) != "of a") {
 		t.Errorf("a's certificate with b's name: %v, %v", got, err)
 	}
+
 	reader := c.connect(c.certificate("--keyspace", "b", "--read-only"), "")
-	for _, op := range []clientv3.Op{clientv3.OpPut("key", ""), clientv3.OpDelete("key"), clientv3.OpTxn(nil, []clientv3.Op{clientv3.OpDelete("key")}, nil)} {
+	for _, op := range []clientv3.Op{
+		clientv3.OpPut("key", ""),
+		clientv3.OpDelete("key"),
+		clientv3.OpTxn(nil, []clientv3.Op{clientv3.OpDelete("key")}, nil),
+	} {
 		if _, err := reader.Do(ctx, op); !denied(err) {
 			t.Errorf("a reader's write: %v", err)
 		}
 	}
+
 	wantValue(t, reader, "key", "of b")
 	wantMatch(t, "get", etcdctl(t, c.Cluster, "get", "key",
-		"--cacert", filepath.Join(forA, "ca.crt"), "--cert", filepath.Join(forA, "client.crt"), "--key", filepath.Join(forA, "client.key")), "^key\nof a\n$")
+		"--cacert", filepath.Join(forA, "ca.crt"), "--cert", filepath.Join(forA, "client.crt"), "--key",
+		filepath.Join(forA, "client.key")),
+		"^key\nof a\n$")
 
 	for _, http2 := range []bool{false, true} {
 		config, err := rig.ClientTLS(forA, "")
 		must(t, err)
 		read := func() string {
-			client := http.Client{Timeout: rig.Timeout, Transport: &http.Transport{TLSClientConfig: config.Clone(), ForceAttemptHTTP2: http2, DisableKeepAlives: true}}
-			r, err := client.Post("https://"+c.Members[0].Addr+"/v3/kv/range", "application/json", strings.NewReader(`{"key":"a2V5"}`))
+			client := http.Client{
+				Timeout: rig.Timeout,
+				Transport: &http.Transport{
+					TLSClientConfig:   config.Clone(),
+					ForceAttemptHTTP2: http2,
+					DisableKeepAlives: true,
+				},
+			}
+			r, err := client.Post(
+				"https://"+c.Members[0].Addr+"/v3/kv/range",
+				"application/json",
+				strings.NewReader(`{"key":"a2V5"}`),
+			)
 			if err != nil {
 				return "failed: " + err.Error()
 			}
@@ -121,6 +149,7 @@ func TestCertificatesChoose(t *testing.T) {
 		}
 		wantMatch(t, "the gateway", read(), `"b2YgYQ=="`)
 		config.GetClientCertificate = nil
-		wantMatch(t, "the gateway without a certificate", read(), `^{"error":"flotilla: no client certificate was shown.*"code":16`)
+		wantMatch(t, "the gateway without a certificate",
+			read(), `^{"error":"flotilla: no client certificate was shown.*"code":16`)
 	}
 }

@@ -97,6 +97,7 @@ func (g *randomRun) stepAsRandomUser() {
 		g.changeUsers()
 	}
 	defer g.actAs(g.someCaller())()
+
 	r.noEmptyRanges = u.enabled && g.caller != rootUser
 	before := r.revision
 	switch n := r.IntN(100); {
@@ -111,6 +112,7 @@ func (g *randomRun) stepAsRandomUser() {
 	default:
 		g.step()
 	}
+
 	if !u.enabled {
 		u.stepsOff++
 	} else {
@@ -173,21 +175,41 @@ func (g *randomRun) changeAuth() {
 	case n < 54:
 		g.grantRole(user, role)
 	case n < 66:
-		compareAuthCall[*pb.AuthUserRevokeRoleResponse](g, "UserRevokeRole", "user/revoke", &pb.AuthUserRevokeRoleRequest{Name: user, Role: role})
+		compareAuthCall[*pb.AuthUserRevokeRoleResponse](
+			g,
+			"UserRevokeRole",
+			"user/revoke",
+			&pb.AuthUserRevokeRoleRequest{Name: user, Role: role},
+		)
 	case n < 74:
 		compareAuthCall[*pb.AuthRoleAddResponse](g, "RoleAdd", "role/add", &pb.AuthRoleAddRequest{Name: role})
 	case n < 78:
-		compareAuthCall[*pb.AuthRoleDeleteResponse](g, "RoleDelete", "role/delete", &pb.AuthRoleDeleteRequest{Role: role})
+		compareAuthCall[*pb.AuthRoleDeleteResponse](
+			g,
+			"RoleDelete",
+			"role/delete",
+			&pb.AuthRoleDeleteRequest{Role: role},
+		)
 	case n < 83:
 		g.addUser(user, user != rootUser && r.oneIn(2))
 	case n < 87:
-		if compareAuthCall[*pb.AuthUserDeleteResponse](g, "UserDelete", "user/delete", &pb.AuthUserDeleteRequest{Name: user}) {
+		if compareAuthCall[*pb.AuthUserDeleteResponse](
+			g,
+			"UserDelete",
+			"user/delete",
+			&pb.AuthUserDeleteRequest{Name: user},
+		) {
 			delete(g.users.passwords, user)
 		}
 	case n < 93:
 		g.changePassword(user, !r.oneIn(4))
 	case n < 95:
-		compareAuthCall[*pb.AuthRoleGrantPermissionResponse](g, "RoleGrantPermission", "role/grant", &pb.AuthRoleGrantPermissionRequest{Name: role})
+		compareAuthCall[*pb.AuthRoleGrantPermissionResponse](
+			g,
+			"RoleGrantPermission",
+			"role/grant",
+			&pb.AuthRoleGrantPermissionRequest{Name: role},
+		)
 	case n < 98:
 		g.enable()
 	default:
@@ -217,7 +239,12 @@ func (g *randomRun) login(user, password string) bool {
 		return false
 	}
 	defer g.actAs(nobody)()
-	ok := compareAuthCall[*pb.AuthenticateResponse](g, "Authenticate", "authenticate", &pb.AuthenticateRequest{Name: user, Password: password})
+	ok := compareAuthCall[*pb.AuthenticateResponse](
+		g,
+		"Authenticate",
+		"authenticate",
+		&pb.AuthenticateRequest{Name: user, Password: password},
+	)
 	for _, s := range g.sides() {
 		if ok {
 			s.tokens[user] = s.issued
@@ -259,11 +286,19 @@ func (g *randomRun) changePassword(user string, hashed bool) {
 }
 
 func (g *randomRun) grantRole(user, role string) {
-	compareAuthCall[*pb.AuthUserGrantRoleResponse](g, "UserGrantRole", "user/grant", &pb.AuthUserGrantRoleRequest{User: user, Role: role})
+	compareAuthCall[*pb.AuthUserGrantRoleResponse](
+		g,
+		"UserGrantRole",
+		"user/grant",
+		&pb.AuthUserGrantRoleRequest{User: user, Role: role},
+	)
 }
 
 func (g *randomRun) grantPermission(role string, right authpb.Permission_Type, span [2]string) {
-	q := &pb.AuthRoleGrantPermissionRequest{Name: role, Perm: &authpb.Permission{PermType: right, Key: []byte(span[0]), RangeEnd: []byte(span[1])}}
+	q := &pb.AuthRoleGrantPermissionRequest{
+		Name: role,
+		Perm: &authpb.Permission{PermType: right, Key: []byte(span[0]), RangeEnd: []byte(span[1])},
+	}
 	compareAuthCall[*pb.AuthRoleGrantPermissionResponse](g, "RoleGrantPermission", "role/grant", q)
 }
 
@@ -276,7 +311,12 @@ func (g *randomRun) askAuth() {
 	switch g.random.IntN(10) {
 	case 0, 1, 2:
 		// Etcd would take a caller without a login for the user with the empty name, who asks about itself.
-		compareAuthCall[*pb.AuthUserGetResponse](g, "UserGet", "user/get", &pb.AuthUserGetRequest{Name: cmp.Or(g.someUser(), "unknown")})
+		compareAuthCall[*pb.AuthUserGetResponse](
+			g,
+			"UserGet",
+			"user/get",
+			&pb.AuthUserGetRequest{Name: cmp.Or(g.someUser(), "unknown")},
+		)
 	case 3, 4, 5:
 		compareAuthCall[*pb.AuthRoleGetResponse](g, "RoleGet", "role/get", &pb.AuthRoleGetRequest{Role: g.someRole()})
 	case 6:
@@ -292,12 +332,21 @@ func (g *randomRun) askAuth() {
 
 // askMaintenance compares who may make the calls whose answers differ between any two servers.
 func (g *randomRun) askMaintenance() {
-	method := oneOf(g.random, pb.Maintenance_Status_FullMethodName, pb.Maintenance_Hash_FullMethodName, pb.Maintenance_Alarm_FullMethodName,
-		pb.Maintenance_Snapshot_FullMethodName, pb.Maintenance_Defragment_FullMethodName, pb.Cluster_MemberList_FullMethodName)
+	method := oneOf(
+		g.random,
+		pb.Maintenance_Status_FullMethodName,
+		pb.Maintenance_Hash_FullMethodName,
+		pb.Maintenance_Alarm_FullMethodName,
+		pb.Maintenance_Snapshot_FullMethodName,
+		pb.Maintenance_Defragment_FullMethodName,
+		pb.Cluster_MemberList_FullMethodName,
+	)
 	var request proto.Message = &emptypb.Empty{}
-	if method == pb.Cluster_MemberList_FullMethodName { // a keyspace asks for no login before any other list of members
+	// a keyspace asks for no login before any other list of members
+	if method == pb.Cluster_MemberList_FullMethodName {
 		request = &pb.MemberListRequest{Linearizable: true}
 	}
+
 	compareBoth(g.pair, method, func(ctx context.Context, s *side) (*emptypb.Empty, error) {
 		stream, err := s.conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, method)
 		if err != nil {
@@ -344,9 +393,12 @@ func (g *randomRun) checkUserCoverage() {
 	if u.stepsOn < *steps/4 || u.writes < *steps/50 {
 		g.t.Error("ordinary users did too little with Auth on")
 	}
+
 	for _, err := range []error{
-		rpctypes.ErrPermissionDenied, rpctypes.ErrUserEmpty, rpctypes.ErrInvalidAuthToken, rpctypes.ErrAuthFailed, rpctypes.ErrUserNotFound,
-		rpctypes.ErrRoleNotFound, rpctypes.ErrRoleAlreadyExist, rpctypes.ErrRoleNotGranted, rpctypes.ErrPermissionNotGranted, rpctypes.ErrInvalidAuthMgmt,
+		rpctypes.ErrPermissionDenied, rpctypes.ErrUserEmpty, rpctypes.ErrInvalidAuthToken,
+		rpctypes.ErrAuthFailed, rpctypes.ErrUserNotFound,
+		rpctypes.ErrRoleNotFound, rpctypes.ErrRoleAlreadyExist, rpctypes.ErrRoleNotGranted,
+		rpctypes.ErrPermissionNotGranted, rpctypes.ErrInvalidAuthMgmt,
 	} {
 		if g.outcomes[err.Error()] == 0 {
 			g.t.Errorf("no operation met %q", err)

@@ -21,10 +21,14 @@ func createWatch(q *pb.WatchCreateRequest) *pb.WatchRequest {
 }
 
 func cancelWatch(id int64) *pb.WatchRequest {
-	return &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CancelRequest{CancelRequest: &pb.WatchCancelRequest{WatchId: id}}}
+	return &pb.WatchRequest{
+		RequestUnion: &pb.WatchRequest_CancelRequest{CancelRequest: &pb.WatchCancelRequest{WatchId: id}},
+	}
 }
 
-var progressRequest = &pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}}}
+var progressRequest = &pb.WatchRequest{
+	RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}},
+}
 
 // watchStream collects the events of a stream by watch. How a server spreads them over messages is left out.
 type watchStream struct {
@@ -38,12 +42,17 @@ type watchStream struct {
 }
 
 func openWatchStream(ctx context.Context, conn *grpc.ClientConn) (w *watchStream, err error) {
-	w = &watchStream{received: make(chan *pb.WatchResponse, 1<<16), events: map[int64]*pb.WatchResponse{}, firstBatch: map[int64]int{}}
+	w = &watchStream{
+		received:   make(chan *pb.WatchResponse, 1<<16),
+		events:     map[int64]*pb.WatchResponse{},
+		firstBatch: map[int64]int{},
+	}
 	ctx, w.close = context.WithCancel(ctx)
 	w.stream, err = pb.NewWatchClient(conn).Watch(ctx)
 	if err != nil {
 		return nil, err
 	}
+
 	go func() {
 		defer close(w.received)
 		for {
@@ -59,7 +68,11 @@ func openWatchStream(ctx context.Context, conn *grpc.ClientConn) (w *watchStream
 }
 
 // await collects events until a message is wanted. It asks for progress at every tick.
-func (w *watchStream) await(ctx context.Context, tick <-chan time.Time, wanted func(*pb.WatchResponse) bool) (*pb.WatchResponse, error) {
+func (w *watchStream) await(
+	ctx context.Context,
+	tick <-chan time.Time,
+	wanted func(*pb.WatchResponse) bool,
+) (*pb.WatchResponse, error) {
 	for {
 		select {
 		case r, ok := <-w.received:
@@ -120,17 +133,24 @@ func (w *watchStream) take(id int64) (all *pb.WatchResponse, firstBatch int) {
 // rewatchFirstBatch works around a race in etcd. It starts a watch before it records the option prev_kv, so the first batch may go out
 // without any previous pair. If batch looks like that, the watch q is opened again, and batch is overwritten with what etcd sends then.
 // No compaction may have come in between.
-func rewatchFirstBatch(ctx context.Context, conn *grpc.ClientConn, q *pb.WatchCreateRequest, batch []*mvccpb.Event) error {
+func rewatchFirstBatch(
+	ctx context.Context,
+	conn *grpc.ClientConn,
+	q *pb.WatchCreateRequest,
+	batch []*mvccpb.Event,
+) error {
 	hasPrev := func(e *mvccpb.Event) bool { return e.PrevKv != nil }
 	needsPrev := func(e *mvccpb.Event) bool { return e.Kv.CreateRevision != e.Kv.ModRevision }
 	if !q.PrevKv || slices.ContainsFunc(batch, hasPrev) || !slices.ContainsFunc(batch, needsPrev) {
 		return nil
 	}
+
 	w, err := openWatchStream(ctx, conn)
 	if err != nil {
 		return err
 	}
 	defer w.close()
+
 	again := proto.CloneOf(q)
 	again.StartRevision = batch[0].Kv.ModRevision
 	created, err := w.control(ctx, createWatch(again))
@@ -140,6 +160,7 @@ func rewatchFirstBatch(ctx context.Context, conn *grpc.ClientConn, q *pb.WatchCr
 	if _, err := w.progress(ctx, created.Header.Revision); err != nil {
 		return err
 	}
+
 	all, _ := w.take(created.WatchId)
 	if len(all.Events) < len(batch) {
 		return fmt.Errorf("etcd sent %d events at first, and %d when asked again", len(batch), len(all.Events))
@@ -166,6 +187,7 @@ func TestRewatchFirstBatch(t *testing.T) {
 	if len(all.Events) != 2 || string(all.Events[1].PrevKv.GetValue()) != "old" {
 		t.Errorf("the events are now %v", all.Events)
 	}
+
 	put(t, client, "key", "newer")
 	must(t, errorOf(w.progress(ctx, 4)))
 	if _, firstBatch := w.take(0); firstBatch != 0 {

@@ -115,20 +115,25 @@ func (x *walk) save(n int) {
 	if before.Applied == wire.Index(s.last) {
 		return
 	}
+
 	c := s.next(n)
 	if x.code.FenceFirst {
 		f := s.fence(x.code, n)
 		f.Apply(apply(before, c).Epoch)
 		s.nodes[n].fence = f.Stamp()
 	}
+
 	after := x.code.Save(before, c, false)
-	x.require("RisesByOne", after.Epoch == s.expectedEpoch(after.Applied), "epoch %d after entry %d, want %d", after.Epoch, after.Applied, s.expectedEpoch(after.Applied))
+	x.require("RisesByOne", after.Epoch == s.expectedEpoch(after.Applied), "epoch %d after entry %d, want %d",
+		after.Epoch, after.Applied, s.expectedEpoch(after.Applied))
 	if after.Epoch > before.Epoch {
 		i := wire.Index(1) // the entry that raised it
 		for ; s.expectedEpoch(i) < after.Epoch && i < after.Applied; i++ {
 		}
-		x.require("OneHolder", s.log[i-1].term == c.Term, "epoch %d belongs to the leaders of terms %d and %d", after.Epoch, s.log[i-1].term, c.Term)
+		x.require("OneHolder", s.log[i-1].term == c.Term, "epoch %d belongs to the leaders of terms %d and %d",
+			after.Epoch, s.log[i-1].term, c.Term)
 	}
+
 	torn := s
 	torn.nodes[n].disk = x.code.Save(before, c, true)
 	x.crash(torn, n, "node %v crashes while it saves entry %d", before, c.Index)
@@ -149,8 +154,10 @@ func (x *walk) crash(s state, n int, format string, args ...any) {
 	}
 	s.crashes++
 	disk := s.nodes[n].disk
-	x.require("SavedTogether", disk.Epoch == s.expectedEpoch(disk.Applied), "epoch %d is saved with index %d, want %d", disk.Epoch, disk.Applied, s.expectedEpoch(disk.Applied))
-	x.require("NeverFalls", disk.Epoch >= s.nodes[n].fence.Applied, "epoch %d was shown, %d is saved", s.nodes[n].fence.Applied, disk.Epoch)
+	x.require("SavedTogether", disk.Epoch == s.expectedEpoch(disk.Applied), "epoch %d is saved with index %d, want %d",
+		disk.Epoch, disk.Applied, s.expectedEpoch(disk.Applied))
+	x.require("NeverFalls", disk.Epoch >= s.nodes[n].fence.Applied, "epoch %d was shown, %d is saved",
+		s.nodes[n].fence.Applied, disk.Epoch)
 	s.nodes[n].fence = x.code.Restart(disk.Epoch).Stamp()
 	x.step(s, format, args...)
 }
@@ -173,7 +180,12 @@ func (x *walk) frames(n int) {
 func forgedStamps(applied epoch.Epoch) []epoch.Stamp {
 	var all []epoch.Stamp
 	for _, e := range []epoch.Epoch{applied + 1, applied + epoch.MaxJump, applied + epoch.MaxJump + 1, math.MaxUint64} {
-		all = append(all, epoch.Stamp{Observed: e}, epoch.Stamp{Observed: e, Applied: e}, epoch.Stamp{Observed: applied, Applied: e})
+		all = append(
+			all,
+			epoch.Stamp{Observed: e},
+			epoch.Stamp{Observed: e, Applied: e},
+			epoch.Stamp{Observed: applied, Applied: e},
+		)
 	}
 	return all
 }
@@ -184,7 +196,13 @@ func (x *walk) deliver(n int, stamp epoch.Stamp, what string) {
 	f, now := s.fence(x.code, n), s.nodes[n].fence.Applied
 	if f.Admit(stamp) == nil {
 		x.require("NothingStale", stamp.Observed >= now, "stamp %+v was admitted at epoch %d", stamp, now)
-		x.require("NoStaleAuthority", f.AdmitAuthority(stamp) != nil || stamp.Applied >= now, "the authority of stamp %+v was admitted at epoch %d", stamp, now)
+		x.require(
+			"NoStaleAuthority",
+			f.AdmitAuthority(stamp) != nil || stamp.Applied >= now,
+			"the authority of stamp %+v was admitted at epoch %d",
+			stamp,
+			now,
+		)
 	}
 	s.nodes[n].fence = f.Stamp()
 	x.step(s, "%s %+v reaches node %v", what, stamp, s.nodes[n].disk)
@@ -201,7 +219,8 @@ func (x *walk) checkResync(n int) {
 		if b.Admit(before) != nil {
 			_ = a.Admit(b.Stamp())
 			err := b.Admit(a.Stamp())
-			x.require("HealsInOneRoundTrip", err == nil, "stamp %+v was refused, and after the refusal %+v: %v", before, a.Stamp(), err)
+			x.require("HealsInOneRoundTrip", err == nil, "stamp %+v was refused, and after the refusal %+v: %v",
+				before, a.Stamp(), err)
 		}
 	}
 }
@@ -220,6 +239,7 @@ func (x *walk) follow(s state, lead int) {
 	for n := range fences {
 		fences[n] = s.fence(x.code, n)
 	}
+
 	for range 2 + 2*x.Entries {
 		for n, f := range fences {
 			if x.Forger {
@@ -233,9 +253,17 @@ func (x *walk) follow(s state, lead int) {
 			f.Apply(s.nodes[n].disk.Epoch)
 		}
 	}
+
 	for n, f := range fences {
 		disk := s.nodes[n].disk
-		x.require("CatchesUp", disk.Applied == wire.Index(s.last) && f.Stamp().Applied == disk.Epoch, "node %+v stays at %+v, the log has %d entries", disk, f.Stamp(), s.last)
+		x.require(
+			"CatchesUp",
+			disk.Applied == wire.Index(s.last) && f.Stamp().Applied == disk.Epoch,
+			"node %+v stays at %+v, the log has %d entries",
+			disk,
+			f.Stamp(),
+			s.last,
+		)
 		err := fences[lead].AdmitAuthority(f.Stamp())
 		x.require("CatchesUp", err == nil, "forwards stamped %+v stay refused: %v", f.Stamp(), err)
 		if !x.Forger {
@@ -245,7 +273,10 @@ func (x *walk) follow(s state, lead int) {
 }
 
 // search visits every state that can be reached from the zero value, until one breaks a property.
-func search[State comparable](successors func(State) []State, broken func(State) string) (states int, violation *Violation) {
+func search[State comparable](
+	successors func(State) []State,
+	broken func(State) string,
+) (states int, violation *Violation) {
 	var first State
 	seen := map[State]bool{first: true}
 	queue := []State{first}

@@ -89,7 +89,11 @@ func (s inPlaceState) successors(code *InPlaceCode) (all []inPlaceState) {
 			all = append(all, next)
 		}
 	}
-	plan, err := code.Next(&catalog.Group{ID: 1, Name: "keyspace", Members: keyspaceMembers(false)}, survivingNodes, s.reports())
+	plan, err := code.Next(
+		&catalog.Group{ID: 1, Name: "keyspace", Members: keyspaceMembers(false)},
+		survivingNodes,
+		s.reports(),
+	)
 	step(true, func(s *inPlaceState) { s.leader = wire.NoNode }) // a crash
 	for n, id := range survivingNodes {
 		log, leads := s.logs[n], s.leader == id
@@ -109,9 +113,13 @@ func (s inPlaceState) successors(code *InPlaceCode) (all []inPlaceState) {
 			s.written++
 			s.logs[n].add(NewWrite, s.term)
 		})
-		step(leads && log == s.committed && log.term == s.term && log.count(NewVoters) == 0, func(s *inPlaceState) { s.logs[n].add(NewVoters, s.term) })
+		step(leads && log == s.committed && log.term == s.term && log.count(NewVoters) == 0, func(s *inPlaceState) {
+			s.logs[n].add(NewVoters, s.term)
+		})
 		step(leads && log.term == s.term, func(s *inPlaceState) { s.logs[1-n] = log })
-		step(leads && s.logs[1-n].term == s.term, func(s *inPlaceState) { s.committed = s.logs[1-n] })
+		step(leads && s.logs[1-n].term == s.term, func(s *inPlaceState) {
+			s.committed = s.logs[1-n]
+		})
 	}
 	return all
 }
@@ -127,8 +135,12 @@ func (s inPlaceState) reports() map[wire.NodeID]recovery.ReplicaReport {
 	reports := map[wire.NodeID]recovery.ReplicaReport{}
 	for n, id := range survivingNodes {
 		r := recovery.Report{
-			Node: id, Leads: s.leader == id, Members: keyspaceMembers(s.committed.count(NewVoters) > 0), Level: level.Top,
-			LastTerm: s.logs[n].term, Last: wire.Index(s.logs[n].size),
+			Node:     id,
+			Leads:    s.leader == id,
+			Members:  keyspaceMembers(s.committed.count(NewVoters) > 0),
+			Level:    level.Top,
+			LastTerm: s.logs[n].term,
+			Last:     wire.Index(s.logs[n].size),
 		}
 		if s.shutOut[n] {
 			r.Removed = lostNodes
@@ -140,7 +152,9 @@ func (s inPlaceState) reports() map[wire.NodeID]recovery.ReplicaReport {
 
 // violation returns the property that a committed log breaks, or "".
 func (l *keyspaceLog) violation(code *InPlaceCode) string {
-	entries := slices.DeleteFunc(slices.Clone(l.entries[:l.size]), func(e LogEntry) bool { return e == NewVoters })
+	entries := slices.DeleteFunc(slices.Clone(l.entries[:l.size]), func(e LogEntry) bool {
+		return e == NewVoters
+	})
 	givenOut, bumped := int64(1+lostWrites), false
 	for i, revision := range code.Revisions(entries) {
 		bumped = bumped || entries[i] == Bump

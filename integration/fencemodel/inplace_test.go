@@ -28,7 +28,9 @@ func realInPlace(t *testing.T, first []byte) InPlaceCode {
 		machine, err := store.Machine(group)
 		testenv.Must(t, err)
 		for i, e := range log {
-			command := mvccwire.AppendBytes(mvccwire.Request(mvccwire.OpPut, nil), etcdfield.PutRequestKey, []byte("key"))
+			command := mvccwire.AppendBytes(
+				mvccwire.Request(mvccwire.OpPut, nil), etcdfield.PutRequestKey, []byte("key"),
+			)
 			if e == Bump {
 				command = first
 			}

@@ -59,8 +59,10 @@ func (s recoveryState) successors(code *RecoveryCode) (all []recoveryState) {
 		next.lost++
 		all = append(all, next)
 	}
+
 	for n, v := range s.survivors {
-		with(n, survivor{epoch.NewHolder(v.fence.Applied).Stamp(), v.shutOut && !code.Forgetful}) // a restart
+		// a restart
+		with(n, survivor{epoch.NewHolder(v.fence.Applied).Stamp(), v.shutOut && !code.Forgetful})
 		if f := v.holder(); !v.shutOut && f.Admit(epoch.Stamp{Observed: s.lost, Applied: s.lost}) == nil {
 			with(n, survivor{fence: f.Stamp()})
 			f.Apply(min(v.fence.Applied+1, s.lost))
@@ -70,6 +72,7 @@ func (s recoveryState) successors(code *RecoveryCode) (all []recoveryState) {
 		f.Apply(s.recovered)
 		with(n, survivor{f.Stamp(), v.shutOut})
 	}
+
 	step, _ := code.Next([]wire.NodeID{lostNode}, s.reports()) // a refusal has no step
 	for _, id := range step.ShutOutAt {
 		with(int(id-1), survivor{s.survivors[id-1].fence, true})
@@ -91,8 +94,12 @@ func (v survivor) holder() *epoch.Holder {
 func (s recoveryState) reports() (reports []recovery.Report) {
 	for n, v := range s.survivors {
 		r := recovery.Report{
-			Node: wire.NodeID(n + 1), Members: wire.Membership{Voters: []wire.NodeID{lostNode}}, Last: wire.Index(v.fence.Applied),
-			Observed: v.fence.Observed, Expected: []wire.NodeID{1, 2, 3, lostNode}, Connected: []wire.NodeID{1, 2, 3},
+			Node:      wire.NodeID(n + 1),
+			Members:   wire.Membership{Voters: []wire.NodeID{lostNode}},
+			Last:      wire.Index(v.fence.Applied),
+			Observed:  v.fence.Observed,
+			Expected:  []wire.NodeID{1, 2, 3, lostNode},
+			Connected: []wire.NodeID{1, 2, 3},
 		}
 		if v.shutOut {
 			r.ShutOut = []wire.NodeID{lostNode}

@@ -83,8 +83,13 @@ type state struct {
 
 func (s *state) sort() {
 	slices.SortFunc(s.nodes[:], func(a, b node) int {
-		return cmp.Or(cmp.Compare(a.disk.Applied, b.disk.Applied), cmp.Compare(a.disk.Epoch, b.disk.Epoch), cmp.Compare(a.disk.Term, b.disk.Term),
-			cmp.Compare(a.fence.Applied, b.fence.Applied), cmp.Compare(a.fence.Observed, b.fence.Observed))
+		return cmp.Or(
+			cmp.Compare(a.disk.Applied, b.disk.Applied),
+			cmp.Compare(a.disk.Epoch, b.disk.Epoch),
+			cmp.Compare(a.disk.Term, b.disk.Term),
+			cmp.Compare(a.fence.Applied, b.fence.Applied),
+			cmp.Compare(a.fence.Observed, b.fence.Observed),
+		)
 	})
 }
 
@@ -102,7 +107,11 @@ func (s *state) expectedEpoch(n wire.Index) epoch.Epoch {
 // next is the command that node n applies next.
 func (s *state) next(n int) catalog.Command {
 	i := s.nodes[n].disk.Applied
-	return catalog.Command{Index: i + 1, Term: s.log[i].term, Data: catalog.EpochBump{Term: s.log[i].bump}.Append(nil)}
+	return catalog.Command{
+		Index: i + 1,
+		Term:  s.log[i].term,
+		Data:  catalog.EpochBump{Term: s.log[i].bump}.Append(nil),
+	}
 }
 
 // fence rebuilds node n's fence.

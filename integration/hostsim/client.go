@@ -119,7 +119,12 @@ func (s *Sim) openClients() {
 		s.clients = append(s.clients, c)
 	}
 	for g := wire.GroupID(s.plan.Groups + 1); g < s.plan.groups(); g++ {
-		s.clients = append(s.clients, &client{id: len(s.clients), group: g, home: 1, session: &session{}})
+		s.clients = append(s.clients, &client{
+			id:      len(s.clients),
+			group:   g,
+			home:    1,
+			session: &session{},
+		})
 	}
 }
 
@@ -185,6 +190,7 @@ func (s *Sim) beginOperation(c *client) {
 	if s.groupStates[c.group] != groupLive {
 		return // startClients wakes it
 	}
+
 	s.operations++
 	op := &operation{id: s.operations, session: c.session, final: s.heal.begun}
 	c.op = op
@@ -192,6 +198,7 @@ func (s *Sim) beginOperation(c *client) {
 		s.keyspaceRequest(c)
 		return
 	}
+
 	switch n := s.rng.IntN(100); {
 	case c.group == wire.MetadataGroup:
 		op.kind, op.command = opAdmin, s.drawAdminCommand()
@@ -206,6 +213,7 @@ func (s *Sim) beginOperation(c *client) {
 	default:
 		op.kind = opStale
 	}
+
 	if c.group != wire.MetadataGroup {
 		op.key = s.key()
 		op.floor = s.checks.registers[c.group].Floor(op.key)
@@ -254,7 +262,14 @@ func (s *Sim) send(c *client) {
 	case opOpen:
 		t.command = kv.AppendCommand(nil, &kv.Command{Op: kv.OpOpen})
 	case opPut, opDelete:
-		cmd := kv.Command{Op: kv.OpPut, Session: op.session.id, Sequence: op.seq, Acked: op.session.open[0], Require: op.require, Key: op.key}
+		cmd := kv.Command{
+			Op:       kv.OpPut,
+			Session:  op.session.id,
+			Sequence: op.seq,
+			Acked:    op.session.open[0],
+			Require:  op.require,
+			Key:      op.key,
+		}
 		if op.kind == opDelete {
 			cmd.Op = kv.OpDelete
 		} else {
@@ -300,6 +315,7 @@ func (s *Sim) request(h *host, t *try) {
 		s.after(s.clientDelay(), func() { s.answer(t) }) // refused: nothing was sent
 		return
 	}
+
 	t.caller = s.checks.callers.Requested(t.String)
 	h.tries = append(h.tries, t)
 	served := func(r multiraft.Result, err error) { s.served(h, t, r, err) }
@@ -315,7 +331,8 @@ func (s *Sim) request(h *host, t *try) {
 				return
 			}
 			if w := h.watchers[t.c.group].Applied(); w < t.op.index {
-				s.failIf("watchers", fmt.Errorf("node %d: a wait for %d of group %d ends at %d", h.id, t.op.index, t.c.group, w))
+				s.failIf("watchers", fmt.Errorf("node %d: a wait for %d of group %d ends at %d",
+					h.id, t.op.index, t.c.group, w))
 			}
 			next := h.stepper.QueryStale(t.c.group, t.command, query)
 			if !t.done {
@@ -329,6 +346,7 @@ func (s *Sim) request(h *host, t *try) {
 		s.stats.Writes++
 		call = h.stepper.Propose(t.c.group, t.command, served)
 	}
+
 	if !t.done {
 		if t.call == nil {
 			t.call = call
@@ -380,6 +398,7 @@ func (s *Sim) answer(t *try) {
 	if t.over || c.op != op {
 		return
 	}
+
 	t.over = true
 	if t.done && t.err == nil {
 		c.op = nil
@@ -395,12 +414,14 @@ func (s *Sim) answer(t *try) {
 	if op.tries > 1 {
 		s.stats.Repeated++
 	}
+
 	if op.tries >= maxTries || s.groupStates[c.group] == groupDeleted {
 		s.stats.Unanswered++
 		s.tracef("client %d gives up on operation %d", c.id, op.id)
 		s.abandon(c)
 		return
 	}
+
 	s.switchNode(c)
 	s.after(between(s.rng, 10*time.Millisecond, 800*time.Millisecond), func() {
 		if c.op != nil {
@@ -433,10 +454,12 @@ func (s *Sim) succeed(t *try) {
 		c.final = op.final
 		return
 	}
+
 	r, err := kv.DecodeResult(t.result.Value)
 	if s.failIf("machines", err) {
 		return
 	}
+
 	registers := &s.checks.registers[c.group]
 	s.stats.Acknowledged++
 	op.session.open = without(op.session.open, op.seq)
@@ -465,7 +488,13 @@ func (s *Sim) succeed(t *try) {
 func (s *Sim) readOwnWrite(t *try, revision kv.Revision) {
 	s.operations++
 	c := t.c
-	c.op = &operation{id: s.operations, kind: opFollow, key: t.op.key, index: t.result.Index, floor: revision}
+	c.op = &operation{
+		id:    s.operations,
+		kind:  opFollow,
+		key:   t.op.key,
+		index: t.result.Index,
+		floor: revision,
+	}
 	s.switchNode(c)
 	s.try(c)
 }

@@ -168,10 +168,12 @@ func (c *hostCourier) event(e courier.Event) {
 	case courier.TransferStarted:
 		if e.Direction == courier.In && e.BytesBefore > 0 && e.BytesBefore < e.BytesTotal {
 			s.stats.Resumed++
-			s.traceAndHash("node %d goes on with snapshot %d of group %d at %d, from node %d", h.id, e.Index, e.Group, e.BytesBefore, e.Peer)
+			s.traceAndHash("node %d goes on with snapshot %d of group %d at %d, from node %d",
+				h.id, e.Index, e.Group, e.BytesBefore, e.Peer)
 		}
 	case courier.TransferEnded:
-		s.tracef("node %d ends the transfer of snapshot %d of group %d with node %d: %v", h.id, e.Index, e.Group, e.Peer, e.Err)
+		s.tracef("node %d ends the transfer of snapshot %d of group %d with node %d: %v",
+			h.id, e.Index, e.Group, e.Peer, e.Err)
 		if e.Direction == courier.In && !h.snapDisk.PowerIsCut() {
 			c.received(&e)
 		}

@@ -72,7 +72,8 @@ func (h *host) lost() bool { return slices.Contains(h.s.disaster.gone, h.id) }
 // isCutOffFrom reports whether the disaster or the recovery keeps h from receiving frames of node n.
 func (h *host) isCutOffFrom(n wire.NodeID) bool {
 	d := &h.s.disaster
-	return d.partitioned && h.lost() != slices.Contains(d.gone, n) || slices.Contains(h.shutOut, n) && h.s.plan.sabotage != noShutOut
+	return d.partitioned && h.lost() != slices.Contains(d.gone, n) ||
+		slices.Contains(h.shutOut, n) && h.s.plan.sabotage != noShutOut
 }
 
 // awaitDisaster makes learners of the bootstrap nodes beyond the fifth. It starts the disaster once a keyspace has some history.
@@ -87,6 +88,7 @@ func (s *Sim) awaitDisaster() {
 		s.after(s.plan.Election, s.awaitDisaster)
 		return
 	}
+
 	d := &s.disaster
 	for d.gone == nil || !s.disasterFits() {
 		d.gone = nil
@@ -94,6 +96,7 @@ func (s *Sim) awaitDisaster() {
 			d.gone = append(d.gone, m.Voters[i])
 		}
 	}
+
 	slices.Sort(d.gone)
 	s.traceAndHash("nodes %v are lost", d.gone)
 	s.partition(true)
@@ -108,7 +111,9 @@ func (s *Sim) awaitDisaster() {
 func (s *Sim) disasterFits() bool {
 	fits := !s.plan.Keyspace
 	for _, m := range s.memberships[1 : s.plan.Groups+1] {
-		left := len(slices.DeleteFunc(slices.Clone(m.Voters), func(n wire.NodeID) bool { return s.hosts[n-1].lost() }))
+		left := len(slices.DeleteFunc(slices.Clone(m.Voters), func(n wire.NodeID) bool {
+			return s.hosts[n-1].lost()
+		}))
 		if left == 0 {
 			return false
 		}
@@ -132,7 +137,11 @@ func (s *Sim) continueInMinority() {
 		return
 	}
 	if h := s.hosts[pick(s.rng, s.disaster.gone...)-1]; h.up && !h.paused() {
-		s.propose(h, catalog.CreateGroup{ID: s.plan.groups() - 1, Voters: ids(s.survivors())}, func(catalog.Result, error) {})
+		s.propose(
+			h,
+			catalog.CreateGroup{ID: s.plan.groups() - 1, Voters: ids(s.survivors())},
+			func(catalog.Result, error) {},
+		)
 		s.transfer(h)
 	}
 	s.after(s.plan.Election, s.continueInMinority)
@@ -188,7 +197,9 @@ func (s *Sim) callSurvivor(n wire.NodeID, do func(*host) error) {
 		s.tracef("node %d answers the recovery: %v", n, do(h))
 		victim := pick(s.rng, s.survivors()...)
 		if chance(s.rng, s.rate(250)) {
-			victim.after(span(s.rng, s.plan.SyncMax, s.plan.Election/2), func() { s.crashAndRestart(victim) })
+			victim.after(span(s.rng, s.plan.SyncMax, s.plan.Election/2), func() {
+				s.crashAndRestart(victim)
+			})
 		}
 	})
 }
@@ -200,6 +211,7 @@ func (s *Sim) recoverCatalog(answering []*host) bool {
 	for _, h := range answering {
 		reports = append(reports, h.survivor().Report())
 	}
+
 	step, err := recovery.NextOrRemove(d.gone, reports)
 	s.tracef("recovery: %+v, %v", step, err)
 	for _, n := range step.ShutOutAt {
@@ -217,6 +229,7 @@ func (s *Sim) recoverCatalog(answering []*host) bool {
 		}
 		s.callSurvivor(step.Leader, func(h *host) error { return h.survivor().Lead(step.Order) })
 	}
+
 	if step.Remove {
 		s.callSurvivor(pick(s.rng, answering...).id, func(h *host) error {
 			s.propose(h, catalog.ShutOut{Gone: d.gone}, func(catalog.Result, error) {})
@@ -233,11 +246,13 @@ func (s *Sim) recoverGroup(id wire.GroupID, answering []*host) bool {
 	for _, h := range answering {
 		answers[h.id] = h.survivor().ReportGroup(id)
 	}
+
 	g, _ := pick(s.rng, answering...).catalog.FindGroup(id)
 	first := kv.AppendCommand(nil, &kv.Command{Op: kv.OpOpen})
 	if s.isKeyspace(id) {
 		g.Name, first = "keyspace", recovery.FirstOfKeyspace(0, s.clock())
 	}
+
 	step, err := recovery.NextGroup(&g, ids(s.survivors()), answers)
 	s.tracef("recovery of group %d: %+v, %v", id, step, err)
 	switch {
@@ -245,7 +260,9 @@ func (s *Sim) recoverGroup(id wire.GroupID, answering []*host) bool {
 	case step.Done:
 		s.callSurvivor(pick(s.rng, answering...).id, func(h *host) error {
 			barrier := func(done func(error)) *multiraft.Call { return h.stepper.Barrier(id, done) }
-			s.requestThen(h, "barrier", barrier, func(err error) { history.back = history.back || err == nil })
+			s.requestThen(h, "barrier", barrier, func(err error) {
+				history.back = history.back || err == nil
+			})
 			return nil
 		})
 	case step.Source != wire.NoNode:
@@ -271,7 +288,9 @@ func (s *Sim) forgetLostHistory() {
 	}
 	s.traceAndHash("what group 0 has committed after %d may be lost", applied)
 	s.checks.machines.Forget(wire.MetadataGroup, applied)
-	s.checks.snapshots.Forget(wire.MetadataGroup, func(i wire.Index, _ wire.Term) bool { return i <= applied })
+	s.checks.snapshots.Forget(wire.MetadataGroup, func(i wire.Index, _ wire.Term) bool {
+		return i <= applied
+	})
 	s.checks.epochs.Forget(highest)
 }
 
@@ -286,7 +305,8 @@ func (s *Sim) endDisaster() {
 		}
 		last := h.catalog.Groups[len(h.catalog.Groups)-1].ID
 		if h.catalog.Epoch >= r.Epoch || last >= r.FirstFree {
-			s.failIf("recovery", fmt.Errorf("the lost node %d has epoch %d and group %d, and the recovery is %+v", n, h.catalog.Epoch, last, r))
+			s.failIf("recovery", fmt.Errorf("the lost node %d has epoch %d and group %d, and the recovery is %+v",
+				n, h.catalog.Epoch, last, r))
 		}
 		if last >= r.Forks[0].FirstSkipped {
 			s.stats.Forked++

@@ -49,7 +49,9 @@ func (d *disk) Commit(batch []wire.LogUpdate) error {
 			}
 		}
 	}
-	for i := range batch { // before: a later update of the same batch may supersede what an earlier one follows
+
+	// before: a later update of the same batch may supersede what an earlier one follows
+	for i := range batch {
 		if u := &batch[i]; len(u.Entries) > 0 {
 			d.h.s.failIf("logs", d.h.s.checks.logs.Stored(d.h.id, u.Group, d.termBefore(batch[:i], u), u.Entries))
 		}
@@ -112,13 +114,22 @@ func (s *Sim) stored(h *host, batch []wire.LogUpdate) {
 	s.stats.Commits++
 	for i := range batch {
 		u := &batch[i]
-		s.trace.words(uint64(h.id)<<32|uint64(u.Group), uint64(u.HardState.Term), uint64(u.HardState.Vote), uint64(u.HardState.Commit), uint64(len(u.Entries)))
+		s.trace.words(
+			uint64(h.id)<<32|uint64(u.Group),
+			uint64(u.HardState.Term),
+			uint64(u.HardState.Vote),
+			uint64(u.HardState.Commit),
+			uint64(len(u.Entries)),
+		)
 		if h.fakesSyncs() {
 			continue
 		}
+
 		state, found := h.disk.State(u.Group)
 		if found && !h.forked(u.Group) {
-			s.failIf("snapshots", s.checks.snapshots.CheckStoredMembership(h.id, u.Group, state.Membership.Index, state.First))
+			s.failIf("snapshots", s.checks.snapshots.CheckStoredMembership(
+				h.id, u.Group, state.Membership.Index, state.First,
+			))
 		}
 		s.checks.durability.Synced(h.id, u.Group, state.HardState, state.Last)
 	}

@@ -27,6 +27,7 @@ func (s *Sim) beginFaults() {
 	} else {
 		s.repeat(p.ChangeInterval, anywhere(s.change))
 	}
+
 	s.repeat(p.ZoneCrashInterval, s.crashZone)
 	s.repeat(p.SettingInterval, s.changeSetting)
 	s.repeat(p.LoadInterval, s.skewLoad)
@@ -88,6 +89,7 @@ func (s *Sim) probeRead(h *host) {
 		s.readKeyspace(h, func(error) {})
 		return
 	}
+
 	key := s.key()
 	registers := &s.checks.registers[g]
 	floor, current := registers.Floor(key), s.sameHistory(g)
@@ -185,7 +187,9 @@ func (s *Sim) cut() {
 }
 
 func (s *Sim) isCut() bool {
-	return slices.ContainsFunc(s.links, func(l *link) bool { return l != nil && (l.cut[0] || l.cut[1]) })
+	return slices.ContainsFunc(s.links, func(l *link) bool {
+		return l != nil && (l.cut[0] || l.cut[1])
+	})
 }
 
 // sever cuts the links from as to bs, and those back.
@@ -273,12 +277,16 @@ func (s *Sim) transfer(h *host) {
 	to := pick(s.rng, s.memberships[g].Members()...)
 	s.stats.Transfers++
 	s.traceAndHash("node %d is asked to have group %d led by node %d", h.id, g, to)
-	s.adminRequest(h, "transfer", func(done func(error)) *multiraft.Call { return h.stepper.Transfer(g, to, done) })
+	s.adminRequest(h, "transfer", func(done func(error)) *multiraft.Call {
+		return h.stepper.Transfer(g, to, done)
+	})
 }
 
 // expect records a request at h that comes from no client. Unless the process dies, answered must be called exactly once.
 func (s *Sim) expect(h *host, what string) (answered func()) {
-	caller := s.checks.callers.Requested(func() string { return fmt.Sprintf("%s on node %d", what, h.id) })
+	caller := s.checks.callers.Requested(func() string {
+		return fmt.Sprintf("%s on node %d", what, h.id)
+	})
 	h.adminRequests = append(h.adminRequests, caller)
 	return func() { s.failIf("callers", s.checks.callers.Answered(caller)) }
 }
@@ -305,6 +313,7 @@ func (s *Sim) change(h *host) {
 	if !set.SetBase {
 		set.Base = 0
 	}
+
 	for _, at := range s.rng.Perm(len(s.hosts))[:pick(s.rng, 1, 1, 2, 2, 3)] {
 		ch := wire.Change{Node: s.hosts[at].id}
 		switch n := ch.Node; {
@@ -317,6 +326,9 @@ func (s *Sim) change(h *host) {
 		}
 		set.Changes = append(set.Changes, ch)
 	}
+
 	s.traceAndHash("node %d is asked to change group %d: %+v", h.id, g, set)
-	s.adminRequest(h, "change", func(done func(error)) *multiraft.Call { return h.stepper.Change(g, set, done) })
+	s.adminRequest(h, "change", func(done func(error)) *multiraft.Call {
+		return h.stepper.Change(g, set, done)
+	})
 }

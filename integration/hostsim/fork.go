@@ -65,7 +65,8 @@ func (s *Sim) checkBumped(history *dataHistory, c *recorded) error {
 	}
 	history.bumped = true
 	if answer, _ := mvccwire.ReadAnswer(c.result); answer.Revision <= history.givenOut {
-		return fmt.Errorf("the command at %d leaves revision %d, but the lost nodes have reached %d", c.Index, answer.Revision, history.givenOut)
+		return fmt.Errorf("the command at %d leaves revision %d, but the lost nodes have reached %d",
+			c.Index, answer.Revision, history.givenOut)
 	}
 	return nil
 }
@@ -85,14 +86,19 @@ func (s *Sim) forkIfRescued(h *host, g wire.GroupID, term wire.Term) {
 	if g == wire.MetadataGroup || term < firstRescueTerm || history.forked {
 		return
 	}
+
 	kept := s.checks.machines.HeldBy(g, h.holds(g))
 	for _, other := range s.survivors() {
 		if held := s.checks.machines.HeldBy(g, other.holds(g)); held > kept {
-			s.failIf("recovery", fmt.Errorf("node %d recovers group %d up to %d, but node %d has it up to %d", h.id, g, kept, other.id, held))
+			s.failIf("recovery", fmt.Errorf("node %d recovers group %d up to %d, but node %d has it up to %d",
+				h.id, g, kept, other.id, held))
 		}
 	}
+
 	s.traceAndHash("node %d rescues group %d, which gives up what it has committed after %d", h.id, g, kept)
-	commands := slices.DeleteFunc(slices.Clone(history.commands), func(c recorded) bool { return c.Index > kept })
+	commands := slices.DeleteFunc(slices.Clone(history.commands), func(c recorded) bool {
+		return c.Index > kept
+	})
 	s.stats.Rescued++
 	s.stats.GivenUp += len(history.commands) - len(commands)
 	*history = dataHistory{forked: true}

@@ -18,5 +18,6 @@ func TestDataDisaster(t *testing.T) {
 		}
 		sum = sum.Plus(r.Stats)
 	}
-	t.Logf("%d groups were recovered, %d commands given up and %d bumps repeated, amid %d crashes", sum.Rescued, sum.GivenUp, sum.Rebumped, sum.Crashes)
+	t.Logf("%d groups were recovered, %d commands given up and %d bumps repeated, amid %d crashes",
+		sum.Rescued, sum.GivenUp, sum.Rebumped, sum.Crashes)
 }

@@ -25,8 +25,16 @@ func (p *port) forward(to wire.NodeID, request []byte, done func([]byte, error))
 		done(nil, &wire.Error{Code: wire.CodeUnreachable})
 		return func() {}
 	}
+
 	s.stats.Forwards++
-	f := &forward{s: s, id: s.stats.Forwards, from: p.h, to: l.other(p.h), incarnation: p.h.incarnation, done: done}
+	f := &forward{
+		s:           s,
+		id:          s.stats.Forwards,
+		from:        p.h,
+		to:          l.other(p.h),
+		incarnation: p.h.incarnation,
+		done:        done,
+	}
 	l.forwards = append(l.forwards, f)
 	out := s.newFrame(p.h, to, frameRequest, laneForward)
 	out.forward, out.body = f, request
@@ -120,6 +128,7 @@ func (s *Sim) serve(h *host, in *frame) {
 		reply(nil, &wire.Error{Code: wire.CodeStaleEpoch, Detail: err.Error()})
 		return
 	}
+
 	s.failIf("fence", s.checks.fence.Reached(h.id, h.known, in.stamp, true))
 	f.toIncarnation = h.incarnation
 	answered := false

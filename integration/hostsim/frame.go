@@ -80,6 +80,7 @@ func (p *port) Send(to wire.NodeID, lane wire.Lane, msgs []wire.Message) error {
 	case chance(s.rng, s.rate(s.plan.Full)):
 		return &wire.Error{Code: wire.CodeOverloaded}
 	}
+
 	f := s.newFrame(p.h, to, frameMessages, laneControl)
 	f.msgs = append(f.msgs, msgs...)
 	for i := range msgs {
@@ -105,8 +106,15 @@ func (p *port) Send(to wire.NodeID, lane wire.Lane, msgs []wire.Message) error {
 func (s *Sim) newFrame(from *host, to wire.NodeID, kind frameKind, lane int) *frame {
 	l := s.link(from.id, to)
 	return &frame{
-		from: from, to: l.other(from), kind: kind, lane: lane, link: l, conn: l.conn,
-		generation: from.catalog.Identity.Generation, registration: from.catalog.Registration(to), start: from.ownStart(),
+		from:         from,
+		to:           l.other(from),
+		kind:         kind,
+		lane:         lane,
+		link:         l,
+		conn:         l.conn,
+		generation:   from.catalog.Identity.Generation,
+		registration: from.catalog.Registration(to),
+		start:        from.ownStart(),
 	}
 }
 
@@ -120,16 +128,24 @@ func (s *Sim) write(h *host, f *frame) {
 	if !h.lost() {
 		s.failIf("epochs", s.checks.epochs.Stamped(h.id, f.stamp))
 	}
-	s.trace.words(uint64(f.from.id)<<32|uint64(f.to.id), uint64(f.kind), uint64(f.stamp.Observed), uint64(f.stamp.Applied))
+
+	s.trace.words(
+		uint64(f.from.id)<<32|uint64(f.to.id),
+		uint64(f.kind),
+		uint64(f.stamp.Observed),
+		uint64(f.stamp.Applied),
+	)
 	for i := range f.msgs {
 		s.trace.message(&f.msgs[i])
 	}
+
 	p := &s.plan
 	if f.kind == frameMessages && chance(s.rng, s.rate(p.Loss)) {
 		s.stats.Lost++
 		s.tracef("lost %v", f)
 		return
 	}
+
 	s.tracef("send %v", f)
 	if f.kind == frameMessages && chance(s.rng, s.rate(p.Duplicates)) {
 		g := s.newFrame(h, f.to.id, f.kind, f.lane)
@@ -165,13 +181,17 @@ func (s *Sim) arrive(h *host, f *frame) {
 		s.tracef("lost %v", f)
 		return
 	case cut: // a stream repeats what was lost for as long as its connection is open
-		h.afterInAnyIncarnation(between(s.rng, 10*time.Millisecond, 200*time.Millisecond), func() { s.arrive(h, f) })
+		h.afterInAnyIncarnation(between(s.rng, 10*time.Millisecond, 200*time.Millisecond), func() {
+			s.arrive(h, f)
+		})
 		return
-	case !h.accepts(f.from.id, f.generation, f.registration) && s.plan.sabotage != blindGeneration: // the connection is about to be closed
+	case !h.accepts(f.from.id, f.generation, f.registration) && s.plan.sabotage != blindGeneration:
+		// the connection is about to be closed
 		s.stats.WrongGeneration++
 		s.tracef("%d disowns %v", h.id, f)
 		return
 	}
+
 	s.tracef("recv %v", f)
 	if f.kind == framePacket {
 		s.arrivePacket(h, f)
@@ -182,6 +202,7 @@ func (s *Sim) arrive(h *host, f *frame) {
 		s.refuse(h, f, err)
 		return
 	}
+
 	switch f.kind {
 	case frameMessages:
 		s.failIf("fence", s.checks.fence.Reached(h.id, h.known, f.stamp, false))

@@ -45,6 +45,7 @@ func (s *Sim) beginHealing() {
 		s.keyspace.steady = 0
 		s.heal.limit += 2 * longestTTL * time.Second
 	}
+
 	s.restoreLinks()
 	for _, h := range s.hosts {
 		s.heal.limit = max(s.heal.limit, h.pausedTo+healTime+healTimeouts*s.plan.Election)
@@ -56,6 +57,7 @@ func (s *Sim) beginHealing() {
 			s.start(h)
 		}
 	}
+
 	for _, c := range s.clients {
 		if c.op == nil {
 			s.after(s.clientDelay(), func() { s.beginOperation(c) })
@@ -113,6 +115,7 @@ func (s *Sim) whyNotHealed() string {
 			return fmt.Sprintf("node %d is not ready", h.id)
 		}
 	}
+
 	for g := range s.plan.groups() {
 		if s.groupStates[g] != groupLive {
 			continue
@@ -123,6 +126,7 @@ func (s *Sim) whyNotHealed() string {
 		}
 		fmt.Fprintf(&stable, "%d@%d %v %v ", st.Leader, st.Term, st.Voters, st.Learners)
 	}
+
 	for _, c := range s.clients {
 		if !c.final && s.groupStates[c.group] == groupLive {
 			if c.op == nil {
@@ -131,6 +135,7 @@ func (s *Sim) whyNotHealed() string {
 			return fmt.Sprintf("client %d has not succeeded", c.id)
 		}
 	}
+
 	for _, whyNotHealed := range []func() string{s.placementProblem, s.keyspaceUnhealed, s.stateDifference} {
 		if why := whyNotHealed(); why != "" {
 			return why
@@ -162,6 +167,7 @@ func (s *Sim) placementProblem() string {
 			replicas[h.id] = append(replicas[h.id], st.Group)
 		}
 	}
+
 	if err := s.checks.placed.Healed(&v, replicas); err != nil {
 		return err.Error()
 	}
@@ -180,6 +186,7 @@ func (s *Sim) commonStatus(g wire.GroupID) (all multiraft.GroupStatus, why strin
 	if s.memberships[g].Joint() {
 		return all, fmt.Sprintf("group %d is in a joint configuration", g)
 	}
+
 	for i, n := range s.memberships[g].Members() {
 		if !s.hosts[n-1].up {
 			return all, fmt.Sprintf("group %d has node %d, which is gone", g, n)
@@ -188,19 +195,25 @@ func (s *Sim) commonStatus(g wire.GroupID) (all multiraft.GroupStatus, why strin
 		if st.Role == raft.Leader {
 			leaders++
 		}
+
 		switch {
 		case i == 0:
 			all = st
 		case st.Term != all.Term || st.Leader != all.Leader:
-			return all, fmt.Sprintf("group %d is led by %d in term %d and by %d in term %d", g, all.Leader, all.Term, st.Leader, st.Term)
+			return all, fmt.Sprintf("group %d is led by %d in term %d and by %d in term %d",
+				g, all.Leader, all.Term, st.Leader, st.Term)
 		case !slices.Equal(st.Voters, all.Voters) || !slices.Equal(st.Learners, all.Learners):
-			return all, fmt.Sprintf("group %d has voters %v or %v, learners %v or %v", g, all.Voters, st.Voters, all.Learners, st.Learners)
+			return all, fmt.Sprintf("group %d has voters %v or %v, learners %v or %v",
+				g, all.Voters, st.Voters, all.Learners, st.Learners)
 		case st.Commit != all.Commit || st.Applied != all.Applied:
-			return all, fmt.Sprintf("group %d is at %d, %d and at %d, %d", g, all.Commit, all.Applied, st.Commit, st.Applied)
+			return all, fmt.Sprintf("group %d is at %d, %d and at %d, %d",
+				g, all.Commit, all.Applied, st.Commit, st.Applied)
 		}
 	}
+
 	if leaders != 1 || all.Commit != all.Applied {
-		return all, fmt.Sprintf("group %d has %d leaders, has committed %d and applied %d", g, leaders, all.Commit, all.Applied)
+		return all, fmt.Sprintf("group %d has %d leaders, has committed %d and applied %d",
+			g, leaders, all.Commit, all.Applied)
 	}
 	return all, ""
 }
@@ -214,7 +227,8 @@ func (s *Sim) stateDifference() string {
 		case h.catalog.Digest() != first.catalog.Digest():
 			s.failIf("convergence", fmt.Errorf("nodes %d and %d differ in their metadata", h.id, first.id))
 		case h.catalog.EpochTerm != meta.Term || h.fence.Applied() != s.checks.epochs.Allocated():
-			return fmt.Sprintf("node %d has applied epoch %d of term %d, allocated is %d, the leader's term is %d", h.id, h.fence.Applied(),
+			return fmt.Sprintf("node %d has applied epoch %d of term %d, allocated is %d, the leader's term is %d",
+				h.id, h.fence.Applied(),
 				h.catalog.EpochTerm, s.checks.epochs.Allocated(), meta.Term)
 		}
 		for g, m := range h.machines {
@@ -224,8 +238,10 @@ func (s *Sim) stateDifference() string {
 			}
 			s.checkImportedValue(m)
 			other := s.hosts[members[0]-1].machines[g]
-			if m.count != s.checks.machines.Count(wire.GroupID(g)) || m != other && s.heal.stableSince == 0 && m.hash() != other.hash() {
-				s.failIf("convergence", fmt.Errorf("nodes %d and %d differ in group %d: %d and %d commands of %d", h.id, other.h.id, g, m.count, other.count,
+			if m.count != s.checks.machines.Count(wire.GroupID(g)) ||
+				m != other && s.heal.stableSince == 0 && m.hash() != other.hash() {
+				s.failIf("convergence", fmt.Errorf("nodes %d and %d differ in group %d: %d and %d commands of %d",
+					h.id, other.h.id, g, m.count, other.count,
 					s.checks.machines.Count(wire.GroupID(g))))
 			}
 		}
@@ -253,10 +269,12 @@ func (s *Sim) report() string {
 			fmt.Fprintf(&b, "node %d is down\n", h.id)
 			continue
 		}
-		fmt.Fprintf(&b, "node %d ready %t paused %t stopping %t failed %t epoch %+v\n", h.id, h.ready, h.paused(), h.stopping, h.failed, h.fence.Stamp())
+		fmt.Fprintf(&b, "node %d ready %t paused %t stopping %t failed %t epoch %+v\n",
+			h.id, h.ready, h.paused(), h.stopping, h.failed, h.fence.Stamp())
 		for _, st := range h.engine().Status() {
 			_, last := h.disk.Bounds(st.ID)
-			fmt.Fprintf(&b, "  group %d %s term %d leader %d commit %d applied %d last %d asleep %t\n", st.ID, st.Role, st.Term, st.Leader, st.Commit, st.Applied, last, st.Asleep)
+			fmt.Fprintf(&b, "  group %d %s term %d leader %d commit %d applied %d last %d asleep %t\n",
+				st.ID, st.Role, st.Term, st.Leader, st.Commit, st.Applied, last, st.Asleep)
 		}
 	}
 	return b.String()

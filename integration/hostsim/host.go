@@ -109,14 +109,21 @@ func (s *Sim) newHost(id wire.NodeID) *host {
 	if k := int64(s.plan.Skew); k > 0 {
 		h.tick += s.plan.Heartbeat * time.Duration(s.rng.Int64N(2*k+1)-k) / 100
 	}
+
 	m := logstoretest.NewMemory()
 	var initialCatalog []wire.LogUpdate
-	for g := range wire.GroupID(s.plan.Groups + 1) { // in unmanaged runs, possible future members start with an empty log
+	// in unmanaged runs, possible future members start with an empty log
+	for g := range wire.GroupID(s.plan.Groups + 1) {
 		voters := s.plan.voters(g)
 		if s.plan.ChangeInterval > 0 && !s.plan.Managed || slices.Contains(voters, id) {
-			initialCatalog = append(initialCatalog, wire.LogUpdate{Group: g, Create: true, Membership: wire.Membership{Voters: voters}})
+			initialCatalog = append(initialCatalog, wire.LogUpdate{
+				Group:      g,
+				Create:     true,
+				Membership: wire.Membership{Voters: voters},
+			})
 		}
 	}
+
 	s.failIf("disk", m.Commit(initialCatalog))
 	h.disk = newDisk(h, m)
 	if h.fakesSyncs() {
@@ -129,21 +136,34 @@ func (s *Sim) newHost(id wire.NodeID) *host {
 // initialCatalog returns the catalog of a bootstrap node.
 func (s *Sim) initialCatalog(id wire.NodeID) catalog.View {
 	c := catalog.View{
-		Born: true, Identity: catalog.Identity{ClusterID: wire.ClusterID{1}, ClusterName: "simulated", NodeID: id, Generation: wire.Generation(id)},
+		Born: true,
+		Identity: catalog.Identity{
+			ClusterID:   wire.ClusterID{1},
+			ClusterName: "simulated",
+			NodeID:      id,
+			Generation:  wire.Generation(id),
+		},
 		Settings: catalog.Settings{Groups: uint64(s.plan.Groups), Replication: uint64(s.plan.Replicas)},
-		Topology: catalog.Topology{Version: 1}, Routing: catalog.Routing{Version: 1},
+		Topology: catalog.Topology{Version: 1},
+		Routing:  catalog.Routing{Version: 1},
 	}
 	for n := range wire.NodeID(s.plan.Nodes) {
 		c.Topology.Nodes = append(c.Topology.Nodes, catalog.Node{
-			ID: n + 1, Addr: fmt.Sprintf("node%d", n+1), Generation: wire.Generation(n + 1), State: catalog.NodeActive,
+			ID:         n + 1,
+			Addr:       fmt.Sprintf("node%d", n+1),
+			Generation: wire.Generation(n + 1),
+			State:      catalog.NodeActive,
 		})
 	}
+
 	for g := range wire.GroupID(s.plan.Groups + 1) {
 		c.Groups = append(c.Groups, catalog.Group{ID: g, Voters: s.plan.voters(g)}.Founded())
 	}
-	if s.plan.Lost > 0 { // simulated nodes register no version, so they could not finalize the upgrade that a recovery needs
+	// simulated nodes register no version, so they could not finalize the upgrade that a recovery needs
+	if s.plan.Lost > 0 {
 		c.Upgraded, c.Finalized = true, level.Top
 	}
+
 	s.plan.setInitialZones(&c)
 	for i := range c.Routing.Shards {
 		c.Routing.Shards[i] = wire.GroupID(i%s.plan.Groups + 1)
@@ -161,16 +181,26 @@ func (s *Sim) start(h *host) {
 		s.crashQuietly(h)
 		return
 	}
+
 	h.catalog.Incarnation++
 	s.openStarts(h)
 	h.known = h.catalog.Epoch
 	h.fence = epoch.NewHolder(h.catalog.Epoch)
 	port := &port{h}
 	cfg := multiraft.Config{
-		Self: h.id, Workers: s.plan.Workers, ApplyWorkers: 1, Heartbeat: s.plan.Heartbeat, ElectionTimeout: s.plan.Election,
-		Seed: uint64(h.catalog.Incarnation)*0x9e3779b97f4a7c15 ^ s.plan.Seed ^ uint64(h.id)<<40,
-		Log:  h.disk, Transport: port, EpochBump: func(t wire.Term) []byte { return catalog.EpochBump{Term: t}.Append(nil) },
-		GroupBytes: s.plan.GroupBytes, Promote: s.promote(h), Events: func(e multiraft.Event) { s.event(h, e) }, Now: s.clock,
+		Self:            h.id,
+		Workers:         s.plan.Workers,
+		ApplyWorkers:    1,
+		Heartbeat:       s.plan.Heartbeat,
+		ElectionTimeout: s.plan.Election,
+		Seed:            uint64(h.catalog.Incarnation)*0x9e3779b97f4a7c15 ^ s.plan.Seed ^ uint64(h.id)<<40,
+		Log:             h.disk,
+		Transport:       port,
+		EpochBump:       func(t wire.Term) []byte { return catalog.EpochBump{Term: t}.Append(nil) },
+		GroupBytes:      s.plan.GroupBytes,
+		Promote:         s.promote(h),
+		Events:          func(e multiraft.Event) { s.event(h, e) },
+		Now:             s.clock,
 	}
 	cfg.NoSleep = h.id == s.plan.NoBeacons
 	h.sleep = sleepWatch{unsupported: make([]int, s.plan.groups())}
@@ -179,6 +209,7 @@ func (s *Sim) start(h *host) {
 	if s.failIf("engine", err) {
 		return
 	}
+
 	h.stepper = stepper
 	h.machines = make([]*machine, s.plan.groups())
 	s.openStore(h)
@@ -191,9 +222,11 @@ func (s *Sim) start(h *host) {
 		s.failIf("engine", err)
 		s.watchGroup(h, st.Group)
 	}
+
 	h.starting = false
 	s.stats.Restarts++
-	s.traceAndHash("node %d starts: incarnation %d, epoch %d, metadata applied to %d", h.id, h.catalog.Incarnation, h.catalog.Epoch, h.catalog.Applied)
+	s.traceAndHash("node %d starts: incarnation %d, epoch %d, metadata applied to %d",
+		h.id, h.catalog.Incarnation, h.catalog.Epoch, h.catalog.Applied)
 	h.after(between(s.rng, 0, h.tick), func() { s.tick(h) })
 	if s.plan.Managed {
 		h.after(between(s.rng, 0, steward.LookEvery), func() { s.poll(h) })
@@ -201,6 +234,7 @@ func (s *Sim) start(h *host) {
 	if s.plan.Zones > 0 {
 		h.after(steward.WeighEvery, func() { s.collectLoad(h) })
 	}
+
 	for _, l := range h.links {
 		if l.up {
 			s.disconnect(l, wire.PeerDown) // the previous process's connection is reset
@@ -214,7 +248,12 @@ func (s *Sim) start(h *host) {
 // groupConfig returns the engine's configuration for a group.
 func (h *host) groupConfig(id wire.GroupID) multiraft.GroupConfig {
 	g, _ := h.catalog.FindGroup(id)
-	cfg := multiraft.GroupConfig{ID: id, Machine: &metadata{h}, Applied: h.catalog.Applied, Vet: catalog.VetChange}
+	cfg := multiraft.GroupConfig{
+		ID:      id,
+		Machine: &metadata{h},
+		Applied: h.catalog.Applied,
+		Vet:     catalog.VetChange,
+	}
 	if h.s.plan.Managed { // else the catalog knows of no member but the first ones
 		cfg.Since = g.ReplicaSince(h.id)
 	}
@@ -278,6 +317,7 @@ func (s *Sim) discardProcess(h *host) {
 		s.checks.callers.Died(t.caller)
 		s.after(s.clientDelay(), func() { s.answer(t) }) // the client sees the connection end
 	}
+
 	for _, caller := range h.adminRequests {
 		s.checks.callers.Died(caller)
 	}
@@ -348,6 +388,7 @@ func (s *Sim) scheduleDueWork(h *host) {
 		h.applying = true
 		h.after(s.delay(s.plan.ApplyMax, s.plan.Slow, s.plan.SlowMax), func() { s.runApply(h) })
 	}
+
 	if due&multiraft.SaveDue != 0 && !h.saving {
 		h.saving = true
 		h.after(between(s.rng, 0, s.plan.WriteMax), func() {
@@ -480,18 +521,23 @@ func (s *Sim) leaderChanged(h *host, e *multiraft.LeaderChanged) {
 		return
 	}
 	known := s.checks.elections.Leader(e.Group, e.Term)
-	if s.failIf("elections", s.checks.elections.Led(e.Group, e.Term, e.Leader)) || known != wire.NoNode || e.Leader != h.id {
+	if s.failIf("elections", s.checks.elections.Led(e.Group, e.Term, e.Leader)) ||
+		known != wire.NoNode ||
+		e.Leader != h.id {
 		return
 	}
+
 	s.stats.Elections++
 	s.forkIfRescued(h, e.Group, e.Term)
 	if s.isKeyspace(e.Group) {
 		s.keyspace.elected[e.Term], s.keyspace.steady = s.now, 0
 	}
+
 	s.led[e.Group]++
 	if s.plan.FaultFree && s.led[e.Group] > 1 {
 		s.failIf("calm", fmt.Errorf("node %d takes over group %d in term %d with nothing wrong", h.id, e.Group, e.Term))
 	}
+
 	s.failIf("machines", s.checks.machines.Elected(h.id, e.Group, e.Term, func(i wire.Index) wire.Term {
 		term, err := h.disk.Term(e.Group, i)
 		if errors.Is(err, wire.ErrCompacted) { // before what its catalog began with

@@ -44,8 +44,13 @@ func (s *Sim) importGroup() {
 	if h == nil || len(s.imports) == s.plan.Imported {
 		return
 	}
+
 	x := s.newExport()
-	staged, err := h.snapDisk.Stage(context.Background(), bytes.NewReader(x.bytes), wire.Membership{Voters: []wire.NodeID{h.id}})
+	staged, err := h.snapDisk.Stage(
+		context.Background(),
+		bytes.NewReader(x.bytes),
+		wire.Membership{Voters: []wire.NodeID{h.id}},
+	)
 	switch {
 	case h.snapDisk.PowerIsCut():
 		s.endIfPowerCut(h)
@@ -55,10 +60,19 @@ func (s *Sim) importGroup() {
 		s.traceAndHash("node %d does not import: %v", h.id, err)
 		return
 	case err != nil || x.damaged:
-		s.failIf("imports", fmt.Errorf("node %d stages an export that is damaged: %t, disk full: %t, with %w", h.id, x.damaged, h.disk.full, err))
+		s.failIf("imports", fmt.Errorf("node %d stages an export that is damaged: %t, disk full: %t, with %w",
+			h.id, x.damaged, h.disk.full, err))
 		return
 	}
-	im := &importCall{s: s, h: h, incarnation: h.incarnation, token: uint64(len(s.imports) + 1), export: x, staged: staged}
+
+	im := &importCall{
+		s:           s,
+		h:           h,
+		incarnation: h.incarnation,
+		token:       uint64(len(s.imports) + 1),
+		export:      x,
+		staged:      staged,
+	}
 	im.answered = s.expect(h, "an import")
 	h.steward.imports[im.token] = true
 	s.imports = append(s.imports, im)
@@ -128,6 +142,7 @@ func (im *importCall) answer(err error) {
 			s.failIf("imports", s.checks.imports.Refused(im.reservedID))
 		}
 	}
+
 	_ = im.staged.Discard() // what stays is removed by the next start
 	delete(h.steward.imports, im.token)
 	s.endIfPowerCut(h)
@@ -165,18 +180,28 @@ func (im *importCall) assignSnapshot() {
 }
 
 func (im *importCall) createLog() {
-	im.s.callEngine(im.h, "lay a log", func(done func(error)) { im.h.stepper.LayGroup(im.id, im.at, done) }, im.onSuccess(im.create))
+	im.s.callEngine(
+		im.h,
+		"lay a log",
+		func(done func(error)) { im.h.stepper.LayGroup(im.id, im.at, done) },
+		im.onSuccess(im.create),
+	)
 }
 
 func (im *importCall) create() {
 	s, h := im.s, im.h
-	s.callEngine(h, "create an imported group", func(done func(error)) { s.createGroup(h, im.id, im.at.Membership, done) }, func(err error) {
-		made := h.status(im.id)
-		if err == nil {
-			err = made.Err
-		}
-		im.onSuccess(im.awaitLeadership)(err)
-	})
+	s.callEngine(
+		h,
+		"create an imported group",
+		func(done func(error)) { s.createGroup(h, im.id, im.at.Membership, done) },
+		func(err error) {
+			made := h.status(im.id)
+			if err == nil {
+				err = made.Err
+			}
+			im.onSuccess(im.awaitLeadership)(err)
+		},
+	)
 }
 
 // onSuccess returns a callback that schedules step on success and ends the import on failure.
@@ -198,7 +223,12 @@ func (im *importCall) awaitLeadership() {
 		im.proposeEarly()
 	}
 	im.retry(func(then func(error)) {
-		s.requestThen(h, "barrier", func(done func(error)) *multiraft.Call { return h.stepper.Barrier(im.id, done) }, then)
+		s.requestThen(
+			h,
+			"barrier",
+			func(done func(error)) *multiraft.Call { return h.stepper.Barrier(im.id, done) },
+			then,
+		)
 	}, im.onSuccess(im.announce))
 }
 

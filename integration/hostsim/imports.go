@@ -56,25 +56,48 @@ type export struct {
 
 // newExport makes an export with foreign members, constantKey, and some keys that clients use.
 func (s *Sim) newExport() *export {
-	x := &export{at: wire.Snapshot{Index: wire.Index(10 + s.rng.IntN(200)), Term: wire.Term(1 + s.rng.IntN(9)), Membership: wire.Membership{Voters: []wire.NodeID{97, 98, 99}}}}
+	x := &export{
+		at: wire.Snapshot{
+			Index:      wire.Index(10 + s.rng.IntN(200)),
+			Term:       wire.Term(1 + s.rng.IntN(9)),
+			Membership: wire.Membership{Voters: []wire.NodeID{97, 98, 99}},
+		},
+	}
 	m := kv.New()
 	for i, key := range slices.Concat([][]byte{constantKey}, [][]byte{s.key(), s.key(), s.key()}) {
-		put := kv.Command{Op: kv.OpPut, Key: key, Value: fmt.Appendf(nil, "import %d item %d", len(s.imports), i)}
-		results, err := m.Apply([]multiraft.Command{{Index: wire.Index(i + 1), Term: 1, Data: kv.AppendCommand(nil, &put)}})
+		put := kv.Command{
+			Op:    kv.OpPut,
+			Key:   key,
+			Value: fmt.Appendf(nil, "import %d item %d", len(s.imports), i),
+		}
+		results, err := m.Apply([]multiraft.Command{{
+			Index: wire.Index(i + 1),
+			Term:  1,
+			Data:  kv.AppendCommand(nil, &put),
+		}})
 		s.failIf("imports", err)
 		r, err := kv.DecodeResult(results[0])
 		s.failIf("imports", err)
-		x.items = slices.DeleteFunc(x.items, func(item kv.Item) bool { return bytes.Equal(item.Key, key) })
+		x.items = slices.DeleteFunc(x.items, func(item kv.Item) bool {
+			return bytes.Equal(item.Key, key)
+		})
 		x.items = append(x.items, kv.Item{Key: key, Value: put.Value, Revision: r.Revision})
 		x.last = r.Revision
 	}
+
 	f, err := m.Freeze()
 	s.failIf("imports", err)
 	var state, out bytes.Buffer
-	_, err = s.freeze(0, f.WriteTo, f.Close).WriteTo(&state) // no command of this cluster has led to it
+	// no command of this cluster has led to it
+	_, err = s.freeze(0, f.WriteTo, f.Close).WriteTo(&state)
 	s.failIf("imports", errors.Join(err, f.Close()))
 	x.state = state.Bytes()
-	from := snapshotstream.State{Group: 7, Index: x.at.Index, Term: x.at.Term, Membership: x.at.Membership}
+	from := snapshotstream.State{
+		Group:      7,
+		Index:      x.at.Index,
+		Term:       x.at.Term,
+		Membership: x.at.Membership,
+	}
 	header, err := snapshotstream.HeaderOf(from, bytes.NewReader(x.state), snapshotstream.MinChunk)
 	s.failIf("imports", err)
 	enc, err := snapshotstream.NewEncoder(&out, header)
@@ -97,9 +120,14 @@ func (s *Sim) newExport() *export {
 // importBegun gives the checkers the initial state of an import whose id was just reserved.
 func (s *Sim) importBegun(im *importCall, g wire.GroupID) {
 	s.stats.Begun++
-	s.traceAndHash("group %d is being imported by node %d, from a state at %d of term %d", g, im.h.id, im.export.at.Index, im.export.at.Term)
+	s.traceAndHash("group %d is being imported by node %d, from a state at %d of term %d",
+		g, im.h.id, im.export.at.Index, im.export.at.Term)
 	x := im.export
-	sum := check.Sum(x.items[slices.IndexFunc(x.items, func(item kv.Item) bool { return bytes.Equal(item.Key, constantKey) })].Value)
+	sum := check.Sum(
+		x.items[slices.IndexFunc(x.items, func(item kv.Item) bool {
+			return bytes.Equal(item.Key, constantKey)
+		})].Value,
+	)
 	s.failIf("imports", s.checks.imports.Begun(g, im.h.id, x.at.Index, sum, s.groupStates[g] != groupNotCreated))
 	im.reservedID, s.groupStates[g] = g, groupImported
 	at := x.at
@@ -163,7 +191,8 @@ func (s *Sim) announcing(h *host) bool {
 // quarantineExpected reports whether a quarantine is expected: an import found no space, or a deleted group's snapshot is already gone.
 func (s *Sim) quarantineExpected(h *host, g wire.GroupID, err error) bool {
 	known, _ := h.catalog.FindGroup(g)
-	return s.groupStates[g] != groupLive && errors.Is(err, wire.ErrNoSpace) || known.Deleted && errors.Is(err, raft.ErrInconsistent)
+	return s.groupStates[g] != groupLive && errors.Is(err, wire.ErrNoSpace) ||
+		known.Deleted && errors.Is(err, raft.ErrInconsistent)
 }
 
 // orphanedSnapshots returns the groups that have snapshots on h but no replica.

@@ -13,10 +13,12 @@ func importPlan(seed uint64) Plan {
 	if p.FaultFree || p.Nodes > 5 {
 		p.FaultFree, p.Nodes, p.Replicas = false, 5, 3
 	}
+
 	p.Managed, p.Spare, p.GroupInterval = true, 2, 2*time.Second
 	if p.SnapshotBytes == 0 {
 		p.SnapshotBytes, p.TailBytes, p.Sends = 4096, 1024, 2
 	}
+
 	p.Rounds, p.Length = 1, time.Minute
 	p.Clients, p.BusyMean, p.QuietMean = 1, 3*time.Second, 10*time.Second
 	p.Imported, p.ImportInterval = 20, 2*time.Second
@@ -38,6 +40,7 @@ func TestImportsAreAtomic(t *testing.T) {
 	if testing.Short() {
 		seeds = 2
 	}
+
 	var sum Stats
 	for seed := uint64(1); seed <= seeds; seed++ {
 		r := Run(importPlan(seed), nil)
@@ -46,9 +49,15 @@ func TestImportsAreAtomic(t *testing.T) {
 		}
 		sum = sum.Plus(r.Stats)
 	}
+
 	t.Log(sum)
 	for what, times := range map[string]int{
-		"damaged": sum.Damaged, "begun": sum.Begun, "made": sum.Imported, "cancelled": sum.Cancelled, "given up": sum.ImportsFailed, "cut off": sum.ImportsInterrupted,
+		"damaged":   sum.Damaged,
+		"begun":     sum.Begun,
+		"made":      sum.Imported,
+		"cancelled": sum.Cancelled,
+		"given up":  sum.ImportsFailed,
+		"cut off":   sum.ImportsInterrupted,
 	} {
 		if times < int(seeds)/4 {
 			t.Errorf("%d imports %s in %d seeds", times, what, seeds)

@@ -52,7 +52,10 @@ func (s *Sim) wipeAndJoin(h *host, after time.Duration) {
 	s.generations++
 	h.disk, h.snapDisk, h.metaCount, h.pausedTo = newDisk(h, logstoretest.NewMemory()), snapdisk.New(), 0, 0
 	h.catalog = catalog.View{Identity: catalog.Identity{
-		ClusterID: wire.ClusterID{1}, ClusterName: "simulated", NodeID: h.id, Generation: wire.Generation(1000*s.generations) + wire.Generation(h.id),
+		ClusterID:   wire.ClusterID{1},
+		ClusterName: "simulated",
+		NodeID:      h.id,
+		Generation:  wire.Generation(1000*s.generations) + wire.Generation(h.id),
 	}}
 	h.stage, h.persisted = stageOutside, make([]persistedState, s.plan.groups())
 	h.incarnation++
@@ -65,13 +68,17 @@ func (s *Sim) wipeAndJoin(h *host, after time.Duration) {
 func (h *host) accepts(n wire.NodeID, generation wire.Generation, registration wire.Registration) bool {
 	known, _ := h.catalog.Topology.Find(n)
 	return known.State != catalog.NodeRemoved && !h.isCutOffFrom(n) &&
-		(known.Generation == 0 || known.Generation == generation || registration.Overrules(h.catalog.Applied, h.catalog.Identity.Generation))
+		(known.Generation == 0 ||
+			known.Generation == generation ||
+			registration.Overrules(h.catalog.Applied, h.catalog.Identity.Generation))
 }
 
 // checkSender reports to the checkers the messages that the engine of h is about to be given.
 func (s *Sim) checkSender(h *host, f *frame) {
 	known, _ := h.catalog.Topology.Find(f.from.id)
-	s.failIf("identities", s.checks.identities.Reached(h.id, f.from.id, f.generation, known.Generation, known.State == catalog.NodeRemoved))
+	s.failIf("identities", s.checks.identities.Reached(
+		h.id, f.from.id, f.generation, known.Generation, known.State == catalog.NodeRemoved,
+	))
 }
 
 // checkSent checks an outgoing message against the tombstones.
@@ -84,12 +91,16 @@ func (s *Sim) checkSent(h *host, m *wire.Message) error {
 
 // remainingMembers returns the members that were not removed.
 func (s *Sim) remainingMembers() []*host {
-	return slices.DeleteFunc(slices.Clone(s.hosts), func(h *host) bool { return h.stage != stageMember })
+	return slices.DeleteFunc(slices.Clone(s.hosts), func(h *host) bool {
+		return h.stage != stageMember
+	})
 }
 
 // newestCatalog returns the most advanced catalog, even if its node is down.
 func (s *Sim) newestCatalog() *catalog.View {
-	return &slices.MaxFunc(s.survivors(), func(a, b *host) int { return cmp.Compare(a.catalog.Applied, b.catalog.Applied) }).catalog
+	return &slices.MaxFunc(s.survivors(), func(a, b *host) int {
+		return cmp.Compare(a.catalog.Applied, b.catalog.Applied)
+	}).catalog
 }
 
 // randomReadyMember picks a random node. It returns nil if that node cannot act for the cluster.
@@ -111,15 +122,18 @@ func (s *Sim) join(h *host) {
 	if m == nil || m == h || s.link(m.id, h.id).cut != [2]bool{} {
 		return
 	}
+
 	own := h.catalog.Identity.Generation
 	c, err := steward.Admission(&m.catalog, h.id, own, fmt.Sprintf("node%d", h.id), catalog.MarkVersion(""))
 	if s.failIf("catalog", err) {
 		return
 	}
+
 	s.traceAndHash("node %d asks node %d to admit generation %d, old %d", h.id, m.id, own, c.Old)
 	incarnation := h.incarnation
 	s.propose(m, c, func(r catalog.Result, err error) {
-		if err != nil || h.incarnation != incarnation { // in a later incarnation, another attempt has succeeded
+		// in a later incarnation, another attempt has succeeded
+		if err != nil || h.incarnation != incarnation {
 			return
 		}
 		switch admitted, err := steward.Admitted(h.id, r.Outcome); {
@@ -151,6 +165,7 @@ func (s *Sim) finishJoin(h, m *host) {
 	if err != nil {
 		return
 	}
+
 	shared, base := *start.View, start.Base
 	shared.Born, shared.Identity = true, start.Identity
 	if s.failIf("disk", birth.CreateBase(h.disk, base.Index, base.Term, base.Members)) {
@@ -159,6 +174,7 @@ func (s *Sim) finishJoin(h, m *host) {
 	if h.fakesSyncs() {
 		h.disk.HoldSyncs()
 	}
+
 	s.failIf("recreations", s.checks.recreations.Made(h.id, wire.MetadataGroup))
 	h.catalog = shared
 	h.metaCount = m.metaCount
@@ -166,7 +182,9 @@ func (s *Sim) finishJoin(h, m *host) {
 	s.traceAndHash("node %d is admitted by node %d, at %d of term %d", h.id, m.id, base.Index, base.Term)
 	s.start(h)
 	if h.staleDir != nil {
-		h.afterInAnyIncarnation(between(s.rng, 0, 20*time.Second), func() { s.startFromStaleDir(h) })
+		h.afterInAnyIncarnation(between(s.rng, 0, 20*time.Second), func() {
+			s.startFromStaleDir(h)
+		})
 	}
 }
 
@@ -193,6 +211,7 @@ func (s *Sim) recordMetadataCommand(data []byte, result []byte) {
 	if s.failIf("catalog", err) || s.failIf("catalog", malformed) || r.Outcome != catalog.Done {
 		return
 	}
+
 	switch c := change.(type) {
 	case catalog.AdmitNode:
 		s.traceAndHash("node %d is admitted with generation %d", c.ID, c.Generation)
@@ -202,7 +221,9 @@ func (s *Sim) recordMetadataCommand(data []byte, result []byte) {
 		if c.State == catalog.NodeRemoved {
 			s.stats.Left++
 			s.endImports(c.ID)
-			s.hosts[c.ID-1].afterInAnyIncarnation(between(s.rng, 0, 30*time.Second), func() { s.switchOff(s.hosts[c.ID-1]) })
+			s.hosts[c.ID-1].afterInAnyIncarnation(between(s.rng, 0, 30*time.Second), func() {
+				s.switchOff(s.hosts[c.ID-1])
+			})
 		}
 	case catalog.CreateGroup:
 		g := wire.GroupID(r.Value)

@@ -104,6 +104,7 @@ func (j *journalled) powerCut() error {
 	if err != nil {
 		return fmt.Errorf("a power cut is taken for damage: %w", err)
 	}
+
 	want := j.backlog
 	if j.kept && len(records) > len(want) {
 		want = append(want, journalRecord{data: j.uncertain})
@@ -111,6 +112,7 @@ func (j *journalled) powerCut() error {
 	if len(records) != len(want) {
 		return fmt.Errorf("%d records from %d on survive, want %d", len(records), j.next, len(want))
 	}
+
 	for i, r := range records {
 		data, err := r.Read(bytes.NewReader(image), 0, int64(r.Len))
 		if err != nil || !bytes.Equal(data, want[i].data) {

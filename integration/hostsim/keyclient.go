@@ -34,17 +34,20 @@ func (s *Sim) keyspaceRequest(c *client) {
 		finish(errDeadline)
 		return
 	}
+
 	s.after(callTimeout, func() { finish(errDeadline) })
 	if !op.final && chance(s.rng, 200) {
 		s.readKeyspace(h, finish)
 		return
 	}
+
 	command := s.drawCommand(op)
 	current := s.sameHistory(keyspaceGroup)
 	if mvccwire.Op(command[0]) == mvccwire.OpLeaseRenew && h.leadsKeyspace() != 0 {
 		s.extendLease(h, command[1:], finish)
 		return
 	}
+
 	s.submit(h, "keyspace's command", keyspaceGroup, command, func(r multiraft.Result, err error) {
 		if err == nil && current() {
 			answer, _ := mvccwire.ReadAnswer(r.Value)
@@ -59,22 +62,35 @@ func (s *Sim) extendLease(h *host, message []byte, then func(error)) {
 	asked, term, current := s.now, h.leadsKeyspace(), s.sameHistory(keyspaceGroup)
 	var answered [etcdfield.LeaseKeepAliveResponseTTL + 1]int64
 	s.requestThen(h, "keyspace's keep-alive", func(done func(error)) *multiraft.Call {
-		return h.stepper.Query(keyspaceGroup, mvccwire.Request(mvccwire.OpMayRenew, message), func(reply []byte, err error) {
-			if err == nil {
-				answer, refusal := mvccwire.ReadAnswer(reply)
-				s.failIf("machines", errors.Join(refusal, mvccwire.Decode(answer.Message, answered[:], nil)))
-			}
-			done(err)
-		})
+		return h.stepper.Query(
+			keyspaceGroup,
+			mvccwire.Request(mvccwire.OpMayRenew, message),
+			func(reply []byte, err error) {
+				if err == nil {
+					answer, refusal := mvccwire.ReadAnswer(reply)
+					s.failIf("machines", errors.Join(refusal, mvccwire.Decode(answer.Message, answered[:], nil)))
+				}
+				done(err)
+			},
+		)
 	}, func(err error) {
-		id, ttl := answered[etcdfield.LeaseKeepAliveResponseID], time.Duration(answered[etcdfield.LeaseKeepAliveResponseTTL])*time.Second
+		id, ttl := answered[etcdfield.LeaseKeepAliveResponseID], time.Duration(
+			answered[etcdfield.LeaseKeepAliveResponseTTL],
+		)*time.Second
 		if err != nil || ttl == 0 || !current() {
 			then(err)
 			return
 		}
+
 		h.keyspace.queue.Lead(keyspaceGroup, h.leadsKeyspace(), s.now)
 		if !h.keyspace.queue.Extend(keyspaceGroup, id, term, s.now) {
-			s.submit(h, "keyspace's command", keyspaceGroup, mvccwire.Request(mvccwire.OpLeaseRenew, message), func(_ multiraft.Result, err error) { then(err) })
+			s.submit(
+				h,
+				"keyspace's command",
+				keyspaceGroup,
+				mvccwire.Request(mvccwire.OpLeaseRenew, message),
+				func(_ multiraft.Result, err error) { then(err) },
+			)
 			return
 		}
 		s.stats.Extended++
@@ -98,7 +114,11 @@ func (s *Sim) drawCommand(op *operation) []byte {
 		return command
 	case n < 73:
 		k.lastLease++
-		grant := request(mvccwire.OpLeaseGrant, etcdfield.LeaseGrantRequestTTL, int64(pick(s.rng, 1, 1, 2, 2, 5, 20, longestTTL)))
+		grant := request(
+			mvccwire.OpLeaseGrant,
+			etcdfield.LeaseGrantRequestTTL,
+			int64(pick(s.rng, 1, 1, 2, 2, 5, 20, longestTTL)),
+		)
 		return mvccwire.AppendInt(grant, etcdfield.LeaseGrantRequestID, k.lastLease)
 	case n < 95:
 		return request(mvccwire.OpLeaseRenew, etcdfield.LeaseKeepAliveRequestID, s.recentLease(20))
@@ -139,10 +159,17 @@ func encodeTxn(t *check.Txn) []byte {
 	if t.Guard != "" {
 		compare := mvccwire.AppendInt(nil, etcdfield.CompareTarget, targetMod)
 		compare = mvccwire.AppendBytes(compare, etcdfield.CompareKey, []byte(t.Guard))
-		b = mvccwire.AppendBytes(b, etcdfield.TxnRequestCompare, mvccwire.AppendInt(compare, etcdfield.CompareModRevision, t.At))
+		b = mvccwire.AppendBytes(
+			b,
+			etcdfield.TxnRequestCompare,
+			mvccwire.AppendInt(compare, etcdfield.CompareModRevision, t.At),
+		)
 	}
+
 	for _, w := range t.Writes {
-		kind, op := etcdfield.RequestOpRequestDeleteRange, mvccwire.AppendBytes(nil, etcdfield.DeleteRangeRequestKey, []byte(w.Key))
+		kind, op := etcdfield.RequestOpRequestDeleteRange, mvccwire.AppendBytes(
+			nil, etcdfield.DeleteRangeRequestKey, []byte(w.Key),
+		)
 		if w.Value != "" {
 			kind, op = etcdfield.RequestOpRequestPut, mvccwire.AppendBytes(nil, etcdfield.PutRequestKey, []byte(w.Key))
 			op = mvccwire.AppendBytes(op, etcdfield.PutRequestValue, []byte(w.Value))
@@ -158,7 +185,10 @@ func (s *Sim) recordKeyspaceCommand(c *recorded) {
 	k := s.keyspace
 	answer, refusal := mvccwire.ReadAnswer(c.result)
 	var asked, answered [4]int64
-	s.failIf("machines", errors.Join(mvccwire.Decode(c.Data[1:], asked[:], nil), mvccwire.Decode(answer.Message, answered[:], nil)))
+	s.failIf("machines", errors.Join(
+		mvccwire.Decode(c.Data[1:], asked[:], nil),
+		mvccwire.Decode(answer.Message, answered[:], nil),
+	))
 	switch mvccwire.Op(c.Data[0]) {
 	case mvccwire.OpTxn:
 		k.revisions.Txn(k.txns[string(c.Data)], &k.leases)
@@ -167,7 +197,11 @@ func (s *Sim) recordKeyspaceCommand(c *recorded) {
 	case mvccwire.OpRecover:
 		s.failIf("recovery", k.revisions.Bump(answer.Revision))
 	case mvccwire.OpLeaseGrant:
-		k.leases.Granted(asked[etcdfield.LeaseGrantRequestID], time.Duration(asked[etcdfield.LeaseGrantRequestTTL])*time.Second, c.at)
+		k.leases.Granted(
+			asked[etcdfield.LeaseGrantRequestID],
+			time.Duration(asked[etcdfield.LeaseGrantRequestTTL])*time.Second,
+			c.at,
+		)
 	case mvccwire.OpLeaseRenew:
 		ttl := time.Duration(answered[etcdfield.LeaseKeepAliveResponseTTL]) * time.Second
 		s.failIf("leases", k.leases.Renewed(asked[etcdfield.LeaseKeepAliveRequestID], ttl, c.at))
@@ -183,7 +217,9 @@ func (s *Sim) recordKeyspaceCommand(c *recorded) {
 			s.stats.OutlivedExpiry++
 		}
 	}
-	s.tracef("keyspace: op %d %v at index %d leaves revision %d: %v", c.Data[0], asked[1:], c.Index, answer.Revision, refusal)
+
+	s.tracef("keyspace: op %d %v at index %d leaves revision %d: %v",
+		c.Data[0], asked[1:], c.Index, answer.Revision, refusal)
 	s.failIf("revisions", k.revisions.Answered(answer.Revision))
 	s.stats.Revisions = int(k.revisions.Now())
 }
@@ -237,5 +273,10 @@ func (s *Sim) checkRange(reply []byte, floor, past int64) {
 func (s *Sim) writeOf(message []byte) check.Write {
 	kv, err := mvccwire.ReadKeyValue(message)
 	s.failIf("machines", err)
-	return check.Write{Key: string(kv.Key), Value: string(kv.Value), Lease: kv.Lease, Revision: kv.ModRevision}
+	return check.Write{
+		Key:      string(kv.Key),
+		Value:    string(kv.Value),
+		Lease:    kv.Lease,
+		Revision: kv.ModRevision,
+	}
 }

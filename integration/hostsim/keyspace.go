@@ -71,7 +71,11 @@ func (s *Sim) openKeyspace() {
 	}
 	dir, err := os.MkdirTemp("", "hostsim")
 	must(err)
-	s.keyspace = &keyspace{dir: dir, txns: map[string]*check.Txn{}, elected: map[wire.Term]time.Duration{}}
+	s.keyspace = &keyspace{
+		dir:     dir,
+		txns:    map[string]*check.Txn{},
+		elected: map[wire.Term]time.Duration{},
+	}
 	for i, keys := range [...][2]string{{"k", "l"}, {"k0", "k1"}, {"k1", "k4"}} {
 		s.keyspace.watchers[i].Watch = check.Watch{Key: keys[0], End: keys[1], Next: 1}
 	}
@@ -81,7 +85,8 @@ func (s *Sim) closeKeyspace() {
 	if s.keyspace == nil {
 		return
 	}
-	if v, _ := s.err.(*Violation); v == nil || v.Checker != "panic" { // a panic may have left a machine locked
+	// a panic may have left a machine locked
+	if v, _ := s.err.(*Violation); v == nil || v.Checker != "panic" {
 		for _, h := range s.hosts {
 			s.abandonStore(h)
 		}
@@ -99,10 +104,13 @@ func (s *Sim) openStore(h *host) {
 	if left := h.persisted[keyspaceGroup].dir; left != "" {
 		must(os.CopyFS(dir, os.DirFS(left)))
 	}
+
 	n := &keyspaceNode{dir: dir, queue: expiry.New()}
 	n.store, err = mvcc.Open(dir, mvcc.Options{
-		NoSync: true, FlushBytes: int64(pick(s.rng, 512, 16<<10, 0)), FreeSpace: func(string) (int64, error) { return 1 << 40, nil },
-		Damaged: func(_ wire.GroupID, err error) { s.failIf("machines", err) },
+		NoSync:     true,
+		FlushBytes: int64(pick(s.rng, 512, 16<<10, 0)),
+		FreeSpace:  func(string) (int64, error) { return 1 << 40, nil },
+		Damaged:    func(_ wire.GroupID, err error) { s.failIf("machines", err) },
 	})
 	must(err)
 	replaced := func(g wire.GroupID) {
@@ -110,7 +118,10 @@ func (s *Sim) openStore(h *host) {
 		n.unread = true
 	}
 	n.store.Observe(mvcc.Observer{
-		Leased: func(g wire.GroupID, l mvcc.Lease) { n.queue.Renew(g, l, s.now) }, LeaseEnded: n.queue.End, Replaced: replaced, Ended: replaced,
+		Leased:     func(g wire.GroupID, l mvcc.Lease) { n.queue.Renew(g, l, s.now) },
+		LeaseEnded: n.queue.End,
+		Replaced:   replaced,
+		Ended:      replaced,
 	})
 	h.keyspace = n
 }
@@ -182,6 +193,7 @@ func (s *Sim) expireLeases(h *host) {
 		}
 		n.unread = false
 	}
+
 	n.queue.Lead(keyspaceGroup, h.leadsKeyspace(), s.now)
 	b, _ := n.queue.Due(s.now)
 	open, appliedIn := len(b.Leases), b.Term
@@ -217,11 +229,13 @@ func (s *Sim) keyspaceUnhealed() string {
 	if s.failIf("leases", k.leases.CheckNotOverdue(k.steady, expirySlack, s.now)) || k.leases.Count() > 0 {
 		return fmt.Sprintf("%d leases live", k.leases.Count())
 	}
+
 	for _, w := range k.watchers {
 		if w.Next <= k.revisions.Now() {
 			return fmt.Sprintf("a watch waits for revision %d of %d", w.Next, k.revisions.Now())
 		}
 	}
+
 	for _, n := range s.memberships[keyspaceGroup].Members() {
 		reply, err := s.hosts[n-1].replica().Query(rangeQuery(0))
 		s.failIf("machines", err)

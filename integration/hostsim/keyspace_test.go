@@ -26,7 +26,15 @@ func keyspacePlan(seed uint64) Plan {
 // Revisions, watches and leases stay correct under faults. The test adds seeds until each rare event has happened.
 func TestKeyspaces(t *testing.T) {
 	var sum Stats
-	for seed := uint64(1); seed <= 4 || min(sum.Unflushed, sum.Expired, sum.OutlivedExpiry, sum.Extended, sum.Delivered, sum.WatchesCompacted) == 0; seed++ {
+	for seed := uint64(1); seed <= 4 ||
+		min(
+			sum.Unflushed,
+			sum.Expired,
+			sum.OutlivedExpiry,
+			sum.Extended,
+			sum.Delivered,
+			sum.WatchesCompacted,
+		) == 0; seed++ {
 		if seed > maxSmokeSeeds {
 			t.Fatalf("too little happened: %s", sum)
 		}

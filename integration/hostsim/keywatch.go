@@ -28,6 +28,7 @@ func (s *Sim) serveWatches(h *host) {
 	if source == nil {
 		return
 	}
+
 	summary := source.Summary()
 	now := watch.Position{Revision: summary.Revision, Compacted: summary.Compacted}
 	if n.hub == nil {
@@ -36,6 +37,7 @@ func (s *Sim) serveWatches(h *host) {
 	if n.hub.Revision() < now.Revision {
 		n.hub.Publish(s.history(source, n.hub.Revision()+1))
 	}
+
 	for i := range s.keyspace.watchers {
 		switch w := &s.keyspace.watchers[i]; {
 		case s.now < w.stalled:
@@ -69,7 +71,15 @@ func (s *Sim) resumeWatch(w *keyWatcher, h *host, now watch.Position) {
 	s.stats.WatchesResumed++
 	s.tracef("the watch of %s goes on at node %d from revision %d", w.Key, h.id, w.Next)
 	w.host, w.incarnation, w.stream = h, h.incarnation, h.keyspace.hub.Open(pick(s.rng, 1, 500, 1<<20), func() {})
-	w.stream.Create(watch.Request{Key: []byte(w.Key), End: []byte(w.End), Start: w.Next, Options: watch.Options{ProgressNotify: true}}, now)
+	w.stream.Create(
+		watch.Request{
+			Key:     []byte(w.Key),
+			End:     []byte(w.End),
+			Start:   w.Next,
+			Options: watch.Options{ProgressNotify: true},
+		},
+		now,
+	)
 }
 
 func (s *Sim) readWatch(w *keyWatcher, source *mvcc.Machine, now watch.Position) {
@@ -95,7 +105,8 @@ func (s *Sim) deliver(w *keyWatcher, r *watch.Response) error {
 	s.trace.words(uint64(w.Next), uint64(r.Revision), uint64(r.Compacted))
 	switch {
 	case r.Canceled && r.Compacted <= w.Next:
-		return fmt.Errorf("a watch from revision %d is canceled with compact revision %d: %s", w.Next, r.Compacted, r.Reason)
+		return fmt.Errorf("a watch from revision %d is canceled with compact revision %d: %s",
+			w.Next, r.Compacted, r.Reason)
 	case r.Canceled:
 		s.stats.WatchesCompacted++
 		w.host, w.Next = nil, r.Compacted
@@ -105,6 +116,7 @@ func (s *Sim) deliver(w *keyWatcher, r *watch.Response) error {
 	case r.Progress():
 		return w.Progress(model, r.Revision)
 	}
+
 	var got []check.Write
 	for e := range r.Events() {
 		got = append(got, s.writeOf(e.KV))

@@ -80,7 +80,9 @@ func (s *Sim) lossIsSurvivable() bool {
 			return false
 		}
 	}
-	return !slices.ContainsFunc(s.hosts, func(h *host) bool { return h.stage == stageOutside || h.onStaleDir })
+	return !slices.ContainsFunc(s.hosts, func(h *host) bool {
+		return h.stage == stageOutside || h.onStaleDir
+	})
 }
 
 // settled reports whether every group has its wanted members, in the catalog and in its log. It also checks for removed members,
@@ -88,7 +90,9 @@ func (s *Sim) lossIsSurvivable() bool {
 func (s *Sim) settled(v *catalog.View) bool {
 	removed := nodesIn(v, catalog.NodeRemoved)
 	for g := range v.Live() {
-		if !g.Settled() || s.memberships[g.ID].Index != g.Members.Index || slices.ContainsFunc(removed, g.Members.Contains) {
+		if !g.Settled() ||
+			s.memberships[g.ID].Index != g.Members.Index ||
+			slices.ContainsFunc(removed, g.Members.Contains) {
 			return false
 		}
 	}
@@ -102,6 +106,7 @@ func (s *Sim) lose() {
 	if h.stage != stageMember || s.announcing(h) {
 		return
 	}
+
 	s.loss.victim = h
 	s.loss.forced = active > 3 && chance(s.rng, 300) && !slices.ContainsFunc(s.hosts, s.announcing)
 	if s.loss.forced {
@@ -118,6 +123,7 @@ func (s *Sim) lose() {
 	if chance(s.rng, 400) && s.breakReplica(h) {
 		return
 	}
+
 	s.stats.Replaced++
 	s.traceAndHash("node %d loses its disk", h.id)
 	s.crash(h)
@@ -125,6 +131,7 @@ func (s *Sim) lose() {
 		s.replaceSilently(h)
 		return
 	}
+
 	for g := range s.plan.groups() {
 		s.checks.recreations.Lost(h.id, g)
 	}
@@ -176,7 +183,9 @@ func (s *Sim) startFromStaleDir(h *host) {
 	s.traceAndHash("node %d runs with its lost data directory", h.id)
 	h.onStaleDir = true
 	s.swapDirs(h)
-	h.afterInAnyIncarnation(between(s.rng, time.Second, 20*time.Second), func() { s.returnToNewDir(h) })
+	h.afterInAnyIncarnation(between(s.rng, time.Second, 20*time.Second), func() {
+		s.returnToNewDir(h)
+	})
 }
 
 // returnToNewDir switches a node from its stale directory back to the new one.

@@ -36,18 +36,22 @@ func (m *machine) Apply(batch []multiraft.Command) ([][]byte, error) {
 	if m.fails {
 		return nil, errMachine
 	}
+
 	given := batch
 	if s.plan.sabotage == noSessions {
 		given = withoutSessions(batch)
 	}
+
 	results, err := m.state.Apply(given)
 	if err != nil {
 		return nil, err
 	}
+
 	s.failIf("snapshots", s.checks.snapshots.Applies(m.h.id, m.group, m.at, batch[0].Index))
 	s.failIf("imports", s.checks.imports.Applies(m.h.id, m.group, m.at))
 	m.at = batch[len(batch)-1].Index
 	defer m.persist(300)
+
 	for i := range batch {
 		if s.applied(m.h, m.group, m.count, &batch[i], results[i]) {
 			r := recorded{batch[i], results[i], s.now}
@@ -80,7 +84,12 @@ func (s *Sim) applied(h *host, g wire.GroupID, n int, c *multiraft.Command, resu
 	if h.forked(g) {
 		return false
 	}
-	a := check.Applied{Index: c.Index, Term: c.Term, Command: check.Sum(c.Data), Result: check.Sum(result)}
+	a := check.Applied{
+		Index:   c.Index,
+		Term:    c.Term,
+		Command: check.Sum(c.Data),
+		Result:  check.Sum(result),
+	}
 	s.trace.words(uint64(h.id)<<32|uint64(g), uint64(n), uint64(a.Index), a.Command, a.Result)
 	st := h.status(g)
 	fresh, err := s.checks.machines.Apply(h.id, g, n, a, max(st.Term, c.Term))
@@ -104,18 +113,22 @@ func (s *Sim) recordCommand(g wire.GroupID, c *recorded) {
 		s.recordKeyspaceCommand(c)
 		return
 	}
+
 	cmd, err := kv.DecodeCommand(c.Data)
 	if s.failIf("machines", err) {
 		return
 	}
+
 	r, err := kv.DecodeResult(c.result)
 	if s.failIf("machines", err) {
 		return
 	}
+
 	effect, err := s.checks.sessions[g].Applied(&cmd, r)
 	if s.failIf("sessions", err) {
 		return
 	}
+
 	switch cmd.Op {
 	case kv.OpPut:
 		if effect {
@@ -153,21 +166,25 @@ func (m *metadata) Apply(batch []multiraft.Command) ([][]byte, error) {
 	case h.catalogOutcome == outcomeLost:
 		return nil, errMachine
 	}
+
 	s.failIf("snapshots", s.checks.snapshots.Applies(h.id, wire.MetadataGroup, h.catalog.Applied, batch[0].Index))
 	cmds := make([]catalog.Command, len(batch))
 	for i, c := range batch {
 		cmds[i] = catalog.Command{Index: c.Index, Term: c.Term, Data: c.Data}
 	}
+
 	var all [][]byte
 	for i := 0; i < len(cmds); { // entry by entry, as a checker wants to see every epoch
 		n := i
 		for n < len(cmds) && cmds[n].Index == cmds[i].Index {
 			n++
 		}
+
 		next, results, err := h.catalog.After(cmds[i].Index, cmds[i:n])
 		if err != nil {
 			return nil, err
 		}
+
 		for j, r := range results {
 			if s.applied(h, wire.MetadataGroup, h.metaCount, &batch[i+j], r) {
 				s.recordMetadataCommand(batch[i+j].Data, r)

@@ -31,19 +31,26 @@ func (s *Sim) removeNode() {
 	if m == nil || s.loss.active {
 		return
 	}
+
 	v := m.catalog
 	active := nodesIn(&v, catalog.NodeActive)
 	if len(active) < 3 || len(active) == 3 && chance(s.rng, 700) {
 		return
 	}
+
 	n := pick(s.rng, active...)
 	alive := func(n wire.NodeID) bool { return n == m.id || s.link(m.id, n).up }
 	if placement.CanRemove(&v, n, alive) != nil {
 		return
 	}
+
 	s.loss.lastShrink = s.now
 	s.traceAndHash("node %d is asked to have node %d leave", m.id, n)
-	s.propose(m, catalog.SetNodeState{ID: n, State: catalog.NodeLeaving, IfVersion: v.Topology.Version}, func(catalog.Result, error) {})
+	s.propose(
+		m,
+		catalog.SetNodeState{ID: n, State: catalog.NodeLeaving, IfVersion: v.Topology.Version},
+		func(catalog.Result, error) {},
+	)
 }
 
 // makeOrDelete creates or deletes a spare group, or deletes an import, finished or not.
@@ -52,10 +59,12 @@ func (s *Sim) makeOrDelete() {
 	if m == nil {
 		return
 	}
+
 	g := wire.GroupID(s.plan.Groups + 1 + s.rng.IntN(s.plan.Spare+s.plan.Imported))
 	if under := m.catalog.Imports; len(under) > 0 && chance(s.rng, 300) {
 		g = pick(s.rng, under...).ID
 	}
+
 	known, found := m.catalog.FindGroup(g)
 	_, importing := m.catalog.FindImport(g)
 	var c catalog.Change
@@ -69,6 +78,7 @@ func (s *Sim) makeOrDelete() {
 	default:
 		return
 	}
+
 	s.propose(m, c, func(r catalog.Result, err error) {
 		if known.Deleted && err == nil && !r.Outcome.Refused() {
 			s.failIf("tombstones", fmt.Errorf("group %d was deleted and is created again", g))
@@ -82,22 +92,30 @@ func (s *Sim) placeRandomly() {
 	if m == nil || s.loss.active {
 		return
 	}
+
 	v := m.catalog
 	g := 1 + wire.GroupID(s.rng.IntN(int(s.plan.groups())-1))
 	if known, found := v.FindGroup(g); !found || known.Deleted {
 		return
 	}
+
 	var nodes []wire.NodeID
 	for _, n := range v.Topology.Nodes {
 		if n.State != catalog.NodeRemoved {
 			nodes = append(nodes, n.ID)
 		}
 	}
+
 	s.rng.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
-	c := catalog.PlaceGroup{ID: g, Voters: nodes[:min(len(nodes), pick(s.rng, 1, 2, 3, 3, 3, 4, 5))], IfVersion: v.Topology.Version}
+	c := catalog.PlaceGroup{
+		ID:        g,
+		Voters:    nodes[:min(len(nodes), pick(s.rng, 1, 2, 3, 3, 3, 4, 5))],
+		IfVersion: v.Topology.Version,
+	}
 	if k := len(c.Voters); k < len(nodes) && chance(s.rng, 200) {
 		c.Learners = nodes[k : k+1]
 	}
+
 	slices.Sort(c.Voters)
 	s.loss.lastShrink = s.now
 	s.traceAndHash("node %d is asked for group %d on %v and %v", m.id, g, c.Voters, c.Learners)

@@ -73,10 +73,12 @@ func (s *Sim) changeSetting() {
 	if m == nil {
 		return
 	}
+
 	zone := ""
 	if chance(s.rng, 800) {
 		zone = zoneName(s.rng.IntN(s.plan.Zones))
 	}
+
 	var c catalog.Change = catalog.SetZone{ID: pick(s.rng, s.hosts...).id, Zone: zone}
 	was := m.catalog.Wishes()
 	if chance(s.rng, 300) {
@@ -97,7 +99,10 @@ func (s *Sim) skewLoad() {
 	s.load = load{weights: map[wire.GroupID]placement.Weight{}}
 	for g := range s.newestCatalog().Live() {
 		if g.ID != wire.MetadataGroup && g.Wants(h.id) {
-			s.load.weights[g.ID] = placement.Weight{Work: pick[int64](s.rng, 0, 60, 6000, 6000, 9000), Bytes: pick[int64](s.rng, 0, 4<<20, 400<<20)}
+			s.load.weights[g.ID] = placement.Weight{
+				Work:  pick[int64](s.rng, 0, 60, 6000, 6000, 9000),
+				Bytes: pick[int64](s.rng, 0, 4<<20, 400<<20),
+			}
 		}
 	}
 	if chance(s.rng, 300) {
@@ -141,6 +146,7 @@ func (s *Sim) collectLoad(h *host) {
 			other.steward.conditions.Shifts = own.Shifts
 		}
 	}
+
 	var tight []wire.NodeID
 	own.Load, tight = h.steward.scales.Weigh(readings, complete)
 	if h.leads(wire.MetadataGroup) {
@@ -189,6 +195,7 @@ func (s *Sim) replaceDeadNode() bool {
 	if s.plan.Zones == 0 || s.stats.DeadReplaced > 0 || len(active) <= s.plan.Replicas {
 		return false
 	}
+
 	h := s.hosts[pick(s.rng, active...)-1]
 	limit := s.now + s.plan.ReplaceAfter + placementTime
 	s.stats.DeadReplaced++

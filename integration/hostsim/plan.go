@@ -108,20 +108,29 @@ const (
 func Draw(seed uint64) Plan {
 	r := rand.New(rand.NewPCG(seed, 0x9e3779b97f4a7c15))
 	p := Plan{
-		Seed: seed, Nodes: pick(r, 3, 3, 3, 3, 3, 4, 5, 5, 5, 6, 7), Groups: pick(r, 1, 1, 2, 2, 3), Workers: pick(r, 1, 1, 2),
-		Heartbeat: 100 * time.Millisecond, Length: between(r, 4*time.Minute, 20*time.Minute), Rounds: pick(r, 1, 1, 2, 3),
-		TurnMax:  between(r, 10*time.Microsecond, time.Millisecond),
-		DelayMin: between(r, 50*time.Microsecond, 2*time.Millisecond),
-		SyncMax:  between(r, 100*time.Microsecond, 20*time.Millisecond),
-		ApplyMax: between(r, 10*time.Microsecond, 5*time.Millisecond),
-		Clients:  1 + r.IntN(5), Keys: 1 + r.IntN(6),
-		BusyMean: between(r, time.Second, 12*time.Second), QuietMean: between(r, 20*time.Second, 90*time.Second),
-		ThinkBusy: between(r, 3*time.Millisecond, 150*time.Millisecond), ThinkIdle: between(r, 4*time.Second, 20*time.Second),
+		Seed:      seed,
+		Nodes:     pick(r, 3, 3, 3, 3, 3, 4, 5, 5, 5, 6, 7),
+		Groups:    pick(r, 1, 1, 2, 2, 3),
+		Workers:   pick(r, 1, 1, 2),
+		Heartbeat: 100 * time.Millisecond,
+		Length:    between(r, 4*time.Minute, 20*time.Minute),
+		Rounds:    pick(r, 1, 1, 2, 3),
+		TurnMax:   between(r, 10*time.Microsecond, time.Millisecond),
+		DelayMin:  between(r, 50*time.Microsecond, 2*time.Millisecond),
+		SyncMax:   between(r, 100*time.Microsecond, 20*time.Millisecond),
+		ApplyMax:  between(r, 10*time.Microsecond, 5*time.Millisecond),
+		Clients:   1 + r.IntN(5),
+		Keys:      1 + r.IntN(6),
+		BusyMean:  between(r, time.Second, 12*time.Second),
+		QuietMean: between(r, 20*time.Second, 90*time.Second),
+		ThinkBusy: between(r, 3*time.Millisecond, 150*time.Millisecond),
+		ThinkIdle: between(r, 4*time.Second, 20*time.Second),
 	}
 	p.Replicas = p.Nodes
 	if p.Nodes > 3 && chance(r, 600) {
 		p.Replicas = 3
 	}
+
 	if chance(r, 150) {
 		p.Heartbeat = between(r, 20*time.Millisecond, 300*time.Millisecond)
 	}
@@ -129,16 +138,19 @@ func Draw(seed uint64) Plan {
 	if chance(r, 200) {
 		p.Election = p.Heartbeat * time.Duration(5+r.IntN(16))
 	}
+
 	p.DelayMax = p.DelayMin + between(r, 10*time.Microsecond, 3*time.Millisecond)
 	if chance(r, 150) {
 		p.DelayMax = p.DelayMin + p.Election/time.Duration(8+r.IntN(20))
 	}
+
 	p.Ordered, p.HalfOpen = chance(r, 600), chance(r, 300)
 	p.Length /= time.Duration(p.Rounds)
 	p.FaultFree = chance(r, 40)
 	if !p.FaultFree {
 		p.drawFaults(r)
 	}
+
 	p.drawMembership()
 	p.drawPlacement()
 	p.drawSnapshots()
@@ -165,6 +177,7 @@ func (p *Plan) drawFaults(r *rand.Rand) {
 	if chance(r, 500) {
 		p.Loss = 1 + r.IntN(1+r.IntN(200))
 	}
+
 	if chance(r, 400) {
 		p.Duplicates = 1 + r.IntN(100)
 	}
@@ -180,6 +193,7 @@ func (p *Plan) drawFaults(r *rand.Rand) {
 	if chance(r, 400) {
 		p.SlowSync, p.SlowSyncMax = 1+r.IntN(50), between(r, 50*time.Millisecond, 3*p.Election)
 	}
+
 	p.CrashInterval = fault(r, 20*time.Second, 4*time.Minute)
 	p.StopInterval = fault(r, 20*time.Second, 4*time.Minute)
 	p.PauseInterval = fault(r, 15*time.Second, 4*time.Minute)

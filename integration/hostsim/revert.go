@@ -35,7 +35,10 @@ func (s *Sim) savedStarts(d *disk) starts.Record {
 func (s *Sim) openStarts(h *host) {
 	h.starts = s.savedStarts(h.disk)
 	h.starts.Begin(wire.Start{
-		Generation: h.catalog.Identity.Generation, Incarnation: h.catalog.Incarnation, Boot: uint64(h.incarnation), Commits: h.disk.commits,
+		Generation:  h.catalog.Identity.Generation,
+		Incarnation: h.catalog.Incarnation,
+		Boot:        uint64(h.incarnation),
+		Commits:     h.disk.commits,
 	})
 	h.disk.starts = h.starts.Encode()
 }
@@ -62,6 +65,7 @@ func (s *Sim) handshake(l *link) bool {
 			s.failIf("starts", fmt.Errorf("node %d went back in time, and node %d accepts it", h.id, peer.id))
 		}
 	}
+
 	for _, h := range ends {
 		if peer := l.other(h); h.starts.Note(peer.id, peer.ownStart()) {
 			h.disk.starts = h.starts.Encode()
@@ -98,6 +102,7 @@ func (s *Sim) revertOnceDetectable(h *host) {
 		s.loss.image = nil
 		return
 	}
+
 	for _, peer := range s.remainingMembers() {
 		if peer.up {
 			peer.disk.starts = peer.starts.Encode() // a node does so every second
@@ -112,6 +117,7 @@ func (s *Sim) revertOnceDetectable(h *host) {
 	if !s.lossIsSurvivable() || s.announcing(h) {
 		return
 	}
+
 	s.traceAndHash("the disk of node %d goes back in time", h.id)
 	s.crash(h)
 	for g := range s.plan.groups() {

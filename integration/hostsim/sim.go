@@ -79,7 +79,9 @@ type Violation struct {
 }
 
 // Error names the invariant and what broke it.
-func (v *Violation) Error() string { return fmt.Sprintf("%s broken at %v: %v", v.Checker, v.At, v.Err) }
+func (v *Violation) Error() string {
+	return fmt.Sprintf("%s broken at %v: %v", v.Checker, v.At, v.Err)
+}
 
 // Unwrap returns what broke the invariant.
 func (v *Violation) Unwrap() error { return v.Err }
@@ -137,10 +139,12 @@ func (s *Sim) open() {
 		s.membershipApplied(g, &s.memberships[g])
 		s.groupStates[g] = groupLive
 	}
+
 	s.memberships = append(s.memberships, make([]wire.Membership, s.plan.Spare+s.plan.Imported)...)
 	for n := range wire.NodeID(s.plan.Nodes) {
 		s.add(s.newHost(n + 1))
 	}
+
 	for _, h := range s.hosts {
 		s.start(h)
 	}
@@ -179,6 +183,7 @@ func (s *Sim) loop() {
 		if !ok {
 			return
 		}
+
 		s.now = at
 		if h := t.host; h != nil {
 			if t.incarnation != anyIncarnation && t.incarnation != h.incarnation {

@@ -21,12 +21,25 @@ const maxSmokeSeeds = 30
 // neverHappened names the rare events that sum lacks.
 func neverHappened(sum *Stats) (missing []string) {
 	for what, times := range map[string]int{
-		"snapshot made": sum.SnapshotsMade, "snapshot requested": sum.SnapshotsRequested, "snapshot sent": sum.SnapshotsSent,
-		"transfer resumed": sum.Resumed, "snapshot received": sum.Received, "snapshot restored": sum.Restored,
-		"snapshot installed": sum.Installed, "install finished at a start": sum.Finished, "snapshot corrupt": sum.CorruptOnDisk,
-		"chunk damaged": sum.Flipped, "damage found": sum.Corrupt, "power cut": sum.PowerCuts, "bulk placement": sum.BulkPlaced,
-		"import begun": sum.Begun, "import made": sum.Imported, "import cancelled": sum.Cancelled, "import given up": sum.ImportsFailed,
-		"move for load": sum.MovedForLoad, "dead node replaced": sum.DeadReplaced,
+		"snapshot made":               sum.SnapshotsMade,
+		"snapshot requested":          sum.SnapshotsRequested,
+		"snapshot sent":               sum.SnapshotsSent,
+		"transfer resumed":            sum.Resumed,
+		"snapshot received":           sum.Received,
+		"snapshot restored":           sum.Restored,
+		"snapshot installed":          sum.Installed,
+		"install finished at a start": sum.Finished,
+		"snapshot corrupt":            sum.CorruptOnDisk,
+		"chunk damaged":               sum.Flipped,
+		"damage found":                sum.Corrupt,
+		"power cut":                   sum.PowerCuts,
+		"bulk placement":              sum.BulkPlaced,
+		"import begun":                sum.Begun,
+		"import made":                 sum.Imported,
+		"import cancelled":            sum.Cancelled,
+		"import given up":             sum.ImportsFailed,
+		"move for load":               sum.MovedForLoad,
+		"dead node replaced":          sum.DeadReplaced,
 	} {
 		if times == 0 {
 			missing = append(missing, what)

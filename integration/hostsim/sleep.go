@@ -36,6 +36,7 @@ func (s *Sim) watchSleepers(h *host) {
 	if !h.up || h.sleep.ticks%int(s.plan.Election/s.plan.Heartbeat) != 0 {
 		return
 	}
+
 	limit := unsupportedTimeouts + int(2*s.plan.LateMax/s.plan.Election)
 	for g := wire.GroupID(1); g < s.plan.groups(); g++ {
 		st, here := h.engine().GroupStatus(g)
@@ -51,7 +52,8 @@ func (s *Sim) watchSleepers(h *host) {
 		} else {
 			h.sleep.unsupported[g]++
 			if h.sleep.unsupported[g] > limit {
-				s.failIf("sleep", fmt.Errorf("node %d sleeps on in group %d, which node %d cannot lead in term %d\n%s", h.id, g, st.Leader, st.Term, s.report()))
+				s.failIf("sleep", fmt.Errorf("node %d sleeps on in group %d, which node %d cannot lead in term %d\n%s",
+					h.id, g, st.Leader, st.Term, s.report()))
 			}
 		}
 	}
@@ -69,6 +71,7 @@ func (s *Sim) supported(h *host, st *multiraft.GroupStatus) bool {
 	if st.Role != raft.Leader {
 		return agrees(st.Leader)
 	}
+
 	votes := 0
 	for _, n := range st.Voters {
 		if agrees(n) {

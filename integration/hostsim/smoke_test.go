@@ -13,6 +13,7 @@ func TestSmoke(t *testing.T) {
 	if testing.Short() {
 		first, seeds = 2, 3 // the first is a long one
 	}
+
 	var sum Stats
 	for seed := first; seed <= maxSmokeSeeds; seed++ {
 		if seed >= first+seeds && (testing.Short() || len(neverHappened(&sum)) == 0) {
@@ -24,17 +25,22 @@ func TestSmoke(t *testing.T) {
 		}
 		sum = sum.Plus(r.Stats)
 	}
+
 	t.Log(sum)
 	if missing := neverHappened(&sum); len(missing) > 0 && !testing.Short() {
 		t.Errorf("not once in %d seeds: %q", maxSmokeSeeds, missing)
 	}
+
 	// A smoke test without load proves nothing, so check that there was some.
 	n := int(seeds)
-	if sum.Sleeps < 50*n || sum.Asleep < sum.Sampled/5 && !testing.Short() { // the share varies too much for three seeds
+	// the share varies too much for three seeds
+	if sum.Sleeps < 50*n || sum.Asleep < sum.Sampled/5 && !testing.Short() {
 		t.Errorf("too little sleep in %d seeds: %s", seeds, sum)
 	}
-	if sum.Elections < 10*n || sum.Applied < 500*n || sum.Crashes < n || sum.ReadsOK < 200*n || sum.Refused < 10*n || sum.Forwards < 100*n || sum.Unknown < 10*n ||
-		sum.Made < 10*n || sum.Ended < 5*n || sum.Reports < 50*n || sum.Joined+sum.Replaced < n || sum.Left < 1 || sum.Created < 1 && !testing.Short() {
+	if sum.Elections < 10*n || sum.Applied < 500*n || sum.Crashes < n || sum.ReadsOK < 200*n ||
+		sum.Refused < 10*n || sum.Forwards < 100*n || sum.Unknown < 10*n ||
+		sum.Made < 10*n || sum.Ended < 5*n || sum.Reports < 50*n || sum.Joined+sum.Replaced < n ||
+		sum.Left < 1 || sum.Created < 1 && !testing.Short() {
 		t.Errorf("too little happened in %d seeds: %s", seeds, sum)
 	}
 }
@@ -58,6 +64,11 @@ func TestSabotageIsFound(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) { isFound(t, Draw, c.sabotage, c.by) })
 	}
-	t.Run("an import announced before it is made", func(t *testing.T) { isFound(t, importPlan, earlyImport, []string{"imports"}) })
-	t.Run("an import that is cut off and left", func(t *testing.T) { isFound(t, importPlan, abandonedImport, []string{"liveness"}) })
+
+	t.Run("an import announced before it is made", func(t *testing.T) {
+		isFound(t, importPlan, earlyImport, []string{"imports"})
+	})
+	t.Run("an import that is cut off and left", func(t *testing.T) {
+		isFound(t, importPlan, abandonedImport, []string{"liveness"})
+	})
 }

@@ -42,6 +42,7 @@ func (p *Plan) drawSnapshots() {
 	if chance(r, 100) && p.LossInterval == 0 {
 		return
 	}
+
 	s := &p.Snapshots
 	s.SnapshotBytes = 512 << r.IntN(7)
 	s.TailBytes = max(s.SnapshotBytes>>r.IntN(6), 64)
@@ -58,6 +59,7 @@ func (p *Plan) drawSnapshots() {
 	if chance(r, 500) {
 		s.Flips = pick(r, 5, 50, 500)
 	}
+
 	s.CrashBeforeInstall, s.NoSpace = pick(r, 0, 30, 300), pick(r, 0, 0, 50, 300)
 	s.PowerCutInterval = fault(r, 20*time.Second, 3*time.Minute)
 	s.CorruptionInterval = fault(r, 20*time.Second, 3*time.Minute)
@@ -75,6 +77,7 @@ func (s *Sim) openSnapDisk(h *host) bool {
 		}
 		return false
 	}
+
 	s.stats.RecoveredAtStart += h.snapDisk.Recovered()
 	h.snapDisk.Written = func(g wire.GroupID, snap wire.Snapshot, state []byte) {
 		sum := check.Sum(state)
@@ -127,6 +130,7 @@ func (s *Sim) corruptSnapshot(h *host) {
 	if !here || len(indexes) == 0 {
 		return
 	}
+
 	fallback := wire.Index(0)
 	if len(indexes) > 1 {
 		fallback = indexes[1]
@@ -137,7 +141,9 @@ func (s *Sim) corruptSnapshot(h *host) {
 			return
 		}
 	}
-	if fallback+1 < st.First || h.persisted[g].at > st.Last { // a machine that is ahead of its log needs the snapshot to finish the install
+
+	// a machine that is ahead of its log needs the snapshot to finish the install
+	if fallback+1 < st.First || h.persisted[g].at > st.Last {
 		return
 	}
 	s.stats.CorruptOnDisk++
@@ -152,7 +158,10 @@ func (s *Sim) breakReplica(h *host) bool {
 		return false
 	}
 	for _, st := range h.disk.Groups() {
-		if st.Group == wire.MetadataGroup || s.groupStates[st.Group] == groupImported || st.First == 1 || len(h.snapDisk.Indexes(st.Group)) == 0 {
+		if st.Group == wire.MetadataGroup ||
+			s.groupStates[st.Group] == groupImported ||
+			st.First == 1 ||
+			len(h.snapDisk.Indexes(st.Group)) == 0 {
 			continue
 		}
 		s.stats.Broken++
@@ -188,6 +197,7 @@ func (s *Sim) makeSnapshot(h *host) {
 	if h.watchers[g] == nil {
 		return
 	}
+
 	applied := h.watchers[g].Applied()
 	s.traceAndHash("node %d is asked for a snapshot of group %d", h.id, g)
 	answered := s.expect(h, fmt.Sprintf("a snapshot of group %d", g))
@@ -197,7 +207,8 @@ func (s *Sim) makeSnapshot(h *host) {
 		if err == nil {
 			s.stats.SnapshotsRequested++
 			if made.Index < applied {
-				s.failIf("snapshots", fmt.Errorf("node %d had applied group %d to %d and makes a snapshot at %d", h.id, g, applied, made.Index))
+				s.failIf("snapshots", fmt.Errorf("node %d had applied group %d to %d and makes a snapshot at %d",
+					h.id, g, applied, made.Index))
 			}
 		}
 	})
@@ -209,18 +220,21 @@ func (s *Sim) snapshotEvent(h *host, e multiraft.Event) {
 	switch e := e.(type) {
 	case multiraft.SnapshotMade:
 		s.stats.SnapshotsMade++
-		s.traceAndHash("node %d has a snapshot of group %d at %d of term %d, %d bytes", h.id, e.Group, e.Snapshot.Index, e.Snapshot.Term, e.Bytes)
+		s.traceAndHash("node %d has a snapshot of group %d at %d of term %d, %d bytes",
+			h.id, e.Group, e.Snapshot.Index, e.Snapshot.Term, e.Bytes)
 	case multiraft.SnapshotSending:
 		s.stats.SnapshotsSent++
 		s.traceAndHash("node %d sends a snapshot of group %d at %d to node %d", h.id, e.Group, e.Index, e.Peer)
 	case multiraft.SnapshotSent:
-		s.traceAndHash("node %d has sent a snapshot of group %d at %d to node %d: %v", h.id, e.Group, e.Index, e.Peer, e.Err)
+		s.traceAndHash("node %d has sent a snapshot of group %d at %d to node %d: %v",
+			h.id, e.Group, e.Index, e.Peer, e.Err)
 	case multiraft.SnapshotInstalled:
 		s.stats.Installed++
 		if h.starting {
 			s.stats.Finished++
 		}
-		s.traceAndHash("node %d has installed a snapshot of group %d at %d, at its start %t", h.id, e.Group, e.Snapshot.Index, h.starting)
+		s.traceAndHash("node %d has installed a snapshot of group %d at %d, at its start %t",
+			h.id, e.Group, e.Snapshot.Index, h.starting)
 	case multiraft.SnapshotFailed:
 		s.traceAndHash("node %d: snapshot of group %d: %v", h.id, e.Group, e.Err)
 		if errors.Is(e.Err, wire.ErrNoSpace) {

@@ -129,11 +129,13 @@ func (m *machine) Restore(at wire.Index, state io.Reader) error {
 	switch {
 	case err != nil:
 		return err
-	case !h.starting && s.noSpace(h.disk.full): // never at a start, which cannot do without the snapshot
+	case !h.starting && s.noSpace(h.disk.full):
+		// never at a start, which cannot do without the snapshot
 		return wire.ErrNoSpace
 	case m.fails:
 		return errMachine
 	}
+
 	s.watch(h, m.group, at)
 	n, body, err := openState(raw)
 	if err == nil && s.plan.sabotage != idleRestore {
@@ -142,10 +144,16 @@ func (m *machine) Restore(at wire.Index, state io.Reader) error {
 	if err != nil {
 		return err
 	}
+
 	s.restored(h, m.group, m.at, at, raw)
 	// Without this comparison a wrong state would show only later, to whichever checker happened to look first.
 	if !s.isKeyspace(m.group) && !bytes.Equal(m.encode(), body) {
-		s.failIf("machines", fmt.Errorf("node %d has restored group %d at %d, and holds another state than it was given", h.id, m.group, at))
+		s.failIf("machines", fmt.Errorf(
+			"node %d has restored group %d at %d, and holds another state than it was given",
+			h.id,
+			m.group,
+			at,
+		))
 	}
 	m.count, m.at = n, at
 	m.persist(1000)
@@ -197,15 +205,18 @@ func (m *metadata) Restore(at wire.Index, state io.Reader) error {
 	case h.catalogOutcome == outcomeLost:
 		return errMachine
 	}
+
 	s.watch(h, wire.MetadataGroup, at)
 	n, body, err := openState(raw)
 	if err != nil {
 		return err
 	}
+
 	next, err := h.catalog.Restored(at, bytes.NewReader(body))
 	if err != nil {
 		return err
 	}
+
 	s.restored(h, wire.MetadataGroup, h.catalog.Applied, at, raw)
 	h.metaCount = n
 	m.advance(next)

@@ -66,12 +66,18 @@ func (s *Sim) pollNow(h *host) {
 func (s *Sim) observe(h *host) *steward.Observation {
 	view := h.catalog
 	o := &steward.Observation{
-		Self: h.id, View: &view, Planning: h.steward.schedule.Running(steward.PlanKey()), Balanced: h.steward.balanced,
-		Alive: func(n wire.NodeID) bool { return n == h.id || int(n) <= len(s.hosts) && s.link(h.id, n).up },
+		Self:     h.id,
+		View:     &view,
+		Planning: h.steward.schedule.Running(steward.PlanKey()),
+		Balanced: h.steward.balanced,
+		Alive: func(n wire.NodeID) bool {
+			return n == h.id || int(n) <= len(s.hosts) && s.link(h.id, n).up
+		},
 	}
 	if s.plan.Seed%bulkSeeds == 0 {
 		o.Bulk = placement.BulkAlways
 	}
+
 	s.observeConditions(h, o)
 	h.steward.agenda.Follow(o.View, o.Alive, h.steward.feed.Take())
 	o.Groups = h.steward.agenda.Take(h.steward.schedule.Room())
@@ -81,13 +87,22 @@ func (s *Sim) observe(h *host) *steward.Observation {
 			continue
 		}
 		o.Replicas = append(o.Replicas, steward.Replica{
-			Group: r.ID, Leads: r.Leader == h.id, Members: r.Members, Refusing: r.Refusing, Unfit: r.Unfit, Behind: r.Behind,
-			Out: r.Err != nil, Damaged: errors.Is(r.Err, raft.ErrInconsistent),
-			Settled: r.SteadyTicks > settledElections*int(s.plan.Election/s.plan.Heartbeat),
+			Group:    r.ID,
+			Leads:    r.Leader == h.id,
+			Members:  r.Members,
+			Refusing: r.Refusing,
+			Unfit:    r.Unfit,
+			Behind:   r.Behind,
+			Out:      r.Err != nil,
+			Damaged:  errors.Is(r.Err, raft.ErrInconsistent),
+			Settled:  r.SteadyTicks > settledElections*int(s.plan.Election/s.plan.Heartbeat),
 		})
 	}
+
 	if s.plan.sabotage != abandonedImport {
-		o.Importing, o.Strays = func(token uint64) bool { return h.steward.imports[token] }, h.orphanedSnapshots()
+		o.Importing, o.Strays = func(token uint64) bool {
+			return h.steward.imports[token]
+		}, h.orphanedSnapshots()
 		o.RunningImports = len(h.steward.imports)
 	}
 	return o
@@ -126,10 +141,20 @@ func (s *Sim) perform(h *host, g wire.GroupID, a steward.Action, then func(catal
 		s.requestThen(h, "barrier", func(done func(error)) *multiraft.Call { return h.stepper.Barrier(g, done) }, ended)
 	case steward.ChangeMembers:
 		s.traceAndHash("node %d changes group %d: %+v", h.id, g, a.Set)
-		s.requestThen(h, "change", func(done func(error)) *multiraft.Call { return h.stepper.Change(g, a.Set, done) }, ended)
+		s.requestThen(
+			h,
+			"change",
+			func(done func(error)) *multiraft.Call { return h.stepper.Change(g, a.Set, done) },
+			ended,
+		)
 	case steward.Transfer:
 		s.traceAndHash("node %d hands group %d to %d", h.id, g, a.To)
-		s.requestThen(h, "transfer", func(done func(error)) *multiraft.Call { return h.stepper.Transfer(g, a.To, done) }, ended)
+		s.requestThen(
+			h,
+			"transfer",
+			func(done func(error)) *multiraft.Call { return h.stepper.Transfer(g, a.To, done) },
+			ended,
+		)
 	case steward.Propose:
 		if _, report := a.Command.(catalog.ReportMembers); report {
 			s.stats.Reports++
@@ -211,11 +236,18 @@ func (s *Sim) propose(h *host, c catalog.Change, then func(catalog.Result, error
 			then(catalog.Result{}, err)
 			return
 		}
-		s.requestThen(h, "wait", func(done func(error)) *multiraft.Call { return h.stepper.Wait(wire.MetadataGroup, result.Index, done) }, func(err error) {
-			r, malformed := catalog.ParseResult(result.Value)
-			s.failIf("catalog", malformed)
-			then(r, err)
-		})
+		s.requestThen(
+			h,
+			"wait",
+			func(done func(error)) *multiraft.Call {
+				return h.stepper.Wait(wire.MetadataGroup, result.Index, done)
+			},
+			func(err error) {
+				r, malformed := catalog.ParseResult(result.Value)
+				s.failIf("catalog", malformed)
+				then(r, err)
+			},
+		)
 	})
 }
 
@@ -262,5 +294,7 @@ func (s *Sim) promote(h *host) func(wire.GroupID, wire.NodeID) bool {
 	if !s.plan.Managed {
 		return nil
 	}
-	return func(g wire.GroupID, n wire.NodeID) bool { return placement.Promotable(&h.catalog, g, n) }
+	return func(g wire.GroupID, n wire.NodeID) bool {
+		return placement.Promotable(&h.catalog, g, n)
+	}
 }

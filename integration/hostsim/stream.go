@@ -64,7 +64,11 @@ func (c *hostCourier) open(ctx context.Context, to wire.NodeID) (courier.Stream,
 	}
 	c.s.transfers++
 	t := &transfer{id: c.s.transfers, link: l, conn: l.conn}
-	t.sender, t.receiver = streamEnd{t: t, peer: &t.receiver, c: c}, streamEnd{t: t, peer: &t.sender}
+	t.sender, t.receiver = streamEnd{
+		t:    t,
+		peer: &t.receiver,
+		c:    c,
+	}, streamEnd{t: t, peer: &t.sender}
 	l.transfers = append(l.transfers, t)
 	t.sender.watch(ctx.Value(sendContext{}).(context.Context))
 	return &t.sender, nil
@@ -123,6 +127,7 @@ func (e *streamEnd) Read(b []byte) (int, error) {
 	if !c.block(func() bool { return e.err != nil || len(e.inbox) > 0 && e.inbox[0].arrived }) || e.err != nil {
 		return 0, errStream
 	}
+
 	p := e.inbox[0]
 	if len(p.bytes) == 0 {
 		return 0, io.EOF
@@ -131,6 +136,7 @@ func (e *streamEnd) Read(b []byte) (int, error) {
 		c.s.failIf("fence", e.reader.stale)
 		e.reader.stale = c.s.checks.fence.Reached(c.h.id, c.h.known, p.stamp, e == &e.t.receiver)
 	}
+
 	n := copy(b, p.bytes[p.read:])
 	p.read += n
 	if p.read == len(p.bytes) {
@@ -145,6 +151,7 @@ func (e *streamEnd) Write(b []byte) (int, error) {
 	if c.dead || e.err != nil {
 		return 0, errStream
 	}
+
 	p := &packet{to: e.peer, bytes: slices.Clone(b), stamp: c.h.fence.Stamp()}
 	e.writes++
 	if e == &e.t.sender && e.writes > openingWrites {

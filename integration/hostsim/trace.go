@@ -24,8 +24,19 @@ func (t *trace) words(vs ...uint64) {
 }
 
 func (t *trace) message(m *wire.Message) {
-	t.words(uint64(m.Type), uint64(m.Group), uint64(m.From)<<32|uint64(m.To), uint64(m.Term), uint64(m.LogTerm), uint64(m.Index),
-		uint64(m.Commit), uint64(m.Hint), uint64(m.HintTerm), m.Context, uint64(len(m.Entries)))
+	t.words(
+		uint64(m.Type),
+		uint64(m.Group),
+		uint64(m.From)<<32|uint64(m.To),
+		uint64(m.Term),
+		uint64(m.LogTerm),
+		uint64(m.Index),
+		uint64(m.Commit),
+		uint64(m.Hint),
+		uint64(m.HintTerm),
+		m.Context,
+		uint64(len(m.Entries)),
+	)
 	if m.Reject {
 		t.Word(1)
 	}
@@ -133,25 +144,96 @@ func (s Stats) Plus(t Stats) Stats {
 
 // String formats the counts in a few lines.
 func (s Stats) String() string {
-	return fmt.Sprintf("%v simulated; %d events, %d turns, %d commits; %d frames (%d lost, %d refused by the fence), %d connections, %d forwards\n"+
-		"%d elections, %d epochs, %d transfers, %d changes of membership; %d crashes, %d stops, %d pauses, %d cuts, %d disk faults, %d quarantined, %d starts\n"+
-		"%d writes tried (%d acknowledged, %d unknown, %d repeated, %d conflicts), %d commands applied first; %d reads (%d answered, %d stale, %d of one's own write elsewhere); %d metadata commands\n"+
-		"%d joined, %d removed, %d disks replaced, %d went back in time, %d lost ones came back (%d frames disowned); %d replicas made, %d ended, %d reports, %d placed in bulk; %d groups created, %d deleted\n"+
-		"%d moves for load, %d nodes down until they were replaced\n"+
-		"%d exports damaged, %d imports begun, %d made, %d cancelled, %d given up, %d cut off\n"+
-		"%d snapshots made (%d asked for), %d sent (%d bytes; %d resumed, %d complete, %d superseded), %d restored by machines, %d by logs (%d at a start, %d named there)\n"+
-		"%d corrupt on disk, %d replicas broken by it, %d damaged on the way (%d found, %d twice), %d without space, %d power cuts\n"+
-		"%d replicas fell asleep, and slept %d%% of the time\n"+
-		"keyspace: %d revisions, %d starts without the last commands, %d leases expired (%d renewed in time), %d renewed in memory; "+
-		"%d events, %d watches resumed, %d compacted",
-		s.Simulated.Round(time.Second), s.Events, s.Turns, s.Commits, s.Frames, s.Lost, s.Refused, s.Connections, s.Forwards,
-		s.Elections, s.Epochs, s.Transfers, s.Changes, s.Crashes, s.Stops, s.Pauses, s.Cuts, s.DiskFaults, s.Quarantined, s.Restarts,
-		s.Writes, s.Acknowledged, s.Unknown, s.Repeated, s.Conflicts, s.Applied, s.Reads, s.ReadsOK, s.Stale, s.Followed, s.Metadata,
-		s.Joined, s.Left, s.Replaced, s.Reverted, s.StaleDirs, s.WrongGeneration, s.Made, s.Ended, s.Reports, s.BulkPlaced, s.Created, s.Deleted,
-		s.MovedForLoad, s.DeadReplaced,
-		s.Damaged, s.Begun, s.Imported, s.Cancelled, s.ImportsFailed, s.ImportsInterrupted,
-		s.SnapshotsMade, s.SnapshotsRequested, s.SnapshotsSent, s.SnapshotBytes, s.Resumed, s.Received, s.Superseded, s.Restored, s.Installed, s.Finished, s.RecoveredAtStart,
-		s.CorruptOnDisk, s.Broken, s.Flipped, s.Corrupt, s.CorruptTwice, s.DiskFull, s.PowerCuts,
-		s.Sleeps, 100*s.Asleep/max(s.Sampled, 1),
-		s.Revisions, s.Unflushed, s.Expired, s.OutlivedExpiry, s.Extended, s.Delivered, s.WatchesResumed, s.WatchesCompacted)
+	return fmt.Sprintf(
+		"%v simulated; %d events, %d turns, %d commits; %d frames (%d lost, %d refused by the fence), %d connections, %d forwards\n"+
+			"%d elections, %d epochs, %d transfers, %d changes of membership; %d crashes, %d stops, %d pauses, %d cuts, %d disk faults, %d quarantined, %d starts\n"+
+			"%d writes tried (%d acknowledged, %d unknown, %d repeated, %d conflicts), %d commands applied first; %d reads (%d answered, %d stale, %d of one's own write elsewhere); %d metadata commands\n"+
+			"%d joined, %d removed, %d disks replaced, %d went back in time, %d lost ones came back (%d frames disowned); %d replicas made, %d ended, %d reports, %d placed in bulk; %d groups created, %d deleted\n"+
+			"%d moves for load, %d nodes down until they were replaced\n"+
+			"%d exports damaged, %d imports begun, %d made, %d cancelled, %d given up, %d cut off\n"+
+			"%d snapshots made (%d asked for), %d sent (%d bytes; %d resumed, %d complete, %d superseded), %d restored by machines, %d by logs (%d at a start, %d named there)\n"+
+			"%d corrupt on disk, %d replicas broken by it, %d damaged on the way (%d found, %d twice), %d without space, %d power cuts\n"+
+			"%d replicas fell asleep, and slept %d%% of the time\n"+
+			"keyspace: %d revisions, %d starts without the last commands, %d leases expired (%d renewed in time), %d renewed in memory; "+
+			"%d events, %d watches resumed, %d compacted",
+		s.Simulated.Round(time.Second),
+		s.Events,
+		s.Turns,
+		s.Commits,
+		s.Frames,
+		s.Lost,
+		s.Refused,
+		s.Connections,
+		s.Forwards,
+		s.Elections,
+		s.Epochs,
+		s.Transfers,
+		s.Changes,
+		s.Crashes,
+		s.Stops,
+		s.Pauses,
+		s.Cuts,
+		s.DiskFaults,
+		s.Quarantined,
+		s.Restarts,
+		s.Writes,
+		s.Acknowledged,
+		s.Unknown,
+		s.Repeated,
+		s.Conflicts,
+		s.Applied,
+		s.Reads,
+		s.ReadsOK,
+		s.Stale,
+		s.Followed,
+		s.Metadata,
+		s.Joined,
+		s.Left,
+		s.Replaced,
+		s.Reverted,
+		s.StaleDirs,
+		s.WrongGeneration,
+		s.Made,
+		s.Ended,
+		s.Reports,
+		s.BulkPlaced,
+		s.Created,
+		s.Deleted,
+		s.MovedForLoad,
+		s.DeadReplaced,
+		s.Damaged,
+		s.Begun,
+		s.Imported,
+		s.Cancelled,
+		s.ImportsFailed,
+		s.ImportsInterrupted,
+		s.SnapshotsMade,
+		s.SnapshotsRequested,
+		s.SnapshotsSent,
+		s.SnapshotBytes,
+		s.Resumed,
+		s.Received,
+		s.Superseded,
+		s.Restored,
+		s.Installed,
+		s.Finished,
+		s.RecoveredAtStart,
+		s.CorruptOnDisk,
+		s.Broken,
+		s.Flipped,
+		s.Corrupt,
+		s.CorruptTwice,
+		s.DiskFull,
+		s.PowerCuts,
+		s.Sleeps,
+		100*s.Asleep/max(s.Sampled, 1),
+		s.Revisions,
+		s.Unflushed,
+		s.Expired,
+		s.OutlivedExpiry,
+		s.Extended,
+		s.Delivered,
+		s.WatchesResumed,
+		s.WatchesCompacted,
+	)
 }

@@ -45,13 +45,17 @@ func (c *counter) increment(ctx context.Context, p *plane) error {
 	if err != nil {
 		return fmt.Errorf("list: %w", err)
 	}
+
 	count := c.acknowledged.Load()
 	if len(list.Items) != 1 || countOf(&list.Items[0]) != count {
 		return fmt.Errorf("count %d was acknowledged, but the list has %v", count, list.Items)
 	}
+
 	m := &list.Items[0]
 	m.Data["count"] = strconv.FormatInt(count+1, 10)
-	if err := p.RESTClient().Put().Namespace(c.namespace).Resource("configmaps").Name(m.Name).Body(m).MaxRetries(0).Do(ctx).Error(); err != nil {
+	if err := p.RESTClient().Put().Namespace(
+		c.namespace,
+	).Resource("configmaps").Name(m.Name).Body(m).MaxRetries(0).Do(ctx).Error(); err != nil {
 		return fmt.Errorf("update: %w", err)
 	}
 	c.acknowledged.Add(1)
@@ -66,7 +70,8 @@ func keepCounting(t *testing.T, counters []*counter, planes ...*plane) (stop fun
 	var increments atomic.Int64
 	for i, c := range counters {
 		writers.Go(func() {
-			testbed.Sleep(ctx, interval*time.Duration(i)/time.Duration(len(counters))) // spreads the writes, so that some meet a short pause
+			// spreads the writes, so that some meet a short pause
+			testbed.Sleep(ctx, interval*time.Duration(i)/time.Duration(len(counters)))
 			for turn := i; testbed.Sleep(ctx, interval); turn++ {
 				if err := c.increment(context.WithoutCancel(ctx), planes[turn%len(planes)]); err != nil {
 					t.Errorf("%s: %v", c.namespace, err)
@@ -76,6 +81,7 @@ func keepCounting(t *testing.T, counters []*counter, planes ...*plane) (stop fun
 			}
 		})
 	}
+
 	stop = sync.OnceFunc(func() {
 		cancel()
 		writers.Wait()

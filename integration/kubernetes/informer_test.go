@@ -30,10 +30,15 @@ func (p *plane) inform(t *testing.T, n int, counters []*counter) (informers []*i
 		in := &informer{counter: counters[i%len(counters)]}
 		in.seen.Store(-1)
 		namespace := in.counter.namespace
-		source := cache.NewFilteredListWatchFromClient(p.RESTClient(), "configmaps", namespace, func(o *meta.ListOptions) {
-			in.requests.Add(1)
-			o.TimeoutSeconds = nil // or the watch would end by itself after five minutes
-		})
+		source := cache.NewFilteredListWatchFromClient(
+			p.RESTClient(),
+			"configmaps",
+			namespace,
+			func(o *meta.ListOptions) {
+				in.requests.Add(1)
+				o.TimeoutSeconds = nil // or the watch would end by itself after five minutes
+			},
+		)
 		shared := cache.NewSharedInformer(source, &v1.ConfigMap{}, 0)
 		must(t, shared.SetWatchErrorHandlerWithContext(func(ctx context.Context, _ *cache.Reflector, err error) {
 			if ctx.Err() == nil {

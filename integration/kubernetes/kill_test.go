@@ -33,9 +33,15 @@ func TestTwoControlPlanes(t *testing.T) {
 	for name, cache := range map[string]string{"cached": "true", "uncached": "false"} {
 		_, err := c.Admin(t.Context(), "keyspace", "create", name)
 		must(t, err)
-		flags := append(keyspaceFlags(t, c, name), "--watch-cache="+cache, "--etcd-compaction-interval=30s", "--event-ttl=5s")
+		flags := append(
+			keyspaceFlags(t, c, name),
+			"--watch-cache="+cache,
+			"--etcd-compaction-interval=30s",
+			"--event-ttl=5s",
+		)
 		timed(t, name+" is ready", func() { planes[name] = startPlane(t, flags...) })
 	}
+
 	killInTurn(t, c)
 	for name, p := range planes {
 		t.Run(name, func(t *testing.T) {
@@ -82,12 +88,19 @@ func (p *plane) checkWatches(t *testing.T, owner, from string) {
 	for range watchesPerNamespace {
 		inNamespaces(g, func(namespace string) error { return p.expect(ctx, namespace, from, events) })
 	}
+
 	inNamespaces(g, func(namespace string) error {
 		if err := p.fill(ctx, owner, namespace, 0, objectsPerNamespace+1); err != nil {
 			return err
 		}
 		return rig.Eventually(ctx, func(ctx context.Context) error {
-			_, err := p.ConfigMaps(namespace).Patch(ctx, "0", types.MergePatchType, []byte(`{"data":{"text":"y"}}`), meta.PatchOptions{})
+			_, err := p.ConfigMaps(namespace).Patch(
+				ctx,
+				"0",
+				types.MergePatchType,
+				[]byte(`{"data":{"text":"y"}}`),
+				meta.PatchOptions{},
+			)
 			if err == nil {
 				err = p.ConfigMaps(namespace).Delete(ctx, "0", meta.DeleteOptions{})
 			}
@@ -107,7 +120,8 @@ func (p *plane) checkLists(t *testing.T, owner string) {
 	timed(t, "list in pages of 500", func() { paged, _ = p.list(t, 500) })
 	timed(t, "list as a stream", func() { streamed = p.stream(t) })
 	if len(whole) != namespaces*objectsPerNamespace || !slices.Equal(whole, paged) || !slices.Equal(whole, streamed) {
-		t.Fatalf("the lists differ or are short: %d objects, %d in pages, %d streamed", len(whole), len(paged), len(streamed))
+		t.Fatalf("the lists differ or are short: %d objects, %d in pages, %d streamed",
+			len(whole), len(paged), len(streamed))
 	}
 	for _, object := range whole {
 		if !strings.HasPrefix(object, owner+" ") {
@@ -118,7 +132,10 @@ func (p *plane) checkLists(t *testing.T, owner string) {
 
 func (p *plane) awaitCompacted(t *testing.T, version string) {
 	eventually(t, func(ctx context.Context) error {
-		_, err := p.Events("default").List(ctx, meta.ListOptions{ResourceVersion: version, ResourceVersionMatch: meta.ResourceVersionMatchExact})
+		_, err := p.Events("default").List(ctx, meta.ListOptions{
+			ResourceVersion:      version,
+			ResourceVersionMatch: meta.ResourceVersionMatchExact,
+		})
 		if !errors.IsResourceExpired(err) {
 			return fmt.Errorf("version %s is not compacted: %v", version, err)
 		}

@@ -33,7 +33,9 @@ func created[T any](_ T, err error) error {
 // fill creates a namespace and n config maps of 1 KiB in it, named from first on.
 func (p *plane) fill(ctx context.Context, owner, namespace string, first, n int) error {
 	err := rig.Eventually(ctx, func(ctx context.Context) error {
-		return created(p.Namespaces().Create(ctx, &v1.Namespace{ObjectMeta: meta.ObjectMeta{Name: namespace}}, meta.CreateOptions{}))
+		return created(p.Namespaces().Create(
+			ctx, &v1.Namespace{ObjectMeta: meta.ObjectMeta{Name: namespace}}, meta.CreateOptions{},
+		))
 	})
 	for i := first; i < first+n && err == nil; i++ {
 		object := &v1.ConfigMap{
@@ -62,13 +64,18 @@ func (p *plane) expect(ctx context.Context, namespace, from string, events []str
 	if err != nil {
 		return err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, 3*rig.Timeout)
 	defer cancel()
 	for {
-		w, err := p.ConfigMaps(namespace).Watch(ctx, meta.ListOptions{ResourceVersion: strconv.Itoa(last), AllowWatchBookmarks: true})
+		w, err := p.ConfigMaps(namespace).Watch(ctx, meta.ListOptions{
+			ResourceVersion:     strconv.Itoa(last),
+			AllowWatchBookmarks: true,
+		})
 		if err != nil {
 			return fmt.Errorf("%s: waiting for %s: %w", namespace, events[0], err)
 		}
+
 		for e := range w.ResultChan() {
 			if e.Type == watch.Error {
 				if err := errors.FromObject(e.Object); errors.IsResourceExpired(err) {
@@ -76,6 +83,7 @@ func (p *plane) expect(ctx context.Context, namespace, from string, events []str
 				}
 				break
 			}
+
 			object := e.Object.(*v1.ConfigMap)
 			version, _ := strconv.Atoi(object.ResourceVersion)
 			if e.Type != watch.Bookmark {
@@ -120,12 +128,16 @@ func (p *plane) stream(t *testing.T) (objects []string) {
 	eventually(t, func(ctx context.Context) error {
 		objects = nil
 		w, err := p.ConfigMaps("").Watch(ctx, meta.ListOptions{
-			LabelSelector: ownerLabel, SendInitialEvents: new(true), AllowWatchBookmarks: true, ResourceVersionMatch: meta.ResourceVersionMatchNotOlderThan,
+			LabelSelector:        ownerLabel,
+			SendInitialEvents:    new(true),
+			AllowWatchBookmarks:  true,
+			ResourceVersionMatch: meta.ResourceVersionMatchNotOlderThan,
 		})
 		if err != nil {
 			return err
 		}
 		defer w.Stop()
+
 		for e := range w.ResultChan() {
 			switch e.Type {
 			case watch.Bookmark:
@@ -149,7 +161,10 @@ func inNamespaces(g *errgroup.Group, f func(namespace string) error) {
 
 // createEvent stores an event, which Kubernetes attaches to a lease.
 func (p *plane) createEvent(t *testing.T) {
-	event := &v1.Event{ObjectMeta: meta.ObjectMeta{Name: "brief"}, InvolvedObject: v1.ObjectReference{Namespace: "default"}}
+	event := &v1.Event{
+		ObjectMeta:     meta.ObjectMeta{Name: "brief"},
+		InvolvedObject: v1.ObjectReference{Namespace: "default"},
+	}
 	eventually(t, func(ctx context.Context) error {
 		return created(p.Events("default").Create(ctx, event, meta.CreateOptions{}))
 	})

@@ -38,7 +38,12 @@ func timed(t *testing.T, what string, f func()) {
 }
 
 func startFlotilla(t *testing.T) *rig.Cluster {
-	return rig.StartInTest(t, "", rig.Options{Server: rig.Flotilla, Nodes: 3, TLS: true, Flags: []string{"--etcd-watch-progress-interval", "5s"}})
+	return rig.StartInTest(t, "", rig.Options{
+		Server: rig.Flotilla,
+		Nodes:  3,
+		TLS:    true,
+		Flags:  []string{"--etcd-watch-progress-interval", "5s"},
+	})
 }
 
 func startEtcd(t *testing.T, flags ...string) *rig.Cluster {
@@ -51,7 +56,9 @@ func keyspaceFlags(t *testing.T, c *rig.Cluster, keyspace string) []string {
 	must(t, err)
 	return []string{
 		"--etcd-servers=https://" + strings.Join(c.Endpoints(), ",https://"),
-		"--etcd-cafile=" + dir + "/ca.crt", "--etcd-certfile=" + dir + "/client.crt", "--etcd-keyfile=" + dir + "/client.key",
+		"--etcd-cafile=" + dir + "/ca.crt",
+		"--etcd-certfile=" + dir + "/client.crt",
+		"--etcd-keyfile=" + dir + "/client.key",
 	}
 }
 
@@ -67,7 +74,13 @@ func startPlane(t *testing.T, flags ...string) *plane {
 	must(t, err)
 	t.Cleanup(func() { must(t, server.Close()) })
 	trust := rest.TLSClientConfig{CAFile: server.CAFile}
-	client, err := core.NewForConfig(&rest.Config{Host: server.URL, BearerToken: server.Token, QPS: -1, TLSClientConfig: trust, Proxy: http.ProxyURL(nil)})
+	client, err := core.NewForConfig(&rest.Config{
+		Host:            server.URL,
+		BearerToken:     server.Token,
+		QPS:             -1,
+		TLSClientConfig: trust,
+		Proxy:           http.ProxyURL(nil),
+	})
 	must(t, err)
 	return &plane{client, server.Process}
 }

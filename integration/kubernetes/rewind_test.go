@@ -24,7 +24,13 @@ func TestRewind(t *testing.T) {
 		must(t, err)
 	}
 	ran(c.Admin(ctx, "keyspace", "create", "prod"))
-	ran(c.Admin(ctx, "backup", "configure", "--to", filepath.Join(testbed.TempDir(t, "", "flotilla-kubernetes-"), "bucket")))
+	ran(c.Admin(
+		ctx,
+		"backup",
+		"configure",
+		"--to",
+		filepath.Join(testbed.TempDir(t, "", "flotilla-kubernetes-"), "bucket"),
+	))
 	p := startPlane(t, keyspaceFlags(t, c, "prod")...)
 	must(t, p.fill(ctx, "shop", "shop", 0, 50))
 	want, _ := p.list(t, 0)
@@ -42,6 +48,7 @@ func TestRewind(t *testing.T) {
 	if _, err := p.Namespaces().Get(ctx, "shop", meta.GetOptions{}); len(left) > 0 || !errors.IsNotFound(err) {
 		t.Fatalf("after the mistake: %d objects, and the namespace gives %v", len(left), err)
 	}
+
 	watching := make(chan error, 1)
 	go func() { watching <- p.expect(ctx, "shop", version, []string{"no event"}) }()
 
@@ -58,6 +65,7 @@ func TestRewind(t *testing.T) {
 	if err := <-watching; !errors.IsResourceExpired(err) {
 		t.Errorf("a watch from before is not told to list again: %v", err)
 	}
+
 	got, version := p.list(t, 0)
 	if _, err := p.Namespaces().Get(ctx, "shop", meta.GetOptions{}); err != nil || !slices.Equal(got, want) {
 		t.Fatalf("after the restore: %d of %d objects, and the namespace gives %v", len(got), len(want), err)

@@ -35,6 +35,7 @@ func TestSwitch(t *testing.T) {
 	if out, err := fleet.Admin(ctx, switchOver...); err == nil || !strings.Contains(out, "not forwarded") {
 		t.Fatalf("a switch while an API server still uses etcd: %v\n%s", err, out)
 	}
+
 	stop()
 	must(t, old.process.Kill())
 	uncached := startPlane(t, append(moved, "--watch-cache=false")...)
@@ -45,7 +46,8 @@ func TestSwitch(t *testing.T) {
 	requests := requestsOf(informers)
 	failures := storageFailures(t, cached, uncached)
 	_, version := uncached.list(t, 0)
-	uncached.awaitCompacted(t, version) // by a forwarded request; this also outlasts the quiet period
+	// by a forwarded request; this also outlasts the quiet period
+	uncached.awaitCompacted(t, version)
 	cached.createEvent(t)
 	admin(switchOver...)
 	_, err := uncached.Events("default").Get(ctx, "brief", meta.GetOptions{})
@@ -64,6 +66,7 @@ func TestSwitch(t *testing.T) {
 	if again := requestsOf(informers) - requests; again != 0 {
 		t.Errorf("the informers have listed or watched again %d times", again)
 	}
+
 	for _, line := range storageFailures(t, cached, uncached) {
 		if !slices.Contains(failures, line) {
 			t.Error("a metric has risen across the switch:", line)
@@ -81,7 +84,8 @@ func storageFailures(t *testing.T, planes ...*plane) (lines []string) {
 		for line := range strings.Lines(string(metrics)) {
 			name, labels, _ := strings.Cut(line, "{")
 			provoked := strings.Contains(labels, `operation="list`) && strings.Contains(labels, `resource="events"`)
-			if name == "apiserver_watch_cache_initializations_total" || name == "etcd_request_errors_total" && !provoked {
+			if name == "apiserver_watch_cache_initializations_total" ||
+				name == "etcd_request_errors_total" && !provoked {
 				lines = append(lines, request.URL().Host+" "+line)
 			}
 		}

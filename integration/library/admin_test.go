@@ -32,7 +32,8 @@ func withBootstrapNode(t *testing.T, f func(t *testing.T, c *testCluster)) {
 				cfg.Bootstrap = true
 				return
 			}
-			for _, id := range []flotilla.NodeID{1, 2, 3} { // for members, and for nodes that are not members yet or any more
+			// for members, and for nodes that are not members yet or any more
+			for _, id := range []flotilla.NodeID{1, 2, 3} {
 				cfg.Join = append(cfg.Join, fmt.Sprintf("127.0.10.%d:7400", id))
 			}
 		}
@@ -94,12 +95,14 @@ func TestClusterGrowsAndShrinks(t *testing.T) {
 		for _, id := range []flotilla.NodeID{1, 2, 3, 4, 5} {
 			write(id)
 		}
+
 		ctx := testenv.Context(t, time.Minute)
 		for _, id := range []flotilla.NodeID{4, 1} {
 			check(t, c.hosts[2].Admin().RemoveNode(ctx, id, flotilla.Gently))
 			c.awaitRemoval(id)
 			term := c.view(2).EpochTerm
-			if h, err := flotilla.Open(ctx, c.config(id)); !errors.Is(err, flotilla.ErrRemoved) { // it may not know yet
+			// it may not know yet
+			if h, err := flotilla.Open(ctx, c.config(id)); !errors.Is(err, flotilla.ErrRemoved) {
 				check(t, err)
 				c.hosts[id] = h
 				c.awaitRemoval(id)
@@ -109,11 +112,13 @@ func TestClusterGrowsAndShrinks(t *testing.T) {
 			}
 			write(3)
 		}
+
 		eventually(t, "three vote everywhere, again", func() bool { return c.allSettled(2, 3) })
 		c.wantRejoinRefused(4)
 		for _, id := range []flotilla.NodeID{2, 3, 5} {
 			write(id)
 		}
+
 		for g := range c.view(2).Live() {
 			if !slices.Equal(g.Members.Voters, []flotilla.NodeID{2, 3, 5}) || len(g.Members.Learners) > 0 {
 				t.Errorf("group %d has %+v", g.ID, g.Members)
@@ -200,6 +205,7 @@ func TestWatches(t *testing.T) {
 			}
 			seen = v
 		}
+
 		cancel()
 		<-ended
 		<-ended
@@ -227,13 +233,17 @@ func TestBehindNodeAdministersNothing(t *testing.T) {
 		eventually(t, "node 3 has observed the epoch", func() bool { return c.hosts[3].Administrable() != nil })
 		ctx := testenv.Context(t, time.Minute)
 		for name, do := range map[string]func() error{
-			"add": func() error { return admin.AddNode(ctx, 9, "a:1") }, "remove": func() error { return admin.RemoveNode(ctx, 1, flotilla.Force) },
-			"drain": func() error { return admin.DrainNode(ctx, 1) }, "undrain": func() error { return admin.UndrainNode(ctx, 1) },
-			"move": func() error { return admin.MoveNode(ctx, 1, "a:1") }, "create": func() error {
+			"add":     func() error { return admin.AddNode(ctx, 9, "a:1") },
+			"remove":  func() error { return admin.RemoveNode(ctx, 1, flotilla.Force) },
+			"drain":   func() error { return admin.DrainNode(ctx, 1) },
+			"undrain": func() error { return admin.UndrainNode(ctx, 1) },
+			"move":    func() error { return admin.MoveNode(ctx, 1, "a:1") },
+			"create": func() error {
 				_, err := admin.CreateGroup(ctx, "", nil)
 				return err
 			},
-			"delete": func() error { return admin.DeleteGroup(ctx, 2) }, "place": func() error { return admin.PlaceGroup(ctx, 1, []flotilla.NodeID{1}, nil, 0) },
+			"delete":   func() error { return admin.DeleteGroup(ctx, 2) },
+			"place":    func() error { return admin.PlaceGroup(ctx, 1, []flotilla.NodeID{1}, nil, 0) },
 			"transfer": func() error { return admin.TransferLeader(ctx, 1, 3) },
 		} {
 			var behind *epoch.BehindError
@@ -263,6 +273,7 @@ func TestMemberFromBeforeAJoinCatchesUp(t *testing.T) {
 		for id := range c.hosts {
 			c.awaitReady(id)
 		}
+
 		check(t, c.hosts[2].Close(t.Context()))
 		delete(c.hosts, 2)
 		c.join(4)
@@ -346,10 +357,12 @@ func TestGroupsInBulk(t *testing.T) {
 				t.Errorf("%d groups: %v, %v", n, ids, err)
 			}
 		}
+
 		ids, err := admin.CreateGroups(t.Context(), "", 130)
 		if err != nil || len(ids) != 130 || !slices.Equal(ids, c.hosts[1].Groups()[3:]) {
 			t.Fatalf("created %v: %v", ids, err)
 		}
+
 		add(t, c.hosts[1], ids[129], 7)
 		c.join(2)
 		eventually(t, "all groups have two voters", func() bool { return c.allSettled(2, 2) })

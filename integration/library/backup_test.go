@@ -35,7 +35,10 @@ func (c *testCluster) save() (path string, epoch flotilla.Epoch) {
 	st := c.hosts[1].Status()
 	path, epoch = filepath.Join(c.dir, "backup"), st.Epoch
 	f, err := archive.Create(path, archive.Manifest{
-		ClusterID: c.hosts[1].View().Identity.ClusterID, Cluster: st.Cluster, Epoch: epoch, Saved: time.Unix(time.Now().Unix(), 0).UTC(),
+		ClusterID: c.hosts[1].View().Identity.ClusterID,
+		Cluster:   st.Cluster,
+		Epoch:     epoch,
+		Saved:     time.Unix(time.Now().Unix(), 0).UTC(),
 	}, archive.Fresh)
 	check(c.t, err)
 	for id, more := f.Next(); more; id, more = f.Next() {
@@ -62,7 +65,11 @@ func (c *testCluster) restore(path string) {
 	c.t.Helper()
 	for id := range c.addrs {
 		_, err := flotilla.Restore(c.t.Context(), flotilla.RestoreConfig{
-			Archive: path, Dir: filepath.Join(c.dir, fmt.Sprintf("node-%d", id)), NodeID: id, Nodes: c.addrs, TLS: c.source(id),
+			Archive: path,
+			Dir:     filepath.Join(c.dir, fmt.Sprintf("node-%d", id)),
+			NodeID:  id,
+			Nodes:   c.addrs,
+			TLS:     c.source(id),
 		})
 		check(c.t, err)
 	}
@@ -85,6 +92,7 @@ func testRestoredCluster(t *testing.T, a *testCluster) {
 	for id := range a.hosts {
 		want[1], want[2] = add(t, a.hosts[id], 1, 5), add(t, a.hosts[id], 2, 700)
 	}
+
 	path, saved := a.save()
 	add(t, a.hosts[1], 1, 1000)
 	last := a.hosts[1].Epoch()
@@ -102,6 +110,7 @@ func testRestoredCluster(t *testing.T, a *testCluster) {
 				t.Errorf("epoch %d after %d", e, last)
 			}
 		}
+
 		if got := add(t, b.hosts[1], 1, 1); got != want[1]+1 {
 			t.Errorf("the first write makes %d of %d", got, want[1])
 		}
@@ -110,12 +119,14 @@ func testRestoredCluster(t *testing.T, a *testCluster) {
 				t.Errorf("%d nodes: %+v", n, g)
 			}
 		}
+
 		before := b.hosts[1].Epoch()
 		b.closeAll()
 		b.openAll()
 		if got := sum(t, b.hosts[1], 1); got != want[1]+1 {
 			t.Errorf("after a restart: %d", got)
 		}
+
 		for b.hosts[1].Epoch() <= before && t.Context().Err() == nil {
 			backOff(t.Context()) // an election was needed, and its epoch is on its way
 		}
@@ -140,6 +151,7 @@ func testOldNodeIsRefused(t *testing.T, a *testCluster) {
 	for id := flotilla.NodeID(1); id <= 2; id++ {
 		b.open(id)
 	}
+
 	b.awaitReady(1)
 	b.awaitReady(2)
 	add(t, b.hosts[1], 1, 1)
@@ -156,6 +168,7 @@ func testOldNodeIsRefused(t *testing.T, a *testCluster) {
 	case <-time.After(20 * time.Second):
 		t.Error("the node of the old cluster never learned that this is another one")
 	}
+
 	select {
 	case <-old.Ready():
 		t.Error("a node of the old cluster is ready among those of the new one")
@@ -164,6 +177,7 @@ func testOldNodeIsRefused(t *testing.T, a *testCluster) {
 	if got := add(t, b.hosts[2], 1, 1); got != 9 {
 		t.Errorf("sum %d", got)
 	}
+
 	if now := b.hosts[1].Epoch(); now != epoch {
 		t.Errorf("epoch %d after %d because of a node of another cluster", now, epoch)
 	}
@@ -213,9 +227,11 @@ func TestSalvagedCluster(t *testing.T) {
 		for _, h := range c.hosts {
 			check(t, h.Kill())
 		}
+
 		clear(c.hosts)
 		cfg := salvage.Config{
-			Dirs: []string{filepath.Join(c.dir, "node-2"), filepath.Join(c.dir, "node-3")}, Archive: filepath.Join(c.dir, "rescue"),
+			Dirs:       []string{filepath.Join(c.dir, "node-2"), filepath.Join(c.dir, "node-3")},
+			Archive:    filepath.Join(c.dir, "rescue"),
 			NewMachine: func(flotilla.GroupID, string) (flotilla.StateMachine, error) { return &durableCounter{}, nil },
 		}
 		_, err := salvage.Save(t.Context(), cfg)

@@ -26,10 +26,12 @@ func TestLeadersReturnSoonAfterAStart(t *testing.T) {
 		for id := range flotilla.NodeID(3) {
 			c.close(id + 1)
 		}
+
 		c.openAll()
 		time.Sleep(2 * election)
 		if replicas := c.hosts[1].Replicas(); slices.ContainsFunc(replicas, misplaced) {
-			t.Errorf("two election timeouts after the last election, only %d of 131 groups have their preferred leaders", len(slices.DeleteFunc(replicas, misplaced)))
+			t.Errorf("two election timeouts after the last election, only %d of 131 groups have their preferred leaders",
+				len(slices.DeleteFunc(replicas, misplaced)))
 		}
 	})
 }

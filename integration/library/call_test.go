@@ -26,6 +26,7 @@ func TestCallsDoNotStarveWrites(t *testing.T) {
 		var callers sync.WaitGroup
 		defer callers.Wait()
 		defer cancel()
+
 		for range peerrpc.PerPeer {
 			callers.Go(func() { _, _ = c.hosts[1].Call(ctx, 2, "wait", nil) })
 		}

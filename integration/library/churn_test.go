@@ -66,6 +66,7 @@ func TestRandomRestarts(t *testing.T) {
 		files.Check(t)
 		running.CheckJoined(t)
 	}()
+
 	simulated(t, 5, func(t *testing.T, c *testCluster) {
 		c.openAll()
 		ctx, stop := context.WithCancel(t.Context())
@@ -87,6 +88,7 @@ func TestRandomRestarts(t *testing.T) {
 				})
 			}
 		}
+
 		rng := rand.New(rand.NewPCG(1, 2))
 		for i := range *restarts {
 			id := flotilla.NodeID(1 + rng.IntN(5))
@@ -101,6 +103,7 @@ func TestRandomRestarts(t *testing.T) {
 				check(t, h.Close(closing))
 				cancel()
 			}
+
 			h, err := flotilla.Open(t.Context(), c.config(id))
 			check(t, err)
 			mu.Lock()
@@ -115,13 +118,15 @@ func TestRandomRestarts(t *testing.T) {
 				})
 			}
 		}
+
 		stop()
 		wg.Wait()
 		for g := flotilla.GroupID(1); g <= 2; g++ {
 			got := sum(t, c.hosts[1], g)
 			low, high := accounts[g].acked, accounts[g].acked+accounts[g].unknown
 			if got < low || got > high || low < uint64(*restarts) {
-				t.Errorf("group %d adds up to %d; acknowledged %d, unknown %d, restarts %d", g, got, low, high-low, *restarts)
+				t.Errorf("group %d adds up to %d; acknowledged %d, unknown %d, restarts %d",
+					g, got, low, high-low, *restarts)
 			}
 		}
 	})
@@ -146,12 +151,15 @@ func addOnce(ctx context.Context, h *flotilla.Host, g flotilla.GroupID, t *write
 func TestGroupsComeAndGo(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.change = func(cfg *flotilla.Config) {
-			cfg.Kinds = map[string]flotilla.Kind{"doubling": {New: func(flotilla.GroupID) flotilla.StateMachine { return &doublingCounter{} }}}
+			cfg.Kinds = map[string]flotilla.Kind{
+				"doubling": {New: func(flotilla.GroupID) flotilla.StateMachine { return &doublingCounter{} }},
+			}
 		}
 		c.openAll()
 		add(t, c.hosts[1], 1, 1)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
+
 		admin := c.hosts[2].Admin()
 		var made []flotilla.GroupID
 		began := time.Now()
@@ -160,6 +168,7 @@ func TestGroupsComeAndGo(t *testing.T) {
 			check(t, err)
 			made = append(made, id)
 		}
+
 		for i, id := range made {
 			want := uint64(3)
 			if i%2 == 1 {
@@ -169,12 +178,14 @@ func TestGroupsComeAndGo(t *testing.T) {
 				t.Errorf("group %d: %d, want %d", id, got, want)
 			}
 		}
+
 		if took := time.Since(began); took > 4*time.Second { // of the bubble's time
 			t.Errorf("40 groups took %v", took)
 		}
 		for _, id := range made {
 			check(t, admin.DeleteGroup(ctx, id))
 		}
+
 		eventually(t, "no replica is left", func() bool {
 			for _, h := range c.hosts {
 				if len(h.Replicas()) != 3 {
@@ -187,6 +198,7 @@ func TestGroupsComeAndGo(t *testing.T) {
 		if code := flotilla.CodeOf(err); code != flotilla.CodeUnknownGroup {
 			t.Errorf("a deleted group answers %v", err)
 		}
+
 		again, err := admin.CreateGroup(ctx, "", nil)
 		check(t, err)
 		if again <= made[len(made)-1] {

@@ -59,6 +59,7 @@ func TestRepeatedDeletionSaysThatTheGroupIsClosed(t *testing.T) {
 				c.close(node)
 			}
 		}
+
 		sleepFor(t, 5*time.Second)
 		leader, err := c.hosts[entry.Voters[0]].Group(id).WaitLeader(ctx)
 		check(t, err)

@@ -84,6 +84,7 @@ func (c *testCluster) unrepaired(id, other flotilla.NodeID, want map[flotilla.Gr
 			return fmt.Errorf("group %d is %+v", g.ID, g)
 		}
 	}
+
 	for _, s := range h.Replicas() {
 		if s.Err != nil {
 			return s.Err
@@ -92,6 +93,7 @@ func (c *testCluster) unrepaired(id, other flotilla.NodeID, want map[flotilla.Gr
 	if a, b := h.View(), view; a.Applied == b.Applied && a.Digest() != b.Digest() {
 		c.t.Fatalf("node %d has another catalog than node %d at index %d", id, other, a.Applied)
 	}
+
 	for g, sum := range want {
 		answer, err := h.Group(g).QueryStale(c.t.Context(), nil)
 		if err != nil {
@@ -119,7 +121,10 @@ func (c *testCluster) replica(id flotilla.NodeID, g flotilla.GroupID) (flotilla.
 }
 
 // awaitRepaired waits until node id is repaired, and restarts it when it asks for that.
-func (c *testCluster) awaitRepaired(id, other flotilla.NodeID, want map[flotilla.GroupID]uint64) (took time.Duration, replaced bool) {
+func (c *testCluster) awaitRepaired(
+	id, other flotilla.NodeID,
+	want map[flotilla.GroupID]uint64,
+) (took time.Duration, replaced bool) {
 	c.t.Helper()
 	began := time.Now()
 	for {
@@ -134,6 +139,7 @@ func (c *testCluster) awaitRepaired(id, other flotilla.NodeID, want map[flotilla
 			replaced = true
 		default:
 		}
+
 		err := c.unrepaired(id, other, want)
 		if err == nil {
 			return time.Since(began), replaced
@@ -159,6 +165,7 @@ func TestCorruptionIsRepaired(t *testing.T) {
 	if testing.Short() {
 		count = min(count, 3) // one on each node: the race pass looks for races
 	}
+
 	for i := range count {
 		id := flotilla.NodeID(i%3 + 1)
 		other := id%3 + 1
@@ -169,6 +176,7 @@ func TestCorruptionIsRepaired(t *testing.T) {
 		for used[file] == 0 {
 			file = rng.IntN(len(names))
 		}
+
 		at, bit := rng.Int64N(int64(used[file])), byte(rng.IntN(8))
 		what := fmt.Sprintf("flip %d: node %d, %s, byte %d bit %d", i, id, filepath.Base(names[file]), at, bit)
 		quarantined := 0
@@ -180,11 +188,13 @@ func TestCorruptionIsRepaired(t *testing.T) {
 			damage(t, names[file], at, bit)
 			c.open(id)
 		}
+
 		for _, s := range c.hosts[id].Replicas() {
 			if s.Err != nil {
 				quarantined++
 			}
 		}
+
 		c.addToEachGroup(other, want)
 		took, replaced := c.awaitRepaired(id, other, want)
 		longest = max(longest, took)
@@ -197,7 +207,8 @@ func TestCorruptionIsRepaired(t *testing.T) {
 		default:
 			counts["nothing lost"]++
 		}
-		t.Logf("%s: %d out of service, replaced %v, repaired after %v", what, quarantined, replaced, took.Round(time.Millisecond))
+		t.Logf("%s: %d out of service, replaced %v, repaired after %v",
+			what, quarantined, replaced, took.Round(time.Millisecond))
 	}
 	t.Logf("%d flips: %v, the longest repair took %v", count, counts, longest)
 }
@@ -207,9 +218,11 @@ func (c *testCluster) addToEachGroup(id flotilla.NodeID, want map[flotilla.Group
 	c.t.Helper()
 	for g := flotilla.GroupID(1); g <= 2; g++ {
 		for range 10 {
-			_, err := propose(c.hosts[id], g, fmt.Sprintf("%0300d", 1)) // long, so that many flips hit it
+			// long, so that many flips hit it
+			_, err := propose(c.hosts[id], g, fmt.Sprintf("%0300d", 1))
 			want[g]++
-			if flotilla.CodeOf(err) == flotilla.CodeUnknownOutcome { // the leader's disk was replaced
+			// the leader's disk was replaced
+			if flotilla.CodeOf(err) == flotilla.CodeUnknownOutcome {
 				was := want[g]
 				want[g] = sum(c.t, c.hosts[id], g)
 				if want[g] != was && want[g] != was-1 {
@@ -241,6 +254,7 @@ func TestDamagedMetadataKeepsData(t *testing.T) {
 	if len(snaps) == 0 {
 		t.Fatal("no snapshot of group 0")
 	}
+
 	for _, name := range snaps {
 		damage(t, name, 20, 3)
 	}
@@ -248,6 +262,7 @@ func TestDamagedMetadataKeepsData(t *testing.T) {
 	if took, replaced := c.awaitRepaired(1, 2, want); replaced {
 		t.Errorf("replaced after %v for a snapshot that nobody needs", took)
 	}
+
 	c.closeAll()
 
 	// Its log is damaged, in the entries about the nodes.
@@ -266,6 +281,7 @@ func TestDamagedMetadataKeepsData(t *testing.T) {
 			hit++
 		}
 	}
+
 	if hit == 0 {
 		t.Fatal("the log does not say where node 2 is")
 	}
@@ -273,16 +289,19 @@ func TestDamagedMetadataKeepsData(t *testing.T) {
 	if s, _ := c.replica(1, wire.MetadataGroup); s.Err == nil {
 		t.Fatal("the log of group 0 is damaged, and its replica is not out of service")
 	}
+
 	select {
 	case <-c.hosts[1].Failed():
 		t.Fatal(c.hosts[1].Err())
 	case <-time.After(time.Second):
 	}
+
 	for g := range want {
 		if s, here := c.replica(1, g); !here || s.Err != nil {
 			t.Errorf("group %d: here %v, %v", g, here, s.Err)
 		}
 	}
+
 	c.close(1)
 	check(t, logstore.Verify(filepath.Join(c.dirOf(1), "log"), func(f logstore.Finding) {
 		if f.Group != logstore.NoGroup && f.Group != wire.MetadataGroup {
@@ -330,6 +349,7 @@ func TestLastReplicaIsKept(t *testing.T) {
 	if !bytes.Contains(b, command) {
 		t.Fatal("the command is not in the log")
 	}
+
 	// bbolt leaves dead copies of a page in the file, so every copy is damaged.
 	check(t, os.WriteFile(names[0], bytes.ReplaceAll(b, command, append([]byte("4"), command[1:]...)), 0o600))
 	logged := make(logSignal, 1)
@@ -340,16 +360,19 @@ func TestLastReplicaIsKept(t *testing.T) {
 	case <-time.After(20 * time.Second):
 		t.Error("nobody says that the replica stays as it is")
 	}
+
 	s, here := c.replica(1, 1)
 	_, err = h.Group(1).QueryStale(t.Context(), nil)
 	if !here || s.Err == nil || flotilla.CodeOf(err) != flotilla.CodeQuarantined {
 		t.Errorf("here %v, %v; a read: %v", here, s.Err, err)
 	}
+
 	c.close(1)
 	names, _ = c.logFiles(1)
 	for _, name := range names {
 		check(t, os.WriteFile(name, bytes.Repeat([]byte{7}, 20_000), 0o600))
 	}
+
 	var lost *logstore.CorruptionError
 	if h, err := flotilla.Open(t.Context(), c.config(1)); !errors.As(err, &lost) {
 		t.Errorf("a log that cannot be read at all: %v, %v", h, err)
@@ -368,6 +391,7 @@ func TestUnreadableLogIsReplaced(t *testing.T) {
 	for _, name := range names {
 		check(t, os.WriteFile(name, bytes.Repeat([]byte{7}, 20_000), 0o600))
 	}
+
 	before, _ := c.hosts[2].View().Topology.Find(1)
 	c.open(1)
 	took, _ := c.awaitRepaired(1, 2, want)
@@ -390,7 +414,8 @@ func TestUnreadableLogWaitsForItsPeers(t *testing.T) {
 		c.open(2)
 		_, err := flotilla.Open(t.Context(), c.config(1))
 		if !errors.As(err, new(*logstore.CorruptionError)) || !errors.Is(err, context.DeadlineExceeded) ||
-			strings.Count(err.Error(), "the other nodes have not") != 1 || flotilla.CodeOf(err) != flotilla.CodeNoLeader {
+			strings.Count(err.Error(), "the other nodes have not") != 1 ||
+			flotilla.CodeOf(err) != flotilla.CodeNoLeader {
 			t.Errorf("the error does not say what is lacking: %v", err)
 		}
 	})
@@ -410,6 +435,7 @@ func testCorruptSnapshots(t *testing.T, c *testCluster) {
 	for range 30 {
 		c.addToEachGroup(2, want)
 	}
+
 	snapshots := func() []string {
 		_, err := c.probes[1].MakeSnapshot(t.Context(), 1)
 		check(t, err)
@@ -423,6 +449,7 @@ func testCorruptSnapshots(t *testing.T, c *testCluster) {
 	for _, name := range snapshots() {
 		damage(t, name, 8, 1)
 	}
+
 	c.probes[1].ScrubPass(t.Context())
 	names := snapshots()
 	for _, name := range names {
@@ -430,10 +457,12 @@ func testCorruptSnapshots(t *testing.T, c *testCluster) {
 			t.Errorf("%s is damaged and there", name)
 		}
 	}
+
 	c.close(1)
 	for _, name := range names {
 		damage(t, name, 8, 1)
 	}
+
 	c.open(1)
 	if s, _ := c.replica(1, 1); s.Err == nil {
 		t.Error("nothing to start from, and in service")

@@ -38,7 +38,12 @@ func TestRoundTripsAndEntries(t *testing.T) {
 			at      *flotilla.Host
 			trips   time.Duration
 			entries uint64
-		}{{"write", write, leader, 1, 1}, {"write at a follower", write, follower, 2, 1}, {"read", read, leader, 1, 0}, {"read at a follower", read, follower, 1, 0}} {
+		}{
+			{"write", write, leader, 1, 1},
+			{"write at a follower", write, follower, 2, 1},
+			{"read", read, leader, 1, 0},
+			{"read at a follower", read, follower, 1, 0},
+		} {
 			before := leader.Stats().Engine.CommitEntries
 			var took []time.Duration
 			for range times {
@@ -49,7 +54,8 @@ func TestRoundTripsAndEntries(t *testing.T) {
 			slices.Sort(took)
 			entries := leader.Stats().Engine.CommitEntries - before
 			if took[times/2].Round(roundTrip/4) != tc.trips*roundTrip || entries != tc.entries*times {
-				t.Errorf("%s: took %v and %d entries, want %d round trips and %d entries each", tc.name, took, entries, tc.trips, tc.entries)
+				t.Errorf("%s: took %v and %d entries, want %d round trips and %d entries each",
+					tc.name, took, entries, tc.trips, tc.entries)
 			}
 		}
 	})
@@ -62,7 +68,11 @@ func TestForwardedProposalsTravelInBatches(t *testing.T) {
 		const callers, each = 128, 20
 		leader, follower := settledPair(t, c)
 		counts := func() []uint64 {
-			return []uint64{follower.Stats().Transport.Forward.SentFrames, leader.Stats().Transport.Forward.SentFrames, leader.Stats().Engine.CommitEntries}
+			return []uint64{
+				follower.Stats().Transport.Forward.SentFrames,
+				leader.Stats().Transport.Forward.SentFrames,
+				leader.Stats().Engine.CommitEntries,
+			}
 		}
 		before, failed := counts(), make(chan error, callers)
 		for range callers {
@@ -74,6 +84,7 @@ func TestForwardedProposalsTravelInBatches(t *testing.T) {
 				failed <- err
 			}()
 		}
+
 		for range callers {
 			check(t, <-failed)
 		}

@@ -24,7 +24,8 @@ func TestDataDirectoryIsDurable(t *testing.T) {
 	env := []string{"FLOTILLA_TEST_DATA_DIR=" + filepath.Join(top, "deep", "node")}
 	calls := testenv.Strace(t, env, "-y", "-e", "trace=fsync,fdatasync")
 	for _, dir := range []string{top, filepath.Join(top, "deep"), filepath.Join(top, "deep", "node")} {
-		if !bytes.Contains(calls, []byte("<"+dir+">")) { // match no more than this, because "<unfinished ...>" follows if another thread interrupts
+		// match no more than this, because "<unfinished ...>" follows if another thread interrupts
+		if !bytes.Contains(calls, []byte("<"+dir+">")) {
 			t.Errorf("%s was never synced", dir)
 		}
 	}

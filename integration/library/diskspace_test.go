@@ -47,6 +47,7 @@ func TestNodeThatIsLowOnSpaceFreesIt(t *testing.T) {
 			_, err := c.probes[1].MakeSnapshot(t.Context(), id)
 			check(t, err)
 		}
+
 		_, err := h.Group(id).Propose(t.Context(), []byte("y"))
 		check(t, err)
 		k.sizes.Store(&map[flotilla.GroupID]int64{id: 12 << 20})

@@ -127,10 +127,12 @@ func TestFenceAroundPartition(t *testing.T) {
 		if !errors.As(err, &behind) || behind.Applied != before || behind.Observed <= before {
 			t.Fatalf("administration at node 3: %v, want *epoch.BehindError from %d", err, before)
 		}
+
 		_, err = c.hosts[3].Group(1).Propose(t.Context(), []byte("1"))
 		if flotilla.CodeOf(err) != flotilla.CodeStaleEpoch {
 			t.Fatalf("a proposal forwarded without authority: %v, want CodeStaleEpoch", err)
 		}
+
 		add(t, c.hosts[3], 2, 1) // led here: its term protects it
 		c.sim.Heal()
 		eventually(t, "node 3 has caught up", func() bool {
@@ -178,11 +180,13 @@ func TestIsolatedNodeIsFenced(t *testing.T) {
 		if got := c.hosts[3].Epoch(); got != before {
 			t.Fatalf("the isolated node applied epoch %d", got)
 		}
+
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 		defer cancel()
 		if _, err := c.hosts[3].Group(1).Propose(ctx, []byte("1")); err == nil {
 			t.Fatal("an isolated node took a write")
 		}
+
 		c.sim.Heal()
 		eventually(t, "the isolated node has caught up", func() bool {
 			leader, _ := c.metaGroup(3)

@@ -49,6 +49,7 @@ func TestProgramsOwnEtcdFiles(t *testing.T) {
 					c.close(1)
 					check(t, n.Close())
 				}()
+
 				c.awaitReady(1)
 				id, err := h.Admin().CreateKeyspace(t.Context(), "a")
 				check(t, err)

@@ -43,7 +43,9 @@ func (k *largeKeyspace) serializable(id flotilla.NodeID, query []byte) ([]byte, 
 func TestKeyspaceOutlivesFlippedBitsInEveryFile(t *testing.T) {
 	for seed := range *corruptionRounds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) { flipBitsEverywhere(t, k, rand.New(rand.NewPCG(seed, 0))) })
+			withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
+				flipBitsEverywhere(t, k, rand.New(rand.NewPCG(seed, 0)))
+			})
 		})
 	}
 }
@@ -56,6 +58,7 @@ func flipBitsEverywhere(t *testing.T, k *largeKeyspace, random *rand.Rand) {
 		check(t, err)
 		want[string(q)] = answer
 	}
+
 	census := disktest.IntactEntries{}
 	k.whileStopped(func(id flotilla.NodeID) {
 		for _, path := range k.snapshotFiles(id) {
@@ -69,7 +72,8 @@ func flipBitsEverywhere(t *testing.T, k *largeKeyspace, random *rand.Rand) {
 		census.Add(before, after)
 		check(t, os.WriteFile(k.file(id), after, 0o600))
 	})
-	for began := time.Now(); time.Since(began) < 2*time.Minute; time.Sleep(200 * time.Millisecond) { // of fake time
+	// of fake time
+	for began := time.Now(); time.Since(began) < 2*time.Minute; time.Sleep(200 * time.Millisecond) {
 		for id := range k.hosts {
 			k.probes[id].ScrubPass(t.Context())
 		}
@@ -88,6 +92,7 @@ func flipBitsEverywhere(t *testing.T, k *largeKeyspace, random *rand.Rand) {
 			return
 		}
 	}
+
 	if census.AllIntact() {
 		t.Fatal("each record is intact somewhere, and the keyspace is not back")
 	}
@@ -130,13 +135,17 @@ func TestSoleReplicaRecoversItsQuarantinedFile(t *testing.T) {
 		k := &largeKeyspace{testCluster: c, stops: map[flotilla.NodeID]func(){}}
 		k.start(1)
 		defer func() { k.stops[1]() }()
+
 		c.awaitReady(1)
 		var err error
 		k.id, err = c.hosts[1].Admin().CreateKeyspace(t.Context(), "a")
 		for ; err == nil && k.keys < 80; k.keys++ {
-			_, err = propose(c.hosts[1], k.id, string(etcdRequest(mvccwire.OpPut, fmt.Sprint("k", k.keys), fmt.Sprintf("value %-500d", 0))))
+			_, err = propose(c.hosts[1], k.id, string(etcdRequest(
+				mvccwire.OpPut, fmt.Sprint("k", k.keys), fmt.Sprintf("value %-500d", 0),
+			)))
 			time.Sleep(20 * time.Millisecond) // of fake time, for the snapshots
 		}
+
 		check(t, err)
 		k.stops[1]()
 		check(t, os.RemoveAll(filepath.Dir(k.snapshotFiles(1)[0])))

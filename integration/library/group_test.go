@@ -27,6 +27,7 @@ func TestNonMembersForward(t *testing.T) {
 				add(t, c.hosts[id], group, 1)
 			}
 		}
+
 		for id, h := range c.hosts {
 			for group := flotilla.GroupID(1); group <= 2; group++ {
 				if got := sum(t, h, group); got != want[group] {
@@ -34,11 +35,13 @@ func TestNonMembersForward(t *testing.T) {
 				}
 			}
 			for group := flotilla.GroupID(1); group <= 2; group++ {
-				if g, _ := h.View().FindGroup(group); len(g.Voters) != 3 { // as wanted: one that moves has more for a while
+				// as wanted: one that moves has more for a while
+				if g, _ := h.View().FindGroup(group); len(g.Voters) != 3 {
 					t.Fatalf("group %d is wanted on %v, want three of five nodes", group, g.Voters)
 				}
 			}
 		}
+
 		_, err := c.hosts[1].Group(77).Propose(t.Context(), []byte("1"))
 		if flotilla.CodeOf(err) != flotilla.CodeUnknownGroup {
 			t.Fatalf("propose to a group that does not exist: %v, want CodeUnknownGroup", err)
@@ -76,7 +79,8 @@ func TestMinorityRefusesReads(t *testing.T) {
 		c.close(2)
 		c.close(3)
 		alone := time.Now()
-		for _, longest := range []time.Duration{3 * time.Second, 200 * time.Millisecond} { // election timeouts are 500 ms
+		// election timeouts are 500 ms
+		for _, longest := range []time.Duration{3 * time.Second, 200 * time.Millisecond} {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			began := time.Now()
 			_, err := c.hosts[1].Group(1).Query(ctx, nil)
@@ -85,8 +89,12 @@ func TestMinorityRefusesReads(t *testing.T) {
 				t.Errorf("after %v: %v", took, err)
 			}
 		}
-		eventually(t, "the node knows no leader of any group", func() bool { // it may lead some itself, for an election timeout
-			return !slices.ContainsFunc(c.hosts[1].Replicas(), func(g flotilla.GroupStatus) bool { return g.Leader != 0 })
+
+		// it may lead some itself, for an election timeout
+		eventually(t, "the node knows no leader of any group", func() bool {
+			return !slices.ContainsFunc(c.hosts[1].Replicas(), func(g flotilla.GroupStatus) bool {
+				return g.Leader != 0
+			})
 		})
 		if took := time.Since(alone); took > 5*time.Second {
 			t.Errorf("it took %v until it knew that it leads nothing", took)
@@ -121,6 +129,7 @@ func TestReadsWhileANewReplicaCatchesUp(t *testing.T) {
 		if g, _ := c.view(4).FindGroup(1); g.Members.Contains(4) {
 			t.Fatalf("node 4 has a replica: %v", g.Members)
 		}
+
 		want := add(t, c.hosts[1], 1, 7)
 		check(t, c.hosts[1].Admin().PlaceGroup(t.Context(), 1, []flotilla.NodeID{1, 2, 4}, nil, 0))
 		eventually(t, "node 4 has a replica", func() bool {
@@ -136,6 +145,7 @@ func TestReadsWhileANewReplicaCatchesUp(t *testing.T) {
 		if err != nil || binary.BigEndian.Uint64(answer) != want {
 			t.Errorf("the group answers %v, %v", answer, err)
 		}
+
 		close(gate)
 		eventually(t, "node 4 votes", func() bool {
 			g, _ := c.view(4).FindGroup(1)
@@ -172,10 +182,12 @@ func TestReplicaOutOfService(t *testing.T) {
 		if answer, err := g.Query(t.Context(), nil); err != nil || binary.BigEndian.Uint64(answer) != want {
 			t.Errorf("a read: %v, %v, want %d", answer, err, want)
 		}
+
 		answer, err := g.QueryStale(t.Context(), nil)
 		if err != nil || binary.BigEndian.Uint64(answer) != want {
 			t.Errorf("a stale read: %v, %v, want %d", answer, err, want)
 		}
+
 		r, err := g.Propose(t.Context(), []byte("3"))
 		if err != nil || binary.BigEndian.Uint64(r.Value) != want+3 {
 			t.Errorf("a command: %v, %v, want %d", r.Value, err, want+3)
@@ -190,10 +202,12 @@ func TestTransferFromANodeWithoutAReplica(t *testing.T) {
 		for id := range c.hosts {
 			c.awaitReady(id)
 		}
+
 		g, _ := c.view(4).FindGroup(1)
 		if g.Members.Contains(4) {
 			t.Fatalf("node 4 has a replica: %v", g.Members)
 		}
+
 		ctx := testenv.Context(t, time.Minute)
 		for _, to := range []flotilla.NodeID{3, 1, 2, 2} {
 			eventually(t, "the leader hands over", func() bool {

@@ -29,6 +29,7 @@ func TestHandOversFailNoProposal(t *testing.T) {
 				check(t, err)
 			}
 		}
+
 		misplaced := func(id flotilla.GroupID) bool {
 			entry, _ := c.hosts[1].View().FindGroup(id)
 			s, _ := c.hosts[1].Replica(id)
@@ -38,6 +39,7 @@ func TestHandOversFailNoProposal(t *testing.T) {
 		if len(moving) < groups/8 {
 			t.Fatalf("only %d leaders are left to move", len(moving))
 		}
+
 		balancing, balanced := context.WithTimeout(t.Context(), time.Minute)
 		var writers sync.WaitGroup
 		var acknowledged [groups + 1]atomic.Uint64
@@ -54,12 +56,14 @@ func TestHandOversFailNoProposal(t *testing.T) {
 				})
 			}
 		}
+
 		for balancing.Err() == nil && slices.ContainsFunc(moving, misplaced) {
 			backOff(balancing)
 		}
 		if balancing.Err() != nil {
 			t.Error("the leaders have not moved back")
 		}
+
 		balanced()
 		writers.Wait()
 		for id := flotilla.GroupID(1); id <= groups; id++ {

@@ -64,8 +64,13 @@ func newCluster(t *testing.T, n int) *testCluster {
 	ca, err := pki.CreateCA("test")
 	check(t, err)
 	c := &testCluster{
-		t: t, dir: t.TempDir(), ca: ca, addrs: map[flotilla.NodeID]string{}, conns: map[flotilla.NodeID]net.PacketConn{},
-		hosts: map[flotilla.NodeID]*flotilla.Host{}, probes: map[flotilla.NodeID]*probe.Node{},
+		t:      t,
+		dir:    t.TempDir(),
+		ca:     ca,
+		addrs:  map[flotilla.NodeID]string{},
+		conns:  map[flotilla.NodeID]net.PacketConn{},
+		hosts:  map[flotilla.NodeID]*flotilla.Host{},
+		probes: map[flotilla.NodeID]*probe.Node{},
 	}
 	for id := flotilla.NodeID(1); id <= flotilla.NodeID(n); id++ {
 		conn := quictest.Loopback(t)
@@ -136,8 +141,11 @@ func (c *testCluster) config(id flotilla.NodeID) flotilla.Config {
 		cfg.Conn = c.sim.Listen(c.t, c.addrs[id])
 	}
 	if c.logs {
-		cfg.Logger = slog.New(slog.NewTextHandler(c.t.Output(), &slog.HandlerOptions{Level: slog.LevelDebug})).With("node", id)
+		cfg.Logger = slog.New(slog.NewTextHandler(c.t.Output(), &slog.HandlerOptions{
+			Level: slog.LevelDebug,
+		})).With("node", id)
 	}
+
 	if c.change != nil {
 		c.change(&cfg)
 	}

@@ -31,7 +31,9 @@ func TestVoteOfAReplicaOutOfServiceOutvotesNobody(t *testing.T) {
 			}}, format, nil
 		})
 		c.diverge(map[flotilla.NodeID]string{3: "evil"})
-		eventually(t, "all have the value", func() bool { return c.hasValue(1, "good") && c.hasValue(2, "good") && c.hasValue(3, "good") })
+		eventually(t, "all have the value", func() bool {
+			return c.hasValue(1, "good") && c.hasValue(2, "good") && c.hasValue(3, "good")
+		})
 		if len(injectOnce) > 0 {
 			t.Fatal("the fault was never met")
 		}
@@ -54,7 +56,9 @@ func TestOutvotedReplicaCanBeReinstated(t *testing.T) {
 		c.kill(2)
 		check(t, os.Remove(c.evidence(3, ".out")))
 		c.start(3)
-		eventually(t, "node 1 leads", func() bool { return c.hosts[1].Admin().TransferLeader(t.Context(), c.group, 1) == nil })
+		eventually(t, "node 1 leads", func() bool {
+			return c.hosts[1].Admin().TransferLeader(t.Context(), c.group, 1) == nil
+		})
 		c.write("more", "value")
 		c.start(2)
 		check(t, os.Remove(c.evidence(3, ".txt")))
@@ -68,9 +72,13 @@ func TestDivergedReplicaIsKeptUntilOldEvidenceIsMoved(t *testing.T) {
 		check(t, os.MkdirAll(filepath.Dir(c.evidence(3, "")), 0o700))
 		check(t, os.WriteFile(c.evidence(3, ".state"), []byte("earlier"), 0o600))
 		c.diverge(map[flotilla.NodeID]string{3: "evil"})
-		eventually(t, "it is reported", func() bool { return len(c.hosts[3].Health().Spared) == 1 && c.hasValue(3, "evil") })
+		eventually(t, "it is reported", func() bool {
+			return len(c.hosts[3].Health().Spared) == 1 && c.hasValue(3, "evil")
+		})
 		check(t, os.Remove(c.evidence(3, ".state")))
-		eventually(t, "it is rebuilt", func() bool { return c.hasValue(3, "good") && len(c.hosts[3].Health().Spared) == 0 })
+		eventually(t, "it is rebuilt", func() bool {
+			return c.hasValue(3, "good") && len(c.hosts[3].Health().Spared) == 0
+		})
 	})
 }
 
@@ -121,10 +129,16 @@ func TestReplicaThatCannotBeComparedLetsItsGroupSleep(t *testing.T) {
 }
 
 func TestChecksAreOffByDefault(t *testing.T) {
-	withChecks(t, 3, "embedder", func(cfg *flotilla.Config) { cfg.CheckInterval = 0 }, func(t *testing.T, c *checkedCluster) {
-		time.Sleep(6 * time.Minute) // a first pass comes within five, whatever the interval
-		if n := c.faults[1].freezes.Load(); n > 0 {
-			t.Fatalf("%d states were read", n)
-		}
-	})
+	withChecks(
+		t,
+		3,
+		"embedder",
+		func(cfg *flotilla.Config) { cfg.CheckInterval = 0 },
+		func(t *testing.T, c *checkedCluster) {
+			time.Sleep(6 * time.Minute) // a first pass comes within five, whatever the interval
+			if n := c.faults[1].freezes.Load(); n > 0 {
+				t.Fatalf("%d states were read", n)
+			}
+		},
+	)
 }

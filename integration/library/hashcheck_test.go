@@ -149,9 +149,21 @@ type checkedCluster struct {
 }
 
 // withChecks runs f with n nodes on fake time. change may be nil.
-func withChecks(t *testing.T, n int, kind string, change func(*flotilla.Config), f func(t *testing.T, c *checkedCluster)) {
+func withChecks(
+	t *testing.T,
+	n int,
+	kind string,
+	change func(*flotilla.Config),
+	f func(t *testing.T, c *checkedCluster),
+) {
 	simulated(t, n, func(t *testing.T, base *testCluster) {
-		c := &checkedCluster{base, machineKinds[kind], 1, map[flotilla.NodeID]*injectedFaults{}, map[flotilla.NodeID]*keyspaces.Node{}}
+		c := &checkedCluster{
+			base,
+			machineKinds[kind],
+			1,
+			map[flotilla.NodeID]*injectedFaults{},
+			map[flotilla.NodeID]*keyspaces.Node{},
+		}
 		c.change = func(cfg *flotilla.Config) {
 			cfg.CheckInterval = checkInterval
 			if change != nil {
@@ -167,6 +179,7 @@ func withChecks(t *testing.T, n int, kind string, change func(*flotilla.Config),
 				c.stop(id)
 			}
 		}()
+
 		c.makeMetaLeader(1, c.hosts[1].Reached()...)
 		if c.new == nil {
 			for id := range c.addrs {
@@ -187,7 +200,9 @@ func (c *checkedCluster) start(id flotilla.NodeID) {
 	if c.new != nil {
 		cfg.NewMachine = func(flotilla.GroupID) flotilla.StateMachine { return faultyMachine{c.new(), p} }
 	}
-	store, err := keyspaces.Open(&cfg, mvcc.Options{FlushBytes: 1 << (9 + id)}) // so each node flushes and sweeps at other times
+
+	// so each node flushes and sweeps at other times
+	store, err := keyspaces.Open(&cfg, mvcc.Options{FlushBytes: 1 << (9 + id)})
 	check(c.t, err)
 	open := cfg.OpenKind
 	cfg.OpenKind = func(kind string, g flotilla.GroupID) (flotilla.StateMachine, error) {
@@ -257,8 +272,10 @@ func (c *checkedCluster) wantFindings(diverged, disputed []flotilla.NodeID) {
 	c.t.Helper()
 	for id, h := range c.hosts {
 		health := h.Health()
-		if len(health.Diverged) > 0 != slices.Contains(diverged, id) || len(health.Disputed) > 0 != slices.Contains(disputed, id) {
-			c.t.Fatalf("node %d reports %v as diverged and %v as disputed: %+v", id, health.Diverged, health.Disputed, h.Stats().Checks)
+		if len(health.Diverged) > 0 != slices.Contains(diverged, id) ||
+			len(health.Disputed) > 0 != slices.Contains(disputed, id) {
+			c.t.Fatalf("node %d reports %v as diverged and %v as disputed: %+v",
+				id, health.Diverged, health.Disputed, h.Stats().Checks)
 		}
 	}
 }
@@ -267,7 +284,9 @@ func TestDivergedReplicaIsFoundAndRebuilt(t *testing.T) {
 	for kind := range machineKinds {
 		for role, offset := range map[string]flotilla.NodeID{"follower": 0, "leader": 2} {
 			t.Run(kind+"/"+role, func(t *testing.T) {
-				withChecks(t, 3, kind, nil, func(t *testing.T, c *checkedCluster) { testHealing(t, c, (c.leader()+offset)%3+1) })
+				withChecks(t, 3, kind, nil, func(t *testing.T, c *checkedCluster) {
+					testHealing(t, c, (c.leader()+offset)%3+1)
+				})
 			})
 		}
 	}
@@ -276,13 +295,16 @@ func TestDivergedReplicaIsFoundAndRebuilt(t *testing.T) {
 func testHealing(t *testing.T, c *checkedCluster, odd flotilla.NodeID) {
 	c.diverge(map[flotilla.NodeID]string{odd: "evil"})
 	eventually(t, "the fault bites", func() bool { return c.hasValue(odd, "evil") })
-	eventually(t, "all replicas have the value", func() bool { return c.hasValue(1, "good") && c.hasValue(2, "good") && c.hasValue(3, "good") })
+	eventually(t, "all replicas have the value", func() bool {
+		return c.hasValue(1, "good") && c.hasValue(2, "good") && c.hasValue(3, "good")
+	})
 	if state, err := os.ReadFile(c.evidence(odd, ".state")); !bytes.Contains(state, []byte("evil")) {
 		t.Errorf("the evidence lacks the wrong value: %v", err)
 	}
 	if c.hosts[odd].DiskUsage().Evidence == 0 {
 		t.Error("the evidence does not count as used space")
 	}
+
 	c.stop(odd)
 	c.start(odd)
 	c.write("last", "value")
@@ -326,7 +348,8 @@ func testDispute(t *testing.T, c *checkedCluster) {
 	c.wantFindings(nil, []flotilla.NodeID{1, 2, 3})
 	time.Sleep(5 * checkInterval)
 	after, _ := c.hosts[1].Replica(c.group)
-	if !c.hasValue(1, "good") || !c.hasValue(2, "evil") || !c.hasValue(3, "ugly") || after.Members.Index != before.Members.Index {
+	if !c.hasValue(1, "good") || !c.hasValue(2, "evil") || !c.hasValue(3, "ugly") ||
+		after.Members.Index != before.Members.Index {
 		t.Fatalf("a replica was touched: %+v", after)
 	}
 	if c.new == nil {
@@ -361,7 +384,9 @@ func TestTwoVotersThatDifferBothStay(t *testing.T) {
 func TestAbsentVoterDecidesWhenItRestarts(t *testing.T) {
 	withChecks(t, 3, "keyspace", nil, func(t *testing.T, c *checkedCluster) {
 		c.stop(3)
-		eventually(t, "node 1 leads", func() bool { return c.hosts[1].Admin().TransferLeader(t.Context(), c.group, 1) == nil })
+		eventually(t, "node 1 leads", func() bool {
+			return c.hosts[1].Admin().TransferLeader(t.Context(), c.group, 1) == nil
+		})
 		c.faults[2].swap.Store(new("evil"))
 		c.write("k", "good")
 		time.Sleep(5 * checkInterval)
@@ -418,6 +443,7 @@ func TestReplicaThatCannotBeComparedIsNotMarkedDiverged(t *testing.T) {
 					c.write("k", "good")
 					time.Sleep(checkInterval)
 				}
+
 				c.wantFindings(nil, nil)
 				if s, _ := c.hosts[3].Replica(c.group); p.freezes.Load() == frozen || !s.Condition.CanLead() {
 					t.Errorf("the fault was never met, or the replica is %v", s.Condition)
@@ -459,6 +485,7 @@ func testChurn(t *testing.T, c *checkedCluster) {
 	var writers sync.WaitGroup
 	defer writers.Wait()
 	defer cancel()
+
 	for range 3 {
 		g := c.hosts[1].Group(c.group)
 		writers.Go(func() {
@@ -467,12 +494,15 @@ func testChurn(t *testing.T, c *checkedCluster) {
 				answer, err := mvccwire.ReadAnswer(result.Value)
 				if c.new == nil && err == nil && i%100 == 99 {
 					_, _ = g.Propose(ctx, etcdRequest(mvccwire.OpDeleteRange, "k1", "k2"))
-					_, _ = g.Propose(ctx, mvccwire.Request(mvccwire.OpCompact, mvccwire.AppendInt(nil, 1, answer.Revision)))
+					_, _ = g.Propose(ctx, mvccwire.Request(
+						mvccwire.OpCompact, mvccwire.AppendInt(nil, 1, answer.Revision),
+					))
 				}
 				time.Sleep(rand.N(60 * time.Millisecond))
 			}
 		})
 	}
+
 	var agreed, installed uint64
 	audit := func(id flotilla.NodeID) {
 		s := c.hosts[id].Stats()
@@ -482,16 +512,20 @@ func testChurn(t *testing.T, c *checkedCluster) {
 			t.Fatalf("node %d has found a difference: %+v", id, s.Checks)
 		}
 	}
-	for round := 0; round < 6 || agreed < 15 && round < 24; round++ { // one check may wait long for a member that has gone
+	// one check may wait long for a member that has gone
+	for round := 0; round < 6 || agreed < 15 && round < 24; round++ {
 		id := flotilla.NodeID(2 + round%3)
 		audit(id)
 		[]func(flotilla.NodeID){c.kill, c.stop}[round%2](id)
 		time.Sleep(rand.N(2 * checkInterval))
 		c.start(id)
 		voters := slices.DeleteFunc([]flotilla.NodeID{1, 2, 3, 4}, func(n flotilla.NodeID) bool { return n == id })
-		eventually(t, "the group is to move", func() bool { return c.hosts[1].Admin().PlaceGroup(ctx, c.group, voters, nil, 0) == nil })
+		eventually(t, "the group is to move", func() bool {
+			return c.hosts[1].Admin().PlaceGroup(ctx, c.group, voters, nil, 0) == nil
+		})
 		time.Sleep(2 * checkInterval)
 	}
+
 	for id := range c.hosts {
 		audit(id)
 	}
@@ -505,34 +539,44 @@ func TestUnchangedGroupsAreNeitherWokenNorRead(t *testing.T) {
 	const groups = 20
 	for _, kind := range []string{"kv", "keyspace"} {
 		t.Run(kind, func(t *testing.T) {
-			withChecks(t, 3, kind, func(cfg *flotilla.Config) { cfg.Groups = groups }, func(t *testing.T, c *checkedCluster) {
-				for g := flotilla.GroupID(2); g <= groups && c.new != nil; g++ {
-					_, err := propose(c.hosts[1], g, string(c.put("k", "good")))
-					check(t, err)
-				}
-				time.Sleep(3 * checkInterval)
-				freezes := c.faults[3].freezes.Load()
-				if freezes == 0 || c.new != nil && freezes != groups {
-					t.Fatalf("%d states were read", freezes)
-				}
-				for id := range c.addrs {
-					c.stop(id)
-					c.start(id)
-					c.awaitReady(id)
-				}
-				time.Sleep(10 * checkInterval)
-				for range 100 {
-					if awake := c.hosts[3].AwakeReplicas(); len(awake) > 1 { // group 0 never sleeps
-						t.Fatalf("awake: %+v", awake)
+			withChecks(
+				t,
+				3,
+				kind,
+				func(cfg *flotilla.Config) { cfg.Groups = groups },
+				func(t *testing.T, c *checkedCluster) {
+					for g := flotilla.GroupID(2); g <= groups && c.new != nil; g++ {
+						_, err := propose(c.hosts[1], g, string(c.put("k", "good")))
+						check(t, err)
 					}
-					time.Sleep(checkInterval / 10)
-				}
-				c.write("k", "good")
-				time.Sleep(3 * checkInterval)
-				if n := c.faults[3].freezes.Load() - freezes; n != 1 {
-					t.Fatalf("%d states were read after the restarts and one write, want 1", n)
-				}
-			})
+
+					time.Sleep(3 * checkInterval)
+					freezes := c.faults[3].freezes.Load()
+					if freezes == 0 || c.new != nil && freezes != groups {
+						t.Fatalf("%d states were read", freezes)
+					}
+
+					for id := range c.addrs {
+						c.stop(id)
+						c.start(id)
+						c.awaitReady(id)
+					}
+
+					time.Sleep(10 * checkInterval)
+					for range 100 {
+						if awake := c.hosts[3].AwakeReplicas(); len(awake) > 1 { // group 0 never sleeps
+							t.Fatalf("awake: %+v", awake)
+						}
+						time.Sleep(checkInterval / 10)
+					}
+
+					c.write("k", "good")
+					time.Sleep(3 * checkInterval)
+					if n := c.faults[3].freezes.Load() - freezes; n != 1 {
+						t.Fatalf("%d states were read after the restarts and one write, want 1", n)
+					}
+				},
+			)
 		})
 	}
 }

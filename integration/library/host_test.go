@@ -31,7 +31,8 @@ func TestSingleNode(t *testing.T) {
 func TestProposeAnywhere(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3)
-	c.change = func(cfg *flotilla.Config) { cfg.ElectionTimeout = 2 * time.Second } // real time: an election would leave an outcome unknown
+	// real time: an election would leave an outcome unknown
+	c.change = func(cfg *flotilla.Config) { cfg.ElectionTimeout = 2 * time.Second }
 	c.openAll()
 	want := uint64(0)
 	for range 5 {
@@ -40,6 +41,7 @@ func TestProposeAnywhere(t *testing.T) {
 			add(t, c.hosts[id], 2, 1)
 		}
 	}
+
 	for id := range c.hosts {
 		if got := sum(t, c.hosts[id], 2); got != want {
 			t.Fatalf("node %d reads %d, want %d", id, got, want)
@@ -72,6 +74,7 @@ func TestReopen(t *testing.T) {
 		check(t, c.hosts[1].Kill())
 		delete(c.hosts, 1)
 	}
+
 	goroutines.Check(t, 20*time.Second) // QUIC's own goroutines end a moment after its Close
 	if leaked := leakedGoroutines(); leaked != "" {
 		t.Fatalf("leaked goroutines:\n%s", leaked)
@@ -108,6 +111,7 @@ func TestCloseIsIdempotent(t *testing.T) {
 	if err := <-waiting; flotilla.CodeOf(err) != flotilla.CodeStopped {
 		t.Fatalf("the waiter got %v, want CodeStopped", err)
 	}
+
 	if _, err := h.Group(1).Propose(t.Context(), []byte("1")); flotilla.CodeOf(err) != flotilla.CodeStopped {
 		t.Fatalf("propose after Close: %v, want CodeStopped", err)
 	}
@@ -126,6 +130,7 @@ func testReadyMeansApplied(t *testing.T, c *testCluster) {
 	for id := range c.addrs {
 		c.close(id)
 	}
+
 	lone := c.open(1)
 	select {
 	case <-lone.Ready():
@@ -135,10 +140,12 @@ func testReadyMeansApplied(t *testing.T, c *testCluster) {
 	if lone.Serving() {
 		t.Fatal("a node that is not ready says that it serves")
 	}
+
 	_, err := lone.Group(1).Propose(t.Context(), []byte("1"))
 	if flotilla.CodeOf(err) != flotilla.CodeNoLeader {
 		t.Fatalf("propose without a leader: %v, want CodeNoLeader at once", err)
 	}
+
 	c.open(2)
 	c.awaitReady(1)
 	if got := sum(t, lone, 1); got != want {

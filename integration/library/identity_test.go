@@ -64,6 +64,7 @@ func TestRestartContradictions(t *testing.T) {
 			}
 		})
 	}
+
 	again := c.open(1)
 	if again.NodeID() != 1 || again.Status().Cluster != "test" {
 		t.Fatalf("after all attempts the node is %d of %s", again.NodeID(), again.Status().Cluster)
@@ -112,9 +113,11 @@ func TestWrongFirstList(t *testing.T) {
 	if !strings.Contains(text, "has no data yet") || !strings.Contains(text, "remove this directory") {
 		t.Errorf("before anything has happened: %s", text)
 	}
+
 	c.openAll()
 	c.closeAll()
-	if text := next(without(c.addrs, 3)); strings.Contains(text, "remove this directory") || strings.Contains(text, "has no data") {
+	if text := next(without(c.addrs, 3)); strings.Contains(text, "remove this directory") ||
+		strings.Contains(text, "has no data") {
 		t.Errorf("after the cluster was up: %s", text)
 	}
 }
@@ -130,6 +133,7 @@ func TestDialledElsewhere(t *testing.T) {
 	if strings.Contains(log.String(), reported) {
 		t.Errorf("it listens where it was registered:\n%s", log)
 	}
+
 	c.change = func(cfg *flotilla.Config) {
 		cfg.Logger, cfg.Listen = slog.New(slog.NewTextHandler(log, nil)), "127.0.0.1:0"
 	}
@@ -246,6 +250,7 @@ func TestWipedNodeComesBack(t *testing.T) {
 		if now := c.registered(3); now == old || now == 0 {
 			t.Errorf("the data directory is known by %d, was %d", now, old)
 		}
+
 		add(t, c.hosts[3], 1, 1)
 		c.close(1)
 		c.close(2) // what is left has all that was acknowledged
@@ -286,7 +291,9 @@ func TestLeaderHasADiskThatTheNodeMissed(t *testing.T) {
 		c.close(3)
 		check(t, os.RemoveAll(c.dirOf(3)))
 		c.reopenSuperseded(3)
-		eventually(t, "node 3 leads group 0", func() bool { return c.hosts[1].Admin().TransferLeader(t.Context(), 0, 3) == nil })
+		eventually(t, "node 3 leads group 0", func() bool {
+			return c.hosts[1].Admin().TransferLeader(t.Context(), 0, 3) == nil
+		})
 		c.open(5)
 		c.awaitReady(5)
 		if leader := c.hosts[5].Status().Groups[0].Leader; leader != 3 {
@@ -395,7 +402,10 @@ func (c *testCluster) wantAddresses(want addresses) {
 func TestListMovesCluster(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		for i, list := range []addresses{
-			c.addrs, {1: "127.0.11.1:7400", 2: "127.0.11.2:7400", 3: "127.0.11.3:7400"}, {1: "127.0.11.2:7400", 2: "127.0.11.1:7400", 3: "127.0.11.3:7400"}, c.addrs,
+			c.addrs,
+			{1: "127.0.11.1:7400", 2: "127.0.11.2:7400", 3: "127.0.11.3:7400"},
+			{1: "127.0.11.2:7400", 2: "127.0.11.1:7400", 3: "127.0.11.3:7400"},
+			c.addrs,
 		} {
 			c.addrs = list
 			c.openAll()
@@ -420,6 +430,7 @@ func TestAddressListIsAppliedOnce(t *testing.T) {
 		if _, ok := errors.AsType[*flotilla.ConfigError](err); !ok {
 			t.Fatalf("a node that does not listen at its listed address: %v", err)
 		}
+
 		unmoved := c.addrs[3]
 		c.addrs = maps.Clone(list)
 		c.change = func(cfg *flotilla.Config) { cfg.InitialCluster, cfg.Advertise = list, list[cfg.NodeID] }
@@ -460,6 +471,7 @@ func TestMovedWhileDown(t *testing.T) {
 		if err == nil || !strings.Contains(err.Error(), "once without advertise") {
 			t.Errorf("Open: %v", err)
 		}
+
 		warns := func() bool {
 			var log strings.Builder
 			c.change = func(cfg *flotilla.Config) {
@@ -473,6 +485,7 @@ func TestMovedWhileDown(t *testing.T) {
 		if warns() {
 			t.Error("a warning at the registered address")
 		}
+
 		c.change = advertise
 		c.open(3)
 		c.closeAll()

@@ -80,6 +80,7 @@ func exported(t *testing.T, c *testCluster, n int, more ...string) (export []byt
 			}
 		})
 	}
+
 	writers.Wait()
 	for _, m := range more {
 		_, err := propose(c.hosts[1], id, m)
@@ -145,18 +146,22 @@ func testImportGroup(t *testing.T, c *testCluster) {
 	for n := range ids {
 		both.Go(func() {
 			var err error
-			ids[n], err = c.hosts[flotilla.NodeID(n+1)].Admin().ImportGroup(t.Context(), "notes", bytes.NewReader(export))
+			ids[n], err = c.hosts[flotilla.NodeID(n+1)].Admin().ImportGroup(
+				t.Context(), "notes", bytes.NewReader(export),
+			)
 			if err != nil {
 				t.Error(err)
 			}
 		})
 	}
+
 	both.Wait()
 	stop()
 	load.Wait()
 	if ids[0] == ids[1] || ids[0] < 4 || ids[1] < 4 {
 		t.Fatalf("groups %v", ids)
 	}
+
 	for _, id := range ids {
 		checkImported(t, c, id, answer)
 	}
@@ -204,16 +209,20 @@ func awaitCleanUp(t *testing.T, c *testCluster, node flotilla.NodeID, live []flo
 		h := c.hosts[node]
 		var stray []string
 		for _, name := range files(t, c, node) {
-			if !slices.ContainsFunc(live, func(g flotilla.GroupID) bool { return strings.HasPrefix(name, "snap/"+g.String()) }) {
+			if !slices.ContainsFunc(live, func(g flotilla.GroupID) bool {
+				return strings.HasPrefix(name, "snap/"+g.String())
+			}) {
 				stray = append(stray, name)
 			}
 		}
+
 		replicas := len(h.Replicas())
 		if len(h.View().Imports) == 0 && len(stray) == 0 && slices.Equal(h.Groups(), live) && replicas <= len(live) {
 			return
 		}
 		if ctx.Err() != nil {
-			t.Fatalf("imports %+v, files %v, groups %v instead of %v, %d replicas", h.View().Imports, stray, h.Groups(), live, replicas)
+			t.Fatalf("imports %+v, files %v, groups %v instead of %v, %d replicas",
+				h.View().Imports, stray, h.Groups(), live, replicas)
 		}
 		backOff(ctx)
 	}
@@ -256,6 +265,7 @@ func TestImportRefused(t *testing.T) {
 		}
 		awaitCleanUp(t, c, 1, live)
 	}
+
 	if now := len(h.View().Groups); now != before {
 		t.Errorf("%d groups instead of %d", now, before)
 	}
@@ -273,6 +283,7 @@ func TestImportRefused(t *testing.T) {
 		}
 		awaitCleanUp(t, c, 1, live)
 	}
+
 	id, err := h.Admin().ImportGroup(t.Context(), "notes", bytes.NewReader(good))
 	check(t, err)
 	if want := flotilla.GroupID(before + 2); id != want { // Two tombstones
@@ -296,6 +307,7 @@ func cutOffAt(t *testing.T, step string) {
 	var parked sync.WaitGroup
 	defer parked.Wait()
 	defer close(never)
+
 	here := func(at string) {
 		if armed == at { // the process ends here, so this goroutine must not continue
 			armed = ""
@@ -320,6 +332,7 @@ func cutOffAt(t *testing.T, step string) {
 	if step == "named" {
 		armed = "reserved" // and its snapshot is made below
 	}
+
 	r := io.MultiReader(bytes.NewReader(export), readerFunc(func([]byte) (int, error) {
 		here("staged")
 		return 0, io.EOF
@@ -335,16 +348,23 @@ func cutOffAt(t *testing.T, step string) {
 	} else {
 		<-reached
 	}
+
 	check(t, h.Kill())
 	delete(c.hosts, 1)
 	if step == "named" {
 		store, err := snapshotstream.Open(snapshotstream.Config{Dir: filepath.Join(c.dir, "node-1")})
 		check(t, err)
-		w, err := store.Create(snapshotstream.State{Group: live[len(live)-1] + 1, Index: 9, Term: 1, Membership: h.View().Groups[1].Members})
+		w, err := store.Create(snapshotstream.State{
+			Group:      live[len(live)-1] + 1,
+			Index:      9,
+			Term:       1,
+			Membership: h.View().Groups[1].Members,
+		})
 		check(t, err)
 		_, err = w.Commit()
 		check(t, err)
 	}
+
 	if step != "announced" && len(files(t, c, 1)) == 0 {
 		t.Error("nothing was begun: this test would check nothing")
 	}
@@ -353,6 +373,7 @@ func cutOffAt(t *testing.T, step string) {
 	if _, known := made.Load(live[len(live)-1] + 1); step == "restored" && !known {
 		t.Error("its replica has a machine of another kind: group 0 may have made it a group")
 	}
+
 	awaitCleanUp(t, c, 1, live)
 	if step == "announced" {
 		checkImported(t, c, live[len(live)-1], answer)
@@ -395,12 +416,14 @@ func TestCancelledImportLeavesNothing(t *testing.T) {
 	if id != 0 || err == nil {
 		t.Errorf("deleted: group %d, %v", id, err)
 	}
+
 	awaitCleanUp(t, c, 1, live)
 	ctx, leave := context.WithCancel(t.Context())
 	meanwhile = func(flotilla.GroupID) { leave() }
 	if id, err := h.Admin().ImportGroup(ctx, "notes", bytes.NewReader(export)); id != 0 || err == nil {
 		t.Errorf("left: group %d, %v", id, err)
 	}
+
 	awaitCleanUp(t, c, 1, live)
 	ctx, leave = context.WithCancel(t.Context())
 	meanwhile, before = nil, leave // the log is created after the caller has left

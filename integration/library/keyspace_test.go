@@ -92,10 +92,12 @@ func TestKeyspaceNames(t *testing.T) {
 				}
 			})
 		}
+
 		creators.Wait()
 		if len(made) != 1 || <-made == first {
 			t.Error("want one winner, with a new group")
 		}
+
 		c.wantKeyspace("a", "")
 
 		_, err = admin.CreateKeyspace(ctx, "No.label")
@@ -171,12 +173,16 @@ func TestKeyspacesWaitForEveryNode(t *testing.T) {
 		c.openAll()
 		c.makeMetaLeader(1, 1, 2, 3)
 		_, err := c.hosts[2].Admin().CreateKeyspace(t.Context(), "a")
-		_, raw := c.hosts[2].Group(0).Propose(t.Context(), catalog.CreateGroup{Kind: catalog.KeyspaceKind, Name: "a", Voters: []flotilla.NodeID{1}}.Append(nil))
+		_, raw := c.hosts[2].Group(0).Propose(
+			t.Context(),
+			catalog.CreateGroup{Kind: catalog.KeyspaceKind, Name: "a", Voters: []flotilla.NodeID{1}}.Append(nil),
+		)
 		for _, err := range []error{err, raw} {
 			if err == nil || !strings.Contains(err.Error(), "nodes [3]") {
 				t.Fatalf("want a refusal that names node 3: %v", err)
 			}
 		}
+
 		c.close(3)
 		old = 4
 		c.open(3)
@@ -237,7 +243,8 @@ func TestImportKeyspaceState(t *testing.T) {
 		wantErr(t, err, os.ErrClosed)
 		_, err = admin.ImportKeyspaceState(ctx, "a", strings.NewReader("poison"))
 		wantErr(t, err, &flotilla.Error{Code: flotilla.CodeBadRequest})
-		_, err = admin.ImportKeyspaceState(ctx, "a", strings.NewReader(state)) // a failed import frees the name at once
+		// a failed import frees the name at once
+		_, err = admin.ImportKeyspaceState(ctx, "a", strings.NewReader(state))
 		check(t, err)
 		_, err = admin.ImportKeyspaceState(ctx, "a", iotest.ErrReader(os.ErrClosed))
 		wantErr(t, err, flotilla.ErrKeyspaceExists)
@@ -267,6 +274,7 @@ func TestKeyspaceElsewhere(t *testing.T) {
 			_, err = h.Group(1).Propose(t.Context(), large[:1700<<10])
 			wantErr(t, err, &flotilla.Error{Code: flotilla.CodeTooLarge})
 		}
+
 		if querySummary(t, away, id) != querySummary(t, home, id) {
 			t.Error("the answers differ")
 		}
@@ -321,11 +329,13 @@ func TestDamagedMachineIsRepaired(t *testing.T) {
 		if !slices.Contains(feed.Take(), id) {
 			t.Error("the feed misses the new replica")
 		}
+
 		h.ReportDamage(id, errors.New("a bad page"))
 		s, _ := h.Replica(id)
 		if s.Err == nil {
 			t.Fatal("the replica still serves")
 		}
+
 		eventually(t, "a new replica votes", func() bool {
 			s, _ := h.Replica(id)
 			return s.Err == nil && s.Members.Index > 0 && slices.Contains(s.Voters, 3)
@@ -346,6 +356,7 @@ func TestKeyspaceDirGoesWithTheLogs(t *testing.T) {
 		if u := c.hosts[3].DiskUsage(); u.Keyspaces != 1234 {
 			t.Errorf("%+v", u)
 		}
+
 		view := c.hosts[3].View()
 		c.close(3)
 		check(t, birth.MarkSuperseded(c.dirOf(3), view))
@@ -387,6 +398,7 @@ func TestGarbageCollectedKeyspaceEndsAtALateNode(t *testing.T) {
 				check(t, err)
 			}
 		}
+
 		h := c.open(3)
 		eventually(t, "the replica has ended", func() bool {
 			_, here := h.Replica(goes)
@@ -404,7 +416,9 @@ func TestImportedKeyspaceAwaitsItsVoters(t *testing.T) {
 		c.change = func(cfg *flotilla.Config) {
 			withKeyspaces(cfg)
 			if cfg.NodeID != 1 {
-				cfg.Kinds[catalog.KeyspaceKind] = flotilla.Kind{New: func(flotilla.GroupID) flotilla.StateMachine { return nil }}
+				cfg.Kinds[catalog.KeyspaceKind] = flotilla.Kind{
+					New: func(flotilla.GroupID) flotilla.StateMachine { return nil },
+				}
 			}
 		}
 		c.openAll()
@@ -422,6 +436,7 @@ func TestImportedKeyspaceAwaitsItsVoters(t *testing.T) {
 				t.Fatalf("group %d, %v", id, err)
 			}
 		}
+
 		write := func() error {
 			_, err := c.hosts[1].Group(last).Propose(t.Context(), []byte("new"))
 			return err
@@ -455,6 +470,7 @@ func TestKeyspacesAfterARestartWithoutOneNode(t *testing.T) {
 		if got := h.EtcdAddr(3); got != "http://127.0.0.3:2379" {
 			t.Errorf("node 3 serves etcd at %q", got)
 		}
+
 		for i := range 6 {
 			began := time.Now()
 			createKeyspace(t, h, fmt.Sprint("k", i))
@@ -462,8 +478,12 @@ func TestKeyspacesAfterARestartWithoutOneNode(t *testing.T) {
 				t.Errorf("keyspace %d took %v", i, took)
 			}
 		}
+
 		c.close(1)
-		stored := fmt.Sprintf(`[{"node":3,"generation":1,"addr":"other"},{"node":3,"generation":%d,"addr":"stored"}]`, c.hosts[2].View().Topology.Nodes[2].Generation)
+		stored := fmt.Sprintf(
+			`[{"node":3,"generation":1,"addr":"other"},{"node":3,"generation":%d,"addr":"stored"}]`,
+			c.hosts[2].View().Topology.Nodes[2].Generation,
+		)
 		check(t, os.WriteFile(filepath.Join(c.dirOf(1), "etcd-peers"), []byte(stored), 0o600))
 		if got := c.open(1).EtcdAddr(3); got != "stored" {
 			t.Errorf("the stored file gives %q", got)

@@ -59,14 +59,18 @@ func testKeyspaceFileIsRebuilt(t *testing.T, c *testCluster, corrupt func([]byte
 	defer c.openWithStore(2)()
 	stop := c.openWithStore(3)
 	defer stop()
+
 	c.makeMetaLeader(1, 1, 2, 3)
 	id, err := c.hosts[1].Admin().CreateKeyspace(t.Context(), "a")
 	check(t, err)
 	check(t, c.hosts[2].Admin().SetKeyspaceQuota(t.Context(), "a", 1<<20))
 	for i := range 30 {
-		_, err := propose(c.hosts[3], id, string(etcdRequest(mvccwire.OpPut, fmt.Sprint("k", i), fmt.Sprintf("value %-500d", i))))
+		_, err := propose(c.hosts[3], id, string(etcdRequest(
+			mvccwire.OpPut, fmt.Sprint("k", i), fmt.Sprintf("value %-500d", i),
+		)))
 		check(t, err)
 	}
+
 	all := etcdRequest(mvccwire.OpRange, "k", "l")
 	want, err := c.hosts[3].Group(id).Query(t.Context(), all)
 	check(t, err)
@@ -76,6 +80,7 @@ func testKeyspaceFileIsRebuilt(t *testing.T, c *testCluster, corrupt func([]byte
 	if len(files) == 0 {
 		t.Fatal("the keyspace has no file")
 	}
+
 	for _, file := range files {
 		b, err := os.ReadFile(file)
 		check(t, err)
@@ -86,6 +91,7 @@ func testKeyspaceFileIsRebuilt(t *testing.T, c *testCluster, corrupt func([]byte
 		}
 	}
 	defer c.openWithStore(3)()
+
 	eventually(t, "node 3 votes and has every key", func() bool {
 		s, _ := c.hosts[3].Replica(id)
 		got, _ := c.hosts[3].Group(id).QueryStale(t.Context(), all)
@@ -104,9 +110,12 @@ func TestSoleFileServesWithoutSnapshots(t *testing.T) {
 		check(t, err)
 		for name, at := range map[string]int64{"header": 8, "body": 5000} {
 			for i := range 100 {
-				_, err := propose(c.hosts[1], id, string(etcdRequest(mvccwire.OpPut, fmt.Sprint(name, i), fmt.Sprintf("value %-500d", i))))
+				_, err := propose(c.hosts[1], id, string(etcdRequest(
+					mvccwire.OpPut, fmt.Sprint(name, i), fmt.Sprintf("value %-500d", i),
+				)))
 				check(t, err)
 			}
+
 			all := etcdRequest(mvccwire.OpRange, "a", "z")
 			want, err := c.hosts[1].Group(id).Query(t.Context(), all)
 			check(t, err)
@@ -117,11 +126,13 @@ func TestSoleFileServesWithoutSnapshots(t *testing.T) {
 			if len(snapshots) == 0 {
 				t.Fatal("the keyspace has no snapshot")
 			}
+
 			for _, file := range snapshots {
 				info, err := os.Stat(file)
 				check(t, err)
 				damage(t, file, min(at, info.Size()-1), 1) // an early snapshot may be short
 			}
+
 			stop = c.openWithStore(1)
 			for range 2 {
 				eventually(t, "every key is served after damage to the "+name, func() bool {

@@ -16,7 +16,10 @@ import (
 // threeCounters runs f on fake time with three nodes and one data group.
 func threeCounters(t *testing.T, f func(t *testing.T, c *clustertest.Cluster)) {
 	testenv.Bubble(t, func(t *testing.T) {
-		f(t, clustertest.Start(t, 3, flotilla.Config{Groups: 1, NewMachine: func(flotilla.GroupID) flotilla.StateMachine { return &counter{} }}))
+		f(t, clustertest.Start(t, 3, flotilla.Config{
+			Groups:     1,
+			NewMachine: func(flotilla.GroupID) flotilla.StateMachine { return &counter{} },
+		}))
 	})
 }
 
@@ -40,6 +43,7 @@ func TestOnlyTheLeaderWorks(t *testing.T) {
 				returned <- id
 			}()
 		}
+
 		wantLeaderAtWork := func(when string) {
 			t.Helper()
 			time.Sleep(30 * time.Second)
@@ -54,6 +58,7 @@ func TestOnlyTheLeaderWorks(t *testing.T) {
 		if s, _ := c.Node(1).Replica(1); !s.Asleep {
 			t.Error("the group is kept awake")
 		}
+
 		c.Partition(c.Leader(1))
 		wantLeaderAtWork("with the first leader cut off")
 		c.Heal()
@@ -77,6 +82,7 @@ func TestProposeWaitOutlastsAnElection(t *testing.T) {
 		if flotilla.CodeOf(err) != flotilla.CodeNoLeader || !errors.Is(err, context.DeadlineExceeded) {
 			t.Fatalf("without a majority: %v", err)
 		}
+
 		proposed := make(chan error)
 		go func() {
 			_, err := group.ProposeWait(t.Context(), []byte("10"))
@@ -130,6 +136,7 @@ func TestWaitsEndWithTheNode(t *testing.T) {
 		if err := node.WaitReady(soon); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("a node that is cut off: %v", err)
 		}
+
 		ended := make(chan error)
 		go func() { ended <- node.WaitReady(t.Context()) }()
 		go func() {
@@ -150,7 +157,8 @@ func TestWaitReadyReturnsTheFailure(t *testing.T) {
 	threeCounters(t, func(t *testing.T, c *clustertest.Cluster) {
 		joined := c.Node(c.Join())
 		check(t, c.Node(c.Leader(0)).Admin().RemoveNode(t.Context(), joined.NodeID(), flotilla.Gently))
-		joined.Group(1).WhileLeader(t.Context(), func(ctx context.Context) { <-ctx.Done() }) // returns when the node fails
+		// returns when the node fails
+		joined.Group(1).WhileLeader(t.Context(), func(ctx context.Context) { <-ctx.Done() })
 		if err := joined.WaitReady(t.Context()); !errors.Is(err, flotilla.ErrRemoved) {
 			t.Errorf("a node that was removed: %v", err)
 		}

@@ -43,6 +43,7 @@ func TestBusyGroupsSpreadOut(t *testing.T) {
 		var readers sync.WaitGroup
 		defer readers.Wait()
 		defer stop()
+
 		for id, leader := range first {
 			readers.Go(func() {
 				for ; reading.Err() == nil; sleepFor(t, time.Second) {
@@ -50,7 +51,8 @@ func TestBusyGroupsSpreadOut(t *testing.T) {
 					if leader == 1 { // its size makes this command count as 21
 						_, err = h.Group(id).ProposeWait(t.Context(), bytes.Repeat([]byte("0"), 160<<10))
 					}
-					for i := 0; leader == 2 && i < 30; i++ { // these wake no group, and so must move none
+					// these wake no group, and so must move none
+					for i := 0; leader == 2 && i < 30; i++ {
 						_, failed := c.hosts[3].Group(id).QueryStale(t.Context(), nil)
 						err = errors.Join(err, failed)
 					}
@@ -58,6 +60,7 @@ func TestBusyGroupsSpreadOut(t *testing.T) {
 				}
 			})
 		}
+
 		sleepFor(t, 5*steward.WeighEvery)
 		even, busy := preferred(h), []flotilla.NodeID{}
 		for id, leader := range even {
@@ -65,9 +68,11 @@ func TestBusyGroupsSpreadOut(t *testing.T) {
 			if first[id] == 1 {
 				busy = append(busy, r.Leader)
 			} else if leader != first[id] || !r.Asleep {
-				t.Errorf("group %d has no load; it is led by node %d, not %d, and sleeps: %v", id, leader, first[id], r.Asleep)
+				t.Errorf("group %d has no load; it is led by node %d, not %d, and sleeps: %v",
+					id, leader, first[id], r.Asleep)
 			}
 		}
+
 		slices.Sort(busy)
 		if !slices.Equal(busy, []flotilla.NodeID{1, 2, 3}) {
 			t.Errorf("the busy groups are led by %v", busy)

@@ -90,7 +90,9 @@ func TestProgramWithoutAMachineKeepsTheData(t *testing.T) {
 			c.closeAll()
 			c.change = func(cfg *flotilla.Config) {
 				cfg.Kinds = map[string]flotilla.Kind{name: k}
-				cfg.OpenKind = func(kind string, _ flotilla.GroupID) (machine, error) { return nil, errors.New("no " + kind) }
+				cfg.OpenKind = func(kind string, _ flotilla.GroupID) (machine, error) {
+					return nil, errors.New("no " + kind)
+				}
 			}
 			c.openAll()
 			return c.hosts[1]
@@ -104,6 +106,7 @@ func TestProgramWithoutAMachineKeepsTheData(t *testing.T) {
 		if at, err := h.Group(id).Snapshot(t.Context()); err != nil || at < result.Index {
 			t.Fatalf("snapshot at %d after a write at %d: %v", at, result.Index, err)
 		}
+
 		wantOut := func(h *flotilla.Host, reason string) {
 			_, err := h.Group(id).Query(t.Context(), nil)
 			if flotilla.CodeOf(err) != flotilla.CodeQuarantined || !strings.Contains(err.Error(), reason) {
@@ -145,18 +148,21 @@ func TestNewGroupFromEveryNode(t *testing.T) {
 				t.Errorf("node %d: %v", n, err)
 			}
 		}
+
 		for _, n := range []flotilla.NodeID{3, 2, 1} {
 			g := c.hosts[n].Group(id)
 			leader, err := g.WaitLeader(ctx)
 			if err != nil || leader != 1 && leader != 2 {
 				t.Fatalf("node %d: leader %d, %v", n, leader, err)
 			}
+
 			var proposals []*flotilla.Proposal
 			var buffer []byte
 			for i := range 20 {
 				buffer = fmt.Append(buffer[:0], i+1)
 				proposals = append(proposals, g.ProposeAsync(ctx, buffer))
 			}
+
 			var last []byte
 			for _, p := range proposals {
 				<-p.Done()
@@ -168,6 +174,7 @@ func TestNewGroupFromEveryNode(t *testing.T) {
 				last = r.Value
 			}
 		}
+
 		if got := sum(t, c.hosts[3], id); got != 3*210 {
 			t.Errorf("the sum is %d", got)
 		}
@@ -234,12 +241,14 @@ func TestDurableResumesAtItsAppliedIndex(t *testing.T) {
 		if got := add(t, c.hosts[1], 1, 2); got != 7 {
 			t.Fatalf("the sum is %d", got)
 		}
+
 		c.close(1)
 		c.open(1)
 		c.awaitReady(1)
 		if got := add(t, c.hosts[1], 1, 10); got != 17 {
 			t.Errorf("after a restart the sum is %d, want 17: something was applied twice or not at all", got)
 		}
+
 		c.close(1)
 		machines[1] = &early
 		c.open(1)
@@ -247,6 +256,7 @@ func TestDurableResumesAtItsAppliedIndex(t *testing.T) {
 		if got := add(t, c.hosts[1], 1, 100); got != 117 {
 			t.Errorf("after a crash that took the end the sum is %d, want 117", got)
 		}
+
 		_, err := c.probes[1].MakeSnapshot(t.Context(), 1)
 		check(t, err)
 		want := uint64(117)
@@ -256,6 +266,7 @@ func TestDurableResumesAtItsAppliedIndex(t *testing.T) {
 				t.Fatalf("the sum is %d, want %d", got, want)
 			}
 		}
+
 		c.close(1)
 		machines[1] = &persistentCounter{}
 		c.open(1)
@@ -264,7 +275,8 @@ func TestDurableResumesAtItsAppliedIndex(t *testing.T) {
 			t.Errorf("after the rebuild the machine's sum is %d, want %d", got, want+1)
 		}
 		if machines[1].restored != 1 || early.restored != 0 {
-			t.Errorf("restored %d times, and %d times one that only lacked the end", machines[1].restored, early.restored)
+			t.Errorf("restored %d times, and %d times one that only lacked the end",
+				machines[1].restored, early.restored)
 		}
 	})
 }
@@ -297,8 +309,10 @@ func TestCorrectedMachineRecovers(t *testing.T) {
 		c.openAll()
 		add(t, c.hosts[1], 1, 5)
 		if r, err := propose(c.hosts[1], 1, "nonsense"); flotilla.CodeOf(err) != flotilla.CodeUnknownOutcome {
-			t.Fatalf("nonsense in the log: %+v, %v; want an unknown outcome, as it may yet be applied by a corrected machine", r, err)
+			t.Fatalf("nonsense in the log: %+v, %v; want an unknown outcome, as it may yet be applied by a corrected machine",
+				r, err)
 		}
+
 		c.awaitQuarantine(1)
 		c.restart(func(*flotilla.Config) {})
 		c.awaitQuarantine(1)
@@ -309,6 +323,7 @@ func TestCorrectedMachineRecovers(t *testing.T) {
 		if got := add(t, c.hosts[2], 1, 2); got != 7 {
 			t.Errorf("after the correction the sum is %d, want 7", got)
 		}
+
 		r, err := propose(c.hosts[1], 1, "more nonsense")
 		if err != nil || len(r.Value) == len(binary.BigEndian.AppendUint64(nil, 0)) {
 			t.Errorf("nonsense: %q, %v; want its refusal as the result", r.Value, err)

@@ -22,6 +22,7 @@ func TestTwoDamagedReplicasAreBothKept(t *testing.T) {
 		for _, id := range []flotilla.NodeID{1, 2} {
 			c.hosts[id].ReportDamage(1, errors.New("a bad read"))
 		}
+
 		var lost []flotilla.NodeID
 		eventually(t, "one report is accepted", func() bool {
 			g, _ := c.hosts[3].View().FindGroup(1)
@@ -66,6 +67,7 @@ func TestSupersededDiskIsReplacedOnce(t *testing.T) {
 				if !marks {
 					check(t, os.MkdirAll(filepath.Join(c.dirOf(3), "superseded", "in the way"), 0o700))
 				}
+
 				old := registered()
 				c.hosts[3].ReportDamage(0, errors.New("a bad read"))
 				eventually(t, "the disk is given up", func() bool { return registered() != old })

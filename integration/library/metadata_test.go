@@ -25,6 +25,7 @@ func TestMetadataRestoredFromASnapshot(t *testing.T) {
 		if s, err := c.probes[1].MakeSnapshot(t.Context(), 0); err != nil || s.Index < h.View().Applied {
 			t.Fatalf("snapshot of group 0 at %d, applied %d: %v", s.Index, h.View().Applied, err)
 		}
+
 		c.close(2) // nothing is applied any more
 		notified := make(chan flotilla.Epoch, 100)
 		go func() {
@@ -42,6 +43,7 @@ func TestMetadataRestoredFromASnapshot(t *testing.T) {
 		if h.Epoch() != next.Epoch || h.View().Applied != before.Applied+100 {
 			t.Errorf("epoch %d, applied %d", h.Epoch(), h.View().Applied)
 		}
+
 		select {
 		case e := <-notified:
 			if e != next.Epoch {
@@ -50,15 +52,18 @@ func TestMetadataRestoredFromASnapshot(t *testing.T) {
 		case <-time.After(time.Second):
 			t.Error("nothing was reported")
 		}
+
 		err := c.restoreMetadata(1, before.Applied+101, &before)
 		if !errors.Is(err, catalog.ErrOlder) || h.Epoch() != next.Epoch {
 			t.Errorf("an older state: %v, epoch %d", err, h.Epoch())
 		}
+
 		select {
 		case <-h.Failed():
 			t.Fatal(h.Err())
 		default:
 		}
+
 		next.Topology.Version++
 		next.Topology.Nodes = slices.Clone(next.Topology.Nodes)
 		next.Topology.Nodes[0].State = catalog.NodeRemoved
@@ -70,6 +75,7 @@ func TestMetadataRestoredFromASnapshot(t *testing.T) {
 		if !errors.Is(h.Err(), flotilla.ErrRemoved) {
 			t.Errorf("a node that finds itself removed: %v", h.Err())
 		}
+
 		c.close(1)
 		stored, err := catalog.Inspect(c.dir+"/node-1/catalog.db", time.Second)
 		check(t, err)
@@ -96,9 +102,12 @@ func TestCatalogWithoutSpace(t *testing.T) {
 		c.makeMetaLeader(1, 2)
 		sleepFor(t, 5*time.Second)
 		if now := node.Epoch(); now != before || node.Err() != nil || node.Stats().Engine.Quarantined != 0 {
-			t.Errorf("without space: epoch %d, then %d; %v; %d groups quarantined", before, now, node.Err(), node.Stats().Engine.Quarantined)
+			t.Errorf("without space: epoch %d, then %d; %v; %d groups quarantined",
+				before, now, node.Err(), node.Stats().Engine.Quarantined)
 		}
-		add(t, node, 1, 5) // data groups have their own terms and go on; what is forwarded to others waits
+
+		// data groups have their own terms and go on; what is forwarded to others waits
+		add(t, node, 1, 5)
 		full.Store(false)
 		eventually(t, "the node has the epoch of the others", func() bool {
 			return node.Epoch() == c.hosts[1].Epoch() && node.Epoch() >= before+2
@@ -140,7 +149,9 @@ func TestNodeFailsWithItsCatalog(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.openAll()
 		check(t, os.Truncate(filepath.Join(c.dirOf(3), "catalog.db"), int64(2*os.Getpagesize())))
-		eventually(t, "node 4 is announced", func() bool { return c.hosts[1].Admin().AddNode(t.Context(), 4, "127.0.0.1:9") == nil })
+		eventually(t, "node 4 is announced", func() bool {
+			return c.hosts[1].Admin().AddNode(t.Context(), 4, "127.0.0.1:9") == nil
+		})
 		eventually(t, "node 3 has failed", func() bool { return errors.Is(c.hosts[3].Err(), catalog.ErrFenced) })
 	})
 }

@@ -30,10 +30,14 @@ func TestMonotonicHandleNeverGoesBack(t *testing.T) {
 		ctx, placed := t.Context(), c.hosts[1].View().Groups[1]
 		leader, err := c.hosts[1].Group(1).WaitLeader(ctx)
 		check(t, err)
-		followers := slices.DeleteFunc(slices.Clone(placed.Voters), func(id flotilla.NodeID) bool { return id == leader })
-		if first, _ := c.hosts[1].Group(0).WaitLeader(ctx); first == followers[0] { // a transfer needs the leader of group 0
+		followers := slices.DeleteFunc(slices.Clone(placed.Voters), func(id flotilla.NodeID) bool {
+			return id == leader
+		})
+		// a transfer needs the leader of group 0
+		if first, _ := c.hosts[1].Group(0).WaitLeader(ctx); first == followers[0] {
 			slices.Reverse(followers)
 		}
+
 		lagging, away := followers[0], 1+2+3+4-leader-followers[0]-followers[1]
 		add(t, c.hosts[leader], 1, 1)
 		sleepFor(t, time.Second)
@@ -61,13 +65,15 @@ func TestMonotonicHandleNeverGoesBack(t *testing.T) {
 		if got != 4 || informed.Term() != c.hosts[followers[1]].Group(1).Term() {
 			t.Fatalf("the node without a replica reads %d, %v in term %d", got, err, informed.Term())
 		}
+
 		c.close(leader)
 		c.close(followers[1])
 		if got, err := serializableSum(ctx, informed); err == nil {
 			t.Errorf("the handle has seen 4, and now reads %d", got)
 		}
 		if got, err := serializableSum(ctx, fresh); got != 3 || fresh.Term() == 0 || fresh.Term() >= informed.Term() {
-			t.Errorf("a new handle reads %d, %v in term %d; want 3 in a term below %d", got, err, fresh.Term(), informed.Term())
+			t.Errorf("a new handle reads %d, %v in term %d; want 3 in a term below %d",
+				got, err, fresh.Term(), informed.Term())
 		}
 	})
 }

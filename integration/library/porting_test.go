@@ -54,7 +54,9 @@ func errorLog(t *testing.T) (*slog.Logger, func() string) {
 func wantFault(t *testing.T, h *flotilla.Host, group flotilla.GroupID, want error) {
 	t.Helper()
 	time.Sleep(5 * time.Second) // a repair would have erased the state by then
-	if !slices.ContainsFunc(h.Replicas(), func(s flotilla.GroupStatus) bool { return s.ID == group && errors.Is(s.Err, want) }) {
+	if !slices.ContainsFunc(h.Replicas(), func(s flotilla.GroupStatus) bool {
+		return s.ID == group && errors.Is(s.Err, want)
+	}) {
 		t.Fatalf("group %d is not out of service because %v: %+v", group, want, h.Replicas())
 	}
 }
@@ -70,6 +72,7 @@ func TestForeignStateIsNeverErased(t *testing.T) {
 					t.Fatalf("a founder with state at index %d: %v", index, err)
 				}
 			}
+
 			c.change = withMachine(0, 0, nil)
 			c.openAll()
 
@@ -144,6 +147,7 @@ func TestMachineOutlivesTheDataDirectory(t *testing.T) {
 				case "impossible to copy":
 					c.change = withMachine(3, 1, unfreezableCounter{own})
 				}
+
 				time.Sleep(2 * time.Second)
 				wantFailure(t, c.open(3), flotilla.ErrSuperseded)
 				c.close(3)
@@ -156,6 +160,7 @@ func TestMachineOutlivesTheDataDirectory(t *testing.T) {
 					}
 					return
 				}
+
 				c.awaitReady(3)
 				sum(t, c.hosts[3], 1)
 				c.close(3)
@@ -183,10 +188,12 @@ func TestRestartRewritesNoMachineRecord(t *testing.T) {
 		if len(files) != 3 {
 			t.Fatalf("want two records and one copy: %v", files)
 		}
+
 		old := time.Unix(1e6, 0)
 		for _, path := range files {
 			check(t, os.Chtimes(path, old, old))
 		}
+
 		c.open(1)
 		for _, path := range files {
 			if info, err := os.Stat(path); err != nil || !info.ModTime().Equal(old) {
@@ -320,11 +327,16 @@ func TestGroupIsFoundedOnce(t *testing.T) {
 		c.change = withLineLog
 		c.openAll()
 		ctx := testenv.Context(t, time.Minute)
-		for _, bad := range []func(io.Writer) error{existingState("half", io.EOF), existingState("poison", nil), func(io.Writer) error { panic("bug") }} {
+		for _, bad := range []func(io.Writer) error{
+			existingState("half", io.EOF),
+			existingState("poison", nil),
+			func(io.Writer) error { panic("bug") },
+		} {
 			if id, err := c.hosts[1].Admin().FoundGroup(ctx, "notes", bad); id != 0 || err == nil {
 				t.Fatalf("a bad state makes group %d, %v", id, err)
 			}
 		}
+
 		time.Sleep(time.Second)
 		var ids [3]flotilla.GroupID
 		var errs [3]error
@@ -332,11 +344,13 @@ func TestGroupIsFoundedOnce(t *testing.T) {
 		for i, write := range []func(io.Writer) error{nil, existingState("old", nil), existingState("old", nil)} {
 			calls.Go(func() { ids[i], errs[i] = c.hosts[flotilla.NodeID(i+1)].Admin().FoundGroup(ctx, "notes", write) })
 		}
+
 		calls.Wait()
 		check(t, errors.Join(errs[:]...))
 		for _, id := range ids {
 			wantOnlyLines(t, c, id)
 		}
+
 		checkImported(t, c, ids[0], "old")
 		id, err := c.hosts[2].Admin().FoundGroup(ctx, "notes", existingState("", io.EOF))
 		if id != ids[0] || err != nil {

@@ -75,7 +75,10 @@ func TestRevertedDirectory(t *testing.T) {
 		part    string
 		restart bool
 	}{
-		"from an earlier start": {"", true}, "from the same start": {"", false}, "the log alone": {"log", false}, "the catalog alone": {"catalog.db", true},
+		"from an earlier start": {"", true},
+		"from the same start":   {"", false},
+		"the log alone":         {"log", false},
+		"the catalog alone":     {"catalog.db", true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withSmallLogs(t, func(t *testing.T, c *testCluster) {
@@ -86,6 +89,7 @@ func TestRevertedDirectory(t *testing.T) {
 				} else {
 					add(t, c.hosts[1], 2, 1)
 				}
+
 				time.Sleep(3 * time.Second)
 				c.close(2)
 				time.Sleep(3 * time.Second)
@@ -100,7 +104,8 @@ func TestRevertedDirectory(t *testing.T) {
 				c.open(1)
 				wantFailure(t, c.hosts[3], flotilla.ErrSuperseded)
 				c.close(3)
-				c.change = func(cfg *flotilla.Config) { *cfg = withoutFlags(*cfg) } // a restart names neither node nor cluster
+				// a restart names neither node nor cluster
+				c.change = func(cfg *flotilla.Config) { *cfg = withoutFlags(*cfg) }
 				c.open(3)
 				c.awaitReady(3)
 				if got := sum(t, c.hosts[3], 1); got != want {
@@ -128,6 +133,7 @@ func TestCloneStaysOut(t *testing.T) {
 			wantFailure(t, clone, flotilla.ErrReverted)
 			c.close(4)
 		}
+
 		delete(c.addrs, 4)
 		c.open(3)
 		c.awaitReady(3)
@@ -172,16 +178,19 @@ func TestDivergedReplicaIsRebuilt(t *testing.T) {
 		for _, id := range []flotilla.NodeID{1, 3} {
 			check(t, c.hosts[id].Kill())
 		}
+
 		c.restoreImage(3, image, "")
 		for id := range c.addrs {
 			check(t, os.Remove(filepath.Join(c.dirOf(id), starts.FileName)))
 		}
+
 		c.open(2)
 		c.open(3)
 		var want uint64
 		for range 5 {
 			want = add(t, c.hosts[2], 1, 1)
 		}
+
 		c.open(1)
 		eventually(t, "node 1 takes its replica out of service", func() bool {
 			g, _ := c.replica(1, 1)
@@ -276,6 +285,7 @@ func TestImageFromBeforeARejoin(t *testing.T) {
 		if health := h.Health(); health.Disk != nil || health.Alive != nil {
 			t.Fatalf("one peer of two was believed: %+v", health)
 		}
+
 		c.open(2)
 		wantFailure(t, h, flotilla.ErrSuperseded)
 		c.close(3)
@@ -343,6 +353,7 @@ func TestOneLiarStopsNobody(t *testing.T) {
 			case <-time.After(time.Second):
 			}
 		}
+
 		check(t, liar.Close())
 		check(t, conn.Close())
 		if got := add(t, c.hosts[1], 1, 1); got != 6 {

@@ -66,7 +66,9 @@ func (c *testCluster) wantOutForGood(text string, ids ...flotilla.NodeID) {
 			c.hosts[id] = h
 		}
 		for _, err := range []error{failure, refusal} {
-			if !errors.Is(err, flotilla.ErrRemoved) || !strings.Contains(err.Error(), text) || !strings.Contains(err.Error(), "offline save") {
+			if !errors.Is(err, flotilla.ErrRemoved) ||
+				!strings.Contains(err.Error(), text) ||
+				!strings.Contains(err.Error(), "offline save") {
 				c.t.Errorf("node %d: %v, want ErrRemoved with %q and advice", id, err, text)
 			}
 		}
@@ -94,6 +96,7 @@ func TestNodesThatWereShutOutAcknowledgeNothing(t *testing.T) {
 				if tc.unreachable != 0 {
 					c.sim.Cut(c.addrs[1], c.addrs[tc.unreachable])
 				}
+
 				time.AfterFunc(50*time.Millisecond, func() {
 					c.sim.Heal()
 					if tc.unreachable != 0 {
@@ -204,6 +207,7 @@ func TestAskingDelaysAStartOnlyForASilentPeer(t *testing.T) {
 				own = g.ID
 			}
 		}
+
 		restart := func() time.Duration {
 			c.close(3)
 			began := time.Now()
@@ -218,6 +222,7 @@ func TestAskingDelaysAStartOnlyForASilentPeer(t *testing.T) {
 		if took := restart(); took > heartbeat {
 			t.Errorf("the first write took %v although all peers answer", took)
 		}
+
 		c.kill(1)
 		if took := restart(); took < timeout || took > timeout+heartbeat {
 			t.Errorf("the first write took %v beside a dead peer, want an election timeout", took)

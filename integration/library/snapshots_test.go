@@ -81,6 +81,7 @@ func TestTransfersAreShown(t *testing.T) {
 		for range 500 {
 			add(t, c.hosts[1], 1, 1)
 		}
+
 		eventually(t, "snapshots are made", func() bool {
 			return c.hosts[1].Stats().Engine.SnapshotsMade > 0 && c.hosts[2].Stats().Engine.SnapshotsMade > 0
 		})
@@ -101,17 +102,23 @@ func TestTransfersAreShown(t *testing.T) {
 				}
 			})
 		}
+
 		in := awaitTransfer(t, receiver)
 		sender := c.hosts[in.Peer]
 		out := awaitTransfer(t, sender)
-		if in.Direction != courier.In || in.Group != 1 || in.Done >= in.Total || in.Total != 8+1<<20 || time.Since(in.Since) > time.Minute {
+		if in.Direction != courier.In || in.Group != 1 || in.Done >= in.Total || in.Total != 8+1<<20 ||
+			time.Since(in.Since) > time.Minute {
 			t.Errorf("the receiver shows %+v", in)
 		}
-		if out.Direction != courier.Out || out.Group != 1 || out.Peer != 3 || out.Index != in.Index || out.Total != in.Total {
+		if out.Direction != courier.Out || out.Group != 1 || out.Peer != 3 || out.Index != in.Index ||
+			out.Total != in.Total {
 			t.Errorf("the sender shows %+v, the receiver %+v", out, in)
 		}
+
 		eventually(t, "node 3 has it", func() bool { return receiver.Stats().Engine.SnapshotsInstalled > 0 })
-		eventually(t, "both are done", func() bool { return len(receiver.Status().Transfers)+len(sender.Status().Transfers) == 0 })
+		eventually(t, "both are done", func() bool {
+			return len(receiver.Status().Transfers)+len(sender.Status().Transfers) == 0
+		})
 		synctest.Wait()
 		cancel()
 		listeners.Wait()
@@ -125,8 +132,12 @@ func TestTransfersAreShown(t *testing.T) {
 			if diff != "" {
 				t.Errorf("node %d reports (-want +got):\n%s", id, diff)
 			}
+
 			line := fmt.Sprintf(`group=1 peer=%d direction=%s index=%d bytes_before=0 bytes_`, peer, d, in.Index)
-			for _, line := range []string{`level=INFO msg="snapshots: transfer started" ` + line + "total=", `level=INFO msg="snapshots: transfer ended" ` + line + "done="} {
+			for _, line := range []string{
+				`level=INFO msg="snapshots: transfer started" ` + line + "total=",
+				`level=INFO msg="snapshots: transfer ended" ` + line + "done=",
+			} {
 				if n := logs[id].count(line); n != 1 {
 					t.Errorf("node %d logs %s %d times", id, line, n)
 				}
@@ -160,10 +171,12 @@ func TestGroup0CatchesUpBySnapshot(t *testing.T) {
 			check(t, admin.AddNode(t.Context(), 100+n, host+":7000"))
 			check(t, admin.MoveNode(t.Context(), 100+n, host+":8000"))
 		}
+
 		c.makeMetaLeader(2, 1, 2) // the epoch rises
 		if made := c.hosts[2].Stats().Engine.SnapshotsMade; made == 0 {
 			t.Fatal("no snapshot was made: this test would show nothing")
 		}
+
 		h := c.open(3)
 		select {
 		case <-h.Ready():
@@ -172,14 +185,19 @@ func TestGroup0CatchesUpBySnapshot(t *testing.T) {
 		case <-time.After(time.Minute):
 			t.Fatalf("node 3 is not ready: %+v", h.Status().Groups[0])
 		}
-		eventually(t, "node 3 holds the same state", func() bool { return h.View().Digest() == c.hosts[2].View().Digest() })
+
+		eventually(t, "node 3 holds the same state", func() bool {
+			return h.View().Digest() == c.hosts[2].View().Digest()
+		})
 		if h.Epoch() != c.hosts[2].Epoch() || h.Administrable() != nil {
 			t.Errorf("epoch %d, the others' is %d: %v", h.Epoch(), c.hosts[2].Epoch(), h.Administrable())
 		}
+
 		installed := h.Stats().Engine.SnapshotsInstalled
 		if installed == 0 {
 			t.Error("it came by the log: this test shows nothing")
 		}
+
 		c.close(3)
 		again := c.open(3)
 		c.awaitReady(3)
@@ -218,6 +236,7 @@ func TestOlderSnapshotFile(t *testing.T) {
 				for _, name := range newer {
 					check(t, os.RemoveAll(name))
 				}
+
 				if renamed {
 					path = newer[len(newer)-1]
 				}
@@ -283,6 +302,7 @@ func testGroupExport(t *testing.T, c *testCluster) {
 		for id := range c.hosts {
 			want = add(t, c.hosts[id], 1, 1)
 		}
+
 		busy.Go(func() { add(t, c.hosts[1], 1, 0) })
 		var out bytes.Buffer
 		h, refused := exportAnywhere(t, c, 1, &out)
@@ -299,10 +319,12 @@ func testGroupExport(t *testing.T, c *testCluster) {
 			t.Fatalf("%d nodes of 3 refused", refused)
 		}
 	}
+
 	var out bytes.Buffer
 	if h, _ := exportAnywhere(t, c, 0, &out); h.Group != 0 || out.Len() == 0 {
 		t.Fatalf("group 0: %+v", h)
 	}
+
 	add(t, c.hosts[1], 2, 1)
 	for id := range c.hosts {
 		_, err := c.hosts[id].Group(2).Export(t.Context(), io.Discard)
@@ -313,7 +335,12 @@ func testGroupExport(t *testing.T, c *testCluster) {
 }
 
 // exportAnywhere has the node that leads export a group, and counts those that refused and named it.
-func exportAnywhere(t *testing.T, c *testCluster, g flotilla.GroupID, w *bytes.Buffer) (h snapshotstream.Header, refused int) {
+func exportAnywhere(
+	t *testing.T,
+	c *testCluster,
+	g flotilla.GroupID,
+	w *bytes.Buffer,
+) (h snapshotstream.Header, refused int) {
 	t.Helper()
 	for deadline := time.Now().Add(20 * time.Second); time.Now().Before(deadline); {
 		refused = 0

@@ -42,7 +42,10 @@ func wantSplitBrain(t *testing.T, err error) {
 }
 
 func TestSecondBootstrap(t *testing.T) {
-	for name, advertise := range map[string]string{"it never serves": "", "nor under another cluster id": "127.0.10.9:7400"} {
+	for name, advertise := range map[string]string{
+		"it never serves":              "",
+		"nor under another cluster id": "127.0.10.9:7400",
+	} {
 		withLostBootstrapNode(t, name, 2*time.Second, func(t *testing.T, c *testCluster) {
 			change := c.change
 			c.change = func(cfg *flotilla.Config) {
@@ -61,6 +64,7 @@ func TestSecondBootstrap(t *testing.T) {
 			}
 		})
 	}
+
 	withLostBootstrapNode(t, "a late peer stops it and its writes stay", 0, func(t *testing.T, c *testCluster) {
 		c.close(2)
 		c.close(3)

@@ -87,7 +87,9 @@ func (k *largeKeyspace) restartWithoutFile(ids ...flotilla.NodeID) {
 // slowDownTransfers adds 8 MiB to the state, and gives the nodes that start from now on the lowest SnapshotRate.
 func (k *largeKeyspace) slowDownTransfers() {
 	for i := range 8 {
-		_, err := propose(k.hosts[2], k.id, string(etcdRequest(mvccwire.OpPut, fmt.Sprint("padding", i), strings.Repeat("b", 1<<20))))
+		_, err := propose(k.hosts[2], k.id, string(etcdRequest(
+			mvccwire.OpPut, fmt.Sprint("padding", i), strings.Repeat("b", 1<<20),
+		)))
 		check(k.t, err)
 	}
 	k.awaitAllKeys(1, 2, 3)
@@ -128,6 +130,7 @@ func TestLargeKeyspaceIsNotCopied(t *testing.T) {
 		if k.hosts[3].Stats().Engine.SnapshotsInstalled == 0 {
 			t.Error("node 3 was far behind, but has caught up without a snapshot")
 		}
+
 		leader, _ := k.hosts[1].Replica(k.id)
 		var file bytes.Buffer
 		_, err := k.hosts[leader.Leader].Group(k.id).Export(t.Context(), &file)
@@ -135,6 +138,7 @@ func TestLargeKeyspaceIsNotCopied(t *testing.T) {
 		if n := bytes.Count(file.Bytes(), []byte("value ")); n != k.keys {
 			t.Errorf("the export has %d of %d keys", n, k.keys)
 		}
+
 		_, err = snapshotstream.Verify(&file)
 		check(t, err)
 		k.writeManyKeys()
@@ -175,10 +179,12 @@ func TestStateIsFetchedFromAReplicaThatHasEnough(t *testing.T) {
 		k.stops[3]()
 		k.restartWithoutFile(2)
 		k.start(1)
-		time.Sleep(time.Minute) // of fake time: far more attempts than a replica with an intact majority gets
+		// of fake time: far more attempts than a replica with an intact majority gets
+		time.Sleep(time.Minute)
 		if s, _ := k.hosts[2].Replica(k.id); !errors.Is(s.Err, multiraft.ErrNoState) {
 			t.Errorf("without a peer that has enough, the replica says: %v", s.Err)
 		}
+
 		stateless := func(node flotilla.NodeID) bool {
 			r, _ := k.probes[node].Steward.Replica(k.id)
 			return r.Stateless
@@ -235,15 +241,20 @@ func TestFewerVotersLoseNoKeyToOneCorruptFile(t *testing.T) {
 				k.stops[corrupted]()
 				corruptValue(t, filepath.Join(k.dirOf(corrupted), flotilla.KeyspaceDir, k.id.String()+".tree"))
 				k.start(corrupted)
-				time.Sleep(10 * time.Second) // of fake time, until the restarted node is back in its groups
+				// of fake time, until the restarted node is back in its groups
+				time.Sleep(10 * time.Second)
 				check(t, k.hosts[1].Admin().TransferLeader(t.Context(), k.id, stays))
 				check(t, k.hosts[1].Admin().SetKeyspace(t.Context(), "a", "replication", "1"))
-				time.Sleep(5 * time.Minute) // until the other replicas are gone, so that none can repair the last one
+				// until the other replicas are gone, so that none can repair the last one
+				time.Sleep(5 * time.Minute)
 				g, _ := k.hosts[1].View().FindGroup(k.id)
-				got, err := k.hosts[g.Members.Voters[0]].Group(k.id).QueryStale(t.Context(), etcdRequest(mvccwire.OpRange, "k", "l"))
+				got, err := k.hosts[g.Members.Voters[0]].Group(k.id).QueryStale(
+					t.Context(), etcdRequest(mvccwire.OpRange, "k", "l"),
+				)
 				if n := bytes.Count(got, []byte("value ")); n != k.keys {
 					left, _ := filepath.Glob(filepath.Join(filepath.Dir(k.dirOf(1)), "*", flotilla.KeyspaceDir, "*"))
-					t.Errorf("voters %v have %d of %d keys: %v; the files that are left: %v", g.Members.Voters, n, k.keys, err, left)
+					t.Errorf("voters %v have %d of %d keys: %v; the files that are left: %v",
+						g.Members.Voters, n, k.keys, err, left)
 				}
 			})
 		})
@@ -295,7 +306,8 @@ func TestKeyspaceThatIsLostEverywhereBlocksNothing(t *testing.T) {
 	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
 		k.awaitAllKeys(1, 2, 3)
 		k.restartWithoutFile(1, 2, 3)
-		time.Sleep(time.Minute) // of fake time, until every node has failed to get the state from its peers
+		// of fake time, until every node has failed to get the state from its peers
+		time.Sleep(time.Minute)
 		for id, h := range k.hosts {
 			if s, _ := h.Replica(k.id); !errors.Is(s.Err, multiraft.ErrNoState) {
 				t.Fatalf("the replica of node %d says: %v", id, s.Err)
@@ -305,7 +317,9 @@ func TestKeyspaceThatIsLostEverywhereBlocksNothing(t *testing.T) {
 			}
 		}
 		check(t, k.hosts[1].Admin().DeleteKeyspace(t.Context(), "a"))
-		eventually(t, "the node forgets that its fetch has failed", func() bool { return !k.probes[1].FetchFailed(k.id) })
+		eventually(t, "the node forgets that its fetch has failed", func() bool {
+			return !k.probes[1].FetchFailed(k.id)
+		})
 	})
 }
 
@@ -333,7 +347,8 @@ func TestRefusedDeletionSaysThatAStateIsLost(t *testing.T) {
 		k.start(1)
 		time.Sleep(time.Minute) // of fake time, until both have found that node 1 lacks too much
 		err := k.hosts[1].Admin().DeleteKeyspace(t.Context(), "a")
-		if flotilla.CodeOf(err) != flotilla.CodeUnsafe || !strings.Contains(err.Error(), "a replica has lost its state") {
+		if flotilla.CodeOf(err) != flotilla.CodeUnsafe ||
+			!strings.Contains(err.Error(), "a replica has lost its state") {
 			t.Errorf("the deletion ends with: %v", err)
 		}
 	})
@@ -343,7 +358,8 @@ func TestRefusedDeletionSaysThatAStateIsLost(t *testing.T) {
 func TestNodeIsUnreadyWhileItFetchesAState(t *testing.T) {
 	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
 		k.fetchSlowly()
-		time.Sleep(20 * time.Second) // of fake time: the keyspace has long had no leader, and the transfer goes on
+		// of fake time: the keyspace has long had no leader, and the transfer goes on
+		time.Sleep(20 * time.Second)
 		if s, _ := k.hosts[1].Replica(k.id); !errors.Is(s.Err, multiraft.ErrNoState) {
 			t.Fatalf("the transfer is over too soon: %v", s.Err)
 		}
@@ -386,7 +402,8 @@ func TestNodeStaysUnreadyIfTheDonorRestartsWhileItReads(t *testing.T) {
 		time.Sleep(4 * time.Second) // of fake time, half of what node 3 needs to read its state
 		k.stops[3]()
 		k.start(3)
-		for began := time.Now(); len(k.hosts[1].Transfers()) == 0; time.Sleep(50 * time.Millisecond) { // of fake time
+		// of fake time
+		for began := time.Now(); len(k.hosts[1].Transfers()) == 0; time.Sleep(50 * time.Millisecond) {
 			health := k.hosts[1].Health()
 			if !slices.Contains(health.Rebuilding, k.id) || time.Since(began) > time.Minute {
 				t.Fatalf("node 1 is ready or gets nothing, %v after the restart: %+v", time.Since(began), health)
@@ -401,7 +418,8 @@ func TestRefusedTransfersKeepNoNodeUnreadyAndCostNoAttempts(t *testing.T) {
 		k.slowDownTransfers()
 		k.hosts[3].Handle("flotilla.lend", refuseToServe)
 		k.restartWithoutFile(1, 2)
-		for began := time.Now(); time.Since(began) < 30*time.Second; time.Sleep(50 * time.Millisecond) { // of fake time
+		// of fake time
+		for began := time.Now(); time.Since(began) < 30*time.Second; time.Sleep(50 * time.Millisecond) {
 			if len(k.hosts[1].Health().Borrowing) > 0 {
 				t.Fatalf("node 1 expects a state after %v", time.Since(began))
 			}
@@ -422,15 +440,19 @@ func TestSlowPeerDoesNotMakeARefusedStateExpected(t *testing.T) {
 		k.awaitAllKeys(1, 2, 3)
 		k.hosts[2].Handle("flotilla.lend", refuseToServe)
 		k.restartWithoutFile(3)
-		k.hosts[3].Handle("flotilla.lend", func(ctx context.Context, from flotilla.NodeID, request []byte) ([]byte, error) {
-			select {
-			case <-time.After(3 * time.Second):
-			case <-ctx.Done():
-			}
-			return refuseToServe(ctx, from, request)
-		})
+		k.hosts[3].Handle(
+			"flotilla.lend",
+			func(ctx context.Context, from flotilla.NodeID, request []byte) ([]byte, error) {
+				select {
+				case <-time.After(3 * time.Second):
+				case <-ctx.Done():
+				}
+				return refuseToServe(ctx, from, request)
+			},
+		)
 		k.restartWithoutFile(1)
-		for began := time.Now(); time.Since(began) < 10*time.Second; time.Sleep(50 * time.Millisecond) { // of fake time
+		// of fake time
+		for began := time.Now(); time.Since(began) < 10*time.Second; time.Sleep(50 * time.Millisecond) {
 			if len(k.hosts[1].Health().Borrowing) > 0 {
 				t.Fatalf("node 1 expects a state after %v", time.Since(began))
 			}
@@ -444,7 +466,8 @@ func TestPeersThatLackTheStateKeepNoNodeUnready(t *testing.T) {
 		k.leaveBehind(3)
 		k.restartWithoutFile(1, 2)
 		k.start(3)
-		for began := time.Now(); time.Since(began) < 20*time.Second; time.Sleep(50 * time.Millisecond) { // of fake time
+		// of fake time
+		for began := time.Now(); time.Since(began) < 20*time.Second; time.Sleep(50 * time.Millisecond) {
 			if len(k.hosts[1].Health().Borrowing) > 0 {
 				t.Fatalf("node 1 expects a state after %v", time.Since(began))
 			}
@@ -459,7 +482,8 @@ func TestNodeIsUnreadyAfterABrokenTransfer(t *testing.T) {
 		time.Sleep(time.Minute) // of fake time, into the middle of the transfers
 		k.stops[3]()
 		k.start(3)
-		time.Sleep(30 * time.Second) // of fake time: node 3 has long been able to serve the state again
+		// of fake time: node 3 has long been able to serve the state again
+		time.Sleep(30 * time.Second)
 		for id := flotilla.NodeID(1); id <= 2; id++ {
 			if s, _ := k.hosts[id].Replica(k.id); !errors.Is(s.Err, multiraft.ErrNoState) {
 				t.Fatalf("the transfer to node %d is over too soon: %v", id, s.Err)
@@ -483,15 +507,19 @@ func TestTransferThatKeepsFailingBacksOff(t *testing.T) {
 			k.stops[3]()
 			k.start(3)
 		}
+
 		time.Sleep(40 * time.Second) // of fake time, longer than the last attempt took
 		if len(k.hosts[1].Transfers()) > 0 {
 			t.Error("the fourth attempt has followed the third without a pause")
 		}
+
 		health := k.hosts[1].Health()
 		if !slices.Contains(health.Rebuilding, k.id) || !slices.Contains(health.Borrowing, k.id) {
 			t.Errorf("in the pause, node 1 does not say that it depends on node 3: %+v", health)
 		}
-		time.Sleep(90 * time.Second) // of fake time, for the rest of the backoff and far into the next attempt
+
+		// of fake time, for the rest of the backoff and far into the next attempt
+		time.Sleep(90 * time.Second)
 		if len(k.hosts[1].Transfers()) == 0 {
 			t.Error("no attempt has followed the pause")
 		}
@@ -512,6 +540,7 @@ func TestNodesThatCannotStoreAFetchedStateStayReady(t *testing.T) {
 			recv := filepath.Join(k.dirOf(id), "recv")
 			check(t, errors.Join(os.RemoveAll(recv), os.WriteFile(recv, nil, 0o600)))
 		}
+
 		k.start(3)
 		time.Sleep(time.Minute) // of fake time, for many attempts
 		eventually(t, "node 1 is ready, and expects no state", func() bool {

@@ -58,7 +58,9 @@ func TestNotReadyWhileAGroupCannotRebuild(t *testing.T) {
 		c.openAll()
 		eventually(t, "placement is stable", func() bool {
 			v := c.hosts[1].View()
-			listed := slices.ContainsFunc(v.Topology.Nodes, func(n catalog.Node) bool { return n.State == catalog.NodeListed })
+			listed := slices.ContainsFunc(v.Topology.Nodes, func(n catalog.Node) bool {
+				return n.State == catalog.NodeListed
+			})
 			return !listed && v.Groups[0].Settled() && v.Groups[1].Settled() && len(placement.Plan(v)) == 0
 		})
 		g, _ := c.hosts[1].View().FindGroup(1)
@@ -83,19 +85,25 @@ func TestNotReadyWhileAGroupCannotRebuild(t *testing.T) {
 				t.Errorf("start %d: %+v", start, health)
 			}
 		}
+
 		health := c.hosts[left].Health()
 		if !slices.Contains(health.Leaderless, 1) || slices.Contains(health.Leaderless, 0) {
 			t.Errorf("the last voter: %+v", health)
 		}
+
 		// Without a leader of group 0, the node still names the vote that it lacks, but does not wait for it.
-		stopped := slices.DeleteFunc([]flotilla.NodeID{1, 2, 3, 4, 5}, func(id flotilla.NodeID) bool { return slices.Contains(g.Voters, id) })
+		stopped := slices.DeleteFunc([]flotilla.NodeID{1, 2, 3, 4, 5}, func(id flotilla.NodeID) bool {
+			return slices.Contains(g.Voters, id)
+		})
 		for _, id := range stopped {
 			c.close(id)
 		}
+
 		c.awaitReady(lost)
 		if health := c.hosts[lost].Health(); !health.Frozen || !slices.Contains(health.Rebuilding, 1) {
 			t.Errorf("without group 0: %+v", health)
 		}
+
 		for _, id := range append(stopped, down) {
 			c.open(id)
 		}
@@ -119,7 +127,10 @@ func TestExpiryIsLogged(t *testing.T) {
 		c.openAll()
 		sleepFor(t, 71*time.Second)
 		c.close(1)
-		for _, want := range []string{`WARN msg="the certificate of node 1 expires`, `ERROR msg="the certificate of node 1 expired`} {
+		for _, want := range []string{
+			`WARN msg="the certificate of node 1 expires`,
+			`ERROR msg="the certificate of node 1 expired`,
+		} {
 			if strings.Count(log.String(), want) != 1 {
 				t.Errorf("want %s once in:\n%s", want, &log)
 			}
@@ -199,7 +210,11 @@ func TestVersionsOfAllNodes(t *testing.T) {
 		shown("v1.0.0-node1", "v1.1.0-node2", "v1.0.0-node3")
 	})
 	for _, version := range []string{"v1\x1b[2J", "two words", string(make([]byte, 65)), "vé"} {
-		c := flotilla.Config{Dir: t.TempDir(), Version: version, NewMachine: func(flotilla.GroupID) flotilla.StateMachine { return nil }}
+		c := flotilla.Config{
+			Dir:        t.TempDir(),
+			Version:    version,
+			NewMachine: func(flotilla.GroupID) flotilla.StateMachine { return nil },
+		}
 		if err := c.Validate(); err == nil {
 			t.Errorf("%q is taken for a version", version)
 		}

@@ -71,6 +71,7 @@ func TestOnlyTheOperatorFinalizesAnUpgrade(t *testing.T) {
 		for _, h := range c.hosts {
 			check(t, h.Admin().FinalizeUpgrade(t.Context()))
 		}
+
 		c.restartOnly(1, 2)
 		c.wantLevel(level.Top)
 		c.runAs(level.Tenants, 3)
@@ -101,7 +102,8 @@ func TestCommandAboveTheLevelStaysOutOfTheLog(t *testing.T) {
 		sleepFor(t, time.Second)
 		for id, h := range c.hosts {
 			_, err := h.Group(0).Propose(t.Context(), catalog.SetZone{ID: 1, Zone: "a"}.Append(nil))
-			if flotilla.CodeOf(err) != flotilla.CodeNotApplied || !strings.Contains(fmt.Sprint(err), level.FinalizeCommand) {
+			if flotilla.CodeOf(err) != flotilla.CodeNotApplied ||
+				!strings.Contains(fmt.Sprint(err), level.FinalizeCommand) {
 				t.Errorf("at node %d: %v", id, err)
 			}
 		}

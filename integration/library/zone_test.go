@@ -32,12 +32,15 @@ func TestZonesSurviveAndDeadNodesAreReplaced(t *testing.T) {
 		c.change = func(cfg *flotilla.Config) { cfg.Groups, cfg.Zone = 4, []string{"a", "b", "c"}[(cfg.NodeID-1)/2] }
 		c.openAll()
 		admin := c.hosts[1].Admin()
-		eventually(t, "leaders are wanted in zone b", func() bool { return admin.Set(t.Context(), "leader-zones", "b") == nil })
+		eventually(t, "leaders are wanted in zone b", func() bool {
+			return admin.Set(t.Context(), "leader-zones", "b") == nil
+		})
 		check(t, admin.Set(t.Context(), "replace-after", "5s"))
 		c.awaitSettled(3, func(id flotilla.GroupID, _ []flotilla.NodeID) bool {
 			at3, _ := c.hosts[3].Replica(id)
 			at4, _ := c.hosts[4].Replica(id)
-			return len((placement.Conditions{}).Unmet(c.hosts[1].View()).AtRisk) == 0 && (id == 0 || at3.Leader == 3 || at4.Leader == 4)
+			return len((placement.Conditions{}).Unmet(c.hosts[1].View()).AtRisk) == 0 &&
+				(id == 0 || at3.Leader == 3 || at4.Leader == 4)
 		})
 
 		before := c.hosts[1].View()
@@ -45,10 +48,12 @@ func TestZonesSurviveAndDeadNodesAreReplaced(t *testing.T) {
 			check(t, c.hosts[id].Kill())
 			delete(c.hosts, id)
 		}
+
 		sleepFor(t, 3*time.Second)
 		for g := range flotilla.GroupID(4) {
 			add(t, c.hosts[1], g+1, 1)
 		}
+
 		sleepFor(t, 5*time.Second)
 		wantNoCopies := func(event string) {
 			for g := range c.hosts[1].View().Live() {
@@ -66,10 +71,13 @@ func TestZonesSurviveAndDeadNodesAreReplaced(t *testing.T) {
 		c.open(3)
 		sleepFor(t, 2*time.Second)
 		wantNoCopies("the return of the zone's first node")
-		c.awaitSettled(3, func(_ flotilla.GroupID, voters []flotilla.NodeID) bool { return !slices.Contains(voters, 4) })
+		c.awaitSettled(3, func(_ flotilla.GroupID, voters []flotilla.NodeID) bool {
+			return !slices.Contains(voters, 4)
+		})
 		if risks := (placement.Conditions{}).Unmet(c.hosts[1].View()).AtRisk; len(risks) > 0 {
 			t.Errorf("after node 4 was replaced, at risk are %v", risks)
 		}
+
 		c.open(4)
 		eventually(t, "node 4 is used again", func() bool {
 			return slices.ContainsFunc(c.hosts[4].Replicas(), func(r flotilla.GroupStatus) bool {
@@ -90,15 +98,18 @@ func TestReplicationChangesUnderLoad(t *testing.T) {
 		if settings["replace-after"] != "15m" || settings["replication"] != "3" {
 			t.Errorf("a new cluster has %v", settings)
 		}
+
 		check(t, admin.Set(t.Context(), "replication", "3"))
 		err = admin.Set(t.Context(), "replication", "7")
 		if flotilla.CodeOf(err) != flotilla.CodeConflict || c.hosts[1].View().Upgraded {
 			t.Errorf("seven voters among five nodes: %v; the gate is passed: %v", err, c.hosts[1].View().Upgraded)
 		}
+
 		writing, stop := context.WithCancel(t.Context())
 		var writers sync.WaitGroup
 		defer writers.Wait()
 		defer stop()
+
 		for id, h := range c.hosts {
 			writers.Go(func() {
 				for ; writing.Err() == nil; sleepFor(t, 50*time.Millisecond) {
@@ -109,6 +120,7 @@ func TestReplicationChangesUnderLoad(t *testing.T) {
 				}
 			})
 		}
+
 		check(t, admin.Set(t.Context(), "replication", "5"))
 		c.awaitSettled(5, nil)
 		check(t, admin.Set(t.Context(), "replication", "3"))
@@ -122,11 +134,15 @@ func TestPlacedLearnerStaysAndServes(t *testing.T) {
 		c.runAs(level.Tenants, 1)
 		c.openAll()
 		for group, learner := range map[flotilla.GroupID]flotilla.NodeID{1: 9, 9: 4} {
-			err := c.hosts[4].Admin().PlaceGroup(t.Context(), group, []flotilla.NodeID{1, 2, 3}, []flotilla.NodeID{learner}, 0)
+			err := c.hosts[4].Admin().PlaceGroup(
+				t.Context(), group, []flotilla.NodeID{1, 2, 3}, []flotilla.NodeID{learner}, 0,
+			)
 			if err == nil || c.hosts[4].View().Upgraded {
-				t.Errorf("node %d as a learner of group %d: %v; the gate is passed: %v", learner, group, err, c.hosts[4].View().Upgraded)
+				t.Errorf("node %d as a learner of group %d: %v; the gate is passed: %v",
+					learner, group, err, c.hosts[4].View().Upgraded)
 			}
 		}
+
 		check(t, c.hosts[4].Admin().PlaceGroup(t.Context(), 1, []flotilla.NodeID{1, 2, 3}, []flotilla.NodeID{4}, 0))
 		sleepFor(t, 5*time.Second)
 		add(t, c.hosts[1], 1, 7)

@@ -24,16 +24,19 @@ func TestExportedNames(t *testing.T) {
 			}
 		}
 	}
+
 	slices.Sort(names)
 	names = slices.Compact(names) // files for different systems repeat names
 	if *rewriteAPI {
 		check(t, os.WriteFile(apiFile, []byte(strings.Join(names, "")), 0o644))
 	}
+
 	text, err := os.ReadFile(apiFile)
 	check(t, err)
 	listed := slices.Sorted(strings.Lines(strings.ReplaceAll(string(text), "\r\n", "\n")))
 	for _, name := range missingFrom(listed, names) {
-		t.Errorf("new: %sIf only sibling packages need it, put it into internal/. If users do, run this test with -rewrite-api.", name)
+		t.Errorf("new: %sIf only sibling packages need it, put it into internal/. If users do, run this test with -rewrite-api.",
+			name)
 	}
 	for _, name := range missingFrom(names, listed) {
 		t.Errorf("gone: %sA released name must stay. For any other, run this test with -rewrite-api.", name)

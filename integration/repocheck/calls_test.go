@@ -38,6 +38,7 @@ func TestCallsBetweenNodesAreTyped(t *testing.T) {
 
 func isRawCall(call *ast.CallExpr) bool {
 	method, ok := call.Fun.(*ast.SelectorExpr)
-	return ok && (method.Sel.Name == "Handle" && len(call.Args) == 2 || method.Sel.Name == "Call" && len(call.Args) >= 3) &&
+	return ok &&
+		(method.Sel.Name == "Handle" && len(call.Args) == 2 || method.Sel.Name == "Call" && len(call.Args) >= 3) &&
 		!notAHost.MatchString(types.ExprString(method.X))
 }

@@ -21,7 +21,9 @@ import (
 // productSources are the files that can put a text before a user.
 func productSources(t *testing.T) []sourceFile {
 	return slices.DeleteFunc(slices.Clone(sources(t)), func(f sourceFile) bool {
-		return f.isTest() || strings.HasPrefix(f.path, "integration/") || strings.HasPrefix(f.path, "internal/status/findings/")
+		return f.isTest() ||
+			strings.HasPrefix(f.path, "integration/") ||
+			strings.HasPrefix(f.path, "internal/status/findings/")
 	})
 }
 
@@ -76,15 +78,18 @@ func TestFindingsAreDeclaredAndEmitted(t *testing.T) {
 			emitted[string(m[1])] = true
 		}
 		if findingLiteral.Match(text) {
-			t.Errorf("%s makes a finding by hand: declare it in internal/status/findings/table.go, and use package emit", f.path)
+			t.Errorf("%s makes a finding by hand: declare it in internal/status/findings/table.go, and use package emit",
+				f.path)
 		}
 	}
+
 	table, err := os.ReadFile("internal/status/findings/table.go")
 	check(t, err)
 	declared := declaredKind.FindAllSubmatch(table, -1)
 	if len(declared) != len(findings.Table) {
 		t.Fatalf("table.go names %d findings, and Table has %d", len(declared), len(findings.Table))
 	}
+
 	for _, m := range declared {
 		if !emitted[string(m[1])] {
 			t.Errorf("nothing reports the finding %s", m[1])
@@ -121,6 +126,7 @@ func TestEveryAlertLinksToAnEntry(t *testing.T) {
 			t.Errorf("%s has no section \"### %s\" that names %s", findings.Page, title, r.Alert)
 		}
 	}
+
 	for _, k := range findings.Table {
 		for _, name := range k.Alerts {
 			if !slices.ContainsFunc(rules, func(r alertRule) bool { return r.Alert == name }) {
@@ -165,14 +171,17 @@ func TestFindingsReference(t *testing.T) {
 		}
 		codes[level] = append(codes[level], fmt.Sprintf("[`%s`](../troubleshooting.md#%[1]s)", k.Code))
 	}
+
 	var page strings.Builder
 	page.WriteString(findingsHead)
 	for _, level := range levels {
 		fmt.Fprintf(&page, "| %s | %s |\n", level, strings.Join(slices.Sorted(slices.Values(codes[level])), ", "))
 	}
+
 	page.WriteString(alertsHead)
 	for _, r := range alertRules(t) {
-		fmt.Fprintf(&page, "| [`%s`](../troubleshooting.md#%s) | %s | `%s` | %s |\n", r.Alert, strings.ToLower(findings.EntryOf(r.Alert)),
+		fmt.Fprintf(&page, "| [`%s`](../troubleshooting.md#%s) | %s | `%s` | %s |\n",
+			r.Alert, strings.ToLower(findings.EntryOf(r.Alert)),
 			r.Labels["severity"], strings.ReplaceAll(r.Expr, "|", `\|`), cmp.Or(r.For, "-"))
 	}
 	testenv.GeneratedPage(t, "docs/reference/findings.md", page.String())

@@ -9,15 +9,21 @@ import (
 )
 
 // worksForKeyspaces has the packages whose goroutines handle what tenants have written.
-var worksForKeyspaces = []string{"mvcc", "server/keyspaces", "server/etcd", "server/backup", "internal/replica/repair", "internal/replica/hashcheck"}
+var worksForKeyspaces = []string{
+	"mvcc", "server/keyspaces", "server/etcd", "server/backup", "internal/replica/repair", "internal/replica/hashcheck",
+}
 
 // mayStartUnguarded has the functions that start a goroutine or a timer without a guard.
 var mayStartUnguarded = []string{
 	// These only wait, cancel, count or free.
-	"repair.Repairer.serveState", "backup.Shipper.whileFollowed", "backup.download.try", "backup.Shipper.Abandon", "keyspaces.askUntil",
-	"keyspaces.tempFiles.store", "etcd.conn.disconnectAt", "etcd.call.recvRequest", "etcd.grpcReceiver.recvFrom", "etcd.conn.disconnectIfStarving", "etcd.conn.scheduleRecheck",
-	"etcd.passwordChecks.finish", "etcd.Server.callWhileAlive", "etcd.Server.Close", "etcd.workQueue.run", "etcd.issuedTokens.keep",
-	"etcd.tokensInUse.set", "etcd.tokensInUse.sweep", "etcd.watchCall.timed", "etcd.webSocket.Read", "etcd.call.refuseWatches",
+	"repair.Repairer.serveState", "backup.Shipper.whileFollowed", "backup.download.try",
+	"backup.Shipper.Abandon", "keyspaces.askUntil",
+	"keyspaces.tempFiles.store", "etcd.conn.disconnectAt", "etcd.call.recvRequest",
+	"etcd.grpcReceiver.recvFrom", "etcd.conn.disconnectIfStarving", "etcd.conn.scheduleRecheck",
+	"etcd.passwordChecks.finish", "etcd.Server.callWhileAlive", "etcd.Server.Close", "etcd.workQueue.run",
+	"etcd.issuedTokens.keep",
+	"etcd.tokensInUse.set", "etcd.tokensInUse.sweep", "etcd.watchCall.timed", "etcd.webSocket.Read",
+	"etcd.call.refuseWatches",
 	// These serve connections or the node, before any keyspace is known.
 	"etcd.listener.run", "repair.Directory.Run",
 	// These start work that guards each of its steps.
@@ -42,7 +48,8 @@ func TestGoroutinesForKeyspacesAreGuarded(t *testing.T) {
 			name += fn.Name.Name
 			for n := range ast.Preorder(fn) {
 				if startsGoroutine(n) && !namesGuard(n) && !slices.Contains(mayStartUnguarded, name) {
-					t.Errorf("%s: %q starts a goroutine without a guard: see package internal/replica/guard", fset.Position(n.Pos()), name)
+					t.Errorf("%s: %q starts a goroutine without a guard: see package internal/replica/guard",
+						fset.Position(n.Pos()), name)
 				}
 			}
 		}

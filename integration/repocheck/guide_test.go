@@ -19,7 +19,10 @@ const (
 )
 
 // lookUpFrom has the heading from which a page of the guide is searched and no longer read.
-var lookUpFrom = map[string]string{"docs/upgrading.md": "## Versions", "docs/troubleshooting.md": "## Errors of etcd clients"}
+var lookUpFrom = map[string]string{
+	"docs/upgrading.md":       "## Versions",
+	"docs/troubleshooting.md": "## Errors of etcd clients",
+}
 
 var (
 	notRead = regexp.MustCompile("<!--.*-->|```.*")
@@ -30,9 +33,12 @@ func TestManualIsShort(t *testing.T) {
 	const advice = "cut what changes no reader's action, and what another page says; do not move it to the reference, or compress sentences"
 	manual, guide := 0, 0
 	for _, page := range filesOfModule(t) {
-		if !strings.HasPrefix(page, "docs/") || filepath.Ext(page) != ".md" || strings.HasPrefix(page, "docs/internals/adr/") {
+		if !strings.HasPrefix(page, "docs/") ||
+			filepath.Ext(page) != ".md" ||
+			strings.HasPrefix(page, "docs/internals/adr/") {
 			continue
 		}
+
 		text := read(t, page)
 		manual += len(strings.Fields(text))
 		if filepath.Dir(page) != "docs" {
@@ -41,12 +47,14 @@ func TestManualIsShort(t *testing.T) {
 		if heading, ok := lookUpFrom[page]; ok {
 			text, _, _ = strings.Cut(text, "\n"+heading+"\n")
 		}
+
 		words := len(word.FindAllString(notRead.ReplaceAllString(text, ""), -1))
 		guide += words
 		if words > pageWords {
 			t.Errorf("%s has %d words to read, and may have %d: %s", page, words, pageWords, advice)
 		}
 	}
+
 	t.Logf("the manual has %d words, and the guide %d to read", manual, guide)
 	if guide == 0 || guide > guideWords || manual > manualWords {
 		t.Errorf("the manual may have %d words, and the guide %d: %s", manualWords, guideWords, advice)

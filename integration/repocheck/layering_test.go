@@ -20,11 +20,13 @@ var layers = []struct {
 	{"utilities", []string{"internal/util"}},
 	{"system", []string{"internal/sys"}},
 	{"formats", []string{
-		"internal/format", "raft/wire", "epoch", "kv/kvwire", "mvcc/mvccwire", "mvcc/state", "internal/link/linkwire", "docs",
+		"internal/format", "raft/wire", "epoch", "kv/kvwire", "mvcc/mvccwire", "mvcc/state",
+		"internal/link/linkwire", "docs",
 		"internal/testutil/crashpoint",
 	}},
 	{"parts", []string{
-		"raft", "quictransport", "snapshotstream", "catalog", "client/protocol", "internal/cluster", "internal/replica", "internal/tenant",
+		"raft", "quictransport", "snapshotstream", "catalog", "client/protocol", "internal/cluster",
+		"internal/replica", "internal/tenant",
 		"internal/node/hooks", "internal/node/nodelog", "internal/admin/ops", "internal/testutil/probe",
 		"internal/recovery", "internal/status/diagnose", "internal/status/findings", "internal/status/serving",
 	}},
@@ -63,7 +65,8 @@ func TestImportsPointDown(t *testing.T) {
 		}
 		for _, imp := range f.ast.Imports {
 			if to, ours := ourPackage(strings.Trim(imp.Path.Value, `"`)); ours && layerOf(to) > from {
-				t.Errorf("%s (%s) imports %s (%s), which is above it", f.path, layers[from].name, to, layers[layerOf(to)].name)
+				t.Errorf("%s (%s) imports %s (%s), which is above it",
+					f.path, layers[from].name, to, layers[layerOf(to)].name)
 			}
 		}
 	}
@@ -88,6 +91,7 @@ func TestPictureShowsEveryPackageInItsLayer(t *testing.T) {
 			drawn[pkg] = true
 		}
 	}
+
 	for _, f := range sources(t) {
 		if !drawn[f.pkg()] {
 			t.Errorf("the picture lacks %s", f.pkg())
@@ -106,8 +110,13 @@ func ourPackage(imp string) (string, bool) {
 
 // The packages that must be pure functions of their inputs import no clock, no scheduler and no I/O.
 func TestPurePackages(t *testing.T) {
-	pure := []string{"raft", "mvcc/watch", "raft/quorum", "raft/progress", "raft/membership", "raft/wire", "catalog/placement", "internal/util/assert", "internal/cluster/voters"}
-	forbidden := []string{"time", "os", "io/fs", "net", "log", "log/slog", "sync", "sync/atomic", "context", "runtime", "crypto/rand"}
+	pure := []string{
+		"raft", "mvcc/watch", "raft/quorum", "raft/progress", "raft/membership", "raft/wire",
+		"catalog/placement", "internal/util/assert", "internal/cluster/voters",
+	}
+	forbidden := []string{
+		"time", "os", "io/fs", "net", "log", "log/slog", "sync", "sync/atomic", "context", "runtime", "crypto/rand",
+	}
 	for _, f := range sources(t) {
 		if f.isTest() || !slices.Contains(pure, f.pkg()) {
 			continue
@@ -128,13 +137,26 @@ func TestPurePackages(t *testing.T) {
 
 // Programs that embed flotilla do not pay for etcd's API.
 func TestEmbeddersCompileNoGRPC(t *testing.T) {
-	list := exec.CommandContext(t.Context(), "go", "list", "-deps", ".", "./client", "./kv", "./server", "./server/metrics", "./salvage", "./mvcc/...")
+	list := exec.CommandContext(
+		t.Context(),
+		"go",
+		"list",
+		"-deps",
+		".",
+		"./client",
+		"./kv",
+		"./server",
+		"./server/metrics",
+		"./salvage",
+		"./mvcc/...",
+	)
 	list.Stderr = t.Output()
 	out, err := list.Output()
 	packages := strings.Fields(string(out))
 	if err != nil || !slices.Contains(packages, "go.etcd.io/bbolt") {
 		t.Fatalf("go list names %d packages: %v", len(packages), err)
 	}
+
 	for _, p := range packages {
 		if strings.Contains(p, "grpc") || strings.HasPrefix(p, "go.etcd.io/etcd/") {
 			t.Errorf("embedders would compile %s", p)

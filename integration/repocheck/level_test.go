@@ -15,18 +15,37 @@ import (
 // formatOf says which stored format of the table of levels a constant numbers. An empty name stands for a constant that numbers none:
 // one of a protocol that both sides negotiate, or of another program.
 var formatOf = map[string]string{
-	"catalog.commandVersion": "catalog command", "catalog.currentFormat": "catalog", "catalog.formatUpgraded": "catalog",
-	"catalog.sharedFormat": "catalog", "catalog.formatWithKeyspaces": "catalog", "catalog.formatWithoutImports": "catalog",
-	"catalog/starts.format": "starts", "internal/replica/hashcheck.checkLogFormat": "checks", "internal/replica/machinestate.restoresFormat": "restores",
-	"kv.commandVersion": "kv command", "kv.stateVersion": "kv state", "kv/ledger.version": "ledger",
-	"mvcc/internal/tree.magic": "keyspace file", "mvcc/internal/tree.magicNewer": "keyspace file",
-	"mvcc/state.magic": "keyspace state", "mvcc/state.magicAuth": "keyspace state",
-	"raft/logstore.formatVersion": "log", "raft/logstore.formatWithoutJournal": "log", "raft/logstore.blobVersion": "log blob",
-	"raft/logstore.stateVersion": "log state", "raft/multiraft.packVersion": "packed commands", "server/backup.magic": "backup object",
-	"snapshotstream.formatVersion": "snapshot", "snapshotstream/archive.formatVersion": "archive",
+	"catalog.commandVersion":                       "catalog command",
+	"catalog.currentFormat":                        "catalog",
+	"catalog.formatUpgraded":                       "catalog",
+	"catalog.sharedFormat":                         "catalog",
+	"catalog.formatWithKeyspaces":                  "catalog",
+	"catalog.formatWithoutImports":                 "catalog",
+	"catalog/starts.format":                        "starts",
+	"internal/replica/hashcheck.checkLogFormat":    "checks",
+	"internal/replica/machinestate.restoresFormat": "restores",
+	"kv.commandVersion":                            "kv command",
+	"kv.stateVersion":                              "kv state",
+	"kv/ledger.version":                            "ledger",
+	"mvcc/internal/tree.magic":                     "keyspace file",
+	"mvcc/internal/tree.magicNewer":                "keyspace file",
+	"mvcc/state.magic":                             "keyspace state",
+	"mvcc/state.magicAuth":                         "keyspace state",
+	"raft/logstore.formatVersion":                  "log",
+	"raft/logstore.formatWithoutJournal":           "log",
+	"raft/logstore.blobVersion":                    "log blob",
+	"raft/logstore.stateVersion":                   "log state",
+	"raft/multiraft.packVersion":                   "packed commands",
+	"server/backup.magic":                          "backup object",
+	"snapshotstream.formatVersion":                 "snapshot",
+	"snapshotstream/archive.formatVersion":         "archive",
 
-	"catalog/steward.joinVersion": "", "snapshotstream/courier.version": "", "snapshotstream/courier.sessionVersion": "",
-	"raft/logstore/boltfile.version": "", "internal/format/etcdfield.KeyValueVersion": "", "internal/format/etcdfield.CompareVersion": "",
+	"catalog/steward.joinVersion":               "",
+	"snapshotstream/courier.version":            "",
+	"snapshotstream/courier.sessionVersion":     "",
+	"raft/logstore/boltfile.version":            "",
+	"internal/format/etcdfield.KeyValueVersion": "",
+	"internal/format/etcdfield.CompareVersion":  "",
 }
 
 // constants yields the constants that f declares at its top level, each with the position that iota has for it.
@@ -77,10 +96,12 @@ func TestEveryStoredFormatNamesItsLevel(t *testing.T) {
 			format, known := formatOf[name]
 			needed, _ := level.OfFormat(format, number)
 			if !known || format != "" && needed > level.LastAutomatic {
-				t.Errorf("%s = %d is no released format: give it a level in internal/format/level/table.go, and take the number from Level.Format", name, number)
+				t.Errorf("%s = %d is no released format: give it a level in internal/format/level/table.go, and take the number from Level.Format",
+					name, number)
 			}
 		}
 	}
+
 	for name := range formatOf {
 		if !seen[name] {
 			t.Errorf("there is no constant %s", name)
@@ -97,7 +118,8 @@ func TestEveryKeyspaceOperationNamesItsLevel(t *testing.T) {
 			}
 			ops++
 			if _, listed := level.OfKeyspaceOp(byte(ops)); !listed || i+1 != ops {
-				t.Errorf("%s has no level in internal/format/level/table.go, or stands outside the list of ops", c.Names[0])
+				t.Errorf("%s has no level in internal/format/level/table.go, or stands outside the list of ops",
+					c.Names[0])
 			}
 		}
 	}
@@ -113,12 +135,15 @@ func TestReleasedKeyspaceOperationsDoNotGrow(t *testing.T) {
 	for _, f := range sources(t) {
 		for _, c := range constants(f) {
 			kind, _ := c.Type.(*ast.Ident)
-			if f.pkg() == "internal/format/ownfield" || f.pkg() == "mvcc/mvccwire" && (kind.String() == "AuthCall" || strings.HasSuffix(c.Names[0].Name, "Field")) {
+			if f.pkg() == "internal/format/ownfield" ||
+				f.pkg() == "mvcc/mvccwire" &&
+					(kind.String() == "AuthCall" || strings.HasSuffix(c.Names[0].Name, "Field")) {
 				found++
 			}
 		}
 	}
 	if found != known {
-		t.Errorf("operations have %d fields and Auth calls of flotilla's own, not %d: raise the number only for those of a new operation", found, known)
+		t.Errorf("operations have %d fields and Auth calls of flotilla's own, not %d: raise the number only for those of a new operation",
+			found, known)
 	}
 }

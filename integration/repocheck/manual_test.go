@@ -35,13 +35,19 @@ var quotedCode = regexp.MustCompile("(?ms)^```go (\\S+)\n(.*?)^```")
 
 // A block of Go in the manual names the file that it quotes. Its lines must appear there in the same order, so they compile.
 func TestManualQuotesRealCode(t *testing.T) {
-	for _, page := range []string{"README.md", "docs/embedding.md", "docs/reference/library.md", "docs/reference/from-hashicorp-raft.md"} {
+	for _, page := range []string{
+		"README.md",
+		"docs/embedding.md",
+		"docs/reference/library.md",
+		"docs/reference/from-hashicorp-raft.md",
+	} {
 		text, err := os.ReadFile(page)
 		check(t, err)
 		blocks := quotedCode.FindAllStringSubmatch(string(text), -1)
 		if all := strings.Count(string(text), "```go"); all == 0 || len(blocks) != all {
 			t.Errorf("%s: %d of %d blocks of Go name their file", page, len(blocks), all)
 		}
+
 		for _, block := range blocks {
 			source, err := os.ReadFile(block[1])
 			check(t, err)

@@ -31,6 +31,7 @@ func sources(t *testing.T) []sourceFile {
 	if parsed != nil {
 		return parsed
 	}
+
 	var files []sourceFile
 	err := filepath.WalkDir(".", func(p string, d fs.DirEntry, err error) error {
 		if err != nil {
@@ -45,6 +46,7 @@ func sources(t *testing.T) []sourceFile {
 		if !strings.HasSuffix(p, ".go") {
 			return nil
 		}
+
 		f, err := parser.ParseFile(fset, p, nil, parser.ParseComments|parser.SkipObjectResolution)
 		if err != nil {
 			return err
@@ -55,6 +57,7 @@ func sources(t *testing.T) []sourceFile {
 	if err != nil {
 		t.Fatalf("read the module's sources: %v", err)
 	}
+
 	if len(files) == 0 {
 		t.Fatal("no Go file found: this test would check nothing")
 	}

@@ -18,7 +18,8 @@ func TestRootFolderIsSmall(t *testing.T) {
 	files, err := filepath.Glob("*.go")
 	check(t, err)
 	if len(files) == 0 || len(files) > limit {
-		t.Errorf("the root folder has %d Go files, %d at most: machinery belongs in internal/, tests of clusters in integration/library", len(files), limit)
+		t.Errorf("the root folder has %d Go files, %d at most: machinery belongs in internal/, tests of clusters in integration/library",
+			len(files), limit)
 	}
 }
 
@@ -36,6 +37,7 @@ func TestPackageComments(t *testing.T) {
 			}
 		}
 	}
+
 	for pkg, ok := range commented {
 		if !ok {
 			t.Errorf("package %s has no package comment worth the name", pkg)
@@ -80,7 +82,8 @@ func TestNoSleepOutsideProcessTests(t *testing.T) {
 	files := sources(t)
 	bubbles := map[string]bool{}
 	for _, f := range files {
-		bubbles[f.pkg()] = bubbles[f.pkg()] || f.isTest() && (uses(f, "testenv", "Bubble") || uses(f, "synctest", "Test"))
+		bubbles[f.pkg()] = bubbles[f.pkg()] ||
+			f.isTest() && (uses(f, "testenv", "Bubble") || uses(f, "synctest", "Test"))
 	}
 	for _, f := range files {
 		if f.isTest() && bubbles[f.pkg()] || f.pkg() == "integration" {
@@ -122,6 +125,7 @@ func TestMapsOfFilesAreComplete(t *testing.T) {
 		if !hasMap {
 			continue
 		}
+
 		section, _, _ = strings.Cut(section, "\n# ")
 		mapped := []string{doc.path}
 		for _, pattern := range mappedFile.FindAllString(section, -1) {
@@ -131,6 +135,7 @@ func TestMapsOfFilesAreComplete(t *testing.T) {
 				t.Errorf("%s names %s, which does not exist", doc.path, pattern)
 			}
 		}
+
 		for _, f := range sources(t) {
 			if f.pkg() == doc.pkg() && !f.isTest() && !slices.Contains(mapped, f.path) {
 				t.Errorf("%s is not on the map in %s", f.path, doc.path)

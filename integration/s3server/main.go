@@ -45,7 +45,8 @@ func run(args []string) error {
 func restrict(s3 http.Handler) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		refuse := func(status int, code string) {
-			_, _ = io.Copy(io.Discard, r.Body) // otherwise the client may see a broken connection instead
+			// otherwise the client may see a broken connection instead
+			_, _ = io.Copy(io.Discard, r.Body)
 			w.WriteHeader(status)
 			fmt.Fprintf(w, "<Error><Code>%s</Code></Error>", code)
 		}

@@ -47,16 +47,27 @@ func (r *Release) openCA(ctx context.Context) (*caIssuer, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	a := &caIssuer{release: r, trusted: data[pki.CAFile]}
-	_, err = inDirectory(files{pki.CAFile: a.trusted, pki.CAKeyFile: data[pki.CAKeyFile]}, func(dir string) (err error) {
-		a.signer, err = pki.LoadCA(dir)
-		return err
-	})
+	_, err = inDirectory(
+		files{pki.CAFile: a.trusted, pki.CAKeyFile: data[pki.CAKeyFile]},
+		func(dir string) (err error) {
+			a.signer, err = pki.LoadCA(dir)
+			return err
+		},
+	)
 	if err != nil {
-		return nil, &RefusalError{fmt.Sprintf("the Secret %s: %v", r.caSecretName(), err), "it needs ca.crt and ca.key, as 'flotilla cert init' writes them"}
+		return nil, &RefusalError{
+			fmt.Sprintf("the Secret %s: %v", r.caSecretName(), err),
+			"it needs ca.crt and ca.key, as 'flotilla cert init' writes them",
+		}
 	}
+
 	if own := a.signer.Cluster(); own != "" && own != r.Cluster {
-		return nil, &RefusalError{fmt.Sprintf("the CA belongs to cluster %s, not to %s", own, r.Cluster), "set the value 'cluster' to " + own}
+		return nil, &RefusalError{
+			fmt.Sprintf("the CA belongs to cluster %s, not to %s", own, r.Cluster),
+			"set the value 'cluster' to " + own,
+		}
 	}
 	return a, nil
 }

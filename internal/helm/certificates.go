@@ -55,7 +55,11 @@ func (r *Release) openIssuer(ctx context.Context, fresh bool) (issuer, error) {
 }
 
 func (r *Release) client(suffix string, rights pki.Rights) certificate {
-	return certificate{secret: r.Name + "-" + suffix, name: pki.ClientName(r.Cluster), rights: rights}
+	return certificate{
+		secret: r.Name + "-" + suffix,
+		name:   pki.ClientName(r.Cluster),
+		rights: rights,
+	}
 }
 
 func (r *Release) admin() certificate { return r.client("admin", pki.AllRights()) }
@@ -63,14 +67,20 @@ func (r *Release) admin() certificate { return r.client("admin", pki.AllRights()
 // node has loopback among its hosts for "kubectl port-forward".
 func (r *Release) node(l *roster, ordinal int) certificate {
 	service := r.Name + "." + r.API.Namespace
-	hosts := []string{r.host(ordinal), r.Name, service, service + ".svc", service + ".svc." + r.Domain, "localhost", "127.0.0.1"}
+	hosts := []string{
+		r.host(ordinal), r.Name, service, service + ".svc", service + ".svc." + r.Domain, "localhost", "127.0.0.1",
+	}
 	return certificate{
-		secret: r.nodeSecret(ordinal), name: pki.NodeName(r.Cluster, l.IDs[ordinal]), rights: pki.AllRights(),
-		hosts: append(hosts, r.Hosts...),
+		secret: r.nodeSecret(ordinal),
+		name:   pki.NodeName(r.Cluster, l.IDs[ordinal]),
+		rights: pki.AllRights(),
+		hosts:  append(hosts, r.Hosts...),
 	}
 }
 
-func (r *Release) nodeSecret(ordinal int) string { return fmt.Sprintf("%s-node-%d", r.Name, ordinal) }
+func (r *Release) nodeSecret(ordinal int) string {
+	return fmt.Sprintf("%s-node-%d", r.Name, ordinal)
+}
 
 // nodeCertificate returns the certificate that a pod has now, or nil if its Secret is missing or holds none of a node.
 func (r *Release) nodeCertificate(ctx context.Context, ordinal int) (*x509.Certificate, pki.Name, error) {
@@ -108,6 +118,7 @@ func (r *Release) ensureCertificates(ctx context.Context, certIssuer issuer, lis
 			return err
 		}
 	}
+
 	for _, c := range list {
 		err := r.await(ctx, func() error {
 			data, err := r.readSecret(ctx, c.secret)
@@ -159,15 +170,29 @@ func (r *Release) adminCredentials(ctx context.Context) (*pki.Credentials, error
 
 // load checks the certificate and key of one Secret as their holder would, against the ca.crt of the same Secret or of another.
 func (c certificate) load(data, trust files) (credentials *pki.Credentials, err error) {
-	given := files{pki.CAFile: trust[pki.CAFile], pki.ClientFile: data[certKey], pki.ClientKeyFile: data[privateKey]}
-	load := func(dir string) (*pki.Credentials, error) { return pki.LoadClient(dir, c.name.Cluster) }
-	if c.name.Role == pki.RoleNode {
-		given = files{pki.CAFile: trust[pki.CAFile], pki.NodeFile: data[certKey], pki.NodeKeyFile: data[privateKey]}
-		load = func(dir string) (*pki.Credentials, error) { return pki.LoadNode(dir, c.name.Cluster, c.name.Node) }
+	given := files{
+		pki.CAFile:        trust[pki.CAFile],
+		pki.ClientFile:    data[certKey],
+		pki.ClientKeyFile: data[privateKey],
 	}
+	load := func(dir string) (*pki.Credentials, error) {
+		return pki.LoadClient(dir, c.name.Cluster)
+	}
+	if c.name.Role == pki.RoleNode {
+		given = files{
+			pki.CAFile:      trust[pki.CAFile],
+			pki.NodeFile:    data[certKey],
+			pki.NodeKeyFile: data[privateKey],
+		}
+		load = func(dir string) (*pki.Credentials, error) {
+			return pki.LoadNode(dir, c.name.Cluster, c.name.Node)
+		}
+	}
+
 	_, err = inDirectory(given, func(dir string) (err error) {
 		credentials, err = load(dir)
-		if fault, ok := errors.AsType[*pki.Error](err); ok { // the temporary directory means nothing to the operator
+		// the temporary directory means nothing to the operator
+		if fault, ok := errors.AsType[*pki.Error](err); ok {
 			fault.Path = filepath.Base(fault.Path)
 		}
 		return err
@@ -192,6 +217,7 @@ func inDirectory(given files, do func(dir string) error) (after files, err error
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+
 	for name, content := range given {
 		if err := os.WriteFile(filepath.Join(dir, name), content, 0o600); err != nil {
 			return nil, err
@@ -200,6 +226,7 @@ func inDirectory(given files, do func(dir string) error) (after files, err error
 	if err := do(dir); err != nil {
 		return nil, err
 	}
+
 	entries, err := os.ReadDir(dir)
 	after = files{}
 	for _, e := range entries {

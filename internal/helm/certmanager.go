@@ -31,6 +31,7 @@ func (m certManager) ensure(ctx context.Context, c certificate) error {
 			names = append(names, host)
 		}
 	}
+
 	spec := map[string]any{
 		"secretName": c.secret, "issuerRef": r.Issuer,
 		"secretTemplate": map[string]any{"labels": r.labels(), "annotations": KeepAnnotations()},
@@ -41,14 +42,21 @@ func (m certManager) ensure(ctx context.Context, c certificate) error {
 		"duration": r.Validity.String(), "renewBefore": (r.Validity / 2).String(),
 	}
 	if c.name.Role == pki.RoleNode {
-		spec["dnsNames"], spec["ipAddresses"], spec["usages"] = names, addresses, []string{"digital signature", "client auth", "server auth"}
-	} else { // without a common name, etcd grpc-proxy would take the certificate and grant its rights to every caller
+		spec["dnsNames"], spec["ipAddresses"], spec["usages"] = names, addresses, []string{
+			"digital signature", "client auth", "server auth",
+		}
+	} else {
+		// without a common name, etcd grpc-proxy would take the certificate and grant its rights to every caller
 		spec["commonName"] = "flotilla-client"
 	}
+
 	err := r.API.Apply(ctx, certificateKind, c.secret, r.labels(), map[string]any{"spec": spec})
 	if errors.Is(err, ErrNotFound) {
-		return &RefusalError{"this Kubernetes cluster does not have cert-manager's Certificate resource", "install cert-manager, " +
-			"or leave certificates.issuerRef empty"}
+		return &RefusalError{
+			"this Kubernetes cluster does not have cert-manager's Certificate resource",
+			"install cert-manager, " +
+				"or leave certificates.issuerRef empty",
+		}
 	}
 	return err
 }

@@ -68,6 +68,7 @@ func (r *Release) Recover(ctx context.Context, confirmed time.Time, run func(con
 	if due, err := r.isDue(ctx, list, confirmed); !due {
 		return err
 	}
+
 	q := Recovery{DryRun: confirmed.IsZero()}
 	err = r.awaitEvidence(ctx, func() (err error) {
 		q.Gone, err = r.findGone(ctx, list)
@@ -76,6 +77,7 @@ func (r *Release) Recover(ctx context.Context, confirmed time.Time, run func(con
 	if err != nil {
 		return err
 	}
+
 	q.Client, err = r.clientConfig(ctx, list.Replicas)
 	if err != nil {
 		return err
@@ -83,10 +85,12 @@ func (r *Release) Recover(ctx context.Context, confirmed time.Time, run func(con
 	if q.DryRun {
 		return refusePlan(run(ctx, q))
 	}
+
 	list.Disaster.Gone = q.Gone
 	if err := r.writeRoster(ctx, list); err != nil {
 		return err
 	}
+
 	failed := run(ctx, q)
 	// If only some groups have not come back, the others need their replicas all the same.
 	before := slices.Clone(list.IDs)
@@ -94,7 +98,11 @@ func (r *Release) Recover(ctx context.Context, confirmed time.Time, run func(con
 		return cmp.Or(failed, err)
 	}
 	if failed == nil {
-		list.Disaster = disasterRecord{Confirmed: confirmed, Unfinished: stepRecover, Backup: list.Disaster.Backup}
+		list.Disaster = disasterRecord{
+			Confirmed:  confirmed,
+			Unfinished: stepRecover,
+			Backup:     list.Disaster.Backup,
+		}
 	}
 	return cmp.Or(failed, r.renumber(ctx, list, before))
 }
@@ -106,12 +114,20 @@ func (r *Release) findGone(ctx context.Context, list *roster) (gone []wire.NodeI
 		return nil, err
 	}
 	if !slices.Contains(empty, wire.NoNode) {
-		return nil, &RefusalError{"no pod has data, so there is nothing to recover from", "restore the backup: set the value 'disaster' to 'restore --from=PLACE'"}
+		return nil, &RefusalError{
+			"no pod has data, so there is nothing to recover from",
+			"restore the backup: set the value 'disaster' to 'restore --from=PLACE'",
+		}
 	}
+
 	st, err := r.survey(ctx, list.Replicas)
 	if err != nil {
-		return nil, &RefusalError{"no node answers: " + err.Error(), "get a pod running that has its volume; 'kubectl describe pod' and its log say what is wrong"}
+		return nil, &RefusalError{
+			"no node answers: " + err.Error(),
+			"get a pod running that has its volume; 'kubectl describe pod' and its log say what is wrong",
+		}
 	}
+
 	for _, n := range st.Nodes {
 		votes := func(g client.GroupStatus) bool { return slices.Contains(g.Voters, n.ID) }
 		switch ordinal := slices.Index(list.IDs[:list.Replicas], n.ID); {
@@ -131,7 +147,8 @@ func (r *Release) findGone(ctx context.Context, list *roster) (gone []wire.NodeI
 
 func (r *Release) refuseUnproven(ordinal int, prefix string) error {
 	return &RefusalError{
-		fmt.Sprintf("%s pod %s does not say that its volume is empty, so it may have data: nothing was changed", prefix, r.pod(ordinal)),
+		fmt.Sprintf("%s pod %s does not say that its volume is empty, so it may have data: nothing was changed",
+			prefix, r.pod(ordinal)),
 		fmt.Sprintf("if it can come back, wait for it, which loses nothing; if its volume is lost for good, run "+
 			"'kubectl -n %s delete --ignore-not-found job/%s-disaster pod/%s pvc/%s', and repeat the step",
 			r.API.Namespace, r.Name, r.pod(ordinal), r.claim(ordinal)),
@@ -147,7 +164,9 @@ func (r *Release) retireRemoved(ctx context.Context, list *roster, recovered boo
 		}
 		defer nodes.Close()
 		list.updateFromStatus(st, r.address)
-		i := slices.IndexFunc(list.Disaster.Gone, func(id wire.NodeID) bool { return slices.Contains(list.IDs, id) })
+		i := slices.IndexFunc(list.Disaster.Gone, func(id wire.NodeID) bool {
+			return slices.Contains(list.IDs, id)
+		})
 		if i >= 0 {
 			return fmt.Errorf("node %d is not removed yet", list.Disaster.Gone[i])
 		}
@@ -171,7 +190,12 @@ type Restoration struct {
 //
 // It calls run at most once, and only if no pod has data. With a zero confirmed, that is a dry run. run returns the backup that Finish
 // is to start, or a zero one.
-func (r *Release) Restore(ctx context.Context, confirmed time.Time, volume string, run func(context.Context, Restoration) (catalog.Backup, error)) error {
+func (r *Release) Restore(
+	ctx context.Context,
+	confirmed time.Time,
+	volume string,
+	run func(context.Context, Restoration) (catalog.Backup, error),
+) error {
 	list, err := r.existingRoster(ctx)
 	if err != nil {
 		return err
@@ -179,27 +203,33 @@ func (r *Release) Restore(ctx context.Context, confirmed time.Time, volume strin
 	if due, err := r.isDue(ctx, list, confirmed); !due {
 		return err
 	}
+
 	before := slices.Clone(list.IDs)
 	if list.Disaster.Unfinished == stepRestore && !confirmed.IsZero() && r.isRestored(ctx, list, volume) {
 		r.Log.Warn("the first pod has the data of an earlier attempt, which goes on with its own flags; to restore from scratch, delete all claims and pods")
 		list.Disaster.Confirmed = confirmed
 		return r.renumber(ctx, list, before)
 	}
+
 	firstIsUnused := r.isMissing(ctx, podKind, r.pod(0)) && !HoldsData(volume, list.IDs[0])
 	allEmpty := func() error { return r.checkAllEmpty(ctx, list, firstIsUnused) }
 	if err := r.awaitEvidence(ctx, allEmpty); err != nil {
 		return err
 	}
+
 	q := Restoration{Node: list.IDs[0] + idStep, Address: r.address(0), DryRun: confirmed.IsZero()}
 	for hasCatalog(volume, q.Node) { // an attempt has ended before it wrote the roster
 		q.Node += idStep
 	}
+
 	q.Dir = filepath.Join(volume, nodeDir(q.Node))
 	backup, err := run(ctx, q)
 	if err != nil || q.DryRun {
 		return refusePlan(err)
 	}
-	if err := r.awaitEvidence(ctx, allEmpty); err != nil { // a restore takes long enough for a volume to come back
+
+	// a restore takes long enough for a volume to come back
+	if err := r.awaitEvidence(ctx, allEmpty); err != nil {
 		return err
 	}
 	list.Founding, list.IDs[0] = false, q.Node
@@ -227,7 +257,10 @@ func (r *Release) checkAllEmpty(ctx context.Context, list *roster, firstIsUnused
 
 // refusePlan ends a dry run. It fails the job, so that Helm shows its log and changes nothing.
 func refusePlan(err error) error {
-	return cmp.Or[error](err, &RefusalError{"this is only the plan: nothing was changed", "to carry it out, " + confirmAdvice})
+	return cmp.Or[error](err, &RefusalError{
+		"this is only the plan: nothing was changed",
+		"to carry it out, " + confirmAdvice,
+	})
 }
 
 // isDue reports whether a step is to be planned or carried out. If not, the error is the job's result.
@@ -238,16 +271,20 @@ func (r *Release) isDue(ctx context.Context, list *roster, confirmed time.Time) 
 		return true, nil
 	case age < -clockSlack:
 		return false, &RefusalError{
-			fmt.Sprintf("the confirmation is in the future: this machine's clock says %s", time.Now().UTC().Format(time.RFC3339)), "give the current time",
+			fmt.Sprintf("the confirmation is in the future: this machine's clock says %s",
+				time.Now().UTC().Format(time.RFC3339)),
+			"give the current time",
 		}
 	case last.Unfinished != "" && confirmed.Equal(last.Confirmed):
 		return false, r.renumber(ctx, list, list.IDs)
 	case confirmed.After(last.Confirmed) && age < confirmationLife:
 		return true, nil
 	}
+
 	if nodes, _, err := r.connect(ctx, list.Replicas); err == nil {
 		_ = nodes.Close() // it has answered
-	} else if empty, _ := r.askEmpty(ctx, list.Replicas); slices.ContainsFunc(empty, isNode) || r.neverStarted(ctx, list.Replicas-1) {
+	} else if empty, _ := r.askEmpty(ctx, list.Replicas); slices.ContainsFunc(empty, isNode) ||
+		r.neverStarted(ctx, list.Replicas-1) {
 		return false, &RefusalError{
 			"the cluster does not answer, and the confirmation in the value 'disaster' was used already or is more than an hour old: nothing was changed",
 			"remove the value; or if volumes are lost, set it again without --confirm, and read the plan",
@@ -267,11 +304,13 @@ func (r *Release) renumber(ctx context.Context, list *roster, before []wire.Node
 	if err != nil {
 		return err
 	}
+
 	for ordinal := range list.Replicas {
 		if err := r.ensureCertificates(ctx, certIssuer, r.node(list, ordinal)); err != nil {
 			return err
 		}
 	}
+
 	empty, err := r.askEmpty(ctx, list.Replicas)
 	for ordinal, waiting := range empty {
 		id := list.IDs[ordinal]
@@ -336,13 +375,17 @@ func (r *Release) checkServing(ctx context.Context, list *roster) error {
 	if err != nil {
 		return err
 	}
+
 	for ordinal, id := range list.IDs[:list.Replicas] {
 		if !slices.ContainsFunc(st.Nodes, func(n client.NodeStatus) bool { return n.ID == id && n.Reached }) {
 			return fmt.Errorf("pod %s has not joined as node %d", r.pod(ordinal), id)
 		}
 	}
+
 	for _, f := range st.Findings {
-		if f.Level == protocol.LevelOutage || f.Code == findings.GroupElecting.Code || f.Code == findings.GroupUnknown.Code {
+		if f.Level == protocol.LevelOutage ||
+			f.Code == findings.GroupElecting.Code ||
+			f.Code == findings.GroupUnknown.Code {
 			return errors.New(f.Text)
 		}
 	}

@@ -90,10 +90,13 @@ func (w *disasterEnv) identity(ordinal int) (source *pki.Source) {
 	_, name, err := w.nodeCertificate(w.Context(), ordinal)
 	w.must(err)
 	data := w.secret(w.nodeSecret(ordinal))
-	_, err = inDirectory(files{pki.CAFile: data[pki.CAFile], pki.NodeFile: data[certKey], pki.NodeKeyFile: data[privateKey]}, func(dir string) (err error) {
-		source, err = pki.OpenNode(dir, name.Cluster, name.Node)
-		return err
-	})
+	_, err = inDirectory(
+		files{pki.CAFile: data[pki.CAFile], pki.NodeFile: data[certKey], pki.NodeKeyFile: data[privateKey]},
+		func(dir string) (err error) {
+			source, err = pki.OpenNode(dir, name.Cluster, name.Node)
+			return err
+		},
+	)
 	w.must(err)
 	return source
 }
@@ -176,7 +179,15 @@ func (w *disasterEnv) writeCatalog(id wire.NodeID, born bool) {
 	w.must(err)
 	if born {
 		ca := birth.AuthorityOf(w.identity(0).Current())
-		w.must(c.Bootstrap((&birth.Plan{Name: "flotilla", Authority: ca, Nodes: map[wire.NodeID]string{id: "a:1"}, Groups: 1, Replication: 1}).Of(id)))
+		w.must(c.Bootstrap(
+			(&birth.Plan{
+				Name:        "flotilla",
+				Authority:   ca,
+				Nodes:       map[wire.NodeID]string{id: "a:1"},
+				Groups:      1,
+				Replication: 1,
+			}).Of(id),
+		))
 	}
 	w.must(c.Close())
 }
@@ -252,6 +263,7 @@ func TestARestoreMakesOneClusterHoweverOftenItIsRepeated(t *testing.T) {
 	if !errors.Is(err, w.failure) || !strings.HasPrefix(w.file(0), "node-id: 1\n") {
 		t.Fatalf("%v; the first pod has:\n%s", err, w.file(0))
 	}
+
 	w.failure = nil
 	for _, again := range []time.Time{confirmed, confirmed, confirmed.Add(time.Second)} {
 		w.put("pods/f-0", []byte("{}")) // as if the job had ended before it deleted the pod
@@ -261,10 +273,12 @@ func TestARestoreMakesOneClusterHoweverOftenItIsRepeated(t *testing.T) {
 	if !slices.Equal(w.restores, []wire.NodeID{101, 201}) || !strings.Contains(w.file(0), "/data/node-201\n") {
 		t.Fatalf("restored %v; the first pod has:\n%s", w.restores, w.file(0))
 	}
+
 	w.finish(201, 2, 3)
 	if !w.backup.Equal(catalog.Backup{To: "s3://b/p"}) {
 		t.Errorf("the backup is %+v", w.backup)
 	}
+
 	w.backup = catalog.Backup{}
 	w.upgrade(3)
 	if !w.backup.IsZero() {
@@ -284,6 +298,7 @@ func TestFinishWaitsUntilAllServeAfterAStep(t *testing.T) {
 		}
 		w.members = append(w.members, client.NodeStatus{ID: id, State: "up"})
 	}
+
 	w.outage = true
 	ctx, cancel := context.WithTimeout(t.Context(), pollInterval)
 	defer cancel()
@@ -305,7 +320,9 @@ func TestARestoreInANewKubernetesCluster(t *testing.T) {
 	if strings.Contains(w.file(0), "initial-cluster") || w.object("persistentvolumeclaims/data-f-0") == nil {
 		t.Fatalf("want a claim, and a pod that founds nothing:\n%s", w.file(0))
 	}
-	w.refuses(w.restore(time.Now().Add(-2*time.Hour)), "more than an hour old") // the value is still in Git
+
+	// the value is still in Git
+	w.refuses(w.restore(time.Now().Add(-2*time.Hour)), "more than an hour old")
 	w.put("persistentvolumeclaims/data-f-2", []byte("{}"))
 	w.refuses(w.restore(time.Now()), "pod f-2 does not say")
 	w.put("persistentvolumeclaims/data-f-2", nil)
@@ -335,7 +352,8 @@ func TestANodeThatStartsTakesItsPortBack(t *testing.T) {
 	if empty, _ := w.askEmpty(t.Context(), 1); empty[0] != 1 {
 		t.Fatalf("the pod says %v", empty)
 	}
-	l.(*returnedListener).takeBack() // as the first Accept does, which would run beside the next question
+	// as the first Accept does, which would run beside the next question
+	l.(*returnedListener).takeBack()
 	node := &http.Server{Handler: http.NotFoundHandler(), ErrorLog: log.New(io.Discard, "", 0)}
 	defer node.Close()
 	port := tls.NewListener(l, w.identity(0).HTTPConfig())

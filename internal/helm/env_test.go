@@ -57,11 +57,18 @@ func newTestEnv(t *testing.T) *testEnv {
 	for name, content := range (files{"namespace": []byte("ns"), "token": []byte("secret\n"), "ca.crt": caData}) {
 		w.must(os.WriteFile(filepath.Join(dir, name), content, 0o600))
 	}
+
 	api, err := OpenKube(server.Listener.Addr().String(), dir)
 	w.must(err)
-	api.transport.DisableKeepAlives = false // a handshake for each request would take most of the tests' time
+	// a handshake for each request would take most of the tests' time
+	api.transport.DisableKeepAlives = false
 	w.Release = &Release{
-		Name: "f", Domain: "test", Cluster: "flotilla", Validity: 24 * time.Hour, API: api, Log: slog.New(slog.DiscardHandler),
+		Name:     "f",
+		Domain:   "test",
+		Cluster:  "flotilla",
+		Validity: 24 * time.Hour,
+		API:      api,
+		Log:      slog.New(slog.DiscardHandler),
 		Dial:     func(context.Context, client.Config) (Nodes, error) { return &w.nodes, nil },
 		dialHTTP: func(context.Context, string, string) (net.Conn, error) { return nil, errors.New("no pod runs") },
 	}
@@ -76,7 +83,11 @@ func (w *testEnv) ServeHTTP(out http.ResponseWriter, r *http.Request) {
 	case r.Header.Get("Content-Type") == mergePatch.contentType: // the jobs patch only annotations
 		var stored, patch struct{ Metadata map[string]any }
 		var whole map[string]any
-		err := errors.Join(json.Unmarshal(object, &stored), json.Unmarshal(object, &whole), json.NewDecoder(r.Body).Decode(&patch))
+		err := errors.Join(
+			json.Unmarshal(object, &stored),
+			json.Unmarshal(object, &whole),
+			json.NewDecoder(r.Body).Decode(&patch),
+		)
 		if err != nil {
 			w.Error(err)
 			return
@@ -104,7 +115,9 @@ func (w *testEnv) ServeHTTP(out http.ResponseWriter, r *http.Request) {
 		if w.read != nil {
 			w.read(key)
 		}
-		_, _ = out.Write(bytes.Replace(object, []byte(`"metadata":{"`), []byte(`"metadata":{`+versionField(object)+`,"`), 1))
+		_, _ = out.Write(bytes.Replace(
+			object, []byte(`"metadata":{"`), []byte(`"metadata":{`+versionField(object)+`,"`), 1,
+		))
 	}
 }
 
@@ -157,14 +170,20 @@ func (w *testEnv) secret(name string) files {
 // upgrade does what Helm does: the first job, the start of the pods, and the second job.
 func (w *testEnv) upgrade(replicas int) {
 	w.Helper()
-	ctx, cancel := context.WithTimeout(w.Context(), time.Minute) // the jobs wait forever for what never comes
+	// the jobs wait forever for what never comes
+	ctx, cancel := context.WithTimeout(w.Context(), time.Minute)
 	defer cancel()
+
 	w.must(w.Prepare(ctx, replicas))
 	list, err := w.readRoster(w.Context())
 	w.must(err)
 	for ordinal, id := range list.IDs[:list.Replicas] {
 		if n := w.nodes.find(id); n == nil {
-			w.nodes.members = append(w.nodes.members, client.NodeStatus{ID: id, Address: w.address(ordinal), State: "up"})
+			w.nodes.members = append(w.nodes.members, client.NodeStatus{
+				ID:      id,
+				Address: w.address(ordinal),
+				State:   "up",
+			})
 		} else if n.State == "removed" {
 			w.Fatalf("pod %d is the removed node %d", ordinal, id)
 		}
@@ -212,7 +231,10 @@ func (f *fakeNodes) Status(context.Context) (client.Status, error) {
 	if len(f.members) == 0 {
 		return client.Status{}, client.ErrUnavailable
 	}
-	groups := []client.GroupStatus{{ID: 0, Leader: 1, WantedVoters: make([]wire.NodeID, 5)}, {ID: 1, WantedVoters: make([]wire.NodeID, f.voters)}}
+	groups := []client.GroupStatus{
+		{ID: 0, Leader: 1, WantedVoters: make([]wire.NodeID, 5)},
+		{ID: 1, WantedVoters: make([]wire.NodeID, f.voters)},
+	}
 	if f.leaderless {
 		groups[0].Leader = wire.NoNode
 	}
@@ -260,7 +282,10 @@ func (f *fakeNodes) Command(_ context.Context, name string, request []byte) ([]b
 		var pasts ops.Pasts
 		for _, name := range q.Keyspaces {
 			if slices.Contains(f.inBackup, name) {
-				pasts.Keyspaces = append(pasts.Keyspaces, ops.PastKeyspace{Name: name, Restore: "flotilla keyspace restore " + name + " --life 1"})
+				pasts.Keyspaces = append(pasts.Keyspaces, ops.PastKeyspace{
+					Name:    name,
+					Restore: "flotilla keyspace restore " + name + " --life 1",
+				})
 			}
 		}
 		return ops.ShowPast.EncodeReply(pasts)

@@ -53,26 +53,34 @@ func (r *Release) provideKeyspaces(ctx context.Context, nodes Nodes, l *roster) 
 	if err != nil {
 		return err
 	}
+
 	var existing, missing, faults []string
 	for _, name := range r.Keyspaces {
 		switch actual, exists := state.Keyspaces[name]; {
 		case exists:
 			existing = append(existing, name)
 			if actual.Suspended {
-				faults = append(faults, fmt.Sprintf("keyspace %s is suspended: let its clients in with `flotilla keyspace resume %[1]s`", name))
+				faults = append(faults, fmt.Sprintf(
+					"keyspace %s is suspended: let its clients in with `flotilla keyspace resume %[1]s`",
+					name,
+				))
 			}
 		case l.Keyspaces[name]:
 			faults = append(faults, fmt.Sprintf("keyspace %s was in use and no longer exists: bring it back with "+
-				"`flotilla keyspace restore %[1]s`, or start it without data with `flotilla keyspace create %[1]s`", name))
+				"`flotilla keyspace restore %[1]s`, or start it without data with `flotilla keyspace create %[1]s`",
+				name))
 		default:
 			missing = append(missing, name)
 		}
 	}
+
 	err = r.createKeyspaces(ctx, nodes, missing)
 	if past, ok := errors.AsType[*declared.HadDataError](err); ok {
 		faults = append(faults, past.Error())
 		missing = slices.DeleteFunc(missing, func(name string) bool {
-			return slices.ContainsFunc(past.Keyspaces, func(k ops.PastKeyspace) bool { return k.Name == name })
+			return slices.ContainsFunc(past.Keyspaces, func(k ops.PastKeyspace) bool {
+				return k.Name == name
+			})
 		})
 		err = r.createKeyspaces(ctx, nodes, missing)
 	}
@@ -81,10 +89,14 @@ func (r *Release) provideKeyspaces(ctx context.Context, nodes Nodes, l *roster) 
 	} else if err != nil {
 		return err
 	}
+
 	if err := r.recordKeyspaces(ctx, append(existing, missing...)); err != nil || len(faults) == 0 {
 		return err
 	}
-	return &RefusalError{strings.Join(faults, "\n"), "do that by 'kubectl exec', or take the name off the value 'keyspaces'; then run helm upgrade"}
+	return &RefusalError{
+		strings.Join(faults, "\n"),
+		"do that by 'kubectl exec', or take the name off the value 'keyspaces'; then run helm upgrade",
+	}
 }
 
 func (r *Release) createKeyspaces(ctx context.Context, nodes Nodes, names []string) error {
@@ -95,14 +107,18 @@ func (r *Release) createKeyspaces(ctx context.Context, nodes Nodes, names []stri
 	for _, name := range names {
 		file.Keyspaces = append(file.Keyspaces, declared.Keyspace{Name: name})
 	}
+
 	plan, err := declared.Prepare(ctx, nodes, file)
 	if err != nil {
 		return err
 	}
+
 	for _, warning := range plan.Warnings() {
 		r.Log.Warn(warning)
 	}
-	return plan.Apply(ctx, nodes, declared.Options{Done: func(c declared.Change) { r.Log.Info("made a keyspace", "name", c.Keyspace) }})
+	return plan.Apply(ctx, nodes, declared.Options{
+		Done: func(c declared.Change) { r.Log.Info("made a keyspace", "name", c.Keyspace) },
+	})
 }
 
 // recordKeyspaces notes that these keyspaces exist. It reads the roster again, because the job may have waited through a later upgrade.

@@ -78,7 +78,10 @@ func TestArgoCDIsToldToKeepWhatHelmDoesNotOwn(t *testing.T) {
 	w := newTestEnv(t)
 	w.Keyspaces = []string{"a"}
 	w.put("persistentvolumeclaims/data-f-0", []byte(`{"metadata": {"labels": {"app.kubernetes.io/instance": "f"}}}`))
-	all := []string{"persistentvolumeclaims/data-f-0", "configmaps/f-roster", "secrets/f-ca", "secrets/f-admin", "secrets/f-node-0", "secrets/f-keyspace-a"}
+	all := []string{
+		"persistentvolumeclaims/data-f-0", "configmaps/f-roster", "secrets/f-ca", "secrets/f-admin",
+		"secrets/f-node-0", "secrets/f-keyspace-a",
+	}
 	for _, when := range []string{"after the installation", "after an upgrade from 0.4"} {
 		w.upgrade(1)
 		for _, key := range all {

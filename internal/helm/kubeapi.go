@@ -68,16 +68,24 @@ func OpenKube(addr, dir string) (*KubeClient, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	caPEM, err := os.ReadFile(filepath.Join(dir, "ca.crt"))
 	if err != nil {
 		return nil, err
 	}
+
 	pool := x509.NewCertPool()
 	if !pool.AppendCertsFromPEM(caPEM) {
 		return nil, fmt.Errorf("%s has no certificate", filepath.Join(dir, "ca.crt"))
 	}
+
 	transport := &http.Transport{TLSClientConfig: &tls.Config{RootCAs: pool}, DisableKeepAlives: true}
-	return &KubeClient{Namespace: strings.TrimSpace(string(namespace)), addr: addr, dir: dir, transport: transport}, nil
+	return &KubeClient{
+		Namespace: strings.TrimSpace(string(namespace)),
+		addr:      addr,
+		dir:       dir,
+		transport: transport,
+	}, nil
 }
 
 // Get decodes an object's JSON into object.
@@ -94,12 +102,24 @@ func (c *KubeClient) Get(ctx context.Context, kind Kind, name string, object any
 
 // Apply makes or changes an object so that it has these labels and fields and the KeepAnnotations, and no others from an earlier Apply.
 // Unlike a plain creation it has the name in its URL, so a Role can allow it for certain names only.
-func (c *KubeClient) Apply(ctx context.Context, kind Kind, name string, labels map[string]string, fields map[string]any) error {
+func (c *KubeClient) Apply(
+	ctx context.Context,
+	kind Kind,
+	name string,
+	labels map[string]string,
+	fields map[string]any,
+) error {
 	return c.applyAt(ctx, kind, name, "", labels, fields)
 }
 
 // applyAt is Apply. If version is set and is not the object's resourceVersion, the API server refuses with a conflict.
-func (c *KubeClient) applyAt(ctx context.Context, kind Kind, name, version string, labels map[string]string, fields map[string]any) error {
+func (c *KubeClient) applyAt(
+	ctx context.Context,
+	kind Kind,
+	name, version string,
+	labels map[string]string,
+	fields map[string]any,
+) error {
 	metadata := map[string]any{"name": name, "labels": labels, "annotations": KeepAnnotations()}
 	if version != "" {
 		metadata["resourceVersion"] = version
@@ -135,29 +155,36 @@ func (c *KubeClient) Delete(ctx context.Context, kind Kind, name string) error {
 }
 
 func (c *KubeClient) call(ctx context.Context, how verb, kind Kind, name string, body []byte) ([]byte, error) {
-	token, err := os.ReadFile(filepath.Join(c.dir, "token")) // for each call, because the kubelet renews it
+	// for each call, because the kubelet renews it
+	token, err := os.ReadFile(filepath.Join(c.dir, "token"))
 	if err != nil {
 		return nil, err
 	}
+
 	root := "/api"
 	if strings.Contains(kind.APIVersion, "/") {
 		root = "/apis"
 	}
-	url := "https://" + c.addr + path.Join(root, kind.APIVersion, "namespaces", c.Namespace, strings.ToLower(kind.Name)+"s", name)
+
+	url := "https://" + c.addr +
+		path.Join(root, kind.APIVersion, "namespaces", c.Namespace, strings.ToLower(kind.Name)+"s", name)
 	request, err := http.NewRequestWithContext(ctx, how.method, url, bytes.NewReader(body))
 	if err != nil {
 		return nil, err
 	}
+
 	request.Header.Set("Authorization", "Bearer "+strings.TrimSpace(string(token)))
 	request.URL.RawQuery = how.query
 	if how.contentType != "" {
 		request.Header.Set("Content-Type", how.contentType)
 	}
+
 	response, err := c.transport.RoundTrip(request)
 	if err != nil {
 		return nil, err
 	}
 	defer response.Body.Close()
+
 	content, err := io.ReadAll(io.LimitReader(response.Body, maxResponseBytes))
 	switch {
 	case response.StatusCode == http.StatusNotFound:

@@ -56,7 +56,9 @@ func (r *Release) keep(ctx context.Context, kind Kind, name string) error {
 		return err
 	}
 	lacking := KeepAnnotations()
-	maps.DeleteFunc(lacking, func(key, _ string) bool { return object.Metadata.Annotations[key] != "" })
+	maps.DeleteFunc(lacking, func(key, _ string) bool {
+		return object.Metadata.Annotations[key] != ""
+	})
 	if len(lacking) == 0 || object.Metadata.Labels[InstanceLabel] != r.Name {
 		return nil
 	}

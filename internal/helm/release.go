@@ -107,15 +107,18 @@ func (r *Release) prepare(ctx context.Context, replicas int) error {
 			return err
 		}
 	}
+
 	_, err = r.readSecret(ctx, r.admin().secret)
 	fresh := list.Replicas == 0 && errors.Is(err, ErrNotFound)
-	certIssuer, err := r.openIssuer(ctx, fresh && r.RestoreClaim == nil) // the tenants of a restored cluster trust only its old CA
+	// the tenants of a restored cluster trust only its old CA
+	certIssuer, err := r.openIssuer(ctx, fresh && r.RestoreClaim == nil)
 	if err != nil {
 		return err
 	}
 	if err := r.refuseRenaming(ctx, list); err != nil {
 		return err
 	}
+
 	if err := r.noteKeyspaces(ctx, list); err != nil {
 		return err
 	}
@@ -127,6 +130,7 @@ func (r *Release) prepare(ctx context.Context, replicas int) error {
 			return err
 		}
 	}
+
 	if err := r.provideClaim(ctx); err != nil {
 		return err
 	}
@@ -135,14 +139,17 @@ func (r *Release) prepare(ctx context.Context, replicas int) error {
 			return err
 		}
 	}
+
 	first := list.Replicas == 0
 	list.setReplicas(replicas)
-	if first { // before any node has a certificate, or recoverRoster would take an installation that was cut short for an old cluster
+	// before any node has a certificate, or recoverRoster would take an installation that was cut short for an old cluster
+	if first {
 		list.Founding = r.RestoreClaim == nil
 		if err := r.writeRoster(ctx, list); err != nil {
 			return err
 		}
 	}
+
 	if err := r.ensureCertificates(ctx, certIssuer, r.certificates(list)...); err != nil {
 		return err
 	}
@@ -151,6 +158,7 @@ func (r *Release) prepare(ctx context.Context, replicas int) error {
 			return err
 		}
 	}
+
 	if err := r.writeRoster(ctx, list); err != nil {
 		return err
 	}
@@ -172,10 +180,12 @@ func (r *Release) refuseRenaming(ctx context.Context, list *roster) error {
 			return nil
 		}
 		return &RefusalError{
-			fmt.Sprintf("the pods have started with other addresses than %s, and their volumes keep those: %v", r.host(0), leaf.DNSNames),
+			fmt.Sprintf("the pods have started with other addresses than %s, and their volumes keep those: %v",
+				r.host(0), leaf.DNSNames),
 			"if the value 'clusterDomain' was wrong, so that the cluster has never served, " + r.reinstallAdvice(),
 		}
 	}
+
 	return &RefusalError{
 		fmt.Sprintf("the nodes were not set up as cluster %s at %s: the Secret %s is for cluster %s and %v",
 			r.Cluster, r.host(0), r.nodeSecret(0), name.Cluster, leaf.DNSNames),
@@ -194,7 +204,8 @@ func (r *Release) resize(ctx context.Context, list *roster, replicas int) error 
 		return nil
 	case list.Founding:
 		return &RefusalError{
-			fmt.Sprintf("the cluster is being bootstrapped with %d pods, and waits for all of them: %v", list.Replicas, err),
+			fmt.Sprintf("the cluster is being bootstrapped with %d pods, and waits for all of them: %v",
+				list.Replicas, err),
 			"get them running and keep replicas as it was; or, if it has never served, " + r.reinstallAdvice(),
 		}
 	default:
@@ -203,6 +214,7 @@ func (r *Release) resize(ctx context.Context, list *roster, replicas int) error 
 			fmt.Sprintf("keep replicas at %d until the cluster has a quorum", list.Replicas),
 		}
 	}
+
 	if err := refuseOlderImage(ctx, nodes); err != nil {
 		return err
 	}
@@ -211,6 +223,7 @@ func (r *Release) resize(ctx context.Context, list *roster, replicas int) error 
 	if err := refuseTooFewNodes(ctx, nodes, st, stay, leave); err != nil {
 		return err
 	}
+
 	for _, n := range stay {
 		if n.State == "leaving" { // an earlier try to shrink was cancelled
 			if err := nodes.UndrainNode(ctx, n.ID); err != nil {
@@ -218,11 +231,13 @@ func (r *Release) resize(ctx context.Context, list *roster, replicas int) error 
 			}
 		}
 	}
+
 	for _, n := range leave { // all at once, so that no replica moves to a node that is about to go
 		if err := nodes.RemoveNode(ctx, n.ID); err != nil {
 			return err
 		}
 	}
+
 	return r.await(ctx, func() error {
 		st, err = nodes.Status(ctx)
 		if err != nil {
@@ -246,14 +261,18 @@ func refuseTooFewNodes(ctx context.Context, nodes Nodes, st client.Status, stay,
 			eligible++
 		}
 	}
+
 	for _, g := range st.Groups {
 		if len(leave) > 0 && g.ID != wire.MetadataGroup && len(g.WantedVoters) > eligible {
 			ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 			surveyed, _ := nodes.Survey(ctx) // only for the name of a keyspace
 			cancel()
 			return &RefusalError{
-				survey.NameGroups(fmt.Sprintf("%d nodes would take replicas, too few for the %d voters of group %d: no node was removed",
-					eligible, len(g.WantedVoters), g.ID), surveyed.Names()),
+				survey.NameGroups(
+					fmt.Sprintf("%d nodes would take replicas, too few for the %d voters of group %d: no node was removed",
+						eligible, len(g.WantedVoters), g.ID),
+					surveyed.Names(),
+				),
 				"first lower the replication, with 'flotilla cluster set' or 'flotilla keyspace set'; or bring back drained and removed nodes",
 			}
 		}
@@ -275,6 +294,7 @@ func (r *Release) finish(ctx context.Context) error {
 	if err := r.finishDisaster(ctx, list); err != nil {
 		return err
 	}
+
 	err = r.awaitOrRefuse(ctx, func() error {
 		nodes, _, err := r.connect(ctx, list.Replicas)
 		if err != nil {
@@ -289,6 +309,7 @@ func (r *Release) finish(ctx context.Context) error {
 			}
 			list = &bootstrapped
 		}
+
 		r.keepClaims(ctx, list)
 		if err := r.provideKeyspaces(ctx, nodes, list); err != nil {
 			return err
@@ -298,9 +319,13 @@ func (r *Release) finish(ctx context.Context) error {
 	if err == nil {
 		return r.finalize(ctx, list.Replicas)
 	}
+
 	if !list.Founding && ctx.Err() != nil {
-		return &RefusalError{err.Error(), "look at the pods and their logs; if most volumes are lost, use the value 'disaster' " +
-			"(docs/reference/helm.md#disasters); if all were deleted on purpose, " + r.reinstallAdvice()}
+		return &RefusalError{
+			err.Error(),
+			"look at the pods and their logs; if most volumes are lost, use the value 'disaster' " +
+				"(docs/reference/helm.md#disasters); if all were deleted on purpose, " + r.reinstallAdvice(),
+		}
 	}
 	return err
 }

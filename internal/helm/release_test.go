@@ -27,8 +27,12 @@ func TestOnlyANewClusterIsBootstrapped(t *testing.T) {
 			t.Fatalf("a new pod has:\n%s", w.file(1))
 		}
 	}
+
 	w.refuses(w.Prepare(t.Context(), 3), "being bootstrapped with 2 pods")
-	w.nodes.members = []client.NodeStatus{{ID: 1, Address: w.address(0), State: "up"}, {ID: 2, Address: w.address(1), State: "up"}}
+	w.nodes.members = []client.NodeStatus{
+		{ID: 1, Address: w.address(0), State: "up"},
+		{ID: 2, Address: w.address(1), State: "up"},
+	}
 	w.must(w.Finish(t.Context()))
 	w.nodes.members = nil // all volumes are lost
 	w.must(w.Prepare(t.Context(), 2))
@@ -53,6 +57,7 @@ func TestAReaddedPodHasANewID(t *testing.T) {
 	if w.file(3) != "" || w.object("secrets/f-node-3") != nil {
 		t.Error("the pod of a removed node keeps its settings or its key")
 	}
+
 	w.nodes.members = w.nodes.members[:3] // a status with many nodes leaves out the removed ones
 	w.upgrade(4)
 	w.upgrade(3)
@@ -127,7 +132,10 @@ func TestKeyspacesGetTheirOwnCertificates(t *testing.T) {
 	if len(w.nodes.keyspaces) != 1 {
 		t.Errorf("made the keyspaces %v", w.nodes.keyspaces)
 	}
-	want := certificate{name: pki.ClientName("flotilla"), rights: pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: "team-a"}}
+	want := certificate{
+		name:   pki.ClientName("flotilla"),
+		rights: pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: "team-a"},
+	}
 	if _, err := want.leafIn(w.secret("f-keyspace-team-a")); err != nil {
 		t.Error(err)
 	}
@@ -159,6 +167,7 @@ func TestCertificatesChangeOnlyForAReason(t *testing.T) {
 	if !bytes.Equal(caData, w.object("secrets/f-ca")) {
 		t.Error("the CA has changed")
 	}
+
 	w.Cluster = "other"
 	w.refuses(w.Prepare(t.Context(), 1), "belongs to cluster flotilla")
 	w.put("secrets/f-ca", nil)
@@ -187,15 +196,25 @@ func TestCertManagerIsAskedForTheRightNames(t *testing.T) {
 		err := json.Unmarshal(object, &asked)
 		spec := asked.Spec
 		name, rights, errName := pki.ParseRights(strings.Join(spec.URIs, ","))
-		err = errors.Join(err, errName, signer.issue(t.Context(), certificate{spec.SecretName, name, rights, append(spec.DNSNames, spec.IPAddresses...)}))
-		if err != nil || spec.IssuerRef.Name != "ours" || slices.Contains(spec.Usages, "server auth") != (name.Role == pki.RoleNode) {
+		err = errors.Join(err, errName, signer.issue(t.Context(), certificate{
+			spec.SecretName,
+			name,
+			rights,
+			append(spec.DNSNames, spec.IPAddresses...),
+		}))
+		if err != nil ||
+			spec.IssuerRef.Name != "ours" ||
+			slices.Contains(spec.Usages, "server auth") != (name.Role == pki.RoleNode) {
 			t.Errorf("%s: %v", object, err)
 		}
 	}
 	for _, replicas := range []int{4, 3, 4, 3} {
 		w.upgrade(replicas)
 	}
-	if w.object("certificates/f-node-2") == nil || w.object("certificates/f-node-3") != nil || w.object("secrets/f-ca") != nil {
+
+	if w.object("certificates/f-node-2") == nil ||
+		w.object("certificates/f-node-3") != nil ||
+		w.object("secrets/f-ca") != nil {
 		t.Error("want Certificates for the pods that are there, and no CA beside the issuer")
 	}
 }
@@ -216,7 +235,9 @@ func TestALostRosterBootstrapsNothingWhileTheClusterIsDown(t *testing.T) {
 }
 
 func TestAnInterruptedInstallationStillBootstraps(t *testing.T) {
-	for _, last := range []string{"secrets/f-ca", "secrets/f-admin", "configmaps/f-roster", "secrets/f-node-0", "secrets/f-node-1"} {
+	for _, last := range []string{
+		"secrets/f-ca", "secrets/f-admin", "configmaps/f-roster", "secrets/f-node-0", "secrets/f-node-1",
+	} {
 		t.Run(last, func(t *testing.T) {
 			w := newTestEnv(t)
 			ctx, cancel := context.WithCancel(t.Context())
@@ -271,7 +292,8 @@ func TestCertManagerIsNotAskedForAnotherCluster(t *testing.T) {
 func TestStartingOverDeletesOnlyThisRelease(t *testing.T) {
 	w := newTestEnv(t)
 	got := w.reinstallAdvice()
-	if !strings.Contains(got, "-n ns ") || !strings.Contains(got, "app.kubernetes.io/name=flotilla,app.kubernetes.io/instance=f'") {
+	if !strings.Contains(got, "-n ns ") ||
+		!strings.Contains(got, "app.kubernetes.io/name=flotilla,app.kubernetes.io/instance=f'") {
 		t.Error(got)
 	}
 }

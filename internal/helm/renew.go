@@ -62,5 +62,6 @@ func (a *caIssuer) isDue(data files) bool {
 		return true
 	}
 	validity := a.release.Validity
-	return time.Since(pair.Leaf.NotBefore) >= min(renewalAge, validity/3) || time.Until(pair.Leaf.NotAfter) <= validity/2
+	return time.Since(pair.Leaf.NotBefore) >= min(renewalAge, validity/3) ||
+		time.Until(pair.Leaf.NotAfter) <= validity/2
 }

@@ -21,7 +21,9 @@ func TestOnlyDueCertificatesAreRenewed(t *testing.T) {
 			before[name] = w.object("secrets/" + name)
 		}
 		w.must(w.RenewDue(t.Context()))
-		got := slices.DeleteFunc(slices.Clone(all), func(name string) bool { return bytes.Equal(before[name], w.object("secrets/"+name)) })
+		got := slices.DeleteFunc(slices.Clone(all), func(name string) bool {
+			return bytes.Equal(before[name], w.object("secrets/"+name))
+		})
 		if !slices.Equal(got, want) {
 			t.Errorf("%s: renewed %v, want %v", when, got, want)
 		}

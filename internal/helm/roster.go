@@ -113,8 +113,12 @@ func (r *Release) readRoster(ctx context.Context) (*roster, error) {
 	case err != nil:
 		return nil, err
 	}
+
 	l.stored = object.Data[rosterKey]
-	if json.Unmarshal([]byte(l.stored), l) != nil || l.Replicas < 1 || l.Replicas > len(l.IDs) || len(l.IDs) > MaxReplicas {
+	if json.Unmarshal([]byte(l.stored), l) != nil ||
+		l.Replicas < 1 ||
+		l.Replicas > len(l.IDs) ||
+		len(l.IDs) > MaxReplicas {
 		return nil, &RefusalError{
 			fmt.Sprintf("%s in ConfigMap %s is damaged", rosterKey, r.rosterName()),
 			"while the cluster runs, delete the ConfigMap and run helm upgrade, which makes it from the cluster's members",
@@ -141,7 +145,10 @@ func (r *Release) recoverRoster(ctx context.Context, l *roster) error {
 func (r *Release) existingRoster(ctx context.Context) (*roster, error) {
 	l, err := r.readRoster(ctx)
 	if err == nil && l.Replicas == 0 {
-		return nil, &RefusalError{fmt.Sprintf("there is no ConfigMap %s", r.rosterName()), "run helm upgrade, which makes it"}
+		return nil, &RefusalError{
+			fmt.Sprintf("there is no ConfigMap %s", r.rosterName()),
+			"run helm upgrade, which makes it",
+		}
 	}
 	return l, err
 }
@@ -156,15 +163,25 @@ func (r *Release) writeRoster(ctx context.Context, l *roster) error {
 	if present.Data[rosterKey] != l.stored {
 		return errRosterChanged
 	}
+
 	raw, err := json.Marshal(l)
 	if err != nil {
 		return err
 	}
+
 	data := map[string]string{rosterKey: string(raw)}
 	for ordinal := range l.Replicas {
 		data[r.pod(ordinal)+".yaml"] = r.settings(l, ordinal)
 	}
-	err = r.API.applyAt(ctx, configMapKind, r.rosterName(), present.Metadata.ResourceVersion, r.labels(), map[string]any{"data": data})
+
+	err = r.API.applyAt(
+		ctx,
+		configMapKind,
+		r.rosterName(),
+		present.Metadata.ResourceVersion,
+		r.labels(),
+		map[string]any{"data": data},
+	)
 	if refusal, ok := errors.AsType[*KubeRefusalError](err); ok && refusal.status == http.StatusConflict {
 		return errRosterChanged
 	} else if err != nil {

@@ -45,7 +45,11 @@ func TestAJobThatHasWaitedKeepsWhatAnotherHasWritten(t *testing.T) {
 			w.must(w.writeRoster(w.Context(), list))
 		}},
 		"prepare": {before: func(*disasterEnv) {}, job: func(w *disasterEnv) error { return w.Prepare(w.Context(), 4) }},
-		"recover": {before: func(w *disasterEnv) { w.lose(1, 2) }, job: func(w *disasterEnv) error { return w.recover(time.Now()) }, want: errRosterChanged},
+		"recover": {
+			before: func(w *disasterEnv) { w.lose(1, 2) },
+			job:    func(w *disasterEnv) error { return w.recover(time.Now()) },
+			want:   errRosterChanged,
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newDisasterEnv(t)

@@ -35,18 +35,21 @@ func (r *Release) finalize(ctx context.Context, pods int) error {
 			return err
 		}
 		defer nodes.Close()
+
 		u, err := ops.ShowUpgrade.Call(ctx, nodes, ops.None{})
 		switch {
 		case err != nil || u.Level >= r.UpgradeLevel:
 			return err
 		case r.UpgradeLevel != level.Top:
 			return &RefusalError{
-				fmt.Sprintf("the cluster is at upgrade level %d, and this image can raise it to %d only", u.Level, level.Top),
+				fmt.Sprintf("the cluster is at upgrade level %d, and this image can raise it to %d only",
+					u.Level, level.Top),
 				fmt.Sprintf("set the value 'upgradeLevel' to %d, or to 0 so that you can still roll back", level.Top),
 			}
 		case u.Top != level.Top:
 			return fmt.Errorf("a pod still runs another image, which knows the levels up to %d", u.Top)
 		}
+
 		u, err = ops.FinalizeUpgrade.Call(ctx, nodes, ops.None{})
 		if err == nil {
 			r.Log.Info("finalized the upgrade", "upgrade_level", u.Level)

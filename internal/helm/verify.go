@@ -21,10 +21,12 @@ func (r *Release) verifyCertificates(ctx context.Context, nodes Nodes, l *roster
 	if err != nil {
 		return err
 	}
+
 	admin, err := r.readSecret(ctx, r.admin().secret)
 	if err != nil {
 		return err
 	}
+
 	var faults error
 	for _, c := range r.allCertificates(l) {
 		data, err := r.readSecret(ctx, c.secret)
@@ -43,6 +45,7 @@ func (r *Release) verifyCertificates(ctx context.Context, nodes Nodes, l *roster
 		}
 		faults = errors.Join(faults, err)
 	}
+
 	if faults != nil {
 		return &RefusalError{faults.Error(), "delete each such Secret, and run helm upgrade, which has it issued again"}
 	}
@@ -78,6 +81,7 @@ func (a *caIssuer) revocations(ctx context.Context, l *roster) ([]catalog.Revoca
 			return revoked, nil
 		}
 	}
+
 	brief, cancel := context.WithTimeout(ctx, revocationsTimeout)
 	defer cancel()
 	nodes, _, err := r.connect(brief, l.Replicas)
@@ -92,6 +96,7 @@ func (a *caIssuer) revocations(ctx context.Context, l *roster) ([]catalog.Revoca
 		return nil, nil
 	}
 	defer nodes.Close()
+
 	revoked, err := nodes.Revocations(brief)
 	if err != nil {
 		r.Log.Warn("the cluster's revocations cannot be read, so they are not checked", "error", err)

@@ -30,7 +30,10 @@ func (w *testEnv) useRealNode() *client.Client {
 	w.must(err)
 	credentials, err := bundle.Credentials()
 	w.must(err)
-	admin, err := client.Dial(w.Context(), client.Config{Endpoints: endpoints, TLS: pki.NewSource(credentials).DialNode(pki.ClientProtocol, wire.NoNode)})
+	admin, err := client.Dial(w.Context(), client.Config{
+		Endpoints: endpoints,
+		TLS:       pki.NewSource(credentials).DialNode(pki.ClientProtocol, wire.NoNode),
+	})
 	w.must(err)
 	w.Cleanup(func() { _ = admin.Close() })
 	return admin
@@ -58,6 +61,7 @@ func TestRevokedCertificatesAreReplaced(t *testing.T) {
 			replaces(secret, job)
 		}
 	}
+
 	w.must(admin.Revoke(t.Context(), catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: "a"}))
 	w.refuses(w.Finish(t.Context()), "f-keyspace-a is revoked")
 	replaces("f-keyspace-a", prepare)

@@ -85,10 +85,12 @@ func AnnounceEmpty(l *net.TCPListener, identity *pki.Source, errorLog *log.Logge
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		_ = server.Serve(tls.NewListener(borrowedListener{l}, identity.HTTPConfig())) // it ends with an error that says so
+		// it ends with an error that says so
+		_ = server.Serve(tls.NewListener(borrowedListener{l}, identity.HTTPConfig()))
 	}()
 	return &returnedListener{l, sync.OnceFunc(func() {
-		_ = server.Close() // it only reports the listener's error, and the node's next call gets that too
+		// it only reports the listener's error, and the node's next call gets that too
+		_ = server.Close()
 		<-done
 		_ = l.SetDeadline(time.Time{})
 	})}
@@ -137,11 +139,15 @@ func (r *Release) askPods(ctx context.Context, pods int, counts func(http.Header
 	if err != nil {
 		return nil, err
 	}
+
 	transport := &http.Transport{
-		TLSClientConfig: pki.NewSource(credentials).DialNode("http/1.1", wire.NoNode), DialContext: r.dialHTTP, DisableKeepAlives: true,
+		TLSClientConfig:   pki.NewSource(credentials).DialNode("http/1.1", wire.NoNode),
+		DialContext:       r.dialHTTP,
+		DisableKeepAlives: true,
 	}
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
+
 	nodes := make([]wire.NodeID, pods)
 	var asking sync.WaitGroup
 	for ordinal := range pods {

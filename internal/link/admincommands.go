@@ -48,7 +48,13 @@ func (a Admin) Follow(ctx context.Context, q ops.FollowRequest) (ops.Followed, e
 	host := a.Keyspaces.Host()
 	_, exists := host.View().Keyspace(q.Keyspace)
 	reused := !exists && host.View().HadTenant(q.Keyspace)
-	options := Options{Endpoints: q.Source.Endpoints, Credentials: q.Source.Credentials, Forward: q.Source.Forward, Quota: q.Quota, Anew: q.Anew}
+	options := Options{
+		Endpoints:   q.Source.Endpoints,
+		Credentials: q.Source.Credentials,
+		Forward:     q.Source.Forward,
+		Quota:       q.Quota,
+		Anew:        q.Anew,
+	}
 	made, err := a.Manager().Follow(ctx, q.Keyspace, options)
 	if err == nil {
 		made.Notes = append(made.Notes, a.Manager().surveyNotes(ctx, made.Group)...)
@@ -65,13 +71,27 @@ func (a Admin) Compare(ctx context.Context, q ops.CompareRequest) (ops.Compariso
 	if err != nil {
 		return ops.Comparison{}, err
 	}
+
 	c, err := a.Manager().Compare(ctx, id, CompareOptions{Hash: q.Hash})
 	reply := ops.Comparison{
-		Equal: c.Difference == nil, Revision: c.Revision, Keys: c.Keys, Bytes: c.Bytes, Leases: c.Leases, Users: c.Users, Roles: c.Roles,
-		Hashed: c.Hashed, Hash: c.Hash, TookMS: c.Took.Milliseconds(), Notes: c.Notes,
+		Equal:    c.Difference == nil,
+		Revision: c.Revision,
+		Keys:     c.Keys,
+		Bytes:    c.Bytes,
+		Leases:   c.Leases,
+		Users:    c.Users,
+		Roles:    c.Roles,
+		Hashed:   c.Hashed,
+		Hash:     c.Hash,
+		TookMS:   c.Took.Milliseconds(),
+		Notes:    c.Notes,
 	}
 	if d := c.Difference; d != nil {
-		reply.Difference = ops.Difference{Kind: d.Kind, Key: d.Key[:min(len(d.Key), ops.MaxReplyBytes/2)], Detail: d.Detail}
+		reply.Difference = ops.Difference{
+			Kind:   d.Kind,
+			Key:    d.Key[:min(len(d.Key), ops.MaxReplyBytes/2)],
+			Detail: d.Detail,
+		}
 	}
 	return reply, err
 }
@@ -91,17 +111,29 @@ func (a Admin) switchOver(ctx context.Context, q ops.SwitchRequest, o SwitchOpti
 	if err != nil {
 		return ops.Switchover{}, err
 	}
+
 	o.SourceLost, o.Bump, o.Quiet = q.SourceLost, q.Bump, time.Duration(q.QuietMS)*time.Millisecond
 	o.Failover, o.Rehearsed = q.Failover, q.Rehearsed
 	if q.IgnoreWriters {
 		o.Quiet = -1
 	}
+
 	r, err := a.Manager().Switch(ctx, id, o)
 	reply := ops.Switchover{
-		Switched: r.Switched, Final: r.Final, Revision: r.Revision, Fence: r.Fence, PauseUS: r.Pause.Microseconds(), Leases: r.Leases, Notes: r.Notes,
+		Switched: r.Switched,
+		Final:    r.Final,
+		Revision: r.Revision,
+		Fence:    r.Fence,
+		PauseUS:  r.Pause.Microseconds(),
+		Leases:   r.Leases,
+		Notes:    r.Notes,
 	}
 	for _, c := range r.Checks {
-		reply.Checks = append(reply.Checks, ops.Check{Name: c.Name, Verdict: string(c.Verdict), Detail: c.Detail})
+		reply.Checks = append(reply.Checks, ops.Check{
+			Name:    c.Name,
+			Verdict: string(c.Verdict),
+			Detail:  c.Detail,
+		})
 	}
 	return reply, err
 }
@@ -126,16 +158,25 @@ func (a Admin) Show(ctx context.Context, q ops.KeyspaceRequest) (ops.Link, error
 	if err != nil || !a.linksAllowed() {
 		return ops.Link{}, err
 	}
+
 	l, _, err := a.Keyspaces.ReadLink(ctx, id)
 	if err != nil || l.State == linkwire.None {
 		return ops.Link{}, err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
 	r, _ := a.Manager().Report(ctx, id) // without it, there is no progress to show
 	return ops.Link{
-		State: l.State.String(), Source: ops.Source{Endpoints: l.Endpoints, Credentials: l.Credentials, Forward: l.Forward},
-		Reason: l.Reason, CopiedBytes: r.CopiedBytes, ComparedKeys: r.ComparedKeys,
+		State: l.State.String(),
+		Source: ops.Source{
+			Endpoints:   l.Endpoints,
+			Credentials: l.Credentials,
+			Forward:     l.Forward,
+		},
+		Reason:       l.Reason,
+		CopiedBytes:  r.CopiedBytes,
+		ComparedKeys: r.ComparedKeys,
 	}, nil
 }
 
@@ -143,7 +184,10 @@ func (a Admin) Show(ctx context.Context, q ops.KeyspaceRequest) (ops.Link, error
 func (a Admin) BeforeDelete(ctx context.Context, name string) error {
 	_, err := a.settle(ctx, name)
 	if e, ok := errors.AsType[*flotilla.Error](err); ok && e.Code == flotilla.CodeConflict {
-		return &flotilla.Error{Code: flotilla.CodeUnsafe, Detail: "only --unsafe-force deletes it, because its source may stay fenced: " + e.Detail}
+		return &flotilla.Error{
+			Code:   flotilla.CodeUnsafe,
+			Detail: "only --unsafe-force deletes it, because its source may stay fenced: " + e.Detail,
+		}
 	}
 	return err
 }

@@ -16,11 +16,14 @@ const labelledLinks = 100
 
 var (
 	linksDesc = prometheus.NewDesc("flotilla_links",
-		"Keyspaces led here that have a source, by the state of their link. Only while there is one.", []string{"state"}, nil)
+		"Keyspaces led here that have a source, by the state of their link. Only while there is one.",
+		[]string{"state"}, nil)
 	problemsDesc = prometheus.NewDesc("flotilla_link_problems",
-		"Keyspaces led here whose link has a problem, by the code of its finding. Only while one has a source.", []string{"problem"}, nil)
+		"Keyspaces led here whose link has a problem, by the code of its finding. Only while one has a source.",
+		[]string{"problem"}, nil)
 	lagDesc = prometheus.NewDesc("flotilla_keyspace_link_lag_seconds",
-		"Age of the oldest change of its source that a keyspace may lack, for the hundred led here that are most behind.", []string{"keyspace"}, nil)
+		"Age of the oldest change of its source that a keyspace may lack, for the hundred led here that are most behind.",
+		[]string{"keyspace"}, nil)
 )
 
 // Describe implements prometheus.Collector.
@@ -52,13 +55,17 @@ func collect(ch chan<- prometheus.Metric, led []protocol.KeyspaceStatus) {
 			replaying = append(replaying, k)
 		}
 	}
+
 	for state := linkwire.Copying; state <= linkwire.Diverged; state++ {
 		ch <- prometheus.MustNewConstMetric(linksDesc, prometheus.GaugeValue, byState[state.String()], state.String())
 	}
 	for _, p := range problems {
 		ch <- prometheus.MustNewConstMetric(problemsDesc, prometheus.GaugeValue, byProblem[p.Code], p.Code)
 	}
-	slices.SortStableFunc(replaying, func(a, b protocol.KeyspaceStatus) int { return cmp.Compare(b.Link.LagMS, a.Link.LagMS) })
+
+	slices.SortStableFunc(replaying, func(a, b protocol.KeyspaceStatus) int {
+		return cmp.Compare(b.Link.LagMS, a.Link.LagMS)
+	})
 	for _, k := range replaying[:min(len(replaying), labelledLinks)] {
 		ch <- prometheus.MustNewConstMetric(lagDesc, prometheus.GaugeValue, float64(k.Link.LagMS)/1000, k.Name)
 	}

@@ -26,8 +26,12 @@ var diverged, behind = findings.LinkDiverged.Code, findings.LinkBehind.Code
 var problems = []protocol.Finding{
 	emit.Finding(findings.SourceDisarmed, "", "stop whatever has lifted the fence, or shut the source down; `flotilla keyspace switch NAME` checks the fence"),
 	emit.Finding(findings.SourceStillFenced, "", "the source may refuse writes: make it reachable from the nodes, which then lift the alarm"),
-	emit.Finding(findings.SourceWritten, "", "copy what you need from the source; then make it the standby of this cluster, "+
-		"or shut it down for good and run `flotilla keyspace finish NAME --force`"),
+	emit.Finding(
+		findings.SourceWritten,
+		"",
+		"copy what you need from the source; then make it the standby of this cluster, "+
+			"or shut it down for good and run `flotilla keyspace finish NAME --force`",
+	),
 	emit.Finding(findings.SourceUnfenced, "", "keep clients away from the source; if it is gone for good, run `flotilla keyspace finish NAME --force`"),
 	emit.Finding(findings.LinkDiverged, "", "`flotilla keyspace show NAME` names the key; check the source, then copy it again with `flotilla keyspace follow NAME`"),
 	emit.Finding(findings.SourceRestored, "", "the keyspace may have writes that the source has lost; to give them up, run `flotilla keyspace follow NAME --anew`"),
@@ -47,7 +51,11 @@ var problems = []protocol.Finding{
 func (a Admin) led() (list []protocol.KeyspaceStatus) {
 	if m := a.Manager(); m != nil {
 		for _, r := range m.Reports() {
-			list = append(list, protocol.KeyspaceStatus{Name: r.Name, Group: r.Group, Link: measuredStatus(r)})
+			list = append(list, protocol.KeyspaceStatus{
+				Name:  r.Name,
+				Group: r.Group,
+				Link:  measuredStatus(r),
+			})
 		}
 	}
 	return list
@@ -75,8 +83,14 @@ func (a Admin) Figures() []protocol.KeyspaceStatus {
 // storedStatus describes the replicated part of a link.
 func storedStatus(l linkwire.Link) *protocol.KeyspaceLink {
 	return &protocol.KeyspaceLink{
-		State: l.State.String(), SinceUnixMS: max(l.Since, 0), Source: l.Endpoints, Forward: l.Forward,
-		ComparedRevision: l.Compared, ComparedUnixMS: max(l.ComparedAt, 0), FinalRevision: l.Final, Promoted: l.Promoted,
+		State:            l.State.String(),
+		SinceUnixMS:      max(l.Since, 0),
+		Source:           l.Endpoints,
+		Forward:          l.Forward,
+		ComparedRevision: l.Compared,
+		ComparedUnixMS:   max(l.ComparedAt, 0),
+		FinalRevision:    l.Final,
+		Promoted:         l.Promoted,
 	}
 }
 
@@ -92,7 +106,11 @@ func measuredStatus(r Report) *protocol.KeyspaceLink {
 		if !slices.ContainsFunc(problems, func(f protocol.Finding) bool { return f.Code == code }) {
 			code = string(Stalled)
 		}
-		if !slices.Contains([]Kind{Unreachable, Credentials, Suspended, Replaced, VoterCutOff, MembersMissed}, Kind(code)) { // these never quote a key
+		// these never quote a key
+		if !slices.Contains(
+			[]Kind{Unreachable, Credentials, Suspended, Replaced, VoterCutOff, MembersMissed},
+			Kind(code),
+		) {
 			text = bundle.Redact(text)
 		}
 		if _, listed := problemOf(l, code); !listed {
@@ -102,12 +120,14 @@ func measuredStatus(r Report) *protocol.KeyspaceLink {
 	if r.Link.State == linkwire.Diverged {
 		add(diverged, "it differs from its source: "+r.Link.Reason)
 	}
+
 	for _, problem := range r.Troubles {
 		add(string(problem.Kind), problem.Detail)
 	}
 	if len(l.Problems) == 0 && r.Lag > behindAfter && r.Link.State != linkwire.Copying {
 		add(behind, fmt.Sprintf("it is %v behind its source", r.Lag.Round(time.Second)))
 	}
+
 	for _, warning := range r.Warnings {
 		add(string(warning.Kind), warning.Detail)
 	}
@@ -130,12 +150,17 @@ func (a Admin) Findings() []protocol.Finding {
 	if len(led) == 0 {
 		return nil
 	}
+
 	declared := a.Keyspaces.Host().View().Standby()
 	for _, k := range led {
 		// The standby reports a deleted source as standby_orphan, and the advice to correct the URLs would mislead.
 		l, _ := a.Keyspaces.LocalLink(k.Group)
-		if SourceDeleted(l) && declared.Covers(k.Name) && slices.Equal(l.Endpoints, source.OfKeyspace(declared.Of, k.Name)) {
-			k.Link.Problems = slices.DeleteFunc(k.Link.Problems, func(p protocol.LinkProblem) bool { return Kind(p.Code) == Replaced })
+		if SourceDeleted(l) &&
+			declared.Covers(k.Name) &&
+			slices.Equal(l.Endpoints, source.OfKeyspace(declared.Of, k.Name)) {
+			k.Link.Problems = slices.DeleteFunc(k.Link.Problems, func(p protocol.LinkProblem) bool {
+				return Kind(p.Code) == Replaced
+			})
 		}
 	}
 	return findingsOf(a.Keyspaces.Host().NodeID(), led, declared.Of...)
@@ -144,8 +169,11 @@ func (a Admin) Findings() []protocol.Finding {
 // SiteUnreachable returns the finding for the declared source of a standby. It names no node and no keyspace, so the status of the
 // cluster has it once, however many nodes and links report it.
 func SiteUnreachable(ports []string) protocol.Finding {
-	return emit.Finding(findings.SourceUnreachable, "the source of this standby does not answer, or lacks a quorum, at "+strings.Join(ports, ","),
-		"check that cluster and the network to it; `flotilla keyspace list` shows each lag; if it is lost, see `flotilla keyspace switch --all --source-lost`")
+	return emit.Finding(
+		findings.SourceUnreachable,
+		"the source of this standby does not answer, or lacks a quorum, at "+strings.Join(ports, ","),
+		"check that cluster and the network to it; `flotilla keyspace list` shows each lag; if it is lost, see `flotilla keyspace switch --all --source-lost`",
+	)
 }
 
 // findingsOf describes the links in led. declared has the ports of the source whose standby the cluster is.
@@ -165,6 +193,7 @@ func findingsOf(self flotilla.NodeID, led []protocol.KeyspaceStatus, declared ..
 				list = append(list, site)
 			}
 		}
+
 		if len(names) == 0 {
 			continue
 		}

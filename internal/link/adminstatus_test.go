@@ -37,6 +37,7 @@ func TestProblemsAreReportedByName(t *testing.T) {
 			t.Errorf("%s is reported as %q", kind, got)
 		}
 	}
+
 	for _, c := range []struct {
 		Report
 		want string
@@ -67,7 +68,8 @@ func TestStatusNamesNoKeyAndNoCredentials(t *testing.T) {
 func TestTheRevisionsOfOneKeyspaceAreNotGivenForOthers(t *testing.T) {
 	written := measuredStatus(report(linkwire.Switched, 0, Written))
 	list := findingsOf(1, []protocol.KeyspaceStatus{{Name: "a", Link: written}, {Name: "b", Link: written}})
-	if len(list) != 1 || !strings.HasSuffix(list[0].Text, "`flotilla keyspace show NAME` names what is lacking in keyspace b") {
+	if len(list) != 1 ||
+		!strings.HasSuffix(list[0].Text, "`flotilla keyspace show NAME` names what is lacking in keyspace b") {
 		t.Errorf("findings: %v", list)
 	}
 }
@@ -81,20 +83,24 @@ func TestManyLinksMakeFewFindingsAndSeries(t *testing.T) {
 	if list := findingsOf(1, led); len(list) != 1 || len(list[0].Text) > protocol.MaxTextBytes {
 		t.Errorf("findings: %v", list)
 	}
+
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(prometheus.CollectorFunc(func(ch chan<- prometheus.Metric) { collect(ch, led) }))
 	families, err := registry.Gather()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	series := map[string]float64{}
 	for _, f := range families {
 		for _, m := range f.Metric {
 			series[m.Label[0].GetValue()] = m.Gauge.GetValue()
 		}
 	}
+
 	const states = 5
-	if len(series) != labelledLinks+states+len(problems) || series["team-999"] != 999 || series["following"] != 1000 || series["source_unreachable"] != 1000 {
+	if len(series) != labelledLinks+states+len(problems) || series["team-999"] != 999 ||
+		series["following"] != 1000 || series["source_unreachable"] != 1000 {
 		t.Errorf("series: %v", series)
 	}
 }

@@ -49,10 +49,12 @@ func (a *attempt) run(ctx context.Context) error {
 		return err
 	}
 	defer a.fencing.Release(1)
+
 	deadline, err := a.prepare(ctx)
 	if err != nil {
 		return conflictf("the switch has not begun: %v", err)
 	}
+
 	crashpoint.Here(crashpoint.SwitchRenewed)
 	began := time.Now()
 	limited, cancel := context.WithDeadline(ctx, deadline)
@@ -81,20 +83,25 @@ func (a *attempt) prepare(ctx context.Context) (deadline time.Time, err error) {
 	if l.State != linkwire.Following {
 		return deadline, fmt.Errorf("the keyspace's state has changed to %q", l.State)
 	}
-	if len(l.Unlifted) >= linkwire.MaxUnlifted { // the oldest alarm is the least likely still to arrive
+
+	// the oldest alarm is the least likely still to arrive
+	if len(l.Unlifted) >= linkwire.MaxUnlifted {
 		if err := a.liftAndRecord(ctx, l.Unlifted[0]); err != nil {
 			return deadline, err
 		}
 	}
+
 	ids, _, err := a.source.Leases(ctx)
 	if err != nil {
 		return deadline, err
 	}
+
 	began := time.Now()
 	ttls, err := a.renewOwn(ctx, ids...)
 	if err != nil {
 		return deadline, fmt.Errorf("renew the source's leases: %w", err)
 	}
+
 	limit := time.Since(began) + maxPause
 	for _, ttl := range ttls {
 		if ttl > 0 {
@@ -153,7 +160,8 @@ func (a *attempt) drain(ctx context.Context) (err error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, lastCompactionTimeout)
 	defer cancel()
-	_ = a.withMember(ctx, a.mirrorCompaction) // without it the keyspace only keeps more history, which is no reason to abort
+	// without it the keyspace only keeps more history, which is no reason to abort
+	_ = a.withMember(ctx, a.mirrorCompaction)
 	return nil
 }
 
@@ -167,6 +175,7 @@ func (a *attempt) recheck(ctx context.Context) error {
 	if !reflect.DeepEqual(users, a.users) {
 		return errors.New("the source's users or roles have just changed")
 	}
+
 	alarms, err := a.source.Alarms(ctx)
 	if err != nil {
 		return err
@@ -184,6 +193,7 @@ func (a *attempt) recheck(ctx context.Context) error {
 			return errors.New("the source takes writes despite the alarm")
 		}
 	}
+
 	revision, err := a.source.Revision(ctx)
 	if err != nil {
 		return err
@@ -196,7 +206,11 @@ func (a *attempt) recheck(ctx context.Context) error {
 
 func (a *attempt) commit(ctx context.Context) error {
 	a.commitProposed = true
-	_, err := a.change(ctx, linkwire.Change{Step: linkwire.Commit, Attempt: a.id, Revision: a.final})
+	_, err := a.change(ctx, linkwire.Change{
+		Step:     linkwire.Commit,
+		Attempt:  a.id,
+		Revision: a.final,
+	})
 	return err
 }
 
@@ -209,6 +223,7 @@ func (a *attempt) undo(ctx context.Context, cause error) error {
 	case abortErr != nil && a.commitProposed:
 		return fmt.Errorf("the source stays fenced until the outcome of the commit is known: %v", cause)
 	}
+
 	crashpoint.Here(crashpoint.SwitchAborted)
 	ctx, cancel := context.WithTimeout(ctx, sourceTimeout)
 	defer cancel()
@@ -219,11 +234,14 @@ func (a *attempt) undo(ctx context.Context, cause error) error {
 		err = a.source.Lift(ctx, a.id)
 	}
 	if err != nil {
-		return conflictf("the switch was aborted (%v), but the source may still be fenced; the keyspace's leader keeps trying to disarm it: %v", cause, err)
+		return conflictf("the switch was aborted (%v), but the source may still be fenced; the keyspace's leader keeps trying to disarm it: %v",
+			cause, err)
 	}
+
 	crashpoint.Here(crashpoint.SwitchLifted)
 	if mayComeLate := a.alarmSent && !a.alarmConfirmed; abortErr == nil && !mayComeLate {
-		_, _ = a.change(ctx, linkwire.Change{Step: linkwire.Lifted, Attempt: a.id}) // otherwise watchFence goes on looking for the alarm
+		// otherwise watchFence goes on looking for the alarm
+		_, _ = a.change(ctx, linkwire.Change{Step: linkwire.Lifted, Attempt: a.id})
 	}
 	return conflictf("the switch was aborted, and has left no fence at the source: %v", cause)
 }

@@ -35,7 +35,11 @@ func sampleOfCopy(events []mvcc.Event) (s sample) {
 
 func sampleOfWatch(events []*mvccpb.Event) (s sample) {
 	for _, e := range events {
-		s = sample{e.Kv.ModRevision - events[0].Kv.ModRevision + 1, s.events + 1, s.bytes + int64(len(e.Kv.Key)+len(e.Kv.Value))}
+		s = sample{
+			e.Kv.ModRevision - events[0].Kv.ModRevision + 1,
+			s.events + 1,
+			s.bytes + int64(len(e.Kv.Key)+len(e.Kv.Value)),
+		}
 	}
 	return s
 }
@@ -46,7 +50,8 @@ func watchCost(backlog int64, like sample, minBytes int64) float64 {
 	scale := float64(backlog) / float64(max(like.revisions, 1))
 	events := scale * float64(max(like.events, 1))
 	bytes := max(scale*float64(like.bytes), float64(minBytes))
-	passes := (float64(backlog)/watchBatch + 1) / 2 // the first revisions are read once, and the last for every batch
+	// the first revisions are read once, and the last for every batch
+	passes := (float64(backlog)/watchBatch + 1) / 2
 	return (events*eventCost + bytes/2) * (passes + sendPasses)
 }
 
@@ -90,8 +95,11 @@ func (r *runner) replayBacklog(ctx context.Context) error {
 		defer reservation.Close()
 		reservation.Count(maxQueuedBytes)
 		b := &backlogReplay{r: r}
-		r.log.Info("a keyspace catches up from a snapshot of its source", "revision", r.revision(), "source_revision", revision)
-		users, err := r.m.node.ReadSnapshot(ctx, r.id, snapshot, 0, func(head state.Head, record state.Record) error { return b.add(ctx, head, record) })
+		r.log.Info("a keyspace catches up from a snapshot of its source",
+			"revision", r.revision(), "source_revision", revision)
+		users, err := r.m.node.ReadSnapshot(ctx, r.id, snapshot, 0, func(head state.Head, record state.Record) error {
+			return b.add(ctx, head, record)
+		})
 		if err == nil {
 			err = b.finish(ctx, revision)
 		}
@@ -143,6 +151,7 @@ func (b *backlogReplay) add(ctx context.Context, head state.Head, record state.R
 	if record.Revision < b.from {
 		return nil
 	}
+
 	e := &mvccpb.Event{Kv: new(mvccpb.KeyValue)}
 	if err := proto.Unmarshal(record.KV, e.Kv); err != nil {
 		return fmt.Errorf("decode revision %d: %w", record.Revision, err)
@@ -151,6 +160,7 @@ func (b *backlogReplay) add(ctx context.Context, head state.Head, record state.R
 		e.Type = mvccpb.DELETE
 		e.Kv.ModRevision = record.Revision
 	}
+
 	switch {
 	case len(b.known) > 0 && sameEvent(b.known[0], e):
 		b.known = b.known[1:]
@@ -162,12 +172,14 @@ func (b *backlogReplay) add(ctx context.Context, head state.Head, record state.R
 	case record.Revision > b.through+1:
 		return restoredf("its revision %d comes right after %d", record.Revision, b.through)
 	}
+
 	between := record.Revision > b.through
 	if between && b.bytes >= maxQueuedBytes/2 || b.bytes >= maxQueuedBytes {
 		if err := b.flush(ctx); err != nil {
 			return err
 		}
 	}
+
 	b.events = append(b.events, e)
 	b.bytes = b.bytes + eventBytes + len(record.KV)
 	b.through = record.Revision

@@ -26,12 +26,19 @@ func (w *testCluster) writeBacklog() int64 {
 	writers.SetLimit(128)
 	for i := range 1010 {
 		writers.Go(func() error {
-			_, err := w.source.Put(w.t.Context(), &pb.PutRequest{Key: fmt.Append(nil, "backlog/", i%50), Value: fmt.Append(nil, i)})
+			_, err := w.source.Put(w.t.Context(), &pb.PutRequest{
+				Key:   fmt.Append(nil, "backlog/", i%50),
+				Value: fmt.Append(nil, i),
+			})
 			return err
 		})
 	}
+
 	w.ok(nil, writers.Wait())
-	deleted, err := w.source.DeleteRange(w.t.Context(), &pb.DeleteRangeRequest{Key: []byte("backlog/1"), RangeEnd: []byte("backlog/3")})
+	deleted, err := w.source.DeleteRange(w.t.Context(), &pb.DeleteRangeRequest{
+		Key:      []byte("backlog/1"),
+		RangeEnd: []byte("backlog/3"),
+	})
 	w.ok(deleted, err)
 	return deleted.Header.Revision
 }
@@ -55,6 +62,7 @@ func TestLongBacklogComesFromASnapshotAndEndsNoWatch(t *testing.T) {
 		if took := w.links().TookSnapshot(w.id()); !took || w.id() != id {
 			t.Fatalf("a snapshot was taken: %v; the group was %d, and is %d", took, id, w.id())
 		}
+
 		for next <= last {
 			r, err := watch.Recv()
 			w.ok(r, err)
@@ -79,7 +87,9 @@ func TestRestoredSourceWithALongBacklogLeavesTheCopyAlone(t *testing.T) {
 		w.follow(link.Options{})
 		w.ok(nil, w.links().TreatSourceAsEtcd(w.id()))
 		w.setProxies(refuse)
-		s.whileStopped(func(dir string) error { return errors.Join(os.RemoveAll(dir), os.CopyFS(dir, os.DirFS(backup))) })
+		s.whileStopped(func(dir string) error {
+			return errors.Join(os.RemoveAll(dir), os.CopyFS(dir, os.DirFS(backup)))
+		})
 		s.put("k", "other")
 		s.compactSource(shared)
 		s.writeBacklog()

@@ -40,6 +40,7 @@ func (f *Forwarder) askBarrier(ctx context.Context) (int64, error) {
 			return 0, err
 		}
 	}
+
 	limited, cancel := context.WithTimeout(ctx, tryTimeout+maxRetryDelay)
 	defer cancel()
 	reply, err := barrierService.call(limited, f.m, f.group.ID(), struct{}{})
@@ -51,6 +52,7 @@ func (f *Forwarder) askBarrier(ctx context.Context) (int64, error) {
 	case err == nil:
 		err = reply.Blocked
 	}
+
 	if refusal := f.refusal(ctx); refusal != nil && ctx.Err() == nil {
 		return 0, refusal
 	}

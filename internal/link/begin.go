@@ -47,18 +47,26 @@ func (m *Manager) Follow(ctx context.Context, name string, o Options) (flotilla.
 }
 
 // follow is Follow. mayPassOn lets another node do the work if this one cannot reach the source.
-func (m *Manager) follow(ctx context.Context, name string, o Options, mayPassOn bool) (none flotilla.Imported, _ error) {
+func (m *Manager) follow(
+	ctx context.Context,
+	name string,
+	o Options,
+	mayPassOn bool,
+) (none flotilla.Imported, _ error) {
 	settings, err := o.settings()
 	err = cmp.Or(catalog.CheckKeyspaceName(name), err)
 	if err != nil {
 		return none, &flotilla.Error{Code: flotilla.CodeBadRequest, Detail: err.Error()}
 	}
-	if slices.ContainsFunc(settings.Endpoints, func(url string) bool { return strings.Contains(url, source.KeyspacePath) }) {
+	if slices.ContainsFunc(settings.Endpoints, func(url string) bool {
+		return strings.Contains(url, source.KeyspacePath)
+	}) {
 		// A leader of version 0.4 could not dial it, and the link would stand still.
 		if err := m.host.View().Require(level.Version05, "a URL that names a keyspace"); err != nil {
 			return none, err
 		}
 	}
+
 	info, err := m.identify(ctx, settings)
 	if err != nil && mayPassOn {
 		if node := m.findNodeFor(ctx, settings, err); node != 0 {
@@ -71,6 +79,7 @@ func (m *Manager) follow(ctx context.Context, name string, o Options, mayPassOn 
 	if err != nil {
 		return none, conflictf("%v", err)
 	}
+
 	if err := m.refuseCycle(ctx, name, info.ClusterID); err != nil {
 		return none, err
 	}
@@ -79,13 +88,16 @@ func (m *Manager) follow(ctx context.Context, name string, o Options, mayPassOn 
 	} else if !errors.Is(err, flotilla.ErrNoKeyspace) {
 		return none, err
 	}
+
 	settings.Options = m.firstState(ctx, settings, info)
 	quota := cmp.Or(o.Quota, fittingQuota(info))
 	empty, err := m.node.ImportLinked(ctx, name, nil, quota, settings, info.ClusterID)
 	if err != nil {
 		return none, err
 	}
-	m.log.Info("a keyspace begins to follow a source", "keyspace", name, "source", settings.Endpoints, "version", info.String())
+
+	m.log.Info("a keyspace begins to follow a source",
+		"keyspace", name, "source", settings.Endpoints, "version", info.String())
 	imported, err := m.awaitCopy(ctx, name, empty.Group)
 	problem, ok := errors.AsType[*Problem](err)
 	if ok && (problem.Kind == QuotaFull || problem.Kind == Credentials) {
@@ -99,6 +111,7 @@ func (m *Manager) follow(ctx context.Context, name string, o Options, mayPassOn 
 	if o.Quota == 0 && quota != mvccwire.DefaultQuota {
 		imported.Notes = append(imported.Notes, "its quota is "+textutil.FormatBinarySize(quota)+", to fit the source")
 	}
+
 	if !o.NoAdvice {
 		imported.Notes = append(imported.Notes, m.advise(ctx, imported.Group)...)
 	}
@@ -120,15 +133,20 @@ func (o Options) settings() (s linkwire.Source, _ error) {
 	if err != nil {
 		return s, err
 	}
+
 	s.Endpoints, err = source.ParseEndpoints(o.Endpoints, withTLS)
 	if err != nil {
 		return s, err
 	}
+
 	s.Credentials, s.Forward = o.Credentials, o.Forward
 	withState := s
 	withState.Options = leaderStateCodec.Marshal(&leaderState{
-		Restored: string(make([]byte, maxReasonBytes)), Discard: 1 << 32, Coverage: coverage{1 << 63, 1 << 63, 1 << 8, 1 << 8}, Tenant: 1 << 63,
-		Deleted: true,
+		Restored: string(make([]byte, maxReasonBytes)),
+		Discard:  1 << 32,
+		Coverage: coverage{1 << 63, 1 << 63, 1 << 8, 1 << 8},
+		Tenant:   1 << 63,
+		Deleted:  true,
 	})
 	return s, withState.Check()
 }
@@ -136,14 +154,20 @@ func (o Options) settings() (s linkwire.Source, _ error) {
 func (m *Manager) identify(ctx context.Context, s linkwire.Source) (source.Info, error) {
 	ctx, cancel := context.WithTimeout(ctx, identifyTimeout)
 	defer cancel()
-	client, err := source.New(source.Config{Endpoints: s.Endpoints, Credentials: s.Credentials, Dial: m.dial})
+	client, err := source.New(source.Config{
+		Endpoints:   s.Endpoints,
+		Credentials: s.Credentials,
+		Dial:        m.dial,
+	})
 	if err != nil {
 		return source.Info{}, err
 	}
 	defer client.Close()
+
 	info, err := client.Identify(ctx)
 	if err == nil && info.Quota == 0 {
-		if space, _ := client.Space(ctx); space.Quota != source.NoQuota { // without it, the size has to do
+		// without it, the size has to do
+		if space, _ := client.Space(ctx); space.Quota != source.NoQuota {
 			info.Quota = space.Quota
 		}
 	}
@@ -170,7 +194,8 @@ func (m *Manager) refuseCycle(ctx context.Context, name string, clusterID uint64
 		}
 		l, _, err := m.node.ReadLink(ctx, g.ID)
 		if err == nil && l.Follows() {
-			return conflictf("the source is keyspace %s, which is a follower itself, and followers cannot be chained: follow its source, or switch it first", g.Name)
+			return conflictf("the source is keyspace %s, which is a follower itself, and followers cannot be chained: follow its source, or switch it first",
+				g.Name)
 		}
 		return err
 	}
@@ -178,7 +203,14 @@ func (m *Manager) refuseCycle(ctx context.Context, name string, clusterID uint64
 }
 
 // followAgain is Follow for a keyspace that exists.
-func (m *Manager) followAgain(ctx context.Context, name string, id flotilla.GroupID, s linkwire.Source, info source.Info, o Options) (none flotilla.Imported, _ error) {
+func (m *Manager) followAgain(
+	ctx context.Context,
+	name string,
+	id flotilla.GroupID,
+	s linkwire.Source,
+	info source.Info,
+	o Options,
+) (none flotilla.Imported, _ error) {
 	l, revision, err := m.node.ReadLink(ctx, id)
 	tenant := leaderStateOf(l).Tenant
 	same := Pins(l, info.ClusterID, info.Tenant)
@@ -188,11 +220,17 @@ func (m *Manager) followAgain(ctx context.Context, name string, id flotilla.Grou
 	case !l.Follows():
 		return m.turnAround(ctx, name, id, s, info, o)
 	case !same && !o.Anew && !sameTenant(info.Tenant, tenant, l.ClusterID):
-		return none, conflictf("keyspace %s is a copy of cluster %x, and this source (cluster %x) does not descend from that: follow it under "+
-			"another name, or add --anew to give up the copy", name, l.ClusterID, info.ClusterID)
+		return none, conflictf(
+			"keyspace %s is a copy of cluster %x, and this source (cluster %x) does not descend from that: follow it under "+
+				"another name, or add --anew to give up the copy",
+			name,
+			l.ClusterID,
+			info.ClusterID,
+		)
 	case !same && !o.Anew && wentBack(l, revision, info.Revision):
 		return none, conflictf("%s; to give up the copy, add --anew", successorBehind)
 	}
+
 	if !o.Anew {
 		if _, err := configureService.call(ctx, m, id, s); err != nil {
 			return none, err
@@ -213,10 +251,12 @@ func (m *Manager) followAgain(ctx context.Context, name string, id flotilla.Grou
 		}
 		return flotilla.Imported{Group: id, Revision: revision, Notes: notes}, nil
 	}
+
 	var passing []Kind
 	if !same { // the runner finds the source's successor by itself
 		passing = []Kind{Restored, Replaced, Moved}
 	}
+
 	imported, err := m.awaitCopy(ctx, name, id, passing...)
 	if err != nil {
 		return none, unfinishedCopy(name, err)
@@ -225,9 +265,17 @@ func (m *Manager) followAgain(ctx context.Context, name string, id flotilla.Grou
 }
 
 // copyAnew sets the follower id aside, for a keyspace that copies the source in info from the beginning.
-func (m *Manager) copyAnew(ctx context.Context, name string, id flotilla.GroupID, s linkwire.Source, info source.Info) (flotilla.Imported, error) {
+func (m *Manager) copyAnew(
+	ctx context.Context,
+	name string,
+	id flotilla.GroupID,
+	s linkwire.Source,
+	info source.Info,
+) (flotilla.Imported, error) {
 	s.Options = m.firstState(ctx, s, info)
-	empty, err := m.node.CopyAnew(ctx, id, nil, 0, func(l *linkwire.Link) { l.Source, l.ClusterID, l.Cause = s, info.ClusterID, "" })
+	empty, err := m.node.CopyAnew(ctx, id, nil, 0, func(l *linkwire.Link) {
+		l.Source, l.ClusterID, l.Cause = s, info.ClusterID, ""
+	})
 	if errors.Is(err, mvccwire.ErrLinkChanged) {
 		err = conflictf("a switch or another copy is under way: try again")
 	}
@@ -254,15 +302,23 @@ func (r *runner) serveConfigure(ctx context.Context, wanted linkwire.Source) (pe
 
 // awaitCopy waits until a copy has taken the name from group old, and runs. It gives up with the *Problem of a try that has failed,
 // unless that is of a passing kind.
-func (m *Manager) awaitCopy(ctx context.Context, name string, old flotilla.GroupID, passing ...Kind) (none flotilla.Imported, _ error) {
+func (m *Manager) awaitCopy(
+	ctx context.Context,
+	name string,
+	old flotilla.GroupID,
+	passing ...Kind,
+) (none flotilla.Imported, _ error) {
 	var troubled time.Time // since when the leader has been about to hand over
 	for delay := 10 * time.Millisecond; syncutil.Sleep(ctx, delay) == nil; delay = min(2*delay, 200*time.Millisecond) {
 		id, found := m.host.View().Keyspace(name)
 		if !found {
 			return none, flotilla.ErrNoKeyspace
 		}
+
 		report, err := m.Report(ctx, id)
-		report.Troubles = slices.DeleteFunc(report.Troubles, func(p Problem) bool { return slices.Contains(passing, p.Kind) })
+		report.Troubles = slices.DeleteFunc(report.Troubles, func(p Problem) bool {
+			return slices.Contains(passing, p.Kind)
+		})
 		switch {
 		case id != old && err == nil:
 			return flotilla.Imported{Group: id, Revision: report.Revision}, nil
@@ -284,5 +340,6 @@ func unfinishedCopy(name string, cause error) error {
 	if errors.Is(cause, flotilla.ErrNoKeyspace) || errors.Is(cause, ErrNoLink) {
 		return conflictf("keyspace %s was deleted or restored during the copy", name)
 	}
-	return conflictf("the copy is not complete, and the cluster keeps trying (see `flotilla keyspace show %s`): %v", name, cause)
+	return conflictf("the copy is not complete, and the cluster keeps trying (see `flotilla keyspace show %s`): %v",
+		name, cause)
 }

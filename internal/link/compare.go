@@ -74,7 +74,8 @@ func (r *runner) serveCompare(ctx context.Context, o CompareOptions) (compareRep
 	switch {
 	case err == nil:
 		return compareReply{c, *cmp.Or(c.Difference, &Difference{})}, nil
-	case r.ctx.Err() != nil, errors.Is(err, mvccwire.ErrLinkChanged): // the keyspace can know of a new leader before the runner does
+	case r.ctx.Err() != nil, errors.Is(err, mvccwire.ErrLinkChanged):
+		// the keyspace can know of a new leader before the runner does
 		return compareReply{}, errInterrupted
 	}
 	return compareReply{}, conflictf("the comparison has no result: %v", err)
@@ -113,6 +114,7 @@ func (r *runner) compare(ctx context.Context, o CompareOptions) (Comparison, err
 	}
 	defer r.comparing.gate.Release(1)
 	defer r.comparing.keys.Store(0)
+
 	began, l := time.Now(), r.link()
 	c := &comparer{r: r, live: l.State == linkwire.Following}
 	var err error
@@ -136,10 +138,12 @@ func (c *comparer) compareFollowing(ctx context.Context, o CompareOptions) (err 
 	if err != nil {
 		return err
 	}
+
 	steps := []compareStep{c.compareKeys, c.compareLeases, c.compareUsers}
 	if o.Hash {
 		steps = append(steps, c.compareHashes)
 	}
+
 	for _, step := range steps {
 		d, err := step(ctx)
 		if err != nil {
@@ -171,17 +175,20 @@ func (c *comparer) compareStopped(ctx context.Context, o CompareOptions, l linkw
 	if l.State == linkwire.Diverged {
 		c.result.Revision = c.r.revision()
 	}
+
 	c.notef("the keyspace has %v, so leases, users and later revisions were not compared", l.State)
 	d, err := c.compareKeys(ctx)
 	if d == nil && err == nil && o.Hash {
 		d, err = c.compareHashes(ctx)
 	}
+
 	switch {
 	case l.State == linkwire.Diverged && d == nil && (err == nil || isCompacted(err)):
 		d = &Difference{Kind: "diverged", Detail: "the keyspace has diverged from its source: " + l.Reason}
 		err = nil
 	case isCompacted(err):
-		err = fmt.Errorf("the keyspace has switched, and revision %d, the last that both sides had, is compacted", l.Final)
+		err = fmt.Errorf("the keyspace has switched, and revision %d, the last that both sides had, is compacted",
+			l.Final)
 	}
 	c.result.Difference = d
 	return err
@@ -197,9 +204,12 @@ func (c *comparer) confirmed(ctx context.Context, step compareStep) (*Difference
 	if first == nil || err != nil {
 		return nil, err
 	}
-	if _, err := c.catchUp(ctx); err != nil { // a session whose watch is broken does not survive this
+
+	// a session whose watch is broken does not survive this
+	if _, err := c.catchUp(ctx); err != nil {
 		return nil, err
 	}
+
 	second, err := step(ctx)
 	if err != nil {
 		return nil, err

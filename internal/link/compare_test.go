@@ -50,17 +50,30 @@ func (w *testCluster) followFromTwin(fill func(twin etcdClient)) {
 	fill(twin)
 	w.putNumbered(twin, 65, 1, -1)
 	w.putNumbered(w.source, 65, 1, -1)
-	c, err := source.New(source.Config{Endpoints: []string{"twin.etcd.test"}, Dial: func(ctx context.Context, _ string) (net.Conn, error) {
-		return w.DialTCP(ctx, w.Node(1).Addr)
-	}})
+	c, err := source.New(
+		source.Config{
+			Endpoints: []string{"twin.etcd.test"},
+			Dial: func(ctx context.Context, _ string) (net.Conn, error) {
+				return w.DialTCP(ctx, w.Node(1).Addr)
+			},
+		},
+	)
 	w.ok(c, err)
 	defer c.Close()
+
 	snapshot, err := c.Snapshot(ctx)
 	w.ok(snapshot, err)
 	defer snapshot.Close()
 	status, err := w.source.Status(ctx, &pb.StatusRequest{})
 	w.ok(status, err)
-	w.ok(w.Node(1).Keyspaces.ImportLinked(ctx, "copy", snapshot, 0, linkwire.Source{Endpoints: w.endpoints()}, status.Header.ClusterId))
+	w.ok(w.Node(1).Keyspaces.ImportLinked(
+		ctx,
+		"copy",
+		snapshot,
+		0,
+		linkwire.Source{Endpoints: w.endpoints()},
+		status.Header.ClusterId,
+	))
 }
 
 func TestCompareFindsAKeyBetweenTwoPagesAndBlocksTheSwitch(t *testing.T) {
@@ -73,7 +86,10 @@ func TestCompareFindsAKeyBetweenTwoPagesAndBlocksTheSwitch(t *testing.T) {
 				t.Fatalf("got %+v", d)
 			}
 		}
-		_, _, err := w.Node(1).Keyspaces.ChangeLink(t.Context(), w.id(), 0, linkwire.Change{Step: linkwire.Begin, Attempt: 1})
+		_, _, err := w.Node(1).Keyspaces.ChangeLink(t.Context(), w.id(), 0, linkwire.Change{
+			Step:    linkwire.Begin,
+			Attempt: 1,
+		})
 		l := w.report().Link
 		if err == nil || l.State != linkwire.Diverged || strings.Contains(l.Reason, "k0499") {
 			t.Errorf("after a switch, the link is %+v", l)
@@ -116,10 +132,12 @@ func TestCompareDoesNotMistakeARaceForADifference(t *testing.T) {
 		for w.report().ComparedKeys == 0 && len(done) == 0 {
 			time.Sleep(50 * time.Microsecond)
 		}
+
 		compacted, last := w.put("k3999", "a"), w.put("k3999", "b")
 		w.ok(w.source.Compact(ctx, &pb.CompactionRequest{Revision: compacted}))
 		w.ok(nil, <-done)
-		if c.Difference != nil || c.Revision != last || c.Keys != 4000 || c.Leases != 2 || c.Roles != 1 || !c.Hashed || len(c.Notes) != 1 {
+		if c.Difference != nil || c.Revision != last || c.Keys != 4000 || c.Leases != 2 || c.Roles != 1 ||
+			!c.Hashed || len(c.Notes) != 1 {
 			t.Errorf("got %+v, want no difference at revision %d", c, last)
 		}
 		if l, err := w.copy.LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: 1}); l.GetGrantedTTL() != 200 {
@@ -130,6 +148,7 @@ func TestCompareDoesNotMistakeARaceForADifference(t *testing.T) {
 		if c := w.comparison(link.CompareOptions{Hash: true}); c.Difference != nil || c.Hashed || len(c.Notes) != 1 {
 			t.Errorf("at the compact revision: %+v", c)
 		}
+
 		w.setProxies(hang)
 		_, err := w.links().Compare(ctx, w.id(), link.CompareOptions{})
 		if l := w.report().Link; err == nil || l.State != linkwire.Following || l.Compared != last {

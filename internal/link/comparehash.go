@@ -42,6 +42,7 @@ func (c *comparer) compareHashesAt(ctx context.Context, revision int64) (*Differ
 		c.notef("the history was not hashed, because %s", reason)
 		return nil, nil
 	}
+
 	theirs, err := c.r.source.HashKV(ctx, revision)
 	switch {
 	case err != nil:
@@ -52,9 +53,13 @@ func (c *comparer) compareHashesAt(ctx context.Context, revision int64) (*Differ
 		if same, err := c.compareWithSnapshot(ctx, revision); same || err != nil {
 			return nil, err
 		}
-		return &Difference{Kind: "hash", Detail: fmt.Sprintf("the keys are equal, but the history up to revision %d has the hash %d in the keyspace, and %d at %s",
-			revision, ours.Hash, theirs.Hash, theirs.Member)}, nil
+		return &Difference{
+			Kind: "hash",
+			Detail: fmt.Sprintf("the keys are equal, but the history up to revision %d has the hash %d in the keyspace, and %d at %s",
+				revision, ours.Hash, theirs.Hash, theirs.Member),
+		}, nil
 	}
+
 	c.result.Hashed, c.result.Hash = true, ours.Hash
 	if revision != c.result.Revision {
 		c.notef("the source was compacted meanwhile, so the hash is that of revision %d", revision)
@@ -72,6 +77,7 @@ func (c *comparer) compareWithSnapshot(ctx context.Context, revision int64) (sam
 		return false, err
 	}
 	defer c.r.m.snapshots.Release(1)
+
 	var after int64
 	err := c.withSource(ctx, func(ctx context.Context, member *source.Client) error {
 		snapshot, err := member.Snapshot(ctx)
@@ -95,10 +101,17 @@ func (c *comparer) compareWithSnapshot(ctx context.Context, revision int64) (sam
 // whyNotComparable returns why equal histories could have different hashes at revision, or "". compacted is the copy's compact revision.
 func (c *comparer) whyNotComparable(ctx context.Context, revision, compacted int64) (string, error) {
 	var first pb.RangeResponse
-	request := &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, Limit: 1, KeysOnly: true, Revision: revision}
+	request := &pb.RangeRequest{
+		Key:      []byte{0},
+		RangeEnd: []byte{0},
+		Limit:    1,
+		KeysOnly: true,
+		Revision: revision,
+	}
 	if err := c.r.callCopy(ctx, mvccwire.OpRangeChunk, request, &first); err != nil {
 		return "", err
 	}
+
 	switch theirs, err := c.r.source.CompactRevision(ctx); {
 	case err != nil:
 		return "", err
@@ -106,7 +119,8 @@ func (c *comparer) whyNotComparable(ctx context.Context, revision, compacted int
 		return "", errRaced
 	case !sameCompaction(theirs, compacted):
 		return fmt.Sprintf("the keyspace is compacted at revision %d, and the source at %d", compacted, theirs), nil
-	case revision == compacted: // there etcd 3.4 refuses, and later versions answer with a hash from before the compaction
+	case revision == compacted:
+		// there etcd 3.4 refuses, and later versions answer with a hash from before the compaction
 		return "there is none: both sides are compacted at this revision", nil
 	case len(first.Kvs) == 0 && compacted > 0:
 		return "no key exists, and etcd's hash then depends on how far its compaction has come", nil

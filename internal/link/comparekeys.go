@@ -31,9 +31,12 @@ type keyPage struct {
 func (c *comparer) compareKeys(ctx context.Context) (*Difference, error) {
 	first := c.result.Revision
 	for p, races := (keyPage{from: []byte{0}, limit: comparePageKeys}), 0; p.from != nil; {
-		d, err := c.confirmed(ctx, func(ctx context.Context) (*Difference, error) { return c.comparePage(ctx, &p) })
+		d, err := c.confirmed(ctx, func(ctx context.Context) (*Difference, error) {
+			return c.comparePage(ctx, &p)
+		})
 		switch {
-		case source.KindOf(err) == source.TooLarge && p.limit > 1: // the source has larger values than the copy
+		case source.KindOf(err) == source.TooLarge && p.limit > 1:
+			// the source has larger values than the copy
 			p.limit /= 2
 		case c.raced(err) && races < comparePageTries:
 			races++
@@ -52,6 +55,7 @@ func (c *comparer) compareKeys(ctx context.Context) (*Difference, error) {
 			first = c.result.Revision
 		}
 	}
+
 	if first != c.result.Revision {
 		c.notef("a compaction or a failover at the source interrupted the comparison, so the first keys were compared at revision %d, and the last at %d",
 			first, c.result.Revision)
@@ -64,21 +68,29 @@ func (c *comparer) compareKeys(ctx context.Context) (*Difference, error) {
 func (c *comparer) comparePage(ctx context.Context, p *keyPage) (*Difference, error) {
 	reservation := c.r.tenant.Memory.Reservation()
 	defer reservation.Close()
-	request := &pb.RangeRequest{Key: p.from, RangeEnd: []byte{0}, Limit: p.limit, Revision: c.result.Revision}
+	request := &pb.RangeRequest{
+		Key:      p.from,
+		RangeEnd: []byte{0},
+		Limit:    p.limit,
+		Revision: c.result.Revision,
+	}
 	var ours pb.RangeResponse
 	err := c.r.callCopy(budget.WithCopy(ctx, reservation), mvccwire.OpRangeChunk, request, &ours)
 	if err != nil {
 		return nil, err
 	}
+
 	p.next = nil
 	if ours.More {
 		p.next = keyAfter(ours.Kvs)
 		request.RangeEnd = p.next
 	}
+
 	p.keys, p.bytes = int64(len(ours.Kvs)), 0
 	for _, kv := range ours.Kvs {
 		p.bytes += int64(len(kv.Key) + len(kv.Value))
 	}
+
 	request.Limit = p.keys + 1 // one more shows a key that the copy lacks
 	var theirs *pb.RangeResponse
 	asked := time.Now()
@@ -89,6 +101,7 @@ func (c *comparer) comparePage(ctx context.Context, p *keyPage) (*Difference, er
 	if err != nil {
 		return nil, err
 	}
+
 	reservation.Count(2 * int64(proto.Size(theirs))) // encoded and decoded
 	d := firstDifference(ours.Kvs, theirs.Kvs)
 	reservation.Close()
@@ -114,11 +127,27 @@ func firstDifference(ours, theirs []*mvccpb.KeyValue) *Difference {
 		}
 		switch a, b := ours[i], theirs[i]; {
 		case !bytes.Equal(a.Value, b.Value):
-			return keyDiffers("value", a.Key, "has another value in the keyspace (%d bytes, from revision %d) than at the source (%d bytes, from revision %d)",
-				len(a.Value), a.ModRevision, len(b.Value), b.ModRevision)
+			return keyDiffers(
+				"value",
+				a.Key,
+				"has another value in the keyspace (%d bytes, from revision %d) than at the source (%d bytes, from revision %d)",
+				len(a.Value),
+				a.ModRevision,
+				len(b.Value),
+				b.ModRevision,
+			)
 		case a.CreateRevision != b.CreateRevision || a.ModRevision != b.ModRevision || a.Version != b.Version:
-			return keyDiffers("revisions", a.Key, "has create revision %d, mod revision %d and version %d in the keyspace, but %d, %d and %d at the source",
-				a.CreateRevision, a.ModRevision, a.Version, b.CreateRevision, b.ModRevision, b.Version)
+			return keyDiffers(
+				"revisions",
+				a.Key,
+				"has create revision %d, mod revision %d and version %d in the keyspace, but %d, %d and %d at the source",
+				a.CreateRevision,
+				a.ModRevision,
+				a.Version,
+				b.CreateRevision,
+				b.ModRevision,
+				b.Version,
+			)
 		case a.Lease != b.Lease:
 			return keyDiffers("lease", a.Key, "has lease %x in the keyspace, but %x at the source", a.Lease, b.Lease)
 		}

@@ -32,12 +32,18 @@ func TestCompareNamesTheFirstDifference(t *testing.T) {
 		{"lease", page{b}, page{{Key: b.Key, Lease: 1}}},
 	} {
 		d := firstDifference(test.ours, test.theirs)
-		if d == nil || d.Kind != test.kind || !strings.Contains(d.Detail, `"b\x1b"`) || strings.Contains(d.Detail, "secret") {
+		if d == nil || d.Kind != test.kind || !strings.Contains(d.Detail, `"b\x1b"`) ||
+			strings.Contains(d.Detail, "secret") {
 			t.Errorf("%v: got %+v", test, d)
 		}
 	}
+
 	type grants = map[string][]string
-	for want, theirs := range map[string]grants{`"a" exists at the source`: {"a": nil}, `"b" exists in the keyspace`: {"c": nil}, `"b" is granted`: {"b": {"root"}}} {
+	for want, theirs := range map[string]grants{
+		`"a" exists at the source`:   {"a": nil},
+		`"b" exists in the keyspace`: {"c": nil},
+		`"b" is granted`:             {"b": {"root"}},
+	} {
 		d := cmp.Or(grantsDifference("user", grants{"b": nil}, theirs), &Difference{})
 		if !strings.Contains(d.Detail, want) {
 			t.Errorf("got %q, want %q", d.Detail, want)

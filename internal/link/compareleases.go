@@ -33,6 +33,7 @@ func (c *comparer) walkLeases(ctx context.Context, member *source.Client) (*Diff
 	if err != nil {
 		return nil, err
 	}
+
 	reservation := c.r.tenant.Memory.Reservation()
 	defer reservation.Close()
 	reservation.Count(8 * int64(cap(ids)))
@@ -42,6 +43,7 @@ func (c *comparer) walkLeases(ctx context.Context, member *source.Client) (*Diff
 		if err != nil {
 			return nil, err
 		}
+
 		var common []linkwire.Lease
 		for _, ours := range page {
 			from = ours.ID + 1
@@ -51,6 +53,7 @@ func (c *comparer) walkLeases(ctx context.Context, member *source.Client) (*Diff
 				return d, err
 			}
 		}
+
 		asked := time.Now()
 		if err := c.correctTTLs(ctx, member, common); err != nil {
 			return nil, err
@@ -84,5 +87,10 @@ func (c *comparer) findOrphan(ctx context.Context, member *source.Client, id, li
 	if err != nil || len(theirs.Kvs) == 0 || theirs.Kvs[0].Lease != id || theirs.Kvs[0].ModRevision > listed {
 		return nil, err
 	}
-	return keyDiffers("leases", ours.Keys[0], "has lease %x, which the source has lost, so it would expire only in the keyspace", id), nil
+	return keyDiffers(
+		"leases",
+		ours.Keys[0],
+		"has lease %x, which the source has lost, so it would expire only in the keyspace",
+		id,
+	), nil
 }

@@ -37,22 +37,27 @@ func (c *comparer) compareAccess(ctx context.Context, member *source.Client) (*D
 	if err != nil {
 		return nil, err
 	}
+
 	theirs, err := member.Access(ctx)
 	if err != nil {
 		return nil, err
 	}
+
 	c.result.Users = len(theirs.Users)
 	c.result.Roles = len(theirs.Roles)
 	if !auth.Known && len(theirs.Users) > 0 {
 		c.notef("etcd 3.4, and 3.5 without Auth, cannot be asked whether a password has changed, so passwords were not compared; a switch copies them again")
 	}
-	current := !auth.Known || max(auth.Revision, 1) == max(c.r.link().AuthRevision, 1) // etcd begins at 1
+
+	// etcd begins at 1
+	current := !auth.Known || max(auth.Revision, 1) == max(c.r.link().AuthRevision, 1)
 	if d, err := c.r.accessDifference(ctx, auth, theirs); err != nil || d == nil && current {
 		return nil, err
 	}
 	if err := c.r.copyUsers(ctx, member, auth); err != nil {
 		return nil, err
 	}
+
 	d, err := c.r.accessDifference(ctx, auth, theirs)
 	if d == nil || err != nil {
 		return nil, err
@@ -64,8 +69,10 @@ func (c *comparer) compareAccess(ctx context.Context, member *source.Client) (*D
 }
 
 var authQueries = map[string]mvccwire.AuthCall{
-	pb.Auth_UserList_FullMethodName: mvccwire.UserList, pb.Auth_UserGet_FullMethodName: mvccwire.UserGet,
-	pb.Auth_RoleList_FullMethodName: mvccwire.RoleList, pb.Auth_RoleGet_FullMethodName: mvccwire.RoleGet,
+	pb.Auth_UserList_FullMethodName: mvccwire.UserList,
+	pb.Auth_UserGet_FullMethodName:  mvccwire.UserGet,
+	pb.Auth_RoleList_FullMethodName: mvccwire.RoleList,
+	pb.Auth_RoleGet_FullMethodName:  mvccwire.RoleGet,
 }
 
 func (r *runner) accessDifference(ctx context.Context, auth source.Auth, theirs source.Access) (*Difference, error) {
@@ -82,7 +89,11 @@ func (r *runner) accessDifference(ctx context.Context, auth source.Auth, theirs 
 	if err != nil {
 		return nil, err
 	}
-	return cmp.Or(grantsDifference("user", ours.Users, theirs.Users), grantsDifference("role", ours.Roles, theirs.Roles)), nil
+
+	return cmp.Or(
+		grantsDifference("user", ours.Users, theirs.Users),
+		grantsDifference("role", ours.Roles, theirs.Roles),
+	), nil
 }
 
 // grantsDifference returns the first user or role that differs.
@@ -99,7 +110,8 @@ func grantsDifference(noun string, ours, theirs map[string][]string) *Difference
 		case !there:
 			how = "exists in the keyspace, but not at the source"
 		case !slices.Equal(a, b):
-			how = fmt.Sprintf("is granted %#.200q in the keyspace, but %#.200q at the source", strings.Join(a, ", "), strings.Join(b, ", "))
+			how = fmt.Sprintf("is granted %#.200q in the keyspace, but %#.200q at the source",
+				strings.Join(a, ", "), strings.Join(b, ", "))
 		default:
 			continue
 		}

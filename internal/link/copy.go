@@ -28,14 +28,19 @@ func (f *follower) copyOrWait(ctx context.Context, cause error) error {
 	quota, replays := f.machine.Summary().Quota, errors.Is(cause, errLongBacklog)
 	_, _, caughtUp := f.lag.read(time.Now(), f.revision())
 	if cause != nil && !replays && !caughtUp && time.Since(time.UnixMilli(f.link().Since)) < maxRecopy {
-		f.setProblem(replaying, fmt.Errorf("a new copy is out of date already, so the source may keep less history than a copy takes: %w", cause))
+		f.setProblem(replaying, fmt.Errorf(
+			"a new copy is out of date already, so the source may keep less history than a copy takes: %w",
+			cause,
+		))
 	}
+
 	var err error
 	if replays {
 		err = f.replayBacklog(ctx)
 	} else {
 		err = f.copySnapshot(ctx, cause)
 	}
+
 	switch fetched, unrecorded := f.copying.bytes.Swap(0), leaderStateOf(f.link()).Restored == ""; {
 	case ctx.Err() != nil, err != nil && (fetched == 0 || unrecorded && problemFromError(err).Kind == Restored):
 		return err
@@ -43,11 +48,13 @@ func (f *follower) copyOrWait(ctx context.Context, cause error) error {
 		f.recopy = 0
 		return err
 	}
+
 	f.setProblem(copyingSnapshot, quotaProblem(err))
 	f.recopy = min(max(2*f.recopy, minRecopy), maxRecopy)
 	if err == nil {
 		f.recopy = maxRecopy // the runner is about to end with its group
 	}
+
 	for end := time.Now().Add(f.recopy); time.Now().Before(end) && syncutil.Sleep(ctx, idleProbeInterval) == nil; {
 		// An administrator who asks for another try clears the problem.
 		if f.machine.Summary().Quota != quota || err != nil && f.problemSet.all()[copyingSnapshot].Kind == "" {
@@ -78,15 +85,19 @@ func (r *runner) copySnapshot(ctx context.Context, cause error) error {
 			return r.checkLineage(ctx, keysOfGroup(successor), s.Revision, s.Compacted)
 		}
 	}
+
 	return r.withSnapshot(ctx, func(snapshot io.Reader, revision int64) error {
 		if cause != nil {
-			r.log.Warn("a keyspace copies its source again", "cause", cause, "revision", r.revision(), "source_revision", revision)
+			r.log.Warn("a keyspace copies its source again",
+				"cause", cause, "revision", r.revision(), "source_revision", revision)
 		}
 		imported, err := r.m.node.CopyAgainIf(ctx, r.id, snapshot, r.link().ClusterID, check)
 		if err != nil {
 			return fmt.Errorf("copy the source's snapshot: %w", err)
 		}
-		r.log.Info("a keyspace has copied its source", "new_group", imported.Group, "revision", imported.Revision, "bytes", r.copying.bytes.Load(), "notes", imported.Notes)
+		r.log.Info("a keyspace has copied its source",
+			"new_group", imported.Group, "revision", imported.Revision, "bytes", r.copying.bytes.Load(),
+			"notes", imported.Notes)
 		return nil
 	})
 }
@@ -151,12 +162,14 @@ func (r *runner) discardSurplus(ctx context.Context) (failed error) {
 			surplus = append(surplus, g.ID)
 		default:
 			withData = append(withData, g.ID)
-			if !r.m.node.Retired(ctx, g.ID) { // a crash came in between, and only a retired keyspace expires
+			// a crash came in between, and only a retired keyspace expires
+			if !r.m.node.Retired(ctx, g.ID) {
 				_, err := r.m.host.Group(g.ID).Propose(ctx, mvccwire.Retire(true))
 				failed = errors.Join(failed, err)
 			}
 		}
 	}
+
 	if len(withData) > 2 { // ids rise
 		surplus = append(surplus, withData[1:len(withData)-1]...)
 	}

@@ -14,13 +14,18 @@ func (r *runner) checkLoad(ctx context.Context) Check {
 	}
 	ctx, cancel := context.WithTimeout(ctx, sourceTimeout)
 	defer cancel()
+
 	size, _, err := r.source.DatabaseSize(ctx)
 	if err != nil {
 		return warned("%v", err)
 	}
+
 	const mib = 1 << 20
-	detail := fmt.Sprintf("following costs etcd a watch, reads, log entries for polling its users, and a snapshot (%s) for each change of users "+
-		"and each long outage; defragmenting a member during a snapshot stalls it", textutil.FormatSize((size+mib-1)/mib*mib))
+	detail := fmt.Sprintf(
+		"following costs etcd a watch, reads, log entries for polling its users, and a snapshot (%s) for each change of users "+
+			"and each long outage; defragmenting a member during a snapshot stalls it",
+		textutil.FormatSize((size+mib-1)/mib*mib),
+	)
 	if auth, err := r.source.Auth(ctx); err == nil && !auth.Known {
 		if access, err := r.source.Access(ctx); err == nil && len(access.Users) > 0 {
 			detail += "; this etcd does not show changes of passwords, so it also sends one each hour and for these checks"

@@ -25,7 +25,11 @@ type coverage struct {
 }
 
 // coverageOf counts the members that have answered at endpoints, and returns the others.
-func coverageOf(members []source.Member, endpoints []string, answered map[uint64]bool) (c coverage, unnamed []source.Member) {
+func coverageOf(
+	members []source.Member,
+	endpoints []string,
+	answered map[uint64]bool,
+) (c coverage, unnamed []source.Member) {
 	if len(members) == 0 {
 		return c, nil
 	}
@@ -111,7 +115,16 @@ func (m *Manager) storesCoverage() bool { return m.host.View().Level() >= level.
 func (m *Manager) firstCoverage(ctx context.Context, s linkwire.Source, clusterID uint64) coverage {
 	q := operatorQuestion
 	q.Timeout = probeTimeout
-	view, err := m.prober.Probe(ctx, source.Config{Endpoints: s.Endpoints, Credentials: s.Credentials, ClusterID: clusterID, Dial: m.dial}, q)
+	view, err := m.prober.Probe(
+		ctx,
+		source.Config{
+			Endpoints:   s.Endpoints,
+			Credentials: s.Credentials,
+			ClusterID:   clusterID,
+			Dial:        m.dial,
+		},
+		q,
+	)
 	if err != nil || !m.storesCoverage() {
 		return coverage{}
 	}
@@ -122,7 +135,11 @@ func (m *Manager) firstCoverage(ctx context.Context, s linkwire.Source, clusterI
 // of the link's settings would discard.
 func (r *runner) storeCoverage(ctx context.Context, c coverage) {
 	l := r.link()
-	if c == leaderStateOf(l).Coverage || l.State != linkwire.Following || l.Successor != 0 || r.copying.active.Load() || !r.m.storesCoverage() {
+	if c == leaderStateOf(l).Coverage ||
+		l.State != linkwire.Following ||
+		l.Successor != 0 ||
+		r.copying.active.Load() ||
+		!r.m.storesCoverage() {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)

@@ -36,7 +36,11 @@ type sourceWatch struct {
 
 // watchSource runs until the runner ends.
 func (r *runner) watchSource(ctx context.Context) {
-	w := sourceWatch{runner: r, membersChecked: time.Now(), standingChecked: time.Now().Add(-mirrorInterval)}
+	w := sourceWatch{
+		runner:          r,
+		membersChecked:  time.Now(),
+		standingChecked: time.Now().Add(-mirrorInterval),
+	}
 	for syncutil.Sleep(ctx, untilNext(idleProbeInterval)) == nil {
 		w.step(ctx)
 	}
@@ -73,6 +77,7 @@ func (w *sourceWatch) checkCurrent(ctx context.Context, s *session) {
 			w.seekSuccessor(ctx)
 		}
 	}
+
 	if now.Sub(w.membersChecked) >= membersInterval && len(w.dialed.Endpoints) > 1 {
 		if reason, err := w.whyMembersDiffer(ctx, s.member); err == nil {
 			w.recordMoved(checkingMembers, reason, w.membersChecked)
@@ -90,7 +95,8 @@ func whyNoWrites(s source.Standing, before, after linkwire.Link) string {
 	own := slices.Concat(before.Unlifted, after.Unlifted, []uint64{before.Attempt, after.Attempt})
 	for _, member := range s.Fences {
 		if member == 0 || !slices.Contains(own, member) {
-			return fmt.Sprintf("the source has an alarm CORRUPT for member %d: another keyspace has taken over from it, or it is damaged", member)
+			return fmt.Sprintf("the source has an alarm CORRUPT for member %d: another keyspace has taken over from it, or it is damaged",
+				member)
 		}
 	}
 	return ""
@@ -107,15 +113,19 @@ func (w *sourceWatch) whyMembersDiffer(ctx context.Context, followed *source.Cli
 		cancel()
 		if source.KindOf(err) == source.Replaced {
 			if a := w.askUnpinned(ctx, w.dialed.Endpoints[i]); a.serves() {
-				return fmt.Sprintf("the keyspace follows %v, but another cluster takes writes at %v", followed, member), nil
+				return fmt.Sprintf("the keyspace follows %v, but another cluster takes writes at %v",
+					followed, member), nil
 			}
 		} else if revision > highest {
 			ahead, highest = member, revision
 		}
 	}
-	revision, err := followed.Revision(ctx) // this read is the later one, so in one cluster its revision cannot be lower
+
+	// this read is the later one, so in one cluster its revision cannot be lower
+	revision, err := followed.Revision(ctx)
 	if err == nil && revision < highest {
-		return fmt.Sprintf("the source has split: %v, which the keyspace follows, is at revision %d, and %v at %d", followed, revision, ahead, highest), nil
+		return fmt.Sprintf("the source has split: %v, which the keyspace follows, is at revision %d, and %v at %d",
+			followed, revision, ahead, highest), nil
 	}
 	return "", err
 }

@@ -17,7 +17,11 @@ import (
 var (
 	// identifyService fails unless the node could follow a source. followService has it carry out Follow, without passing that on.
 	identifyService = peerrpc.NewService("link.identify", peerrpc.Record[linkwire.Source](&leaderCodec), peerrpc.Empty)
-	followService   = peerrpc.NewService("link.follow", peerrpc.Record[followRequest](&leaderCodec), peerrpc.Record[flotilla.Imported](&leaderCodec))
+	followService   = peerrpc.NewService(
+		"link.follow",
+		peerrpc.Record[followRequest](&leaderCodec),
+		peerrpc.Record[flotilla.Imported](&leaderCodec),
+	)
 )
 
 type followRequest struct {

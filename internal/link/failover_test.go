@@ -36,11 +36,15 @@ func TestRehearsedSwitchDoesNotCompareAgain(t *testing.T) {
 	switchable(t, func(t *testing.T, w *testCluster) {
 		compares := func(rehearsed bool) bool {
 			checks := w.wantSwitch(link.SwitchOptions{Failover: true, Rehearsed: rehearsed, DryRun: true}).Checks
-			return strings.Contains(checks[slices.IndexFunc(checks, func(c link.Check) bool { return c.Name == "compare" })].Detail, "keys:")
+			return strings.Contains(
+				checks[slices.IndexFunc(checks, func(c link.Check) bool { return c.Name == "compare" })].Detail,
+				"keys:",
+			)
 		}
 		first, second, alone := compares(true), compares(true), compares(false)
 		if !first || second || !alone {
-			t.Errorf("compared without a dry run: %t; after one: %t; after one that is not to count: %t", first, second, alone)
+			t.Errorf("compared without a dry run: %t; after one: %t; after one that is not to count: %t",
+				first, second, alone)
 		}
 	})
 }

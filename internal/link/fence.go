@@ -67,6 +67,7 @@ func (r *runner) reconcileFence(ctx context.Context) (err error) {
 		return err
 	}
 	defer r.fencing.Release(1)
+
 	limited, cancel := context.WithTimeout(ctx, sourceTimeout)
 	defer cancel()
 	if l := r.link(); l.State == linkwire.Switched {
@@ -75,9 +76,13 @@ func (r *runner) reconcileFence(ctx context.Context) (err error) {
 	} else {
 		err = r.liftAborted(limited, l)
 		if err != nil {
-			err = &Problem{StillFenced, fmt.Sprintf("an aborted switch may have left the alarm CORRUPT at the source: %v", err)}
+			err = &Problem{
+				StillFenced,
+				fmt.Sprintf("an aborted switch may have left the alarm CORRUPT at the source: %v", err),
+			}
 		}
 	}
+
 	if ctx.Err() == nil {
 		r.setProblem("fence", err)
 	}
@@ -88,18 +93,31 @@ func (r *runner) reconcileFence(ctx context.Context) (err error) {
 // reported after the source has been shut down.
 func (r *runner) verifyFence(ctx context.Context, l linkwire.Link) error {
 	if l.Attempt == 0 {
-		return &Problem{Unfenced, "the link was restored from a snapshot of a cluster, so this keyspace never fences the source: see that it is shut down"}
+		return &Problem{
+			Unfenced,
+			"the link was restored from a snapshot of a cluster, so this keyspace never fences the source: see that it is shut down",
+		}
 	}
 	if !l.Fenced {
 		if err := r.raiseFence(ctx, l); err != nil {
-			return &Problem{Unfenced, fmt.Sprintf("the lost source is not fenced yet, and takes writes from any client that reaches it: %v", err)}
+			return &Problem{
+				Unfenced,
+				fmt.Sprintf("the lost source is not fenced yet, and takes writes from any client that reaches it: %v",
+					err),
+			}
 		}
 	}
+
 	breach, err := r.findBreach(ctx, l)
 	if err != nil {
 		breach = Problem{Kind(l.Cause), l.Reason}
 	} else if string(breach.Kind) != l.Cause || breach.Detail != l.Reason {
-		_, err = r.change(ctx, linkwire.Change{Step: linkwire.Breach, Attempt: l.Attempt, Cause: string(breach.Kind), Reason: breach.Detail})
+		_, err = r.change(ctx, linkwire.Change{
+			Step:    linkwire.Breach,
+			Attempt: l.Attempt,
+			Cause:   string(breach.Kind),
+			Reason:  breach.Detail,
+		})
 	}
 	if breach.Kind != "" {
 		return &breach
@@ -119,6 +137,7 @@ func (r *runner) raiseFence(ctx context.Context, l linkwire.Link) error {
 	if err != nil {
 		return err
 	}
+
 	if holds, err := r.fenceHolds(ctx, l, watchGrace); err != nil {
 		return err
 	} else if !holds {
@@ -126,6 +145,7 @@ func (r *runner) raiseFence(ctx context.Context, l linkwire.Link) error {
 			return err
 		}
 	}
+
 	r.log.Info("the source was fenced", "attempt", l.Attempt)
 	if !l.Fenced {
 		_, err = r.change(ctx, linkwire.Change{Step: linkwire.Fenced, Attempt: l.Attempt})
@@ -143,7 +163,8 @@ func (r *runner) mayFence(ctx context.Context, l linkwire.Link) error {
 		return mvccwire.ErrLinkChanged
 	case r.machine.Head().Fenced():
 		return errors.New("the keyspace is fenced itself, and leaves the source as it is")
-	case l.Fenced && r.m.host.View().IsSuspended(r.id): // the link of a declared standby runs on under a suspension
+	case l.Fenced && r.m.host.View().IsSuspended(r.id):
+		// the link of a declared standby runs on under a suspension
 		return errors.New("the keyspace is suspended, and leaves the source as it is until it is resumed")
 	}
 	return nil
@@ -162,6 +183,7 @@ func (r *runner) renewAlarm(ctx context.Context, member *source.Client, l linkwi
 	if err := r.mayFence(ctx, l); err != nil {
 		return err
 	}
+
 	for _, a := range alarms {
 		if a.Alarm != pb.AlarmType_CORRUPT {
 			continue
@@ -170,6 +192,7 @@ func (r *runner) renewAlarm(ctx context.Context, member *source.Client, l linkwi
 			return err
 		}
 	}
+
 	if err := member.Fence(ctx, l.Attempt); err != nil {
 		return err
 	}
@@ -195,10 +218,13 @@ func (r *runner) findBreach(ctx context.Context, l linkwire.Link) (Problem, erro
 	if err != nil {
 		return Problem{}, err
 	}
+
 	revision, err := r.source.Revision(ctx)
-	if !holds && source.KindOf(err) != source.Unsupported { // a source that has become a follower takes no writes, and needs no fence
+	// a source that has become a follower takes no writes, and needs no fence
+	if !holds && source.KindOf(err) != source.Unsupported {
 		if err := r.raiseFence(ctx, l); err != nil {
-			detail := fmt.Sprintf("the fence was lifted, so both sides take writes (split brain), and it cannot be raised again: %.200v", err)
+			detail := fmt.Sprintf("the fence was lifted, so both sides take writes (split brain), and it cannot be raised again: %.200v",
+				err)
 			if revision > l.Final {
 				detail += fmt.Sprintf("; the keyspace lacks the revisions %d to %d", l.Final+1, revision)
 			}
@@ -213,16 +239,22 @@ func (r *runner) findBreach(ctx context.Context, l linkwire.Link) (Problem, erro
 	if err != nil {
 		return Problem{}, err
 	}
+
 	switch {
 	case revision > l.Final:
 		return Problem{Written, fmt.Sprintf("the source has the revisions %d to %d, which the keyspace lacks: "+
 			"`etcdctl watch --prefix '' --rev %[1]d` there lists them", l.Final+1, revision)}, nil
 	case revision < l.Final:
-		return Problem{Restored, fmt.Sprintf("the source is fenced, but has gone back from revision %d to %d; the keyspace lacks anything "+
-			"written there after that restore", l.Final, revision)}, nil
+		return Problem{
+			Restored,
+			fmt.Sprintf("the source is fenced, but has gone back from revision %d to %d; the keyspace lacks anything "+
+				"written there after that restore", l.Final, revision),
+		}, nil
 	}
+
 	auth, err := r.source.Auth(ctx)
-	if err == nil && auth.Known && auth.Revision > max(l.AuthRevision, 1) { // etcd begins at 1, and a keyspace at 0
+	// etcd begins at 1, and a keyspace at 0
+	if err == nil && auth.Known && auth.Revision > max(l.AuthRevision, 1) {
 		return Problem{Written, "users or roles were changed at the source, and the keyspace lacks those changes"}, nil
 	}
 	return Problem{}, err
@@ -233,14 +265,22 @@ func (r *runner) findBreach(ctx context.Context, l linkwire.Link) (Problem, erro
 func (r *runner) reportRaisedAgain() {
 	var problem error
 	if time.Since(r.raisedAgain) < raisedAgainFor {
-		problem = &Problem{Disarmed, fmt.Sprintf("the source was found without its fence at %s, and was fenced again: it was disarmed or restored, "+
-			"or NOSPACE has changed at etcd 3.4 or 3.5", r.raisedAgain.UTC().Format(time.RFC3339))}
+		problem = &Problem{
+			Disarmed,
+			fmt.Sprintf(
+				"the source was found without its fence at %s, and was fenced again: it was disarmed or restored, "+
+					"or NOSPACE has changed at etcd 3.4 or 3.5",
+				r.raisedAgain.UTC().Format(time.RFC3339),
+			),
+		}
 	}
 	r.setProblem(raisingAgain, problem)
 }
 
 func hasFence(alarms []*pb.AlarmMember, attempt uint64) bool {
-	return slices.ContainsFunc(alarms, func(a *pb.AlarmMember) bool { return a.Alarm == pb.AlarmType_CORRUPT && a.MemberID == attempt })
+	return slices.ContainsFunc(alarms, func(a *pb.AlarmMember) bool {
+		return a.Alarm == pb.AlarmType_CORRUPT && a.MemberID == attempt
+	})
 }
 
 // foreignFence returns an error if there is an alarm CORRUPT that no attempt of l has raised.
@@ -248,8 +288,11 @@ func foreignFence(alarms []*pb.AlarmMember, l linkwire.Link) error {
 	for _, a := range alarms {
 		ours := a.MemberID != 0 && (a.MemberID == l.Attempt || slices.Contains(l.Unlifted, a.MemberID))
 		if a.Alarm == pb.AlarmType_CORRUPT && !ours {
-			return fmt.Errorf("the source has an alarm CORRUPT for member %d that this keyspace did not raise: the source is damaged, "+
-				"or another keyspace has taken over from it; find out which before you disarm it", a.MemberID)
+			return fmt.Errorf(
+				"the source has an alarm CORRUPT for member %d that this keyspace did not raise: the source is damaged, "+
+					"or another keyspace has taken over from it; find out which before you disarm it",
+				a.MemberID,
+			)
 		}
 	}
 	return nil

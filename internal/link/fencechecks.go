@@ -64,8 +64,10 @@ func (p *preflight) checkFence(ctx context.Context) Check {
 		if auth, err := p.source.Auth(ctx); err != nil {
 			return failed("%v", err)
 		} else if auth.Enabled {
-			return warned("under the fence, etcd 3.4 and 3.5 let every client list and change users and roles, and so read all keys: " +
-				"stop the source right after the switch, or restart each member, which keeps the fence and brings the permission checks back")
+			return warned(
+				"under the fence, etcd 3.4 and 3.5 let every client list and change users and roles, and so read all keys: " +
+					"stop the source right after the switch, or restart each member, which keeps the fence and brings the permission checks back",
+			)
 		}
 	}
 	return passed("the link's credentials can fence the source")

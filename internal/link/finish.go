@@ -37,9 +37,13 @@ func (r *runner) serveFinish(ctx context.Context, o FinishOptions) (reply finish
 		return reply, err
 	}
 	if l.State != linkwire.Switched {
-		return reply, conflictf("the keyspace has not switched (state: %s): run `flotilla keyspace switch` first, or give up the copy "+
-			"with `flotilla keyspace delete`, which leaves the source as it is", l.State)
+		return reply, conflictf(
+			"the keyspace has not switched (state: %s): run `flotilla keyspace switch` first, or give up the copy "+
+				"with `flotilla keyspace delete`, which leaves the source as it is",
+			l.State,
+		)
 	}
+
 	var breach *Problem
 	switch err := r.reconcileFence(ctx); {
 	case r.ctx.Err() != nil:
@@ -47,17 +51,22 @@ func (r *runner) serveFinish(ctx context.Context, o FinishOptions) (reply finish
 	case ctx.Err() != nil:
 		return reply, ctx.Err()
 	case err == nil:
-		reply.Notes = []string{"the source keeps its alarm CORRUPT, which is no longer watched: shut the source down, and do not disarm it"}
+		reply.Notes = []string{
+			"the source keeps its alarm CORRUPT, which is no longer watched: shut the source down, and do not disarm it",
+		}
 		if lifted := r.problemSet.all()[raisingAgain]; lifted.Kind != "" {
 			reply.Notes = append(reply.Notes, lifted.Detail+"; from now on, nothing will fence it again")
 		}
 	case !errors.As(err, &breach): // an operator may well shut the source down first
-		reply.Notes = []string{fmt.Sprintf("the source was fenced when it last answered, but cannot be checked now: %v", err)}
+		reply.Notes = []string{
+			fmt.Sprintf("the source was fenced when it last answered, but cannot be checked now: %v", err),
+		}
 	case o.Force:
 		reply.Notes = []string{breach.Detail, "the source is no longer watched or fenced: see that it stays shut down"}
 	default:
 		return reply, conflictf("%s; to end the link all the same, use --force", breach.Detail)
 	}
+
 	// The end of the link ends the runner, and ctx with it, perhaps before the answer is here.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), outcomeTimeout)
 	defer cancel()

@@ -37,7 +37,8 @@ func (r *runner) serveAdvice(ctx context.Context, _ peerrpc.None) (notes []strin
 	p := preflight{runner: r}
 	p.oldEtcd, _ = r.hasOldEtcd(ctx) // if the source does not answer, the checks say so
 	checks := []Check{p.checkLimits(ctx), p.checkQuota(ctx), p.checkV2(ctx)}
-	if leaderStateOf(r.link()).Flotilla { // at etcd, the role root that has taken the snapshot can fence
+	// at etcd, the role root that has taken the snapshot can fence
+	if leaderStateOf(r.link()).Flotilla {
 		checks = append(checks, r.checkMayFence(ctx))
 	}
 	if r.ctx.Err() != nil {
@@ -57,18 +58,24 @@ func (p *preflight) checkLimits(ctx context.Context) Check {
 	if err != nil {
 		return warned("%v", err)
 	}
+
 	var found []string
 	bytes, ops, err := p.sourceLimits(ctx, ours.TxnOps)
 	if err != nil {
-		found = append(found, fmt.Sprintf("the source's limits on requests are not known, so compare its flags with the nodes': %v", err))
+		found = append(found, fmt.Sprintf(
+			"the source's limits on requests are not known, so compare its flags with the nodes': %v",
+			err,
+		))
 	}
 	if bytes > ours.Bytes {
 		found = append(found, fmt.Sprintf("the source takes requests of %s (--max-request-bytes), %s",
 			sizeOrMore(bytes, source.MaxRequestBytes), ours.BytesAdvice(bytes)))
 	}
 	if ops > ours.TxnOps {
-		found = append(found, fmt.Sprintf("the source takes transactions of %d operations (--max-txn-ops), %s", min(ops, source.MaxTxnOps), ours.TxnOpsAdvice()))
+		found = append(found, fmt.Sprintf("the source takes transactions of %d operations (--max-txn-ops), %s",
+			min(ops, source.MaxTxnOps), ours.TxnOpsAdvice()))
 	}
+
 	if found == nil {
 		return passed("the source takes no larger requests or transactions than this cluster")
 	}
@@ -127,11 +134,13 @@ func (p *preflight) checkQuota(ctx context.Context) Check {
 	case err != nil:
 		return warned("the keyspace's quota is %s, and the source's is not known: %v", ours, err)
 	case theirs.Quota == 0:
-		return warned("the keyspace's quota is %s, and the source does not show its own: compare it with --quota-backend-bytes there", ours)
+		return warned("the keyspace's quota is %s, and the source does not show its own: compare it with --quota-backend-bytes there",
+			ours)
 	case theirs.Quota == source.NoQuota:
 		return warned("the source has no quota, and the keyspace's is %s: choose one with %s SIZE`", ours, raise)
 	case theirs.Quota > quota:
-		return warned("the quota shrinks from %s at the source to %s: to keep it, run %s %[1]s`", textutil.FormatSize(theirs.Quota), ours, raise)
+		return warned("the quota shrinks from %s at the source to %s: to keep it, run %s %[1]s`",
+			textutil.FormatSize(theirs.Quota), ours, raise)
 	}
 	return passed("the keyspace's quota of %s is no less than the source's", ours)
 }
@@ -149,7 +158,8 @@ func (p *preflight) checkV2(ctx context.Context) Check {
 	case v2 == source.V2HasKeys:
 		return warned("the source has keys in API v2 (--enable-v2): %s", stays)
 	case v2 == source.V2On:
-		return warned("the source serves API v2 (--enable-v2), and shows no keys there: if it has or gets any, %s", stays)
+		return warned("the source serves API v2 (--enable-v2), and shows no keys there: if it has or gets any, %s",
+			stays)
 	}
 	return passed("the source does not serve API v2")
 }

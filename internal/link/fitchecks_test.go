@@ -42,18 +42,31 @@ var dryRun = link.SwitchOptions{Quiet: -1, DryRun: true}
 func TestChecksNameWhatWorksOnlyAtTheSource(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, w *testCluster) {
 		ctx, admin := t.Context(), w.running().Host.Admin()
-		other := w.Beside(etcdtest.Options{Server: func(c *etcd.Config) { c.Limits.RequestBytes, c.Limits.TxnOps = 3<<20, 500 }})
+		other := w.Beside(etcdtest.Options{
+			Server: func(c *etcd.Config) { c.Limits.RequestBytes, c.Limits.TxnOps = 3<<20, 500 },
+		})
 		other.Create("default")
 		w.source.KVClient = pb.NewKVClient(other.Dial(1, "default"))
 		followed, err := w.links().Follow(ctx, "copy", link.Options{Endpoints: []string{other.URL(1)}, Quota: 1 << 30})
 		w.ok(followed, err)
-		w.wantWords(followed.Notes, "requests of 3MiB", "--etcd-max-request-bytes", "500 operations", "--etcd-max-txn-ops", "no write", "shrinks from 2GiB")
+		w.wantWords(
+			followed.Notes,
+			"requests of 3MiB",
+			"--etcd-max-request-bytes",
+			"500 operations",
+			"--etcd-max-txn-ops",
+			"no write",
+			"shrinks from 2GiB",
+		)
 
 		w.put("large", strings.Repeat("v", 1600_000))
 		var many pb.TxnRequest
 		for i := range 129 {
-			many.Success = append(many.Success, &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: fmt.Append(nil, i)}}})
+			many.Success = append(many.Success, &pb.RequestOp{
+				Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: fmt.Append(nil, i)}},
+			})
 		}
+
 		w.ok(w.source.Txn(ctx, &many))
 		result := w.wantSwitch(dryRun)
 		w.wantCheck(result, "limits", link.Warned, "1600005 bytes", "129 keys")
@@ -65,14 +78,19 @@ func TestChecksNameWhatWorksOnlyAtTheSource(t *testing.T) {
 		w.ok(admin.ExportKeyspace(ctx, "copy", &file))
 		imported, err := admin.ImportKeyspace(ctx, "imported", &file, 0)
 		w.ok(imported, err)
-		w.wantWords(imported.Notes, "a value of 1600005 bytes", "--etcd-max-request-bytes", "put 129 keys", "--etcd-max-txn-ops")
+		w.wantWords(imported.Notes, "a value of 1600005 bytes",
+			"--etcd-max-request-bytes", "put 129 keys", "--etcd-max-txn-ops")
 	})
 }
 
 func TestLimitsAreThoseOfTheStrictestNode(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, w *testCluster) {
 		txnOps := 0
-		strict := newTestClusterOf(t, w.Beside(etcdtest.Options{Server: func(c *etcd.Config) { c.Limits.TxnOps = txnOps }}), 1)
+		strict := newTestClusterOf(
+			t,
+			w.Beside(etcdtest.Options{Server: func(c *etcd.Config) { c.Limits.TxnOps = txnOps }}),
+			1,
+		)
 		strict.follow(link.Options{Endpoints: w.endpoints()})
 		for _, c := range strict.wantSwitch(dryRun).Checks {
 			if slices.Contains([]string{"fence", "limits", "quota", "v2"}, c.Name) && c.Verdict != link.Passed {
@@ -91,12 +109,19 @@ func TestCredentialsThatCannotFenceAreNamedFromTheStart(t *testing.T) {
 		other, dir := w.Beside(etcdtest.Options{TLS: true}), t.TempDir()
 		other.Create("default")
 		issue := func(readOnly bool) {
-			bundle, err := other.CA.IssueClientWithRights("test", pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: "default", ReadOnly: readOnly}, time.Hour)
+			bundle, err := other.CA.IssueClientWithRights(
+				"test",
+				pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: "default", ReadOnly: readOnly},
+				time.Hour,
+			)
 			w.ok(bundle, err)
 			w.ok(nil, bundle.WriteDir(dir))
 		}
 		issue(true)
-		followed, err := w.links().Follow(t.Context(), "copy", link.Options{Endpoints: []string{other.URL(1)}, Credentials: dir})
+		followed, err := w.links().Follow(t.Context(), "copy", link.Options{
+			Endpoints:   []string{other.URL(1)},
+			Credentials: dir,
+		})
 		w.ok(followed, err)
 		w.wantWords(followed.Notes, "cannot fence")
 		w.wantCheck(w.wantSwitch(dryRun, "fence"), "fence", link.Failed, "read-only")

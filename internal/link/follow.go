@@ -71,18 +71,23 @@ func (f *follower) step(ctx context.Context) {
 		err = f.runSession(ctx, f.timeout)
 		f.lag.disconnect()
 	}
-	if err == nil || errors.Is(err, errNeedsSnapshot) || errors.Is(err, errLongBacklog) || source.KindOf(err) == source.TooLarge {
+	if err == nil ||
+		errors.Is(err, errNeedsSnapshot) ||
+		errors.Is(err, errLongBacklog) ||
+		source.KindOf(err) == source.TooLarge {
 		err = f.copyOrWait(ctx, err)
 	}
 	if err == nil || ctx.Err() != nil {
 		return
 	}
+
 	if time.Since(began) > unreachableAfter {
 		f.reconnect = 0
 	}
 	f.reconnect = min(max(2*f.reconnect, minReconnect), maxReconnect)
 	switch problem := problemFromError(err); {
-	case source.KindOf(err) == source.Compacted: // the next session finds out whether the copy needs a snapshot
+	case source.KindOf(err) == source.Compacted:
+		// the next session finds out whether the copy needs a snapshot
 	case errors.Is(err, errSilentWatch):
 		f.setProblem(replaying, err)
 		f.timeout = min(2*f.timeout, maxWatchIdleTimeout)
@@ -106,7 +111,8 @@ func (f *follower) step(ctx context.Context) {
 // because one that is not read burdens the source.
 func (r *runner) awaitSpace(ctx context.Context, limit time.Duration) {
 	before := r.machine.Summary()
-	for end := time.Now().Add(limit); time.Now().Before(end) && syncutil.Sleep(ctx, untilNext(idleProbeInterval)) == nil; {
+	for end := time.Now().Add(limit); time.Now().Before(end) &&
+		syncutil.Sleep(ctx, untilNext(idleProbeInterval)) == nil; {
 		if now := r.machine.Summary(); now.Quota != before.Quota || now.Size < before.Size || !now.NoSpace {
 			return
 		}

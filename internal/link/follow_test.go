@@ -58,6 +58,7 @@ func TestFollowCopiesEverythingAndThenWritesNothing(t *testing.T) {
 		if l, _ := w.machineOf("copy").Leases(); len(l) != 2 || l[0].TTL != 200 || l[1].TTL != 300 {
 			t.Errorf("leases: %+v", l)
 		}
+
 		w.ok(w.copy.RoleGet(ctx, &pb.AuthRoleGetRequest{Role: "reader"}))
 
 		written, _ := w.machineOf("default").Latest()
@@ -66,6 +67,7 @@ func TestFollowCopiesEverythingAndThenWritesNothing(t *testing.T) {
 		if now, _ := w.machineOf("copy").Latest(); now != replayed {
 			t.Errorf("an idle standby's log went from %d to %d", replayed, now)
 		}
+
 		w.ok(nil, w.running().Host.Admin().DeleteKeyspace(ctx, "copy"))
 		time.Sleep(3 * time.Second)
 		if now, _ := w.machineOf("default").Latest(); now != written || len(w.links().Reports()) > 0 {
@@ -83,6 +85,7 @@ func TestFollowSurvivesHungMembersAndANewLeader(t *testing.T) {
 			w.put("k", fmt.Sprint(i))
 			w.awaitHealthy()
 		}
+
 		w.setProxies(hang)
 		compared := make(chan error, 1)
 		go func() {
@@ -101,7 +104,9 @@ func TestFollowSurvivesHungMembersAndANewLeader(t *testing.T) {
 		w.Kill(leader)
 		time.Sleep(5 * time.Second)
 		last := w.put("k", "afterwards")
-		w.within(5*time.Second, "a new leader follows", func() bool { return w.machineOf("copy").Summary().Revision == last })
+		w.within(5*time.Second, "a new leader follows", func() bool {
+			return w.machineOf("copy").Summary().Revision == last
+		})
 		w.awaitHealthy()
 	})
 }
@@ -125,8 +130,11 @@ func TestCopyBehindACompactionIsReplaced(t *testing.T) {
 			w.within(20*time.Second, "a new copy", func() bool { return w.id() != old })
 			names = append(names, w.running().Host.View().NameOf(old))
 		}
+
 		w.awaitHealthy()
-		w.within(20*time.Second, "two replaced copies are left", func() bool { return len(w.running().Host.View().Keyspaces()) == 4 })
+		w.within(20*time.Second, "two replaced copies are left", func() bool {
+			return len(w.running().Host.View().Keyspaces()) == 4
+		})
 		for _, kept := range []string{names[0], names[2]} {
 			w.ok(w.running().Host.Admin().CopyKeyspace(t.Context(), kept, "from-"+kept, 0))
 		}
@@ -142,14 +150,25 @@ func TestCopyThatACrashLeftBehindCanExpire(t *testing.T) {
 		n, old := w.running(), w.id()
 		var state bytes.Buffer
 		w.ok(nil, w.machineOf("copy").WriteState(&state))
-		w.ok(n.Host.Admin().SucceedKeyspace(t.Context(), "copy", old, &state, func(ctx context.Context, next flotilla.GroupID) error {
-			_, _, err := n.Keyspaces.ChangeLink(ctx, old, 0, linkwire.Change{Step: linkwire.Seal, Successor: uint64(next)})
-			return err
-		}))
+		w.ok(n.Host.Admin().SucceedKeyspace(
+			t.Context(),
+			"copy",
+			old,
+			&state,
+			func(ctx context.Context, next flotilla.GroupID) error {
+				_, _, err := n.Keyspaces.ChangeLink(ctx, old, 0, linkwire.Change{
+					Step:      linkwire.Seal,
+					Successor: uint64(next),
+				})
+				return err
+			},
+		))
 		if n.Host.View().NameOf(old) == "" {
 			t.Fatal("nothing was left behind")
 		}
-		w.within(20*time.Second, "the old copy is retired", func() bool { return n.Keyspaces.Retired(t.Context(), old) })
+		w.within(20*time.Second, "the old copy is retired", func() bool {
+			return n.Keyspaces.Retired(t.Context(), old)
+		})
 	})
 }
 
@@ -207,7 +226,9 @@ func TestRestoredSourceLeavesTheCopyAlone(t *testing.T) {
 				w.follow(link.Options{})
 				id := w.id()
 				w.setProxies(refuse)
-				s.whileStopped(func(dir string) error { return errors.Join(os.RemoveAll(dir), os.CopyFS(dir, os.DirFS(backup))) })
+				s.whileStopped(func(dir string) error {
+					return errors.Join(os.RemoveAll(dir), os.CopyFS(dir, os.DirFS(backup)))
+				})
 				afterwards(s)
 				w.setProxies(pass)
 				w.awaitProblem(link.Restored)
@@ -260,6 +281,7 @@ func TestFollowRefusals(t *testing.T) {
 		if w.id() != 0 {
 			t.Error("a refusal has left a keyspace")
 		}
+
 		if _, err := w.links().Report(t.Context(), other); !errors.Is(err, link.ErrNoLink) {
 			t.Errorf("the report of a keyspace without a link: %v", err)
 		}
@@ -287,7 +309,10 @@ func TestFollowingUnderAnOldNameAdvisesNoRevocation(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, w *testCluster) {
 		w.Create("copy")
 		w.ok(nil, w.running().Host.Admin().DeleteKeyspace(t.Context(), "copy"))
-		followed, err := ops.Follow.Call(t.Context(), w.Client(), ops.FollowRequest{Keyspace: "copy", Source: ops.Source{Endpoints: w.endpoints()}})
+		followed, err := ops.Follow.Call(t.Context(), w.Client(), ops.FollowRequest{
+			Keyspace: "copy",
+			Source:   ops.Source{Endpoints: w.endpoints()},
+		})
 		w.ok(followed, err)
 		w.wantWords(followed.Notes, "its certificates open this one too, so clients that return need no new ones")
 	})

@@ -73,6 +73,7 @@ func (r *runner) serveForward(ctx context.Context, q forwardRequest) (_ forwardR
 	if !known {
 		return forwardReply{}, &flotilla.Error{Code: flotilla.CodeBadRequest, Detail: "this operation is not forwarded"}
 	}
+
 	memory := r.tenant.Memory.Reservation()
 	defer memory.Close()
 	if err := memory.TryTake(forwardMemory + 2*q.Size); err != nil {
@@ -84,6 +85,7 @@ func (r *runner) serveForward(ctx context.Context, q forwardRequest) (_ forwardR
 			return forwardReply{}, withoutEffect(err)
 		}
 	}
+
 	switch blocked := r.whyNotForward(); {
 	case blocked != "":
 		return forwardReply{Blocked: blocked}, nil
@@ -93,10 +95,12 @@ func (r *runner) serveForward(ctx context.Context, q forwardRequest) (_ forwardR
 	if blocked := r.awaitStream(ctx); blocked != "" {
 		return forwardReply{Blocked: blocked}, nil
 	}
+
 	reply, err := r.sendWrite(ctx, q)
 	if q.Op == mvccwire.OpLeaseGrant && len(reply.Response) > 0 {
 		r.copyGrant(ctx, reply.Response)
 	}
+
 	memory.Count(int64(len(reply.Response)))
 	if op.changesKeys && reply.Revision > 0 {
 		// The wait only saves the calling node from polling, so the reply stands whatever becomes of it.
@@ -114,7 +118,10 @@ func (r *runner) serveForward(ctx context.Context, q forwardRequest) (_ forwardR
 func (r *runner) copyGrant(ctx context.Context, response []byte) {
 	ctx, cancel := context.WithTimeout(ctx, tryTimeout)
 	defer cancel()
-	granted := linkwire.Lease{ID: numberIn(response, etcdfield.LeaseGrantResponseID), TTL: numberIn(response, etcdfield.LeaseGrantResponseTTL)}
+	granted := linkwire.Lease{
+		ID:  numberIn(response, etcdfield.LeaseGrantResponseID),
+		TTL: numberIn(response, etcdfield.LeaseGrantResponseTTL),
+	}
 	_ = r.replayCommands(ctx, linkwire.Leases([]linkwire.Lease{granted}, nil)...)
 }
 
@@ -151,16 +158,26 @@ func (r *runner) sendWrite(ctx context.Context, q forwardRequest) (forwardReply,
 		_ = syncutil.Sleep(ctx, drainTimeout)
 		cancel()
 	})()
+
 	before := r.revision()
 	result := r.source.Forward(ctx, forwardedOps[q.Op].method, q.Message)
 	made := result.Outcome == source.Done && madeRevision(q.Op, result.Response)
 	switch {
-	case result.Outcome == source.Unknown, made && result.Revision <= before: // the latter: the source has just been restored
+	case result.Outcome == source.Unknown, made && result.Revision <= before:
+		// the latter: the source has just been restored
 		r.writers.recordUnknown(time.Now())
-		return forwardReply{}, &flotilla.Error{Code: flotilla.CodeUnknownOutcome, Group: r.id, Detail: "the source has not answered"}
+		return forwardReply{}, &flotilla.Error{
+			Code:   flotilla.CodeUnknownOutcome,
+			Group:  r.id,
+			Detail: "the source has not answered",
+		}
 	case result.Outcome != source.Done:
 	case q.Op == mvccwire.OpLeaseGrant:
-		r.writers.recordRenewal(numberIn(result.Response, etcdfield.LeaseGrantResponseID), numberIn(result.Response, etcdfield.LeaseGrantResponseTTL), time.Now())
+		r.writers.recordRenewal(
+			numberIn(result.Response, etcdfield.LeaseGrantResponseID),
+			numberIn(result.Response, etcdfield.LeaseGrantResponseTTL),
+			time.Now(),
+		)
 	case q.Op == mvccwire.OpLeaseRevoke:
 		r.writers.recordRenewal(numberIn(q.Message, etcdfield.LeaseRevokeRequestID), 0, time.Now())
 	case made:
@@ -221,7 +238,8 @@ func (r *runner) blockedBy(err error) blockedError {
 		return errBlockedByFence
 	case kind == Restored, kind == Replaced:
 		return errBlockedByRestore
-	case kind == Unreachable, kind == Credentials, kind == Suspended, kind != QuotaFull && (s == nil || s.ctx.Err() != nil):
+	case kind == Unreachable, kind == Credentials, kind == Suspended,
+		kind != QuotaFull && (s == nil || s.ctx.Err() != nil):
 		return errBlockedBySource
 	}
 	return errBlockedByLag

@@ -86,28 +86,44 @@ func TestEveryNodeForwards(t *testing.T) {
 			watch, err := c.Watch(ctx)
 			w.ok(watch, err)
 			direct := w.put("k", "direct")
-			w.ok(nil, watch.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("x")}}}))
+			w.ok(nil, watch.Send(&pb.WatchRequest{
+				RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("x")}},
+			}))
 			created, err := watch.Recv()
 			w.ok(created, err)
 			if created.Header.Revision != direct {
-				t.Fatalf("node %d: a new watch begins after revision %d, want %d", node, created.Header.Revision, direct)
+				t.Fatalf("node %d: a new watch begins after revision %d, want %d",
+					node, created.Header.Revision, direct)
 			}
 			if w.put("k", "direct") != w.readK(c, getK).ModRevision {
 				t.Fatalf("node %d: a read misses a write to the source", node)
 			}
+
 			w.ok(c.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: lease, TTL: 30}))
-			put, err := c.Put(ctx, &pb.PutRequest{Key: putK.Key, Value: make([]byte, 70<<10), Lease: lease, PrevKv: true})
+			put, err := c.Put(ctx, &pb.PutRequest{
+				Key:    putK.Key,
+				Value:  make([]byte, 70<<10),
+				Lease:  lease,
+				PrevKv: true,
+			})
 			w.ok(put, err)
-			if put.Header.ClusterId != created.Header.ClusterId || put.Header.MemberId != uint64(node) || string(put.PrevKv.Value) != "direct" {
+			if put.Header.ClusterId != created.Header.ClusterId ||
+				put.Header.MemberId != uint64(node) ||
+				string(put.PrevKv.Value) != "direct" {
 				t.Fatalf("node %d answers %v", node, put)
 			}
 			if w.readK(c, &pb.RangeRequest{Key: putK.Key, Serializable: true}).ModRevision != put.Header.Revision {
 				t.Fatalf("node %d: a client does not read its own write", node)
 			}
+
 			w.ok(c.Compact(ctx, &pb.CompactionRequest{Revision: put.Header.Revision}))
 			for _, side := range []etcdClient{c, w.source} {
-				w.wantErrorWith("compacted", errorOf(side.Range(ctx, &pb.RangeRequest{Key: putK.Key, Revision: direct})))
+				w.wantErrorWith("compacted", errorOf(side.Range(ctx, &pb.RangeRequest{
+					Key:      putK.Key,
+					Revision: direct,
+				})))
 			}
+
 			ttl, err := c.keepAliveOnce(ctx, lease)
 			time.Sleep(1500 * time.Millisecond)
 			left, _ := c.LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: lease, Keys: true})
@@ -133,6 +149,7 @@ func TestRequestsOutlastAnAbortATransferAndTheSwitch(t *testing.T) {
 			clients.Wait()
 		}
 		defer stop()
+
 		for node := flotilla.NodeID(1); node <= 3; node++ {
 			c := w.client(node, "copy")
 			clients.Go(func() {
@@ -142,11 +159,13 @@ func TestRequestsOutlastAnAbortATransferAndTheSwitch(t *testing.T) {
 					got, err := c.Range(t.Context(), getK)
 					ttl, renewErr := c.keepAliveOnce(t.Context(), 1)
 					if putErr != nil || err != nil || got.Kvs[0].Version < minVersion || ttl != 10 {
-						t.Errorf("node %d: put: %v; read of version %d: %v, %v; keep-alive: %d, %v", node, putErr, minVersion, got, err, ttl, renewErr)
+						t.Errorf("node %d: put: %v; read of version %d: %v, %v; keep-alive: %d, %v",
+							node, putErr, minVersion, got, err, ttl, renewErr)
 					}
 				}
 			})
 		}
+
 		ctx, abort := context.WithCancel(t.Context())
 		w.wantErrorWith("aborted", w.interrupt(ctx, crashpoint.SwitchFenced, func() {
 			time.Sleep(time.Second)
@@ -182,6 +201,7 @@ func TestWriteIsBlockedByAFenceAndNotRepeatedAfterALostAnswer(t *testing.T) {
 		for source.Summary().Revision == before {
 			time.Sleep(10 * time.Microsecond)
 		}
+
 		w.setProxies(refuse)
 		w.setProxies(pass)
 		w.wantErrorWith("timed out", <-outcome)
@@ -198,12 +218,14 @@ func TestCutOffLeaderServesNothingFromTheSource(t *testing.T) {
 		for _, p := range w.proxies {
 			p.routeTo(w, other)
 		}
+
 		w.setProxies(refuse)
 		w.setProxies(pass)
 		source, _ := w.Node(old).Host.View().Keyspace("default")
 		if w.Leader("default") == old {
 			w.ok(nil, w.Node(old).Host.Group(source).TransferLeader(t.Context(), other))
 		}
+
 		w.readK(c, getK)
 		w.ok(c.LeaseGrant(t.Context(), &pb.LeaseGrantRequest{ID: 1, TTL: 60}))
 		defer w.Isolate(old)()
@@ -220,6 +242,7 @@ func TestCutOffLeaderServesNothingFromTheSource(t *testing.T) {
 				}
 			})
 		}
+
 		requests.Wait()
 		if w.readK(w.client(other, "copy"), getK).Version != 1 {
 			t.Error("the put has reached the source")
@@ -277,14 +300,18 @@ func TestOnlyTheSourcesOwnWritersBlockTheSwitch(t *testing.T) {
 			w.ok(w.copy.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: ttl, TTL: ttl}))
 			w.ok(w.copy.Put(ctx, &pb.PutRequest{Key: fmt.Append(nil, ttl), Lease: ttl}))
 		}
+
 		time.Sleep(o.Quiet) // the first lease expires
 		w.ok(w.copy.keepAliveOnce(ctx, 100))
-		w.ok(w.copy.Txn(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: putK}}}}))
+		w.ok(w.copy.Txn(ctx, &pb.TxnRequest{
+			Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: putK}}},
+		}))
 		w.ok(w.copy.DeleteRange(ctx, &pb.DeleteRangeRequest{Key: putK.Key}))
 		w.wantSwitch(o)
 
 		w.put("direct", "")
-		w.ok(w.copy.DeleteRange(ctx, &pb.DeleteRangeRequest{Key: putK.Key})) // its header has the put's revision
+		// its header has the put's revision
+		w.ok(w.copy.DeleteRange(ctx, &pb.DeleteRangeRequest{Key: putK.Key}))
 		want(`put of "direct"`)
 		w.ok(w.source.DeleteRange(ctx, &pb.DeleteRangeRequest{Key: []byte("100")}))
 		want(`delete of "100"`)
@@ -302,13 +329,18 @@ func TestForwardedWritesNeedTheCallersRights(t *testing.T) {
 			w.ok(w.source.RoleAdd(ctx, &pb.AuthRoleAddRequest{Name: name}))
 			w.ok(w.source.UserGrantRole(ctx, &pb.AuthUserGrantRoleRequest{User: name, Role: name}))
 		}
-		w.ok(w.source.RoleGrantPermission(ctx, &pb.AuthRoleGrantPermissionRequest{Name: "app", Perm: &authpb.Permission{PermType: authpb.Permission_READWRITE, Key: putK.Key}}))
+
+		w.ok(w.source.RoleGrantPermission(ctx, &pb.AuthRoleGrantPermissionRequest{
+			Name: "app",
+			Perm: &authpb.Permission{PermType: authpb.Permission_READWRITE, Key: putK.Key},
+		}))
 		w.ok(w.source.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: 1, TTL: 60}))
 		w.ok(w.source.Put(ctx, &pb.PutRequest{Key: []byte("other"), Lease: 1}))
 		w.ok(w.source.AuthEnable(ctx, &pb.AuthEnableRequest{}))
 		for _, file := range []string{"user", "password"} {
 			w.ok(nil, os.WriteFile(filepath.Join(dir, file), []byte("root"), 0o600))
 		}
+
 		w.follow(link.Options{Forward: true, Credentials: dir})
 		login, err := w.copy.Authenticate(ctx, &pb.AuthenticateRequest{Name: "app", Password: "root"})
 		w.ok(login, err)
@@ -318,7 +350,9 @@ func TestForwardedWritesNeedTheCallersRights(t *testing.T) {
 		w.wantErrorWith("user name is empty", errorOf(w.copy.Put(ctx, putK)))
 		w.wantErrorWith("permission denied", errorOf(w.copy.Put(app, &pb.PutRequest{Key: []byte("other")})))
 		w.wantErrorWith("permission denied", errorOf(w.copy.LeaseRevoke(app, &pb.LeaseRevokeRequest{ID: 1})))
-		w.wantErrorWith("permission denied", errorOf(w.copy.LeaseTimeToLive(app, &pb.LeaseTimeToLiveRequest{ID: 1, Keys: true})))
+		w.wantErrorWith("permission denied", errorOf(
+			w.copy.LeaseTimeToLive(app, &pb.LeaseTimeToLiveRequest{ID: 1, Keys: true}),
+		))
 	})
 }
 
@@ -329,7 +363,10 @@ func TestWatchesEndWhenTheCopyDiverges(t *testing.T) {
 		open, err := w.copy.Watch(ctx)
 		w.ok(open, err)
 		time.Sleep(time.Second)
-		_, _, err = w.Node(1).Keyspaces.ChangeLink(ctx, w.id(), 0, linkwire.Change{Step: linkwire.Diverge, Cause: "test"})
+		_, _, err = w.Node(1).Keyspaces.ChangeLink(ctx, w.id(), 0, linkwire.Change{
+			Step:  linkwire.Diverge,
+			Cause: "test",
+		})
 		w.ok(nil, err)
 		w.wantErrorWith("diverged", errorOf(open.Recv()))
 		w.wantErrorWith("diverged", errorOf(w.copy.Put(ctx, putK)))

@@ -50,11 +50,14 @@ const (
 )
 
 func (e blockedError) Error() string {
-	return "flotilla: the keyspace follows another cluster, and " + string(e) + ": the request had no effect; see `flotilla keyspace show`"
+	return "flotilla: the keyspace follows another cluster, and " + string(e) +
+		": the request had no effect; see `flotilla keyspace show`"
 }
 
 // GRPCStatus makes the error a gRPC status.
-func (e blockedError) GRPCStatus() *status.Status { return status.New(codes.Unavailable, e.Error()) }
+func (e blockedError) GRPCStatus() *status.Status {
+	return status.New(codes.Unavailable, e.Error())
+}
 
 // Forwarder serves the clients that one node has for a keyspace which follows a source. It is safe for concurrent use.
 //
@@ -77,7 +80,13 @@ type Forwarder struct {
 
 // Forwarder returns a Forwarder for the keyspace g. If g is monotonic, its serializable reads see the forwarded writes.
 func (m *Manager) Forwarder(g *flotilla.Group) *Forwarder {
-	return &Forwarder{m: m, group: g, calls: semaphore.NewWeighted(forwardBytes), renewals: semaphore.NewWeighted(renewalBytes), barrier: newSharedBarrier()}
+	return &Forwarder{
+		m:        m,
+		group:    g,
+		calls:    semaphore.NewWeighted(forwardBytes),
+		renewals: semaphore.NewWeighted(renewalBytes),
+		barrier:  newSharedBarrier(),
+	}
 }
 
 // Send has the source carry out a command or query whose op Forwards accepts, and returns the answer in the machine's form.
@@ -88,6 +97,7 @@ func (f *Forwarder) Send(ctx context.Context, command []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var reply forwardReply
 	err = retryWhileBlocked(ctx, func() (err error) {
 		err = f.check(ctx, q)
@@ -99,6 +109,7 @@ func (f *Forwarder) Send(ctx context.Context, command []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	rejection := status.Error(codes.Code(reply.Code), reply.Text)
 	if q.op == mvccwire.OpCompact && (rejection == nil || errors.Is(rejection, rpctypes.ErrGRPCCompacted)) {
 		if retryUntilDone(ctx, func() error { return f.compactCopy(ctx, q) }) != nil {
@@ -108,13 +119,15 @@ func (f *Forwarder) Send(ctx context.Context, command []byte) ([]byte, error) {
 	if rejection != nil {
 		return nil, rejection
 	}
+
 	switch err := retryUntilDone(ctx, func() error { return f.confirm(ctx, q, &reply) }); {
 	case err == nil:
 		return machineAnswer(reply.Revision, reply.Response), nil
 	case q.repeatable:
 		return nil, err
 	}
-	return nil, rpctypes.ErrGRPCTimeout // any other error would say that the write has had no effect
+	// any other error would say that the write has had no effect
+	return nil, rpctypes.ErrGRPCTimeout
 }
 
 // check returns nil if q may go to the source now.
@@ -174,12 +187,14 @@ func (f *Forwarder) askLeader(ctx context.Context, q clientRequest) (forwardRepl
 		return forwardReply{}, rpctypes.ErrGRPCRequestTooManyRequests
 	}
 	defer calls.Release(weight)
+
 	request := forwardRequest{Op: q.op, Size: int64(len(q.message)), Message: q.message}
 	if len(q.message) > maxInline {
 		request.Message, request.Node, request.Ticket = nil, f.m.host.NodeID(), rand.Uint64()
 		f.m.largeRequests.Store(request.Ticket, q.message)
 		defer f.m.largeRequests.Delete(request.Ticket)
 	}
+
 	reply, err := forwardService.call(ctx, f.m, f.group.ID(), request)
 	switch {
 	case errors.Is(err, ErrNoLink):
@@ -194,8 +209,14 @@ func (f *Forwarder) askLeader(ctx context.Context, q clientRequest) (forwardRepl
 
 // compactCopy compacts the copy as q has compacted the source, so that no read gets a revision which the client knows to be gone.
 func (f *Forwarder) compactCopy(ctx context.Context, q clientRequest) error {
-	_, err := f.m.node.Replay(ctx, f.group.ID(), 0, linkwire.Compact(numberIn(q.message, etcdfield.CompactionRequestRevision)))
-	if errors.Is(err, mvccwire.ErrLinkChanged) { // switched meanwhile; if the machine refuses, it has compacted that far
+	_, err := f.m.node.Replay(
+		ctx,
+		f.group.ID(),
+		0,
+		linkwire.Compact(numberIn(q.message, etcdfield.CompactionRequestRevision)),
+	)
+	// switched meanwhile; if the machine refuses, it has compacted that far
+	if errors.Is(err, mvccwire.ErrLinkChanged) {
 		_, err = f.m.node.Propose(ctx, f.group, q.command)
 	} else if errors.Is(err, mvccwire.ErrFutureRevision) {
 		return errBlockedByLag
@@ -212,6 +233,7 @@ func (f *Forwarder) confirm(ctx context.Context, q clientRequest, reply *forward
 	if !q.changesKeys { // the copy may lack the source's revision, and leases must not wait for it
 		reply.Revision = revision
 	}
+
 	switch {
 	case l.Follows() && revision < reply.Revision:
 		return errBlockedByLag
@@ -221,7 +243,8 @@ func (f *Forwarder) confirm(ctx context.Context, q clientRequest, reply *forward
 		return ErrSwitched
 	case l.State == linkwire.Switched && q.changesKeys && reply.Revision <= l.Final:
 		return nil
-	case l.State == linkwire.Switched && !q.changesKeys && !l.Promoted: // it came before the fence, after which the leases were copied
+	case l.State == linkwire.Switched && !q.changesKeys && !l.Promoted:
+		// it came before the fence, after which the leases were copied
 		return nil
 	}
 	return rpctypes.ErrGRPCTimeout

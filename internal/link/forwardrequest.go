@@ -25,15 +25,39 @@ type forwardedOp struct {
 
 // forwardedOps has all that goes to the source. Alarms and users are missing on purpose: no client may lift the fence.
 var forwardedOps = map[mvccwire.Op]forwardedOp{
-	mvccwire.OpPut:         {method: pb.KV_Put_FullMethodName, request: (*pb.PutRequest)(nil), changesKeys: true, namesLease: true},
-	mvccwire.OpDeleteRange: {method: pb.KV_DeleteRange_FullMethodName, request: (*pb.DeleteRangeRequest)(nil), changesKeys: true},
-	mvccwire.OpTxn:         {method: pb.KV_Txn_FullMethodName, request: (*pb.TxnRequest)(nil), changesKeys: true, namesLease: true},
-	mvccwire.OpCompact:     {method: pb.KV_Compact_FullMethodName, request: (*pb.CompactionRequest)(nil)},
-	mvccwire.OpLeaseGrant:  {method: pb.Lease_LeaseGrant_FullMethodName, request: (*pb.LeaseGrantRequest)(nil)},
-	mvccwire.OpLeaseRevoke: {method: pb.Lease_LeaseRevoke_FullMethodName, request: (*pb.LeaseRevokeRequest)(nil), changesKeys: true, namesLease: true},
-	mvccwire.OpLeaseInfo:   {method: pb.Lease_LeaseTimeToLive_FullMethodName, request: (*pb.LeaseTimeToLiveRequest)(nil), repeatable: true, namesLease: true},
-	mvccwire.OpLeaseRenew:  {request: (*pb.LeaseKeepAliveRequest)(nil), repeatable: true},
-	mvccwire.OpLeases:      {request: (*pb.LeaseLeasesRequest)(nil), repeatable: true},
+	mvccwire.OpPut: {
+		method:      pb.KV_Put_FullMethodName,
+		request:     (*pb.PutRequest)(nil),
+		changesKeys: true,
+		namesLease:  true,
+	},
+	mvccwire.OpDeleteRange: {
+		method:      pb.KV_DeleteRange_FullMethodName,
+		request:     (*pb.DeleteRangeRequest)(nil),
+		changesKeys: true,
+	},
+	mvccwire.OpTxn: {
+		method:      pb.KV_Txn_FullMethodName,
+		request:     (*pb.TxnRequest)(nil),
+		changesKeys: true,
+		namesLease:  true,
+	},
+	mvccwire.OpCompact:    {method: pb.KV_Compact_FullMethodName, request: (*pb.CompactionRequest)(nil)},
+	mvccwire.OpLeaseGrant: {method: pb.Lease_LeaseGrant_FullMethodName, request: (*pb.LeaseGrantRequest)(nil)},
+	mvccwire.OpLeaseRevoke: {
+		method:      pb.Lease_LeaseRevoke_FullMethodName,
+		request:     (*pb.LeaseRevokeRequest)(nil),
+		changesKeys: true,
+		namesLease:  true,
+	},
+	mvccwire.OpLeaseInfo: {
+		method:     pb.Lease_LeaseTimeToLive_FullMethodName,
+		request:    (*pb.LeaseTimeToLiveRequest)(nil),
+		repeatable: true,
+		namesLease: true,
+	},
+	mvccwire.OpLeaseRenew: {request: (*pb.LeaseKeepAliveRequest)(nil), repeatable: true},
+	mvccwire.OpLeases:     {request: (*pb.LeaseLeasesRequest)(nil), repeatable: true},
 }
 
 // Forwards reports whether requests of op go to the source.
@@ -64,6 +88,7 @@ func readClientRequest(command []byte) (q clientRequest, err error) {
 	if (proto.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(message, decoded) != nil {
 		return q, mvccwire.ErrMalformed
 	}
+
 	message, err = proto.Marshal(decoded)
 	if err != nil {
 		return q, mvccwire.ErrMalformed
@@ -112,7 +137,9 @@ func madeRevision(op mvccwire.Op, response []byte) bool {
 	case mvccwire.OpTxn:
 		for f := (mvccwire.Fields{Rest: response}); f.Next(); {
 			part := mvccwire.Fields{Rest: f.Bytes}
-			if f.Number == etcdfield.TxnResponseResponses && part.Next() && madeRevision(opOfResponse[part.Number], part.Bytes) {
+			if f.Number == etcdfield.TxnResponseResponses &&
+				part.Next() &&
+				madeRevision(opOfResponse[part.Number], part.Bytes) {
 				return true
 			}
 		}
@@ -122,5 +149,7 @@ func madeRevision(op mvccwire.Op, response []byte) bool {
 
 // opOfResponse has the fields of etcd's ResponseOp that can show a change. They have the numbers of their requests.
 var opOfResponse = map[int]mvccwire.Op{
-	etcdfield.RequestOpRequestPut: mvccwire.OpPut, etcdfield.RequestOpRequestDeleteRange: mvccwire.OpDeleteRange, etcdfield.RequestOpRequestTxn: mvccwire.OpTxn,
+	etcdfield.RequestOpRequestPut:         mvccwire.OpPut,
+	etcdfield.RequestOpRequestDeleteRange: mvccwire.OpDeleteRange,
+	etcdfield.RequestOpRequestTxn:         mvccwire.OpTxn,
 }

@@ -66,7 +66,9 @@ func newTestClusterOf(t *testing.T, c *etcdtest.Cluster, nodes int) *testCluster
 
 func (w *testCluster) client(node flotilla.NodeID, keyspace string) etcdClient {
 	c := w.Dial(node, keyspace)
-	return etcdClient{pb.NewKVClient(c), pb.NewLeaseClient(c), pb.NewWatchClient(c), pb.NewMaintenanceClient(c), pb.NewAuthClient(c)}
+	return etcdClient{
+		pb.NewKVClient(c), pb.NewLeaseClient(c), pb.NewWatchClient(c), pb.NewMaintenanceClient(c), pb.NewAuthClient(c),
+	}
 }
 
 // ok fails the test if a call has failed.
@@ -141,7 +143,8 @@ func (w *testCluster) awaitEqual() {
 		theirs, _ := w.source.HashKV(w.t.Context(), &pb.HashKVRequest{})
 		ours, _ := w.copy.HashKV(w.t.Context(), &pb.HashKVRequest{})
 		return theirs != nil && ours != nil &&
-			ours.Hash == theirs.Hash && ours.Header.Revision == theirs.Header.Revision && ours.CompactRevision == theirs.CompactRevision
+			ours.Hash == theirs.Hash && ours.Header.Revision == theirs.Header.Revision &&
+			ours.CompactRevision == theirs.CompactRevision
 	})
 }
 

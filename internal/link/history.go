@@ -36,7 +36,9 @@ func (r *runner) lastEvents(last, compacted int64) ([]mvcc.Event, error) {
 	oldest := max(compacted, r.machine.Summary().Compacted) + 1
 	for span := int64(overlapRevisions); span > 0 && oldest <= last; span /= 4 {
 		slice, err := r.machine.Slice(mvcc.SliceQuery{
-			From: max(last-span+1, oldest), MaxBytes: overlapBytes, Wants: func([]byte, bool) (event, prev bool) { return true, false },
+			From:     max(last-span+1, oldest),
+			MaxBytes: overlapBytes,
+			Wants:    func([]byte, bool) (event, prev bool) { return true, false },
 		})
 		if err != nil || slice.Through == last {
 			return slice.Events, err
@@ -46,7 +48,11 @@ func (r *runner) lastEvents(last, compacted int64) ([]mvcc.Event, error) {
 }
 
 // checkOverlap reads from watch the events that the copy knows, and returns those that came with the last of them.
-func (s *session) checkOverlap(ctx context.Context, watch *source.Watch, known []mvcc.Event) (events []*mvccpb.Event, err error) {
+func (s *session) checkOverlap(
+	ctx context.Context,
+	watch *source.Watch,
+	known []mvcc.Event,
+) (events []*mvccpb.Event, err error) {
 	for _, ours := range known {
 		if len(events) == 0 {
 			events, err = s.next(watch)
@@ -62,6 +68,7 @@ func (s *session) checkOverlap(ctx context.Context, watch *source.Watch, known [
 		}
 		events = events[1:]
 	}
+
 	if last := known[len(known)-1].Revision; len(events) > 0 && events[0].Kv.ModRevision == last {
 		return nil, errOtherRevision(last)
 	}
@@ -83,11 +90,17 @@ func (s *session) checkLastPut(ctx context.Context, known []mvcc.Event) error {
 		if ours.Deleted {
 			continue
 		}
-		theirs, err := s.member.Range(ctx, &pb.RangeRequest{Key: ours.Key, Revision: ours.Revision, Serializable: true})
+		theirs, err := s.member.Range(ctx, &pb.RangeRequest{
+			Key:          ours.Key,
+			Revision:     ours.Revision,
+			Serializable: true,
+		})
 		if err != nil {
 			return err
 		}
-		mine, err := s.r.rangeOfCopy(ctx, &pb.RangeRequest{Key: ours.Key, Revision: ours.Revision}) // its revision may have changed the key again
+
+		// its revision may have changed the key again
+		mine, err := s.r.rangeOfCopy(ctx, &pb.RangeRequest{Key: ours.Key, Revision: ours.Revision})
 		if err == nil && firstDifference(mine.Kvs, theirs.Kvs) != nil {
 			return errOtherRevision(ours.Revision)
 		}
@@ -149,22 +162,39 @@ func (r *runner) checkLineage(ctx context.Context, read keyReader, revision, com
 	if compacted <= l.copied && revision >= l.copied {
 		at, l.exact = l.copied, true
 	}
+
 	for from, more := []byte{0}, true; more; {
-		ours, err := r.rangeOfCopy(ctx, &pb.RangeRequest{Key: from, RangeEnd: []byte{0}, Limit: lineagePage, KeysOnly: true, Revision: l.copied})
+		ours, err := r.rangeOfCopy(ctx, &pb.RangeRequest{
+			Key:      from,
+			RangeEnd: []byte{0},
+			Limit:    lineagePage,
+			KeysOnly: true,
+			Revision: l.copied,
+		})
 		if err != nil {
 			return err
 		}
+
 		end := []byte{0}
 		more = ours.More
 		if more {
 			end = keyAfter(ours.Kvs)
 		}
-		page := &pb.RangeRequest{Key: from, RangeEnd: end, Limit: 4 * lineagePage, KeysOnly: true, Serializable: true, Revision: at}
+
+		page := &pb.RangeRequest{
+			Key:          from,
+			RangeEnd:     end,
+			Limit:        4 * lineagePage,
+			KeysOnly:     true,
+			Serializable: true,
+			Revision:     at,
+		}
 		if err := r.checkPage(ctx, read, &l, ours.Kvs, page); err != nil {
 			return err
 		}
 		from = end
 	}
+
 	if err := l.result(); err != nil || l.newest == nil {
 		return err
 	}
@@ -172,11 +202,18 @@ func (r *runner) checkLineage(ctx context.Context, read keyReader, revision, com
 }
 
 // checkPage shows l the keys of both sides in one range.
-func (r *runner) checkPage(ctx context.Context, read keyReader, l *lineage, ours []*mvccpb.KeyValue, page *pb.RangeRequest) error {
+func (r *runner) checkPage(
+	ctx context.Context,
+	read keyReader,
+	l *lineage,
+	ours []*mvccpb.KeyValue,
+	page *pb.RangeRequest,
+) error {
 	unmatched := make(map[string]*mvccpb.KeyValue, len(ours))
 	for _, kv := range ours {
 		unmatched[string(kv.Key)] = kv
 	}
+
 	for {
 		theirs, err := read(ctx, page)
 		if err != nil {
@@ -195,11 +232,13 @@ func (r *runner) checkPage(ctx context.Context, read keyReader, l *lineage, ours
 		}
 		page.Key = keyAfter(theirs.Kvs)
 	}
+
 	for _, kv := range unmatched {
 		if kv.CreateRevision <= l.lost {
 			continue
 		}
-		whole, err := r.rangeOfCopy(ctx, &pb.RangeRequest{Key: kv.Key, Revision: l.copied}) // a list of keys has no leases
+		// a list of keys has no leases
+		whole, err := r.rangeOfCopy(ctx, &pb.RangeRequest{Key: kv.Key, Revision: l.copied})
 		if err != nil {
 			return err
 		}
@@ -218,13 +257,18 @@ func (r *runner) checkValue(ctx context.Context, read keyReader, kv *mvccpb.KeyV
 		return err
 	}
 	theirs, err := read(ctx, request)
-	if err == nil && len(ours.Kvs) == 1 && len(theirs.Kvs) == 1 && !bytes.Equal(ours.Kvs[0].Value, theirs.Kvs[0].Value) {
+	if err == nil &&
+		len(ours.Kvs) == 1 &&
+		len(theirs.Kvs) == 1 &&
+		!bytes.Equal(ours.Kvs[0].Value, theirs.Kvs[0].Value) {
 		return errOtherRevision(kv.ModRevision)
 	}
 	return err
 }
 
-func keyAfter(page []*mvccpb.KeyValue) []byte { return append(bytes.Clone(page[len(page)-1].Key), 0) }
+func keyAfter(page []*mvccpb.KeyValue) []byte {
+	return append(bytes.Clone(page[len(page)-1].Key), 0)
+}
 
 func (r *runner) rangeOfCopy(ctx context.Context, request *pb.RangeRequest) (*pb.RangeResponse, error) {
 	response := new(pb.RangeResponse)

@@ -39,6 +39,7 @@ func (m *lagMeter) observe(sentAt time.Time, revision, applied int64) {
 	if sentAt.Before(m.latest.at) {
 		return
 	}
+
 	seen := observation{revision, sentAt}
 	if m.probesMissing(sentAt) {
 		seen.at = m.latest.at
@@ -60,7 +61,9 @@ func (m *lagMeter) probesMissing(now time.Time) bool {
 
 func (m *lagMeter) dropApplied(applied int64) {
 	before := len(m.pending)
-	m.pending = slices.DeleteFunc(m.pending, func(o observation) bool { return o.revision <= applied })
+	m.pending = slices.DeleteFunc(m.pending, func(o observation) bool {
+		return o.revision <= applied
+	})
 	m.confirmed = m.confirmed || len(m.pending) < before
 }
 

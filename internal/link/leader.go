@@ -41,7 +41,13 @@ type leaderReply[R any] struct {
 }
 
 func newLeaderService[Q, R any](name string) leaderService[Q, R] {
-	return leaderService[Q, R]{peerrpc.NewService(name, peerrpc.Record[leaderRequest[Q]](&leaderCodec), peerrpc.Record[leaderReply[R]](&leaderCodec))}
+	return leaderService[Q, R]{
+		peerrpc.NewService(
+			name,
+			peerrpc.Record[leaderRequest[Q]](&leaderCodec),
+			peerrpc.Record[leaderReply[R]](&leaderCodec),
+		),
+	}
 }
 
 // serve has handle answer the service. Its context also ends with the runner.
@@ -58,7 +64,8 @@ func (s leaderService[Q, R]) serve(m *Manager, handle func(*runner, context.Cont
 		if errors.Is(err, errInterrupted) {
 			return leaderReply[R]{Interrupted: true}, nil
 		}
-		if flotilla.CodeOf(err) == flotilla.CodeUnreachable { // the caller would take it that the handler has not run
+		// the caller would take it that the handler has not run
+		if flotilla.CodeOf(err) == flotilla.CodeUnreachable {
 			err = conflictf("%v", err)
 		}
 		return leaderReply[R]{Served: true, Reply: reply}, err
@@ -76,7 +83,12 @@ func (s leaderService[Q, R]) call(ctx context.Context, m *Manager, id flotilla.G
 }
 
 // callOnce waits up to leaderTimeout for there to be a runner.
-func (s leaderService[Q, R]) callOnce(ctx context.Context, m *Manager, id flotilla.GroupID, request Q) (none R, _ error) {
+func (s leaderService[Q, R]) callOnce(
+	ctx context.Context,
+	m *Manager,
+	id flotilla.GroupID,
+	request Q,
+) (none R, _ error) {
 	search, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
 	for delay := 2 * time.Millisecond; ; delay = min(2*delay, 100*time.Millisecond) {
@@ -84,6 +96,7 @@ func (s leaderService[Q, R]) callOnce(ctx context.Context, m *Manager, id flotil
 		if err != nil {
 			return none, err
 		}
+
 		reply, err := s.service.Call(ctx, m.host, leader, leaderRequest[Q]{id, request})
 		if reply.Interrupted {
 			return none, errInterrupted
@@ -94,13 +107,18 @@ func (s leaderService[Q, R]) callOnce(ctx context.Context, m *Manager, id flotil
 		if l, _, err := m.node.ReadLink(search, id); err == nil && l.State == linkwire.None {
 			return none, &flotilla.Error{Code: flotilla.CodeConflict, Group: id, Cause: ErrNoLink}
 		}
+
 		if g, _ := m.host.View().FindGroup(id); g.FormerName != "" {
 			return none, conflictf("a newer copy has replaced the keyspace: try again")
 		} else if m.host.View().PausesLink(id) {
 			return none, conflictf("the keyspace is suspended, and so is its link: see `flotilla keyspace resume`")
 		}
 		if syncutil.Sleep(search, delay) != nil {
-			return none, &flotilla.Error{Code: flotilla.CodeNoLeader, Group: id, Detail: "no leader runs the keyspace's link: see `flotilla status`"}
+			return none, &flotilla.Error{
+				Code:   flotilla.CodeNoLeader,
+				Group:  id,
+				Detail: "no leader runs the keyspace's link: see `flotilla status`",
+			}
 		}
 	}
 }

@@ -40,6 +40,7 @@ func (r *runner) watchAccess(ctx context.Context) {
 			backoff = min(max(2*backoff, surveyInterval), maxSuccessorBackoff)
 			due = time.Now().Add(backoff)
 		}
+
 		timer.Reset(untilNext(idleProbeInterval))
 		select {
 		case <-timer.C:
@@ -54,20 +55,27 @@ func (r *runner) watchAccess(ctx context.Context) {
 
 // inTrouble reports whether some work has failed, or a probe is overdue. A call that hangs takes much longer to fail.
 func (r *runner) inTrouble() bool {
-	return r.problemSet.any() || r.link().Replays() && !r.copying.active.Load() && r.lag.sinceContact(time.Now()) > idleProbeInterval+probeTimeout
+	return r.problemSet.any() ||
+		r.link().Replays() &&
+			!r.copying.active.Load() &&
+			r.lag.sinceContact(time.Now()) > idleProbeInterval+probeTimeout
 }
 
 // handOver gives the leadership to a voter that gets further with the source than this node. All get the same timeout, so that a slow
 // source does not look better from elsewhere.
 func (r *runner) handOver(ctx context.Context, timeout time.Duration) {
-	candidates := slices.DeleteFunc(slices.Clone(r.voters()), func(n flotilla.NodeID) bool { return !r.maySucceed(n) })
+	candidates := slices.DeleteFunc(slices.Clone(r.voters()), func(n flotilla.NodeID) bool {
+		return !r.maySucceed(n)
+	})
 	if _, lately := r.m.handedOver.Load(r.id); lately || len(candidates) == 0 {
 		return
 	}
+
 	own := r.ownAccess(ctx, timeout)
 	if own == served {
 		return
 	}
+
 	q := successorQuestion
 	q.Timeout = timeout
 	s := r.survey(ctx, candidates, q)
@@ -75,6 +83,7 @@ func (r *runner) handOver(ctx context.Context, timeout time.Duration) {
 	if best := s.best(); best <= own || best <= r.ownAccess(ctx, timeout) || ctx.Err() != nil {
 		return
 	}
+
 	to := r.chooseSuccessor(s)
 	r.log.Warn("a keyspace's leader cannot use the source, and hands over to a voter that can", "to", to)
 	if err := r.group.HandOver(ctx, to); err != nil && ctx.Err() == nil {
@@ -124,7 +133,9 @@ func (r *runner) mayLead(n flotilla.NodeID) bool {
 // maySucceed reports whether voter n can take the leadership from this node now, and would keep it.
 func (r *runner) maySucceed(n flotilla.NodeID) bool {
 	replica, _ := r.m.host.Replica(r.id)
-	return n != r.m.host.NodeID() && r.mayLead(n) && !slices.Contains(slices.Concat(replica.Unfit, replica.Behind, replica.Refusing), n)
+	return n != r.m.host.NodeID() &&
+		r.mayLead(n) &&
+		!slices.Contains(slices.Concat(replica.Unfit, replica.Behind, replica.Refusing), n)
 }
 
 // chooseSuccessor takes one of the voters that get furthest: the preferred leader, or one in its zone, or any. The group's id decides
@@ -146,6 +157,7 @@ func (r *runner) chooseSuccessor(s surveyResult) flotilla.NodeID {
 	if slices.Contains(able, g.Leader) {
 		return g.Leader
 	}
+
 	choice := able
 	if len(inZone) > 0 {
 		choice = inZone

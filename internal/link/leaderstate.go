@@ -37,7 +37,11 @@ func leaderStateOf(l linkwire.Link) (n leaderState) {
 
 // firstState returns the encoded leaderState with which a link begins.
 func (m *Manager) firstState(ctx context.Context, s linkwire.Source, info source.Info) []byte {
-	return leaderStateCodec.Marshal(&leaderState{Flotilla: info.Flotilla, Coverage: m.firstCoverage(ctx, s, info.ClusterID), Tenant: m.storableTenant(info.Tenant)})
+	return leaderStateCodec.Marshal(&leaderState{
+		Flotilla: info.Flotilla,
+		Coverage: m.firstCoverage(ctx, s, info.ClusterID),
+		Tenant:   m.storableTenant(info.Tenant),
+	})
 }
 
 // configure commits what edit makes of the link's settings and its leaderState.
@@ -71,7 +75,9 @@ func (m *Manager) SetSourceDeleted(ctx context.Context, id flotilla.GroupID, del
 }
 
 func (r *runner) serveDeleted(ctx context.Context, q deletedRequest) (peerrpc.None, error) {
-	return peerrpc.None{}, r.configure(ctx, func(_ *linkwire.Source, n *leaderState) { n.Deleted = q.Deleted })
+	return peerrpc.None{}, r.configure(ctx, func(_ *linkwire.Source, n *leaderState) {
+		n.Deleted = q.Deleted
+	})
 }
 
 // recordRestored stores why the source counts as restored, or with "" that it no longer does. The first reason stays.

@@ -47,23 +47,30 @@ func (m *leaseMirror) takeUsed() (used map[int64]bool) {
 }
 
 // reconcileLeases gives the copy the leases that the source has. It takes one list, and one more call for each lease that differs.
-func (r *runner) reconcileLeases(ctx context.Context) error { return r.withMember(ctx, r.mirrorLeases) }
+func (r *runner) reconcileLeases(ctx context.Context) error {
+	return r.withMember(ctx, r.mirrorLeases)
+}
 
 func (r *runner) mirrorLeases(ctx context.Context, member *source.Client) error {
 	if err := r.leases.gate.Acquire(ctx, 1); err != nil {
 		return err
 	}
 	defer r.leases.gate.Release(1)
+
 	ids, revision, err := member.Leases(ctx)
 	if err != nil {
 		return err
 	}
+
 	reservation := r.tenant.Memory.Reservation()
 	defer reservation.Close()
-	reservation.Count(24 * int64(len(ids)))                // each id, and its entry in the list of uncertain leases
-	if err := r.awaitRevision(ctx, revision); err != nil { // a lease that is gone has lost its keys by then
+	// each id, and its entry in the list of uncertain leases
+	reservation.Count(24 * int64(len(ids)))
+	// a lease that is gone has lost its keys by then
+	if err := r.awaitRevision(ctx, revision); err != nil {
 		return err
 	}
+
 	uncertain, gone, err := r.diffLeases(ids)
 	if err == nil && len(gone) > 0 {
 		err = r.replayCommands(ctx, linkwire.Leases(nil, gone)...)
@@ -71,6 +78,7 @@ func (r *runner) mirrorLeases(ctx context.Context, member *source.Client) error 
 	if err != nil {
 		return err
 	}
+
 	for some := range slices.Chunk(uncertain, leaseBatch) {
 		if err := r.copyTTLs(ctx, member, some); err != nil {
 			return err
@@ -88,6 +96,7 @@ func (r *runner) diffLeases(ids []int64) (uncertain []linkwire.Lease, gone []int
 		if err != nil {
 			return nil, nil, err
 		}
+
 		for _, ours := range page {
 			for from = ours.ID + 1; len(ids) > 0 && ids[0] < ours.ID; ids = ids[1:] {
 				uncertain = append(uncertain, linkwire.Lease{ID: ids[0]})
@@ -106,6 +115,7 @@ func (r *runner) diffLeases(ids []int64) (uncertain []linkwire.Lease, gone []int
 		}
 		more = len(page) == leaseBatch && from != math.MinInt64
 	}
+
 	for _, id := range ids {
 		uncertain = append(uncertain, linkwire.Lease{ID: id})
 	}
@@ -119,10 +129,12 @@ func (r *runner) copyTTLs(ctx context.Context, member *source.Client, ours []lin
 	for i, l := range ours {
 		ids[i] = l.ID
 	}
+
 	theirs, err := member.TimeToLive(ctx, ids...)
 	if err != nil {
 		return err
 	}
+
 	var grants []linkwire.Lease
 	for i, l := range theirs {
 		if l.Granted == linkwire.PlaceholderTTL {
@@ -132,6 +144,7 @@ func (r *runner) copyTTLs(ctx context.Context, member *source.Client, ours []lin
 			grants = append(grants, linkwire.Lease{ID: ids[i], TTL: l.Granted})
 		}
 	}
+
 	slices.Sort(r.leases.realTTLs)
 	if len(grants) == 0 {
 		return nil

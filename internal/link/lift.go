@@ -21,10 +21,12 @@ func (r *runner) liftAborted(ctx context.Context, l linkwire.Link) error {
 	if len(l.Unlifted) == 0 {
 		return nil
 	}
+
 	alarms, err := r.source.Alarms(ctx)
 	if err != nil {
 		return err
 	}
+
 	for _, id := range l.Unlifted {
 		if !hasFence(alarms, id) {
 			continue

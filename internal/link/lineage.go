@@ -35,7 +35,8 @@ func (l *lineage) present(ours, theirs *mvccpb.KeyValue) error {
 	case theirs.CreateRevision > l.copied:
 		l.puts += theirs.Version
 	case ours == nil || ours.CreateRevision != theirs.CreateRevision:
-		return restoredf("it has a key from revision %d that did not exist at revision %d of the copy", theirs.CreateRevision, l.copied)
+		return restoredf("it has a key from revision %d that did not exist at revision %d of the copy",
+			theirs.CreateRevision, l.copied)
 	case theirs.ModRevision > l.copied && theirs.Version > ours.Version:
 		l.puts = l.puts + theirs.Version - ours.Version
 		l.shared = max(l.shared, ours.CreateRevision)
@@ -62,7 +63,8 @@ func (l *lineage) result() error {
 	case l.exact && l.lost > 0:
 		return restoredf("it lacks a key that was created at revision %d", l.lost)
 	case !l.hasGapWrite && (unexplained >= minBump || unexplained >= minLossyBump && l.lost > l.shared):
-		return restoredf("it seems to have skipped the revisions from %d to %d, since none of its keys was written in them", l.copied+1, l.compacted)
+		return restoredf("it seems to have skipped the revisions from %d to %d, since none of its keys was written in them",
+			l.copied+1, l.compacted)
 	}
 	return nil
 }

@@ -22,6 +22,7 @@ func (r *runner) checkLost(ctx context.Context, o switchRequest) (lost, voters C
 			return warned("%s", p.Detail), notAsked
 		}
 	}
+
 	// New connections for a thousand keyspaces could all time out on a busy node, so one that exists is tried first.
 	if s := r.verified.Load(); s != nil && s.ctx.Err() == nil {
 		limited, cancel := context.WithTimeout(ctx, probeTimeout)
@@ -30,6 +31,7 @@ func (r *runner) checkLost(ctx context.Context, o switchRequest) (lost, voters C
 			return failed("the source answers at %s: %s", s.member, sourceAnswers), notAsked
 		}
 	}
+
 	began := time.Now()
 	s := r.survey(ctx, r.voters(), lostQuestion)
 	lost = s.judgeLoss(r.knownCoverage(s), o.Quiet == 0)
@@ -39,6 +41,7 @@ func (r *runner) checkLost(ctx context.Context, o switchRequest) (lost, voters C
 	if s.best() == served { // the survey has ended early
 		return lost, Check{Verdict: Skipped, Detail: `the check "source" has failed`}
 	}
+
 	if sentences := s.sentences(s.voterWarnings()); sentences != nil {
 		return lost, warned("%s", strings.Join(sentences, "; "))
 	}
@@ -54,9 +57,12 @@ func (s surveyResult) judgeLoss(c coverage, ignoreWriters bool) Check {
 		return failed("the source answers node %d at %s: %s", node, s.endpoints[i], sourceAnswers)
 	}
 	if _, _, node := s.findAnywhere(source.Suspended); node != 0 {
-		return warned("the source is suspended, so no client writes there. Its last writes may not have arrived: resume it and switch " +
-			"without --source-lost to lose none. If it is resumed later, it takes writes until it is fenced, some seconds after that")
+		return warned(
+			"the source is suspended, so no client writes there. Its last writes may not have arrived: resume it and switch " +
+				"without --source-lost to lose none. If it is resumed later, it takes writes until it is fenced, some seconds after that",
+		)
 	}
+
 	switch doubt := s.doubtOfLoss(c); {
 	case doubt != "" && ignoreWriters:
 		return warned("%s", doubt)
@@ -66,10 +72,14 @@ func (s surveyResult) judgeLoss(c coverage, ignoreWriters bool) Check {
 	if _, a, node := s.findAnywhere(source.Replaced, source.Unsupported); node != 0 {
 		return warned("%s", a.Detail)
 	}
+
 	if _, a, node := s.findAnywhere(source.NoLeader); node != 0 {
-		return warned("the source has had no quorum for %v, and takes writes again if it regains one: %s", sourceTimeout, a.Detail)
+		return warned("the source has had no quorum for %v, and takes writes again if it regains one: %s",
+			sourceTimeout, a.Detail)
 	}
-	detail := fmt.Sprintf("no member of the source has served any voter for %v: %s", sourceTimeout, s.answersAt(0)[0].Detail)
+
+	detail := fmt.Sprintf("no member of the source has served any voter for %v: %s",
+		sourceTimeout, s.answersAt(0)[0].Detail)
 	if c.Members == 0 {
 		return warned("%s; its members are not known, so see that the URLs name most of them", detail)
 	}
@@ -85,12 +95,14 @@ func (s surveyResult) doubtOfLoss(c coverage) string {
 		}
 		for _, a := range s.answersAt(i) {
 			if a.Kind == source.Credentials {
-				return "the source may be running, and could not be fenced: correct the credentials, or stop the source first: " + a.Detail
+				return "the source may be running, and could not be fenced: correct the credentials, or stop the source first: " +
+					a.Detail
 			} else if a.Kind != source.Unreachable {
 				return "the source may be running: " + a.Detail
 			}
 		}
 	}
+
 	const nameThem = "name them all with `flotilla keyspace follow --from`, which works while they are down"
 	switch {
 	case c.Members == 0 && len(s.endpoints) == 1:

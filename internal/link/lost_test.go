@@ -11,7 +11,13 @@ import (
 
 func TestLossIsJudgedByAllVotersAndMembers(t *testing.T) {
 	kinds := map[rune]source.Kind{
-		'+': "", '-': source.Unreachable, 'c': source.Credentials, 'n': source.NoLeader, 's': source.Suspended, 'r': source.Replaced, 'f': source.Failed,
+		'+': "",
+		'-': source.Unreachable,
+		'c': source.Credentials,
+		'n': source.NoLeader,
+		's': source.Suspended,
+		'r': source.Replaced,
+		'f': source.Failed,
 	}
 	whole := coverage{Members: 3, Named: 3}
 	for _, c := range []struct {
@@ -47,7 +53,8 @@ func TestLossIsJudgedByAllVotersAndMembers(t *testing.T) {
 		}
 		strict, ignored := s.judgeLoss(c.coverage, false), s.judgeLoss(c.coverage, true)
 		if strict.Verdict != c.strict || ignored.Verdict != c.ignored {
-			t.Errorf("%q with %v: got %v and %v, want %s and %s", c.views, c.coverage, strict, ignored, c.strict, c.ignored)
+			t.Errorf("%q with %v: got %v and %v, want %s and %s",
+				c.views, c.coverage, strict, ignored, c.strict, c.ignored)
 		}
 	}
 }

@@ -53,8 +53,12 @@ type Manager struct {
 // Start runs the links of the keyspaces that n leads, from now on. Call it once, after n.Start.
 func Start(n *keyspaces.Node, cfg Config) *Manager {
 	m := &Manager{
-		node: n, host: n.Host(), log: cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler)), dial: cfg.Dial,
-		snapshots: semaphore.NewWeighted(maxSnapshots), runners: map[flotilla.GroupID]*runner{},
+		node:       n,
+		host:       n.Host(),
+		log:        cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler)),
+		dial:       cfg.Dial,
+		snapshots:  semaphore.NewWeighted(maxSnapshots),
+		runners:    map[flotilla.GroupID]*runner{},
 		surveyRate: rate.NewLimiter(surveysPerSecond, surveysPerSecond),
 	}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
@@ -103,7 +107,8 @@ func (m *Manager) lead(ctx context.Context, id flotilla.GroupID, term flotilla.T
 		// The limit ends only after remove, because a call that r still serves may set one.
 		defer r.group.LimitLeaders(nil)
 		defer m.remove(r)
-		r.group.LimitLeaders([]flotilla.NodeID{m.host.NodeID()}) // until the first survey has shown which voters reach the source
+		// until the first survey has shown which voters reach the source
+		r.group.LimitLeaders([]flotilla.NodeID{m.host.NodeID()})
 		r.run()
 	}
 }

@@ -17,7 +17,9 @@ import (
 func (s *session) mirrorLoop(ctx context.Context) error {
 	// A poll of leases or compactions may be slow only because it waited for the copy or the source. It must not back off for that.
 	none := func() time.Duration { return 0 }
-	byLeases := func() time.Duration { return time.Duration(s.r.machine.Summary().Leases) * backoffPerLease }
+	byLeases := func() time.Duration {
+		return time.Duration(s.r.machine.Summary().Leases) * backoffPerLease
+	}
 	longest := func() time.Duration { return maxMirrorBackoff }
 	var polls errgroup.Group
 	polls.Go(func() error { return s.poll(ctx, "copying compactions", s.r.mirrorCompaction, none) })
@@ -27,19 +29,27 @@ func (s *session) mirrorLoop(ctx context.Context) error {
 }
 
 // poll calls mirror again and again. After a slow call it backs off, for maxBackoff at most.
-func (s *session) poll(ctx context.Context, work string, mirror func(context.Context, *source.Client) error, maxBackoff func() time.Duration) error {
+func (s *session) poll(
+	ctx context.Context,
+	work string,
+	mirror func(context.Context, *source.Client) error,
+	maxBackoff func() time.Duration,
+) error {
 	defer s.r.setProblem(work, nil)
 	for failures := 0; ctx.Err() == nil; _ = syncutil.Sleep(ctx, untilNext(mirrorInterval)) {
 		if s.r.link().State != linkwire.Following {
 			continue
 		}
 		began := time.Now()
-		err := s.r.m.node.Guard().Persist(s.r.id, work, func() error { return mirror(ctx, s.member) })
+		err := s.r.m.node.Guard().Persist(s.r.id, work, func() error {
+			return mirror(ctx, s.member)
+		})
 		failures++
 		if err == nil {
 			failures = 0
 			s.r.setProblem(work, nil)
-		} else if kind := problemFromError(err).Kind; ctx.Err() == nil && (failures > 1 || kind == Credentials || kind == QuotaFull) {
+		} else if kind := problemFromError(err).Kind; ctx.Err() == nil &&
+			(failures > 1 || kind == Credentials || kind == QuotaFull) {
 			s.r.setProblem(work, fmt.Errorf("%s: %w", work, err))
 		}
 		if backoff := min(mirrorBackoffFactor*time.Since(began), maxBackoff()); backoff > mirrorInterval {

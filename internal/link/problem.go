@@ -52,6 +52,7 @@ func problemFromError(err error) Problem {
 	if errors.Is(err, mvccwire.ErrNoSpace) {
 		return Problem{QuotaFull, "the keyspace's quota is full, so it takes no more changes from the source"}
 	}
+
 	switch source.KindOf(err) {
 	case source.Unreachable, source.NoLeader:
 		return Problem{Unreachable, err.Error()}
@@ -120,19 +121,25 @@ func (r *runner) currentProblems() (list []Problem) {
 	if reason := leaderStateOf(l).Restored; reason != "" && l.Follows() {
 		list = append(list, Problem{Restored, reason})
 	}
+
 	// Whether the source is unreachable depends on time alone. One failed call is too little, and hung calls fail too late.
 	switch silence := r.lag.sinceContact(time.Now()); {
 	case silence < unreachableAfter && all[connecting].Kind == Unreachable:
 		delete(all, connecting)
 	case silence >= unreachableAfter && all[connecting].Kind == "" && l.Replays() && !r.copying.active.Load():
-		list = append(list, Problem{Unreachable, fmt.Sprintf("the source at %v has not answered for %v", r.source, silence.Round(time.Second))})
+		list = append(list, Problem{
+			Unreachable,
+			fmt.Sprintf("the source at %v has not answered for %v", r.source, silence.Round(time.Second)),
+		})
 	}
+
 	for _, work := range slices.Sorted(maps.Keys(all)) {
 		p := all[work]
 		if p.Kind != "" && !slices.ContainsFunc(list, func(o Problem) bool { return o.Kind == p.Kind }) {
 			list = append(list, p)
 		}
 	}
+
 	slices.SortStableFunc(list, func(a, b Problem) int {
 		return cmp.Compare(slices.Index(bySeverity, a.Kind), slices.Index(bySeverity, b.Kind))
 	})

@@ -18,9 +18,14 @@ func (r *runner) promote(ctx context.Context, o switchRequest) (result SwitchRes
 	if own.Verdict == Failed { // there is no working source to stay with
 		own.Verdict = Warned
 	}
+
 	lost, voters := r.checkLost(ctx, o)
 	result.Checks = []Check{
-		r.checkReplicas(ctx).named("replicas"), own.named("keyspace"), r.checkPromotable().named("state"), lost.named("source"), voters.named("voters"),
+		r.checkReplicas(ctx).named("replicas"),
+		own.named("keyspace"),
+		r.checkPromotable().named("state"),
+		lost.named("source"),
+		voters.named("voters"),
 	}
 	report := r.report()
 	result.Final = report.Revision
@@ -28,6 +33,7 @@ func (r *runner) promote(ctx context.Context, o switchRequest) (result SwitchRes
 	if r.ctx.Err() != nil {
 		return result, errInterrupted
 	}
+
 	if result.Refusal() != nil || ctx.Err() != nil {
 		return result, ctx.Err()
 	}
@@ -36,20 +42,28 @@ func (r *runner) promote(ctx context.Context, o switchRequest) (result SwitchRes
 	result.Notes = []string{
 		mayBeMissing(report),
 		"the revision is bumped and the history compacted, so watchers list again; each lease gets its full TTL",
-		fmt.Sprintf("a lease that the source granted in its last seconds may be missing, or have a TTL of %d s in place of its own", linkwire.PlaceholderTTL),
+		fmt.Sprintf("a lease that the source granted in its last seconds may be missing, or have a TTL of %d s in place of its own",
+			linkwire.PlaceholderTTL),
 		"a source that is only cut off takes writes until one of the keyspace's voters can reach and fence it: keep clients away from it",
 	}
 	if revisions.Long(report.Revision + bump) {
 		result.Notes = append(result.Notes, revisions.Warning)
 	}
+
 	if o.DryRun {
 		return result, nil
 	}
-	if _, err := r.change(ctx, linkwire.Change{Step: linkwire.Promote, Attempt: r.newAttemptID(), Bump: bump}); err != nil {
+	if _, err := r.change(ctx, linkwire.Change{
+		Step:    linkwire.Promote,
+		Attempt: r.newAttemptID(),
+		Bump:    bump,
+	}); err != nil {
 		return result, err
 	}
+
 	result.setSwitched(r.link(), r.revision())
-	r.log.Warn("the keyspace was promoted without its source", "final", result.Final, "revision", result.Revision, "lag", report.Lag)
+	r.log.Warn("the keyspace was promoted without its source",
+		"final", result.Final, "revision", result.Revision, "lag", report.Lag)
 	return result, nil
 }
 
@@ -75,5 +89,6 @@ func mayBeMissing(r Report) string {
 	if !r.Confirmed {
 		return text + "; this leader has never seen the keyspace caught up, so it cannot tell how old that revision is"
 	}
-	return text + fmt.Sprintf("; the keyspace has every write that is older than %v", r.Lag.Truncate(time.Second)+time.Second)
+	return text +
+		fmt.Sprintf("; the keyspace has every write that is older than %v", r.Lag.Truncate(time.Second)+time.Second)
 }

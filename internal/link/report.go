@@ -58,11 +58,21 @@ func (m *Manager) Reports() (list []Report) {
 	return list
 }
 
-func (r *runner) serveReport(context.Context, peerrpc.None) (Report, error) { return r.report(), nil }
+func (r *runner) serveReport(context.Context, peerrpc.None) (Report, error) {
+	return r.report(), nil
+}
 
 func (r *runner) report() Report {
-	report := Report{Group: r.id, Name: r.name(), Node: r.m.host.NodeID(), Link: r.link(), Revision: r.revision(), Troubles: r.currentProblems()}
-	report.Copying, report.CopiedBytes = r.copying.active.Load() || report.Link.State == linkwire.Copying, r.copying.bytes.Load()
+	report := Report{
+		Group:    r.id,
+		Name:     r.name(),
+		Node:     r.m.host.NodeID(),
+		Link:     r.link(),
+		Revision: r.revision(),
+		Troubles: r.currentProblems(),
+	}
+	report.Copying, report.CopiedBytes = r.copying.active.Load() ||
+		report.Link.State == linkwire.Copying, r.copying.bytes.Load()
 	report.ComparedKeys, report.Warnings = r.comparing.keys.Load(), r.surveys.lastingWarnings()
 	now := time.Now()
 	if report.Link.Follows() {

@@ -40,7 +40,12 @@ func (w *testCluster) saved(name string) io.Reader {
 // restore replaces a keyspace, and returns the notes.
 func (w *testCluster) restore(name string, saved io.Reader, recovers bool) string {
 	w.t.Helper()
-	made, err := w.running().Host.Admin().RestoreKeyspace(w.t.Context(), name, saved, flotilla.RestoreOptions{State: true, Replace: true, Recover: recovers})
+	made, err := w.running().Host.Admin().RestoreKeyspace(
+		w.t.Context(),
+		name,
+		saved,
+		flotilla.RestoreOptions{State: true, Replace: true, Recover: recovers},
+	)
 	w.ok(made, err)
 	return strings.Join(made.Notes, "\n")
 }
@@ -76,7 +81,13 @@ func TestStandbyWithoutAQuorumIsNotReplaced(t *testing.T) {
 					return nil, &flotilla.Error{Code: flotilla.CodeUnreachable}
 				})
 			}
-			_, err := n.Keyspaces.RestoreKeyspace(t.Context(), "copy", saved, flotilla.RestoreOptions{State: true, Replace: true})
+
+			_, err := n.Keyspaces.RestoreKeyspace(
+				t.Context(),
+				"copy",
+				saved,
+				flotilla.RestoreOptions{State: true, Replace: true},
+			)
 			w.wantErrorWith("the keyspace follows a source", err)
 		})
 	}
@@ -113,7 +124,12 @@ func (o *withTopLevel) Context() context.Context {
 
 // standbySite returns a cluster of its own whose keyspace "copy" can follow the keyspace "default" of w.
 func (w *testCluster) standbySite(nodes int) *testCluster {
-	site := &testCluster{Cluster: w.Beside(etcdtest.Options{Nodes: nodes}), t: w.t, source: w.source, proxies: w.proxies}
+	site := &testCluster{
+		Cluster: w.Beside(etcdtest.Options{Nodes: nodes}),
+		t:       w.t,
+		source:  w.source,
+		proxies: w.proxies,
+	}
 	site.copy = site.client(1, "copy")
 	return site
 }
@@ -135,10 +151,12 @@ func TestRecoveredStandbyGoesOnFollowing(t *testing.T) {
 				time.Sleep(10 * time.Second)
 				w.ok(ops.Recover.Call(t.Context(), w.Client(), ops.LostNodes{Nodes: []flotilla.NodeID{2, 3}}))
 			}
+
 			notes := w.restore("copy", saved, true)
 			if !strings.Contains(notes, "goes on following") || w.missing() != "" {
 				t.Errorf("the notes are %q, and missing is %q", notes, w.missing())
 			}
+
 			w.put("a", "3")
 			w.awaitEqual()
 			_, err := w.copy.Put(t.Context(), &pb.PutRequest{Key: []byte("k")})
@@ -189,7 +207,10 @@ func TestEachMissingPropertyCanBeDismissed(t *testing.T) {
 		ctx, c := t.Context(), w.Client()
 		dismiss := func(keyspace, name string, command func() error) {
 			t.Helper()
-			w.ok(ops.NoteMissing.Call(ctx, c, ops.MissingRequest{Keyspace: keyspace, Missing: []catalog.Missing{{Name: name}}}))
+			w.ok(ops.NoteMissing.Call(ctx, c, ops.MissingRequest{
+				Keyspace: keyspace,
+				Missing:  []catalog.Missing{{Name: name}},
+			}))
 			before := w.missing()
 			w.ok(nil, command())
 			if !strings.Contains(before, name) || w.missing() != "" {
@@ -201,6 +222,7 @@ func TestEachMissingPropertyCanBeDismissed(t *testing.T) {
 				dismiss("default", p.Name, func() error { return c.SetKeyspace(ctx, "default", words[4], words[5]) })
 			}
 		}
+
 		for _, name := range []string{property.Suspension, property.Terms} {
 			dismiss("default", name, func() error { return c.SetKeyspaceSuspended(ctx, "default", false) })
 		}
@@ -211,7 +233,10 @@ func TestEachMissingPropertyCanBeDismissed(t *testing.T) {
 			_, err := ops.ForgetName.Call(ctx, c, ops.KeyspaceRequest{Keyspace: "lost"})
 			return err
 		})
-		_, err := ops.NoteMissing.Call(ctx, c, ops.MissingRequest{Keyspace: "default", Missing: []catalog.Missing{{Name: "colour"}}})
+		_, err := ops.NoteMissing.Call(ctx, c, ops.MissingRequest{
+			Keyspace: "default",
+			Missing:  []catalog.Missing{{Name: "colour"}},
+		})
 		w.wantErrorWith("no property", err)
 	})
 }
@@ -222,7 +247,13 @@ func TestStandbyOfARestoredClusterGoesOnFollowing(t *testing.T) {
 		w.put("a", "1")
 		w.follow(link.Options{Forward: true})
 		path := filepath.Join(t.TempDir(), "archive")
-		manifest := archive.Manifest{ClusterID: w.Node(1).Host.View().Identity.ClusterID, Cluster: "test", Epoch: 1, Saved: time.Now().UTC().Truncate(time.Second), Program: "v1"}
+		manifest := archive.Manifest{
+			ClusterID: w.Node(1).Host.View().Identity.ClusterID,
+			Cluster:   "test",
+			Epoch:     1,
+			Saved:     time.Now().UTC().Truncate(time.Second),
+			Program:   "v1",
+		}
 		f, err := archive.Create(path, manifest, archive.Fresh)
 		w.ok(f, err)
 		w.ok(w.Client().Save(t.Context(), f, nil))
@@ -230,9 +261,17 @@ func TestStandbyOfARestoredClusterGoesOnFollowing(t *testing.T) {
 		w.put("a", "2")
 
 		w.Cluster = source.Beside(etcdtest.Options{Host: func(cfg *flotilla.Config) {
-			r, err := flotilla.Restore(t.Context(), flotilla.RestoreConfig{Archive: path, Dir: cfg.Dir, NodeID: 1, Nodes: cfg.InitialCluster, TLS: cfg.TLS, BumpRevision: 1000})
+			r, err := flotilla.Restore(t.Context(), flotilla.RestoreConfig{
+				Archive:      path,
+				Dir:          cfg.Dir,
+				NodeID:       1,
+				Nodes:        cfg.InitialCluster,
+				TLS:          cfg.TLS,
+				BumpRevision: 1000,
+			})
 			w.ok(r, err)
-			if !strings.Contains(r.Notes, "keyspace copy: the keyspace goes on following") || !strings.Contains(r.Notes, "no longer forwards") {
+			if !strings.Contains(r.Notes, "keyspace copy: the keyspace goes on following") ||
+				!strings.Contains(r.Notes, "no longer forwards") {
 				t.Errorf("the notes are %q", r.Notes)
 			}
 			cfg.InitialCluster = nil

@@ -72,15 +72,24 @@ type task struct {
 }
 
 func newRunner(ctx context.Context, m *Manager, id flotilla.GroupID, term flotilla.Term) (_ *runner, err error) {
-	r := &runner{m: m, id: id, term: term, group: m.host.Group(id), machine: m.node.Store().Lookup(id), tenant: m.node.Tenant(id)}
+	r := &runner{
+		m:       m,
+		id:      id,
+		term:    term,
+		group:   m.host.Group(id),
+		machine: m.node.Store().Lookup(id),
+		tenant:  m.node.Tenant(id),
+	}
 	if r.machine == nil {
 		return nil, errors.New("its replica has left this node")
 	}
+
 	l := r.link()
 	r.source, err = source.New(m.sourceConfig(id, l))
 	if err != nil {
 		return nil, err
 	}
+
 	r.dialed, r.log = l.Source, m.log.With("keyspace", r.name(), "group", id)
 	r.leases.gate, r.users.gate = fair.NewGate(1), fair.NewGate(1)
 	r.comparing.gate, r.configuring = fair.NewGate(1), fair.NewGate(1)
@@ -94,8 +103,12 @@ func newRunner(ctx context.Context, m *Manager, id flotilla.GroupID, term flotil
 // sourceConfig describes a link's source. The memory of its answers counts as the keyspace's.
 func (m *Manager) sourceConfig(id flotilla.GroupID, l linkwire.Link) source.Config {
 	return source.Config{
-		Endpoints: l.Endpoints, Credentials: l.Credentials, ClusterID: l.ClusterID, Tenant: leaderStateOf(l).Tenant,
-		Account: m.node.Tenant(id).Memory, Dial: m.dial,
+		Endpoints:   l.Endpoints,
+		Credentials: l.Credentials,
+		ClusterID:   l.ClusterID,
+		Tenant:      leaderStateOf(l).Tenant,
+		Account:     m.node.Tenant(id).Memory,
+		Dial:        m.dial,
 	}
 }
 
@@ -131,7 +144,8 @@ func (r *runner) run() {
 // watchSettings ends the runner when its client is out of date.
 func (r *runner) watchSettings(ctx context.Context) {
 	r.awaitLink(ctx, func(l linkwire.Link) bool {
-		return l.State != linkwire.None && (!slices.Equal(l.Endpoints, r.dialed.Endpoints) || l.Credentials != r.dialed.Credentials)
+		return l.State != linkwire.None &&
+			(!slices.Equal(l.Endpoints, r.dialed.Endpoints) || l.Credentials != r.dialed.Credentials)
 	})
 	if r.configuring.Acquire(ctx, 1) == nil { // the call that made the change gets its answer first
 		defer r.configuring.Release(1)
@@ -170,14 +184,19 @@ func (r *runner) change(ctx context.Context, c linkwire.Change) (linkwire.Link, 
 // diverge commits that the copy differs from its source.
 func (r *runner) diverge(ctx context.Context, kind Kind, detail string) error {
 	r.log.Error("a keyspace differs from its source", "cause", kind, "detail", detail)
-	_, err := r.change(ctx, linkwire.Change{Step: linkwire.Diverge, Cause: string(kind), Reason: detail})
+	_, err := r.change(ctx, linkwire.Change{
+		Step:   linkwire.Diverge,
+		Cause:  string(kind),
+		Reason: detail,
+	})
 	return err
 }
 
 // awaitRevision waits until the replica here has a revision.
 func (r *runner) awaitRevision(ctx context.Context, revision int64) error {
 	if err := r.m.node.AwaitRevision(ctx, r.id, revision); err != nil {
-		return r.withProblem(fmt.Errorf("the copy is at revision %d, and the source at %d: %w", r.revision(), revision, err))
+		return r.withProblem(fmt.Errorf("the copy is at revision %d, and the source at %d: %w",
+			r.revision(), revision, err))
 	}
 	return nil
 }

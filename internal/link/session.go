@@ -42,18 +42,29 @@ func (r *runner) runSession(ctx context.Context, timeout time.Duration) error {
 	if err != nil {
 		return err
 	}
+
 	work, ctx := errgroup.WithContext(ctx)
 	s := &session{
-		r: r, member: member, ctx: ctx, first: revision,
-		checked: make(chan struct{}), queue: newEventQueue(r.tenant.Memory), activity: make(chan struct{}, 1),
+		r:        r,
+		member:   member,
+		ctx:      ctx,
+		first:    revision,
+		checked:  make(chan struct{}),
+		queue:    newEventQueue(r.tenant.Memory),
+		activity: make(chan struct{}, 1),
 	}
 	defer s.queue.close()
+
 	start := func(name string, loop func(context.Context) error) {
-		work.Go(func() error { return r.m.node.Guard().Persist(r.id, name, func() error { return loop(ctx) }) })
+		work.Go(func() error {
+			return r.m.node.Guard().Persist(r.id, name, func() error { return loop(ctx) })
+		})
 	}
 	start("receiving revisions", s.receive)
 	start(replaying, s.replay)
-	start("probing the source", func(ctx context.Context) error { return s.probeLoop(ctx, timeout) })
+	start("probing the source", func(ctx context.Context) error {
+		return s.probeLoop(ctx, timeout)
+	})
 	start("polling the source", s.publish)
 	return work.Wait()
 }
@@ -65,7 +76,9 @@ func (s *session) publish(ctx context.Context) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	if leaderStateOf(s.r.link()).Restored != "" { // the right source is back only if its later revisions fit too
+
+	// the right source is back only if its later revisions fit too
+	if leaderStateOf(s.r.link()).Restored != "" {
 		if err := s.r.m.node.AwaitRevision(ctx, s.r.id, s.first); err != nil {
 			return err
 		}
@@ -73,11 +86,13 @@ func (s *session) publish(ctx context.Context) error {
 			return err
 		}
 	}
+
 	s.r.setProblem(connecting, nil)
 	s.r.setProblem(copyingSnapshot, nil)
 	if s.r.revision() >= s.first {
 		s.r.setProblem(replaying, nil)
 	}
+
 	s.r.verified.Store(s)
 	if _, err := s.r.probe(ctx, s.member); err != nil {
 		return err
@@ -98,12 +113,14 @@ func (s *session) probeLoop(ctx context.Context, timeout time.Duration) error {
 		case <-ctx.Done():
 			return ctx.Err()
 		}
+
 		before := s.responses.Load()
 		limited, cancel := context.WithTimeout(ctx, probeTimeout)
 		revision, err := s.r.probe(limited, s.member)
 		cancel()
 		now := s.responses.Load()
-		if err != nil && (now == before || source.KindOf(err) != source.Unreachable) { // an answer may be stuck behind many events
+		// an answer may be stuck behind many events
+		if err != nil && (now == before || source.KindOf(err) != source.Unreachable) {
 			return err
 		}
 		if now != responses || !s.listening.Load() || revision <= s.through.Load() {

@@ -58,6 +58,7 @@ func TestStandbyAsksForANewLoginAfterAChangeOfPassword(t *testing.T) {
 		for _, file := range []string{"user", "password"} {
 			w.ok(nil, os.WriteFile(filepath.Join(dir, file), []byte("root"), 0o600))
 		}
+
 		w.follow(link.Options{Credentials: dir})
 		logIn := func(c etcdClient) context.Context {
 			r, err := c.Authenticate(ctx, &pb.AuthenticateRequest{Name: "root", Password: "root"})
@@ -67,7 +68,10 @@ func TestStandbyAsksForANewLoginAfterAChangeOfPassword(t *testing.T) {
 		old := logIn(w.copy)
 		_, err := w.copy.Range(old, &pb.RangeRequest{Key: []byte("k")})
 		w.wantErrorWith("follows a source", err)
-		w.ok(w.source.UserChangePassword(logIn(w.source), &pb.AuthUserChangePasswordRequest{Name: "root", Password: "root"}))
+		w.ok(w.source.UserChangePassword(logIn(w.source), &pb.AuthUserChangePasswordRequest{
+			Name:     "root",
+			Password: "root",
+		}))
 		w.within(20*time.Second, "the end of the login", func() bool {
 			_, err = w.copy.Range(old, &pb.RangeRequest{Key: []byte("k"), Serializable: true})
 			return err != nil

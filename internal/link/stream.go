@@ -20,10 +20,12 @@ func (s *session) receive(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	last := s.r.revision()
 	if compacted > last {
 		return errNeedsSnapshot
 	}
+
 	known, err := s.r.lastEvents(last, compacted)
 	if err != nil {
 		return err
@@ -33,22 +35,27 @@ func (s *session) receive(ctx context.Context) error {
 			return err
 		}
 	}
+
 	if err := s.checkBacklog(ctx, s.first-last, sampleOfCopy(known)); err != nil {
-		if errors.Is(err, errLongBacklog) && len(known) == 0 { // with no revision in common, the history is checked on a new copy
+		// with no revision in common, the history is checked on a new copy
+		if errors.Is(err, errLongBacklog) && len(known) == 0 {
 			return errNeedsSnapshot
 		}
 		return err
 	}
+
 	from := last + 1
 	if len(known) > 0 {
 		from = known[0].Revision
 	}
+
 	s.through.Store(from - 1)
 	watch, err := s.member.Watch(ctx, from)
 	if err != nil {
 		return err
 	}
 	defer watch.Close()
+
 	var events []*mvccpb.Event
 	if len(known) > 0 {
 		events, err = s.checkOverlap(ctx, watch, known)
@@ -83,6 +90,7 @@ func (s *session) relay(ctx context.Context, watch *source.Watch, last int64, ev
 		if gap != 0 {
 			return restoredf("its revision %d comes right after %d", gap, through)
 		}
+
 		s.r.received(events)
 		if err := s.queue.push(ctx, events); err != nil {
 			return err
@@ -128,7 +136,12 @@ func consecutive(last int64, events []*mvccpb.Event) (through, gap int64) {
 func (s *session) checkUncompacted(ctx context.Context, revision int64) error {
 	compacted, err := s.member.CompactRevision(ctx)
 	if err == nil && compacted >= revision {
-		return &source.Error{Kind: source.Compacted, Endpoint: s.member.String(), Compacted: compacted, Err: errors.New("a compaction has reached the watch")}
+		return &source.Error{
+			Kind:      source.Compacted,
+			Endpoint:  s.member.String(),
+			Compacted: compacted,
+			Err:       errors.New("a compaction has reached the watch"),
+		}
 	}
 	return err
 }
@@ -180,7 +193,14 @@ func (r *runner) replayEvents(ctx context.Context, encoder *linkwire.Encoder, ev
 }
 
 func keyValueOf(kv *mvccpb.KeyValue) mvccwire.KeyValue {
-	return mvccwire.KeyValue{Key: kv.Key, Value: kv.Value, CreateRevision: kv.CreateRevision, ModRevision: kv.ModRevision, Version: kv.Version, Lease: kv.Lease}
+	return mvccwire.KeyValue{
+		Key:            kv.Key,
+		Value:          kv.Value,
+		CreateRevision: kv.CreateRevision,
+		ModRevision:    kv.ModRevision,
+		Version:        kv.Version,
+		Lease:          kv.Lease,
+	}
 }
 
 // replayCommands commits commands of package linkwire in order. They take turns with other keyspaces as clients' writes do.

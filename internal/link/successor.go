@@ -97,20 +97,26 @@ func (w *sourceWatch) seekSuccessor(ctx context.Context) {
 		w.searchDelay = 0
 		return
 	}
+
 	if found.serves() && w.link().State == linkwire.Switched {
 		w.log.Warn("the source was restored, so its successor is fenced in its place", "url", found.url)
 		w.source.Accept(found.ClusterID, found.Tenant)
 		return
 	}
+
 	w.searchDelay = min(max(2*w.searchDelay, time.Second), recheckRestored)
 	delay := w.searchDelay
 	switch l := w.link(); {
 	case found.serves() && !wentBack(l, w.revision(), found.revision):
-		w.setProblem(copyingSuccessor, w.copySuccessor(ctx, found)) // after a success the runner is about to end with its group
+		// after a success the runner is about to end with its group
+		w.setProblem(copyingSuccessor, w.copySuccessor(ctx, found))
 		w.copyDelay = min(max(2*w.copyDelay, minRecopy), maxRecopy)
 		delay = w.copyDelay
-	case found.serves() && leaderStateOf(l).Restored != successorBehind: // it is stored, because later writes there hide it
-		w.setProblem(copyingSuccessor, w.configure(ctx, func(_ *linkwire.Source, n *leaderState) { n.Restored = successorBehind }))
+	case found.serves() && leaderStateOf(l).Restored != successorBehind:
+		// it is stored, because later writes there hide it
+		w.setProblem(copyingSuccessor, w.configure(ctx, func(_ *linkwire.Source, n *leaderState) {
+			n.Restored = successorBehind
+		}))
 	default:
 		w.setProblem(copyingSuccessor, nil)
 	}
@@ -120,9 +126,13 @@ func (w *sourceWatch) seekSuccessor(ctx context.Context) {
 // soleSuccessor returns an answer of the keyspace that succeeds the source with these ids. It returns none if several clusters take
 // writes, because only an operator knows which one the clients use.
 func soleSuccessor(answers []urlAnswer, tenant, clusterID uint64) urlAnswer {
-	answers = slices.DeleteFunc(slices.Clone(answers), func(a urlAnswer) bool { return !a.serves() })
+	answers = slices.DeleteFunc(slices.Clone(answers), func(a urlAnswer) bool {
+		return !a.serves()
+	})
 	if len(answers) == 0 || slices.ContainsFunc(answers, func(a urlAnswer) bool {
-		return a.ClusterID != answers[0].ClusterID || a.ClusterID == clusterID || !sameTenant(a.Tenant, tenant, clusterID)
+		return a.ClusterID != answers[0].ClusterID ||
+			a.ClusterID == clusterID ||
+			!sameTenant(a.Tenant, tenant, clusterID)
 	}) {
 		return urlAnswer{}
 	}
@@ -154,10 +164,17 @@ func (r *runner) copySuccessor(ctx context.Context, a urlAnswer) error {
 	}
 	defer client.Close()
 	defer r.copying.bytes.Store(0)
-	successor := func(context.Context) (*source.Client, int64, error) { return client, a.revision, nil }
+
+	successor := func(context.Context) (*source.Client, int64, error) {
+		return client, a.revision, nil
+	}
 	return r.withSnapshotOf(ctx, successor, func(snapshot io.Reader, revision int64) error {
 		imported, err := r.m.node.CopyAnew(ctx, r.id, snapshot, revision, func(l *linkwire.Link) {
-			next := leaderState{Flotilla: true, Coverage: leaderStateOf(*l).Coverage, Tenant: r.m.storableTenant(a.Tenant)}
+			next := leaderState{
+				Flotilla: true,
+				Coverage: leaderStateOf(*l).Coverage,
+				Tenant:   r.m.storableTenant(a.Tenant),
+			}
 			l.ClusterID, l.Options = a.ClusterID, leaderStateCodec.Marshal(&next)
 		})
 		if err != nil {
@@ -187,6 +204,7 @@ func (r *runner) lastWritten(ctx context.Context, l linkwire.Link, revision int6
 		r.examined.revision = revision
 		r.examined.written = written || err != nil
 	}
+
 	if r.examined.written {
 		return revision, nil
 	}
@@ -201,5 +219,6 @@ func (r *runner) followsThisKeyspace(a urlAnswer) bool {
 // endLink ends a switched link whose source has become the keyspace's standby. Nothing is left to fence there.
 func (r *runner) endLink(ctx context.Context) {
 	r.log.Info("the link ends, because its source follows the keyspace")
-	_, _ = r.change(ctx, linkwire.Change{Step: linkwire.Finish, Attempt: r.link().Attempt}) // the next search tries again
+	// the next search tries again
+	_, _ = r.change(ctx, linkwire.Change{Step: linkwire.Finish, Attempt: r.link().Attempt})
 }

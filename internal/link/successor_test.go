@@ -103,7 +103,13 @@ func (w *testCluster) replaced() (groups []catalog.Group) {
 // archived saves the whole cluster.
 func (w *testCluster) archived() (path string) {
 	path = filepath.Join(w.t.TempDir(), "archive")
-	manifest := archive.Manifest{ClusterID: w.Node(1).Host.View().Identity.ClusterID, Cluster: "test", Epoch: 1, Saved: time.Now().UTC().Truncate(time.Second), Program: "v1"}
+	manifest := archive.Manifest{
+		ClusterID: w.Node(1).Host.View().Identity.ClusterID,
+		Cluster:   "test",
+		Epoch:     1,
+		Saved:     time.Now().UTC().Truncate(time.Second),
+		Program:   "v1",
+	}
 	f, err := archive.Create(path, manifest, archive.Fresh)
 	w.ok(f, err)
 	w.ok(w.Client().Save(w.t.Context(), f, nil))
@@ -113,7 +119,14 @@ func (w *testCluster) archived() (path string) {
 // rebuild replaces a cluster that was killed by one from an archive, at the same etcd address.
 func (w *testCluster) rebuild(path string, bump int64) {
 	w.Cluster = w.Beside(etcdtest.Options{Replaces: w.Cluster, Host: func(cfg *flotilla.Config) {
-		w.ok(flotilla.Restore(w.t.Context(), flotilla.RestoreConfig{Archive: path, Dir: cfg.Dir, NodeID: 1, Nodes: cfg.InitialCluster, TLS: cfg.TLS, BumpRevision: bump}))
+		w.ok(flotilla.Restore(w.t.Context(), flotilla.RestoreConfig{
+			Archive:      path,
+			Dir:          cfg.Dir,
+			NodeID:       1,
+			Nodes:        cfg.InitialCluster,
+			TLS:          cfg.TLS,
+			BumpRevision: bump,
+		}))
 		cfg.InitialCluster = nil
 	}})
 	w.source = w.client(1, "default")
@@ -156,15 +169,21 @@ func TestStandbyCopiesItsSourceAgainAfterEachKindOfRestore(t *testing.T) {
 			},
 			func() { // a recovery in place
 				id, _ := a.running().Host.View().Keyspace("default")
-				a.ok(a.running().Host.Group(id).Propose(ctx, mvccwire.Recover(revisions.Fresh(0, time.Now()), time.Now().UnixMilli())))
+				a.ok(a.running().Host.Group(id).Propose(
+					ctx, mvccwire.Recover(revisions.Fresh(0, time.Now()), time.Now().UnixMilli()),
+				))
 				a.put("k", "saved")
 			},
 			func() { a.restore("default", bytes.NewReader(state.Bytes()), false) },
 			func() {
 				a.ok(nil, a.running().Host.Admin().DeleteKeyspace(ctx, "default"))
 				a.ok(keyspacerestore.Keyspace(ctx, a.Client(), keyspacerestore.Request{
-					Name: "default", Options: client.RestoreOptions{State: true, Replace: true}, Source: keyspacerestore.FromArchive(saved()), Timeout: time.Minute,
-					Confirm: func(bool) error { return nil }, Data: func() io.Reader { return bytes.NewReader(state.Bytes()) },
+					Name:    "default",
+					Options: client.RestoreOptions{State: true, Replace: true},
+					Source:  keyspacerestore.FromArchive(saved()),
+					Timeout: time.Minute,
+					Confirm: func(bool) error { return nil },
+					Data:    func() io.Reader { return bytes.NewReader(state.Bytes()) },
 				}))
 			},
 		} {
@@ -188,6 +207,7 @@ func TestTenantThatWentBackReplacesNoStandbyAndKeepsItsWrites(t *testing.T) {
 		for _, value := range []string{"1", "2", "only at b"} {
 			a.put("k", value)
 		}
+
 		b.awaitValue("only at b")
 		a.Kill(1)
 		a.rebuild(path, 0)
@@ -195,6 +215,7 @@ func TestTenantThatWentBackReplacesNoStandbyAndKeepsItsWrites(t *testing.T) {
 		for range 4 { // the source passes the revision of the copy
 			a.put("k", "later")
 		}
+
 		b.wantKept(link.Restored, "only at b")
 		_, err := b.tryFollow("copy", link.Options{Endpoints: b.endpoints()})
 		b.wantErrorWith("add --anew", err)
@@ -219,7 +240,8 @@ func TestStrangerNeverReplacesAStandbyByItself(t *testing.T) {
 		b.ok(nil, b.Client().SetKeyspace(ctx, "copy", "audit-writes", "on"))
 		refused := func() {
 			t.Helper()
-			a.restore("default", a.saved("default"), false) // this is no restore of the tenant either
+			// this is no restore of the tenant either
+			a.restore("default", a.saved("default"), false)
 			b.wantKept(link.Replaced, "saved")
 			_, err := b.tryFollow("copy", o)
 			b.wantErrorWith("add --anew", err)
@@ -299,11 +321,13 @@ func TestStandbyIsNotCurrentIfClientsMayWriteElsewhere(t *testing.T) {
 			t.Helper()
 			b.within(time.Minute, text, func() bool {
 				r := b.report()
-				return len(r.Troubles) == 1 && r.Troubles[0].Kind == link.Moved && strings.Contains(r.Troubles[0].Detail, text) && r.Lag > time.Second
+				return len(r.Troubles) == 1 && r.Troubles[0].Kind == link.Moved &&
+					strings.Contains(r.Troubles[0].Detail, text) && r.Lag > time.Second
 			})
 		}
 		id, _ := a.running().Host.View().Keyspace("default")
-		a.ok(a.running().Host.Group(id).Propose(ctx, mvccwire.Retire(true))) // as a node that is cut off from group 0 sees a restore
+		// as a node that is cut off from group 0 sees a restore
+		a.ok(a.running().Host.Group(id).Propose(ctx, mvccwire.Retire(true)))
 		b.wantSwitch(despiteWriters, "source")
 		wantMoved("a restore has replaced")
 		a.ok(a.running().Host.Group(id).Propose(ctx, mvccwire.Retire(false)))
@@ -353,6 +377,7 @@ func TestFencedKeyspaceBecomesTheStandbyOfItsSuccessor(t *testing.T) {
 					b.ok(nil, b.finish(link.FinishOptions{}))
 				}
 			}
+
 			b.ok(b.copy.Put(ctx, &pb.PutRequest{Key: []byte("k"), Value: []byte("at b")}))
 			_, err := a.tryFollow("default", b.backTo("unrelated"))
 			a.wantErrorWith("cannot show that it has taken over", err)
@@ -364,17 +389,25 @@ func TestFencedKeyspaceBecomesTheStandbyOfItsSuccessor(t *testing.T) {
 			if valueAt(a.source) != "at b" || !g.Wishes.AuditWrites {
 				t.Errorf("%s: the value is %q, and the settings are %+v", how, valueAt(a.source), g.Wishes)
 			}
+
 			// Site b does not see this phase, so its link is still there when the tenant has gone back.
 			if how == "stray write" {
 				b.setProxies(refuse)
 			}
-			time.Sleep(16 * time.Second) // until the node has asked the old keyspace whether it is retired
+
+			// until the node has asked the old keyspace whether it is retired
+			time.Sleep(16 * time.Second)
 			status, err := a.Client().Survey(ctx)
 			a.ok(status, err)
-			kept := slices.ContainsFunc(status.Findings, func(f protocol.Finding) bool { return f.Code == findings.ReplacedKept.Code })
-			if kept == (how == "planned") || kept != strings.Contains(notes, "until you delete it") || len(a.replaced()) != 1 {
+			kept := slices.ContainsFunc(status.Findings, func(f protocol.Finding) bool {
+				return f.Code == findings.ReplacedKept.Code
+			})
+			if kept == (how == "planned") ||
+				kept != strings.Contains(notes, "until you delete it") ||
+				len(a.replaced()) != 1 {
 				t.Errorf("%s: the notes are %q, and the findings %+v", how, notes, status.Findings)
 			}
+
 			l, _, _ := b.running().Keyspaces.ReadLink(ctx, b.id())
 			if (l.State == linkwire.Switched) != (how == "stray write") {
 				t.Errorf("%s: the link at b is %+v", how, l)
@@ -388,7 +421,8 @@ func TestFencedKeyspaceBecomesTheStandbyOfItsSuccessor(t *testing.T) {
 			b.Kill(1)
 			result, err := a.links().Switch(ctx, id, link.SwitchOptions{SourceLost: true})
 			a.ok(nil, errors.Join(err, result.Refusal()))
-			a.ok(a.links().Finish(ctx, id, link.FinishOptions{Force: true})) // so b stays unfenced, and would raise its fence again
+			// so b stays unfenced, and would raise its fence again
+			a.ok(a.links().Finish(ctx, id, link.FinishOptions{Force: true}))
 			b.setProxies(pass)
 			b.Restart(1)
 			time.Sleep(15 * time.Second)
@@ -411,7 +445,8 @@ func TestEveryPhaseOfAFailoverAndOfTheWayBackIsRestoredExactly(t *testing.T) {
 		buckets := map[*testCluster]string{a: t.TempDir(), b: t.TempDir()}
 		var moments []moment
 		record := func(phase string, site *testCluster, name string) {
-			time.Sleep(250 * time.Millisecond) // the backup does not tell apart commands that are closer
+			// the backup does not tell apart commands that are closer
+			time.Sleep(250 * time.Millisecond)
 			h, err := site.running().Host.Admin().HashKeyspace(ctx, name)
 			site.ok(h, err)
 			moments = append(moments, moment{phase, name, site, time.Now(), h.Sum})
@@ -425,6 +460,7 @@ func TestEveryPhaseOfAFailoverAndOfTheWayBackIsRestoredExactly(t *testing.T) {
 		for site, dir := range buckets {
 			site.ok(nil, site.Client().ConfigureBackup(ctx, catalog.Backup{To: dir}))
 		}
+
 		saved := a.saved("default")
 		a.put("k", "mistake")
 		recordBoth("following")
@@ -457,26 +493,38 @@ func TestEveryPhaseOfAFailoverAndOfTheWayBackIsRestoredExactly(t *testing.T) {
 		time.Sleep(11 * time.Second) // until all is shipped
 		readers := map[*testCluster]*backup.Reader{}
 		for site, dir := range buckets {
-			readers[site], err = backup.Open(ctx, backup.Source{Location: bucket.Location{URL: dir}, TempDir: t.TempDir()})
+			readers[site], err = backup.Open(ctx, backup.Source{
+				Location: bucket.Location{URL: dir},
+				TempDir:  t.TempDir(),
+			})
 			site.ok(nil, err)
 			defer readers[site].Close()
 			site.ok(readers[site].Assemble(ctx, filepath.Join(t.TempDir(), "all"), archive.Fresh, "test", nil))
 			site.ok(nil, readers[site].Verify(ctx, "", nil, func(v backup.Verdict) { site.ok(nil, v.Err) }))
 		}
+
 		for _, m := range moments {
 			s, err := readers[m.site].Restore(ctx, m.name, backup.Moment{Time: m.at})
 			if err != nil {
 				t.Errorf("%s, %s: %v", m.phase, m.name, err)
 				continue
 			}
+
 			var restored bytes.Buffer
 			a.ok(s.WriteTo(&restored))
 			a.ok(nil, s.Close())
 			if sha256.Sum256(restored.Bytes()) != m.sum {
 				t.Errorf("%s, %s: revision %d is not the state of that moment", m.phase, m.name, s.Revision)
 			}
-			if m.phase == "switching" || m.phase == "promoted" { // a linked state must also make a keyspace of its own
-				a.ok(a.running().Host.Admin().RestoreKeyspace(ctx, m.phase+"-"+m.name, &restored, flotilla.RestoreOptions{State: true}))
+
+			// a linked state must also make a keyspace of its own
+			if m.phase == "switching" || m.phase == "promoted" {
+				a.ok(a.running().Host.Admin().RestoreKeyspace(
+					ctx,
+					m.phase+"-"+m.name,
+					&restored,
+					flotilla.RestoreOptions{State: true},
+				))
 			}
 		}
 	})

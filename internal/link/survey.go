@@ -16,7 +16,11 @@ import (
 // own view. It asks each of its voters, itself included, to try a linearizable read at each of the source's URLs. That is a survey.
 
 // probeService has a node say what it sees of a source. A node of version 0.4 lacks it, and counts as a voter that does not answer.
-var probeService = peerrpc.NewService("link.probe", peerrpc.Record[probeRequest](&leaderCodec), peerrpc.Record[source.View](&leaderCodec))
+var probeService = peerrpc.NewService(
+	"link.probe",
+	peerrpc.Record[probeRequest](&leaderCodec),
+	peerrpc.Record[source.View](&leaderCodec),
+)
 
 // probeRequest carries the leader's encoded link, because the voter's replica may be behind.
 type probeRequest struct {
@@ -28,14 +32,30 @@ type probeRequest struct {
 // The questions differ in what a voter may answer from memory.
 var (
 	routineQuestion = source.Question{
-		Timeout: sourceTimeout, ConnectedWithin: surveyInterval - time.Second, ServedWithin: servedMemory, FailedWithin: failureMemory,
+		Timeout:         sourceTimeout,
+		ConnectedWithin: surveyInterval - time.Second,
+		ServedWithin:    servedMemory,
+		FailedWithin:    failureMemory,
 	}
 	// An operator may have just repaired something.
-	operatorQuestion = source.Question{Timeout: sourceTimeout, ConnectedWithin: time.Second, ServedWithin: servedMemory}
+	operatorQuestion = source.Question{
+		Timeout:         sourceTimeout,
+		ConnectedWithin: time.Second,
+		ServedWithin:    servedMemory,
+	}
 	// A successor must be served at present.
-	successorQuestion = source.Question{ConnectedWithin: time.Second, FailedWithin: failureMemory, UntilServed: true}
+	successorQuestion = source.Question{
+		ConnectedWithin: time.Second,
+		FailedWithin:    failureMemory,
+		UntilServed:     true,
+	}
 	// The timeout outlasts an election at the source, which must not be taken for its loss.
-	lostQuestion = source.Question{Timeout: sourceTimeout, ConnectedWithin: time.Second / 2, UntilServed: true, Insist: true}
+	lostQuestion = source.Question{
+		Timeout:         sourceTimeout,
+		ConnectedWithin: time.Second / 2,
+		UntilServed:     true,
+		Insist:          true,
+	}
 )
 
 func (m *Manager) serveProbe(ctx context.Context, _ flotilla.NodeID, q probeRequest) (source.View, error) {

@@ -83,20 +83,31 @@ var switchService = newLeaderService[switchRequest, SwitchResult]("link.switch")
 // A failed check is not an error: see SwitchResult.Refusal. An error says which side takes writes, if that is known.
 func (m *Manager) Switch(ctx context.Context, id flotilla.GroupID, o SwitchOptions) (SwitchResult, error) {
 	if o.Bump < 0 || o.Bump > maxBump || o.Bump > 0 && !o.SourceLost {
-		return SwitchResult{}, &wire.Error{Code: wire.CodeBadRequest, Group: id, Detail: fmt.Sprintf(
-			"a revision bump needs --source-lost, and must be from 0 to %d", int64(maxBump))}
+		return SwitchResult{}, &wire.Error{
+			Code:  wire.CodeBadRequest,
+			Group: id,
+			Detail: fmt.Sprintf(
+				"a revision bump needs --source-lost, and must be from 0 to %d", int64(maxBump)),
+		}
 	}
+
 	o.Quiet = max(cmp.Or(o.Quiet, DefaultQuiet), 0)
 	result, err := switchService.call(ctx, m, id, switchRequest(o))
 	if o.DryRun || flotilla.CodeOf(err) != wire.CodeUnknownOutcome {
 		return result, err
 	}
+
 	// The leader has failed or was deposed. Its successor ends the attempt.
 	l, revision, unknown := m.awaitOutcome(ctx, id)
 	switch {
 	case unknown != nil:
-		return result, &wire.Error{Code: wire.CodeUnknownOutcome, Group: id, Cause: err, Detail: "the source may be fenced; " +
-			"do not disarm it, because the keyspace may have switched: `flotilla keyspace show` tells once the keyspace has a quorum"}
+		return result, &wire.Error{
+			Code:  wire.CodeUnknownOutcome,
+			Group: id,
+			Cause: err,
+			Detail: "the source may be fenced; " +
+				"do not disarm it, because the keyspace may have switched: `flotilla keyspace show` tells once the keyspace has a quorum",
+		}
 	case l.State != linkwire.Switched:
 		return result, conflictf("the switch was interrupted, and the source remains the writer; run it again: %v", err)
 	}
@@ -132,7 +143,14 @@ func (r *runner) serveSwitch(ctx context.Context, o switchRequest) (result Switc
 	case o.SourceLost:
 		return r.promote(ctx, o)
 	}
-	checks := preflight{runner: r, quiet: o.Quiet, dryRun: o.DryRun, failover: o.Failover, rehearsed: o.Rehearsed}
+
+	checks := preflight{
+		runner:    r,
+		quiet:     o.Quiet,
+		dryRun:    o.DryRun,
+		failover:  o.Failover,
+		rehearsed: o.Rehearsed,
+	}
 	result = SwitchResult{Checks: checks.run(ctx)}
 	result.Revision = r.revision()
 	result.Leases = checks.leases
@@ -142,6 +160,7 @@ func (r *runner) serveSwitch(ctx context.Context, o switchRequest) (result Switc
 	if result.Refusal() != nil {
 		return result, ctx.Err()
 	}
+
 	result.Notes = []string{
 		"a fenced source has the alarm CORRUPT and fails its health checks: keep probes from restarting it, and jobs from running `etcdctl alarm disarm`",
 		"clients that only read or watch the source are not detected, and see no further changes there",
@@ -149,6 +168,7 @@ func (r *runner) serveSwitch(ctx context.Context, o switchRequest) (result Switc
 	if o.DryRun {
 		return result, nil
 	}
+
 	a := attempt{runner: r, id: r.newAttemptID(), users: checks.users, oldEtcd: checks.oldEtcd}
 	if err := a.run(ctx); err != nil {
 		return result, err
@@ -159,7 +179,12 @@ func (r *runner) serveSwitch(ctx context.Context, o switchRequest) (result Switc
 }
 
 // repeatSwitch answers for a keyspace that has switched before. It tells of a fence that was raised again, which status then stops doing.
-func (r *runner) repeatSwitch(ctx context.Context, l linkwire.Link, revision int64, o switchRequest) (result SwitchResult) {
+func (r *runner) repeatSwitch(
+	ctx context.Context,
+	l linkwire.Link,
+	revision int64,
+	o switchRequest,
+) (result SwitchResult) {
 	result.setSwitched(l, revision)
 	result.Notes = []string{"the keyspace has switched already"}
 	check := passed("the source is fenced at revision %d", l.Final)

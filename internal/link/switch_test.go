@@ -58,14 +58,20 @@ func (w *testCluster) wantWriter(side string) {
 
 func (w *testCluster) sourceAlarm(action pb.AlarmRequest_AlarmAction, member uint64) []*pb.AlarmMember {
 	w.t.Helper()
-	r, err := w.source.Alarm(w.t.Context(), &pb.AlarmRequest{Action: action, MemberID: member, Alarm: pb.AlarmType_CORRUPT})
+	r, err := w.source.Alarm(w.t.Context(), &pb.AlarmRequest{
+		Action:   action,
+		MemberID: member,
+		Alarm:    pb.AlarmType_CORRUPT,
+	})
 	w.ok(r, err)
 	return r.Alarms
 }
 
 func (w *testCluster) awaitUnfenced() {
 	w.t.Helper()
-	w.within(10*time.Second, "no alarm at the source", func() bool { return len(w.sourceAlarm(pb.AlarmRequest_GET, 0)) == 0 })
+	w.within(10*time.Second, "no alarm at the source", func() bool {
+		return len(w.sourceAlarm(pb.AlarmRequest_GET, 0)) == 0
+	})
 }
 
 // interrupt runs a switch, in which the leader calls fault after a step.
@@ -149,6 +155,7 @@ func TestFailedSwitchLeavesTheSourceWritable(t *testing.T) {
 		if len(w.sourceAlarm(pb.AlarmRequest_DEACTIVATE, 42)) != 1 {
 			t.Error("the abort has lifted a foreign alarm")
 		}
+
 		w.ok(w.source.LeaseGrant(t.Context(), &pb.LeaseGrantRequest{TTL: 3}))
 		abort("shortest TTL", func() { time.Sleep(2 * time.Second) })
 		w.wantWriter("source")
@@ -166,10 +173,14 @@ func TestFailedSwitchLeavesTheSourceWritable(t *testing.T) {
 func TestAbandonedSwitchIsAbortedAndItsLateAlarmLifted(t *testing.T) {
 	switchable(t, func(t *testing.T, w *testCluster) {
 		for id := range uint64(linkwire.MaxUnlifted) {
-			w.ok(w.running().Host.Group(w.id()).Propose(t.Context(), linkwire.Change{Step: linkwire.Begin, Attempt: id + 1}.Command()))
+			w.ok(w.running().Host.Group(w.id()).Propose(
+				t.Context(), linkwire.Change{Step: linkwire.Begin, Attempt: id + 1}.Command(),
+			))
 			w.within(time.Second, "the abort", func() bool { return w.report().Link.State == linkwire.Following })
 		}
-		w.wantErrorWith("aborted", w.interrupt(t.Context(), crashpoint.SwitchFenced, func() { time.Sleep(5 * time.Second) }))
+		w.wantErrorWith("aborted", w.interrupt(t.Context(), crashpoint.SwitchFenced, func() {
+			time.Sleep(5 * time.Second)
+		}))
 		time.Sleep(5 * time.Second)
 		w.sourceAlarm(pb.AlarmRequest_ACTIVATE, 2)
 		w.awaitUnfenced()
@@ -180,7 +191,12 @@ func TestAbandonedSwitchIsAbortedAndItsLateAlarmLifted(t *testing.T) {
 func TestDeletionDuringASwitchUnfencesTheSource(t *testing.T) {
 	switchable(t, func(t *testing.T, w *testCluster) {
 		w.wantErrorWith("aborted", w.interrupt(t.Context(), crashpoint.SwitchFenced, func() {
-			_, err := w.running().Host.Admin().RestoreKeyspace(t.Context(), "copy", strings.NewReader(""), flotilla.RestoreOptions{Replace: true})
+			_, err := w.running().Host.Admin().RestoreKeyspace(
+				t.Context(),
+				"copy",
+				strings.NewReader(""),
+				flotilla.RestoreOptions{Replace: true},
+			)
 			w.wantErrorWith("follow", err)
 			w.ok(nil, w.running().Host.Admin().DeleteKeyspace(t.Context(), "copy"))
 			time.Sleep(time.Second)
@@ -247,7 +263,8 @@ func TestClientThatStaysAtAFencedKeyspaceLosesItsLease(t *testing.T) {
 			return err
 		}
 		w.ok(w.source.LeaseGrant(t.Context(), &pb.LeaseGrantRequest{ID: 7, TTL: 10}))
-		time.Sleep(8 * time.Second) // the lease outlasts the abort only because the switch renews it
+		// the lease outlasts the abort only because the switch renews it
+		time.Sleep(8 * time.Second)
 		w.wantErrorWith("aborted", w.interrupt(t.Context(), crashpoint.SwitchFenced, func() {
 			w.wantErrorWith("corrupt", renew(w.source))
 			time.Sleep(4 * time.Second)

@@ -114,11 +114,13 @@ func (r *runner) checkOwnAlarms(ctx context.Context) Check {
 	if err != nil {
 		return failed("%v", err)
 	}
+
 	var raised pb.AlarmResponse
 	answer, err := mvccwire.ReadAnswer(encoded)
 	if err == nil {
 		err = proto.Unmarshal(answer.Message, &raised)
 	}
+
 	switch {
 	case err != nil:
 		return failed("%v", err)
@@ -127,7 +129,8 @@ func (r *runner) checkOwnAlarms(ctx context.Context) Check {
 	case raised.Alarms[0].Alarm == pb.AlarmType_NOSPACE:
 		return failed("the keyspace has the alarm NOSPACE and would refuse writes: raise its quota")
 	}
-	return failed("the keyspace has the alarm %s and would refuse writes: see `etcdctl alarm list` at the keyspace", raised.Alarms[0].Alarm)
+	return failed("the keyspace has the alarm %s and would refuse writes: see `etcdctl alarm list` at the keyspace",
+		raised.Alarms[0].Alarm)
 }
 
 func (p *preflight) checkState(context.Context) Check {
@@ -135,7 +138,8 @@ func (p *preflight) checkState(context.Context) Check {
 	case linkwire.Following:
 		return passed("the keyspace follows its source")
 	case linkwire.Diverged:
-		return failed("the keyspace has diverged from its source, so copy it again with `flotilla keyspace follow`: %s", l.Reason)
+		return failed("the keyspace has diverged from its source, so copy it again with `flotilla keyspace follow`: %s",
+			l.Reason)
 	case linkwire.Copying:
 		return failed("the first copy is not complete: wait until `flotilla keyspace show` says following")
 	}
@@ -148,6 +152,7 @@ func (p *preflight) checkSource(ctx context.Context) Check {
 	if err := p.checkSourceUnchanged(); err != nil {
 		return failed("%v", err)
 	}
+
 	revision, err := p.catchUp(ctx)
 	if err == nil {
 		p.oldEtcd, err = p.hasOldEtcd(ctx)
@@ -156,8 +161,10 @@ func (p *preflight) checkSource(ctx context.Context) Check {
 		err = p.checkSoleWriter(ctx)
 	}
 	if err != nil && problemFromError(err).Kind == Suspended {
-		return failed("the source is suspended, so its last revisions cannot be read: to lose nothing, run `flotilla keyspace resume` at its " +
-			"cluster and switch again, which fences it; or take over as it is with --source-lost")
+		return failed(
+			"the source is suspended, so its last revisions cannot be read: to lose nothing, run `flotilla keyspace resume` at its " +
+				"cluster and switch again, which fences it; or take over as it is with --source-lost",
+		)
 	} else if err != nil {
 		return failed("%v", err)
 	}
@@ -199,13 +206,15 @@ func (p *preflight) checkLeases(ctx context.Context) Check {
 	if err != nil {
 		return failed("%v", err)
 	}
+
 	p.leases = len(leases)
 	shortest := int64(math.MaxInt64)
 	for _, l := range leases {
 		shortest = min(shortest, l.TTL)
 	}
 	if shortest < safeTTL {
-		return warned("the shortest TTL is %d s: such a lease may expire if the keyspace's leader fails during the switch", shortest)
+		return warned("the shortest TTL is %d s: such a lease may expire if the keyspace's leader fails during the switch",
+			shortest)
 	}
 	return passed("the keyspace has the source's leases (%d), and each gets its full TTL at the switch", p.leases)
 }

@@ -24,7 +24,9 @@ type userMirror struct {
 
 // reconcileUsers gives the copy the source's users and roles. If it has users and no Auth revision, that always takes a snapshot.
 func (r *runner) reconcileUsers(ctx context.Context) error {
-	return r.withMember(ctx, func(ctx context.Context, member *source.Client) error { return r.refreshUsers(ctx, member, 0, 0) })
+	return r.withMember(ctx, func(ctx context.Context, member *source.Client) error {
+		return r.refreshUsers(ctx, member, 0, 0)
+	})
 }
 
 func (r *runner) mirrorUsers(ctx context.Context, member *source.Client) error {
@@ -38,34 +40,42 @@ func (r *runner) refreshUsers(ctx context.Context, member *source.Client, listAg
 		return err
 	}
 	defer u.gate.Release(1)
+
 	enabled, listed := r.machine.Summary().AuthEnabled, time.Since(u.listed) < listAge
 	if enabled && listed { // to see that Auth is still on may take a failed login, which etcd logs
 		return nil
 	}
+
 	auth, err := member.Auth(ctx)
 	switch {
 	case err != nil:
 		return err
-	case auth.Enabled != enabled, auth.Known && max(auth.Revision, 1) != max(r.link().AuthRevision, 1): // etcd begins at 1
+	case auth.Enabled != enabled, auth.Known && max(auth.Revision, 1) != max(r.link().AuthRevision, 1):
+		// etcd begins at 1
 		return r.copyUsers(ctx, member, auth)
 	case auth.Known, listed:
 		return nil
 	}
+
 	access, err := member.Access(ctx)
 	if err != nil {
 		return err
 	}
+
 	d, err := r.accessDifference(ctx, auth, access)
 	if err != nil {
 		return err
 	}
+
 	// The link begins with a snapshot. Another node may have noted that time, so it can lie in the future.
 	age := time.Since(time.UnixMilli(max(u.copied.Load(), r.link().Since)))
 	stale := len(access.Users) > 0 && (age >= copyAge || age < 0)
 	if d == nil {
 		access = source.Access{}
 	}
-	if stale || d != nil && !reflect.DeepEqual(access, u.differing) { // a difference that a copy did not mend gets no second one
+
+	// a difference that a copy did not mend gets no second one
+	if stale || d != nil && !reflect.DeepEqual(access, u.differing) {
 		if err := r.copyUsers(ctx, member, auth); err != nil {
 			return err
 		}

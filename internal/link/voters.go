@@ -69,6 +69,7 @@ func (r *runner) review(ctx context.Context, q source.Question) (surveyResult, [
 	if ctx.Err() != nil {
 		return s, nil
 	}
+
 	r.limitLeaders(s)
 	warnings := s.voterWarnings()
 	if l := r.link(); l.Follows() {
@@ -131,7 +132,10 @@ func (r *runner) limitLeaders(s surveyResult) {
 	if best > noAccess {
 		r.surveys.cutOff = nil
 	}
-	allowed, readable := []flotilla.NodeID{self}, slices.ContainsFunc(s.views, func(v voterView) bool { return v.Credentials == "" })
+
+	allowed, readable := []flotilla.NodeID{self}, slices.ContainsFunc(s.views, func(v voterView) bool {
+		return v.Credentials == ""
+	})
 	for _, v := range s.views {
 		switch {
 		case v.access() < best:
@@ -144,6 +148,7 @@ func (r *runner) limitLeaders(s surveyResult) {
 	if r.m.host.View().Level() < level.Version05 { // nodes of version 0.4 never answer
 		allowed = append(allowed, s.silent...)
 	}
+
 	r.group.LimitLeaders(allowed)
 	if slices.Contains(r.surveys.cutOff, self) && best > noAccess && len(allowed) > 1 {
 		r.suspectAccess()
@@ -171,7 +176,9 @@ func (s surveyResult) voterWarnings() (list []warning) {
 // failureOf returns what v has got at a URL that works for another voter.
 func (s surveyResult) failureOf(v voterView) string {
 	for i, a := range v.Answers {
-		if slices.ContainsFunc(s.answersAt(i), func(other source.Answer) bool { return accessOf(other.Kind) > v.access() }) {
+		if slices.ContainsFunc(s.answersAt(i), func(other source.Answer) bool {
+			return accessOf(other.Kind) > v.access()
+		}) {
 			return a.Detail
 		}
 	}
@@ -187,12 +194,17 @@ func (s surveyResult) memberWarnings(c coverage, unnamed []source.Member) (list 
 		}
 		list = append(list, warning{Problem{MembersMissed, strings.Join(clauses, "; ")}, "members", surveyInterval})
 	}
+
 	for i, url := range s.endpoints {
 		if _, node := s.find(i, ""); node != 0 || s.best() < served {
 			continue
 		}
 		answers := s.answersAt(i)
-		w := warning{Problem{MembersMissed, fmt.Sprintf("no member serves any voter at %s: %s", url, answers[0].Detail)}, url, surveyInterval}
+		w := warning{
+			Problem{MembersMissed, fmt.Sprintf("no member serves any voter at %s: %s", url, answers[0].Detail)},
+			url,
+			surveyInterval,
+		}
 		if c.complete() || slices.ContainsFunc(answers, func(a source.Answer) bool { return a.Member != 0 }) {
 			w.after = deadAfter
 		}
@@ -232,7 +244,11 @@ func (s surveyResult) sentences(warnings []warning) (list []string) {
 		list = append(list, w.Detail)
 	}
 	if len(s.silent) > 0 {
-		list = append(list, "no answer has come from "+survey.Names("node", s.silent)+", which may be down or of an earlier version, and may see the source differently")
+		list = append(
+			list,
+			"no answer has come from "+survey.Names("node", s.silent)+
+				", which may be down or of an earlier version, and may see the source differently",
+		)
 	}
 	return list
 }
@@ -261,7 +277,10 @@ type surveyReply struct {
 func (r *runner) serveSurvey(ctx context.Context, _ peerrpc.None) (reply surveyReply, _ error) {
 	s, warnings := r.review(ctx, operatorQuestion)
 	reply.Warnings, reply.Served = s.sentences(warnings), r.ownAccess(ctx, probeTimeout) == served
-	reply.Successor = !reply.Served && slices.ContainsFunc(s.views, func(v voterView) bool { return v.access() == served && r.maySucceed(v.node) })
+	reply.Successor = !reply.Served &&
+		slices.ContainsFunc(s.views, func(v voterView) bool {
+			return v.access() == served && r.maySucceed(v.node)
+		})
 	if r.ctx.Err() != nil {
 		return reply, errInterrupted
 	}

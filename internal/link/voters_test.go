@@ -53,14 +53,20 @@ func behindFirewall(t *testing.T, o link.Options, test func(*testCluster, *nodeF
 	testenv.Bubble(t, func(t *testing.T) {
 		f := &nodeFirewall{conns: map[flotilla.NodeID][]net.Conn{}}
 		var c *etcdtest.Cluster
-		c = etcdtest.Simulate(t, etcdtest.Options{Nodes: 3, DialSource: func(ctx context.Context, from flotilla.NodeID, addr string) (net.Conn, error) {
-			conn, err := c.DialTCP(ctx, addr)
-			if err != nil || f.admits(from, conn) {
-				return conn, err
-			}
-			<-ctx.Done()
-			return nil, errors.Join(ctx.Err(), conn.Close())
-		}})
+		c = etcdtest.Simulate(
+			t,
+			etcdtest.Options{
+				Nodes: 3,
+				DialSource: func(ctx context.Context, from flotilla.NodeID, addr string) (net.Conn, error) {
+					conn, err := c.DialTCP(ctx, addr)
+					if err != nil || f.admits(from, conn) {
+						return conn, err
+					}
+					<-ctx.Done()
+					return nil, errors.Join(ctx.Err(), conn.Close())
+				},
+			},
+		)
 		w := newTestClusterOf(t, c, 3)
 		w.put("a", "1")
 		w.follow(o)
@@ -87,7 +93,9 @@ func (w *testCluster) wantNoElectionFor(d time.Duration) {
 func (w *testCluster) awaitWarning(kind link.Kind, text string) {
 	w.t.Helper()
 	w.within(45*time.Second, fmt.Sprint(kind, " with ", text), func() bool {
-		return slices.ContainsFunc(w.report().Warnings, func(p link.Problem) bool { return p.Kind == kind && strings.Contains(p.Detail, text) })
+		return slices.ContainsFunc(w.report().Warnings, func(p link.Problem) bool {
+			return p.Kind == kind && strings.Contains(p.Detail, text)
+		})
 	})
 }
 
@@ -151,10 +159,20 @@ func TestSourceIsNotLostWhileItServesOneVoter(t *testing.T) {
 		leader := w.Leader("copy")
 		sees, down := leader%3+1, (leader+1)%3+1
 		f.block(leader, down)
-		w.wantCheck(w.wantSwitch(link.SwitchOptions{SourceLost: true, Quiet: -1}, "source"), "source", link.Failed, fmt.Sprint("answers node ", sees))
+		w.wantCheck(
+			w.wantSwitch(link.SwitchOptions{SourceLost: true, Quiet: -1}, "source"),
+			"source",
+			link.Failed,
+			fmt.Sprint("answers node ", sees),
+		)
 		f.block(1, 2, 3)
 		w.Kill(down)
-		w.wantCheck(w.wantSwitch(link.SwitchOptions{SourceLost: true}), "voters", link.Warned, fmt.Sprint("no answer has come from node ", down))
+		w.wantCheck(
+			w.wantSwitch(link.SwitchOptions{SourceLost: true}),
+			"voters",
+			link.Warned,
+			fmt.Sprint("no answer has come from node ", down),
+		)
 	})
 }
 
@@ -163,14 +181,20 @@ func TestUnnamedMembersMayBeRunning(t *testing.T) {
 		all, lost := w.endpoints(), link.SwitchOptions{SourceLost: true, DryRun: true}
 		follow := func(urls ...string) (string, error) {
 			admin := link.Admin{Keyspaces: w.running().Keyspaces, Manager: w.links}
-			made, err := admin.Follow(t.Context(), ops.FollowRequest{Keyspace: "copy", Source: ops.Source{Endpoints: urls}})
+			made, err := admin.Follow(t.Context(), ops.FollowRequest{
+				Keyspace: "copy",
+				Source:   ops.Source{Endpoints: urls},
+			})
 			return strings.Join(made.Notes, "\n"), err
 		}
 		w.proxies[2].set(refuse)
 		notes, err := follow(all[0], all[2])
-		if err != nil || !strings.Contains(notes, "only 1 of the source's 3 voting members") || !strings.Contains(notes, "no member serves any voter at "+all[2]) {
+		if err != nil ||
+			!strings.Contains(notes, "only 1 of the source's 3 voting members") ||
+			!strings.Contains(notes, "no member serves any voter at "+all[2]) {
 			t.Fatalf("got %q, %v", notes, err)
 		}
+
 		w.awaitWarning(link.MembersMissed, all[2])
 		_, err = follow(all[2])
 		w.wantErrorWith("unreachable", err) // the link works, so this is a mistake
@@ -181,8 +205,14 @@ func TestUnnamedMembersMayBeRunning(t *testing.T) {
 			w.Kill(id + 1)
 			w.Restart(id + 1)
 		}
+
 		w.wantCheck(w.wantSwitch(lost, "source"), "source", link.Failed, "only 1 of the source's 3")
-		w.wantCheck(w.wantSwitch(link.SwitchOptions{SourceLost: true, DryRun: true, Quiet: -1}), "source", link.Warned, "only 1 of the source's 3")
+		w.wantCheck(
+			w.wantSwitch(link.SwitchOptions{SourceLost: true, DryRun: true, Quiet: -1}),
+			"source",
+			link.Warned,
+			"only 1 of the source's 3",
+		)
 
 		w.proxies[1].set(refuse)
 		w.ok(follow(all[0], all[1]))
@@ -201,7 +231,9 @@ func TestUnnamedMembersMayBeRunning(t *testing.T) {
 
 func TestSuspendedSourceIsRecognized(t *testing.T) {
 	switchable(t, func(t *testing.T, w *testCluster) {
-		suspend := func(on bool) { w.ok(nil, w.running().Host.Admin().SetKeyspaceSuspended(t.Context(), "default", on)) }
+		suspend := func(on bool) {
+			w.ok(nil, w.running().Host.Admin().SetKeyspaceSuspended(t.Context(), "default", on))
+		}
 		suspend(true)
 		w.awaitProblem(link.Suspended)
 		w.wantCheck(w.wantSwitch(despiteWriters, "source"), "source", link.Failed, "keyspace resume")

@@ -24,11 +24,19 @@ import (
 // as it would have to be to turn into a follower itself.
 
 // turnAround makes the fenced keyspace id follow the keyspace that has fenced it. With Options.Anew any fence will do.
-func (m *Manager) turnAround(ctx context.Context, name string, id flotilla.GroupID, s linkwire.Source, info source.Info, o Options) (none flotilla.Imported, _ error) {
+func (m *Manager) turnAround(
+	ctx context.Context,
+	name string,
+	id flotilla.GroupID,
+	s linkwire.Source,
+	info source.Info,
+	o Options,
+) (none flotilla.Imported, _ error) {
 	head, err := m.checkTakenOver(ctx, name, id, info, o)
 	if err != nil {
 		return none, err
 	}
+
 	confirm := func(ctx context.Context) error {
 		if _, err := m.checkTakenOver(ctx, name, id, info, o); err != nil {
 			return err
@@ -47,30 +55,47 @@ func (m *Manager) turnAround(ctx context.Context, name string, id flotilla.Group
 	}
 	s.Options = m.firstState(ctx, s, info)
 	quota := cmp.Or(o.Quota, max(cmp.Or(head.Quota, mvccwire.DefaultQuota), info.Quota))
-	empty, err := m.node.FollowInPlace(ctx, id, quota, linkwire.Link{Source: s, ClusterID: info.ClusterID}, confirm, expires)
+	empty, err := m.node.FollowInPlace(
+		ctx, id, quota, linkwire.Link{Source: s, ClusterID: info.ClusterID}, confirm, expires,
+	)
 	if err != nil {
 		return none, err
 	}
-	m.log.Info("a fenced keyspace begins to follow the one that has taken over", "keyspace", name, "source", s.Endpoints)
+	m.log.Info("a fenced keyspace begins to follow the one that has taken over",
+		"keyspace", name, "source", s.Endpoints)
 	return m.awaitReplacement(ctx, name, id, empty.Group, kept)
 }
 
 // checkTakenOver returns the head of keyspace id if the source that info describes has taken over from it.
-func (m *Manager) checkTakenOver(ctx context.Context, name string, id flotilla.GroupID, info source.Info, o Options) (state.Head, error) {
+func (m *Manager) checkTakenOver(
+	ctx context.Context,
+	name string,
+	id flotilla.GroupID,
+	info source.Info,
+	o Options,
+) (state.Head, error) {
 	head, err := m.node.ReadHead(ctx, id)
 	if err != nil {
 		return head, err
 	}
+
 	refuse := func(detail string) (state.Head, error) {
-		return head, &flotilla.Error{Code: flotilla.CodeConflict, Group: id, Cause: flotilla.ErrKeyspaceExists, Detail: name + detail}
+		return head, &flotilla.Error{
+			Code:   flotilla.CodeConflict,
+			Group:  id,
+			Cause:  flotilla.ErrKeyspaceExists,
+			Detail: name + detail,
+		}
 	}
 	raisedBySource := func(attempt uint64) bool {
 		return info.Tenant != 0 && (attempt == info.Attempt || attempt>>32 == fenceTag(info.Tenant))
 	}
 	switch fences := fencesOf(head); {
 	case len(fences) == 0:
-		return refuse(" has data of its own, so follow under another name, or delete it first, as you can if `flotilla apply` has only just " +
-			"made it; after a failover, wait until the other site has fenced it")
+		return refuse(
+			" has data of its own, so follow under another name, or delete it first, as you can if `flotilla apply` has only just " +
+				"made it; after a failover, wait until the other site has fenced it",
+		)
 	case info.Fenced:
 		return refuse(" is fenced, and so is this source: name the keyspace that takes the writes")
 	case !o.Anew && !slices.ContainsFunc(fences, raisedBySource):
@@ -93,10 +118,13 @@ func fencesOf(h state.Head) (attempts []uint64) {
 // link has not ended knows the last revision that it took.
 func (m *Manager) nothingLeftBehind(ctx context.Context, id flotilla.GroupID, successor linkwire.Identity) bool {
 	head, err := m.node.ReadHead(ctx, id)
-	if err != nil || !slices.Contains(fencesOf(head), successor.Attempt) || head.Auth.Revision > max(successor.AuthRevision, 1) {
+	if err != nil ||
+		!slices.Contains(fencesOf(head), successor.Attempt) ||
+		head.Auth.Revision > max(successor.AuthRevision, 1) {
 		return false
 	}
-	if head.Revision < successor.Final { // it has gone back, so its last revisions may be others than those that were copied
+	// it has gone back, so its last revisions may be others than those that were copied
+	if head.Revision < successor.Final {
 		return false
 	}
 	written, err := writtenAfter(ctx, keysOfGroup(m.host.Group(id)), successor.Final, head.Revision, head.Compacted)
@@ -110,7 +138,13 @@ func writtenAfter(ctx context.Context, read keyReader, final, revision, compacte
 		return revision > final, nil
 	}
 	// With a filter, a range loads all its keys whatever its limit. So this reads them in pages, and filters here.
-	page := &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, Revision: revision, Limit: lineagePage, KeysOnly: true}
+	page := &pb.RangeRequest{
+		Key:      []byte{0},
+		RangeEnd: []byte{0},
+		Revision: revision,
+		Limit:    lineagePage,
+		KeysOnly: true,
+	}
 	for {
 		r, err := read(ctx, page)
 		if err != nil {
@@ -127,15 +161,25 @@ func writtenAfter(ctx context.Context, read keyReader, final, revision, compacte
 }
 
 // awaitReplacement waits for the first copy of the empty keyspace that has taken the name from old. kept says for how long old stays.
-func (m *Manager) awaitReplacement(ctx context.Context, name string, old, empty flotilla.GroupID, kept string) (imported flotilla.Imported, err error) {
+func (m *Manager) awaitReplacement(
+	ctx context.Context,
+	name string,
+	old, empty flotilla.GroupID,
+	kept string,
+) (imported flotilla.Imported, err error) {
 	view := m.host.View()
 	var notes []string
 	if oldName := view.NameOf(old); oldName != "" {
-		notes = append(notes, fmt.Sprintf("its earlier content is kept, suspended, as the keyspace %s, %s", oldName, kept))
+		notes = append(notes, fmt.Sprintf("its earlier content is kept, suspended, as the keyspace %s, %s",
+			oldName, kept))
 	}
 	if view.PausesLink(empty) {
-		return flotilla.Imported{Group: empty, Notes: append(notes, "the keyspace is suspended: see `flotilla keyspace resume`")}, nil
+		return flotilla.Imported{
+			Group: empty,
+			Notes: append(notes, "the keyspace is suspended: see `flotilla keyspace resume`"),
+		}, nil
 	}
+
 	imported, err = m.awaitCopy(ctx, name, empty)
 	if err != nil {
 		return imported, unfinishedCopy(name, err)

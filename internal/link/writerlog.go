@@ -160,7 +160,9 @@ func (w *writerLog) recordRenewal(lease, ttl int64, now time.Time) {
 	}
 	w.renewals[lease] = (ownRenewal{now, ttl})
 	if len(w.renewals) >= w.sweepAt {
-		maps.DeleteFunc(w.renewals, func(_ int64, r ownRenewal) bool { return now.Sub(r.at.Add(time.Minute)).Seconds() > float64(r.ttl) })
+		maps.DeleteFunc(w.renewals, func(_ int64, r ownRenewal) bool {
+			return now.Sub(r.at.Add(time.Minute)).Seconds() > float64(r.ttl)
+		})
 		w.sweepAt = 2 * len(w.renewals)
 	}
 }
@@ -185,7 +187,12 @@ func (w *writerLog) observed(from time.Time, through int64) unmatchedWrites {
 	outside := func(s unmatchedWrite) bool {
 		return s.revision <= w.baseline || s.revision > through || s.at.Before(from)
 	}
-	o := unmatchedWrites{w.since, w.unknownAt, slices.DeleteFunc(slices.Clone(w.puts), outside), slices.DeleteFunc(slices.Clone(w.deletes), outside)}
+	o := unmatchedWrites{
+		w.since,
+		w.unknownAt,
+		slices.DeleteFunc(slices.Clone(w.puts), outside),
+		slices.DeleteFunc(slices.Clone(w.deletes), outside),
+	}
 	if len(o.puts) == 0 && w.displaced.revision > w.baseline && !w.displaced.at.Before(from) {
 		o.puts = append(o.puts, w.displaced)
 	}

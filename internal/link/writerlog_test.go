@@ -18,7 +18,8 @@ func TestWriterLogMatchesAnswersAndEventsInAnyOrder(t *testing.T) {
 	want := func(revisions ...int64) {
 		t.Helper()
 		seen := w.observed(now, 1<<20)
-		if len(seen.deletes) > 0 || !slices.EqualFunc(seen.puts, revisions, func(s unmatchedWrite, r int64) bool { return s.revision == r }) {
+		if len(seen.deletes) > 0 ||
+			!slices.EqualFunc(seen.puts, revisions, func(s unmatchedWrite, r int64) bool { return s.revision == r }) {
 			t.Fatalf("got %v, want the puts %v", seen, revisions)
 		}
 	}
@@ -35,6 +36,7 @@ func TestWriterLogMatchesAnswersAndEventsInAnyOrder(t *testing.T) {
 	for i := range int64(maxUnmatched) {
 		put(5 + i)
 	}
+
 	for i := range int64(maxUnmatched) {
 		w.recordForwarded(5 + i)
 	}

@@ -50,17 +50,20 @@ func (p *preflight) checkWriters(ctx context.Context) Check {
 	if p.quiet == 0 {
 		return warned("not checked: a client that still uses the source gets errors for its writes, but keeps its locks there")
 	}
+
 	for {
 		found, err := p.directWriters(ctx, p.quiet)
 		switch {
 		case err != nil:
 			return failed("%v", err)
 		case found.Evidence != "":
-			return failed("%s: stop that client or move it to the keyspace, and switch once the source has been quiet for %v", found.Evidence, p.quiet)
+			return failed("%s: stop that client or move it to the keyspace, and switch once the source has been quiet for %v",
+				found.Evidence, p.quiet)
 		case found.Observed >= p.quiet:
 			return passed("the source has had no writer of its own for %v", p.quiet)
 		case p.dryRun:
-			return warned("none so far, but this leader has watched for only %v of %v: a switch waits for the rest", found.Observed.Truncate(time.Second), p.quiet)
+			return warned("none so far, but this leader has watched for only %v of %v: a switch waits for the rest",
+				found.Observed.Truncate(time.Second), p.quiet)
 		}
 		if err := syncutil.Sleep(ctx, min(p.quiet-found.Observed, writersRetry)); err != nil {
 			return failed("%v", err)
@@ -103,14 +106,17 @@ func (r *runner) directWriters(ctx context.Context, quiet time.Duration) (found 
 	if err == nil {
 		err = r.writers.awaitSent(ctx)
 	}
+
 	seen := r.writers.observed(from, revision)
 	if err != nil || seen.since.IsZero() {
 		return found, err
 	}
+
 	found.Observed = max(now.Sub(seen.since), 0)
 	if r.link().Forward && seen.since.After(from) {
 		from = seen.since
 	}
+
 	found.Evidence, err = r.findEvidence(ctx, seen, from)
 	if found.Evidence != "" && seen.unknownAt.After(from) {
 		found.Evidence += " (unless it was a forwarded request whose answer was lost)"
@@ -137,21 +143,26 @@ func (r *runner) findEvidence(ctx context.Context, seen unmatchedWrites, from ti
 }
 
 func (s unmatchedWrite) describe(what string) string {
-	return fmt.Sprintf("the source took a %s of %.100q (revision %d) %v ago that was not forwarded", what, s.key, s.revision, time.Since(s.at).Round(time.Second))
+	return fmt.Sprintf("the source took a %s of %.100q (revision %d) %v ago that was not forwarded",
+		what, s.key, s.revision, time.Since(s.at).Round(time.Second))
 }
 
 // mayBeExpiry reports whether the key that s has deleted had a lease which is not among the live ones, or whether the copy cannot tell.
 func (r *runner) mayBeExpiry(ctx context.Context, s unmatchedWrite, live []int64) (bool, error) {
 	query := mvccwire.AppendBytes([]byte{byte(mvccwire.OpRange)}, etcdfield.RangeRequestKey, s.key)
-	reply, err := r.group.QuerySerializable(ctx, linkwire.Inspect(mvccwire.AppendInt(query, etcdfield.RangeRequestRevision, s.revision-1)))
+	reply, err := r.group.QuerySerializable(ctx, linkwire.Inspect(
+		mvccwire.AppendInt(query, etcdfield.RangeRequestRevision, s.revision-1),
+	))
 	if err != nil {
 		return false, err
 	}
+
 	var fields [etcdfield.RangeResponseKvs + 1][]byte
 	answer, err := mvccwire.ReadAnswer(reply)
 	if err == nil {
 		err = mvccwire.Decode(answer.Message, nil, fields[:])
 	}
+
 	pair := fields[etcdfield.RangeResponseKvs]
 	if errors.Is(err, mvccwire.ErrCompacted) || err == nil && pair == nil {
 		return true, nil
@@ -173,9 +184,13 @@ func (r *runner) findRenewal(ctx context.Context, ids []int64, from time.Time) (
 		if err != nil {
 			return "", err
 		}
+
 		for _, l := range leases {
 			renewed := asked.Add(-time.Duration(max(l.Granted-l.Remaining, 0)) * time.Second)
-			if l.Granted > 0 && l.Remaining > 0 && !renewed.Before(from) && renewed.After(r.writers.renewedAt(l.ID).Add(renewalSlack)) {
+			if l.Granted > 0 &&
+				l.Remaining > 0 &&
+				!renewed.Before(from) &&
+				renewed.After(r.writers.renewedAt(l.ID).Add(renewalSlack)) {
 				return fmt.Sprintf("lease %x was granted or renewed at the source %v ago, by a request that was not forwarded or by an election there",
 					l.ID, time.Since(renewed).Round(time.Second)), nil
 			}

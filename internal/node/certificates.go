@@ -35,7 +35,8 @@ func (n *Node) compareTrust(before *pki.Credentials) {
 	before = cmp.Or(n.formerTrust.Load(), before)
 	for _, now := range n.Host.TLS().Current().CAs {
 		for _, was := range before.CAs {
-			if bytes.Equal(now.RawSubjectPublicKeyInfo, was.RawSubjectPublicKeyInfo) && bytes.Equal(now.RawSubject, was.RawSubject) {
+			if bytes.Equal(now.RawSubjectPublicKeyInfo, was.RawSubjectPublicKeyInfo) &&
+				bytes.Equal(now.RawSubject, was.RawSubject) {
 				n.formerTrust.Store(nil)
 				return
 			}
@@ -48,7 +49,8 @@ func (n *Node) compareTrust(before *pki.Credentials) {
 
 func (n *Node) trustReplaced() protocol.Finding {
 	return emit.OnNode(n.Host.NodeID(), findings.AuthoritiesReplaced,
-		fmt.Sprintf("a reload has replaced every CA that node %d trusted: nodes and clients of the old ones cannot connect to it again", n.Host.NodeID()),
+		fmt.Sprintf("a reload has replaced every CA that node %d trusted: nodes and clients of the old ones cannot connect to it again",
+			n.Host.NodeID()),
 		"put the old CA back into its ca.crt; if you meant it, give all nodes and clients new certificates, then restart the node")
 }
 

@@ -35,6 +35,7 @@ func (n *Node) findings() []protocol.Finding {
 	if n.formerTrust.Load() != nil {
 		list = append(list, n.trustReplaced())
 	}
+
 	for _, flag := range n.checksOff {
 		list = append(list, emit.OnNode(n.Host.NodeID(), findings.ChecksOff,
 			fmt.Sprintf("node %d runs with %s 0, so damage to its replicas may go unnoticed", n.Host.NodeID(), flag),
@@ -68,7 +69,9 @@ func (n *Node) browse(w http.ResponseWriter, r *http.Request) {
 	}
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(http.StatusNotFound)
-	_ = json.NewEncoder(w).Encode(map[string]string{"message": "this node has no etcd port, so it shows no keys: ask one with --etcd-listen"})
+	_ = json.NewEncoder(w).Encode(map[string]string{
+		"message": "this node has no etcd port, so it shows no keys: ask one with --etcd-listen",
+	})
 }
 
 func (n *Node) configureBackup(ctx context.Context, b catalog.Backup) error {
@@ -78,7 +81,11 @@ func (n *Node) configureBackup(ctx context.Context, b catalog.Backup) error {
 	return &flotilla.Error{Code: flotilla.CodeNoLeader, Detail: "the node is starting"}
 }
 
-func (n *Node) prepareRecovery(ctx context.Context, id flotilla.GroupID, keptUpTo flotilla.Index) (newHistory bool, _ error) {
+func (n *Node) prepareRecovery(
+	ctx context.Context,
+	id flotilla.GroupID,
+	keptUpTo flotilla.Index,
+) (newHistory bool, _ error) {
 	if s := n.Shipper(); s != nil {
 		return s.PrepareRecovery(ctx, id, keptUpTo)
 	}
@@ -96,11 +103,15 @@ func withShipper[T any](b backupRecovery, do func(*backup.Shipper) (T, error)) (
 }
 
 func (b backupRecovery) Compare(ctx context.Context, groups []ops.Remains) (ops.BackupComparison, error) {
-	return withShipper(b, func(s *backup.Shipper) (ops.BackupComparison, error) { return s.Compare(ctx, groups) })
+	return withShipper(b, func(s *backup.Shipper) (ops.BackupComparison, error) {
+		return s.Compare(ctx, groups)
+	})
 }
 
 func (b backupRecovery) Review(ctx context.Context, keyspace string) (ops.BackupReview, error) {
-	return withShipper(b, func(s *backup.Shipper) (ops.BackupReview, error) { return s.Review(ctx, keyspace) })
+	return withShipper(b, func(s *backup.Shipper) (ops.BackupReview, error) {
+		return s.Review(ctx, keyspace)
+	})
 }
 
 func (b backupRecovery) Past(ctx context.Context, q ops.PastRequest) (ops.Pasts, error) {
@@ -108,10 +119,14 @@ func (b backupRecovery) Past(ctx context.Context, q ops.PastRequest) (ops.Pasts,
 }
 
 func (b backupRecovery) Settle(ctx context.Context, lives []string) error {
-	_, err := withShipper(b, func(s *backup.Shipper) (ops.None, error) { return ops.None{}, s.Settle(ctx, lives) })
+	_, err := withShipper(b, func(s *backup.Shipper) (ops.None, error) {
+		return ops.None{}, s.Settle(ctx, lives)
+	})
 	return err
 }
 
 func (b backupRecovery) RestoreGroup(ctx context.Context, q ops.SavedGroup) (flotilla.GroupID, error) {
-	return withShipper(b, func(s *backup.Shipper) (flotilla.GroupID, error) { return s.RestoreGroup(ctx, q) })
+	return withShipper(b, func(s *backup.Shipper) (flotilla.GroupID, error) {
+		return s.RestoreGroup(ctx, q)
+	})
 }

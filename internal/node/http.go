@@ -18,13 +18,14 @@ import (
 
 // Limits of the HTTP side, with the reason of each.
 const (
-	maxHTTPConns         = 1024             // a flood of connections stays below the file limit
-	maxHeaderBytes       = 64 << 10         // the key is in the path: 4 KiB of it, percent-encoded
-	readHeaderTimeout    = 5 * time.Second  // slow headers hold no connection
-	readTimeout          = 30 * time.Second // 1 MiB at 35 kB/s
-	writeTimeout         = 60 * time.Second // a profile of 30 s, a large answer to a slow reader
-	idleTimeout          = 2 * time.Minute
-	handshakeLogInterval = 10 * time.Second // unauthenticated callers cannot fill the log with failed handshakes
+	maxHTTPConns      = 1024             // a flood of connections stays below the file limit
+	maxHeaderBytes    = 64 << 10         // the key is in the path: 4 KiB of it, percent-encoded
+	readHeaderTimeout = 5 * time.Second  // slow headers hold no connection
+	readTimeout       = 30 * time.Second // 1 MiB at 35 kB/s
+	writeTimeout      = 60 * time.Second // a profile of 30 s, a large answer to a slow reader
+	idleTimeout       = 2 * time.Minute
+	// unauthenticated callers cannot fill the log with failed handshakes
+	handshakeLogInterval = 10 * time.Second
 )
 
 // serveHTTP starts answering on the HTTP port. stop finishes what is under way until its context ends, and joins the serving goroutine.
@@ -33,16 +34,23 @@ func (n *Node) serveHTTP(cfg Config) (stop func(context.Context) error) {
 	if cfg.HTTPTLS {
 		l = tls.NewListener(l, n.Host.TLS().HTTPConfigWithRights())
 	}
+
 	server := &http.Server{
-		Handler: n.native.Handler(), ReadHeaderTimeout: readHeaderTimeout, ReadTimeout: readTimeout, WriteTimeout: writeTimeout,
-		IdleTimeout: idleTimeout, MaxHeaderBytes: maxHeaderBytes, ErrorLog: log.New(&httpErrors{handshakes: rate.Sometimes{Interval: handshakeLogInterval}}, "", 0),
+		Handler:           n.native.Handler(),
+		ReadHeaderTimeout: readHeaderTimeout,
+		ReadTimeout:       readTimeout,
+		WriteTimeout:      writeTimeout,
+		IdleTimeout:       idleTimeout,
+		MaxHeaderBytes:    maxHeaderBytes,
+		ErrorLog:          log.New(&httpErrors{handshakes: rate.Sometimes{Interval: handshakeLogInterval}}, "", 0),
 	}
 	httplimit.Apply(server, min(maxHTTPConns, runtimeutil.OpenFiles()/8))
 	limit := server.ConnState
 	server.ConnState = func(c net.Conn, state http.ConnState) {
 		limit(c, state)
 		if secure, ok := c.(*tls.Conn); ok && state == http.StateClosed {
-			n.audit.HandshakeFailed("http", c.RemoteAddr(), secure.Handshake()) // it is over, so this only returns its result
+			// it is over, so this only returns its result
+			n.audit.HandshakeFailed("http", c.RemoteAddr(), secure.Handshake())
 		}
 	}
 	done := make(chan error, 1)

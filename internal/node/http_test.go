@@ -26,11 +26,19 @@ func TestRefusedHandshakesAreAudited(t *testing.T) {
 	web, err := net.Listen("tcp", "127.0.0.1:0")
 	check(t, err)
 	n, err := node.Start(ctx, node.Config{
-		Host:         flotilla.Config{NodeID: 1, Bootstrap: true, Groups: 1, Listen: "127.0.0.1:0", Dir: filepath.Join(dir, "data"), CADir: filepath.Join(dir, "ca")},
+		Host: flotilla.Config{
+			NodeID:    1,
+			Bootstrap: true,
+			Groups:    1,
+			Listen:    "127.0.0.1:0",
+			Dir:       filepath.Join(dir, "data"),
+			CADir:     filepath.Join(dir, "ca"),
+		},
 		HTTPListener: web, HTTPTLS: true, AuditDir: dir,
 	})
 	check(t, err)
 	defer func() { check(t, n.Close(t.Context())) }()
+
 	other, err := pki.CreateCA("other")
 	check(t, err)
 	bundle, err := other.IssueClient("other", time.Hour)
@@ -42,7 +50,9 @@ func TestRefusedHandshakesAreAudited(t *testing.T) {
 	for _, protocol := range []string{pki.ClientProtocol, pki.PeerProtocol, "http/1.1"} {
 		conf := &tls.Config{
 			InsecureSkipVerify: true, NextProtos: []string{protocol},
-			GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &foreign.Certificate, nil },
+			GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+				return &foreign.Certificate, nil
+			},
 		}
 		if protocol == "http/1.1" {
 			r, err := (&http.Client{Transport: &http.Transport{TLSClientConfig: conf}}).Get("https://" + n.HTTPAddr)
@@ -53,8 +63,10 @@ func TestRefusedHandshakesAreAudited(t *testing.T) {
 			<-qc.Context().Done()
 		}
 	}
+
 	count := func(text []byte, port string) int {
-		line := `"action":"handshake","port":"` + port + `","from":"127[^"]+","role":"foreign","serial":"` + foreign.Certificate.Leaf.SerialNumber.Text(16) + `".*"outcome":"refused"`
+		line := `"action":"handshake","port":"` + port + `","from":"127[^"]+","role":"foreign","serial":"` +
+			foreign.Certificate.Leaf.SerialNumber.Text(16) + `".*"outcome":"refused"`
 		return len(regexp.MustCompile(line).FindAll(text, -1))
 	}
 	for {

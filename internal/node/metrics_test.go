@@ -137,6 +137,7 @@ func TestMetricsReference(t *testing.T) {
 		udp := quictest.NewNetwork(time.Millisecond)
 		tcp := simtcp.NewNetwork(time.Millisecond)
 		defer udp.Close()
+
 		listen := func(addr string) net.Listener {
 			l, err := tcp.Listen(addr)
 			check(t, err)
@@ -152,6 +153,7 @@ func TestMetricsReference(t *testing.T) {
 		})
 		check(t, err)
 		defer n.Close(t.Context())
+
 		<-n.Host.Ready()
 		_, err = n.Host.Admin().CreateKeyspace(t.Context(), "default")
 		check(t, err)

@@ -72,15 +72,23 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 	if cfg.Host.Logger != nil {
 		cfg.Host.Logger = recorder.Tee(cfg.Host.Logger)
 	}
-	n := &Node{recorder: recorder, log: cmp.Or(cfg.Host.Logger, slog.New(slog.DiscardHandler)), etcdCert: cfg.Etcd.Certificate, logStalled: cfg.LogStalled}
+
+	n := &Node{
+		recorder:   recorder,
+		log:        cmp.Or(cfg.Host.Logger, slog.New(slog.DiscardHandler)),
+		etcdCert:   cfg.Etcd.Certificate,
+		logStalled: cfg.LogStalled,
+	}
 	n.checksOff = cfg.ChecksOff
 	if len(n.checksOff) > 0 {
-		n.log.Warn("corruption checks are off, so damage may go unnoticed until no intact replica is left", "flags", n.checksOff)
+		n.log.Warn("corruption checks are off, so damage may go unnoticed until no intact replica is left",
+			"flags", n.checksOff)
 	}
 	if cfg.HTTPListener != nil {
 		n.HTTPAddr = cfg.HTTPListener.Addr().String()
 		cfg.Host.HTTPAddr = n.HTTPAddr
 	}
+
 	if err := n.open(ctx, cfg); err != nil {
 		for _, l := range []net.Listener{cfg.EtcdListener, cfg.HTTPListener} {
 			if l != nil {
@@ -114,25 +122,41 @@ func (n *Node) open(ctx context.Context, cfg Config) (err error) {
 		cfg.Host.NewMachine = func(flotilla.GroupID) flotilla.StateMachine { return kv.New() }
 		cfg.Host.Vet, cfg.Host.NoGoexit = kv.Vet, true
 	}
-	n.Keyspaces, err = keyspaces.Open(&cfg.Host, mvcc.Options{Logger: n.log, Memory: cfg.Memory, FreeSpace: cfg.FreeSpace})
+
+	n.Keyspaces, err = keyspaces.Open(&cfg.Host, mvcc.Options{
+		Logger:    n.log,
+		Memory:    cfg.Memory,
+		FreeSpace: cfg.FreeSpace,
+	})
 	if err != nil {
 		return err
 	}
+
 	registry := prometheus.NewRegistry()
 	n.registry = registry
 	registry.MustRegister(prometheus.NewCounterFunc(
-		prometheus.CounterOpts{Name: "flotilla_panics_total", Help: "Panics that were caught. Status and the log name the keyspace and the work."},
+		prometheus.CounterOpts{
+			Name: "flotilla_panics_total",
+			Help: "Panics that were caught. Status and the log name the keyspace and the work.",
+		},
 		func() float64 { return float64(n.Keyspaces.Guard().Total()) }))
 	if err := n.openHost(ctx, cfg, registry); err != nil {
 		return errors.Join(err, n.Keyspaces.Close())
 	}
+
 	n.Keyspaces.Start(n.Host)
 	n.Keyspaces.AutoCompact(cfg.Retention)
 	n.links.Store(link.Start(n.Keyspaces, link.Config{Logger: n.log, Dial: cfg.DialSource}))
 	if !cfg.Bare {
 		n.shipper.Store(backup.Start(n.Keyspaces, cfg.Host.Dir, n.log))
 		registry.MustRegister(n.Shipper().Collectors()...)
-		n.standby.Store(standby.Start(standby.Config{Keyspaces: n.Keyspaces, Links: n.Links(), Logger: n.log, Port: n.etcdPort, Dial: cfg.DialSource}))
+		n.standby.Store(standby.Start(standby.Config{
+			Keyspaces: n.Keyspaces,
+			Links:     n.Links(),
+			Logger:    n.log,
+			Port:      n.etcdPort,
+			Dial:      cfg.DialSource,
+		}))
 		registry.MustRegister(n.standby.Load().Collector())
 	}
 	return nil
@@ -144,7 +168,11 @@ func (n *Node) openHost(ctx context.Context, cfg Config, registry *prometheus.Re
 		n.Host, err = flotilla.Open(ctx, cfg.Host)
 		return err
 	}
-	registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+
+	registry.MustRegister(
+		collectors.NewGoCollector(),
+		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}),
+	)
 	registry.MustRegister(n.Keyspaces.Collector(), n.linkAdmin())
 	c := cfg.Server
 	c.Metrics = registry
@@ -156,10 +184,14 @@ func (n *Node) openHost(ctx context.Context, cfg Config, registry *prometheus.Re
 	c.ConfigureBackup = n.configureBackup
 	c.PrepareRecovery = n.prepareRecovery
 	c.Backup, c.Standby = backupRecovery{n}, standby.Commands(n.standby.Load)
-	c.BundleDocuments = map[string]func() any{"log": func() any { return n.recorder.Lines() }, "events": func() any { return n.Keyspaces.Events() }}
+	c.BundleDocuments = map[string]func() any{
+		"log":    func() any { return n.recorder.Lines() },
+		"events": func() any { return n.Keyspaces.Events() },
+	}
 	if cfg.Flags != nil {
 		c.BundleDocuments["flags"] = cfg.Flags
 	}
+
 	service, err := server.Open(ctx, cfg.Host, c)
 	if err != nil {
 		return err
@@ -170,22 +202,27 @@ func (n *Node) openHost(ctx context.Context, cfg Config, registry *prometheus.Re
 
 func (n *Node) serveEtcd(cfg Config) error {
 	c := cfg.Etcd
-	c.ElectionTimeout, c.CutOffAfter = cmp.Or(c.ElectionTimeout, cfg.Host.ElectionTimeout), cmp.Or(c.CutOffAfter, cfg.Server.CutOffAfter)
+	c.ElectionTimeout, c.CutOffAfter = cmp.Or(
+		c.ElectionTimeout, cfg.Host.ElectionTimeout,
+	), cmp.Or(c.CutOffAfter, cfg.Server.CutOffAfter)
 	c.Logger, c.Audit = cmp.Or(c.Logger, n.log), cmp.Or(c.Audit, n.audit)
 	if n.native != nil && c.Wrote == nil && c.Read == nil && c.Refused == nil {
 		c.Wrote = n.native.Wrote
 		c.Read = n.native.Read
 		c.Refused = n.native.Refused
 	}
+
 	c.Links = n.Links()
 	s, err := etcd.Serve(cfg.EtcdListener, n.Keyspaces, c)
 	if err != nil {
 		return err
 	}
+
 	n.log.Info("serving etcd's API", "listen", s.Addr(), "url", cfg.Host.EtcdAddr)
 	if c.UnsafePlain {
 		n.log.Warn("etcd's API is served without TLS: the network can read and change keys, passwords and tokens")
 	}
+
 	n.registry.MustRegister(s.Collector())
 	n.etcd.Store(s)
 	n.warnOfEtcdCertificate()
@@ -219,10 +256,12 @@ func (n *Node) Close(ctx context.Context) error {
 		defer cancel()
 		errs = append(errs, s.Close(ctx))
 	}
+
 	n.closeLinks()
 	if s := n.Shipper(); s != nil {
 		s.Close()
 	}
+
 	errs = append(errs, n.Host.Close(ctx))
 	if n.native != nil {
 		errs = append(errs, n.native.Close(ctx))
@@ -230,6 +269,7 @@ func (n *Node) Close(ctx context.Context) error {
 	if n.stopHTTP != nil {
 		errs = append(errs, n.stopHTTP(ctx))
 	}
+
 	errs = append(errs, n.Keyspaces.Close())
 	if err := n.audit.Close(); err != nil {
 		errs = append(errs, &AuditError{err})
@@ -254,6 +294,7 @@ func (n *Node) Kill() error {
 	if s := n.Shipper(); s != nil {
 		s.Abandon()
 	}
+
 	err := n.Host.Kill()
 	n.closeLinks()
 	if n.stopHTTP != nil {

@@ -23,6 +23,7 @@ func TestEveryEndOfANodeFreesWhatItHeld(t *testing.T) {
 		udp := quictest.NewNetwork(time.Millisecond)
 		tcp := simtcp.NewNetwork(time.Millisecond)
 		defer udp.Close()
+
 		listen := func(addr string) net.Listener {
 			l, err := tcp.Listen(addr)
 			check(t, err)
@@ -35,7 +36,9 @@ func TestEveryEndOfANodeFreesWhatItHeld(t *testing.T) {
 					NodeID: 1, Bootstrap: true, Groups: 1, Listen: addr, Conn: udp.Listen(t, addr),
 					Dir: filepath.Join(dir, "data"), CADir: filepath.Join(dir, "ca"),
 				},
-				HTTPListener: listen("127.0.0.1:2"), EtcdListener: listen("127.0.0.1:3"), AuditDir: filepath.Join(dir, "audit"),
+				HTTPListener: listen("127.0.0.1:2"),
+				EtcdListener: listen("127.0.0.1:3"),
+				AuditDir:     filepath.Join(dir, "audit"),
 			}
 		}
 		ready := func() *node.Node {

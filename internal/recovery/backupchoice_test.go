@@ -10,7 +10,11 @@ import (
 
 func TestBackupStandsInForAReplicaThatCannotLead(t *testing.T) {
 	for shipped, want := range map[wire.Index]string{7: ops.FromBackup, 6: ops.FromNothing} {
-		p := groupPlan{GroupRecovery: ops.GroupRecovery{Keyspace: "a", Source: 1, Backup: ops.BackupCopy{Index: shipped}}, err: refusal("damaged"), coveredFrom: 7}
+		p := groupPlan{
+			GroupRecovery: ops.GroupRecovery{Keyspace: "a", Source: 1, Backup: ops.BackupCopy{Index: shipped}},
+			err:           refusal("damaged"),
+			coveredFrom:   7,
+		}
 		p.choose(&catalog.View{}, false)
 		if p.From != want {
 			t.Errorf("with a backup up to %d it comes from %s", shipped, p.From)
@@ -25,7 +29,10 @@ func TestBackupDoesNotReplaceABrokenReplicaThatMayHaveMore(t *testing.T) {
 			v := &catalog.View{}
 			v.Groups = []catalog.Group{{ID: 1, Name: name, Members: wire.Membership{Voters: ids{1, 2, 3}}}}
 			p := planGroup(v, 1, ids{1}, map[wire.NodeID]ReplicaReport{1: {
-				HasReplica: true, Top: keyspaceLevel, LastCommand: last, Report: Report{Node: 1, Last: last, Removed: ids{2, 3}, Fault: "it is not running"},
+				HasReplica:  true,
+				Top:         keyspaceLevel,
+				LastCommand: last,
+				Report:      Report{Node: 1, Last: last, Removed: ids{2, 3}, Fault: "it is not running"},
 			}})
 			p.Backup = ops.BackupCopy{Ahead: true, Group: 1, Index: 7}
 			p.choose(v, false)
@@ -39,7 +46,10 @@ func TestBackupDoesNotReplaceABrokenReplicaThatMayHaveMore(t *testing.T) {
 func TestASecondRecoveryKeepsTheWritesSinceTheFirst(t *testing.T) {
 	for revision, want := range map[int64]string{50: ops.FromBackup, 5e12: ops.FromSurvivor} {
 		earlier := ops.BackupCopy{Ahead: true, Earlier: true, Group: 1, Index: 100, Revision: 90}
-		p := groupPlan{GroupRecovery: ops.GroupRecovery{Group: 1, Keyspace: "a", Source: 1, Revision: revision, Backup: earlier}, coveredFrom: 60}
+		p := groupPlan{
+			GroupRecovery: ops.GroupRecovery{Group: 1, Keyspace: "a", Source: 1, Revision: revision, Backup: earlier},
+			coveredFrom:   60,
+		}
 		p.choose(&catalog.View{}, false)
 		if p.From != want {
 			t.Errorf("at revision %d it comes from %s, not from %s", revision, p.From, want)

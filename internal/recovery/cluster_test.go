@@ -70,13 +70,16 @@ func TestLostMajorityStaysOut(t *testing.T) {
 			c.Restart(1)
 			c.Restart(2)
 			for _, id := range gone {
-				eventually(t, "a lost node stops", func() bool { return errors.Is(c.Node(id).Err(), flotilla.ErrRemoved) })
+				eventually(t, "a lost node stops", func() bool {
+					return errors.Is(c.Node(id).Err(), flotilla.ErrRemoved)
+				})
 				if err := c.Node(id).Err(); !strings.Contains(err.Error(), "was recovered without") {
 					t.Errorf("node %d stops with: %v", id, err)
 				}
 				c.Kill(id)
 				check(t, os.Remove(filepath.Join(c.Dir(id), "split"))) // so that it asks again
 			}
+
 			_, found := c.Node(3).View().FindGroup(lostGroup)
 			if found || c.Node(3).Epoch() != before || c.Node(3).Administrable() != nil {
 				t.Fatal("the survivor has heard the lost nodes")
@@ -86,18 +89,22 @@ func TestLostMajorityStaysOut(t *testing.T) {
 		if err == nil || !strings.Contains(err.Error(), "has begun") {
 			t.Fatalf("an interrupted recovery: %v", err)
 		}
+
 		c.Kill(3)
 		c.Restart(3)
 		restartLostNodes()
 
 		sum, err := recovery.Run(ctx, c.Node(3), ops.LostNodes{Nodes: gone})
 		check(t, err)
-		if !sum.Done || sum.KeptUpTo >= lost.Applied || len(sum.WithoutQuorum) != 1 || !slices.Equal(sum.WithoutQuorum[0].Survivors, nodes{3}) {
+		if !sum.Done || sum.KeptUpTo >= lost.Applied || len(sum.WithoutQuorum) != 1 ||
+			!slices.Equal(sum.WithoutQuorum[0].Survivors, nodes{3}) {
 			t.Errorf("summary %+v; the lost nodes were at entry %d", sum, lost.Applied)
 		}
+
 		restartLostNodes()
 		c.Kill(3)
-		check(t, os.Remove(filepath.Join(c.Dir(3), "gone"))) // a disk that is newer than the recovery has only the catalog
+		// a disk that is newer than the recovery has only the catalog
+		check(t, os.Remove(filepath.Join(c.Dir(3), "gone")))
 		c.Restart(3)
 		c.WaitReady(3)
 		time.Sleep(3 * time.Second) // the new term raises the epoch
@@ -105,7 +112,8 @@ func TestLostMajorityStaysOut(t *testing.T) {
 		id, err := c.Node(3).Admin().CreateGroup(ctx, "", nil)
 		check(t, err)
 		if v := c.Node(3).View(); id <= lostGroup || v.Epoch <= lost.Epoch || v.EpochTerm <= lost.EpochTerm {
-			t.Errorf("group %d, epoch %d, term %d; the lost nodes had %d, %d, %d", id, v.Epoch, v.EpochTerm, lostGroup, lost.Epoch, lost.EpochTerm)
+			t.Errorf("group %d, epoch %d, term %d; the lost nodes had %d, %d, %d",
+				id, v.Epoch, v.EpochTerm, lostGroup, lost.Epoch, lost.EpochTerm)
 		}
 		c.WaitReady(c.Join())
 	})
@@ -130,6 +138,7 @@ func TestLearnersRecoverTwice(t *testing.T) {
 		for _, id := range gone {
 			c.Kill(id)
 		}
+
 		var both sync.WaitGroup
 		for _, id := range left {
 			at := c.Node(id)
@@ -139,16 +148,19 @@ func TestLearnersRecoverTwice(t *testing.T) {
 				}
 			})
 		}
+
 		both.Wait()
 		at := c.Node(left[1])
 		first := at.View()
 		if meta, _ := first.FindGroup(0); !slices.Equal(meta.Members.Voters, left) {
 			t.Fatalf("group 0 has the voters %v, want %v", meta.Members.Voters, left)
 		}
+
 		again, err := recovery.Run(ctx, at, ops.LostNodes{Nodes: gone})
 		if err != nil || !again.Done || at.Epoch() != first.Epoch {
 			t.Errorf("a repetition: %+v, %v; the epoch was %d", again, err, first.Epoch)
 		}
+
 		c.Kill(left[0])
 		second, err := recovery.Run(ctx, at, ops.LostNodes{Nodes: left[:1]})
 		if err != nil || second.FirstFree <= first.Recovery().FirstFree || second.KeptUpTo < first.Applied {
@@ -171,6 +183,7 @@ func TestGroupOfKVIsRecoveredInPlace(t *testing.T) {
 		if plan, err := groupsAt(c.Node(left)).PlanOne(ctx, 1); err != nil || !plan.Done {
 			t.Fatalf("a healthy group has the plan %+v, %v", plan, err)
 		}
+
 		c.Kill(other)
 		put := kv.AppendCommand(nil, &kv.Command{Op: kv.OpPut, Key: []byte("a"), Value: []byte("1")})
 		_, err := c.Node(leader).Group(1).Propose(ctx, put)
@@ -182,6 +195,7 @@ func TestGroupOfKVIsRecoveredInPlace(t *testing.T) {
 		if plan, err := groupsAt(at).PlanOne(ctx, 1); err == nil {
 			t.Fatalf("nodes that are only down are given up: %+v", plan)
 		}
+
 		_, err = recovery.Run(ctx, at, ops.LostNodes{Nodes: nodes{leader, other}})
 		check(t, err)
 
@@ -193,6 +207,7 @@ func TestGroupOfKVIsRecoveredInPlace(t *testing.T) {
 		if !old.Deleted || at.Routing().Shards[0] != 1 || at.Routing().Shards[1] != successor {
 			t.Errorf("group 2 is %+v, and the shards begin with %v", old, at.Routing().Shards[:2])
 		}
+
 		joined := c.Join()
 		eventually(t, "both groups grow again", func() bool {
 			kept, _ := at.View().FindGroup(1)
@@ -217,7 +232,10 @@ func TestGroupIsRecoveredFromTheFurthestOfItsSurvivors(t *testing.T) {
 		})
 		put := func(at flotilla.NodeID, key string) {
 			eventually(t, "a write of the key "+key, func() bool {
-				_, err := c.Node(at).Group(1).Propose(ctx, kv.AppendCommand(nil, &kv.Command{Op: kv.OpPut, Key: []byte(key)}))
+				_, err := c.Node(at).Group(1).Propose(ctx, kv.AppendCommand(nil, &kv.Command{
+					Op:  kv.OpPut,
+					Key: []byte(key),
+				}))
 				return err == nil
 			})
 		}
@@ -230,6 +248,7 @@ func TestGroupIsRecoveredFromTheFurthestOfItsSurvivors(t *testing.T) {
 		for _, id := range c.Running() {
 			c.Kill(id)
 		}
+
 		c.Restart(behind)
 		c.Restart(ahead)
 		at := c.Node(behind)
@@ -241,11 +260,14 @@ func TestGroupIsRecoveredFromTheFurthestOfItsSurvivors(t *testing.T) {
 		if err != nil || plan.Source != ahead || !slices.Equal(plan.Survivors, nodes{behind, ahead}) {
 			t.Fatalf("the plan is %+v, %v", plan, err)
 		}
+
 		_, err = groupsAt(at).RecoverOne(ctx, 1)
 		check(t, err)
-		for _, id := range plan.Survivors { // a restart ends the forced election, so the ordinary rules must do from here on
+		// a restart ends the forced election, so the ordinary rules must do from here on
+		for _, id := range plan.Survivors {
 			c.Kill(id)
 		}
+
 		for _, id := range plan.Survivors {
 			c.Restart(id)
 		}

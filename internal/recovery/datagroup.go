@@ -44,7 +44,12 @@ func (s *Survivor) ReportGroup(id wire.GroupID) ReplicaReport {
 
 func (s *Survivor) reportGroups(ids []wire.GroupID) []ReplicaReport {
 	v := s.View()
-	node := Report{Node: v.Identity.NodeID, Level: v.Level(), Removed: removedNodes(v), Connected: union(s.Connected())}
+	node := Report{
+		Node:      v.Identity.NodeID,
+		Level:     v.Level(),
+		Removed:   removedNodes(v),
+		Connected: union(s.Connected()),
+	}
 	reports := make([]ReplicaReport, len(ids))
 	for i, id := range ids {
 		r := ReplicaReport{Report: node, Top: cmp.Or(s.Top, level.Top)}
@@ -88,7 +93,8 @@ func (s *Survivor) LeadGroup(o GroupOrder) error {
 // FirstOfKeyspace returns the command that begins the new term of a keyspace. shipped is the highest revision that its backup knows.
 // The keyspace itself takes its own revision into account, since only it knows that of the end of its log.
 func FirstOfKeyspace(shipped int64, now time.Time) []byte {
-	if revisions.Long(shipped) { // Fresh would look like a restore by version 0.3 to the backup, and the keyspace's margin is enough
+	// Fresh would look like a restore by version 0.3 to the backup, and the keyspace's margin is enough
+	if revisions.Long(shipped) {
 		shipped = 0
 	}
 	return mvccwire.Recover(revisions.Fresh(shipped, now), now.UnixMilli())
@@ -99,11 +105,16 @@ func FirstOfKeyspace(shipped int64, now time.Time) []byte {
 // the plan only describes the replicas.
 //
 // As for Next, the answers need not be current. Safety rests on every survivor refusing the removed nodes.
-func NextGroup(g *catalog.Group, nodes []wire.NodeID, answers map[wire.NodeID]ReplicaReport) (ops.GroupRecovery, error) {
+func NextGroup(
+	g *catalog.Group,
+	nodes []wire.NodeID,
+	answers map[wire.NodeID]ReplicaReport,
+) (ops.GroupRecovery, error) {
 	plan := ops.GroupRecovery{Group: g.ID, Keyspace: g.Name}
 	var replicas []Report
 	var unanswered, removed []wire.NodeID
-	var members wire.Membership // the newest that a replica acts on; after a crash, that can be older than the catalog's
+	// the newest that a replica acts on; after a crash, that can be older than the catalog's
+	var members wire.Membership
 	for _, n := range nodes {
 		a, answered := answers[n]
 		removed = union(removed, a.Report.Removed)
@@ -118,20 +129,26 @@ func NextGroup(g *catalog.Group, nodes []wire.NodeID, answers map[wire.NodeID]Re
 			}
 		}
 	}
+
 	if len(unanswered) > 0 {
 		return ops.GroupRecovery{Group: g.ID, Keyspace: g.Name}, silent(unanswered)
 	}
-	hasQuorum := func(m *wire.Membership) bool { return isMajority(without(m.Members(), union(removed, g.Lost)), m) }
+	hasQuorum := func(m *wire.Membership) bool {
+		return isMajority(without(m.Members(), union(removed, g.Lost)), m)
+	}
 	if len(members.Voters) == 0 {
 		members = g.Members
 	}
+
 	plan.Done = plan.Done || hasQuorum(&members) && (members.Index >= g.Members.Index || hasQuorum(&g.Members))
 	if plan.Done || len(replicas) == 0 {
 		return plan, nil
 	}
+
 	source := mostUpToDate(replicas)
 	isWorking := !slices.ContainsFunc(replicas, func(r Report) bool { return r.Fault != "" })
-	if isWorking && source.Last == 0 && !source.Members.Contains(source.Node) { // new replicas that have received nothing
+	// new replicas that have received nothing
+	if isWorking && source.Last == 0 && !source.Members.Contains(source.Node) {
 		plan.Survivors = nil
 		return plan, nil
 	}
@@ -143,8 +160,10 @@ func NextGroup(g *catalog.Group, nodes []wire.NodeID, answers map[wire.NodeID]Re
 func checkGroup(g *catalog.Group, replicas []Report, source *Report, removed []wire.NodeID) error {
 	advice := "stop that node for good, keep its directory, and name it in `flotilla cluster recover --gone`"
 	if g.Name != "" {
-		advice = "use `flotilla keyspace restore " + g.Name + "`, without a backup from the file of `flotilla keyspace export --stale`"
+		advice = "use `flotilla keyspace restore " + g.Name +
+			"`, without a backup from the file of `flotilla keyspace export --stale`"
 	}
+
 	for _, r := range replicas {
 		if r.Fault != "" {
 			return refusal("the replica at node %d does not work (%.200s): fix that, or %s", r.Node, r.Fault, advice)
@@ -152,16 +171,19 @@ func checkGroup(g *catalog.Group, replicas []Report, source *Report, removed []w
 		// The election is safe only if no survivor will ever accept messages of the removed nodes again.
 		notRefused := union(without(removed, r.Removed), common(removed, r.Connected))
 		if len(notRefused) > 0 {
-			return refusal("node %d does not refuse nodes %s yet: stop them, and repeat the command", r.Node, ops.NodeList(notRefused))
+			return refusal("node %d does not refuse nodes %s yet: stop them, and repeat the command",
+				r.Node, ops.NodeList(notRefused))
 		}
 		if g.Name != "" && r.Level < keyspaceLevel {
 			return refusal("a keyspace is recovered in place only once every node runs flotilla %s: upgrade them and repeat the command, or %s",
 				keyspaceLevel.Release(), advice)
 		}
 	}
+
 	// The catalog takes only memberships with a higher index than the one it has, so it would never follow a log that ends before that.
 	if source.Last < g.Members.Index || !source.Members.Contains(source.Node) {
-		return refusal("the most up-to-date replica, at node %d, has not followed the group's last change of members: %s", source.Node, advice)
+		return refusal("the most up-to-date replica, at node %d, has not followed the group's last change of members: %s",
+			source.Node, advice)
 	}
 	return nil
 }

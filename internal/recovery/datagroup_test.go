@@ -21,8 +21,12 @@ func TestGroupPlanPassesOverNoReplica(t *testing.T) {
 		longer := Report{Node: 4, Members: g.Members, Removed: ids{1, 2, 3}, LastTerm: 1, Last: 20}
 		newer := Report{Node: 5, Members: g.Members, Removed: ids{1, 2, 3}, LastTerm: 2, Last: 10}
 		corrupt(&g, &newer)
-		plan, err := NextGroup(&g, ids{4, 5}, map[wire.NodeID]ReplicaReport{4: {HasReplica: true, Report: longer}, newer.Node: {HasReplica: true, Report: newer}})
-		if want == "" && (err != nil || plan.Source != 5) || want != "" && (err == nil || !strings.Contains(err.Error(), want)) {
+		plan, err := NextGroup(&g, ids{4, 5}, map[wire.NodeID]ReplicaReport{
+			4:          {HasReplica: true, Report: longer},
+			newer.Node: {HasReplica: true, Report: newer},
+		})
+		if want == "" && (err != nil || plan.Source != 5) ||
+			want != "" && (err == nil || !strings.Contains(err.Error(), want)) {
 			t.Errorf("want %q, got %+v, %v", want, plan, err)
 		}
 	}
@@ -30,7 +34,12 @@ func TestGroupPlanPassesOverNoReplica(t *testing.T) {
 
 func TestGroupThatACrashHasLeftJointIsNotDone(t *testing.T) {
 	g := catalog.Group{ID: 1, Members: wire.Membership{Index: 9, Voters: ids{3}}}
-	r := Report{Node: 3, Members: wire.Membership{Index: 8, Voters: ids{3}, Outgoing: ids{1, 2, 3}}, Removed: ids{1, 2}, Last: 9}
+	r := Report{
+		Node:    3,
+		Members: wire.Membership{Index: 8, Voters: ids{3}, Outgoing: ids{1, 2, 3}},
+		Removed: ids{1, 2},
+		Last:    9,
+	}
 	plan, err := NextGroup(&g, ids{3}, map[wire.NodeID]ReplicaReport{3: {HasReplica: true, Report: r}})
 	if err != nil || plan.Done || plan.Source != 3 {
 		t.Errorf("%+v, %v", plan, err)

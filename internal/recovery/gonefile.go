@@ -38,8 +38,11 @@ func LoadGone(dir string, generation wire.Generation) ([]wire.NodeID, error) {
 		return nil, nil
 	case err != nil:
 		return nil, err
-	case len(b) < crc32.Size || binary.BigEndian.Uint32(b) != checksum(b[crc32.Size:]) || codec.Unmarshal(b[crc32.Size:], &r, goneFormat()) != nil:
-		return nil, fmt.Errorf("%s is damaged: make sure that the nodes which `flotilla cluster recover` has named are off, then remove the file", path)
+	case len(b) < crc32.Size ||
+		binary.BigEndian.Uint32(b) != checksum(b[crc32.Size:]) ||
+		codec.Unmarshal(b[crc32.Size:], &r, goneFormat()) != nil:
+		return nil, fmt.Errorf("%s is damaged: make sure that the nodes which `flotilla cluster recover` has named are off, then remove the file",
+			path)
 	case r.Generation != generation:
 		return nil, nil
 	}
@@ -49,5 +52,8 @@ func LoadGone(dir string, generation wire.Generation) ([]wire.NodeID, error) {
 // StoreGone durably replaces the list that LoadGone returns.
 func StoreGone(dir string, generation wire.Generation, nodes []wire.NodeID) error {
 	body := codec.Marshal(&goneRecord{generation, nodes}, goneFormat())
-	return fileutil.WriteAtomic(filepath.Join(dir, goneFile), append(binary.BigEndian.AppendUint32(nil, checksum(body)), body...))
+	return fileutil.WriteAtomic(
+		filepath.Join(dir, goneFile),
+		append(binary.BigEndian.AppendUint32(nil, checksum(body)), body...),
+	)
 }

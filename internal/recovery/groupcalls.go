@@ -22,10 +22,18 @@ const (
 )
 
 var (
-	replicasService  = peerrpc.NewService("flotilla.recovery.replicas", peerrpc.Record[replicasRequest](&codec), peerrpc.Record[replicaReports](&codec))
-	replicaService   = peerrpc.NewService("flotilla.recovery.replica", peerrpc.GroupID, peerrpc.Record[ReplicaReport](&codec))
-	leadGroupService = peerrpc.NewService("flotilla.recovery.lead-group", peerrpc.Record[GroupOrder](&codec), peerrpc.Empty)
-	barrierService   = peerrpc.NewService("flotilla.recovery.barrier", peerrpc.GroupID, peerrpc.Empty)
+	replicasService = peerrpc.NewService(
+		"flotilla.recovery.replicas",
+		peerrpc.Record[replicasRequest](&codec),
+		peerrpc.Record[replicaReports](&codec),
+	)
+	replicaService = peerrpc.NewService(
+		"flotilla.recovery.replica", peerrpc.GroupID, peerrpc.Record[ReplicaReport](&codec),
+	)
+	leadGroupService = peerrpc.NewService(
+		"flotilla.recovery.lead-group", peerrpc.Record[GroupOrder](&codec), peerrpc.Empty,
+	)
+	barrierService = peerrpc.NewService("flotilla.recovery.barrier", peerrpc.GroupID, peerrpc.Empty)
 )
 
 // replicasRequest asks for a report on each group. Describe adds the revision and the link of keyspaces that know no leader.
@@ -88,6 +96,7 @@ func askReplicas(ctx context.Context, at Node, nodes []wire.NodeID, q replicasRe
 	for i := range answers {
 		answers[i] = map[wire.NodeID]ReplicaReport{}
 	}
+
 	rest := slices.Clone(nodes)
 	for n, reply := range gather(ctx, at, replicasService, nodes, q) {
 		if len(reply.Reports) == len(answers) {
@@ -97,6 +106,7 @@ func askReplicas(ctx context.Context, at Node, nodes []wire.NodeID, q replicasRe
 			}
 		}
 	}
+
 	// Version 0.4 reports one group a call. A node that has failed once is not waited for again.
 	for i := 0; i < len(answers) && len(rest) > 0; i++ {
 		replies := gather(ctx, at, replicaService, rest, q.Groups[i])

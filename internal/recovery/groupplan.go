@@ -71,6 +71,7 @@ func (d Groups) Plan(ctx context.Context, q ops.LostGroups) (ops.GroupPlans, err
 			q.Groups = append(q.Groups, g.ID)
 		}
 	}
+
 	plans, reply, err := d.plan(ctx, q)
 	for _, p := range plans {
 		if p.stalled != nil {
@@ -82,6 +83,7 @@ func (d Groups) Plan(ctx context.Context, q ops.LostGroups) (ops.GroupPlans, err
 			reply.Groups = append(reply.Groups, p.result())
 		}
 	}
+
 	reply.Next = next
 	if q.After != 0 {
 		reply.OnlyInBackup = nil
@@ -93,12 +95,24 @@ func (d Groups) Plan(ctx context.Context, q ops.LostGroups) (ops.GroupPlans, err
 func (d Groups) PlanOne(ctx context.Context, id wire.GroupID) (ops.GroupRecovery, error) {
 	switch g, found := d.At.View().FindGroup(id); {
 	case id == wire.MetadataGroup:
-		return ops.GroupRecovery{}, &wire.Error{Code: wire.CodeConflict, Detail: "it holds the cluster's metadata: use `flotilla cluster recover`"}
+		return ops.GroupRecovery{}, &wire.Error{
+			Code:   wire.CodeConflict,
+			Detail: "it holds the cluster's metadata: use `flotilla cluster recover`",
+		}
 	case !found || g.Deleted:
-		return ops.GroupRecovery{}, &wire.Error{Code: wire.CodeConflict, Group: id, Detail: "the cluster has no such group"}
+		return ops.GroupRecovery{}, &wire.Error{
+			Code:   wire.CodeConflict,
+			Group:  id,
+			Detail: "the cluster has no such group",
+		}
 	case g.Name != "":
-		return ops.GroupRecovery{}, &wire.Error{Code: wire.CodeConflict, Group: id, Detail: "it is a keyspace: use `flotilla cluster recover`"}
+		return ops.GroupRecovery{}, &wire.Error{
+			Code:   wire.CodeConflict,
+			Group:  id,
+			Detail: "it is a keyspace: use `flotilla cluster recover`",
+		}
 	}
+
 	plans, _, err := d.plan(ctx, ops.LostGroups{Groups: []wire.GroupID{id}, WithoutBackup: true})
 	if err != nil {
 		return ops.GroupRecovery{}, inGroup(id, err)
@@ -131,6 +145,7 @@ func (d Groups) plan(ctx context.Context, q ops.LostGroups) (plans []*groupPlan,
 		if len(unanswered) > 0 {
 			return nil, reply, silent(unanswered)
 		}
+
 		for n, a := range answers {
 			a.Report.Level = max(a.Report.Level, top)
 			a.Report.Removed = gone
@@ -141,6 +156,7 @@ func (d Groups) plan(ctx context.Context, q ops.LostGroups) (plans []*groupPlan,
 		plans = append(plans, p)
 		reply.Finalizes = reply.Finalizes || !p.Done && p.Keyspace != "" && v.Level() < top && top == keyspaceLevel
 	}
+
 	lost := slices.DeleteFunc(slices.Clone(plans), func(p *groupPlan) bool { return p.Done })
 	sideBySide(lost, func(p *groupPlan) {
 		if p.Keyspace == "" && p.Source != wire.NoNode && p.err == nil && d.CheckKV != nil {
@@ -157,21 +173,39 @@ func (d Groups) plan(ctx context.Context, q ops.LostGroups) (plans []*groupPlan,
 }
 
 // planGroup is NextGroup for a group that may be deleted by now, with what the furthest replica has said.
-func planGroup(v *catalog.View, id wire.GroupID, nodes []wire.NodeID, answers map[wire.NodeID]ReplicaReport) *groupPlan {
+func planGroup(
+	v *catalog.View,
+	id wire.GroupID,
+	nodes []wire.NodeID,
+	answers map[wire.NodeID]ReplicaReport,
+) *groupPlan {
 	g, found := v.FindGroup(id)
 	if !found || g.Deleted || id == wire.MetadataGroup {
 		return &groupPlan{GroupRecovery: ops.GroupRecovery{Group: id, Done: true}}
 	}
+
 	p := new(groupPlan)
 	p.GroupRecovery, p.err = NextGroup(&g, nodes, answers)
 	if p.Done {
 		p.stalled = whyStalled(&g, answers)
 	}
+
 	p.coveredFrom = lastCommand(p.Survivors, answers)
-	p.faulty = slices.ContainsFunc(p.Survivors, func(n wire.NodeID) bool { return answers[n].Report.Fault != "" })
+	p.faulty = slices.ContainsFunc(p.Survivors, func(n wire.NodeID) bool {
+		return answers[n].Report.Fault != ""
+	})
 	a := answers[p.Source]
-	p.Revision, p.Follows, p.Switching = a.Revision, linkwire.Link{State: a.Link}.Follows(), a.Link == linkwire.Switching
-	p.remains = ops.Remains{Group: id, Keyspace: g.Name, Source: p.Source, LastTerm: a.Report.LastTerm, Last: a.Report.Last, Applied: a.Applied}
+	p.Revision, p.Follows, p.Switching = a.Revision, linkwire.Link{
+		State: a.Link,
+	}.Follows(), a.Link == linkwire.Switching
+	p.remains = ops.Remains{
+		Group:    id,
+		Keyspace: g.Name,
+		Source:   p.Source,
+		LastTerm: a.Report.LastTerm,
+		Last:     a.Report.Last,
+		Applied:  a.Applied,
+	}
 	return p
 }
 
@@ -199,11 +233,13 @@ func whyStalled(g *catalog.Group, answers map[wire.NodeID]ReplicaReport) (why er
 		case !remains:
 			hasLost = true
 		case a.Report.Fault != "":
-			why = refusal("its quorum needs the replica at node %d, which does not work (%.200s): fix that", n, a.Report.Fault)
+			why = refusal("its quorum needs the replica at node %d, which does not work (%.200s): fix that",
+				n, a.Report.Fault)
 		default:
 			working = append(working, n)
 		}
 	}
+
 	if !hasLost || isMajority(working, &g.Members) {
 		return nil
 	}
@@ -219,16 +255,20 @@ func (d Groups) compare(ctx context.Context, plans []*groupPlan, reply *ops.Grou
 	for i, p := range plans {
 		remains[i] = p.remains
 	}
-	if end, ok := ctx.Deadline(); ok { // a bucket that hangs leaves time for the answer, and for a recovery without it
+
+	// a bucket that hangs leaves time for the answer, and for a recovery without it
+	if end, ok := ctx.Deadline(); ok {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, time.Until(end)*2/3)
 		defer cancel()
 	}
+
 	compared, err := d.CompareBackup(ctx, remains)
 	if err != nil {
 		reply.BackupError = cmp.Or(err.Error(), "unknown error")
 		return
 	}
+
 	for _, p := range plans {
 		p.Backup = compared.Copies[p.Group]
 	}
@@ -252,7 +292,8 @@ func (p *groupPlan) prefersBackup() bool {
 	if p.Backup.Ahead && (!p.faulty || covered || p.Backup.Group != p.Group) {
 		return true
 	}
-	return covered && p.err != nil && p.Keyspace != "" // it cannot be elected, and loses nothing by a restore
+	// it cannot be elected, and loses nothing by a restore
+	return covered && p.err != nil && p.Keyspace != ""
 }
 
 // choose decides what a group without a quorum comes back from.
@@ -268,12 +309,17 @@ func (p *groupPlan) choose(v *catalog.View, withoutBackup bool) {
 	case p.Source != wire.NoNode:
 		p.From = ops.FromSurvivor
 	case p.Keyspace != "":
-		p.From, p.err = ops.FromNothing, refusal("no replica is left: use `flotilla keyspace restore %s` with a backup or a file, "+
-			"or give it up with `flotilla keyspace delete %[1]s --unsafe-force`", p.Keyspace)
+		p.From, p.err = ops.FromNothing, refusal(
+			"no replica is left: use `flotilla keyspace restore %s` with a backup or a file, "+
+				"or give it up with `flotilla keyspace delete %[1]s --unsafe-force`",
+			p.Keyspace,
+		)
 	case slices.Contains(v.Routing.Shards[:], p.Group):
 		p.From = ops.FromEmpty
 	default:
 		p.From, p.err = ops.FromNothing, &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf(
-			"no replica is left, and no keys are routed to it: give it up with `flotilla group delete %d --unsafe-force`", p.Group)}
+			"no replica is left, and no keys are routed to it: give it up with `flotilla group delete %d --unsafe-force`",
+			p.Group,
+		)}
 	}
 }

@@ -36,7 +36,12 @@ func (n *lastNode) report(id wire.GroupID) ReplicaReport {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	r := ReplicaReport{HasReplica: true, Top: level.Top, Report: Report{
-		Node: 1, Level: level.Top, Removed: ids{2, 3}, Members: wire.Membership{Voters: ids{1, 2, 3}}, LastTerm: 1, Last: 9,
+		Node:     1,
+		Level:    level.Top,
+		Removed:  ids{2, 3},
+		Members:  wire.Membership{Voters: ids{1, 2, 3}},
+		LastTerm: 1,
+		Last:     9,
 	}}
 	if n.orders[id] != nil {
 		r.Report.Leads = true
@@ -47,9 +52,16 @@ func (n *lastNode) report(id wire.GroupID) ReplicaReport {
 }
 
 func newLastNode(groups int, batches bool, edit func(wire.GroupID, *ReplicaReport)) *lastNode {
-	n := &lastNode{Exchange: peerrpc.New(1, nil), view: new(catalog.View), edit: edit, orders: map[wire.GroupID][]byte{}}
+	n := &lastNode{
+		Exchange: peerrpc.New(1, nil),
+		view:     new(catalog.View),
+		edit:     edit,
+		orders:   map[wire.GroupID][]byte{},
+	}
 	n.view.Identity.NodeID = 1
-	n.view.Topology.Nodes = []catalog.Node{{ID: 1, State: catalog.NodeActive}, {ID: 2, State: catalog.NodeRemoved}, {ID: 3, State: catalog.NodeRemoved}}
+	n.view.Topology.Nodes = []catalog.Node{
+		{ID: 1, State: catalog.NodeActive}, {ID: 2, State: catalog.NodeRemoved}, {ID: 3, State: catalog.NodeRemoved},
+	}
 	for id := range wire.GroupID(groups + 1) {
 		g := catalog.Group{ID: id, Members: wire.Membership{Voters: ids{1, 2, 3}}}
 		if id > 1 {
@@ -57,18 +69,25 @@ func newLastNode(groups int, batches bool, edit func(wire.GroupID, *ReplicaRepor
 		}
 		n.view.Groups = append(n.view.Groups, g)
 	}
+
 	if batches {
-		replicasService.Serve(n, func(_ context.Context, _ wire.NodeID, q replicasRequest) (reply replicaReports, _ error) {
-			for _, id := range q.Groups {
-				reply.Reports = append(reply.Reports, n.report(id))
-			}
-			return reply, nil
-		})
+		replicasService.Serve(
+			n,
+			func(_ context.Context, _ wire.NodeID, q replicasRequest) (reply replicaReports, _ error) {
+				for _, id := range q.Groups {
+					reply.Reports = append(reply.Reports, n.report(id))
+				}
+				return reply, nil
+			},
+		)
 	}
+
 	replicaService.Serve(n, func(_ context.Context, _ wire.NodeID, id wire.GroupID) (ReplicaReport, error) {
 		return n.report(id), nil
 	})
-	barrierService.Serve(n, func(context.Context, wire.NodeID, wire.GroupID) (peerrpc.None, error) { return peerrpc.None{}, nil })
+	barrierService.Serve(n, func(context.Context, wire.NodeID, wire.GroupID) (peerrpc.None, error) {
+		return peerrpc.None{}, nil
+	})
 	leadGroupService.Serve(n, func(_ context.Context, _ wire.NodeID, o GroupOrder) (peerrpc.None, error) {
 		n.mu.Lock()
 		defer n.mu.Unlock()
@@ -83,7 +102,9 @@ func TestAKeyspaceThatCannotBeElectedComesFromABackupThatHasAsMuch(t *testing.T)
 		n := newLastNode(2, true, func(_ wire.GroupID, r *ReplicaReport) { r.LastCommand = 7 })
 		n.view.Groups[2].Members.Index = 30
 		page, err := Groups{At: n, CompareBackup: func(context.Context, []ops.Remains) (ops.BackupComparison, error) {
-			return ops.BackupComparison{Copies: map[wire.GroupID]ops.BackupCopy{1: {Index: 9}, 2: {Index: shipped}}}, nil
+			return ops.BackupComparison{
+				Copies: map[wire.GroupID]ops.BackupCopy{1: {Index: 9}, 2: {Index: shipped}},
+			}, nil
 		}}.Plan(t.Context(), ops.LostGroups{})
 		if err != nil || page.Groups[0].From != ops.FromSurvivor || page.Groups[1].From != want {
 			t.Errorf("with a backup up to entry %d: %+v, %v", shipped, page.Groups, err)
@@ -98,7 +119,9 @@ func TestAQuorumThatNeedsABrokenReplicaIsNamed(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), "node 2") {
 		t.Errorf("with one voter lost and one broken: %v", err)
 	}
-	for _, answers := range []map[wire.NodeID]ReplicaReport{{1: {}, 2: {}}, {1: {}, 2: {}, 3: broken}, {1: {Closed: true}, 2: broken}} {
+	for _, answers := range []map[wire.NodeID]ReplicaReport{
+		{1: {}, 2: {}}, {1: {}, 2: {}, 3: broken}, {1: {Closed: true}, 2: broken},
+	} {
 		if err := whyStalled(&g, answers); err != nil {
 			t.Errorf("%+v: %v", answers, err)
 		}
@@ -123,19 +146,41 @@ func TestWhichGroupsANodeRecovers(t *testing.T) {
 		problem                   string
 		newLives                  int
 	}{
-		"all":               {edit: none, elected: groups{1, 2, 3}, done: groups{1, 2, 3}},
-		"a broken replica":  {edit: only(2, func(r *ReplicaReport) { r.Report.Fault = "left closed" }), elected: groups{1, 3}, done: groups{1, 3}, problem: "left closed"},
-		"no replica":        {edit: only(2, func(r *ReplicaReport) { r.HasReplica = false }), elected: groups{1, 3}, done: groups{1, 3}, problem: "no replica is left"},
-		"being deleted":     {edit: only(2, func(r *ReplicaReport) { r.Closed = true }), elected: groups{1, 3}, done: groups{1, 2, 3}},
-		"a slow election":   {edit: only(2, func(r *ReplicaReport) { r.Report.Members.Outgoing = ids{1, 2, 3} }), elected: groups{1, 2, 3}, done: groups{1, 3}},
-		"not yet refused":   {edit: only(2, func(r *ReplicaReport) { r.Report.Connected = ids{3} }), elected: groups{1, 3}, done: groups{1, 3}, problem: "does not refuse"},
+		"all": {edit: none, elected: groups{1, 2, 3}, done: groups{1, 2, 3}},
+		"a broken replica": {
+			edit:    only(2, func(r *ReplicaReport) { r.Report.Fault = "left closed" }),
+			elected: groups{1, 3},
+			done:    groups{1, 3},
+			problem: "left closed",
+		},
+		"no replica": {
+			edit:    only(2, func(r *ReplicaReport) { r.HasReplica = false }),
+			elected: groups{1, 3},
+			done:    groups{1, 3},
+			problem: "no replica is left",
+		},
+		"being deleted": {edit: only(2, func(r *ReplicaReport) { r.Closed = true }), elected: groups{1, 3}, done: groups{1, 2, 3}},
+		"a slow election": {
+			edit:    only(2, func(r *ReplicaReport) { r.Report.Members.Outgoing = ids{1, 2, 3} }),
+			elected: groups{1, 2, 3},
+			done:    groups{1, 3},
+		},
+		"not yet refused": {
+			edit:    only(2, func(r *ReplicaReport) { r.Report.Connected = ids{3} }),
+			elected: groups{1, 3},
+			done:    groups{1, 3},
+			problem: "does not refuse",
+		},
 		"an own machine":    {edit: none, ownMachine: true, elected: groups{2, 3}, done: groups{2, 3}, problem: "its own"},
 		"the backup's":      {edit: none, ahead: true, elected: groups{1, 3}, done: groups{1, 3}, problem: "the backup has more"},
 		"given up":          {edit: none, ahead: true, withoutBackup: true, elected: groups{1, 2, 3}, done: groups{1, 2, 3}, newLives: 1},
 		"unreadable":        {edit: none, unreadable: true, problem: "cannot be read"},
 		"unreadable, known": {edit: none, unreadable: true, withoutBackup: true, elected: groups{1, 2, 3}, done: groups{1, 2, 3}, newLives: 1},
 		"not finalized": {
-			edit: func(_ wire.GroupID, r *ReplicaReport) { r.Report.Level = level.Numbered }, elected: groups{1}, done: groups{1}, problem: "every node runs",
+			edit:    func(_ wire.GroupID, r *ReplicaReport) { r.Report.Level = level.Numbered },
+			elected: groups{1},
+			done:    groups{1},
+			problem: "every node runs",
 		},
 		"version 0.4": {
 			edit: func(_ wire.GroupID, r *ReplicaReport) { r.Top, r.Report.Level = 0, level.Numbered }, old: true,
@@ -150,7 +195,9 @@ func TestWhichGroupsANodeRecovers(t *testing.T) {
 				if c.unreadable {
 					return ops.BackupComparison{}, errors.New("down")
 				}
-				return ops.BackupComparison{Copies: map[wire.GroupID]ops.BackupCopy{2: {Ahead: c.ahead}, 3: {Revision: shipped}}}, nil
+				return ops.BackupComparison{
+					Copies: map[wire.GroupID]ops.BackupCopy{2: {Ahead: c.ahead}, 3: {Revision: shipped}},
+				}, nil
 			}
 			d.PrepareBackup = func(context.Context, wire.GroupID, wire.Index) (bool, error) {
 				newLives++
@@ -159,18 +206,26 @@ func TestWhichGroupsANodeRecovers(t *testing.T) {
 			if c.ownMachine {
 				d.CheckKV = func(context.Context, wire.GroupID) error { return errors.New("its own") }
 			}
-			reply, err := d.Recover(testenv.Context(t, 10*time.Second), ops.LostGroups{Groups: groups{1, 2, 3}, WithoutBackup: c.withoutBackup})
+
+			reply, err := d.Recover(testenv.Context(t, 10*time.Second), ops.LostGroups{
+				Groups:        groups{1, 2, 3},
+				WithoutBackup: c.withoutBackup,
+			})
 			testenv.Must(t, err)
 			for _, g := range reply.Groups {
 				elected, done := n.orders[g.Group] != nil, slices.Contains(c.done, g.Group)
-				if elected != slices.Contains(c.elected, g.Group) || g.Done != done || (done || c.problem == "") != (g.Problem == "") ||
+				if elected != slices.Contains(c.elected, g.Group) || g.Done != done ||
+					(done || c.problem == "") != (g.Problem == "") ||
 					!done && !strings.Contains(g.Problem, c.problem) {
 					t.Errorf("%s: elected %v: %+v", name, elected, g)
 				}
 			}
+
 			var fields [3]int64
 			first := n.orders[3]
-			if first != nil && !c.unreadable && (mvccwire.Decode(first[1:], fields[:], nil) != nil || fields[1] <= shipped) {
+			if first != nil &&
+				!c.unreadable &&
+				(mvccwire.Decode(first[1:], fields[:], nil) != nil || fields[1] <= shipped) {
 				t.Errorf("%s: the keyspace goes on at revision %d", name, fields[1])
 			}
 			if len(reply.Groups) != 3 || newLives != c.newLives {

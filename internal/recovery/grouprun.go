@@ -36,7 +36,10 @@ func (d Groups) RecoverOne(ctx context.Context, id wire.GroupID) (ops.GroupRecov
 	}
 	p := plans[0]
 	if p.err == nil && !p.Done {
-		p.err = &wire.Error{Code: wire.CodeUnknownOutcome, Detail: "the recovery has begun, and goes on when you repeat the command"}
+		p.err = &wire.Error{
+			Code:   wire.CodeUnknownOutcome,
+			Detail: "the recovery has begun, and goes on when you repeat the command",
+		}
 	}
 	return p.GroupRecovery, inGroup(id, p.err)
 }
@@ -44,28 +47,37 @@ func (d Groups) RecoverOne(ctx context.Context, id wire.GroupID) (ops.GroupRecov
 func (d Groups) recover(ctx context.Context, q ops.LostGroups) ([]*groupPlan, ops.GroupPlans, error) {
 	q.Groups, q.Gone = union(q.Groups), nil
 	if len(q.Groups) > ops.MaxGroupsPerRequest {
-		return nil, ops.GroupPlans{}, &wire.Error{Code: wire.CodeBadRequest, Detail: fmt.Sprintf("name at most %d groups at once", ops.MaxGroupsPerRequest)}
+		return nil, ops.GroupPlans{}, &wire.Error{
+			Code:   wire.CodeBadRequest,
+			Detail: fmt.Sprintf("name at most %d groups at once", ops.MaxGroupsPerRequest),
+		}
 	}
 	if end, ok := ctx.Deadline(); ok {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, time.Until(end)*9/10)
 		defer cancel()
 	}
+
 	plans, reply, err := d.plan(ctx, q)
 	if err != nil {
 		return nil, reply, err
 	}
+
 	reply.OnlyInBackup = nil
 	d.protectBackup(ctx, plans, q.WithoutBackup, reply.BackupError)
 	var rescues []*rescue
 	for _, p := range plans {
-		if p.err == nil && (p.From == ops.FromSurvivor || p.Done) { // an earlier call may have ended before the barrier
+		// an earlier call may have ended before the barrier
+		if p.err == nil && (p.From == ops.FromSurvivor || p.Done) {
 			p.Done, rescues = false, append(rescues, &rescue{plan: p})
 		}
 	}
+
 	for len(rescues) > 0 {
 		d.runRound(ctx, rescues)
-		rescues = slices.DeleteFunc(rescues, func(r *rescue) bool { return r.plan.Done || r.plan.err != nil })
+		rescues = slices.DeleteFunc(rescues, func(r *rescue) bool {
+			return r.plan.Done || r.plan.err != nil
+		})
 		if len(rescues) > 0 && syncutil.Sleep(ctx, stepInterval) != nil {
 			break
 		}
@@ -85,8 +97,10 @@ func (d Groups) protectBackup(ctx context.Context, plans []*groupPlan, withoutBa
 			p.err = refusal("no replica is left: repeat the command with --accept-empty")
 		case p.From != ops.FromSurvivor:
 		case unreadable != "" && !withoutBackup:
-			p.err = refusal("the backup cannot be read (%.200s): fix that and repeat the command, or add --without-backup", unreadable)
-		case d.PrepareBackup == nil, d.CompareBackup != nil && unreadable == "" && (!p.Backup.Ahead || p.Backup.Earlier):
+			p.err = refusal("the backup cannot be read (%.200s): fix that and repeat the command, or add --without-backup",
+				unreadable)
+		case d.PrepareBackup == nil,
+			d.CompareBackup != nil && unreadable == "" && (!p.Backup.Ahead || p.Backup.Earlier):
 		default:
 			if !prepared { // one new life serves all groups, and one failure would be that of all
 				newLife, failed = d.PrepareBackup(ctx, p.Group, p.KeptUpTo)
@@ -112,11 +126,13 @@ type rescue struct {
 
 // runRound asks the survivors about all groups at once, and takes the next step of each.
 func (d Groups) runRound(ctx context.Context, rescues []*rescue) {
-	rand.Shuffle(len(rescues), func(i, j int) { rescues[i], rescues[j] = rescues[j], rescues[i] }) // those that hang are not always first
+	// those that hang are not always first
+	rand.Shuffle(len(rescues), func(i, j int) { rescues[i], rescues[j] = rescues[j], rescues[i] })
 	ids := make([]wire.GroupID, len(rescues))
 	for i, r := range rescues {
 		ids[i] = r.plan.Group
 	}
+
 	v := d.At.View()
 	nodes := remainingNodes(v, nil)
 	for i, answers := range askReplicas(ctx, d.At, nodes, replicasRequest{Groups: ids}) {
@@ -129,10 +145,12 @@ func (d Groups) runRound(ctx context.Context, rescues []*rescue) {
 			}
 			r.plan.Done = r.plan.Done || a.Closed
 		}
-		if _, live := v.FindGroup(ids[i]); r.step.Done && (!live || len(r.step.Survivors) == 0) { // deleted: nothing is left to commit
+		// deleted: nothing is left to commit
+		if _, live := v.FindGroup(ids[i]); r.step.Done && (!live || len(r.step.Survivors) == 0) {
 			r.plan.Done = true
 		}
 	}
+
 	if ctx.Err() != nil {
 		return
 	}
@@ -147,6 +165,7 @@ func (d Groups) takeStep(ctx context.Context, r *rescue) {
 	if step.err == nil {
 		r.refusedSince = time.Time{}
 	}
+
 	switch {
 	case p.Done:
 	case step.err != nil && r.refusedSince.IsZero():
@@ -161,7 +180,9 @@ func (d Groups) takeStep(ctx context.Context, r *rescue) {
 		_, err := barrierService.Call(ctx, d.At, r.leader, p.Group)
 		p.Done = err == nil
 	case step.Done:
-	case p.From != ops.FromSurvivor || step.Source == wire.NoNode || step.KeptUpTo < p.KeptUpTo && step.remains.LastTerm <= p.remains.LastTerm:
+	case p.From != ops.FromSurvivor ||
+		step.Source == wire.NoNode ||
+		step.KeptUpTo < p.KeptUpTo && step.remains.LastTerm <= p.remains.LastTerm:
 		p.err = refusal("its replicas have changed since they were compared with the backup: repeat the command")
 	default:
 		order := GroupOrder{p.Group, step.Survivors, d.FirstOfKV}

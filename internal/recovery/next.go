@@ -32,11 +32,16 @@ type Step struct {
 func Next(gone []wire.NodeID, reports []Report) (Step, error) {
 	all, survivors := merge(reports)
 	working := slices.DeleteFunc(without(union(survivors, all.Connected), all.ShutOut), func(n wire.NodeID) bool {
-		return slices.ContainsFunc(reports, func(r Report) bool { return r.Node == n && r.Fault != "" })
+		return slices.ContainsFunc(reports, func(r Report) bool {
+			return r.Node == n && r.Fault != ""
+		})
 	})
 	begun := len(without(gone, all.ShutOut)) == 0
 	if !all.Starting && !begun && isMajority(working, &all.Members) {
-		return Step{}, cmp.Or(checkKnown(gone, &all), refusal("group 0 has its quorum and needs no recovery: take a lost node out with `flotilla member remove`"))
+		return Step{}, cmp.Or(
+			checkKnown(gone, &all),
+			refusal("group 0 has its quorum and needs no recovery: take a lost node out with `flotilla member remove`"),
+		)
 	}
 	return nextRescue(gone, reports)
 }
@@ -48,12 +53,14 @@ func NextOrRemove(gone []wire.NodeID, reports []Report) (Step, error) {
 	if err != nil || all.Starting || !isMajority(survivors, &all.Members) {
 		return step, err
 	}
+
 	var open []wire.NodeID
 	for i := range reports {
 		if r := &reports[i]; len(without(gone, union(r.ShutOut, r.Recovery.Gone))) > 0 {
 			open = append(open, r.Node)
 		}
 	}
+
 	switch {
 	case len(open) > 0:
 		return Step{ShutOutAt: open}, nil
@@ -72,6 +79,7 @@ func nextRescue(gone []wire.NodeID, reports []Report) (step Step, _ error) {
 	if err := check(gone, survivors, &all, reports); err != nil {
 		return step, err
 	}
+
 	step.Done = true
 	for i := range reports {
 		r := &reports[i]
@@ -86,11 +94,17 @@ func nextRescue(gone []wire.NodeID, reports []Report) (step Step, _ error) {
 	if all.isRecovered(gone, survivors) {
 		return Step{Done: step.Done}, nil
 	}
+
 	step.Done = false
 	if len(step.ShutOutAt) == 0 {
 		step.Leader = mostUpToDate(reports).Node
 		step.Order.Survivors = survivors
-		step.Order.Command = catalog.Recover{Gone: gone, Observed: all.Observed, Unknown: all.Unknown, Applied: all.Applied}
+		step.Order.Command = catalog.Recover{
+			Gone:     gone,
+			Observed: all.Observed,
+			Unknown:  all.Unknown,
+			Applied:  all.Applied,
+		}
 	}
 	return step, nil
 }
@@ -98,7 +112,10 @@ func nextRescue(gone []wire.NodeID, reports []Report) (step Step, _ error) {
 func checkKnown(gone []wire.NodeID, all *Report) error {
 	unknown := without(gone, union(all.Expected, all.Announced, all.Removed, all.ShutOut, all.Connected))
 	if len(unknown) > 0 {
-		return &wire.Error{Code: wire.CodeBadRequest, Detail: fmt.Sprintf("the cluster has no %s", ops.NodePhrase(unknown))}
+		return &wire.Error{
+			Code:   wire.CodeBadRequest,
+			Detail: fmt.Sprintf("the cluster has no %s", ops.NodePhrase(unknown)),
+		}
 	}
 	return nil
 }
@@ -113,22 +130,29 @@ func check(gone, survivors []wire.NodeID, all *Report, reports []Report) error {
 		return stillRunning(named)
 	}
 	if omitted := without(all.ShutOut, union(gone, all.Removed)); len(omitted) > 0 {
-		return refusal("an unfinished recovery has shut out nodes %s for good: name them in --gone too", ops.NodeList(omitted))
+		return refusal("an unfinished recovery has shut out nodes %s for good: name them in --gone too",
+			ops.NodeList(omitted))
 	}
+
 	unanswered := without(toAsk(gone, all), survivors)
 	if unreachable := common(unanswered, all.Connected); len(unreachable) > 0 {
-		return refusal("nodes %s run but do not answer: every survivor needs flotilla 0.4 or later, and must reach all others", ops.NodeList(unreachable))
+		return refusal("nodes %s run but do not answer: every survivor needs flotilla 0.4 or later, and must reach all others",
+			ops.NodeList(unreachable))
 	} else if len(unanswered) > 0 {
-		return refusal("no answer from %s, which may have later changes: start what can come back, and name in --gone what is gone for good", ops.NodePhrase(unanswered))
+		return refusal("no answer from %s, which may have later changes: start what can come back, and name in --gone what is gone for good",
+			ops.NodePhrase(unanswered))
 	}
+
 	for i := range reports {
 		r := &reports[i]
 		if r.Fault != "" {
-			return refusal("group 0 cannot work at node %d (%.200s): fix that, or stop the node for good and name it in --gone", r.Node, r.Fault)
+			return refusal("group 0 cannot work at node %d (%.200s): fix that, or stop the node for good and name it in --gone",
+				r.Node, r.Fault)
 		}
 		disconnected := without(survivors, union(r.Connected, []wire.NodeID{r.Node}))
 		if len(disconnected) > 0 {
-			return refusal("node %d does not reach nodes %s: fix the network between the survivors", r.Node, ops.NodeList(disconnected))
+			return refusal("node %d does not reach nodes %s: fix the network between the survivors",
+				r.Node, ops.NodeList(disconnected))
 		}
 	}
 	return nil
@@ -140,8 +164,12 @@ func merge(reports []Report) (all Report, nodes []wire.NodeID) {
 		r := &reports[i]
 		nodes = append(nodes, r.Node)
 		all.Starting = all.Starting || r.Starting
-		all.Expected, all.Announced, all.Removed = union(all.Expected, r.Expected), union(all.Announced, r.Announced), union(all.Removed, r.Removed)
-		all.Connected, all.ShutOut, all.Unknown = union(all.Connected, r.Connected), union(all.ShutOut, r.ShutOut), union(all.Unknown, r.Unknown)
+		all.Expected, all.Announced, all.Removed = union(all.Expected, r.Expected), union(
+			all.Announced, r.Announced,
+		), union(all.Removed, r.Removed)
+		all.Connected, all.ShutOut, all.Unknown = union(
+			all.Connected, r.Connected,
+		), union(all.ShutOut, r.ShutOut), union(all.Unknown, r.Unknown)
 		all.Observed = max(all.Observed, r.Observed)
 		if r.Members.Index >= all.Members.Index {
 			all.Members = r.Members
@@ -173,7 +201,9 @@ func mostUpToDate(reports []Report) Report {
 }
 
 func isMajority(nodes []wire.NodeID, m *wire.Membership) bool {
-	return voters.CountMembers(m, func(n wire.NodeID) voters.Facts { return voters.Facts{Down: !slices.Contains(nodes, n)} }).HasQuorum()
+	return voters.CountMembers(m, func(n wire.NodeID) voters.Facts {
+		return voters.Facts{Down: !slices.Contains(nodes, n)}
+	}).HasQuorum()
 }
 
 func refusal(format string, args ...any) error {
@@ -181,7 +211,8 @@ func refusal(format string, args ...any) error {
 }
 
 func stillRunning(nodes []wire.NodeID) error {
-	return refusal("--gone names %s, which answered: leave a node that runs out of --gone, or stop it for good", ops.NodePhrase(nodes))
+	return refusal("--gone names %s, which answered: leave a node that runs out of --gone, or stop it for good",
+		ops.NodePhrase(nodes))
 }
 
 // union returns a new sorted list with each element of the lists once.
@@ -191,7 +222,9 @@ func union[T cmp.Ordered](lists ...[]T) []T {
 
 // without returns the nodes of a that are not in b.
 func without(a, b []wire.NodeID) []wire.NodeID {
-	return slices.DeleteFunc(slices.Clone(a), func(n wire.NodeID) bool { return slices.Contains(b, n) })
+	return slices.DeleteFunc(slices.Clone(a), func(n wire.NodeID) bool {
+		return slices.Contains(b, n)
+	})
 }
 
 // common returns the nodes of a that are in b.

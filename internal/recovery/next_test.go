@@ -18,7 +18,10 @@ type ids = []wire.NodeID
 func running(nodes ...wire.NodeID) (reports []Report) {
 	for _, n := range nodes {
 		reports = append(reports, Report{
-			Node: n, Members: wire.Membership{Voters: ids{1, 2, 3}, Learners: ids{4, 5}}, Expected: ids{1, 2, 3, 4, 5}, Connected: without(nodes, ids{n}),
+			Node:      n,
+			Members:   wire.Membership{Voters: ids{1, 2, 3}, Learners: ids{4, 5}},
+			Expected:  ids{1, 2, 3, 4, 5},
+			Connected: without(nodes, ids{n}),
 		})
 	}
 	return reports
@@ -59,7 +62,8 @@ func TestFurthestLeadsOnceAllHaveShutOut(t *testing.T) {
 		t.Errorf("while node 5 hears the lost nodes: %+v, %v", step, err)
 	}
 	reports[2].ShutOut, reports[0].Applied, reports[1].Applied, reports[2].Applied = gone, 5, 4, 3
-	if step, err := Next(gone, reports); err != nil || step.Leader != 4 || step.Done || step.Order.Command.Applied != 5 {
+	if step, err := Next(gone, reports); err != nil || step.Leader != 4 || step.Done ||
+		step.Order.Command.Applied != 5 {
 		t.Errorf("afterwards: %+v, %v", step, err)
 	}
 }
@@ -69,11 +73,13 @@ func TestGoneFile(t *testing.T) {
 	if err := StoreGone(dir, 7, ids{1, 2}); err != nil {
 		t.Fatal(err)
 	}
+
 	for generation, want := range map[wire.Generation]ids{7: {1, 2}, 8: nil} {
 		if got, err := LoadGone(dir, generation); err != nil || !slices.Equal(got, want) {
 			t.Errorf("generation %d: %v, %v", generation, got, err)
 		}
 	}
+
 	path := filepath.Join(dir, goneFile)
 	b, _ := os.ReadFile(path)
 	b[len(b)-1]++

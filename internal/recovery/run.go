@@ -29,23 +29,33 @@ var codec = record.Codec{Limits: record.Limits{"nodes": 4096, "spent": 1 << 62},
 var (
 	reportService  = peerrpc.NewService("flotilla.recovery.report", peerrpc.Empty, peerrpc.Record[Report](&codec))
 	groupsService  = peerrpc.NewService("flotilla.recovery.groups", peerrpc.Empty, peerrpc.Record[groupList](&codec))
-	shutOutService = peerrpc.NewService("flotilla.recovery.shut-out", peerrpc.Record[ops.LostNodes](&codec), peerrpc.Empty)
-	removeService  = peerrpc.NewService("flotilla.recovery.remove", peerrpc.Record[ops.LostNodes](&codec), peerrpc.Empty)
-	leadService    = peerrpc.NewService("flotilla.recovery.lead", peerrpc.Record[Order](&codec), peerrpc.Empty)
+	shutOutService = peerrpc.NewService(
+		"flotilla.recovery.shut-out", peerrpc.Record[ops.LostNodes](&codec), peerrpc.Empty,
+	)
+	removeService = peerrpc.NewService(
+		"flotilla.recovery.remove", peerrpc.Record[ops.LostNodes](&codec), peerrpc.Empty,
+	)
+	leadService = peerrpc.NewService("flotilla.recovery.lead", peerrpc.Record[Order](&codec), peerrpc.Empty)
 )
 
 // Serve has s answer the calls of Plan, Run and Groups.
 func (s *Survivor) Serve(at peerrpc.Server) {
 	type none = peerrpc.None
-	reportService.Serve(at, func(context.Context, wire.NodeID, none) (Report, error) { return s.Report(), nil })
-	groupsService.Serve(at, func(context.Context, wire.NodeID, none) (groupList, error) { return s.groups(), nil })
+	reportService.Serve(at, func(context.Context, wire.NodeID, none) (Report, error) {
+		return s.Report(), nil
+	})
+	groupsService.Serve(at, func(context.Context, wire.NodeID, none) (groupList, error) {
+		return s.groups(), nil
+	})
 	shutOutService.Serve(at, func(_ context.Context, _ wire.NodeID, q ops.LostNodes) (none, error) {
 		return none{}, s.ShutOut(q.Nodes)
 	})
 	removeService.Serve(at, func(ctx context.Context, _ wire.NodeID, q ops.LostNodes) (none, error) {
 		return none{}, s.remove(ctx, q.Nodes)
 	})
-	leadService.Serve(at, func(_ context.Context, _ wire.NodeID, o Order) (none, error) { return none{}, s.Lead(o) })
+	leadService.Serve(at, func(_ context.Context, _ wire.NodeID, o Order) (none, error) {
+		return none{}, s.Lead(o)
+	})
 	s.serveDataGroups(at)
 }
 
@@ -84,7 +94,10 @@ func Run(ctx context.Context, at Node, q ops.LostNodes) (ops.Recovery, error) {
 			err = cmp.Or(runStep(ctx, at, q.Nodes, &step), syncutil.Sleep(ctx, stepInterval))
 		}
 		if err != nil {
-			return ops.Recovery{}, &wire.Error{Code: wire.CodeUnsafe, Detail: fmt.Sprintf("the recovery has begun, and goes on when you repeat the command: %v", err)}
+			return ops.Recovery{}, &wire.Error{
+				Code:   wire.CodeUnsafe,
+				Detail: fmt.Sprintf("the recovery has begun, and goes on when you repeat the command: %v", err),
+			}
 		}
 	}
 }
@@ -121,6 +134,7 @@ func decide(ctx context.Context, at Node, q ops.LostNodes) (Step, []Report, erro
 	if len(gone) == 0 {
 		return Step{}, nil, &wire.Error{Code: wire.CodeBadRequest, Detail: "name the nodes that are gone for good"}
 	}
+
 	var refused error
 	for since := time.Now(); ; {
 		reports := collectReports(ctx, at, gone)
@@ -132,7 +146,11 @@ func decide(ctx context.Context, at Node, q ops.LostNodes) (Step, []Report, erro
 			}
 		}
 		if err := syncutil.Sleep(ctx, stepInterval); err != nil {
-			return Step{}, nil, cmp.Or[error](refused, &wire.Error{Code: wire.CodeTimeout, Cause: err, Detail: "the survivors have not all reported"})
+			return Step{}, nil, cmp.Or[error](refused, &wire.Error{
+				Code:   wire.CodeTimeout,
+				Cause:  err,
+				Detail: "the survivors have not all reported",
+			})
 		}
 	}
 }
@@ -153,7 +171,13 @@ func collectReports(ctx context.Context, at Node, gone []wire.NodeID) (reports [
 }
 
 // gather is Service.Gather within callTimeout. It asks again where this node has yet to apply the epoch that the other has.
-func gather[Request, Reply any](ctx context.Context, at Node, service peerrpc.Service[Request, Reply], nodes []wire.NodeID, q Request) map[wire.NodeID]Reply {
+func gather[Request, Reply any](
+	ctx context.Context,
+	at Node,
+	service peerrpc.Service[Request, Reply],
+	nodes []wire.NodeID,
+	q Request,
+) map[wire.NodeID]Reply {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	replies := map[wire.NodeID]Reply{}

@@ -44,18 +44,30 @@ func summarize(ctx context.Context, at Node, q ops.LostNodes, reports []Report, 
 	wasRescued := all.Recovery.Index > 0 && len(without(q.Nodes, all.Recovery.Gone)) == 0
 	kept := q.WithQuorum && isMajority(survivors, &all.Members) && !wasRescued
 	sum := ops.Recovery{
-		Done: done, Gone: q.Nodes, Survivors: survivors, Source: source.Node, KeptUpTo: source.Last, Epoch: uint64(all.Epoch),
-		Finalizes: !kept && all.Level < level.Numbered, Unknown: all.Unknown, KeptQuorum: kept,
+		Done:       done,
+		Gone:       q.Nodes,
+		Survivors:  survivors,
+		Source:     source.Node,
+		KeptUpTo:   source.Last,
+		Epoch:      uint64(all.Epoch),
+		Finalizes:  !kept && all.Level < level.Numbered,
+		Unknown:    all.Unknown,
+		KeptQuorum: kept,
 	}
 	if done && !kept && all.Recovery.Index > 0 {
 		sum.Source = wire.NoNode
 		sum.KeptUpTo = all.Recovery.Index - 1
 		sum.FirstFree = all.Recovery.FirstFree
 	}
+
 	lists := gather(ctx, at, groupsService, survivors, peerrpc.None{})
 	if len(lists) < len(survivors) {
-		return sum, &wire.Error{Code: wire.CodeUnreachable, Detail: "a survivor has not listed its groups: repeat the command"}
+		return sum, &wire.Error{
+			Code:   wire.CodeUnreachable,
+			Detail: "a survivor has not listed its groups: repeat the command",
+		}
 	}
+
 	newest := map[wire.GroupID]wire.Membership{}
 	for _, list := range lists {
 		for _, g := range list.Groups {
@@ -64,6 +76,7 @@ func summarize(ctx context.Context, at Node, q ops.LostNodes, reports []Report, 
 			}
 		}
 	}
+
 	for _, g := range lists[all.Node].Groups {
 		if g.Name != "" && (sum.FirstFree == 0 || g.ID < sum.FirstFree) {
 			sum.NewestKeyspace = g.Name
@@ -74,7 +87,11 @@ func summarize(ctx context.Context, at Node, q ops.LostNodes, reports []Report, 
 		case len(sum.WithoutQuorum) == maxListedGroups:
 			sum.MoreWithoutQuorum++
 		default:
-			row := ops.GroupWithoutQuorum{ID: g.ID, Keyspace: g.Name, Survivors: common(working, members.Members())}
+			row := ops.GroupWithoutQuorum{
+				ID:        g.ID,
+				Keyspace:  g.Name,
+				Survivors: common(working, members.Members()),
+			}
 			sum.WithoutQuorum = append(sum.WithoutQuorum, row)
 		}
 	}

@@ -71,14 +71,23 @@ type Report struct {
 
 // Report describes the node as it is now.
 func (s *Survivor) Report() Report {
-	replicas := s.Engine.Status() // before the view, which then knows every replica that it has caused
+	// before the view, which then knows every replica that it has caused
+	replicas := s.Engine.Status()
 	v := s.View()
 	meta, _ := v.FindGroup(wire.MetadataGroup)
 	r := Report{
-		Node: v.Identity.NodeID, Starting: s.Starting(),
-		Applied: v.Applied, Epoch: v.Epoch, Level: v.Level(), Recovery: v.Recovery(), Voters: meta.Members.Voters,
-		Expected: joinedNodes(v), Removed: removedNodes(v),
-		Observed: s.Fence.Observed(), Connected: union(s.Connected()), ShutOut: s.shutOut(),
+		Node:      v.Identity.NodeID,
+		Starting:  s.Starting(),
+		Applied:   v.Applied,
+		Epoch:     v.Epoch,
+		Level:     v.Level(),
+		Recovery:  v.Recovery(),
+		Voters:    meta.Members.Voters,
+		Expected:  joinedNodes(v),
+		Removed:   removedNodes(v),
+		Observed:  s.Fence.Observed(),
+		Connected: union(s.Connected()),
+		ShutOut:   s.shutOut(),
 	}
 	status, _ := s.Engine.GroupStatus(wire.MetadataGroup)
 	s.describeReplica(&r, wire.MetadataGroup, &status)
@@ -87,6 +96,7 @@ func (s *Survivor) Report() Report {
 			r.Announced = append(r.Announced, n.ID)
 		}
 	}
+
 	for i := range replicas {
 		id := replicas[i].ID
 		_, found := v.FindGroup(id)
@@ -140,6 +150,7 @@ func (s *Survivor) ShutOut(gone []wire.NodeID) error {
 	if running := common(gone, union(s.Connected(), []wire.NodeID{self})); len(running) > 0 {
 		return stillRunning(running)
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	all := union(s.Gone, gone)
@@ -147,7 +158,8 @@ func (s *Survivor) ShutOut(gone []wire.NodeID) error {
 		return refusal("node %d can shut out %d nodes at most", self, wire.MaxMembers)
 	}
 	if err := s.Store(all); err != nil {
-		return refusal("node %d cannot store which nodes are gone (%v): fix its disk, and repeat the command", self, err)
+		return refusal("node %d cannot store which nodes are gone (%v): fix its disk, and repeat the command",
+			self, err)
 	}
 	crashpoint.Here(crashpoint.RecoveryShutOut)
 	s.Gone = all
@@ -186,6 +198,7 @@ func (s *Survivor) remove(ctx context.Context, gone []wire.NodeID) error {
 			changes = append(changes, catalog.SetNodeState{ID: id, State: catalog.NodeRemoved})
 		}
 	}
+
 	for _, c := range changes {
 		command, err := catalog.Encode(c)
 		if err != nil {

@@ -25,10 +25,15 @@ type Checked struct{ Keys, Events int64 }
 func (l *Load) Check(ctx context.Context) (Checked, error) {
 	var keys, events atomic.Int64
 	// The keys of all tenants come first, so that a watch at a lost server does not leave them unchecked.
-	err := l.forTenants(ctx, func(t *tenant, ctx context.Context) error { return t.checkKeys(ctx, &keys) })
+	err := l.forTenants(ctx, func(t *tenant, ctx context.Context) error {
+		return t.checkKeys(ctx, &keys)
+	})
 	if err == nil {
-		err = l.forTenants(ctx, func(t *tenant, ctx context.Context) error { return t.checkWatches(ctx, &events) })
+		err = l.forTenants(ctx, func(t *tenant, ctx context.Context) error {
+			return t.checkWatches(ctx, &events)
+		})
 	}
+
 	for _, t := range l.tenants {
 		if first := t.contradiction.Load(); first != nil {
 			err = fmt.Errorf("%s: %w", t.Name, *first)
@@ -45,11 +50,16 @@ func (t *tenant) checkKeys(ctx context.Context, checked *atomic.Int64) error {
 			missing++
 		}
 	}
+
 	for _, r := range t.mix.Requests {
 		largest = max(largest, r.Bytes)
 	}
 	prefix := t.prefix // a digit follows it in every key
-	all := &pb.RangeRequest{Key: []byte(prefix + "0"), RangeEnd: []byte(prefix + ":"), Limit: int64(1 + checkPageBytes/(largest+len(t.key(0))))}
+	all := &pb.RangeRequest{
+		Key:      []byte(prefix + "0"),
+		RangeEnd: []byte(prefix + ":"),
+		Limit:    int64(1 + checkPageBytes/(largest+len(t.key(0)))),
+	}
 	err := pages(ctx, t.readAnywhere, all, func(page *pb.RangeResponse) error {
 		for _, kv := range page.Kvs {
 			var want version
@@ -58,7 +68,8 @@ func (t *tenant) checkKeys(ctx context.Context, checked *atomic.Int64) error {
 				want = t.known(int(n))
 			}
 			if kv.ModRevision > want.revision && !want.uncertain {
-				return t.wrong("%s has revision %d, which this load did not write or has deleted", kv.Key, kv.ModRevision)
+				return t.wrong("%s has revision %d, which this load did not write or has deleted",
+					kv.Key, kv.ModRevision)
 			}
 			if err := t.checkNotBefore(kv, want); err != nil {
 				return err
@@ -91,7 +102,8 @@ func (t *tenant) readAnywhere(ctx context.Context, request *pb.RangeRequest) (r 
 func (t *tenant) checkNotBefore(kv *mvccpb.KeyValue, acknowledged version) error {
 	switch got := versionOf(kv.Key, kv.Value, kv.ModRevision); {
 	case got.revision < acknowledged.revision:
-		return t.wrong("%s has revision %d, but revision %d was acknowledged", kv.Key, got.revision, acknowledged.revision)
+		return t.wrong("%s has revision %d, but revision %d was acknowledged",
+			kv.Key, got.revision, acknowledged.revision)
 	case got.revision == acknowledged.revision && got.checksum != acknowledged.checksum:
 		return t.wrong("%s has another value than was written at revision %d", kv.Key, got.revision)
 	}

@@ -39,7 +39,9 @@ func (h *histogram) latency() Latency {
 	for i := range h.buckets {
 		n += h.buckets[i].Load()
 	}
-	return Latency{n, h.atRank(n / 2), h.atRank(n * 99 / 100), h.atRank(n * 999 / 1000), time.Duration(h.longest.Load())}
+	return Latency{
+		n, h.atRank(n / 2), h.atRank(n * 99 / 100), h.atRank(n * 999 / 1000), time.Duration(h.longest.Load()),
+	}
 }
 
 // atRank returns the duration that would have this index in a sorted list, rounded up to the end of its bucket.

@@ -24,7 +24,8 @@ func KubernetesIdle() Mix {
 			{Kind: List, Rate: 67 / censusSeconds},
 			{Kind: Count, Rate: 6 / censusSeconds},
 			{Kind: Grant, Rate: 60 / censusSeconds},
-			{Kind: Update, Rate: 61 / censusSeconds, Bytes: 100}, // its addresses, and the revision to compact
+			// its addresses, and the revision to compact
+			{Kind: Update, Rate: 61 / censusSeconds, Bytes: 100},
 			{Kind: Update, Rate: 29 / censusSeconds, Bytes: 719}, // the Lease of its identity
 			{Kind: Compact, Rate: 1 / censusSeconds},
 		},
@@ -43,13 +44,15 @@ func KubernetesBusy() Mix {
 			{Kind: Count, Rate: 6 / censusSeconds},
 			{Kind: Grant, Rate: 60 / censusSeconds},
 			{Kind: Grant, Rate: 5 / censusSeconds, TTL: 61 * time.Minute}, // for events
-			{Kind: Update, Rate: 61 / censusSeconds, Bytes: 100},          // its addresses, and the revision to compact
-			{Kind: Update, Rate: 2130 / censusSeconds, Bytes: 389},        // Leases
-			{Kind: Update, Rate: 50 / censusSeconds, Bytes: 4415},         // nodes
-			{Kind: Update, Rate: 902 / censusSeconds, Bytes: 2891},        // pods
-			{Kind: Create, Rate: 150 / censusSeconds, Bytes: 1916},        // pods
-			{Kind: Create, Rate: 900 / censusSeconds, Bytes: 537},         // events
-			{Kind: Delete, Rate: 277 / censusSeconds},                     // pods; some deletions are sent twice
+			// its addresses, and the revision to compact
+			{Kind: Update, Rate: 61 / censusSeconds, Bytes: 100},
+			{Kind: Update, Rate: 2130 / censusSeconds, Bytes: 389}, // Leases
+			{Kind: Update, Rate: 50 / censusSeconds, Bytes: 4415},  // nodes
+			{Kind: Update, Rate: 902 / censusSeconds, Bytes: 2891}, // pods
+			{Kind: Create, Rate: 150 / censusSeconds, Bytes: 1916}, // pods
+			{Kind: Create, Rate: 900 / censusSeconds, Bytes: 537},  // events
+			// pods; some deletions are sent twice
+			{Kind: Delete, Rate: 277 / censusSeconds},
 			{Kind: Compact, Rate: 1 / censusSeconds},
 		},
 	}

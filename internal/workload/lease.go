@@ -38,6 +38,7 @@ func (t *tenant) keepAlive(ctx context.Context, r *Request) (_ Kind, err error) 
 		}
 		return Grant, err
 	}
+
 	err = t.renew(l.ids[l.turn%len(l.ids)])
 	if err != nil {
 		l.cancel()
@@ -53,13 +54,15 @@ func (t *tenant) renew(id int64) (err error) {
 	if l.stream == nil {
 		streamCtx, l.cancel = context.WithCancel(streamCtx)
 	}
-	defer time.AfterFunc(t.load.cfg.Timeout, l.cancel).Stop() // the calls of a stream have no context of their own
+	// the calls of a stream have no context of their own
+	defer time.AfterFunc(t.load.cfg.Timeout, l.cancel).Stop()
 	if l.stream == nil {
 		l.stream, err = pb.NewLeaseClient(t.Conns[0]).LeaseKeepAlive(streamCtx)
 		if err != nil {
 			return err
 		}
 	}
+
 	_ = l.stream.Send(&pb.LeaseKeepAliveRequest{ID: id}) // Recv gets the error too
 	answer, err := l.stream.Recv()
 	if err == nil && (answer.ID != id || answer.TTL <= 0) {
@@ -72,7 +75,13 @@ func (t *tenant) renew(id int64) (err error) {
 func (l *Load) RevokeLeases(ctx context.Context) error {
 	return l.forTenants(ctx, func(t *tenant, ctx context.Context) error {
 		for ; len(t.leases.ids) > 0; t.leases.ids = t.leases.ids[1:] {
-			_, err := call(ctx, t, pb.NewLeaseClient, pb.LeaseClient.LeaseRevoke, &pb.LeaseRevokeRequest{ID: t.leases.ids[0]})
+			_, err := call(
+				ctx,
+				t,
+				pb.NewLeaseClient,
+				pb.LeaseClient.LeaseRevoke,
+				&pb.LeaseRevokeRequest{ID: t.leases.ids[0]},
+			)
 			if err != nil {
 				return err
 			}

@@ -76,6 +76,7 @@ func New(cfg Config, tenants []Tenant) (*Load, error) {
 	if len(tenants) == 0 || cfg.Prefix == "" || cfg.Clients < 0 || !cfg.Paced && len(cfg.Mix.Requests) == 0 {
 		return nil, errors.New("a load needs tenants, a prefix, clients, and at full speed a request")
 	}
+
 	cfg.Clients, cfg.Timeout = cmp.Or(cfg.Clients, defaultClients), cmp.Or(cfg.Timeout, defaultTimeout)
 	cfg.Mix.Resources = cmp.Or(cfg.Mix.Resources, cfg.Mix.Watches, 1)
 	l := &Load{cfg: cfg, created: time.Now()}
@@ -89,6 +90,7 @@ func New(cfg Config, tenants []Tenant) (*Load, error) {
 		}
 		l.tenants = append(l.tenants, t)
 	}
+
 	l.schedule = newSchedule(cfg, len(tenants))
 	l.counters.Store(newCounters())
 	l.ctx, l.cancel = context.WithCancel(context.Background())

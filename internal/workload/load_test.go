@@ -31,7 +31,12 @@ func (f faulty) Invoke(ctx context.Context, method string, request, answer any, 
 	return f.edit(answer)
 }
 
-func (f faulty) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string, options ...grpc.CallOption) (grpc.ClientStream, error) {
+func (f faulty) NewStream(
+	ctx context.Context,
+	desc *grpc.StreamDesc,
+	method string,
+	options ...grpc.CallOption,
+) (grpc.ClientStream, error) {
 	s, err := f.Conn.NewStream(ctx, desc, method, options...)
 	return faultyStream{s, f.edit}, err
 }
@@ -76,7 +81,9 @@ type testNode struct {
 }
 
 func simulate(t *testing.T, test func(*testNode)) {
-	testenv.Bubble(t, func(t *testing.T) { test(&testNode{T: t, cluster: etcdtest.Simulate(t, etcdtest.Options{Nodes: 1})}) })
+	testenv.Bubble(t, func(t *testing.T) {
+		test(&testNode{T: t, cluster: etcdtest.Simulate(t, etcdtest.Options{Nodes: 1})})
+	})
 }
 
 func (b *testNode) tenant(edit func(any) error) workload.Tenant {
@@ -114,7 +121,8 @@ func paced(rate float64, kinds ...workload.Kind) workload.Config {
 func TestEveryKindIsSentAtItsRate(t *testing.T) {
 	simulate(t, func(b *testNode) {
 		steady := []workload.Kind{
-			workload.Put, workload.Get, workload.Update, workload.List, workload.Count, workload.Grant, workload.Progress,
+			workload.Put, workload.Get, workload.Update, workload.List, workload.Count, workload.Grant,
+			workload.Progress,
 			workload.Status, workload.Compact,
 		}
 		cfg := paced(5, append(steady, workload.Create, workload.Delete)...)
@@ -125,9 +133,11 @@ func TestEveryKindIsSentAtItsRate(t *testing.T) {
 				b.Errorf("%s was sent %d times", kind, got)
 			}
 		}
+
 		deleted := r.Kinds[workload.Delete].Count
 		want := workload.Checked{Keys: 8 + r.Kinds[workload.Create].Count - deleted, Events: 2 * 40}
-		if err != nil || r.Failed != 0 || r.Saturated || r.Due != 110 || r.Writes.Count != 40 || deleted < 8 || checked != want {
+		if err != nil || r.Failed != 0 || r.Saturated || r.Due != 110 || r.Writes.Count != 40 || deleted < 8 ||
+			checked != want {
 			b.Errorf("%+v, %+v, %v", r, checked, err)
 		}
 	})
@@ -137,8 +147,11 @@ func TestLeasesAreGrantedAndThenRenewed(t *testing.T) {
 	simulate(t, func(b *testNode) {
 		cfg := paced(10, workload.KeepAlive)
 		cfg.Mix.Leases = 3
-		r, _, err := b.play(cfg, b.tenant(failNth(2, func(*pb.LeaseKeepAliveResponse) error { return errors.New("lost") })))
-		if err != nil || r.Kinds[workload.Grant].Count != 3 || r.Kinds[workload.KeepAlive].Count != 6 || r.Causes["lost"] != 1 {
+		r, _, err := b.play(cfg, b.tenant(failNth(2, func(*pb.LeaseKeepAliveResponse) error {
+			return errors.New("lost")
+		})))
+		if err != nil || r.Kinds[workload.Grant].Count != 3 || r.Kinds[workload.KeepAlive].Count != 6 ||
+			r.Causes["lost"] != 1 {
 			b.Errorf("%+v, %v", r, err)
 		}
 		_, _, err = b.play(cfg, b.tenant(atNth(1, func(r *pb.LeaseKeepAliveResponse) { r.TTL = 0 })))
@@ -157,8 +170,13 @@ func TestRangesAndCustomRequests(t *testing.T) {
 			calls[tenant].Add(1)
 			return nil
 		}
-		r, _, err := b.play(cfg, b.tenant(untouched), b.tenant(atNth(2, func(r *pb.RangeResponse) { r.Kvs = r.Kvs[1:] })))
-		if !strings.Contains(fmt.Sprint(err), "2 keys in place of 3") || r.Failed != 1 || calls[0].Load() != 5 || calls[1].Load() != 5 {
+		r, _, err := b.play(
+			cfg,
+			b.tenant(untouched),
+			b.tenant(atNth(2, func(r *pb.RangeResponse) { r.Kvs = r.Kvs[1:] })),
+		)
+		if !strings.Contains(fmt.Sprint(err), "2 keys in place of 3") || r.Failed != 1 ||
+			calls[0].Load() != 5 || calls[1].Load() != 5 {
 			b.Errorf("%+v, %v", r, err)
 		}
 	})
@@ -191,8 +209,14 @@ func TestASlowTenantSaturatesAndDelaysNoOther(t *testing.T) {
 		cfg := paced(50, workload.Status)
 		cfg.Clients = 1
 		for delay, misses := range map[time.Duration]bool{40 * time.Millisecond: false, time.Second: true} {
-			r, _, err := b.play(cfg, b.tenant(atNth(0, func(*pb.StatusResponse) { time.Sleep(delay) })), b.tenant(untouched), b.tenant(untouched))
-			if err != nil || !r.Saturated || (r.Missed > 0) != misses || r.All.Count+r.Missed != 150 || r.All.P50 >= delay {
+			r, _, err := b.play(
+				cfg,
+				b.tenant(atNth(0, func(*pb.StatusResponse) { time.Sleep(delay) })),
+				b.tenant(untouched),
+				b.tenant(untouched),
+			)
+			if err != nil || !r.Saturated || (r.Missed > 0) != misses || r.All.Count+r.Missed != 150 ||
+				r.All.P50 >= delay {
 				b.Errorf("with answers after %v: %+v, %v", delay, r, err)
 			}
 		}
@@ -200,7 +224,8 @@ func TestASlowTenantSaturatesAndDelaysNoOther(t *testing.T) {
 }
 
 func TestWrongAnswersAreFound(t *testing.T) {
-	read := func(edit func(*pb.RangeResponse)) func(any) error { return atNth(2, edit) } // the first is that of Prepare
+	// the first is that of Prepare
+	read := func(edit func(*pb.RangeResponse)) func(any) error { return atNth(2, edit) }
 	event := func(edit func(*pb.WatchResponse)) func(any) error { return atNth(3, edit) }
 	simulate(t, func(b *testNode) {
 		for _, c := range []struct {
@@ -259,7 +284,8 @@ func TestALoadStopsAtMaxGrowth(t *testing.T) {
 		tenant.MaxGrowth = 4096
 		r, _, err := b.play(paced(200, workload.Put), tenant)
 		st, _ := pb.NewMaintenanceClient(tenant.Conns[0]).Status(b.Context(), &pb.StatusRequest{})
-		if !errors.Is(err, workload.ErrNoQuota) || errors.Is(err, workload.ErrWrong) || r.All.Count == 0 || r.Failed != 0 ||
+		if !errors.Is(err, workload.ErrNoQuota) || errors.Is(err, workload.ErrWrong) || r.All.Count == 0 ||
+			r.Failed != 0 ||
 			st.DbSize > tenant.MaxGrowth {
 			b.Errorf("%+v, %v, and a size of %d", r, err, st.DbSize)
 		}

@@ -14,24 +14,30 @@ type Kind uint8
 
 // Reads are linearizable by default. Update, Create and Delete are the transactions of a Kubernetes API server.
 const (
-	Put       Kind = iota // overwrites a stored key
-	Get                   // reads a stored key, or a range of them
-	Update                // overwrites a stored key if its revision is the known one, and else reads it and tries again
-	Create                // writes a new key if it does not exist
-	Delete                // removes the oldest key that Create made; if there is none, a Create is sent in its place
-	List                  // reads a resource in pages, all at one revision
-	Count                 // counts the keys of a resource
-	Grant                 // grants a lease, which gets no keys and expires
-	Progress              // asks a stream of watches for its revision; it is not timed, because a server need not answer
-	Status                // asks for the status of the member
-	Compact               // discards the history of all keys of the tenant, up to its revision at the Compact before
-	KeepAlive             // renews the next of Mix.Leases; until all of them exist, a Grant is sent in its place
-	Custom                // calls Request.Do
+	Put Kind = iota // overwrites a stored key
+	Get             // reads a stored key, or a range of them
+	// overwrites a stored key if its revision is the known one, and else reads it and tries again
+	Update
+	Create // writes a new key if it does not exist
+	// removes the oldest key that Create made; if there is none, a Create is sent in its place
+	Delete
+	List  // reads a resource in pages, all at one revision
+	Count // counts the keys of a resource
+	Grant // grants a lease, which gets no keys and expires
+	// asks a stream of watches for its revision; it is not timed, because a server need not answer
+	Progress
+	Status // asks for the status of the member
+	// discards the history of all keys of the tenant, up to its revision at the Compact before
+	Compact
+	// renews the next of Mix.Leases; until all of them exist, a Grant is sent in its place
+	KeepAlive
+	Custom // calls Request.Do
 	kinds
 )
 
 var kindNames = [kinds]string{
-	"put", "get", "update", "create", "delete", "list", "count", "grant", "progress", "status", "compact", "keepalive", "custom",
+	"put", "get", "update", "create", "delete", "list", "count", "grant", "progress", "status", "compact",
+	"keepalive", "custom",
 }
 
 // String returns the name in lower case.
@@ -94,7 +100,9 @@ func (m Mix) AtRate(rate float64) Mix {
 
 // Without returns the mix without the requests of one kind.
 func (m Mix) Without(kind Kind) Mix {
-	m.Requests = slices.DeleteFunc(slices.Clone(m.Requests), func(r Request) bool { return r.Kind == kind })
+	m.Requests = slices.DeleteFunc(slices.Clone(m.Requests), func(r Request) bool {
+		return r.Kind == kind
+	})
 	return m
 }
 
@@ -104,13 +112,17 @@ func (m Mix) Validate() error {
 	if min(m.Connections, m.Resources, m.Watches, m.Keys, m.ValueBytes) < 0 {
 		errs = append(errs, errors.New("a number of the mix is negative"))
 	}
+
 	for _, r := range m.Requests {
 		switch {
 		case r.Kind >= kinds:
 			errs = append(errs, fmt.Errorf("there is no request of kind %d", r.Kind))
 		case !(r.Rate >= minRate && r.Rate <= maxRate) || r.Bytes < 0 || r.Page < 0 || r.TTL < 0:
-			errs = append(errs, fmt.Errorf("a number is out of range in {Kind:%v Rate:%v Bytes:%d Page:%d KeysOnly:%t TTL:%v}",
-				r.Kind, r.Rate, r.Bytes, r.Page, r.KeysOnly, r.TTL))
+			errs = append(
+				errs,
+				fmt.Errorf("a number is out of range in {Kind:%v Rate:%v Bytes:%d Page:%d KeysOnly:%t TTL:%v}",
+					r.Kind, r.Rate, r.Bytes, r.Page, r.KeysOnly, r.TTL),
+			)
 		case m.Keys == 0 && (r.Kind == Put || r.Kind == Get || r.Kind == Update):
 			errs = append(errs, fmt.Errorf("%s needs stored keys", r.Kind))
 		case m.Watches == 0 && r.Kind == Progress:

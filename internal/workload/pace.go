@@ -25,10 +25,16 @@ type schedule []timer
 func newSchedule(cfg Config, tenants int) (s schedule) {
 	seeds := rand.NewPCG(cfg.Seed, 0)
 	for tenant := range tenants {
-		random := rand.New(rand.NewPCG(seeds.Uint64(), seeds.Uint64())) // so a mix without its last line keeps the other phases
+		// so a mix without its last line keeps the other phases
+		random := rand.New(rand.NewPCG(seeds.Uint64(), seeds.Uint64()))
 		for i, r := range cfg.Mix.Requests {
 			period := float64(time.Second) / r.Rate
-			s = append(s, timer{time.Duration(period * random.Float64()), time.Duration(period), tenant, &cfg.Mix.Requests[i]})
+			s = append(s, timer{
+				time.Duration(period * random.Float64()),
+				time.Duration(period),
+				tenant,
+				&cfg.Mix.Requests[i],
+			})
 		}
 	}
 	heap.Init(&s)
@@ -74,12 +80,14 @@ func (r *round) paced(ctx context.Context) Result {
 		b.next += b.period
 		heap.Fix(&r.schedule, 0)
 	}
+
 	_ = syncutil.Sleep(ctx, r.length-time.Since(r.began)) // Play checks ctx
 	played := min(time.Since(r.began), r.length)
 	open := p.open.Load()
 	for i := range r.schedule {
 		r.schedule[i].next -= played
 	}
+
 	r.clients.Wait()
 	result := r.counts.result(time.Since(r.began))
 	result.Due, result.Missed = due, p.missed.Load()

@@ -18,7 +18,11 @@ var anySize = []grpc.CallOption{grpc.MaxCallRecvMsgSize(math.MaxInt32)}
 
 // call calls a method of a generated client, such as pb.KVClient.Put, over the tenant's next connection.
 func call[C, Q, R any](
-	ctx context.Context, t *tenant, stub func(Conn) C, method func(C, context.Context, Q, ...grpc.CallOption) (R, error), request Q,
+	ctx context.Context,
+	t *tenant,
+	stub func(Conn) C,
+	method func(C, context.Context, Q, ...grpc.CallOption) (R, error),
+	request Q,
 ) (R, error) {
 	ctx, cancel := context.WithTimeout(ctx, t.load.cfg.Timeout)
 	defer cancel()
@@ -46,7 +50,12 @@ func (t *tenant) send(ctx context.Context, r *Request) (_ Kind, err error) {
 		return Create, t.write(ctx, Create, t.mix.Keys+int(t.creates.Add(1))-1, size)
 	case List:
 		from, to := t.bounds(rand.IntN(t.mix.Resources))
-		first := &pb.RangeRequest{Key: from, RangeEnd: to, Limit: int64(cmp.Or(r.Page, DefaultPage)), KeysOnly: r.KeysOnly}
+		first := &pb.RangeRequest{
+			Key:      from,
+			RangeEnd: to,
+			Limit:    int64(cmp.Or(r.Page, DefaultPage)),
+			KeysOnly: r.KeysOnly,
+		}
 		err = t.list(ctx, first)
 	case Count:
 		from, to := t.bounds(rand.IntN(t.mix.Resources))
@@ -114,7 +123,11 @@ func (t *tenant) change(ctx context.Context, kind Kind, key, value []byte, expec
 // guarded returns the transaction with which Kubernetes updates, creates or deletes an object.
 func guarded(kind Kind, key, value []byte, expected int64) *pb.TxnRequest {
 	txn := &pb.TxnRequest{
-		Compare: []*pb.Compare{{Key: key, Target: pb.Compare_MOD, TargetUnion: &pb.Compare_ModRevision{ModRevision: expected}}},
+		Compare: []*pb.Compare{{
+			Key:         key,
+			Target:      pb.Compare_MOD,
+			TargetUnion: &pb.Compare_ModRevision{ModRevision: expected},
+		}},
 		Success: []*pb.RequestOp{putOp(key, value)},
 	}
 	if kind == Delete {
@@ -142,6 +155,7 @@ func (t *tenant) get(ctx context.Context, q *Request) error {
 	if span > 1 {
 		request.RangeEnd = t.key(n + span)
 	}
+
 	switch r, err := t.read(ctx, request); {
 	case err != nil:
 		return err

@@ -84,8 +84,14 @@ func (t *counters) result(took time.Duration) Result {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	r := Result{
-		Took: took, All: t.all.latency(), Writes: t.writes.latency(), Kinds: map[Kind]Latency{}, Events: t.events.latency(),
-		Failed: t.failed.Load(), Causes: maps.Clone(t.causes), Lateness: t.lateness.latency(),
+		Took:     took,
+		All:      t.all.latency(),
+		Writes:   t.writes.latency(),
+		Kinds:    map[Kind]Latency{},
+		Events:   t.events.latency(),
+		Failed:   t.failed.Load(),
+		Causes:   maps.Clone(t.causes),
+		Lateness: t.lateness.latency(),
 	}
 	for kind := range kinds {
 		if l := t.kinds[kind].latency(); l.Count > 0 {

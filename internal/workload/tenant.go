@@ -70,8 +70,15 @@ func versionOf(key, value []byte, revision int64) version {
 func newTenant(l *Load, given Tenant) *tenant {
 	mix := &l.cfg.Mix
 	return &tenant{
-		Tenant: given, load: l, mix: mix, prefix: l.cfg.Prefix + given.Subprefix, stored: make([]version, mix.Keys), created: map[int]version{},
-		index: len(l.tenants), written: make([]summary, mix.Resources), uncertain: make([]int64, mix.Resources),
+		Tenant:    given,
+		load:      l,
+		mix:       mix,
+		prefix:    l.cfg.Prefix + given.Subprefix,
+		stored:    make([]version, mix.Keys),
+		created:   map[int]version{},
+		index:     len(l.tenants),
+		written:   make([]summary, mix.Resources),
+		uncertain: make([]int64, mix.Resources),
 	}
 }
 
@@ -84,12 +91,14 @@ func (t *tenant) prepare(ctx context.Context) error {
 		}
 		t.revision = r.GetHeader().GetRevision()
 	}
+
 	batch := min(max(batchBytes/(t.mix.ValueBytes+1), 1), batchKeys)
 	for from := 0; from < t.mix.Keys && ctx.Err() == nil; from += batch {
 		if err := t.store(context.WithoutCancel(ctx), from, min(from+batch, t.mix.Keys)); err != nil {
 			return err
 		}
 	}
+
 	t.compactAt = t.revision
 	for i := range min(len(t.Conns), t.mix.Watches) {
 		s := newStream(t, i)

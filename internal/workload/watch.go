@@ -84,12 +84,16 @@ func (s *stream) start(ctx context.Context) error {
 func (s *stream) run(ctx context.Context, allCreated func()) error {
 	var sender sync.WaitGroup
 	defer sender.Wait()
-	ctx, cancel := context.WithCancel(metadata.AppendToOutgoingContext(ctx, rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader))
+	ctx, cancel := context.WithCancel(metadata.AppendToOutgoingContext(
+		ctx, rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader,
+	))
 	defer cancel()
+
 	client, err := pb.NewWatchClient(s.conn).Watch(ctx, anySize...)
 	if err != nil {
 		return err
 	}
+
 	creations := s.creations()
 	sender.Go(func() { s.feed(ctx, client, creations) })
 	for created := 0; ; {
@@ -116,7 +120,12 @@ func (s *stream) creations() (requests []*pb.WatchCreateRequest) {
 	for i, w := range s.watches {
 		from, to := s.tenant.bounds(w.resource)
 		requests = append(requests, &pb.WatchCreateRequest{
-			WatchId: int64(i + 1), Key: from, RangeEnd: to, StartRevision: w.next, PrevKv: true, ProgressNotify: true,
+			WatchId:        int64(i + 1),
+			Key:            from,
+			RangeEnd:       to,
+			StartRevision:  w.next,
+			PrevKv:         true,
+			ProgressNotify: true,
 		})
 	}
 	return requests
@@ -130,7 +139,9 @@ func (s *stream) feed(ctx context.Context, client pb.Watch_WatchClient, creation
 	for {
 		select {
 		case <-s.progress:
-			_ = client.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}}})
+			_ = client.Send(&pb.WatchRequest{
+				RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}},
+			})
 		case <-ctx.Done():
 			return
 		}
@@ -152,13 +163,15 @@ func (s *stream) receive(r *pb.WatchResponse) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	w, l := &s.watches[r.WatchId-1], s.tenant.load
 	for _, e := range r.Events {
 		key := e.Kv.GetKey()
 		value := e.Kv.GetValue()
 		revision := e.Kv.GetModRevision()
 		if revision <= w.seen.latest {
-			_ = s.tenant.wrong("a watch got revision %d of %s after revision %d", revision, key, w.seen.latest) // Check reports it
+			// Check reports it
+			_ = s.tenant.wrong("a watch got revision %d of %s after revision %d", revision, key, w.seen.latest)
 		}
 		w.seen.add(versionOf(key, value, revision))
 		w.next, s.lastEvent = revision+1, time.Now()

@@ -75,5 +75,9 @@ func readHead(b []byte) (head, error) {
 	if len(b) != 18 || b[0] != version || b[1] > 1 {
 		return head{}, errors.New("the head of a ledger cannot be understood: start the version of the program that wrote it")
 	}
-	return head{live: b[1], applied: flotilla.Index(binary.BigEndian.Uint64(b[2:])), accounts: binary.BigEndian.Uint64(b[10:])}, nil
+	return head{
+		live:     b[1],
+		applied:  flotilla.Index(binary.BigEndian.Uint64(b[2:])),
+		accounts: binary.BigEndian.Uint64(b[10:]),
+	}, nil
 }

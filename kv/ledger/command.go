@@ -57,4 +57,6 @@ func Vet(command []byte) error {
 }
 
 // AppendQuery appends the request for an account's balance; the answer has 8 bytes, big endian.
-func AppendQuery(b []byte, of Account) []byte { return binary.BigEndian.AppendUint64(b, uint64(of)) }
+func AppendQuery(b []byte, of Account) []byte {
+	return binary.BigEndian.AppendUint64(b, uint64(of))
+}

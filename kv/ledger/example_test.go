@@ -46,7 +46,13 @@ func run(dir string, do func(context.Context, *flotilla.Group)) {
 	book, err := ledger.Open(filepath.Join(dir, "ledger.db"))
 	must(err)
 	host, err := flotilla.Open(ctx, flotilla.Config{
-		Dir: dir, NodeID: 1, Bootstrap: true, Groups: 1, Listen: "127.0.0.1:0", NewMachine: book.Machine, Vet: ledger.Vet,
+		Dir:        dir,
+		NodeID:     1,
+		Bootstrap:  true,
+		Groups:     1,
+		Listen:     "127.0.0.1:0",
+		NewMachine: book.Machine,
+		Vet:        ledger.Vet,
 	})
 	must(err)
 	must(host.WaitReady(ctx))

@@ -35,10 +35,12 @@ func (l *Ledger) Apply(batch []flotilla.Command) (results [][]byte, err error) {
 		if err != nil {
 			return err
 		}
+
 		accounts, err := group.CreateBucketIfNotExists(next.bucket())
 		if err != nil {
 			return err
 		}
+
 		s := sheet{Bucket: accounts, used: next.accounts}
 		for _, c := range batch {
 			if err := Vet(c.Data); err != nil {
@@ -46,6 +48,7 @@ func (l *Ledger) Apply(batch []flotilla.Command) (results [][]byte, err error) {
 			}
 			results = append(results, s.execute(c.Data))
 		}
+
 		next.accounts = s.used
 		if s.err != nil {
 			return s.err
@@ -95,6 +98,7 @@ func (s *sheet) execute(c []byte) []byte {
 		}
 		s.set(to, has, has+amount)
 	}
+
 	about := from
 	if op == opDeposit {
 		about = to

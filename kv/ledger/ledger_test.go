@@ -134,9 +134,12 @@ func TestWriteToLeavesTheCallersBuffer(t *testing.T) {
 func TestCommands(t *testing.T) {
 	l := fresh(t)
 	for i, got := range do(t, l,
-		AppendDeposit(nil, 1, 100), AppendTransfer(nil, 1, 2, 30), AppendTransfer(nil, 1, 2, 71), AppendTransfer(nil, 9, 1, 1),
-		AppendTransfer(nil, 1, 1, 70), AppendTransfer(nil, 1, 1, 71), AppendDeposit(nil, 2, math.MaxUint64-30), AppendDeposit(nil, 2, math.MaxUint64-29),
-		AppendTransfer(nil, 2, 1, 30), AppendTransfer(nil, 1, 3, 100), AppendDeposit(nil, 7, 0), AppendTransfer(nil, 3, 2, 60),
+		AppendDeposit(nil, 1, 100), AppendTransfer(nil, 1, 2, 30), AppendTransfer(nil, 1, 2, 71),
+		AppendTransfer(nil, 9, 1, 1),
+		AppendTransfer(nil, 1, 1, 70), AppendTransfer(nil, 1, 1, 71),
+		AppendDeposit(nil, 2, math.MaxUint64-30), AppendDeposit(nil, 2, math.MaxUint64-29),
+		AppendTransfer(nil, 2, 1, 30), AppendTransfer(nil, 1, 3, 100), AppendDeposit(nil, 7, 0),
+		AppendTransfer(nil, 3, 2, 60),
 	) {
 		want := [][]byte{
 			result(Done, 100), result(Done, 70), result(Short, 70), result(Short, 0),
@@ -147,6 +150,7 @@ func TestCommands(t *testing.T) {
 			t.Errorf("command %d: %x, want %x", i, got, want)
 		}
 	}
+
 	if answer, err := l.Query(AppendQuery(nil, 3)); err != nil || binary.BigEndian.Uint64(answer) != 100 {
 		t.Errorf("account 3: %x, %v", answer, err)
 	}
@@ -156,7 +160,13 @@ func TestCommands(t *testing.T) {
 	if _, err := l.Query([]byte("?")); err == nil {
 		t.Error("a request that is none was answered")
 	}
-	for _, bad := range [][]byte{nil, {version, opDeposit}, append([]byte{2}, AppendDeposit(nil, 1, 1)[1:]...), append([]byte{1, 3}, AppendDeposit(nil, 1, 1)[2:]...)} {
+
+	for _, bad := range [][]byte{
+		nil,
+		{version, opDeposit},
+		append([]byte{2}, AppendDeposit(nil, 1, 1)[1:]...),
+		append([]byte{1, 3}, AppendDeposit(nil, 1, 1)[2:]...),
+	} {
 		if Vet(bad) == nil {
 			t.Errorf("%x gets into the log", bad)
 		}
@@ -193,6 +203,7 @@ func TestKilledBetweenTransactions(t *testing.T) {
 		}
 		do(t, source, deposits...)
 	}
+
 	do(t, source, AppendDeposit(nil, 1<<50, money-5*restoreBatch/2))
 	large, _ := state(t, source)
 	other := fresh(t)
@@ -261,6 +272,7 @@ func TestKilledBetweenTransactions(t *testing.T) {
 		restore(bytes.NewReader(large), false)
 		apply(20)
 	}
+
 	if kills < 20 {
 		t.Fatalf("%d kills only: a restore is not what this test thinks", kills)
 	}
@@ -283,6 +295,7 @@ func TestFrozenStateMakesNobodyWait(t *testing.T) {
 	for i := range batch {
 		batch[i] = command(2, AppendDeposit(nil, Account(i), 1))
 	}
+
 	applied := make(chan error, 1)
 	go func() {
 		_, err := l.Apply(batch)
@@ -290,12 +303,14 @@ func TestFrozenStateMakesNobodyWait(t *testing.T) {
 	}()
 	limit := time.NewTimer(time.Minute) // for ever is what is looked for
 	defer limit.Stop()
+
 	select {
 	case err := <-applied:
 		must(t, err)
 	case <-limit.C:
 		t.Error("Apply waits for a frozen state to be written")
 	}
+
 	var got bytes.Buffer
 	_, err = f.WriteTo(&got)
 	must(t, errors.Join(err, f.Close()))
@@ -341,7 +356,9 @@ func TestRestoreIsStrict(t *testing.T) {
 			t.Errorf("%s: taken", name)
 		}
 	}
-	must(t, l.Restore(1, bytes.NewReader(bytes.Join([][]byte{head(1, 2), item(0, 1), item(math.MaxUint64, math.MaxUint64)}, nil))))
+	must(t, l.Restore(1, bytes.NewReader(bytes.Join(
+		[][]byte{head(1, 2), item(0, 1), item(math.MaxUint64, math.MaxUint64)}, nil,
+	))))
 }
 
 // TestUnknownHead: a ledger of another version is not taken for an empty one.

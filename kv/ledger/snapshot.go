@@ -43,7 +43,8 @@ func (f *frozen) Close() error { return f.tx.Rollback() }
 
 // WriteTo implements flotilla.Frozen.
 func (f *frozen) WriteTo(to io.Writer) (int64, error) {
-	w := bufio.NewWriterSize(struct{ io.Writer }{to}, bufferBytes) // wrapped, or bufio would adopt a buffer of the caller
+	// wrapped, or bufio would adopt a buffer of the caller
+	w := bufio.NewWriterSize(struct{ io.Writer }{to}, bufferBytes)
 	accepted, err := w.Write(binary.BigEndian.AppendUint64([]byte{version}, f.count))
 	if f.accounts != nil && err == nil {
 		err = f.accounts.ForEach(func(account, balance []byte) error {
@@ -81,11 +82,15 @@ func (l *Ledger) Restore(at flotilla.Index, state io.Reader) error {
 	if err != nil {
 		return err
 	}
+
 	next.accounts, err = l.bringIn(next, bufio.NewReaderSize(state, bufferBytes))
 	if err != nil {
-		gone := l.update(func(tx *bbolt.Tx) error { return tx.Bucket(l.name).DeleteBucket(next.bucket()) })
+		gone := l.update(func(tx *bbolt.Tx) error {
+			return tx.Bucket(l.name).DeleteBucket(next.bucket())
+		})
 		return fmt.Errorf("restore the ledger as of %d: %w", at, errors.Join(err, gone))
 	}
+
 	err = l.update(func(tx *bbolt.Tx) error {
 		group := tx.Bucket(l.name)
 		if group.Bucket(l.head.bucket()) != nil {
@@ -108,10 +113,13 @@ func (l *Ledger) bringIn(next head, r *bufio.Reader) (uint64, error) {
 	if _, err := io.ReadFull(r, start); err != nil {
 		return 0, cutOff(err)
 	}
+
 	count := binary.BigEndian.Uint64(start[1:])
 	if start[0] != version || count > MaxAccounts {
-		return 0, fmt.Errorf("version %d with %d accounts: this program reads version %d with %d at most", start[0], count, version, MaxAccounts)
+		return 0, fmt.Errorf("version %d with %d accounts: this program reads version %d with %d at most",
+			start[0], count, version, MaxAccounts)
 	}
+
 	last := make([]byte, 0, 8) // a copy, because the next batch overwrites the buffer
 	batch := make([]byte, stateItemSize*min(count, restoreBatch))
 	for left := count; left > 0; {
@@ -119,6 +127,7 @@ func (l *Ledger) bringIn(next head, r *bufio.Reader) (uint64, error) {
 		if _, err := io.ReadFull(r, items); err != nil {
 			return 0, cutOff(err)
 		}
+
 		for item := range slices.Chunk(items, stateItemSize) {
 			account, balance := item[:8], item[8:]
 			if string(account) <= string(last) { // the first one is above the empty string
@@ -129,12 +138,16 @@ func (l *Ledger) bringIn(next head, r *bufio.Reader) (uint64, error) {
 			}
 			last = append(last[:0], account...)
 		}
-		err := l.update(func(tx *bbolt.Tx) error { return fill(tx.Bucket(l.name).Bucket(next.bucket()), items) })
+
+		err := l.update(func(tx *bbolt.Tx) error {
+			return fill(tx.Bucket(l.name).Bucket(next.bucket()), items)
+		})
 		if err != nil {
 			return 0, err
 		}
 		left -= uint64(len(items) / stateItemSize)
 	}
+
 	if _, err := r.ReadByte(); err == nil {
 		return 0, errors.New("the state has trailing bytes")
 	} else if !errors.Is(err, io.EOF) {

@@ -21,14 +21,18 @@ func (d *database) readAuthHead() error {
 		entries++
 		return nil
 	}
-	err := cmp.Or(d.each(userBucket, count), d.each(roleBucket, count), d.each(authBucket, func(key, value []byte) error {
-		if string(key) == enabledKey {
-			auth.Enabled = string(value) == "\x01"
-		} else if string(key) == authRevisionKey && len(value) == 8 {
-			auth.Revision = max(binary.BigEndian.Uint64(value), 1)
-		}
-		return nil
-	}))
+	err := cmp.Or(
+		d.each(userBucket, count),
+		d.each(roleBucket, count),
+		d.each(authBucket, func(key, value []byte) error {
+			if string(key) == enabledKey {
+				auth.Enabled = string(value) == "\x01"
+			} else if string(key) == authRevisionKey && len(value) == 8 {
+				auth.Revision = max(binary.BigEndian.Uint64(value), 1)
+			}
+			return nil
+		}),
+	)
 	if entries > 0 || auth.Enabled {
 		d.head.Auth = auth
 	}
@@ -40,9 +44,11 @@ func (d *database) copyAuth(w *state.Writer) error {
 	admit := func(kind, name string, size, maxSize int64, fits bool) error {
 		d.size += size
 		if !fits {
-			return faultf("%s %.40q is too large: a keyspace allows %d bytes for it, and %d for its name", kind, name, maxSize, state.MaxName)
+			return faultf("%s %.40q is too large: a keyspace allows %d bytes for it, and %d for its name",
+				kind, name, maxSize, state.MaxName)
 		} else if d.size > state.MaxAuth {
-			return faultf("users and roles take more than the %d bytes that a keyspace allows: remove some at the source", state.MaxAuth)
+			return faultf("users and roles take more than the %d bytes that a keyspace allows: remove some at the source",
+				state.MaxAuth)
 		}
 		return nil
 	}
@@ -59,6 +65,7 @@ func (d *database) copyAuth(w *state.Writer) error {
 	if err != nil {
 		return err
 	}
+
 	return d.each(roleBucket, func(_, value []byte) error {
 		r, err := state.ReadRole(value)
 		err = cmp.Or(err, admit("role", r.Name, r.Size(), state.MaxRole, r.Fits()))
@@ -74,7 +81,9 @@ func (b *builder) user(u state.User) error {
 	return b.put(userBucket, []byte(u.Name), u.Append(nil))
 }
 
-func (b *builder) role(r state.Role) error { return b.put(roleBucket, []byte(r.Name), r.Append(nil)) }
+func (b *builder) role(r state.Role) error {
+	return b.put(roleBucket, []byte(r.Name), r.Append(nil))
+}
 
 func (b *builder) authHead(a state.Auth) error {
 	if a.Revision == 0 {

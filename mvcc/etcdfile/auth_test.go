@@ -21,7 +21,12 @@ func encoded(m proto.Message) []byte {
 
 func withUsers() contents {
 	user := func(name string, noPassword bool, hash string, roles ...string) []byte {
-		return encoded(&authpb.User{Name: []byte(name), Password: []byte(hash), Roles: roles, Options: &authpb.UserAddOptions{NoPassword: noPassword}})
+		return encoded(&authpb.User{
+			Name:     []byte(name),
+			Password: []byte(hash),
+			Roles:    roles,
+			Options:  &authpb.UserAddOptions{NoPassword: noPassword},
+		})
 	}
 	return contents{
 		"key": nil, "meta": nil,
@@ -40,12 +45,14 @@ func TestUsersAndRolesGoBothWays(t *testing.T) {
 	if !summary.HasAuth || summary.Size == 0 || len(summary.Notes) > 0 {
 		t.Errorf("%+v", summary)
 	}
+
 	db, err := FromState(t.Context(), bytes.NewReader(stream), t.TempDir())
 	must(t, err)
 	defer db.Close()
 	tx, err := db.db.Begin(false)
 	must(t, err)
 	defer tx.Rollback()
+
 	for bucket, pairs := range want {
 		for key, value := range pairs {
 			if got := tx.Bucket([]byte(bucket)).Get([]byte(key)); !bytes.Equal(got, value) {
@@ -56,7 +63,12 @@ func TestUsersAndRolesGoBothWays(t *testing.T) {
 }
 
 func TestAnEtcdWithoutUsersGivesTheOldFormat(t *testing.T) {
-	c := contents{"key": nil, "meta": nil, "auth": {"authRevision": binary.BigEndian.AppendUint64(nil, 1)}, "authUsers": nil}
+	c := contents{
+		"key":       nil,
+		"meta":      nil,
+		"auth":      {"authRevision": binary.BigEndian.AppendUint64(nil, 1)},
+		"authUsers": nil,
+	}
 	stream, summary, err := convert(t, databaseOf(t, 4096, c), 0)
 	if err != nil || summary.HasAuth || !bytes.HasPrefix(stream, []byte("FLKS\x01")) {
 		t.Errorf("%q, %+v, %v", stream, summary, err)

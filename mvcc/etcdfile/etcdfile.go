@@ -72,7 +72,11 @@ func readPosition(b []byte) (state.Record, error) {
 	if len(b) != positionBytes && !deleted || b[8] != '_' {
 		return state.Record{}, faultf("the file is damaged: %.20x is not a revision", b)
 	}
-	return state.Record{Revision: int64(binary.BigEndian.Uint64(b)), Sub: int64(binary.BigEndian.Uint64(b[9:])), Deleted: deleted}, nil
+	return state.Record{
+		Revision: int64(binary.BigEndian.Uint64(b)),
+		Sub:      int64(binary.BigEndian.Uint64(b[9:])),
+		Deleted:  deleted,
+	}, nil
 }
 
 // temporary returns a file without a name on the file system of dir.

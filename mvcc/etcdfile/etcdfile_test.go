@@ -23,7 +23,13 @@ import (
 var must = testenv.Must
 
 func put(revision int64, size int) state.Record {
-	kv := mvccwire.KeyValue{Key: fmt.Append(nil, revision), Value: make([]byte, size), CreateRevision: revision, ModRevision: revision, Version: 1}
+	kv := mvccwire.KeyValue{
+		Key:            fmt.Append(nil, revision),
+		Value:          make([]byte, size),
+		CreateRevision: revision,
+		ModRevision:    revision,
+		Version:        1,
+	}
 	return state.Record{Revision: revision, KV: kv.Append(nil)}
 }
 
@@ -34,10 +40,16 @@ func sample(t testing.TB, n int64) (stream, database []byte) {
 	for _, id := range []int64{-7, -1, 3, 1 << 62} {
 		must(t, w.Lease(state.Lease{ID: id, TTL: 60, Stamp: 1}))
 	}
+
 	for i := range n {
 		must(t, w.Record(put(i+2, int(i*100))))
 	}
-	must(t, w.Record(state.Record{Revision: n + 2, Sub: 1, Deleted: true, KV: mvccwire.KeyValue{Key: []byte("2")}.Append(nil)}))
+	must(t, w.Record(state.Record{
+		Revision: n + 2,
+		Sub:      1,
+		Deleted:  true,
+		KV:       mvccwire.KeyValue{Key: []byte("2")}.Append(nil),
+	}))
 	must(t, w.Close())
 	db, err := FromState(t.Context(), bytes.NewReader(b.Bytes()), t.TempDir())
 	must(t, err)
@@ -101,7 +113,10 @@ func convert(t testing.TB, file []byte, quota int64) ([]byte, Summary, error) {
 func TestEveryFormGivesTheSameState(t *testing.T) {
 	want, db := sample(t, 320) // more than one transaction
 	for name, file := range map[string][]byte{
-		"snapshot": summed(db), "gzipped": zipped(summed(db)), "bare": db, "bare and grown": slices.Concat(db, make([]byte, 1<<20)),
+		"snapshot":       summed(db),
+		"gzipped":        zipped(summed(db)),
+		"bare":           db,
+		"bare and grown": slices.Concat(db, make([]byte, 1<<20)),
 	} {
 		got, s, err := convert(t, file, 0)
 		if err != nil || !bytes.Equal(got, want) || (len(s.Notes) > 0) != strings.HasPrefix(name, "bare") {

@@ -35,7 +35,11 @@ func TestAnImportNamesWhatASnapshotLacks(t *testing.T) {
 		quota   int64
 		want    string
 	}{{"3.5.0", 0, "--enable-v2"}, {"3.6.0", 0, ""}, {"3.6.0", 4 << 10, "its quota was higher"}, {"", 4 << 10, ""}} {
-		file := summed(databaseOf(t, 4<<10, contents{"key": nil, "meta": nil, "cluster": {"clusterVersion": []byte(c.version)}}))
+		file := summed(databaseOf(t, 4<<10, contents{
+			"key":     nil,
+			"meta":    nil,
+			"cluster": {"clusterVersion": []byte(c.version)},
+		}))
 		_, s, err := convert(t, file, c.quota)
 		if err != nil || len(s.Notes) != min(len(c.want), 1) || !strings.Contains(strings.Join(s.Notes, ""), c.want) {
 			t.Errorf("%+v: %q, %v", c, s.Notes, err)

@@ -12,7 +12,14 @@ import (
 // PrefixToState is ToState for one tenant of a shared etcd. It takes the keys that begin with prefix, their history and their leases.
 // Keys and revisions stay as they are, so the history has gaps where other tenants wrote. Users and roles are left out, because they are
 // those of all tenants.
-func PrefixToState(ctx context.Context, w io.Writer, r io.Reader, dir string, quota int64, prefix []byte) (Summary, error) {
+func PrefixToState(
+	ctx context.Context,
+	w io.Writer,
+	r io.Reader,
+	dir string,
+	quota int64,
+	prefix []byte,
+) (Summary, error) {
 	return toState(ctx, w, r, dir, quota, &tenant{prefix: prefix, leases: map[int64]bool{}})
 }
 
@@ -59,8 +66,13 @@ func (d *database) findTenant() error {
 	case !hasKeys:
 		return faultf("no key in the file begins with %.200q", t.prefix)
 	case hasSlash && neighbour != nil && !bytes.HasSuffix(t.prefix, []byte("/")):
-		return faultf("the prefix %.200q also matches %.200q, which may be another tenant's: end it with a slash", t.prefix, neighbour)
+		return faultf("the prefix %.200q also matches %.200q, which may be another tenant's: end it with a slash",
+			t.prefix, neighbour)
 	}
-	d.notes = append(d.notes, fmt.Sprintf("only the keys that begin with %.200q and their leases are imported, and no users or roles", t.prefix))
+
+	d.notes = append(d.notes, fmt.Sprintf(
+		"only the keys that begin with %.200q and their leases are imported, and no users or roles",
+		t.prefix,
+	))
 	return nil
 }

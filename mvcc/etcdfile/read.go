@@ -49,14 +49,23 @@ func toState(ctx context.Context, w io.Writer, r io.Reader, dir string, quota in
 		return Summary{}, err
 	}
 	defer f.Close()
+
 	c := &tempDatabase{File: f, ctx: ctx}
 	if err := c.receive(r, dir); err != nil {
 		return Summary{}, err
 	}
-	d := &database{head: state.Head{Compacted: -1, Quota: quota, Stamp: 1}, tenant: only, fileSize: c.size}
-	if !c.hasChecksum {
-		d.notes = []string{"the file has no checksum; a copy of member/snap/db may lack the last writes unless etcd was stopped cleanly"}
+
+	d := &database{
+		head:     state.Head{Compacted: -1, Quota: quota, Stamp: 1},
+		tenant:   only,
+		fileSize: c.size,
 	}
+	if !c.hasChecksum {
+		d.notes = []string{
+			"the file has no checksum; a copy of member/snap/db may lack the last writes unless etcd was stopped cleanly",
+		}
+	}
+
 	d.file, err = boltfile.OpenForeign(c, c.size, c.pageSize, maxLeaf)
 	if err == nil {
 		err = d.convert(w)
@@ -92,12 +101,14 @@ func (d *database) convert(to io.Writer) error {
 	if err := cmp.Or(prepare(), d.reportOmissions()); err != nil {
 		return err
 	}
+
 	w := state.NewWriter(to, d.head)
 	if d.tenant == nil {
 		if err := d.copyAuth(w); err != nil {
 			return err
 		}
 	}
+
 	for _, negative := range []bool{true, false} { // etcd sorts ids as unsigned numbers
 		if err := d.copyLeases(w, negative); err != nil {
 			return err
@@ -134,6 +145,7 @@ func (d *database) readHead() error {
 			return cmp.Or(err, faultf("the file is a bbolt database, but not etcd's: it has no bucket %q", name))
 		}
 	}
+
 	if err := d.each(metaBucket, d.readMeta); err != nil {
 		return err
 	}
@@ -169,7 +181,8 @@ func (d *database) reportOmissions() error {
 		return nil
 	})
 	if alarms > 0 {
-		d.notes = append(d.notes, fmt.Sprintf("etcd's alarms (%d) are left out: see etcdctl alarm list at the source", alarms))
+		d.notes = append(d.notes, fmt.Sprintf("etcd's alarms (%d) are left out: see etcdctl alarm list at the source",
+			alarms))
 	}
 	return cmp.Or(err, d.each(clusterBucket, d.reportFlags))
 }
@@ -182,11 +195,18 @@ func (d *database) reportFlags(key, version []byte) error {
 		return nil
 	}
 	if minor < firstWithoutV2 {
-		d.notes = append(d.notes, fmt.Sprintf("a snapshot has no keys of API v2: if this etcd 3.%d ran with --enable-v2, those and their clients cannot move", minor))
+		d.notes = append(d.notes, fmt.Sprintf(
+			"a snapshot has no keys of API v2: if this etcd 3.%d ran with --enable-v2, those and their clients cannot move",
+			minor,
+		))
 	}
+
 	if quota := cmp.Or(d.head.Quota, mvccwire.DefaultQuota); d.fileSize > quota {
-		d.notes = append(d.notes, fmt.Sprintf("etcd's database had grown to %d bytes, so its quota was higher than the keyspace's %s: see `flotilla keyspace quota`",
-			d.fileSize, textutil.FormatSize(quota)))
+		d.notes = append(d.notes, fmt.Sprintf(
+			"etcd's database had grown to %d bytes, so its quota was higher than the keyspace's %s: see `flotilla keyspace quota`",
+			d.fileSize,
+			textutil.FormatSize(quota),
+		))
 	}
 	return nil
 }
@@ -201,7 +221,11 @@ func (d *database) copyLeases(w *state.Writer, negative bool) error {
 			return nil
 		}
 		d.size += state.LeaseOverhead
-		return w.Lease(state.Lease{ID: field[etcdfield.LeaseID], TTL: field[etcdfield.LeaseTTL], Stamp: d.head.Stamp})
+		return w.Lease(state.Lease{
+			ID:    field[etcdfield.LeaseID],
+			TTL:   field[etcdfield.LeaseTTL],
+			Stamp: d.head.Stamp,
+		})
 	})
 }
 
@@ -211,19 +235,23 @@ func (d *database) copyRecords(w *state.Writer) error {
 	var last state.Record
 	err := d.each(keyBucket, func(key, value []byte) error {
 		r, err := readPosition(key)
-		if err != nil || len(value) == 0 { // an empty record only marks a revision, as after --bump-revision
+		// an empty record only marks a revision, as after --bump-revision
+		if err != nil || len(value) == 0 {
 			return err
 		}
 		if !d.tenant.hasRecord(value) {
 			return nil
 		}
-		if d.tenant != nil { // a revision that lost records to other tenants is numbered from 0 again
+
+		// a revision that lost records to other tenants is numbered from 0 again
+		if d.tenant != nil {
 			r.Sub = 0
 			if r.Revision == last.Revision {
 				r.Sub = last.Sub + 1
 			}
 			last = r
 		}
+
 		r.KV = value
 		d.largest.Add(r)
 		d.size += int64(len(value)) + state.RecordOverhead

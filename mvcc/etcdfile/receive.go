@@ -69,10 +69,12 @@ func (c *tempDatabase) receive(r io.Reader, dir string) error {
 	if string(magic) != "\x1f\x8b" {
 		return c.copy(in, dir)
 	}
+
 	unpacked, err := gzip.NewReader(in)
 	if err == nil {
 		err = c.copy(bufio.NewReaderSize(unpacked, bufferBytes), dir)
 	}
+
 	var corrupt flate.CorruptInputError
 	switch {
 	case errors.Is(err, io.ErrUnexpectedEOF):
@@ -91,6 +93,7 @@ func (c *tempDatabase) copy(in *bufio.Reader, dir string) error {
 	if err := c.measure(start); err != nil {
 		return err
 	}
+
 	sum := sha256.New()
 	var done int64
 	for ; ; done += bufferBytes {
@@ -99,10 +102,12 @@ func (c *tempDatabase) copy(in *bufio.Reader, dir string) error {
 				return err
 			}
 		}
+
 		b, end := in.Peek(bufferBytes)
 		if end != nil && end != io.EOF {
 			return end
 		}
+
 		whole := len(b) - len(b)%sector
 		sum.Write(b[:whole])
 		if _, err := c.Write(b[:min(int64(whole), max(c.size-done, 0))]); err != nil {
@@ -125,6 +130,7 @@ func (c *tempDatabase) measure(start []byte) error {
 	if m.PageSize < minPageSize || m.PageSize > maxPageSize {
 		return faultf("the file has pages of %d bytes, which etcd does not write", m.PageSize)
 	}
+
 	second, err := boltfile.ReadMeta(r, m.PageSize)
 	if err == io.EOF {
 		return faultf("the file is truncated: it has %d bytes", len(start))

@@ -22,7 +22,10 @@ const entryMemory = 128
 const initialMapping = 128 << 20
 
 // buckets are all that etcd has. Its tools expect some that a keyspace leaves empty.
-var buckets = []string{keyBucket, leaseBucket, metaBucket, alarmBucket, userBucket, roleBucket, authBucket, clusterBucket, "members", "members_removed"}
+var buckets = []string{
+	keyBucket, leaseBucket, metaBucket, alarmBucket, userBucket, roleBucket, authBucket, clusterBucket,
+	"members", "members_removed",
+}
 
 // Database is a database of etcd in a temporary file. Its bytes, followed by their SHA-256, are a snapshot.
 type Database struct {
@@ -41,17 +44,23 @@ func FromState(ctx context.Context, r io.Reader, dir string) (*Database, error) 
 	if err != nil {
 		return nil, err
 	}
+
 	f, err := temporary(dir)
 	if err != nil {
 		return nil, err
 	}
+
 	db, err := bolt.Open(f.Name(), 0o600, &bolt.Options{
-		NoSync: true, NoGrowSync: true, PageSize: boltfile.PageSize, InitialMmapSize: initialMapping,
-		OpenFile: func(string, int, os.FileMode) (*os.File, error) { return f, nil },
+		NoSync:          true,
+		NoGrowSync:      true,
+		PageSize:        boltfile.PageSize,
+		InitialMmapSize: initialMapping,
+		OpenFile:        func(string, int, os.FileMode) (*os.File, error) { return f, nil },
 	})
 	if err != nil {
 		return nil, err // Open has closed f
 	}
+
 	b := &builder{ctx: ctx, db: db, dir: dir}
 	size, err := b.build(from)
 	if b.tx != nil {
@@ -86,6 +95,7 @@ func (b *builder) build(from *state.Reader) (size int64, err error) {
 			return 0, err
 		}
 	}
+
 	if err := from.Visit(state.Visitor{User: b.user, Role: b.role, Lease: b.lease, Record: b.record}); err != nil {
 		return 0, err
 	}
@@ -95,6 +105,7 @@ func (b *builder) build(from *state.Reader) (size int64, err error) {
 	if err := b.head(from.Head()); err != nil {
 		return 0, err
 	}
+
 	if err := b.next(); err != nil {
 		return 0, err
 	}
@@ -108,7 +119,8 @@ func (b *builder) lease(l state.Lease) error {
 
 func (b *builder) record(r state.Record) error {
 	b.revision = r.Revision
-	if cap(b.values)-len(b.values) < len(r.KV) { // bbolt refers to the values so far, so they need not be copied
+	// bbolt refers to the values so far, so they need not be copied
+	if cap(b.values)-len(b.values) < len(r.KV) {
 		b.values = make([]byte, 0, max(min(2*cap(b.values), stepBytes), len(r.KV)))
 	}
 	b.values = append(b.values, r.KV...)

@@ -66,8 +66,9 @@ type Queue struct {
 }
 
 type group struct {
-	leases    btree.Map[int64, timedLease] // a built-in map would keep the memory of the leases that have ended
-	overflow  *overflow                    // nil while all leases fit in the queue
+	// a built-in map would keep the memory of the leases that have ended
+	leases    btree.Map[int64, timedLease]
+	overflow  *overflow // nil while all leases fit in the queue
 	deadlines *btree.BTreeG[entry[int64]]
 	due       time.Duration // its key in Queue.byDeadline
 	notBefore time.Duration
@@ -99,8 +100,11 @@ func New() *Queue { return NewWithin(math.MaxInt64) }
 // NewWithin returns an empty queue whose leases take at most so many bytes. Its caller must check Batch.Wants.
 func NewWithin(bytes int64) *Queue {
 	return &Queue{
-		groups: map[wire.GroupID]*group{}, terms: map[wire.GroupID]wire.Term{}, byDeadline: newSchedule[wire.GroupID](), capacity: bytes / leaseBytes,
-		abandoned: map[wire.GroupID]bool{},
+		groups:     map[wire.GroupID]*group{},
+		terms:      map[wire.GroupID]wire.Term{},
+		byDeadline: newSchedule[wire.GroupID](),
+		capacity:   bytes / leaseBytes,
+		abandoned:  map[wire.GroupID]bool{},
 	}
 }
 
@@ -258,6 +262,7 @@ func (q *Queue) Due(now time.Duration) (Batch, bool) {
 	if !due {
 		return Batch{}, false
 	}
+
 	g := q.groups[id]
 	g.busy = true
 	q.schedule(id, g)
@@ -266,6 +271,7 @@ func (q *Queue) Due(now time.Duration) (Batch, bool) {
 		g.overflow.beginSearch(&b)
 		return b, true
 	}
+
 	b.Leases = g.dueBy(now, MaxBatch)
 	for _, l := range b.Leases {
 		due := g.get(l.ID)
@@ -282,6 +288,7 @@ func (q *Queue) Done(b Batch, appliedIn wire.Term, now time.Duration) {
 	if g != b.from {
 		return
 	}
+
 	g.busy, g.notBefore = false, now+retryBackoff
 	if b.isSearch {
 		q.endSearch(b, appliedIn, now)

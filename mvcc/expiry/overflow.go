@@ -107,6 +107,7 @@ func (q *Queue) Search(b *Batch, page []Lease, now time.Duration) {
 		b.searching = false
 		return
 	}
+
 	o := g.overflow
 	o.passing = len(page) > 0
 	for _, l := range page {
@@ -211,7 +212,9 @@ func (o *overflow) renewAll(now time.Duration) {
 
 // deadline returns when a lease outside the queue is due, as grantGrace would have it. If no checkpoint has its stamp, it is new.
 func (o *overflow) deadline(l Lease, now time.Duration) time.Duration {
-	i, _ := slices.BinarySearchFunc(o.checkpoints, l.Stamp, func(m checkpoint, stamp uint64) int { return cmp.Compare(m.stamp, stamp) })
+	i, _ := slices.BinarySearchFunc(o.checkpoints, l.Stamp, func(m checkpoint, stamp uint64) int {
+		return cmp.Compare(m.stamp, stamp)
+	})
 	renewed := now
 	if i < len(o.checkpoints) {
 		renewed = o.checkpoints[i].last

@@ -36,11 +36,13 @@ func TestLeasesTakeNoMoreMemoryThanIsCounted(t *testing.T) {
 	for i := range int64(groups * each) {
 		q.Renew(wire.GroupID(i/each), Lease{ID: i, TTL: 3600, Stamp: uint64(i + 1)}, time.Duration(i))
 	}
+
 	check("after the grants")
 	q.Renew(groups, Lease{ID: 1, TTL: 3600, Stamp: 1}, each*groups)
 	if q.TTL(groups, 1) == 0 {
 		t.Error("the first lease of another group did not fit")
 	}
+
 	for i := range int64(groups * each) {
 		if i%each != 0 {
 			q.End(wire.GroupID(i/each), i)
@@ -84,7 +86,8 @@ func (m *model) act() {
 			}
 		}
 	default:
-		m.keepAlive(math.MaxInt64 - 40 + m.Int64N(80)) // the ids wrap around, so that both ends occur
+		// the ids wrap around, so that both ends occur
+		m.keepAlive(math.MaxInt64 - 40 + m.Int64N(80))
 	}
 }
 
@@ -119,6 +122,7 @@ func (m *model) expire(b Batch) {
 		m.q.Done(b, 0, m.now)
 		return
 	}
+
 	for _, l := range b.Leases {
 		if m.IntN(10) == 0 {
 			m.keepAlive(l.ID) // it overtakes the expiry
@@ -136,7 +140,12 @@ func (m *model) expire(b Batch) {
 
 func TestOverflowLeasesExpireButNeverEarly(t *testing.T) {
 	for _, capacity := range []int64{0, 10, 50, 100} {
-		m := &model{T: t, Rand: rand.New(rand.NewPCG(1, uint64(capacity))), q: NewWithin(capacity * leaseBytes), term: 1}
+		m := &model{
+			T:    t,
+			Rand: rand.New(rand.NewPCG(1, uint64(capacity))),
+			q:    NewWithin(capacity * leaseBytes),
+			term: 1,
+		}
 		m.leases, m.deadlines = map[int64]Lease{}, map[int64]time.Duration{}
 		for m.q.Lead(1, 1, 0); m.now < 70*time.Minute; m.now += time.Second {
 			if m.now < time.Hour {
@@ -152,8 +161,10 @@ func TestOverflowLeasesExpireButNeverEarly(t *testing.T) {
 				}
 			}
 		}
+
 		if len(m.leases) > 0 || len(m.q.groups) > 0 || m.q.tracked != 0 {
-			t.Errorf("capacity %d: %d leases are left, and the queue counts %d in %d groups", capacity, len(m.leases), m.q.tracked, len(m.q.groups))
+			t.Errorf("capacity %d: %d leases are left, and the queue counts %d in %d groups",
+				capacity, len(m.leases), m.q.tracked, len(m.q.groups))
 		}
 	}
 }

@@ -46,7 +46,11 @@ func CutCaller(message []byte) (_ Caller, rest []byte, found bool) {
 	if !found || len(field) < callerHead {
 		return Caller{NeedsAuth: found}, rest, found
 	}
-	return Caller{User: string(field[callerHead:]), Login: binary.BigEndian.Uint64(field[1:]), NeedsAuth: field[0] != 0}, rest, true
+	return Caller{
+		User:      string(field[callerHead:]),
+		Login:     binary.BigEndian.Uint64(field[1:]),
+		NeedsAuth: field[0] != 0,
+	}, rest, true
 }
 
 func cutCallerField(message []byte) (field, rest []byte, found bool) {
@@ -55,7 +59,8 @@ func cutCallerField(message []byte) (field, rest []byte, found bool) {
 	}
 	f := Fields{Rest: message}
 	if !f.Next() {
-		return nil, message, true // the field is malformed; it stays in rest, so that decoding rest fails
+		// the field is malformed; it stays in rest, so that decoding rest fails
+		return nil, message, true
 	}
 	return f.Bytes, f.Rest, true
 }
@@ -149,7 +154,11 @@ func ReadCredentials(message []byte) (Credentials, error) {
 	var b [credentialsHash + 1][]byte
 	err := Decode(message, n[:], b[:])
 	return Credentials{
-		Enabled: n[credentialsEnabled] != 0, Revision: uint64(n[credentialsRevision]), HasUsers: n[credentialsHasUsers] != 0,
-		Found: n[credentialsFound] != 0, Hash: b[credentialsHash], NoPassword: n[credentialsNoPassword] != 0,
+		Enabled:    n[credentialsEnabled] != 0,
+		Revision:   uint64(n[credentialsRevision]),
+		HasUsers:   n[credentialsHasUsers] != 0,
+		Found:      n[credentialsFound] != 0,
+		Hash:       b[credentialsHash],
+		NoPassword: n[credentialsNoPassword] != 0,
 	}, err
 }

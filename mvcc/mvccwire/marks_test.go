@@ -23,6 +23,7 @@ func TestTimeIsTheLastFieldAndNoPartOfAValue(t *testing.T) {
 			t.Errorf("%s: got %d, %v; want %d", name, got, found, c.want)
 		}
 	}
+
 	var numbers []int
 	for f := (Fields{Rest: AppendTime(put(nil), 7)[1:]}); f.Next(); {
 		numbers = append(numbers, f.Number)

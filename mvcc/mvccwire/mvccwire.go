@@ -32,26 +32,30 @@ const (
 	OpLeaseRevoke               // command
 	OpLeaseRenew                // command; LeaseKeepAlive, with TTL 0 for an unknown lease
 	OpLeaseExpire               // command; see Expire
-	OpLeaseInfo                 // query; LeaseTimeToLive, with the granted TTL as TTL, or -1 for an unknown lease
-	OpLeases                    // query; LeaseLeases
-	OpAlarm                     // command, or query if the action is GET
-	OpHash                      // query
-	OpHashKV                    // query
-	OpSetQuota                  // command; see SetQuota
-	OpSummary                   // query without a message; see ReadSummary
-	OpRangeChunk                // query; a Range that ends after about 1 MiB, and whose count is that of its pairs
-	OpExactPut                  // command; see Exact
-	OpExactTxn                  // command; see Exact
-	OpAuth                      // command or query; see AuthCall. Version 0.2 knows neither this op nor the later ones
-	OpCredentials               // query of the owner; see AskCredentials
-	OpPermit                    // query; see Permit
-	OpRetire                    // command; see Retire
-	OpMayRenew                  // query; answers as OpLeaseRenew would, and renews nothing
-	OpLink                      // command of the owner; changes the link to a source. Version 0.3 knows neither this op nor the later ones
-	OpReplay                    // command of the owner; stores changes of the source
-	OpLinkInfo                  // query without a message; answers with the link
-	OpMayWrite                  // query; checks the rights to a command without running it
-	OpRecover                   // command of the owner; see Recover. Version 0.4 does not know it
+	// query; LeaseTimeToLive, with the granted TTL as TTL, or -1 for an unknown lease
+	OpLeaseInfo
+	OpLeases   // query; LeaseLeases
+	OpAlarm    // command, or query if the action is GET
+	OpHash     // query
+	OpHashKV   // query
+	OpSetQuota // command; see SetQuota
+	OpSummary  // query without a message; see ReadSummary
+	// query; a Range that ends after about 1 MiB, and whose count is that of its pairs
+	OpRangeChunk
+	OpExactPut // command; see Exact
+	OpExactTxn // command; see Exact
+	// command or query; see AuthCall. Version 0.2 knows neither this op nor the later ones
+	OpAuth
+	OpCredentials // query of the owner; see AskCredentials
+	OpPermit      // query; see Permit
+	OpRetire      // command; see Retire
+	OpMayRenew    // query; answers as OpLeaseRenew would, and renews nothing
+	// command of the owner; changes the link to a source. Version 0.3 knows neither this op nor the later ones
+	OpLink
+	OpReplay   // command of the owner; stores changes of the source
+	OpLinkInfo // query without a message; answers with the link
+	OpMayWrite // query; checks the rights to a command without running it
+	OpRecover  // command of the owner; see Recover. Version 0.4 does not know it
 )
 
 // Request returns the command or query for op and its message.
@@ -77,7 +81,11 @@ func Within(query []byte, size int64) []byte { return AppendInt(query, WithinFie
 // Expire returns the command that revokes a lease if it still has that stamp. If not, the response is ErrLeaseNotFound.
 // The caller may append a term as field 3 (ownfield.ExpireTerm). The command then counts only in an entry of that term.
 func Expire(id int64, stamp uint64) []byte {
-	return AppendInt(AppendInt([]byte{byte(OpLeaseExpire)}, ownfield.ExpireLease, id), ownfield.ExpireStamp, int64(stamp))
+	return AppendInt(
+		AppendInt([]byte{byte(OpLeaseExpire)}, ownfield.ExpireLease, id),
+		ownfield.ExpireStamp,
+		int64(stamp),
+	)
 }
 
 // SetQuota returns the command that sets the quota, in bytes. 0 stands for DefaultQuota.
@@ -89,7 +97,11 @@ func SetQuota(quota int64) []byte {
 // replicas may have given out later revisions, so the keyspace rises to revision, or by a margin if it is there already, and compacts.
 // One that follows a source keeps its revisions. All logins end.
 func Recover(revision, millis int64) []byte {
-	return AppendInt(AppendInt([]byte{byte(OpRecover)}, ownfield.RecoverRevision, revision), ownfield.RecoverTime, millis)
+	return AppendInt(
+		AppendInt([]byte{byte(OpRecover)}, ownfield.RecoverRevision, revision),
+		ownfield.RecoverTime,
+		millis,
+	)
 }
 
 // RaiseCorrupt returns the command that raises etcd's alarm CORRUPT for the whole keyspace.
@@ -171,8 +183,16 @@ func ReadSummary(message []byte) (Summary, error) {
 	var n [summaryAuthRevision + 1]int64
 	err := Decode(message, n[:], nil)
 	return Summary{
-		Revision: n[summaryRevision], Compacted: n[summaryCompacted], Size: n[summarySize], SizeInUse: n[summarySizeInUse],
-		Quota: n[summaryQuota], Keys: n[summaryKeys], Leases: n[summaryLeases], Writes: n[summaryWrites],
-		NoSpace: n[summaryNoSpace] != 0, AuthEnabled: n[summaryAuthEnabled] != 0, AuthRevision: n[summaryAuthRevision],
+		Revision:     n[summaryRevision],
+		Compacted:    n[summaryCompacted],
+		Size:         n[summarySize],
+		SizeInUse:    n[summarySizeInUse],
+		Quota:        n[summaryQuota],
+		Keys:         n[summaryKeys],
+		Leases:       n[summaryLeases],
+		Writes:       n[summaryWrites],
+		NoSpace:      n[summaryNoSpace] != 0,
+		AuthEnabled:  n[summaryAuthEnabled] != 0,
+		AuthRevision: n[summaryAuthRevision],
 	}, err
 }

@@ -31,6 +31,7 @@ func (f *Fields) Next() bool {
 			f.fail()
 			break
 		}
+
 		f.Number, f.Int, f.Bytes = int(tag>>3), 0, nil
 		switch tag & 7 {
 		case typeVarint:
@@ -124,9 +125,12 @@ func ReadKeyValue(message []byte) (KeyValue, error) {
 	var b [etcdfield.KeyValueValue + 1][]byte
 	err := Decode(message, n[:], b[:])
 	return KeyValue{
-		Key: b[etcdfield.KeyValueKey], Value: b[etcdfield.KeyValueValue],
-		CreateRevision: n[etcdfield.KeyValueCreateRevision], ModRevision: n[etcdfield.KeyValueModRevision],
-		Version: n[etcdfield.KeyValueVersion], Lease: n[etcdfield.KeyValueLease],
+		Key:            b[etcdfield.KeyValueKey],
+		Value:          b[etcdfield.KeyValueValue],
+		CreateRevision: n[etcdfield.KeyValueCreateRevision],
+		ModRevision:    n[etcdfield.KeyValueModRevision],
+		Version:        n[etcdfield.KeyValueVersion],
+		Lease:          n[etcdfield.KeyValueLease],
 	}, err
 }
 

@@ -37,7 +37,8 @@ type User struct {
 	Hash       []byte   // bcrypt's, of the password
 	Roles      []string // rising
 	NoPassword bool
-	Since      uint64 // the Auth revision that gave the user its password; earlier logins do not count
+	// the Auth revision that gave the user its password; earlier logins do not count
+	Since uint64
 }
 
 // Role is one of etcd's roles.
@@ -88,7 +89,11 @@ func (u User) Append(b []byte) []byte {
 	for _, role := range u.Roles {
 		b = mvccwire.AppendBytes(b, UserRoleField, []byte(role))
 	}
-	b = mvccwire.AppendBytes(b, etcdfield.UserOptions, mvccwire.AppendBool(nil, etcdfield.UserAddOptionsNoPassword, u.NoPassword))
+	b = mvccwire.AppendBytes(
+		b,
+		etcdfield.UserOptions,
+		mvccwire.AppendBool(nil, etcdfield.UserAddOptionsNoPassword, u.NoPassword),
+	)
 	return mvccwire.AppendInt(b, UserSinceField, int64(u.Since))
 }
 
@@ -119,12 +124,16 @@ func ReadUser(message []byte) (User, error) {
 	var n [UserSinceField + 1]int64
 	var b [etcdfield.UserOptions + 1][]byte
 	var options [etcdfield.UserAddOptionsNoPassword + 1]int64
-	if mvccwire.Decode(message, n[:], b[:]) != nil || mvccwire.Decode(b[etcdfield.UserOptions], options[:], nil) != nil {
+	if mvccwire.Decode(message, n[:], b[:]) != nil ||
+		mvccwire.Decode(b[etcdfield.UserOptions], options[:], nil) != nil {
 		return User{}, invalid("malformed user")
 	}
+
 	u := User{
-		Name: string(b[etcdfield.UserName]), Hash: b[etcdfield.UserPassword],
-		NoPassword: options[etcdfield.UserAddOptionsNoPassword] != 0, Since: uint64(n[UserSinceField]),
+		Name:       string(b[etcdfield.UserName]),
+		Hash:       b[etcdfield.UserPassword],
+		NoPassword: options[etcdfield.UserAddOptionsNoPassword] != 0,
+		Since:      uint64(n[UserSinceField]),
 	}
 	// A user beyond the limit is refused anyway, so a long message need not be decoded to its end.
 	for f := (mvccwire.Fields{Rest: message}); f.Next() && len(u.Roles) <= MaxUser/membershipOverhead; {
@@ -158,7 +167,11 @@ func ReadPermission(message []byte) (Permission, error) {
 	var n [etcdfield.PermissionPermType + 1]int64
 	var b [etcdfield.PermissionRangeEnd + 1][]byte
 	err := mvccwire.Decode(message, n[:], b[:])
-	return Permission{int32(n[etcdfield.PermissionPermType]), b[etcdfield.PermissionKey], b[etcdfield.PermissionRangeEnd]}, err
+	return Permission{
+		int32(n[etcdfield.PermissionPermType]),
+		b[etcdfield.PermissionKey],
+		b[etcdfield.PermissionRangeEnd],
+	}, err
 }
 
 func (a Auth) valid() bool {

@@ -27,7 +27,9 @@ func (h *Head) Bump(n int64) error {
 	h.Revision += n
 	h.Compacted = h.Revision
 	// The compaction may have made space. If not, the next put raises the alarm again.
-	h.Alarms = slices.DeleteFunc(slices.Clone(h.Alarms), func(a Alarm) bool { return a == Alarm{Type: alarmNoSpace} })
+	h.Alarms = slices.DeleteFunc(slices.Clone(h.Alarms), func(a Alarm) bool {
+		return a == Alarm{Type: alarmNoSpace}
+	})
 	return nil
 }
 
@@ -38,17 +40,20 @@ func Copy(to io.Writer, from io.Reader, edit func(*Head) error, added ...Lease) 
 	if err != nil {
 		return err
 	}
+
 	h := r.Head()
 	if err := edit(&h); err != nil {
 		return err
 	}
+
 	stamp := h.Stamp
 	h.Stamp += uint64(len(added))
 	w := NewWriter(to, h)
 	addThrough := func(id int64) {
 		for ; len(added) > 0 && added[0].ID <= id; added = added[1:] {
 			stamp++
-			_ = w.Lease(Lease{added[0].ID, added[0].TTL, stamp}) // the next call of w returns the error
+			// the next call of w returns the error
+			_ = w.Lease(Lease{added[0].ID, added[0].TTL, stamp})
 		}
 	}
 	lease := func(l Lease) error {
@@ -68,6 +73,7 @@ func Copy(to io.Writer, from io.Reader, edit func(*Head) error, added ...Lease) 
 			return w.Part(index, body)
 		})
 	}
+
 	if err := r.Visit(Visitor{w.User, w.Role, lease, record}); err != nil {
 		return err
 	}
@@ -82,6 +88,7 @@ func LostLeases(from io.Reader, revision, ttl int64) (lost []Lease, _ error) {
 	if err != nil {
 		return nil, err
 	}
+
 	// There may be millions of leases, and keys may be long. So the ids are in a sorted list, and a key is known by its hash.
 	var ids []int64
 	orphans := map[[sha256.Size]byte]int64{}
@@ -102,6 +109,7 @@ func LostLeases(from io.Reader, revision, ttl int64) (lost []Lease, _ error) {
 	if err != nil {
 		return nil, err
 	}
+
 	for _, id := range slices.Compact(slices.Sorted(maps.Values(orphans))) {
 		lost = append(lost, Lease{ID: id, TTL: ttl})
 	}

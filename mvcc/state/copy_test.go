@@ -21,6 +21,7 @@ func history(t *testing.T, h Head, leases ...Lease) []byte {
 	for _, l := range leases {
 		_ = w.Lease(l)
 	}
+
 	const deleted = -1
 	for i, c := range []struct {
 		key   string
@@ -33,6 +34,7 @@ func history(t *testing.T, h Head, leases ...Lease) []byte {
 		encoded, _ := proto.Marshal(kv)
 		_ = w.Record(Record{Revision: int64(i + 2), Deleted: c.lease == deleted, KV: encoded})
 	}
+
 	if err := w.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -42,7 +44,12 @@ func history(t *testing.T, h Head, leases ...Lease) []byte {
 func TestACopyAtARevisionHasALeaseForEveryKey(t *testing.T) {
 	kept := Lease{5, 1000, 4}
 	now := history(t, Head{Revision: 8, Stamp: 4}, kept)
-	for revision, leases := range map[int64][]Lease{1: {kept}, 6: {{3, 60, 5}, kept, {7, 60, 6}}, 7: {{3, 60, 5}, kept}, 8: {kept}} {
+	for revision, leases := range map[int64][]Lease{
+		1: {kept},
+		6: {{3, 60, 5}, kept, {7, 60, 6}},
+		7: {{3, 60, 5}, kept},
+		8: {kept},
+	} {
 		lost, err := LostLeases(bytes.NewReader(now), revision, 60)
 		var got bytes.Buffer
 		err = errors.Join(err, Copy(&got, bytes.NewReader(now), func(h *Head) error {

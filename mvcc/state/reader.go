@@ -23,10 +23,12 @@ func NewReader(from io.Reader) (*Reader, error) {
 	if err := r.fill(len(magic)); err != nil {
 		return nil, err
 	}
+
 	format := string(r.body)
 	if format != magic && format != magicAuth && format != magicLink {
 		return nil, invalid("it begins with %q, and this program reads %q to %q", format, magic, magicLink)
 	}
+
 	kind, err := r.frame()
 	if err != nil {
 		return nil, err
@@ -34,6 +36,7 @@ func NewReader(from io.Reader) (*Reader, error) {
 	if kind != frameHead {
 		return nil, invalid("no head")
 	}
+
 	r.rules.head, err = ReadHead(r.body)
 	if err != nil {
 		return nil, err
@@ -71,11 +74,13 @@ func (r *Reader) Visit(v Visitor) error {
 		if err != nil {
 			return err
 		}
+
 		var n [max(leaseStamp, recordDeleted) + 1]int64
 		var b [recordKV + 1][]byte
 		if mvccwire.Decode(r.body, n[:], b[:]) != nil {
 			return invalid("malformed frame")
 		}
+
 		switch kind {
 		case frameUser:
 			var u User

@@ -170,10 +170,15 @@ func ReadHead(b []byte) (Head, error) {
 	if mvccwire.Decode(b, n[:], blobs[:]) != nil {
 		return Head{}, invalid("malformed head")
 	}
+
 	h := Head{
-		Revision: n[headRevision], Compacted: n[headCompacted], Quota: n[headQuota], Stamp: uint64(n[headStamp]),
-		Auth: Auth{uint64(n[headAuthRevision]), n[headAuthEnabled] != 0, uint64(n[headAuthEnabledAt])}, Retired: n[headRetired] != 0,
-		Link: string(blobs[headLink]),
+		Revision:  n[headRevision],
+		Compacted: n[headCompacted],
+		Quota:     n[headQuota],
+		Stamp:     uint64(n[headStamp]),
+		Auth:      Auth{uint64(n[headAuthRevision]), n[headAuthEnabled] != 0, uint64(n[headAuthEnabledAt])},
+		Retired:   n[headRetired] != 0,
+		Link:      string(blobs[headLink]),
 	}
 	for f := (mvccwire.Fields{Rest: b}); f.Next() && len(h.Alarms) <= MaxAlarms; {
 		if f.Number != headAlarm {
@@ -183,7 +188,10 @@ func ReadHead(b []byte) (Head, error) {
 		if mvccwire.Decode(f.Bytes, a[:], nil) != nil {
 			return Head{}, invalid("malformed alarm")
 		}
-		h.Alarms = append(h.Alarms, Alarm{uint64(a[etcdfield.AlarmMemberMemberID]), int32(a[etcdfield.AlarmMemberAlarm])})
+		h.Alarms = append(h.Alarms, Alarm{
+			uint64(a[etcdfield.AlarmMemberMemberID]),
+			int32(a[etcdfield.AlarmMemberAlarm]),
+		})
 	}
 	return h, h.check()
 }
@@ -193,8 +201,14 @@ func invalid(format string, args ...any) error {
 }
 
 func (h Head) check() error {
-	if h.Revision < 1 || h.Revision > maxRevision || h.Compacted < -1 || h.Compacted > h.Revision || h.Quota < 0 || len(h.Alarms) > MaxAlarms {
-		return invalid("revision %d, compacted at %d, quota %d, %d alarms", h.Revision, h.Compacted, h.Quota, len(h.Alarms))
+	if h.Revision < 1 ||
+		h.Revision > maxRevision ||
+		h.Compacted < -1 ||
+		h.Compacted > h.Revision ||
+		h.Quota < 0 ||
+		len(h.Alarms) > MaxAlarms {
+		return invalid("revision %d, compacted at %d, quota %d, %d alarms",
+			h.Revision, h.Compacted, h.Quota, len(h.Alarms))
 	}
 	if !h.Auth.valid() {
 		return invalid("Auth revision %d, switched on at %d", h.Auth.Revision, h.Auth.EnabledAt)
@@ -230,7 +244,10 @@ func (r *rules) admitLease(l Lease) error {
 }
 
 func (r *rules) admitRecord(c Record) error {
-	if c.Revision < max(1, r.revision) || c.Revision > r.head.Revision || c.Sub < 0 || c.Revision == r.revision && c.Sub <= r.sub {
+	if c.Revision < max(1, r.revision) ||
+		c.Revision > r.head.Revision ||
+		c.Sub < 0 ||
+		c.Revision == r.revision && c.Sub <= r.sub {
 		return invalid("record %d.%d is out of order", c.Revision, c.Sub)
 	}
 	kv, err := mvccwire.ReadKeyValue(c.KV)

@@ -22,7 +22,11 @@ type Writer struct {
 
 // NewWriter begins a stream with its head.
 func NewWriter(to io.Writer, h Head) *Writer {
-	w := &Writer{w: bufio.NewWriterSize(to, bufferBytes), rules: rules{head: h}, body: h.Append(nil)}
+	w := &Writer{
+		w:     bufio.NewWriterSize(to, bufferBytes),
+		rules: rules{head: h},
+		body:  h.Append(nil),
+	}
 	w.write([]byte(h.magic()))
 	w.err = w.frame(frameHead, nil, h.check())
 	return w

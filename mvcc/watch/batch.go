@@ -18,7 +18,13 @@ func (e *Event) clone() *Event {
 	all := slices.Concat(e.Key, e.KV, e.Prev)
 	kv := len(e.Key)
 	prev := len(e.Key) + len(e.KV)
-	return &Event{Key: all[:kv:kv], Revision: e.Revision, Deleted: e.Deleted, KV: all[kv:prev:prev], Prev: all[prev:]}
+	return &Event{
+		Key:      all[:kv:kv],
+		Revision: e.Revision,
+		Deleted:  e.Deleted,
+		KV:       all[kv:prev:prev],
+		Prev:     all[prev:],
+	}
 }
 
 // Batch is a replica's answer to a request for the history that begins at From.

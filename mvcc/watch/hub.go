@@ -5,10 +5,11 @@ type Hub struct {
 	revision int64
 	live     index
 	watches  int
-	withPrev int       // how many of them have PrevKV
-	serial   uint64    // of the newest watch, leap or sieve
-	waiting  []*Stream // to be woken by the next revision, because they have yet to answer a progress request
-	matches  []*watch  // scratch
+	withPrev int    // how many of them have PrevKV
+	serial   uint64 // of the newest watch, leap or sieve
+	// to be woken by the next revision, because they have yet to answer a progress request
+	waiting []*Stream
+	matches []*watch // scratch
 }
 
 // NewHub returns a hub that goes on after a revision that the keyspace has reached.
@@ -54,6 +55,7 @@ func (h *Hub) Publish(b Batch) {
 		}
 		h.revision = b.Through
 	}
+
 	for _, s := range h.waiting {
 		s.waits = false
 		s.wake()

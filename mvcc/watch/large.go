@@ -75,7 +75,9 @@ func (x *Sieve) Add(events []Event) (more bool) {
 
 // Finish passes over the revision, once Add has had all parts that matter. A watch that has become live meanwhile has missed some
 // parts, so it falls behind too.
-func (x *Sieve) Finish() { x.hub.skip(x.revision, func(w *watch) bool { return w.sieve != x.serial }) }
+func (x *Sieve) Finish() {
+	x.hub.skip(x.revision, func(w *watch) bool { return w.sieve != x.serial })
+}
 
 // Selection is a copy of the watches of a stream that need one revision next. It may be read while the hub is in use.
 type Selection struct {
@@ -164,6 +166,7 @@ func (s *Stream) Pass(x *Selection, events []Event) {
 			}
 		}
 	}
+
 	s.reserveExisting()
 	for _, w := range s.selected(x) {
 		w.busy, w.walks = w.busy || events == nil, false

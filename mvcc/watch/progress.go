@@ -48,6 +48,7 @@ func (s *Stream) answerProgress() {
 			future = future || w.start > max(s.wanted, s.hub.revision)
 		}
 	}
+
 	switch {
 	case !some || future:
 		s.pendingProgress = 0
@@ -62,6 +63,8 @@ func (s *Stream) answerProgress() {
 
 func (s *Stream) stopWaiting() {
 	if s.waits {
-		s.waits, s.hub.waiting = false, slices.DeleteFunc(s.hub.waiting, func(o *Stream) bool { return o == s })
+		s.waits, s.hub.waiting = false, slices.DeleteFunc(s.hub.waiting, func(o *Stream) bool {
+			return o == s
+		})
 	}
 }

@@ -45,7 +45,13 @@ func (w *world) write() {
 	w.Revision++
 	for range 1 + w.IntN(3) {
 		kv := fmt.Append(nil, len(w.history))
-		w.history = append(w.history, Event{Key: w.key(), Revision: w.Revision, Deleted: w.IntN(3) == 0, KV: kv, Prev: kv})
+		w.history = append(w.history, Event{
+			Key:      w.key(),
+			Revision: w.Revision,
+			Deleted:  w.IntN(3) == 0,
+			KV:       kv,
+			Prev:     kv,
+		})
 	}
 }
 
@@ -59,6 +65,7 @@ func (w *world) read(from int64) Batch {
 	if from < b.Compacted && w.IntN(2) == 0 {
 		b.Through = 0
 	}
+
 	for _, e := range w.history {
 		if b.NoPrev {
 			e.Prev = nil
@@ -86,7 +93,12 @@ func (w *world) connect(c *client) {
 
 func (w *world) create(c *client) {
 	r := Request{ID: int64(len(c.watches) + 1), Key: w.key()}
-	r.Options = Options{NoPut: w.IntN(6) == 0, NoDelete: w.IntN(6) == 0, PrevKV: w.IntN(2) == 0, ProgressNotify: w.IntN(2) == 0}
+	r.Options = Options{
+		NoPut:          w.IntN(6) == 0,
+		NoDelete:       w.IntN(6) == 0,
+		PrevKV:         w.IntN(2) == 0,
+		ProgressNotify: w.IntN(2) == 0,
+	}
 	r.End = [][]byte{nil, {0}, {r.Key[0] + 1}, {r.Key[0] + 3}}[w.IntN(4)]
 	r.Start = w.Int64N(2) * max(1, w.Revision+4-w.Int64N(20))
 	c.watches = append(c.watches, &expected{Request: r})
@@ -260,17 +272,25 @@ func TestNoGapAndNoRepetition(t *testing.T) {
 	seen := map[string]int{}
 	for seed := range uint64(300) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			w := &world{T: t, Rand: rand.New(rand.NewPCG(seed, 0)), Position: Position{Revision: 1}, seen: seen, sieves: map[*Hub]*sifting{}}
+			w := &world{
+				T:        t,
+				Rand:     rand.New(rand.NewPCG(seed, 0)),
+				Position: Position{Revision: 1},
+				seen:     seen,
+				sieves:   map[*Hub]*sifting{},
+			}
 			w.hubs, w.clients = []*Hub{NewHub(1), NewHub(1)}, []*client{{}, {}, {}}
 			for _, c := range w.clients {
 				w.connect(c)
 			}
+
 			for range 500 {
 				w.step(w.clients[w.IntN(3)])
 			}
 			for range 4 { // past every start in the future
 				w.write()
 			}
+
 			for _, c := range w.clients {
 				w.settle(c)
 			}

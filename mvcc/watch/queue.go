@@ -17,10 +17,11 @@ const (
 
 // queue holds the responses of a stream. It holds an event once, however many watches get it.
 type queue struct {
-	maxBytes  int
-	wake      func()
-	reserve   func(bytes int, exist bool) bool // nil, or see Stream.Meter
-	reserved  int                              // how many bytes reserve has counted since the queue was empty
+	maxBytes int
+	wake     func()
+	reserve  func(bytes int, exist bool) bool // nil, or see Stream.Meter
+	// how many bytes reserve has counted since the queue was empty
+	reserved  int
 	responses []Response
 	events    []*Event
 	firstRuns []run // space for the first run of responses to come
@@ -94,11 +95,18 @@ func (q *queue) deliver(w *watch, e *Event) {
 		q.events = append(q.events, e)
 		q.bytes += eventCost + e.size()
 	}
+
 	r := q.openResponse(w)
 	if r == nil || r.Revision != e.Revision && r.bytes+e.size() > responseBytes {
-		w.open = q.push(Response{ID: w.id, prevKV: w.PrevKV, fragment: w.Fragment, runs: q.allocRun()})
+		w.open = q.push(Response{
+			ID:       w.id,
+			prevKV:   w.PrevKV,
+			fragment: w.Fragment,
+			runs:     q.allocRun(),
+		})
 		r = q.openResponse(w)
 	}
+
 	r.Revision, w.busy = e.Revision, true
 	r.bytes += e.size()
 	if at, n := len(q.events)-1, len(r.runs); n > 0 && r.runs[n-1].end == at {
@@ -124,6 +132,7 @@ func (q *queue) take() []Response {
 	if responses == nil {
 		return nil
 	}
+
 	for i := range responses {
 		responses[i].events = q.events
 	}

@@ -103,7 +103,8 @@ func (enc *Encoder) encode(m *message, r *Response) error {
 		}
 		size += fieldSize(n)
 		m.tail = mvccwire.AppendLength(m.tail, etcdfield.WatchResponseEvents, n)
-		m.tail = mvccwire.AppendBool(m.tail, etcdfield.EventType, e.Deleted) // PUT is 0, DELETE is 1
+		// PUT is 0, DELETE is 1
+		m.tail = mvccwire.AppendBool(m.tail, etcdfield.EventType, e.Deleted)
 		m.add(etcdfield.EventKv, e.KV)
 		m.add(etcdfield.EventPrevKv, e.Prev)
 	}

@@ -34,7 +34,11 @@ type Stream struct {
 // Open begins a stream. Once maxBytes wait in its queue, it takes no further revision from Publish.
 // The hub calls wake when Take may have something new. wake must not call the hub.
 func (h *Hub) Open(maxBytes int, wake func()) *Stream {
-	return &Stream{hub: h, watches: map[int64]*watch{}, queue: queue{maxBytes: maxBytes, wake: wake}}
+	return &Stream{
+		hub:     h,
+		watches: map[int64]*watch{},
+		queue:   queue{maxBytes: maxBytes, wake: wake},
+	}
 }
 
 // Meter has the stream report the bytes of its queue to reserve, until the next Take. Before it queues a revision it asks for them, and if
@@ -78,14 +82,24 @@ func (s *Stream) Create(r Request, now Position) {
 		s.Refuse(reasonDuplicate, now)
 		return
 	}
+
 	s.hub.serial++
 	w := &watch{
-		Options: r.Options, stream: s, id: r.ID, serial: s.hub.serial, weight: r.Weight(), memory: r.Memory(),
-		key: key, end: end, start: r.Start, next: r.Start,
+		Options: r.Options,
+		stream:  s,
+		id:      r.ID,
+		serial:  s.hub.serial,
+		weight:  r.Weight(),
+		memory:  r.Memory(),
+		key:     key,
+		end:     end,
+		start:   r.Start,
+		next:    r.Start,
 	}
 	if r.Start == 0 {
 		w.next = s.current(now) + 1
 	}
+
 	s.watches[w.id] = w
 	s.peak = max(s.peak, len(s.watches))
 	s.weight += w.weight
@@ -103,7 +117,13 @@ func (s *Stream) Create(r Request, now Position) {
 
 // Refuse answers a request for a watch that is not created.
 func (s *Stream) Refuse(reason string, now Position) {
-	s.push(Response{ID: NoID, Revision: s.current(now), Created: true, Canceled: true, Reason: reason})
+	s.push(Response{
+		ID:       NoID,
+		Revision: s.current(now),
+		Created:  true,
+		Canceled: true,
+		Reason:   reason,
+	})
 }
 
 // Cancel ends a watch. An unknown id gets no answer.
@@ -111,7 +131,8 @@ func (s *Stream) Cancel(id int64, now Position) {
 	if w := s.watches[id]; w != nil {
 		w.moveTo(nil)
 		delete(s.watches, id)
-		if len(s.watches) < s.peak/8 { // a map keeps the memory of deleted entries, which is not accounted for
+		// a map keeps the memory of deleted entries, which is not accounted for
+		if len(s.watches) < s.peak/8 {
 			s.watches, s.peak = maps.Collect(maps.All(s.watches)), len(s.watches)
 		}
 		s.weight -= w.weight
@@ -152,6 +173,7 @@ func (s *Stream) catchUp(b Batch, l *Leap) {
 			w.cancelCompacted(b.Compacted)
 		}
 	}
+
 	through, before := b.Through, s.bytes
 	for rest := b.Events; len(rest) > 0; {
 		var events []Event
@@ -167,6 +189,7 @@ func (s *Stream) catchUp(b Batch, l *Leap) {
 			}
 		}
 	}
+
 	s.reserveExisting()
 	for _, w := range s.behind.all() {
 		if w.next < b.From || w.next > through || !l.has(w) {
@@ -189,9 +212,15 @@ func (s *Stream) replay(e *Event, b Batch, l *Leap) {
 	for _, w := range s.hub.matches {
 		switch {
 		case w.next < b.From || !w.wants(e) || !l.has(w):
-		case e.Revision <= b.Compacted && !w.wasLive: // the answer must not depend on what a replica still has in memory
+		case e.Revision <= b.Compacted && !w.wasLive:
+			// the answer must not depend on what a replica still has in memory
 			if bare == nil {
-				bare = (&Event{Key: e.Key, Revision: e.Revision, Deleted: e.Deleted, KV: e.KV}).clone()
+				bare = (&Event{
+					Key:      e.Key,
+					Revision: e.Revision,
+					Deleted:  e.Deleted,
+					KV:       e.KV,
+				}).clone()
 			}
 			s.deliver(w, bare)
 		default:

@@ -10,7 +10,11 @@ import (
 var key = []byte("k")
 
 func put(revision int64, size int) Batch {
-	return Batch{From: revision, Through: revision, Events: []Event{{Key: key, Revision: revision, KV: make([]byte, size), Prev: key}}}
+	return Batch{
+		From:    revision,
+		Through: revision,
+		Events:  []Event{{Key: key, Revision: revision, KV: make([]byte, size), Prev: key}},
+	}
 }
 
 func expect(t *testing.T, s *Stream, want ...string) {
@@ -41,11 +45,23 @@ func TestIDsAndRefusals(t *testing.T) {
 	for _, r := range []Request{{ID: 1}, {}, {}, {ID: 2}, {Start: -1}, {Key: key, End: key}, {Start: 2}} {
 		s.Create(r, Position{Compacted: 3})
 	}
-	expect(t, s, "1@5 created", "0@5 created", "2@5 created", "-1@5 "+reasonDuplicate, "-1@5 "+reasonNegative, "-1@5 "+reasonEmpty,
-		"3@5 created", "3@0 canceled 3")
+
+	expect(
+		t,
+		s,
+		"1@5 created",
+		"0@5 created",
+		"2@5 created",
+		"-1@5 "+reasonDuplicate,
+		"-1@5 "+reasonNegative,
+		"-1@5 "+reasonEmpty,
+		"3@5 created",
+		"3@0 canceled 3",
+	)
 	for _, id := range []int64{0, 0, 9, 3} {
 		s.Cancel(id, Position{})
 	}
+
 	s.Create(Request{Key: make([]byte, 4096)}, Position{})
 	expect(t, s, "0@5 canceled 0", "3@5 canceled 0", "4@5 created")
 	if s.Weight() != 7 || s.hub.Watches() != 3 {
@@ -89,7 +105,10 @@ func TestSlowStreamIsBounded(t *testing.T) {
 	expect(t, s, "0@5 5()", "0@0 canceled 7")
 }
 
-var discard = Encoder{AppendHeader: func(b []byte, _ int64) []byte { return b }, Send: func([][]byte) error { return nil }}
+var discard = Encoder{
+	AppendHeader: func(b []byte, _ int64) []byte { return b },
+	Send:         func([][]byte) error { return nil },
+}
 
 func TestWatchesOfOneKeyShareAllocations(t *testing.T) {
 	s := NewHub(1).Open(1<<20, func() {})
@@ -163,8 +182,10 @@ func TestLeapsAreBoundedAndLeaveOutWatchesThatWalk(t *testing.T) {
 	s.Walk(first)
 	second := s.PlanLeap()
 	s.Leap(second, Batch{From: 2, Through: 5})
-	if first.From != 2 || len(first.Ranges) != MaxLeapRanges || len(second.Ranges) != 1 || s.PlanLeap() != nil || len(s.hub.live.all()) != 1 {
-		t.Errorf("leaps of %d and %d ranges have made %d watches live", len(first.Ranges), len(second.Ranges), len(s.hub.live.all()))
+	if first.From != 2 || len(first.Ranges) != MaxLeapRanges || len(second.Ranges) != 1 ||
+		s.PlanLeap() != nil || len(s.hub.live.all()) != 1 {
+		t.Errorf("leaps of %d and %d ranges have made %d watches live",
+			len(first.Ranges), len(second.Ranges), len(s.hub.live.all()))
 	}
 }
 
@@ -183,15 +204,18 @@ func TestQueueStopsGrowingWithoutMemory(t *testing.T) {
 	if reserved < 20<<10 {
 		t.Errorf("%d bytes were paid for a revision of 20 KiB in the queue", reserved)
 	}
+
 	s.hub.Publish(put(3, 20<<10))
 	expect(t, s, "0@1 created", "0@2 2()")
 	if from, _ := s.Behind(); from != 3 || reserved > 21<<10 {
 		t.Errorf("the watch needs revision %d, and %d bytes were paid", from, reserved)
 	}
+
 	s.CatchUp(put(3, 20<<10))
 	if reserved < 40<<10 {
 		t.Errorf("%d bytes were paid after a catch-up", reserved)
 	}
+
 	expect(t, s, "0@3 3()")
 	woken = 0
 	s.hub.Publish(put(4, 20<<10))

@@ -46,7 +46,11 @@ func setCount(frame []byte, n int) {
 
 // seal stamps a filled frame and sets its length: the last thing before it is written.
 func seal(frame []byte, s epoch.Stamp) {
-	assert.That(len(frame) >= headBytes && len(frame) <= LengthBytes+MaxFrame, "frame of %d bytes is about to be written", len(frame))
+	assert.That(
+		len(frame) >= headBytes && len(frame) <= LengthBytes+MaxFrame,
+		"frame of %d bytes is about to be written",
+		len(frame),
+	)
 	assert.That(s.Applied <= s.Observed, "stamp with applied %d above observed %d", s.Applied, s.Observed)
 	byteio.SetFrameLength(frame)
 	binary.BigEndian.PutUint64(frame[LengthBytes+2:], uint64(s.Observed))

@@ -47,6 +47,7 @@ func readAll(b []byte) (frames int) {
 		if err != nil {
 			return frames
 		}
+
 		r.Reset(frame)
 		s, withNotice, err := ReadHead(&r)
 		if err != nil {
@@ -55,6 +56,7 @@ func readAll(b []byte) (frames int) {
 		if err := epoch.NewHolder(0).Admit(s); err != nil {
 			continue
 		}
+
 		msgs, err = wire.ReadMessages(&r, msgs)
 		if err != nil {
 			return frames
@@ -72,13 +74,22 @@ func readAll(b []byte) (frames int) {
 // No bytes on a lane make the reader of frames panic, and what an outbox writes it reads back.
 func FuzzFrames(f *testing.F) {
 	var box Outbox
-	box.AddMessage(&wire.Message{Type: wire.MsgAppend, From: 1, To: 2, Group: 5, Term: 3, Context: 1, Entries: []wire.Entry{{Term: 1, Index: 1, Kind: wire.EntryData, Data: []byte("data")}}})
+	box.AddMessage(&wire.Message{
+		Type:    wire.MsgAppend,
+		From:    1,
+		To:      2,
+		Group:   5,
+		Term:    3,
+		Context: 1,
+		Entries: []wire.Entry{{Term: 1, Index: 1, Kind: wire.EntryData, Data: []byte("data")}},
+	})
 	box.AddNotice(Notice{Kind: NoticeRefused, Lane: LaneForward, Seq: 1 << 40})
 	box.AddFrame(0, nil)
 	box.AddMessage(&wire.Message{Type: wire.MsgHeartbeat, From: 1, To: 2, Group: 7, Term: 3, Context: 1})
 	for i := range box.Frames() {
 		box.Sealed(i, epoch.Stamp{Observed: 7, Applied: 6})
 	}
+
 	if n := readAll(box.Bytes()); n != 4 {
 		f.Fatalf("read %d frames of 4", n)
 	}
@@ -117,6 +128,7 @@ func FuzzItem(f *testing.F) {
 	} {
 		f.Add(it.Append(nil))
 	}
+
 	f.Add([]byte{0x94, 1, 1, 0, 0xc6, 0xff, 0xff, 0xff, 0xff})
 	f.Fuzz(func(t *testing.T, b []byte) {
 		r := wire.NewReader(b)

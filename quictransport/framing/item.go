@@ -59,10 +59,15 @@ func (it *Item) Append(dst []byte) []byte {
 // ReadItem reads what Append appends. The body aliases the input.
 func ReadItem(r *wire.Reader) Item {
 	r.Array(4)
-	it := Item{Kind: ItemKind(r.UintMax(math.MaxUint8)), ID: r.Uint(), Number: r.UintMax(maxTimeout)}
+	it := Item{
+		Kind:   ItemKind(r.UintMax(math.MaxUint8)),
+		ID:     r.Uint(),
+		Number: r.UintMax(maxTimeout),
+	}
 	if r.Err() != nil {
 		return Item{}
 	}
+
 	switch it.Kind {
 	case ItemRequest, ItemReply:
 		it.Body = r.Bytes()
@@ -78,6 +83,7 @@ func ReadItem(r *wire.Reader) Item {
 	default:
 		r.Fail("forwarded item", wire.ErrInvalid)
 	}
+
 	if r.Err() != nil {
 		return Item{}
 	}

@@ -25,7 +25,9 @@ type pendingFrame struct {
 func (o *Outbox) open(size, entries int) {
 	if n := len(o.frames); n > 0 {
 		f := o.frames[n-1]
-		fits := len(o.buf)-f.start+size <= frameTarget && f.count < wire.MaxBatchMessages && o.entries+entries <= wire.MaxBatchEntries
+		fits := len(o.buf)-f.start+size <= frameTarget &&
+			f.count < wire.MaxBatchMessages &&
+			o.entries+entries <= wire.MaxBatchEntries
 		if !f.closed && (fits || f.count == 0) {
 			o.entries += entries
 			return

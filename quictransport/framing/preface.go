@@ -77,6 +77,7 @@ func (p *Preface) Append(dst []byte) []byte {
 	if p.Profile.Upgraded && p.Profile.Level != 0 {
 		fields++
 	}
+
 	dst = wire.AppendArray(dst, fields)
 	dst = wire.AppendBytes(dst, p.Cluster[:])
 	dst = wire.AppendUint(dst, uint64(p.Node))
@@ -92,6 +93,7 @@ func (p *Preface) Append(dst []byte) []byte {
 	} else {
 		dst = wire.AppendNil(dst)
 	}
+
 	dst = wire.AppendUint(wire.AppendArray(dst, 2), uint64(p.Registration.Applied))
 	dst = wire.AppendUint(dst, uint64(p.Registration.Peer))
 	if fields > prefaceFields {
@@ -144,6 +146,7 @@ func parsePreface(body []byte) (Preface, error) {
 	if fields < minPrefaceFields && r.Err() == nil {
 		r.Fail("preface", wire.ErrInvalid)
 	}
+
 	cluster := r.Bytes()
 	p := Preface{
 		Node:        wire.NodeID(r.UintMax(uint64(wire.MaxNodeID))),
@@ -158,6 +161,7 @@ func parsePreface(body []byte) (Preface, error) {
 	if p.KeepsStarts {
 		p.Seen = wire.ReadStart(r)
 	}
+
 	if fields > minPrefaceFields {
 		r.Array(2)
 		p.Registration = wire.Registration{Applied: wire.Index(r.Uint()), Peer: wire.Generation(r.Uint())}
@@ -172,6 +176,7 @@ func parsePreface(body []byte) (Preface, error) {
 	if fields > prefaceFields+2 && p.Profile.Upgraded {
 		p.Profile.Level = uint8(r.UintMax(0xff))
 	}
+
 	if r.Err() == nil && (len(cluster) != len(p.Cluster) || p.Node == wire.NoNode) {
 		r.Fail("preface", wire.ErrInvalid)
 	}

@@ -11,6 +11,7 @@ func TestResendRing(t *testing.T) {
 	if _, _, ok := r.Take(2 * resendFrames); ok {
 		t.Error("a frame too old was kept")
 	}
+
 	last := uint64(3 * resendFrames)
 	if n, b, ok := r.Take(last); !ok || n != 1 || b[0] != byte(last&0xff) {
 		t.Errorf("the last frame: %d %v %v", n, b, ok)
@@ -18,11 +19,13 @@ func TestResendRing(t *testing.T) {
 	if _, _, ok := r.Take(last); ok {
 		t.Error("a frame was given twice")
 	}
+
 	for _, never := range []uint64{0, last + 1, 1 << 60} {
 		if _, _, ok := r.Take(never); ok {
 			t.Errorf("frame %d was never kept", never)
 		}
 	}
+
 	big := make([]byte, resendBytes/2+1)
 	for range 5 {
 		last++
@@ -31,6 +34,7 @@ func TestResendRing(t *testing.T) {
 			t.Fatalf("%d bytes kept", r.bytes)
 		}
 	}
+
 	last++
 	r.Keep(last, 1, make([]byte, resendBytes+1))
 	if _, _, ok := r.Take(last); ok || r.bytes != 0 {

@@ -56,12 +56,18 @@ func (b *Bundle) WriteNew(dir string) error {
 // Replace is WriteNew for a directory that may hold an earlier key and certificate. It refuses if those are another node's or cluster's.
 func (b *Bundle) Replace(dir string) error {
 	certFile, _ := fileNames(b.Name.Role)
-	earlier, _ := readCertificates(filepath.Join(dir, certFile)) // one that is missing or damaged may be replaced
+	// one that is missing or damaged may be replaced
+	earlier, _ := readCertificates(filepath.Join(dir, certFile))
 	for _, c := range earlier {
 		if name, _, err := RightsOf(c); err == nil && name != b.Name {
-			return &Error{Fault: FaultExists, Path: filepath.Join(dir, certFile), Detail: "it belongs to " + name.String()}
+			return &Error{
+				Fault:  FaultExists,
+				Path:   filepath.Join(dir, certFile),
+				Detail: "it belongs to " + name.String(),
+			}
 		}
 	}
+
 	path := filepath.Join(dir, CAFile)
 	switch trusted, err := readCertificates(path); {
 	case errors.Is(err, &Error{Fault: FaultMissing}):

@@ -35,6 +35,7 @@ func CreateCA(cluster string) (*Authority, error) {
 	if err != nil {
 		return nil, fmt.Errorf("create CA key: %w", err)
 	}
+
 	tmpl := template(caPrefix+cluster, CAValidity)
 	tmpl.IsCA = true
 	tmpl.BasicConstraintsValid = true
@@ -53,11 +54,13 @@ func LoadCA(dir string) (*Authority, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	path := filepath.Join(dir, CAKeyFile)
 	key, err := readKey(path)
 	if err != nil {
 		return nil, err
 	}
+
 	// A bundle may hold other CAs and expired certificates of this one. The first usable one signs.
 	err = &Error{Fault: FaultKeyMismatch, Path: path}
 	for _, c := range certs {
@@ -75,7 +78,12 @@ func LoadCA(dir string) (*Authority, error) {
 // checkCA fails if nobody would accept what c signs now.
 func checkCA(c *x509.Certificate, path string) error {
 	if c.Version >= 3 && !c.IsCA || c.KeyUsage != 0 && c.KeyUsage&x509.KeyUsageCertSign == 0 {
-		return &Error{Fault: FaultWrongRole, Path: path, Detail: "it may not sign certificates", next: "a CA needs CA:TRUE and keyCertSign"}
+		return &Error{
+			Fault:  FaultWrongRole,
+			Path:   path,
+			Detail: "it may not sign certificates",
+			next:   "a CA needs CA:TRUE and keyCertSign",
+		}
 	}
 	err := checkTime(c, path)
 	if e, ok := errors.AsType[*Error](err); ok && e.Fault == FaultExpired {
@@ -116,7 +124,14 @@ func (a *Authority) PEM() []byte { return encodeCertificates(a.Certificate) }
 // IssueNode makes the certificate and key of one node. Hosts are names and addresses under which its HTTP
 // side and its etcd port are reached; they play no part between nodes. A name may be a wildcard, such as *.etcd.example.com.
 func (a *Authority) IssueNode(cluster string, id wire.NodeID, hosts []string, validity time.Duration) (*Bundle, error) {
-	return a.issue(NodeName(cluster, id), AllRights(), hosts, validity, x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth)
+	return a.issue(
+		NodeName(cluster, id),
+		AllRights(),
+		hosts,
+		validity,
+		x509.ExtKeyUsageServerAuth,
+		x509.ExtKeyUsageClientAuth,
+	)
 }
 
 // IssueClient makes the certificate and key of a client that may do everything.
@@ -129,7 +144,13 @@ func (a *Authority) IssueClientWithRights(cluster string, rights Rights, validit
 	return a.issue(ClientName(cluster), rights, nil, validity, x509.ExtKeyUsageClientAuth)
 }
 
-func (a *Authority) issue(name Name, rights Rights, hosts []string, validity time.Duration, usages ...x509.ExtKeyUsage) (*Bundle, error) {
+func (a *Authority) issue(
+	name Name,
+	rights Rights,
+	hosts []string,
+	validity time.Duration,
+	usages ...x509.ExtKeyUsage,
+) (*Bundle, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return nil, fmt.Errorf("issue key for %s: %w", name, err)
@@ -138,23 +159,38 @@ func (a *Authority) issue(name Name, rights Rights, hosts []string, validity tim
 	if err != nil {
 		return nil, err
 	}
-	return &Bundle{Name: name, Certificate: cert, CAs: []*x509.Certificate{a.Certificate}, key: key}, nil
+	return &Bundle{
+		Name:        name,
+		Certificate: cert,
+		CAs:         []*x509.Certificate{a.Certificate},
+		key:         key,
+	}, nil
 }
 
 // issueFor makes a certificate for the given public key.
-func (a *Authority) issueFor(name Name, rights Rights, hosts []string, validity time.Duration, public *ecdsa.PublicKey, usages ...x509.ExtKeyUsage) (*x509.Certificate, error) {
+func (a *Authority) issueFor(
+	name Name,
+	rights Rights,
+	hosts []string,
+	validity time.Duration,
+	public *ecdsa.PublicKey,
+	usages ...x509.ExtKeyUsage,
+) (*x509.Certificate, error) {
 	if err := errors.Join(name.Validate(), rights.Validate()); err != nil {
 		return nil, fmt.Errorf("issue certificate: %w", err)
 	}
 	common := name.String()
 	if !rights.All() {
-		common = fmt.Sprintf("%.64s", "flotilla "+rights.String()) // X.509 allows a common name 64 characters
+		// X.509 allows a common name 64 characters
+		common = fmt.Sprintf("%.64s", "flotilla "+rights.String())
 	}
+
 	tmpl := template(common, validity)
 	// etcd's grpc-proxy starts only with a certificate that has no common name, and relies on it having no rights of its own.
 	if rights.Scope == ScopeProxy {
 		tmpl.Subject = pkix.Name{OrganizationalUnit: []string{common}}
 	}
+
 	tmpl.URIs = []*url.URL{rights.uri(name)}
 	tmpl.KeyUsage = x509.KeyUsageDigitalSignature
 	if rights.All() {
@@ -162,10 +198,12 @@ func (a *Authority) issueFor(name Name, rights Rights, hosts []string, validity 
 	} else {
 		tmpl.UnknownExtKeyUsage = append(tmpl.UnknownExtKeyUsage, restrictedUsage)
 	}
+
 	tmpl.DNSNames, tmpl.IPAddresses = splitHosts(hosts)
 	if tmpl.NotAfter.After(a.Certificate.NotAfter) {
 		tmpl.NotAfter = a.Certificate.NotAfter
 	}
+
 	cert, err := sign(tmpl, a.Certificate, public, a.key)
 	if err != nil {
 		return nil, fmt.Errorf("issue certificate for %s: %w", name, err)

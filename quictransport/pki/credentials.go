@@ -53,14 +53,17 @@ func load(dir string, want Name) (*Credentials, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	chain, err := readCertificates(o.cert)
 	if err != nil {
 		return nil, err
 	}
+
 	key, err := readKey(o.key)
 	if err != nil {
 		return nil, err
 	}
+
 	// Some tools write the root first. TLS wants the holder's certificate there.
 	if i := slices.IndexFunc(chain, func(c *x509.Certificate) bool { return certifies(c, key) }); i > 0 {
 		slices.Reverse(chain[:i+1])
@@ -70,7 +73,13 @@ func load(dir string, want Name) (*Credentials, error) {
 }
 
 // newCredentials validates a certificate, its key and its CAs. The checks with the most helpful errors come first.
-func newCredentials(want Name, chain []*x509.Certificate, key crypto.Signer, cas []*x509.Certificate, o origin) (*Credentials, error) {
+func newCredentials(
+	want Name,
+	chain []*x509.Certificate,
+	key crypto.Signer,
+	cas []*x509.Certificate,
+	o origin,
+) (*Credentials, error) {
 	leaf := chain[0]
 	name, rights, err := RightsOf(leaf)
 	if err != nil {
@@ -79,6 +88,7 @@ func newCredentials(want Name, chain []*x509.Certificate, key crypto.Signer, cas
 	if want.Role == RoleClient && want.Cluster == "" {
 		want.Cluster = name.Cluster
 	}
+
 	if err := matchName(name, want, o.cert); err != nil {
 		return nil, err
 	}
@@ -88,20 +98,30 @@ func newCredentials(want Name, chain []*x509.Certificate, key crypto.Signer, cas
 	if !certifies(leaf, key) {
 		return nil, &Error{Fault: FaultKeyMismatch, Path: o.key}
 	}
+
 	cert := tls.Certificate{PrivateKey: key, Leaf: leaf}
 	for _, c := range chain {
 		cert.Certificate = append(cert.Certificate, c.Raw)
 	}
-	c := &Credentials{Name: name, Rights: rights, Certificate: cert, CAs: cas, pool: x509.NewCertPool()}
+
+	c := &Credentials{
+		Name:        name,
+		Rights:      rights,
+		Certificate: cert,
+		CAs:         cas,
+		pool:        x509.NewCertPool(),
+	}
 	for _, ca := range cas {
 		c.pool.AddCert(ca)
 	}
+
 	usage := x509.ExtKeyUsageClientAuth // node and client certificates both have it
 	c.paths, err = c.verifyChain(chain, usage)
 	if err != nil {
 		e := chainError(err, o.cert)
 		if e.Fault == FaultUnknownCA {
-			e.Detail = fmt.Sprintf("its issuer is %q, which must be in %s or follow it in this file", leaf.Issuer, CAFile)
+			e.Detail = fmt.Sprintf("its issuer is %q, which must be in %s or follow it in this file",
+				leaf.Issuer, CAFile)
 		}
 		return nil, e
 	}
@@ -125,10 +145,18 @@ func matchName(got, want Name, path string) error {
 func checkTime(c *x509.Certificate, path string) error {
 	now := time.Now()
 	if now.After(c.NotAfter) {
-		return &Error{Fault: FaultExpired, Path: path, Detail: "on " + c.NotAfter.UTC().Format(time.RFC3339)}
+		return &Error{
+			Fault:  FaultExpired,
+			Path:   path,
+			Detail: "on " + c.NotAfter.UTC().Format(time.RFC3339),
+		}
 	}
 	if now.Before(c.NotBefore) {
-		return &Error{Fault: FaultNotYetValid, Path: path, Detail: "before " + c.NotBefore.UTC().Format(time.RFC3339)}
+		return &Error{
+			Fault:  FaultNotYetValid,
+			Path:   path,
+			Detail: "before " + c.NotBefore.UTC().Format(time.RFC3339),
+		}
 	}
 	return nil
 }

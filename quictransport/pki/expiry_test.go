@@ -17,7 +17,8 @@ func TestHandshakeSaysWhoseCertificateExpired(t *testing.T) {
 	client := source(t, ca, ClientName("alpha"), time.Hour)
 	_, err := client.Current().verify(presented(node), x509.ExtKeyUsageServerAuth)
 	var e *Error
-	if !errors.As(err, &e) || e.Fault != FaultExpired || !strings.Contains(e.Error(), "node 7") || !strings.Contains(e.Next(), "node 7") {
+	if !errors.As(err, &e) || e.Fault != FaultExpired || !strings.Contains(e.Error(), "node 7") ||
+		!strings.Contains(e.Next(), "node 7") {
 		t.Fatalf("got %v", err)
 	}
 }
@@ -39,7 +40,9 @@ func TestEarlyCertificateIsNotCalledExpired(t *testing.T) {
 func TestExpiryWarning(t *testing.T) {
 	e := source(t, newCA(t), NodeName("alpha", 7), NodeValidity).Current().Expiry()
 	for left, want := range map[time.Duration]string{
-		WarnBefore + time.Second: "", WarnBefore: "the certificate of node 7 expires", -time.Second: "the certificate of node 7 expired",
+		WarnBefore + time.Second: "",
+		WarnBefore:               "the certificate of node 7 expires",
+		-time.Second:             "the certificate of node 7 expired",
 	} {
 		if got, _, _ := strings.Cut(e.Warning(e.At.Add(-left)), " on "); got != want {
 			t.Errorf("%v before the end: %q, want %q", left, got, want)

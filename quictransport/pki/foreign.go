@@ -31,6 +31,7 @@ func ParseAuthorities(file []byte) (cas []*x509.Certificate, skipped []error, er
 			return nil, nil, err
 		}
 	}
+
 	for _, c := range certs {
 		if err := CheckAuthority(c); err != nil {
 			skipped = append(skipped, err)
@@ -48,7 +49,8 @@ func ParseAuthorities(file []byte) (cas []*x509.Certificate, skipped []error, er
 // can be trusted ahead of a rotation.
 func CheckAuthority(c *x509.Certificate) error {
 	switch e, failed := errors.AsType[*Error](checkCA(c, "")); {
-	case c.Version < 3 && !bytes.Equal(c.RawSubject, c.RawIssuer): // it is not marked as a CA; openssl makes such ones for clients
+	case c.Version < 3 && !bytes.Equal(c.RawSubject, c.RawIssuer):
+		// it is not marked as a CA; openssl makes such ones for clients
 	case !failed || e.Fault == FaultNotYetValid:
 		return nil
 	case e.Fault == FaultExpired:
@@ -119,25 +121,37 @@ func readKeyPair(certFile, keyFile, side string, usage x509.ExtKeyUsage) (*tls.C
 	if err != nil {
 		return nil, err
 	}
+
 	key, err := readKey(keyFile)
 	if err != nil {
 		return nil, err
 	}
+
 	i := slices.IndexFunc(chain, func(c *x509.Certificate) bool { return certifies(c, key) })
 	if i < 0 {
 		return nil, withDamage(&Error{Fault: FaultKeyMismatch, Path: keyFile}, certFile)
 	}
+
 	slices.Reverse(chain[:i+1]) // some tools write the root first
 	leaf := chain[0]
 	if err := checkTime(leaf, certFile); err != nil {
 		return nil, err
 	}
+
 	serves := func(u x509.ExtKeyUsage) bool { return u == usage || u == x509.ExtKeyUsageAny }
 	// A client certificate with restricted rights has restrictedUsage in place of clientAuth.
-	restricted := usage == x509.ExtKeyUsageClientAuth && slices.ContainsFunc(leaf.UnknownExtKeyUsage, restrictedUsage.Equal)
-	if len(leaf.ExtKeyUsage)+len(leaf.UnknownExtKeyUsage) > 0 && !restricted && !slices.ContainsFunc(leaf.ExtKeyUsage, serves) {
-		return nil, &Error{Fault: FaultWrongRole, Path: certFile, Detail: "its extended key usage lacks " + side + "Auth"}
+	restricted := usage == x509.ExtKeyUsageClientAuth &&
+		slices.ContainsFunc(leaf.UnknownExtKeyUsage, restrictedUsage.Equal)
+	if len(leaf.ExtKeyUsage)+len(leaf.UnknownExtKeyUsage) > 0 &&
+		!restricted &&
+		!slices.ContainsFunc(leaf.ExtKeyUsage, serves) {
+		return nil, &Error{
+			Fault:  FaultWrongRole,
+			Path:   certFile,
+			Detail: "its extended key usage lacks " + side + "Auth",
+		}
 	}
+
 	cert := &tls.Certificate{PrivateKey: key, Leaf: leaf}
 	for _, c := range chain {
 		cert.Certificate = append(cert.Certificate, c.Raw)

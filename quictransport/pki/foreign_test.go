@@ -51,7 +51,8 @@ func TestOnlyAProxyHasNoCommonName(t *testing.T) {
 	for _, name := range []string{"k", "proxy", "read-only"} {
 		for i, scope := range []Scope{ScopeKeyspace, ScopeKeyspace, ScopeProxy, ScopeProxy} {
 			rights, proxy := Rights{scope, name, i%2 == 1}, scope == ScopeProxy
-			if rights.MayRead(name) == proxy { // a handler that knows no proxies must grant them nothing
+			// a handler that knows no proxies must grant them nothing
+			if rights.MayRead(name) == proxy {
 				t.Errorf("%s: MayRead is %t", rights, proxy)
 			}
 			b, err := a.IssueClientWithRights("a", rights, time.Hour)

@@ -35,6 +35,7 @@ func TestHandshakesUseWhatIsCurrent(t *testing.T) {
 				}
 			}
 		}
+
 		conf := source.DialNode(PeerProtocol, 2)
 		if !conf.SessionTicketsDisabled || conf.Certificates[0].Leaf != want.Certificate.Leaf {
 			t.Errorf("dialling, round %d: tickets or an old certificate", round)

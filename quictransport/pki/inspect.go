@@ -51,15 +51,22 @@ func Inspect(path string) ([]Info, error) {
 func describe(c *x509.Certificate) Info {
 	sum := sha256.Sum256(c.Raw)
 	info := Info{
-		Subject: cmp.Or(c.Subject.CommonName, strings.Join(c.Subject.OrganizationalUnit, ", ")), Issuer: c.Issuer.CommonName, CA: c.IsCA,
-		Hosts: append([]string(nil), c.DNSNames...), Serial: c.SerialNumber.Text(16),
-		NotBefore: c.NotBefore.UTC(), NotAfter: c.NotAfter.UTC(), Expired: time.Now().After(c.NotAfter),
-		Algorithm: c.PublicKeyAlgorithm.String(), SHA256: hex.EncodeToString(sum[:]),
+		Subject:   cmp.Or(c.Subject.CommonName, strings.Join(c.Subject.OrganizationalUnit, ", ")),
+		Issuer:    c.Issuer.CommonName,
+		CA:        c.IsCA,
+		Hosts:     append([]string(nil), c.DNSNames...),
+		Serial:    c.SerialNumber.Text(16),
+		NotBefore: c.NotBefore.UTC(),
+		NotAfter:  c.NotAfter.UTC(),
+		Expired:   time.Now().After(c.NotAfter),
+		Algorithm: c.PublicKeyAlgorithm.String(),
+		SHA256:    hex.EncodeToString(sum[:]),
 	}
 	if n, r, err := RightsOf(c); err == nil {
 		info.Name = r.uri(n).String()
 		info.UnsafeForProxy = c.Subject.CommonName == "" && n.Role == RoleClient && r.MayRead(r.Keyspace)
 	}
+
 	for _, ip := range c.IPAddresses {
 		info.Hosts = append(info.Hosts, ip.String())
 	}

@@ -60,12 +60,14 @@ func ParseJoinToken(text string) (*JoinToken, error) {
 	if !ok || !ok2 {
 		return nil, malformed
 	}
+
 	t := &JoinToken{}
 	var err error
 	t.secret, err = base64.RawURLEncoding.Strict().DecodeString(secret)
 	if err != nil || len(t.secret) != secretBytes {
 		return nil, malformed
 	}
+
 	hash, err := hex.DecodeString(hashText)
 	copy(t.caHash[:], hash)
 	if err != nil || len(hash) != len(t.caHash) || t.Text() != strings.TrimSpace(text) {
@@ -96,7 +98,11 @@ func (t *JoinToken) Names(ca *x509.Certificate) bool { return sha256.Sum256(ca.R
 // TLS returns the configuration for dialling a member with this token. The member must be signed by the CA that the token
 // names, and present it.
 func (t *JoinToken) TLS(cluster string) *tls.Config {
-	conf := &tls.Config{MinVersion: tls.VersionTLS13, NextProtos: []string{JoinProtocol}, InsecureSkipVerify: true}
+	conf := &tls.Config{
+		MinVersion:         tls.VersionTLS13,
+		NextProtos:         []string{JoinProtocol},
+		InsecureSkipVerify: true,
+	}
 	conf.VerifyConnection = func(cs tls.ConnectionState) error {
 		i := slices.IndexFunc(cs.PeerCertificates, t.Names)
 		if i < 1 {
@@ -151,15 +157,18 @@ func NewRequest(cluster string, id wire.NodeID, hosts []string) (*Request, error
 	if err := name.Validate(); err != nil {
 		return nil, fmt.Errorf("request certificate: %w", err)
 	}
+
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return nil, fmt.Errorf("request certificate for %s: %w", name, err)
 	}
+
 	tmpl := &x509.CertificateRequest{}
 	tmpl.DNSNames, tmpl.IPAddresses = splitHosts(hosts)
 	if err := checkHosts(tmpl.DNSNames, tmpl.IPAddresses); err != nil {
 		return nil, fmt.Errorf("request certificate for %s: %w", name, err)
 	}
+
 	der, err := x509.CreateCertificateRequest(rand.Reader, tmpl, key)
 	if err != nil {
 		return nil, fmt.Errorf("request certificate for %s: %w", name, err)
@@ -174,16 +183,21 @@ func (q *Request) WriteDir(dir string, t *JoinToken, certificate, caPEM []byte) 
 	if err != nil {
 		return err
 	}
+
 	ca, err := oneCertificate(caPEM)
 	if err != nil {
 		return err
 	}
+
 	got, err := NameOf(leaf)
 	if err != nil || got != q.Name || !q.key.PublicKey.Equal(leaf.PublicKey) || leaf.CheckSignatureFrom(ca) != nil {
 		return errors.Join(fmt.Errorf("the certificate for %s that came back is not the one asked for", q.Name), err)
 	}
 	if !t.Names(ca) {
-		return &Error{Fault: FaultUnknownCA, Detail: "the certificate that came back is not signed by the CA that the join token names"}
+		return &Error{
+			Fault:  FaultUnknownCA,
+			Detail: "the certificate that came back is not signed by the CA that the join token names",
+		}
 	}
 	b := Bundle{Name: q.Name, Certificate: leaf, CAs: []*x509.Certificate{ca}, key: q.key}
 	return b.WriteNew(dir)
@@ -206,6 +220,7 @@ func (a *Authority) SignNode(csr []byte, cluster string, id wire.NodeID) ([]byte
 	if err != nil {
 		return nil, fmt.Errorf("certificate request: %w", err)
 	}
+
 	key, ok := q.PublicKey.(*ecdsa.PublicKey) // first: checking with a huge RSA key takes seconds
 	if !ok || key.Curve != elliptic.P256() {
 		return nil, errors.New("certificate request: want a key on curve P-256")
@@ -213,11 +228,21 @@ func (a *Authority) SignNode(csr []byte, cluster string, id wire.NodeID) ([]byte
 	if err := errors.Join(q.CheckSignature(), checkHosts(q.DNSNames, q.IPAddresses)); err != nil {
 		return nil, fmt.Errorf("certificate request: %w", err)
 	}
+
 	hosts := slices.Clone(q.DNSNames)
 	for _, ip := range q.IPAddresses {
 		hosts = append(hosts, ip.String())
 	}
-	b, err := a.issueFor(NodeName(cluster, id), AllRights(), hosts, NodeValidity, key, x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth)
+
+	b, err := a.issueFor(
+		NodeName(cluster, id),
+		AllRights(),
+		hosts,
+		NodeValidity,
+		key,
+		x509.ExtKeyUsageServerAuth,
+		x509.ExtKeyUsageClientAuth,
+	)
 	if err != nil {
 		return nil, err
 	}
@@ -243,7 +268,8 @@ func checkHosts(names []string, ips []net.IP) error {
 	}
 	for _, h := range names {
 		if !plausibleHost(h) {
-			return fmt.Errorf("host %q: want an address, or a name of letters, digits, dots, hyphens and underscores", h)
+			return fmt.Errorf("host %q: want an address, or a name of letters, digits, dots, hyphens and underscores",
+				h)
 		}
 	}
 	return nil
@@ -255,6 +281,11 @@ func plausibleHost(h string) bool {
 		return false
 	}
 	return !strings.ContainsFunc(h, func(r rune) bool {
-		return !(r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || r == '.' || r == '-' || r == '_')
+		return !(r >= 'a' && r <= 'z' ||
+			r >= 'A' && r <= 'Z' ||
+			r >= '0' && r <= '9' ||
+			r == '.' ||
+			r == '-' ||
+			r == '_')
 	})
 }

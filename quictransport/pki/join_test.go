@@ -35,6 +35,7 @@ func TestRequestsAreSigned(t *testing.T) {
 	if !errors.Is(err, &Error{Fault: FaultUnknownCA}) {
 		t.Errorf("a CA that the token does not name: %v", err)
 	}
+
 	check(t, q.WriteDir(dir, tok, cert, ca.PEM()))
 	s, err := OpenNode(dir, "alpha", 7)
 	check(t, err)
@@ -45,6 +46,7 @@ func TestRequestsAreSigned(t *testing.T) {
 	if info, err := os.Stat(filepath.Join(dir, NodeKeyFile)); err != nil || info.Mode().Perm() != 0o600 {
 		t.Errorf("%v %v", info, err)
 	}
+
 	if err := q.WriteDir(dir, tok, cert, ca.PEM()); err == nil {
 		t.Error("a key was overwritten")
 	}
@@ -55,16 +57,30 @@ func TestRequestsAreSigned(t *testing.T) {
 	check(t, err)
 	forged, _ := other.SignNode(q.CSR, "alpha", 7)
 	notMine, _ := ca.SignNode(q2.CSR, "alpha", 7)
-	for name, c := range map[string][]byte{"another id": as8, "another CA": forged, "another key": notMine, "two": append(cert, cert...), "nothing": nil} {
+	for name, c := range map[string][]byte{
+		"another id":  as8,
+		"another CA":  forged,
+		"another key": notMine,
+		"two":         append(cert, cert...),
+		"nothing":     nil,
+	} {
 		if err := q.WriteDir(filepath.Join(t.TempDir(), "tls"), tok, c, ca.PEM()); err == nil {
 			t.Errorf("%s was taken", name)
 		}
 	}
+
 	broken := append([]byte(nil), q.CSR...)
 	broken[len(broken)-1] ^= 1 // the proof that the key is held
 	wild := rawRequest(t, q.key, x509.CertificateRequest{DNSNames: []string{"*.example"}})
-	many := rawRequest(t, q.key, x509.CertificateRequest{DNSNames: strings.Split(strings.Repeat("h,", maxHosts)+"h", ",")})
-	for name, csr := range map[string][]byte{"a broken proof": broken, "a wildcard": wild, "many hosts": many, "nothing": nil} {
+	many := rawRequest(t, q.key, x509.CertificateRequest{
+		DNSNames: strings.Split(strings.Repeat("h,", maxHosts)+"h", ","),
+	})
+	for name, csr := range map[string][]byte{
+		"a broken proof": broken,
+		"a wildcard":     wild,
+		"many hosts":     many,
+		"nothing":        nil,
+	} {
 		if _, err := ca.SignNode(csr, "alpha", 7); err == nil {
 			t.Errorf("%s was signed", name)
 		}
@@ -83,13 +99,20 @@ func TestJoinTokenText(t *testing.T) {
 	if err != nil || again.Hash() != tok.Hash() || again.caHash != tok.caHash {
 		t.Fatalf("%v", err)
 	}
+
 	text := tok.Text()
 	for i := range text {
 		if got, err := ParseJoinToken(text[:i]); err == nil {
 			t.Fatalf("%d characters are a token: %v", i, got)
 		}
 	}
-	for _, bad := range []string{text + "0", strings.ToUpper(text), strings.Replace(text, "-1.", "-2.", 1), text + "." + text} {
+
+	for _, bad := range []string{
+		text + "0",
+		strings.ToUpper(text),
+		strings.Replace(text, "-1.", "-2.", 1),
+		text + "." + text,
+	} {
 		if _, err := ParseJoinToken(bad); err == nil {
 			t.Errorf("%q is a token", bad)
 		}
@@ -110,7 +133,14 @@ func memberToken(t testing.TB, ca *Authority) *JoinToken {
 
 // A request that would be refused after the token is spent is refused before it is sent.
 func TestRequestRefusesHostsEarly(t *testing.T) {
-	for _, hosts := range [][]string{{"node:7"}, {"fe80::1%eth0"}, {"*.example"}, {""}, {"ok", "not ok"}, strings.Split(strings.Repeat("h,", maxHosts)+"h", ",")} {
+	for _, hosts := range [][]string{
+		{"node:7"},
+		{"fe80::1%eth0"},
+		{"*.example"},
+		{""},
+		{"ok", "not ok"},
+		strings.Split(strings.Repeat("h,", maxHosts)+"h", ","),
+	} {
 		if q, err := NewRequest("alpha", 7, hosts); err == nil {
 			t.Errorf("%q was taken: %v", hosts, q.Name)
 		}
@@ -135,18 +165,26 @@ func TestRequestsGrantNothing(t *testing.T) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	check(t, err)
 	csr := rawRequest(t, key, x509.CertificateRequest{
-		Subject: pkix.Name{CommonName: "flotilla://alpha/node/1"}, DNSNames: []string{"seven"}, EmailAddresses: []string{"root@example"},
-		URIs:            []*url.URL{NodeName("alpha", 1).uri(), ClientName("beta").uri()},
-		ExtraExtensions: []pkix.Extension{{Id: asn1.ObjectIdentifier{2, 5, 29, 19}, Critical: true, Value: []byte{0x30, 3, 1, 1, 0xff}}},
+		Subject:        pkix.Name{CommonName: "flotilla://alpha/node/1"},
+		DNSNames:       []string{"seven"},
+		EmailAddresses: []string{"root@example"},
+		URIs:           []*url.URL{NodeName("alpha", 1).uri(), ClientName("beta").uri()},
+		ExtraExtensions: []pkix.Extension{{
+			Id:       asn1.ObjectIdentifier{2, 5, 29, 19},
+			Critical: true,
+			Value:    []byte{0x30, 3, 1, 1, 0xff},
+		}},
 	})
 	text, err := ca.SignNode(csr, "alpha", 7)
 	check(t, err)
 	leaf, err := oneCertificate(text)
 	check(t, err)
 	name, err := NameOf(leaf)
-	if err != nil || name != NodeName("alpha", 7) || leaf.Subject.CommonName != name.String() || leaf.IsCA || len(leaf.URIs) != 1 || len(leaf.EmailAddresses) != 0 {
+	if err != nil || name != NodeName("alpha", 7) || leaf.Subject.CommonName != name.String() || leaf.IsCA ||
+		len(leaf.URIs) != 1 || len(leaf.EmailAddresses) != 0 {
 		t.Errorf("%v %v: %+v, authority %v, %v %v", name, err, leaf.Subject, leaf.IsCA, leaf.URIs, leaf.EmailAddresses)
 	}
+
 	if left := time.Until(leaf.NotAfter); left > NodeValidity || left < NodeValidity-time.Hour {
 		t.Errorf("good for %v", left)
 	}
@@ -214,7 +252,8 @@ func FuzzSignNode(f *testing.F) {
 		leaf, err := oneCertificate(text)
 		check(t, err)
 		name, err := NameOf(leaf)
-		if err != nil || name != NodeName("alpha", 7) || leaf.IsCA || len(leaf.DNSNames)+len(leaf.IPAddresses) > maxHosts {
+		if err != nil || name != NodeName("alpha", 7) || leaf.IsCA ||
+			len(leaf.DNSNames)+len(leaf.IPAddresses) > maxHosts {
 			t.Fatalf("%v %v from %x", name, err, csr)
 		}
 	})

@@ -115,6 +115,7 @@ func parseURI(u *url.URL) (Name, error) {
 	} else if u.Path != "/client" {
 		return Name{}, fmt.Errorf("parse name %q: neither /node/ID nor /client", u)
 	}
+
 	if err := n.Validate(); err != nil {
 		return Name{}, fmt.Errorf("parse name %q: %w", u, err)
 	}
@@ -144,7 +145,8 @@ func uriOf(cert *x509.Certificate) (*url.URL, error) {
 		}
 	}
 	if len(found) != 1 {
-		return nil, fmt.Errorf("certificate %q carries %d names of scheme %s, want 1", cert.Subject.CommonName, len(found), Scheme)
+		return nil, fmt.Errorf("certificate %q carries %d names of scheme %s, want 1",
+			cert.Subject.CommonName, len(found), Scheme)
 	}
 	return found[0], nil
 }

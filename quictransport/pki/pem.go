@@ -42,10 +42,12 @@ func pemBlocks(data []byte) (blocks []*pem.Block, damage error) {
 			skipOpen()
 			first, text = i+1, nil
 		}
+
 		text = append(append(text, line...), '\n')
 		if !strings.HasPrefix(line, "-----END") {
 			continue
 		}
+
 		switch block, _ := pem.Decode(text); {
 		case first == 0:
 			damage = cmp.Or(damage, fmt.Errorf("the PEM block that ends at line %d has no BEGIN line", i+1))
@@ -63,7 +65,8 @@ func pemBlocks(data []byte) (blocks []*pem.Block, damage error) {
 // withDamage adds the damaged blocks of the files at paths to err, if a missing certificate can have caused err.
 func withDamage(err error, paths ...string) error {
 	e, ok := errors.AsType[*Error](err)
-	if !ok || !slices.Contains([]Fault{FaultUnknownCA, FaultKeyMismatch, FaultName, FaultExpired, FaultExists}, e.Fault) {
+	if !ok ||
+		!slices.Contains([]Fault{FaultUnknownCA, FaultKeyMismatch, FaultName, FaultExpired, FaultExists}, e.Fault) {
 		return err
 	}
 	for _, path := range paths {
@@ -85,7 +88,8 @@ func notFound(wanted string, data []byte, blocks []*pem.Block) error {
 		found = ": the file is empty"
 	case strings.HasPrefix(string(data), "LS0tLS1CRUdJ"): // "-----BEGI"
 		found = ": the file is base64-encoded, decode it with `base64 -d`"
-	case data[0] == 0x30 && strings.ContainsRune(string(data), 0x02): // an ASN.1 sequence with an integer
+	case data[0] == 0x30 && strings.ContainsRune(string(data), 0x02):
+		// an ASN.1 sequence with an integer
 		found = ": the file looks like DER or PKCS #12, convert it with openssl"
 	}
 	return fmt.Errorf("no %s in PEM form found%s", wanted, found)
@@ -125,11 +129,13 @@ func parseKey(data []byte) (crypto.Signer, error) {
 		if err != nil {
 			key, err = x509.ParsePKCS1PrivateKey(block.Bytes)
 		}
+
 		if signer, ok := key.(crypto.Signer); ok && err == nil {
 			return signer, nil
 		}
 		if strings.HasSuffix(block.Type, keyBlock) {
-			return nil, fmt.Errorf("the %.40q is not an RSA, Ed25519 or NIST-curve key in PKCS #8, PKCS #1 or SEC 1", block.Type)
+			return nil, fmt.Errorf("the %.40q is not an RSA, Ed25519 or NIST-curve key in PKCS #8, PKCS #1 or SEC 1",
+				block.Type)
 		}
 	}
 	return nil, cmp.Or(damage, notFound("private key", data, blocks))
@@ -153,11 +159,17 @@ func readFile[T any](path string, checkMode func(fs.FileInfo) error, parse func(
 		return none, &Error{Fault: FaultMissing, Path: path}
 	}
 	if errors.Is(err, syscall.ENOTDIR) {
-		return none, &Error{Fault: FaultUnreadable, Path: path, Cause: err, next: "name the directory that holds the files, not one of them"}
+		return none, &Error{
+			Fault: FaultUnreadable,
+			Path:  path,
+			Cause: err,
+			next:  "name the directory that holds the files, not one of them",
+		}
 	}
 	if err != nil {
 		return none, &Error{Fault: FaultUnreadable, Path: path, Cause: err}
 	}
+
 	info, statErr := f.Stat() // on the descriptor, so the mode belongs to the file that is read
 	data, readErr := io.ReadAll(io.LimitReader(f, maxFile+1))
 	if err := errors.Join(statErr, readErr, f.Close()); err != nil {
@@ -167,8 +179,13 @@ func readFile[T any](path string, checkMode func(fs.FileInfo) error, parse func(
 		return none, &Error{Fault: FaultKeyMode, Path: path, Detail: err.Error()}
 	}
 	if len(data) > maxFile {
-		return none, &Error{Fault: FaultMalformed, Path: path, Detail: fmt.Sprintf("larger than %d bytes", maxFile)}
+		return none, &Error{
+			Fault:  FaultMalformed,
+			Path:   path,
+			Detail: fmt.Sprintf("larger than %d bytes", maxFile),
+		}
 	}
+
 	v, err := parse(data)
 	if err != nil {
 		return none, &Error{Fault: FaultMalformed, Path: path, Cause: err}

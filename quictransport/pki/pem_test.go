@@ -54,7 +54,9 @@ func TestPEMAsSaved(t *testing.T) {
 	key := armor(keyBlock, must(x509.MarshalPKCS8PrivateKey(ca.key)))
 	for name, form := range map[string]func(string) string{
 		"byte-order mark": func(s string) string { return "\ufeff" + s },
-		"UTF-16":          func(s string) string { return "\xff\xfe" + strings.Join(strings.Split(s, ""), "\x00") + "\x00" },
+		"UTF-16": func(s string) string {
+			return "\xff\xfe" + strings.Join(strings.Split(s, ""), "\x00") + "\x00"
+		},
 		"CRLF":            strings.NewReplacer("\n", "\r\n").Replace,
 		"CR":              strings.NewReplacer("\n", "\r").Replace,
 		"indented":        strings.NewReplacer("\n", " \n\t ").Replace,
@@ -70,6 +72,7 @@ func TestPEMAsSaved(t *testing.T) {
 			t.Errorf("%s: key: %v", name, err)
 		}
 	}
+
 	for text, want := range map[string]string{
 		"":                         "empty",
 		cert:                       `holds "CERTIFICATE"`,
@@ -124,10 +127,12 @@ func TestIntermediateCA(t *testing.T) {
 		if !e.Authority || !e.At.Equal(root.Certificate.NotAfter) {
 			t.Errorf("the root ends first, but the expiry is %+v", e)
 		}
+
 		save(t, dir, NodeFile, encodeCertificates(b.Certificate))
 		if _, err := LoadNode(dir, "alpha", 1); err == nil || !strings.Contains(err.Error(), "CN=middle") {
 			t.Errorf("without the intermediate: %v", err)
 		}
+
 		save(t, dir, NodeFile, encodeCertificates(root.Certificate, middle.Certificate, b.Certificate))
 		c := must(LoadNode(dir, "alpha", 1))
 		var presented tls.ConnectionState
@@ -137,6 +142,7 @@ func TestIntermediateCA(t *testing.T) {
 		if name, err := c.verify(presented, x509.ExtKeyUsageServerAuth); name != c.Name {
 			t.Errorf("a chain saved root first is shown as %v: %v", name, err)
 		}
+
 		time.Sleep(2 * time.Hour)
 		_, err := LoadNode(dir, "alpha", 1)
 		if !errors.Is(err, &Error{Fault: FaultExpired}) || !strings.Contains(err.Error(), "signing CA") {
@@ -161,7 +167,8 @@ func TestDamagedBlockMattersOnlyIfNeeded(t *testing.T) {
 		}
 		save(t, dir, CAFile, other+damage(string(ca.PEM())))
 		_, err := LoadNode(dir, "alpha", 1)
-		if !errors.Is(err, &Error{Fault: FaultUnknownCA}) || !strings.Contains(err.Error(), "in ca.crt, the PEM block") {
+		if !errors.Is(err, &Error{Fault: FaultUnknownCA}) ||
+			!strings.Contains(err.Error(), "in ca.crt, the PEM block") {
 			t.Errorf("%s, needed: %v", name, err)
 		}
 	}

@@ -39,6 +39,7 @@ func TestWrittenDirectoryLoads(t *testing.T) {
 	if c.Name != NodeName("alpha", 1) {
 		t.Fatalf("name = %v", c.Name)
 	}
+
 	for name, want := range map[string]os.FileMode{NodeKeyFile: 0o600, NodeFile: 0o644, CAFile: 0o644} {
 		info, err := os.Stat(filepath.Join(dir, name))
 		check(t, err)
@@ -46,6 +47,7 @@ func TestWrittenDirectoryLoads(t *testing.T) {
 			t.Errorf("%s has mode %04o, want %04o", name, got, want)
 		}
 	}
+
 	entries, err := os.ReadDir(dir)
 	if err != nil || len(entries) != 3 {
 		t.Fatalf("directory holds %v, %v: want 3 files and no leftovers", entries, err)
@@ -70,11 +72,13 @@ func TestNewCertificateReplacesNothing(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), NodeKeyFile+": exists already") {
 		t.Errorf("over another node's key: %v", err)
 	}
+
 	client, err := ca.IssueClient("alpha", NodeValidity)
 	check(t, err)
 	if err := client.WriteNew(dir); err != nil {
 		t.Errorf("a client beside the node: %v", err)
 	}
+
 	for name, want := range map[string][]byte{NodeKeyFile: key, CAFile: bundle} {
 		if got, err := os.ReadFile(filepath.Join(dir, name)); err != nil || string(got) != string(want) {
 			t.Errorf("%s was changed: %v", name, err)
@@ -83,6 +87,7 @@ func TestNewCertificateReplacesNothing(t *testing.T) {
 	if err := client.WriteNew(dir); err == nil {
 		t.Error("the client's key was overwritten")
 	}
+
 	outsider := t.TempDir()
 	check(t, os.WriteFile(filepath.Join(outsider, CAFile), other.PEM(), 0o600))
 	err = issue(ca, 1).WriteNew(outsider)
@@ -160,10 +165,18 @@ func TestLoadFaults(t *testing.T) {
 
 // reissue replaces the named files of dir by those of a freshly issued bundle.
 func reissue(ca *Authority, dir, cluster string, id uint64, validity time.Duration, names ...string) error {
-	b, err := ca.issue(Name{Cluster: cluster, Role: RoleNode, Node: nodeID(id)}, AllRights(), nil, validity, x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth)
+	b, err := ca.issue(
+		Name{Cluster: cluster, Role: RoleNode, Node: nodeID(id)},
+		AllRights(),
+		nil,
+		validity,
+		x509.ExtKeyUsageServerAuth,
+		x509.ExtKeyUsageClientAuth,
+	)
 	if err != nil {
 		return err
 	}
+
 	tmp, err := os.MkdirTemp(filepath.Dir(dir), "reissue")
 	if err != nil {
 		return err
@@ -171,6 +184,7 @@ func reissue(ca *Authority, dir, cluster string, id uint64, validity time.Durati
 	if err := b.WriteDir(tmp); err != nil {
 		return err
 	}
+
 	for _, n := range names {
 		if err := os.Rename(filepath.Join(tmp, n), filepath.Join(dir, n)); err != nil {
 			return err
@@ -206,6 +220,7 @@ func TestReload(t *testing.T) {
 	if s.Current() != before {
 		t.Fatal("a refused reload replaced the credentials")
 	}
+
 	check(t, reissue(ca, dir, "alpha", 1, NodeValidity, NodeFile, NodeKeyFile))
 	check(t, s.Reload())
 	if s.Current() == before {
@@ -244,11 +259,26 @@ func TestNames(t *testing.T) {
 			t.Errorf("ParseName(%q) = %v, %v; want %v", uri, got, err, want)
 		}
 	}
+
 	for _, uri := range []string{
-		"", "flotilla://", "http://alpha/node/1", "flotilla://alpha/node/0", "flotilla://alpha/node/01", "flotilla://alpha/node/+1",
-		"flotilla://alpha/node/9223372036854775808", "flotilla://alpha/node/", "flotilla://alpha/admin", "flotilla://Alpha/client",
-		"flotilla://al pha/client", "flotilla://user@alpha/client", "flotilla://alpha/client?x", "flotilla://alpha:1/client",
-		"flotilla://-a/client", "flotilla://a./client", "flotilla://a..b/client", "flotilla://" + strings.Repeat("a", 64) + "/client",
+		"",
+		"flotilla://",
+		"http://alpha/node/1",
+		"flotilla://alpha/node/0",
+		"flotilla://alpha/node/01",
+		"flotilla://alpha/node/+1",
+		"flotilla://alpha/node/9223372036854775808",
+		"flotilla://alpha/node/",
+		"flotilla://alpha/admin",
+		"flotilla://Alpha/client",
+		"flotilla://al pha/client",
+		"flotilla://user@alpha/client",
+		"flotilla://alpha/client?x",
+		"flotilla://alpha:1/client",
+		"flotilla://-a/client",
+		"flotilla://a./client",
+		"flotilla://a..b/client",
+		"flotilla://" + strings.Repeat("a", 64) + "/client",
 	} {
 		if n, err := ParseName(uri); err == nil {
 			t.Errorf("ParseName(%q) = %v, want an error", uri, n)

@@ -139,6 +139,7 @@ func parseRights(u *url.URL) (Name, Rights, error) {
 		}
 		return name, AllRights(), nil
 	}
+
 	name := ClientName(u.Host)
 	r := Rights{Scope: ScopeCluster, ReadOnly: true}
 	if rest, ok := strings.CutPrefix(role, "keyspace/"); ok {
@@ -152,6 +153,7 @@ func parseRights(u *url.URL) (Name, Rights, error) {
 	} else if role == "standby" {
 		r = StandbyRights()
 	}
+
 	if err := errors.Join(name.Validate(), r.Validate()); err != nil {
 		return Name{}, Rights{}, fmt.Errorf("parse name %q: %w", u, err)
 	}
@@ -182,7 +184,9 @@ func PeerRights(cs tls.ConnectionState) (Rights, error) {
 // restrictedUsage is the extended key usage that a restricted certificate has instead of clientAuth. A listener that trusts the
 // CA and reads no URI therefore refuses it. The number is a random GUID under the arc that Microsoft keeps open for those.
 // The standard arc for UUIDs, 2.25, has components too large for crypto/x509.
-var restrictedUsage = asn1.ObjectIdentifier{1, 2, 840, 113556, 1, 8000, 2554, 61447, 17763, 2326, 17599, 40917, 9441786, 12396600}
+var restrictedUsage = asn1.ObjectIdentifier{
+	1, 2, 840, 113556, 1, 8000, 2554, 61447, 17763, 2326, 17599, 40917, 9441786, 12396600,
+}
 
 // IssuedAt returns when a restricted certificate was issued. Those of an Authority are valid from an hour earlier. For those of
 // other tools, it is the beginning of their validity.

@@ -51,13 +51,17 @@ func TestRestrictedCertificatesNeedAListenerThatKnowsRights(t *testing.T) {
 		if name, err := NameOf(b.Certificate); err == nil {
 			t.Errorf("%s passes for %s", uri, name)
 		}
-		if admits(standard, "h2", b) || !admits(standard, "h2", issueRestricted(t, ca, "alpha", AllRights(), time.Hour)) {
+		if admits(standard, "h2", b) ||
+			!admits(standard, "h2", issueRestricted(t, ca, "alpha", AllRights(), time.Hour)) {
 			t.Errorf("a listener that reads no name does not tell %s from a full certificate", uri)
 		}
+
 		for _, b := range []*Bundle{b, resigned(t, ca, b, func(c *x509.Certificate) { *c = *withClientAuth(c) })} {
 			if admits(node.ServerConfig(), ClientProtocol, b) || admits(node.HTTPConfig(), "http/1.1", b) ||
-				admits(node.ServerConfigWithRights(), PeerProtocol, b) || admits(node.ServerConfigWithRights(), JoinProtocol, b) {
-				t.Errorf("%s with usages %v is admitted where nobody asks for its rights", uri, b.Certificate.ExtKeyUsage)
+				admits(node.ServerConfigWithRights(), PeerProtocol, b) ||
+				admits(node.ServerConfigWithRights(), JoinProtocol, b) {
+				t.Errorf("%s with usages %v is admitted where nobody asks for its rights",
+					uri, b.Certificate.ExtKeyUsage)
 			}
 			if !admits(node.EtcdConfig(), "h2", b) {
 				t.Errorf("%s with usages %v is refused", uri, b.Certificate.ExtKeyUsage)
@@ -85,8 +89,12 @@ func TestListenersWithRightsVerify(t *testing.T) {
 		"another cluster": issueRestricted(t, ca, "beta", r, time.Hour),
 		"expired":         issueRestricted(t, ca, "alpha", r, -time.Minute),
 		"another key":     {Certificate: good.Certificate, key: issueRestricted(t, ca, "alpha", r, time.Hour).key},
-		"two names":       resigned(t, ca, good, func(c *x509.Certificate) { c.URIs = []*url.URL{ClientName("alpha").uri(), c.URIs[0]} }),
-		"no restriction":  resigned(t, ca, good, func(c *x509.Certificate) { c.URIs = []*url.URL{ClientName("alpha").uri()} }),
+		"two names": resigned(t, ca, good, func(c *x509.Certificate) {
+			c.URIs = []*url.URL{ClientName("alpha").uri(), c.URIs[0]}
+		}),
+		"no restriction": resigned(t, ca, good, func(c *x509.Certificate) {
+			c.URIs = []*url.URL{ClientName("alpha").uri()}
+		}),
 	}
 	for protocol, listener := range map[string]*tls.Config{
 		ClientProtocol: node.ServerConfigWithRights(), "http/1.1": node.HTTPConfigWithRights(), "h2": node.EtcdConfig(),
@@ -103,13 +111,23 @@ func TestListenersWithRightsVerify(t *testing.T) {
 }
 
 func TestRightsHaveOneCanonicalURI(t *testing.T) {
-	for role := range strings.SplitSeq(" all admin metrics/read-only read-only/ read-only?x keyspace keyspace/ keyspace/A keyspace/a.b "+
-		"keyspace/* keyspace/a/b keyspace/%61 keyspace//read-only keyspace/a/../.. keyspace/"+strings.Repeat("a", 64), " ") {
+	for role := range strings.SplitSeq(
+		" all admin metrics/read-only read-only/ read-only?x keyspace keyspace/ keyspace/A keyspace/a.b "+
+			"keyspace/* keyspace/a/b keyspace/%61 keyspace//read-only keyspace/a/../.. keyspace/"+
+			strings.Repeat("a", 64),
+		" ",
+	) {
 		if _, r, err := ParseRights("flotilla://alpha/client/" + role); err == nil || r != (Rights{}) {
 			t.Errorf("%q gives %v, %v", role, r, err)
 		}
 	}
-	for _, r := range []Rights{{}, {Keyspace: "a"}, {Scope: ScopeCluster, Keyspace: "a"}, {Scope: ScopeKeyspace}, {Scope: 9}} {
+	for _, r := range []Rights{
+		{},
+		{Keyspace: "a"},
+		{Scope: ScopeCluster, Keyspace: "a"},
+		{Scope: ScopeKeyspace},
+		{Scope: 9},
+	} {
 		if _, err := newCA(t).IssueClientWithRights("alpha", r, time.Hour); err == nil {
 			t.Errorf("%#v was issued", r)
 		}

@@ -17,14 +17,17 @@ func EnsureCA(dir, cluster string) error {
 	if _, err := os.Lstat(dir); !errors.Is(err, fs.ErrNotExist) {
 		return nil // LoadCA says what is wrong with it, if anything
 	}
+
 	ca, err := CreateCA(cluster)
 	if err != nil {
 		return err
 	}
+
 	parent := filepath.Dir(dir)
 	if err := os.MkdirAll(parent, 0o700); err != nil {
 		return fmt.Errorf("make CA: %w", err)
 	}
+
 	// The directory gets its name when it is complete. Of several such renames only the first succeeds.
 	staged, err := os.MkdirTemp(parent, filepath.Base(dir)+".new-")
 	if err != nil {
@@ -34,6 +37,7 @@ func EnsureCA(dir, cluster string) error {
 	if err := ca.WriteDir(staged); err != nil {
 		return err
 	}
+
 	if err := os.Rename(staged, dir); err != nil {
 		if _, missing := os.Lstat(dir); missing != nil {
 			return fmt.Errorf("make CA: %w", err)

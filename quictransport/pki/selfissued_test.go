@@ -25,10 +25,12 @@ func TestRacingNodesEndUpWithOneCA(t *testing.T) {
 			testenv.NoError(t, err)
 		})
 	}
+
 	nodes.Wait()
 	if t.Failed() {
 		return
 	}
+
 	for i, ca := range seen {
 		if !ca.Certificate.Equal(seen[0].Certificate) {
 			t.Errorf("node %d has another CA", i)

@@ -70,7 +70,8 @@ func TestHandshakeTable(t *testing.T) {
 	outsider := source(t, foreign, NodeName("alpha", 2), NodeValidity)
 	// An outsider that trusts the cluster's CA for what it dials: only the server can refuse it.
 	outsider.Current().pool.AddCert(ca.Certificate)
-	otherCluster.Current().Name.Cluster = "alpha" // it claims this cluster, but its certificate names another
+	// it claims this cluster, but its certificate names another
+	otherCluster.Current().Name.Cluster = "alpha"
 	otherClient.Current().Name.Cluster = "alpha"
 	none := func(protocol string) *tls.Config {
 		c := node.DialNode(protocol, 1)
@@ -146,10 +147,12 @@ func TestCABundleOverlap(t *testing.T) {
 		s.Current().pool.AddCert(oldCA.Certificate)
 		s.Current().pool.AddCert(newer.Certificate)
 	}
+
 	conf := server.ServerConfig() // made once, as a listener does
 	if s, _ := handshake(conf, fromNew.DialNode(PeerProtocol, 1)); s == nil {
 		t.Fatal("the new CA was trusted before it was in the bundle")
 	}
+
 	overlap := *server.Current()
 	overlap.pool = x509.NewCertPool()
 	overlap.pool.AddCert(oldCA.Certificate)

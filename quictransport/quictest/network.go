@@ -25,7 +25,11 @@ type Network struct {
 
 // NewNetwork returns a network on which a datagram takes delay to arrive.
 func NewNetwork(delay time.Duration) *Network {
-	return &Network{delay: delay, router: router{cut: map[directedLink]bool{}}, endpoints: map[string]*Endpoint{}}
+	return &Network{
+		delay:     delay,
+		router:    router{cut: map[directedLink]bool{}},
+		endpoints: map[string]*Endpoint{},
+	}
 }
 
 // Endpoint is one socket on a Network. Close it as a real one; its address can be listened on again then.
@@ -45,6 +49,7 @@ func (n *Network) Listen(t testing.TB, addr string) *Endpoint {
 	if err != nil {
 		t.Fatalf("listen on simulated %s: %v", addr, err)
 	}
+
 	// The short form of IPv4, as diallers have it: the router compares bytes.
 	udp := net.UDPAddrFromAddrPort(parsed)
 	n.mu.Lock()
@@ -52,9 +57,14 @@ func (n *Network) Listen(t testing.TB, addr string) *Endpoint {
 	if n.endpoints[addr] != nil {
 		t.Fatalf("listen on simulated %s: address in use", addr)
 	}
+
 	link := &simnet.SimulatedLink{Latency: n.delay}
 	e := &Endpoint{net: n, addr: udp, link: link, pacer: rate.NewLimiter(rate.Inf, maxDatagram)}
-	e.PacketConn = simnet.NewBlockingSimConn(udp, uplink{router: &n.router, link: link, pacer: e.pacer})
+	e.PacketConn = simnet.NewBlockingSimConn(udp, uplink{
+		router: &n.router,
+		link:   link,
+		pacer:  e.pacer,
+	})
 	link.Start()
 	n.router.AddNode(udp, link)
 	n.endpoints[addr] = e

@@ -91,7 +91,12 @@ func (a *activeSegment) checkMeta() (err error) {
 	if failed != nil {
 		return fmt.Errorf("read meta pages: %w", failed)
 	}
-	return &CorruptionError{File: a.path, Key: "meta", Detail: fmt.Sprintf("both meta pages are invalid: %v", err)}
+
+	return &CorruptionError{
+		File:   a.path,
+		Key:    "meta",
+		Detail: fmt.Sprintf("both meta pages are invalid: %v", err),
+	}
 }
 
 // journalFile is the file under a journal.Writer.
@@ -126,9 +131,11 @@ func (a *activeSegment) append(seq uint64, blob []byte, treeSuspect bool) error 
 			return err
 		}
 	}
+
 	err := a.toJournal(seq, blob)
 	if errors.Is(err, journal.ErrFull) {
-		release := a.excludeTransactions() // waits for the transaction in progress, which frees space in the journal
+		// waits for the transaction in progress, which frees space in the journal
+		release := a.excludeTransactions()
 		err = a.toJournal(seq, blob)
 		release()
 	}
@@ -189,12 +196,14 @@ func (a *activeSegment) flush(x txExtras) error {
 	if x.blob != nil {
 		blobs = append(slices.Clip(blobs), x.blob)
 	}
+
 	switch {
 	case b.broken():
 		return b.err
 	case len(blobs) == 0 && !x.final:
 		return nil
 	}
+
 	end := endRecord{next: b.next + uint64(len(blobs)), cursor: b.cursor, final: x.final}
 	size, err := a.transact(func(tx *bolt.Tx) error {
 		if x.state != nil {
@@ -211,10 +220,12 @@ func (a *activeSegment) flush(x txExtras) error {
 	})
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	a.mu.err = err
 	if err != nil {
 		return err
 	}
+
 	crashpoint.Here(crashpoint.JournalFed)
 	a.mu.blobs = append([][]byte(nil), a.mu.blobs[len(b.blobs):]...)
 	a.mu.next = end.next
@@ -229,10 +240,13 @@ func (a *activeSegment) flush(x txExtras) error {
 // A full disk gives wire.ErrNoSpace only if the meta page was not written. The old tree is then untouched, and another try is safe.
 func (a *activeSegment) transact(fill func(*bolt.Tx) error) (size int64, err error) {
 	var tx *bolt.Tx
-	defer onPanic(func(v any) { err = errors.Join(fmt.Errorf("bbolt panicked: %v", v), rollbackAfterPanic(tx)) })()
+	defer onPanic(func(v any) {
+		err = errors.Join(fmt.Errorf("bbolt panicked: %v", v), rollbackAfterPanic(tx))
+	})()
 	if err := a.checkMeta(); err != nil {
 		return 0, err
 	}
+
 	tx, err = a.db.Begin(true)
 	if err != nil {
 		return 0, err
@@ -240,6 +254,7 @@ func (a *activeSegment) transact(fill func(*bolt.Tx) error) (size int64, err err
 	if err := fill(tx); err != nil {
 		return 0, errors.Join(err, tx.Rollback())
 	}
+
 	id, untouched := tx.ID(), false
 	err = errors.Join(a.files.commit(tx), a.view("meta", func(now *bolt.Tx) error {
 		size, untouched = now.Size(), now.ID() < id
@@ -280,6 +295,7 @@ func (a *activeSegment) withBlobs(minSeq uint64, use func(get func(seq uint64) (
 	if minSeq >= b.next {
 		return use(get)
 	}
+
 	return a.view(blobName(minSeq), func(tx *bolt.Tx) error {
 		flushed = tx.Bucket(bucketBlobs)
 		return use(get)
@@ -293,9 +309,14 @@ func (a *activeSegment) view(key string, fn func(*bolt.Tx) error) (err error) {
 	defer onPanic(func(v any) {
 		err = a.failedRead(v, mapped)
 		if err == nil {
-			err = &CorruptionError{File: a.path, Key: key, Detail: fmt.Sprintf("bbolt cannot read it: %v", v)}
+			err = &CorruptionError{
+				File:   a.path,
+				Key:    key,
+				Detail: fmt.Sprintf("bbolt cannot read it: %v", v),
+			}
 		}
 	})()
+
 	if err := a.checkMeta(); err != nil {
 		return err
 	}

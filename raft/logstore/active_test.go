@@ -128,6 +128,7 @@ func TestQuota(t *testing.T) {
 			if !errors.Is(err, wire.ErrNoSpace) || s.Fenced() != nil { // Fenced means halted
 				t.Fatalf("%v: %v", errno, err)
 			}
+
 			s.rotateEarly() // a rotation that fails must not hold up the vote
 			s.Quiesce()
 			vote := wire.HardState{Term: 1, Vote: 2}
@@ -138,6 +139,7 @@ func TestQuota(t *testing.T) {
 				must(t, err)
 				n += 50
 			}
+
 			s = reopen(t, s)
 			wantEntries(t, s, n)
 			if st, _ := s.State(2); st.HardState != vote {
@@ -231,6 +233,7 @@ func TestDrainOutlastsRefusal(t *testing.T) {
 	if err := s.Commit([]wire.LogUpdate{large}); !errors.Is(err, wire.ErrNoSpace) {
 		t.Fatal(err)
 	}
+
 	files.hook = (*bolt.Tx).Commit
 	_, err := appendUpTo(s, 2)
 	must(t, err)

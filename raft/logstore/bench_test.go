@@ -14,6 +14,7 @@ func benchCommits(b *testing.B, groups, perCommit int) {
 	for g := range wire.GroupID(groups) {
 		mustCommit(b, s, newGroup(g))
 	}
+
 	data := make([]byte, 128)
 	batch := make([]wire.LogUpdate, groups)
 	for g := range batch {
@@ -22,6 +23,7 @@ func benchCommits(b *testing.B, groups, perCommit int) {
 			Entries: []wire.Entry{{Term: 1, Kind: wire.EntryData, Data: data}},
 		}
 	}
+
 	before := s.Stats()
 	b.ReportAllocs()
 	b.ResetTimer()
@@ -35,6 +37,7 @@ func benchCommits(b *testing.B, groups, perCommit int) {
 			}
 		}
 	}
+
 	after := s.Stats()
 	turns := float64(b.N)
 	b.ReportMetric(float64(after.Fdatasyncs-before.Fdatasyncs)/turns, "fdatasyncs/turn")
@@ -63,6 +66,7 @@ func BenchmarkEntries(b *testing.B) {
 			for i := range wire.Index(200) {
 				mustCommit(b, s, appendEntry(1, i+1, 128))
 			}
+
 			s.Quiesce()
 			dst := make([]wire.Entry, 0, 64)
 			b.ReportAllocs()
@@ -87,6 +91,7 @@ func BenchmarkOpen(b *testing.B) {
 	for g := range wire.GroupID(groups) {
 		batch = append(batch, newGroup(g))
 	}
+
 	mustCommit(b, s, batch...)
 	for i := range wire.Index(20) {
 		batch = batch[:0]
@@ -95,6 +100,7 @@ func BenchmarkOpen(b *testing.B) {
 		}
 		mustCommit(b, s, batch...)
 	}
+
 	s.Close()
 	b.ReportAllocs()
 	for b.Loop() {

@@ -83,6 +83,7 @@ func appendBlob(dst []byte, seg uint32, seq uint64, recs []record) []byte {
 		binary.BigEndian.PutUint64(dir, uint64(rec.update.Group))
 		binary.BigEndian.PutUint32(dir[8:], uint32(len(payload)))
 	}
+
 	binary.BigEndian.PutUint32(dst[0:], blobMagic)
 	binary.BigEndian.PutUint32(dst[4:], blobVersion)
 	binary.BigEndian.PutUint64(dst[8:], uint64(seg))
@@ -109,6 +110,7 @@ func appendPayload(dst []byte, rec *record) []byte {
 	if u.CompactTo != 0 {
 		dst = wire.AppendUint(dst, uint64(u.CompactTo))
 	}
+
 	if len(u.Entries) != 0 {
 		dst = wire.AppendArray(dst, len(u.Entries))
 		for i := range u.Entries {
@@ -153,6 +155,7 @@ func decodePayload(b []byte, dst []wire.Entry) (record, error) {
 	if u.SetHardState {
 		u.HardState = wire.ReadHardState(r)
 	}
+
 	u.SetMembership = p&hasMembership != 0
 	if u.Create || u.SetMembership {
 		u.Membership = wire.ReadMembership(r)
@@ -167,6 +170,7 @@ func decodePayload(b []byte, dst []wire.Entry) (record, error) {
 	if p&hasCompact != 0 {
 		u.CompactTo = wire.Index(r.UintMax(wire.MaxNumber))
 	}
+
 	if p&hasEntries != 0 {
 		start := len(dst)
 		n := r.ArrayLen(r.Len() / minEntryBytes)
@@ -212,6 +216,7 @@ func readBlob(b []byte, seg uint32, seq uint64, use func(record)) []blobDamage {
 		}
 		return []blobDamage{*bad}
 	}
+
 	var damage []blobDamage
 	off := blobHeaderBytes + len(dir)
 	for ; len(dir) > 0; dir = dir[dirEntryBytes:] {
@@ -242,6 +247,7 @@ func checkRecord(raw []byte, seg uint32, seq uint64, off uint32, group wire.Grou
 		d.what = "record length"
 		return record{}, d
 	}
+
 	rec, err := decodePayload(payload, nil)
 	if err != nil || rec.update.Group != group {
 		d.what = fmt.Sprintf("record does not decode: %v", err)
@@ -261,19 +267,26 @@ func readDirectory(b []byte, seg uint32, seq uint64) ([]byte, *blobDamage) {
 	if count*dirEntryBytes > uint64(len(b)-blobHeaderBytes) {
 		return nil, &blobDamage{what: "directory longer than the blob", whole: true}
 	}
+
 	dir := b[blobHeaderBytes : blobHeaderBytes+count*dirEntryBytes]
 	if got := headerSum(b, dir); got != want {
 		return nil, &blobDamage{what: "directory", want: want, got: got, whole: true}
 	}
+
 	version := binary.BigEndian.Uint32(b[4:])
 	switch {
 	case binary.BigEndian.Uint32(b) != blobMagic:
 		return nil, &blobDamage{what: "no blob", whole: true}
 	case version != blobVersion:
-		return nil, &blobDamage{what: fmt.Sprintf("blob version %d", version), whole: true, version: version}
+		return nil, &blobDamage{
+			what:    fmt.Sprintf("blob version %d", version),
+			whole:   true,
+			version: version,
+		}
 	case binary.BigEndian.Uint64(b[8:]) != uint64(seg) || binary.BigEndian.Uint64(b[16:]) != seq:
 		return nil, &blobDamage{what: "blob of another edition or sequence", whole: true}
 	}
+
 	total := uint64(blobHeaderBytes + len(dir))
 	for d := dir; len(d) > 0; d = d[dirEntryBytes:] {
 		total += recHeaderBytes + uint64(binary.BigEndian.Uint32(d[8:]))

@@ -32,6 +32,7 @@ func (s *Store) Commit(batch []wire.LogUpdate) error {
 	if len(batch) == 0 {
 		return nil
 	}
+
 	if err := s.check(batch); err != nil {
 		return err
 	}
@@ -43,6 +44,7 @@ func (s *Store) Commit(batch []wire.LogUpdate) error {
 	if err == nil {
 		err = s.commit(batch)
 	}
+
 	switch w := &s.writer; {
 	case !w.lowSpace && errors.Is(err, wire.ErrNoSpace):
 		w.lowSpace = true
@@ -73,11 +75,13 @@ func (s *Store) isClosed() bool {
 // check validates batch against the rules of wire.LogUpdate. Only this goroutine changes the index, so it reads without the lock.
 func (s *Store) check(batch []wire.LogUpdate) error {
 	w := &s.writer
-	defer func() { // key by key, because the cost of clear grows with the largest size that the map ever had
+	// key by key, because the cost of clear grows with the largest size that the map ever had
+	defer func() {
 		for i := range batch {
 			delete(w.shapes, batch[i].Group)
 		}
 	}()
+
 	for i := range batch {
 		u := &batch[i]
 		shape, known := w.shapes[u.Group]
@@ -109,7 +113,9 @@ func (s *Store) spaceNeeded(batch []wire.LogUpdate) (size, reserve int64) {
 		case len(u.Entries) == 0:
 		case u.Group == wire.MetadataGroup:
 			reserve = max(reserve, all/8*3)
-		case u.Closing, !slices.ContainsFunc(u.Entries, func(e wire.Entry) bool { return len(e.Data) > 0 }):
+		case u.Closing, !slices.ContainsFunc(u.Entries, func(e wire.Entry) bool {
+			return len(e.Data) > 0
+		}):
 			reserve = max(reserve, all/2)
 		default:
 			reserve = all
@@ -153,6 +159,7 @@ func (s *Store) commit(batch []wire.LogUpdate) error {
 	if err != nil {
 		return err
 	}
+
 	clear(w.recs)
 	w.recs = s.appendDrained(w.recs[:0])
 	for i := range batch {
@@ -173,6 +180,7 @@ func (s *Store) commit(batch []wire.LogUpdate) error {
 	if err != nil {
 		return err
 	}
+
 	s.apply(w.segment)
 	s.flushIfDue()
 	if slices.ContainsFunc(batch, func(u wire.LogUpdate) bool { return u.Drop }) {
@@ -216,7 +224,9 @@ func (s *Store) flushIfDue() {
 	src := s.writer.segment.source
 	a := src.active
 	b := a.backlog()
-	if b.err != nil || b.journalSpace < s.opts.journalBytes()/flushesPerJournal || !a.queued.CompareAndSwap(false, true) {
+	if b.err != nil ||
+		b.journalSpace < s.opts.journalBytes()/flushesPerJournal ||
+		!a.queued.CompareAndSwap(false, true) {
 		return
 	}
 	src.acquire()
@@ -233,7 +243,13 @@ func (s *Store) writeState(tx *bolt.Tx, seg *segment) error {
 	b.FillPercent = 1
 	ids := slices.Sorted(maps.Keys(s.mu.groups))
 	seg.base = s.writer.next
-	m := marker{version: formatVersion, segment: seg.num, base: seg.base, tx: uint64(tx.ID()), groups: ids}
+	m := marker{
+		version: formatVersion,
+		segment: seg.num,
+		base:    seg.base,
+		tx:      uint64(tx.ID()),
+		groups:  ids,
+	}
 	for _, id := range ids {
 		rec := s.mu.groups[id].record()
 		if err := b.Put(groupKey(id), appendGroupRecord(seg.num, &rec)); err != nil {

@@ -67,6 +67,7 @@ func copyFile(t testing.TB, in *os.File, to string) {
 	out, err := os.OpenFile(to, os.O_CREATE|os.O_RDWR, 0o600)
 	must(t, err)
 	defer out.Close()
+
 	info, err := in.Stat()
 	must(t, err)
 	const seekData, seekHole = 3, 4

@@ -38,6 +38,7 @@ func runKilledChild(t *testing.T, dir string) {
 	for range acked {
 		m.Batch(6)
 	}
+
 	if err := m.Diff(s, logstoretest.Strict); err != nil {
 		m.Batch(6)
 		acked++
@@ -45,6 +46,7 @@ func runKilledChild(t *testing.T, dir string) {
 			t.Fatalf("neither what was acknowledged (%v) nor one more (%v)", err, err2)
 		}
 	}
+
 	for {
 		must(t, s.Commit(m.Batch(6)))
 		acked++
@@ -59,10 +61,12 @@ func TestKill(t *testing.T) {
 		runKilledChild(t, dir)
 		return
 	}
+
 	rounds := 12
 	if testing.Short() {
 		rounds = 3
 	}
+
 	dir := t.TempDir()
 	rng := rand.New(rand.NewPCG(1, 9))
 	acked := 0
@@ -88,6 +92,7 @@ func TestKill(t *testing.T) {
 				kill.Reset(time.Duration(rng.IntN(3000)) * time.Microsecond)
 			}
 		}
+
 		err = cmd.Wait()
 		if cmd.ProcessState.ExitCode() != -1 {
 			t.Fatalf("round %d: the child ended by itself: %v", round, err)
@@ -157,6 +162,7 @@ func TestKillBeforePowerCut(t *testing.T) {
 	if reported.Last != 2 || reported.HardState.Vote != 3 {
 		t.Fatalf("after the kill: %+v", reported)
 	}
+
 	for name, b := range filesAfterPowerCut(t, files, dir) {
 		must(t, os.WriteFile(filepath.Join(after, name), b, 0o600))
 	}
@@ -179,6 +185,7 @@ func TestFailedSyncBeforePowerCut(t *testing.T) {
 	if err := s.Commit(model.Batch(5)); !errors.Is(err, wire.ErrFenced) || s.Commits() != 1 {
 		t.Fatalf("%v, with %d commits", err, s.Commits())
 	}
+
 	s.Close()
 	files.SyncErr = nil
 	s = openStore(t, o)
@@ -219,21 +226,30 @@ func tornImage(rng *rand.Rand, before, after map[string][]byte) map[string][]byt
 
 // recoversTo opens the image and says whether it holds what the model had after minBatches to maxBatches batches.
 func recoversTo(t *testing.T, image map[string][]byte, minBatches, maxBatches int) error {
-	return recoversToFrom(t, image, minBatches, maxBatches, func(m *logstoretest.Model, _ int) []wire.LogUpdate { return m.Batch(5) })
+	return recoversToFrom(t, image, minBatches, maxBatches, func(m *logstoretest.Model, _ int) []wire.LogUpdate {
+		return m.Batch(5)
+	})
 }
 
 // recoversToFrom is recoversTo for a model whose batches come from draw.
-func recoversToFrom(t *testing.T, image map[string][]byte, minBatches, maxBatches int, draw func(*logstoretest.Model, int) []wire.LogUpdate) error {
+func recoversToFrom(
+	t *testing.T,
+	image map[string][]byte,
+	minBatches, maxBatches int,
+	draw func(*logstoretest.Model, int) []wire.LogUpdate,
+) error {
 	dir := t.TempDir()
 	for name, b := range image {
 		if err := os.WriteFile(filepath.Join(dir, name), b, 0o600); err != nil {
 			return err
 		}
 	}
+
 	names, _ := filepath.Glob(filepath.Join(dir, "g-*.db"))
 	for _, name := range names {
 		boltCheck(t, name)
 	}
+
 	var damage error
 	s, err := logstore.Open(logstore.Options{Dir: dir, RotateBytes: 32 << 10, Events: func(e logstore.Event) {
 		if c, ok := e.(logstore.Corrupted); ok {
@@ -247,11 +263,13 @@ func recoversToFrom(t *testing.T, image map[string][]byte, minBatches, maxBatche
 	if damage != nil {
 		return fmt.Errorf("a power cut is taken for damage: %w", damage)
 	}
+
 	m := logstoretest.NewModel(3)
 	n := int(s.Commits())
 	if n < minBatches || n > maxBatches {
 		return fmt.Errorf("%d commits, want %d to %d", n, minBatches, maxBatches)
 	}
+
 	for step := range n {
 		draw(m, step)
 	}

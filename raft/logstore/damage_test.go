@@ -67,6 +67,7 @@ func checkDamagedCopy(t *testing.T, dir string, m *logstoretest.Model, n *outcom
 		return checkTypedError(err)
 	}
 	defer s.Close()
+
 	bad := 0
 	for _, st := range s.Groups() {
 		if st.Err != nil {
@@ -76,6 +77,7 @@ func checkDamagedCopy(t *testing.T, dir string, m *logstoretest.Model, n *outcom
 			}
 		}
 	}
+
 	switch {
 	case bad > 0:
 		n.quarantined++
@@ -121,6 +123,7 @@ func TestBitFlips(t *testing.T) {
 	if testenv.Quick() {
 		flips = 60
 	}
+
 	var n outcomeCounts
 	for i := range flips {
 		name := names[rng.IntN(len(names))]
@@ -132,6 +135,7 @@ func TestBitFlips(t *testing.T) {
 		}
 		os.RemoveAll(damage)
 	}
+
 	t.Logf("%d flips: %+v", flips, n)
 	if n.quarantined == 0 {
 		t.Error("no flip hit anything")
@@ -159,7 +163,8 @@ func TestFlipWhileOpen(t *testing.T) {
 	m := sampleLog(t, dir)
 	rng := rand.New(rand.NewPCG(8, 9))
 	found := 0
-	for i := 0; i < 60 || found == 0 && i < 2000; i++ { // most bits are in no page that a read needs, and the pages differ between runs
+	// most bits are in no page that a read needs, and the pages differ between runs
+	for i := 0; i < 60 || found == 0 && i < 2000; i++ {
 		damage := t.TempDir()
 		copyDir(t, dir, damage)
 		s, err := logstore.Open(logstore.Options{Dir: damage})
@@ -224,12 +229,14 @@ func TestCutWhileOpen(t *testing.T) {
 	s, err := logstore.Open(logstore.Options{Dir: dir})
 	must(t, err)
 	defer s.Close()
+
 	for range 20 { // some entries in the active file too, not all of them in memory
 		must(t, s.Commit(m.Batch(6)))
 	}
 	for _, name := range segmentFiles(t, dir) {
 		must(t, os.Truncate(name, 8192))
 	}
+
 	failed := 0
 	for _, st := range s.Groups() {
 		if st.Last < st.First {
@@ -256,6 +263,7 @@ func TestGarbageFiles(t *testing.T) {
 	for i := range noise {
 		noise[i] = byte(rng.Uint32())
 	}
+
 	var n outcomeCounts
 	for _, name := range segmentFiles(t, dir) {
 		for at := range 3 { // all of it, the second half, one page
@@ -272,6 +280,7 @@ func TestGarbageFiles(t *testing.T) {
 			default:
 				copy(b[rng.IntN(len(b)/4096-2)*4096+8192:][:4096], noise)
 			}
+
 			must(t, os.WriteFile(name, b, 0o600))
 			if err := checkDamagedCopy(t, damage, m, &n); err != nil {
 				t.Errorf("%s, kind %d: %v", filepath.Base(name), at, err)
@@ -294,6 +303,7 @@ func TestQuarantineStays(t *testing.T) {
 		u.Entries = []wire.Entry{{Term: 1, Index: 1, Kind: wire.EntryData, Data: fmt.Appendf(nil, "%d %s", g, marker)}}
 		must(t, s.Commit([]wire.LogUpdate{u}))
 	}
+
 	s.Close()
 	corruptText(t, segmentFiles(t, dir)[0], fmt.Appendf(nil, "2 %s", marker))
 	for run := range 3 {
@@ -312,6 +322,7 @@ func TestQuarantineStays(t *testing.T) {
 		must(t, s.Commit([]wire.LogUpdate{u}))
 		s.Close()
 	}
+
 	s, err = logstore.Open(logstore.Options{Dir: dir})
 	must(t, err)
 	must(t, s.Commit([]wire.LogUpdate{{Group: 2, Drop: true}}))
@@ -349,23 +360,27 @@ func TestLostGroupIsKeptAside(t *testing.T) {
 				mustCommit(t, s, appendEntry(1, i+1, 5000))
 				s.Quiesce()
 			}
+
 			corrupt(t, dir, appendEntry(1, 20, 5000).Entries[0].Data)
 			s = find(s, o)
 			if st, _ := s.State(1); st.Err == nil {
 				t.Fatal("the group is served")
 			}
+
 			for i := range wire.Index(40) {
 				u := appendEntry(2, i+1, 4000)
 				u.CompactTo = i
 				mustCommit(t, s, u)
 				s.Quiesce()
 			}
+
 			s.Close()
 			s = openStore(t, o)
 			s.Quiesce() // a file that is being prepared changes its name
 			if n := entriesIn(t, dir, 40); n != 39 {
 				t.Errorf("%d entries of 39 are left", n)
 			}
+
 			mustCommit(t, s, wire.LogUpdate{Group: 1, Drop: true})
 			if names, err := filepath.Glob(filepath.Join(dir, "*.bad")); len(names) != 0 {
 				t.Errorf("the group was dropped, and there is %v, %v", names, err)
@@ -420,6 +435,7 @@ func TestLostEnd(t *testing.T) {
 	for i := range wire.Index(3) {
 		mustCommit(t, s, appendEntry(1, i+1, 500))
 	}
+
 	mustCommit(t, s, newGroup(2))
 	s.Close()
 	name := segmentFiles(t, dir)[0]
@@ -459,7 +475,8 @@ func TestDamagedKeyHidesNoGroup(t *testing.T) {
 	root, _ := logstore.BlobsRoot(t, name)
 	b, err := os.ReadFile(name)
 	must(t, err)
-	second := root + 16 + 16 // after the page's header and the first element: flags, where the key is, its length, the value's
+	// after the page's header and the first element: flags, where the key is, its length, the value's
+	second := root + 16 + 16
 	b[second+int64(binary.NativeEndian.Uint32(b[second+4:]))] = 0x7f
 	must(t, os.WriteFile(name, b, 0o600))
 	damaged := map[wire.GroupID]bool{}
@@ -467,6 +484,7 @@ func TestDamagedKeyHidesNoGroup(t *testing.T) {
 	if !damaged[1] || !damaged[2] {
 		t.Errorf("damaged: %v", damaged)
 	}
+
 	var damage *logstore.CorruptionError
 	if _, err := logstore.Open(logstore.Options{Dir: dir}); !errors.As(err, &damage) {
 		t.Errorf("opened with %v", err)

@@ -25,6 +25,7 @@ func TestQuotaStillAdmitsTheVotesOfManyGroups(t *testing.T) {
 		creations = append(creations, create(g))
 		votes = append(votes, wire.LogUpdate{Group: g, SetHardState: true, HardState: vote})
 	}
+
 	commit(t, s, append(creations, create(1))...)
 	must(t, appendOne(s))
 	files.hook = func(tx *bolt.Tx) error { return errors.Join(syscall.EDQUOT, tx.Rollback()) }
@@ -35,6 +36,7 @@ func TestQuotaStillAdmitsTheVotesOfManyGroups(t *testing.T) {
 	if err := appendOne(s); !errors.Is(err, wire.ErrNoSpace) {
 		t.Errorf("an entry may take the rest of the journal: %v", err)
 	}
+
 	s = reopen(t, s)
 	wantEntries(t, s, 1)
 	if st, _ := s.State(groups); st.HardState != vote {
@@ -44,7 +46,8 @@ func TestQuotaStillAdmitsTheVotesOfManyGroups(t *testing.T) {
 
 // TestBboltMissingAfterLargeCommits: a segment has had only large commits. Its journal must still show that it was in use.
 func TestBboltMissingAfterLargeCommits(t *testing.T) {
-	for _, rotateBytes := range []int64{4 << 20, 1 << 20} { // with the second, no commit fits into the journal
+	// with the second, no commit fits into the journal
+	for _, rotateBytes := range []int64{4 << 20, 1 << 20} {
 		s := open(t, Options{Dir: t.TempDir(), RotateBytes: rotateBytes})
 		commit(t, s, create(1))
 		for i := range wire.Index(3) {

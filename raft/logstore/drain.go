@@ -26,7 +26,10 @@ func (s *Store) chooseDrain() {
 	}
 	oldest := w.oldestFirst[0]
 	live, inOldest, total, groups := s.measureUsage()
-	if !w.reclaiming && inOldest > s.opts.RotateBytes/16 && inOldest > oldest.blobBytes/4 && total <= 2*live+3*s.opts.RotateBytes {
+	if !w.reclaiming &&
+		inOldest > s.opts.RotateBytes/16 &&
+		inOldest > oldest.blobBytes/4 &&
+		total <= 2*live+3*s.opts.RotateBytes {
 		return
 	}
 	slices.Sort(groups)
@@ -52,6 +55,7 @@ func (s *Store) measureUsage() (live, inOldest, total int64, groups []wire.Group
 			groups = append(groups, id)
 		}
 	}
+
 	for _, g := range w.oldestFirst {
 		total += g.blobBytes
 	}
@@ -64,6 +68,7 @@ func (s *Store) appendDrained(recs []record) []record {
 	if m == nil || s.writer.lowSpace && !s.writer.reclaiming {
 		return recs
 	}
+
 	budget := moveBytesPerCommit
 	for _, id := range m.groups {
 		if g := s.mu.groups[id]; g != nil {
@@ -96,10 +101,12 @@ func (s *Store) moveGroup(recs []record, g *group, seg *segment, budget *int) ([
 		if *budget <= 0 {
 			break
 		}
+
 		entries, err := s.spanEntries(g.id, sp)
 		if err != nil {
 			return recs, s.wrapReadError(g.id, sp.first, err)
 		}
+
 		n := 0
 		for n < len(entries) && (n == 0 || *budget > 0) {
 			*budget -= entries[n].Size()

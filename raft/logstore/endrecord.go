@@ -40,10 +40,21 @@ func appendEndRecord(seg uint32, tx uint64, e endRecord) []byte {
 func decodeEndRecord(value []byte, seg *segment, tx uint64) (endRecord, error) {
 	payload, bad := verifyChecksum(value, seg.num, endRecordScope(tx))
 	if bad != nil {
-		return endRecord{}, &CorruptionError{File: seg.path, Key: "e", Want: bad.want, Got: bad.got, Detail: bad.what}
+		return endRecord{}, &CorruptionError{
+			File:   seg.path,
+			Key:    "e",
+			Want:   bad.want,
+			Got:    bad.got,
+			Detail: bad.what,
+		}
 	}
+
 	r := wire.NewReader(payload)
-	e := endRecord{next: r.Uint(), cursor: journal.Cursor{Seq: r.Uint(), End: int64(r.UintMax(maxJournalBytes))}, final: r.UintMax(1) == 1}
+	e := endRecord{
+		next:   r.Uint(),
+		cursor: journal.Cursor{Seq: r.Uint(), End: int64(r.UintMax(maxJournalBytes))},
+		final:  r.UintMax(1) == 1,
+	}
 	if err := r.Done(); err != nil {
 		return endRecord{}, &CorruptionError{File: seg.path, Key: "e", Detail: err.Error()}
 	}
@@ -58,10 +69,13 @@ func (s *sealed) endRecord(seg *segment, m *marker) (endRecord, error) {
 	var value []byte
 	root, ok, err := s.Bucket(bucketEnd)
 	if ok {
-		w := boltfile.Walker{Bad: func(d *boltfile.Damage) error { return d }, Use: func(_, v []byte, _ boltfile.Place) error {
-			value = append(value, v...)
-			return nil
-		}}
+		w := boltfile.Walker{
+			Bad: func(d *boltfile.Damage) error { return d },
+			Use: func(_, v []byte, _ boltfile.Place) error {
+				value = append(value, v...)
+				return nil
+			},
+		}
 		err = w.Walk(root)
 	}
 	if err != nil {

@@ -39,7 +39,10 @@ type ForgetfulFiles struct {
 func NewForgetfulFiles() *ForgetfulFiles {
 	return &ForgetfulFiles{
 		journals: map[string][]byte{},
-		durable:  map[string]bool{}, removed: map[string][]byte{}, moved: map[string]string{}, unsynced: map[string]unsyncedPage{},
+		durable:  map[string]bool{},
+		removed:  map[string][]byte{},
+		moved:    map[string]string{},
+		unsynced: map[string]unsyncedPage{},
 	}
 }
 
@@ -145,7 +148,8 @@ func (f *ForgetfulFiles) survivors(dir string) (map[string][]byte, error) {
 	files := map[string][]byte{}
 	for name := range f.durable {
 		if filepath.Ext(name) == journalSuffix {
-			if _, gone := f.removed[name]; !gone || len(f.journals)%2 == 0 { // a removal may be durable without a sync
+			// a removal may be durable without a sync
+			if _, gone := f.removed[name]; !gone || len(f.journals)%2 == 0 {
 				files[name] = f.journals[name]
 			}
 			continue
@@ -154,10 +158,12 @@ func (f *ForgetfulFiles) survivors(dir string) (map[string][]byte, error) {
 			files[name] = b
 			continue
 		}
+
 		at := name
 		if to, ok := f.moved[name]; ok {
 			at = to
 		}
+
 		b, err := os.ReadFile(filepath.Join(dir, at))
 		if err != nil {
 			return nil, err

@@ -59,6 +59,7 @@ func failWrites(t *testing.T, path string) (repair func()) {
 		if info, err := l.Info(); err != nil || info.Mode()&0o200 == 0 { // not open for writing
 			continue
 		}
+
 		full, err := os.OpenFile("/dev/full", os.O_RDWR, 0)
 		testenv.Require(t, err == nil, "/dev/full: %v", err)
 		defer full.Close()
@@ -87,6 +88,7 @@ func TestFailedCommitHaltsTheStore(t *testing.T) {
 	if !errors.Is(err, wire.ErrFenced) || !errors.Is(err, syscall.ENOSPC) || errors.Is(err, wire.ErrNoSpace) {
 		t.Fatalf("failed commit: %v", err)
 	}
+
 	if _, last := s.Bounds(1); last != 1 {
 		t.Errorf("failed commit is visible: last index %d", last)
 	}
@@ -95,12 +97,14 @@ func TestFailedCommitHaltsTheStore(t *testing.T) {
 			t.Errorf("commit after a failed one: %v", err)
 		}
 	}
+
 	if es, err := s.Entries(1, nil, 1, 2, 1); err != nil || len(es) != 1 {
 		t.Errorf("read of a halted store: %v, %v", es, err)
 	}
 	if _, ok := events[len(events)-1].(logstore.Fenced); !ok {
 		t.Errorf("last event is %T", events[len(events)-1])
 	}
+
 	testenv.NoError(t, s.Close())
 	s = openStore(t, logstore.Options{Dir: dir}) // the outcome was unknown: either is right
 	if _, last := s.Bounds(1); last != 1 && last != 2 {
@@ -129,6 +133,7 @@ func TestFullDiskRefusesEntriesAndRecovers(t *testing.T) {
 			t.Fatalf("commit on a full disk: %v", err)
 		}
 	}
+
 	if es, err := s.Entries(1, nil, 1, 3, 1<<20); err != nil || len(es) != 2 {
 		t.Errorf("read on a full disk: %v", err)
 	}
@@ -137,6 +142,7 @@ func TestFullDiskRefusesEntriesAndRecovers(t *testing.T) {
 	if err := s.Commit([]wire.LogUpdate{{Group: 1, CompactTo: 2}}); !errors.Is(err, wire.ErrNoSpace) {
 		t.Errorf("commit on a disk that is full to the last: %v", err)
 	}
+
 	free = 1 << 40
 	mustCommit(t, s, appendEntry(1, 3, 100))
 	var low, back int
@@ -196,6 +202,7 @@ func TestReopenLeavesNothing(t *testing.T) {
 		}
 		must(t, s.Close())
 	}
+
 	before.Check(t)
 	if names := segmentFiles(t, dir); len(names) > 3 {
 		t.Errorf("%d files after a hundred runs", len(names))
@@ -217,6 +224,7 @@ func TestFilesArePrivateAndForeignOnesStay(t *testing.T) {
 			t.Errorf("%s has mode %v", name, info.Mode())
 		}
 	}
+
 	s.Close()
 	openStore(t, logstore.Options{Dir: dir}).Close()
 	if _, err := os.Stat(stray); err != nil {
@@ -256,6 +264,7 @@ func TestLongReaderDelaysNobody(t *testing.T) {
 	for i := range wire.Index(40) {
 		mustCommit(t, s, appendEntry(1, i+1, 1<<20))
 	}
+
 	close(leave)
 	testenv.NoError(t, <-done)
 	s.Close()
@@ -276,6 +285,7 @@ func TestSpaceReturns(t *testing.T) {
 		mustCommit(t, s, u)
 		s.Quiesce()
 	}
+
 	if n := s.Stats().Generations; n > 4 { // the number of segments
 		t.Errorf("%d editions hold ten entries", n)
 	}
@@ -308,7 +318,8 @@ func TestNeverUnsynced(t *testing.T) {
 func TestSyncs(t *testing.T) {
 	if dir := os.Getenv("LOGSTORE_TEST_SYNC_DIR"); dir != "" {
 		n, _ := strconv.Atoi(os.Getenv("LOGSTORE_TEST_SYNC_COMMITS"))
-		s, err := logstore.Open(logstore.Options{Dir: dir}) // stays open, because Close flushes to bbolt
+		// stays open, because Close flushes to bbolt
+		s, err := logstore.Open(logstore.Options{Dir: dir})
 		must(t, err)
 		mustCommit(t, s, newGroup(1))
 		for i := range 7 { // these make the journal grow
@@ -319,6 +330,7 @@ func TestSyncs(t *testing.T) {
 		}
 		return
 	}
+
 	syncs, writes := map[int]int{}, map[int]int{}
 	for _, n := range []int{10, 60} {
 		env := []string{"LOGSTORE_TEST_SYNC_DIR=" + t.TempDir(), fmt.Sprint("LOGSTORE_TEST_SYNC_COMMITS=", n)}
@@ -375,7 +387,8 @@ func TestFailedWriteScansNothing(t *testing.T) {
 	mustCommit(t, s, newGroup(1), first)
 	b, err := os.ReadFile(s.ActivePath())
 	must(t, err)
-	corrupt(t, dir, bytes.Clone(b[bytes.Index(b, first.Entries[0].Data)/4096*4096:][:64])) // the page's number
+	// the page's number
+	corrupt(t, dir, bytes.Clone(b[bytes.Index(b, first.Entries[0].Data)/4096*4096:][:64]))
 	defer failWrites(t, s.ActivePath())()
 	if err := s.Commit([]wire.LogUpdate{appendEntry(1, 2, 200<<10)}); err == nil {
 		t.Error("a commit too large for the journal did not go to bbolt")
@@ -388,7 +401,8 @@ func TestFlushAfterFailedWrites(t *testing.T) {
 	s := openStore(t, logstore.Options{Dir: dir, RotateBytes: 1 << 20})
 	mustCommit(t, s, newGroup(1))
 	for i := range wire.Index(6) {
-		mustCommit(t, s, appendEntry(1, i+1, 10)) // so small that bbolt need not ask /dev/full for its size
+		// so small that bbolt need not ask /dev/full for its size
+		mustCommit(t, s, appendEntry(1, i+1, 10))
 		repair := failWrites(t, s.ActivePath())
 		err := s.TryFlush()
 		repair()
@@ -396,6 +410,7 @@ func TestFlushAfterFailedWrites(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	s.Close()
 	checkFiles(t, dir)
 	if _, last := openStore(t, logstore.Options{Dir: dir}).Bounds(1); last != 6 {

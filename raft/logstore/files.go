@@ -31,7 +31,9 @@ func segmentName(num uint32) string {
 }
 
 // journalPath returns the path of the journal that belongs to the bbolt file at path.
-func journalPath(path string) string { return strings.TrimSuffix(path, segmentSuffix) + journalSuffix }
+func journalPath(path string) string {
+	return strings.TrimSuffix(path, segmentSuffix) + journalSuffix
+}
 
 // segmentNumber reads a name made by segmentName.
 func segmentNumber(name string) (uint32, bool) {
@@ -61,11 +63,13 @@ type fileSystem interface {
 // osFiles is the real file system.
 type osFiles struct{}
 
-func (osFiles) open(path string, flag int) (*os.File, error) { return os.OpenFile(path, flag, 0o600) }
-func (osFiles) rename(from, to string) error                 { return os.Rename(from, to) }
-func (osFiles) remove(path string) error                     { return os.Remove(path) }
-func (osFiles) syncData(f *os.File) error                    { return syncData(f) }
-func (osFiles) commit(tx *bolt.Tx) error                     { return tx.Commit() }
+func (osFiles) open(path string, flag int) (*os.File, error) {
+	return os.OpenFile(path, flag, 0o600)
+}
+func (osFiles) rename(from, to string) error { return os.Rename(from, to) }
+func (osFiles) remove(path string) error     { return os.Remove(path) }
+func (osFiles) syncData(f *os.File) error    { return syncData(f) }
+func (osFiles) commit(tx *bolt.Tx) error     { return tx.Commit() }
 
 func (osFiles) link(from, to string) error {
 	if err := os.Link(from, to); err != nil && !errors.Is(err, os.ErrExist) {
@@ -132,10 +136,12 @@ func lockDir(dir string, how, flags int, timeout time.Duration) (*os.File, error
 	if err != nil {
 		return nil, fmt.Errorf("open lock file: %w", err)
 	}
+
 	deadline := time.NewTimer(timeout)
 	defer deadline.Stop()
 	poll := time.NewTicker(lockPoll)
 	defer poll.Stop()
+
 	for {
 		err := syscall.Flock(int(f.Fd()), how|syscall.LOCK_NB)
 		switch {

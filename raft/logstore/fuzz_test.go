@@ -12,13 +12,30 @@ func sampleRecords() []record {
 		{update: wire.LogUpdate{Group: 9, Entries: entriesOf(3, 1, 2, 30)}, moved: true},
 		{update: create(7)},
 		{update: wire.LogUpdate{
-			Group: 7, SetHardState: true, HardState: wire.HardState{Term: 4, Vote: 2, Commit: 8}, Entries: entriesOf(9, 4, 3, 10),
-			SetMembership: true, Membership: wire.Membership{Index: 9, Voters: []wire.NodeID{1, 2}, Learners: []wire.NodeID{5}, Outgoing: []wire.NodeID{2, 3}, Demoted: []wire.NodeID{3}}, CompactTo: 9,
+			Group:         7,
+			SetHardState:  true,
+			HardState:     wire.HardState{Term: 4, Vote: 2, Commit: 8},
+			Entries:       entriesOf(9, 4, 3, 10),
+			SetMembership: true,
+			Membership: wire.Membership{
+				Index:    9,
+				Voters:   []wire.NodeID{1, 2},
+				Learners: []wire.NodeID{5},
+				Outgoing: []wire.NodeID{2, 3},
+				Demoted:  []wire.NodeID{3},
+			},
+			CompactTo: 9,
 		}},
 		{update: wire.LogUpdate{Group: 8, Drop: true}},
 		{update: wire.LogUpdate{
-			Group: 6, SetHardState: true, HardState: wire.HardState{Term: 4, Commit: 20}, ResetTo: 20, ResetTerm: 3,
-			Entries: entriesOf(21, 4, 1, 5), SetMembership: true, Membership: wire.Membership{Index: 9, Voters: []wire.NodeID{1}},
+			Group:         6,
+			SetHardState:  true,
+			HardState:     wire.HardState{Term: 4, Commit: 20},
+			ResetTo:       20,
+			ResetTerm:     3,
+			Entries:       entriesOf(21, 4, 1, 5),
+			SetMembership: true,
+			Membership:    wire.Membership{Index: 9, Voters: []wire.NodeID{1}},
 		}},
 	}
 }
@@ -35,6 +52,7 @@ func FuzzBlob(f *testing.F) {
 		b[at] ^= 4
 		f.Add(b)
 	}
+
 	f.Fuzz(func(t *testing.T, b []byte) {
 		var recs []record
 		damage := readBlob(b, 3, 42, func(r record) { recs = append(recs, r) })
@@ -55,8 +73,12 @@ func FuzzBlob(f *testing.F) {
 // FuzzState: the same for state records and markers.
 func FuzzState(f *testing.F) {
 	rec := groupRecord{state: wire.GroupState{
-		Group: 7, HardState: wire.HardState{Term: 3, Vote: 1, Commit: 5}, Membership: wire.Membership{Voters: []wire.NodeID{1}},
-		First: 4, Last: 9, PrevTerm: 1,
+		Group:      7,
+		HardState:  wire.HardState{Term: 3, Vote: 1, Commit: 5},
+		Membership: wire.Membership{Voters: []wire.NodeID{1}},
+		First:      4,
+		Last:       9,
+		PrevTerm:   1,
 	}, runs: []termRun{{3, 1}, {6, 3}}, reason: ""}
 	f.Add(appendGroupRecord(3, &rec)[4:])
 	f.Add(appendMarker(&marker{version: stateVersion, segment: 3, base: 5, tx: 3, groups: []wire.GroupID{1, 7}})[4:])
@@ -73,6 +95,7 @@ func FuzzState(f *testing.F) {
 				t.Fatalf("state does not survive: %+v", bad)
 			}
 		}
+
 		m, bad := decodeMarker(addChecksum(value, 3, markerKey), 3)
 		if bad == nil && m.version == stateVersion {
 			if _, bad := decodeMarker(appendMarker(&m), 3); bad != nil {

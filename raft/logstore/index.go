@@ -34,7 +34,14 @@ func (s *span) trim(lo, hi wire.Index) {
 // span returns the span of all entries of rec, which lies in blob seq of segment seg.
 func (rec *record) span(seg uint32, seq uint64) span {
 	entries := rec.update.Entries
-	return span{first: entries[0].Index, count: uint32(len(entries)), bytes: sizeOf(entries), segment: seg, seq: seq, off: rec.off}
+	return span{
+		first:   entries[0].Index,
+		count:   uint32(len(entries)),
+		bytes:   sizeOf(entries),
+		segment: seg,
+		seq:     seq,
+		off:     rec.off,
+	}
 }
 
 // spanCounts says how many spans point into each segment. A segment without any holds no live entry and can be removed.
@@ -192,6 +199,7 @@ func (g *group) cutSpans(lo, hi wire.Index, counts spanCounts) int {
 	if from == to {
 		return from
 	}
+
 	var keep [2]span
 	kept := keep[:0]
 	at := from
@@ -200,11 +208,13 @@ func (g *group) cutSpans(lo, hi wire.Index, counts spanCounts) int {
 		kept, at = append(kept, s), from+1
 		counts[s.segment]++
 	}
+
 	if s := g.spans[to-1]; s.end() > hi {
 		s.trim(hi, s.end())
 		kept = append(kept, s)
 		counts[s.segment]++
 	}
+
 	for _, s := range g.spans[from:to] {
 		release(counts, s.segment)
 	}

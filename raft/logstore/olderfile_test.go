@@ -24,10 +24,16 @@ func TestOlderSealedFile(t *testing.T) {
 			put := func(i wire.Index, term wire.Term) {
 				ok(s.Commit([]wire.LogUpdate{{
 					Group: 1, SetHardState: true, HardState: wire.HardState{Term: term},
-					Entries: []wire.Entry{{Index: i, Term: term, Kind: wire.EntryData, Data: make([]byte, 100<<10)}}, // too large to be moved to the next file
+					// too large to be moved to the next file
+					Entries: []wire.Entry{{Index: i, Term: term, Kind: wire.EntryData, Data: make([]byte, 100<<10)}},
 				}}))
 			}
-			ok(s.Commit([]wire.LogUpdate{{Group: 1, Create: true, SetMembership: true, Membership: wire.Membership{Voters: []wire.NodeID{1}}}}))
+			ok(s.Commit([]wire.LogUpdate{{
+				Group:         1,
+				Create:        true,
+				SetMembership: true,
+				Membership:    wire.Membership{Voters: []wire.NodeID{1}},
+			}}))
 			put(1, 1)
 			path := filepath.Join(opts.Dir, segmentName(1))
 			older, err := os.ReadFile(path)
@@ -45,11 +51,13 @@ func TestOlderSealedFile(t *testing.T) {
 			if state, _ := r.State(1); state.Err == nil {
 				t.Errorf("the reader finds the group intact: %+v", state)
 			}
+
 			ok(r.Close())
 			s, err = Open(opts)
 			if _, refused := errors.AsType[*CorruptionError](err); refused {
 				return
 			}
+
 			ok(err)
 			if state, _ := s.State(1); state.Err == nil {
 				t.Errorf("the store finds the group intact: %+v", state)
@@ -65,7 +73,8 @@ func TestRemovalsOutOfOrder(t *testing.T) {
 	opts := Options{Dir: t.TempDir(), RotateBytes: 1 << 20}
 	left := map[string][]byte{}
 	for n := uint32(1); n <= 5; n++ {
-		s, err := Open(opts) // each start writes to a new file, and the one before is not needed any more
+		// each start writes to a new file, and the one before is not needed any more
+		s, err := Open(opts)
 		must(t, err)
 		err = s.Commit([]wire.LogUpdate{{
 			Group: 1, Create: n == 1, SetMembership: true, Membership: wire.Membership{Voters: []wire.NodeID{1}},
@@ -79,6 +88,7 @@ func TestRemovalsOutOfOrder(t *testing.T) {
 		}
 		must(t, err)
 	}
+
 	for path, content := range left {
 		must(t, os.WriteFile(path, content, 0o600))
 	}

@@ -140,7 +140,11 @@ func (c *collector) read(l *segmentSpans) error {
 				return err
 			}
 			if !c.collectSpan(sp, payload) {
-				return &CorruptionError{File: l.segment.path, Key: blobName(sp.seq), Detail: "record is of something else"}
+				return &CorruptionError{
+					File:   l.segment.path,
+					Key:    blobName(sp.seq),
+					Detail: "record is of something else",
+				}
 			}
 		}
 		return nil

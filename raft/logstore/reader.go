@@ -41,6 +41,7 @@ func (r *Reader) load(found func(Corrupted)) error {
 		replayed.close()
 		return err
 	}
+
 	replayed.finish()
 	s.commits.Store(max(replayed.next, 1) - 1)
 	s.mu.groups, s.mu.segments = replayed.groups, map[uint32]*segment{}
@@ -66,7 +67,9 @@ func (r *Reader) Commits() uint64 { return r.store.Commits() }
 func (r *Reader) State(id wire.GroupID) (wire.GroupState, bool) { return r.store.State(id) }
 
 // Term is as Store.Term.
-func (r *Reader) Term(id wire.GroupID, i wire.Index) (wire.Term, error) { return r.store.Term(id, i) }
+func (r *Reader) Term(id wire.GroupID, i wire.Index) (wire.Term, error) {
+	return r.store.Term(id, i)
+}
 
 // Entries is as Store.Entries.
 func (r *Reader) Entries(id wire.GroupID, dst []wire.Entry, lo, hi wire.Index, maxBytes int) ([]wire.Entry, error) {

@@ -26,7 +26,8 @@ func (s *Store) reclaim(livePerDead int64) (more bool) {
 	s.writing.Lock()
 	defer s.writing.Unlock()
 	w := &s.writer
-	if s.Fenced() != nil || s.isClosed() || len(w.oldestFirst) == 0 || w.hasDamagedLinks { // links that were set aside would keep the space in use
+	// links that were set aside would keep the space in use
+	if s.Fenced() != nil || s.isClosed() || len(w.oldestFirst) == 0 || w.hasDamagedLinks {
 		return false
 	}
 	if !w.reclaiming || w.drain == nil {
@@ -44,10 +45,12 @@ func (s *Store) reclaim(livePerDead int64) (more bool) {
 			}
 		}
 	}
+
 	_, err := s.checkSpace(s.opts.ReserveBytes/2 + copiesPerBlob*moveBytesPerCommit)
 	if err == nil {
 		err = s.checkFlush(moveBytesPerCommit)
 	}
+
 	oldest, active := w.oldestFirst[0], w.segment
 	if err == nil {
 		err = s.commit(nil)

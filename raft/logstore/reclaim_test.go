@@ -18,7 +18,12 @@ func TestTiersOfTheReserve(t *testing.T) {
 	for _, c := range []struct {
 		update wire.LogUpdate
 		mib    int64
-	}{{appendEntry(1, 1, 100), 64}, {closing, 32}, {appendEntry(0, 1, 100), 24}, {wire.LogUpdate{Group: 1, Drop: true}, 16}} {
+	}{
+		{appendEntry(1, 1, 100), 64},
+		{closing, 32},
+		{appendEntry(0, 1, 100), 24},
+		{wire.LogUpdate{Group: 1, Drop: true}, 16},
+	} {
 		free = (c.mib - 1) << 20
 		if err := s.Commit([]wire.LogUpdate{c.update}); !errors.Is(err, wire.ErrNoSpace) {
 			t.Fatalf("with less than %d MiB: %v", c.mib, err)
@@ -33,7 +38,11 @@ func TestReclaim(t *testing.T) {
 	for name, restart := range map[string]bool{"running": false, "restarted": true} {
 		t.Run(name, func(t *testing.T) {
 			free := int64(1 << 40)
-			o := logstore.Options{Dir: t.TempDir(), RotateBytes: 32 << 20, FreeBytes: func(string) (int64, error) { return free, nil }}
+			o := logstore.Options{
+				Dir:         t.TempDir(),
+				RotateBytes: 32 << 20,
+				FreeBytes:   func(string) (int64, error) { return free, nil },
+			}
 			s := openStore(t, o)
 			mustCommit(t, s, newGroup(1), newGroup(2))
 			const entries = 12
@@ -43,21 +52,25 @@ func TestReclaim(t *testing.T) {
 			if s.Reclaim() {
 				t.Error("a log without dead entries is copied")
 			}
+
 			free = 60 << 20
 			err := s.Commit([]wire.LogUpdate{appendEntry(2, entries+1, 1)})
 			if !errors.Is(err, wire.ErrNoSpace) {
 				t.Fatal(err)
 			}
+
 			mustCommit(t, s, wire.LogUpdate{Group: 1, Drop: true})
 			if restart {
 				s.Close()
 				s = openStore(t, o)
 			}
+
 			for steps := 0; s.Reclaim(); steps++ {
 				if steps == 100 {
 					t.Fatal("Reclaim does not end")
 				}
 			}
+
 			s.Close()
 			s = openStore(t, o)
 			if size := s.Stats().FileBytes; size > 5<<20 {
@@ -80,12 +93,14 @@ func TestShrinkWaitsUntilMostIsDead(t *testing.T) {
 	if s.Shrink() {
 		t.Error("600 KiB are copied to free 400")
 	}
+
 	mustCommit(t, s, wire.LogUpdate{Group: 2, Drop: true})
 	for steps := 0; s.Shrink(); steps++ {
 		if steps == 10 {
 			t.Fatal("Shrink does not end")
 		}
 	}
+
 	got, err := s.Entries(3, nil, 1, 2, 1<<30)
 	if err != nil || len(got) != 1 || s.Stats().FileBytes > 400<<10 {
 		t.Errorf("%d bytes of files for 100 KiB in %d entries: %v", s.Stats().FileBytes, len(got), err)

@@ -23,6 +23,7 @@ func (r *replay) replayDir(dir string) (last uint32, err error) {
 	if err != nil {
 		return 0, fmt.Errorf("list log directory: %w", err)
 	}
+
 	var nums, journals []uint32
 	for _, name := range names {
 		stem, isJournal := strings.CutSuffix(name, journalSuffix)
@@ -37,12 +38,14 @@ func (r *replay) replayDir(dir string) (last uint32, err error) {
 	if last == math.MaxUint32 {
 		return 0, &FormatError{File: segmentName(last), Detail: "segment numbers are used up"}
 	}
+
 	slices.Sort(nums)
 	for _, num := range nums {
 		if err := r.replayFile(num, filepath.Join(dir, segmentName(num))); err != nil {
 			return 0, err
 		}
 	}
+
 	for _, num := range journals {
 		path := filepath.Join(dir, segmentName(num))
 		if !slices.Contains(nums, num) || slices.Contains(r.leftovers, path) {
@@ -61,6 +64,7 @@ func (r *replay) checkOrphanJournal(num uint32, path string) error {
 	if err != nil {
 		return err
 	}
+
 	image, err := readJournal(f, num)
 	err = errors.Join(err, f.Close())
 	if err != nil {
@@ -69,7 +73,11 @@ func (r *replay) checkOrphanJournal(num uint32, path string) error {
 	if image.Newest() < max(r.next, 1) {
 		r.leftovers = append(r.leftovers, f.Name())
 	} else {
-		r.suspectAll(&CorruptionError{File: path, Key: "meta", Detail: "the file is missing or empty, and its journal has records"})
+		r.suspectAll(&CorruptionError{
+			File:   path,
+			Key:    "meta",
+			Detail: "the file is missing or empty, and its journal has records",
+		})
 	}
 	return nil
 }
@@ -89,13 +97,19 @@ func (r *replay) journal(seg *segment, p *sealed, end endRecord) error {
 	case end.final:
 		return nil
 	case p.journal == nil:
-		r.suspectAll(&CorruptionError{File: path, Key: blobName(r.next), Detail: "the file is missing"})
+		r.suspectAll(&CorruptionError{
+			File:   path,
+			Key:    blobName(r.next),
+			Detail: "the file is missing",
+		})
 		return nil
 	}
+
 	image, err := readJournal(p.journal, seg.num)
 	if err != nil {
 		return err
 	}
+
 	var damage error
 	p.journalled, damage = image.Scan(end.cursor, end.next)
 	part, content := &segment{num: seg.num, path: path}, bytes.NewReader(image.Bytes)
@@ -108,6 +122,7 @@ func (r *replay) journal(seg *segment, p *sealed, end endRecord) error {
 			return err
 		}
 	}
+
 	seg.blobBytes += part.blobBytes
 	seg.bytes += int64(len(image.Bytes))
 	if damage != nil {

@@ -17,6 +17,7 @@ func (f *frozenLog) refresh(found []Corrupted, wait func(bytes int) error) (path
 	for _, c := range found {
 		damaged[c.Err.File] = true
 	}
+
 	for i := range f.segments {
 		seg := &f.segments[i]
 		files := []string{seg.path, journalPath(seg.path)}
@@ -27,6 +28,7 @@ func (f *frozenLog) refresh(found []Corrupted, wait func(bytes int) error) (path
 		} else if seg.source.file.journal == nil {
 			files, size = files[:1], seg.source.file.Bytes()
 		}
+
 		for _, path := range files {
 			if damaged[path] {
 				continue

@@ -65,6 +65,7 @@ func (r *replay) replayFile(num uint32, path string) error {
 		r.leftovers = append(r.leftovers, path)
 		return p.Close()
 	}
+
 	seg := &segment{num: num, path: path, bytes: p.Bytes(), source: newSource(nil, p)}
 	if hasMarker, err := r.replaySegment(seg, p); err != nil || !hasMarker {
 		return errors.Join(err, p.Close())
@@ -92,20 +93,26 @@ func (r *replay) replayBlobs(seg *segment, p *sealed, m *marker) error {
 	if unknown != nil {
 		end.next = math.MaxUint64
 	}
+
 	root, ok, err := p.Bucket(bucketBlobs)
 	err = r.tolerateDamage(err)
 	if err != nil {
 		return err
 	}
 	if ok {
-		w := boltfile.Walker{Own: blobKey, Bad: r.handleDamage, Use: func(k, v []byte, at boltfile.Place) error {
-			p.recordBlob(k, at)
-			return r.blob(seg, end.next, k, v)
-		}}
+		w := boltfile.Walker{
+			Own: blobKey,
+			Bad: r.handleDamage,
+			Use: func(k, v []byte, at boltfile.Place) error {
+				p.recordBlob(k, at)
+				return r.blob(seg, end.next, k, v)
+			},
+		}
 		if err := w.Walk(root); err != nil {
 			return err
 		}
 	}
+
 	if p.LostMeta() {
 		r.suspectAll(p.damage("meta", "one meta page is invalid, the last commit may be missing"))
 	}
@@ -119,7 +126,11 @@ func (r *replay) replayBlobs(seg *segment, p *sealed, m *marker) error {
 // end checks that the last blob replayed from seg was want-1.
 func (r *replay) end(seg *segment, want uint64) {
 	if r.next != want {
-		r.suspectAll(&CorruptionError{File: seg.path, Key: blobName(r.next), Detail: fmt.Sprintf("blobs should go up to %d", want-1)})
+		r.suspectAll(&CorruptionError{
+			File:   seg.path,
+			Key:    blobName(r.next),
+			Detail: fmt.Sprintf("blobs should go up to %d", want-1),
+		})
 		r.next = want
 	}
 }
@@ -173,17 +184,32 @@ func (r *replay) begin(seg *segment, records stateValues) (*marker, error) {
 	m, bad := decodeMarker(records[string(markerKey)], seg.num)
 	switch {
 	case bad != nil:
-		r.suspectAll(&CorruptionError{File: seg.path, Key: "s/marker", Want: bad.want, Got: bad.got, Detail: bad.what})
+		r.suspectAll(&CorruptionError{
+			File:   seg.path,
+			Key:    "s/marker",
+			Want:   bad.want,
+			Got:    bad.got,
+			Detail: bad.what,
+		})
 		r.broken = r.allSuspect
 		return nil, nil
 	case !m.known():
-		return nil, &FormatError{File: seg.path, Detail: fmt.Sprintf("format %d; this version reads up to %d", m.version, formatVersion)}
+		return nil, &FormatError{
+			File:   seg.path,
+			Detail: fmt.Sprintf("format %d; this version reads up to %d", m.version, formatVersion),
+		}
 	}
+
 	if r.next != 0 && r.next != m.base && r.allSuspect == nil {
 		// Either a crash undid the removal of an old file, or the previous file lost its end. The state records resolve both.
-		r.allSuspect = &CorruptionError{File: seg.path, Key: blobName(r.next), Detail: fmt.Sprintf("blobs go on at %d", m.base)}
+		r.allSuspect = &CorruptionError{
+			File:   seg.path,
+			Key:    blobName(r.next),
+			Detail: fmt.Sprintf("blobs go on at %d", m.base),
+		}
 		r.anyCause = cmp.Or(r.anyCause, r.allSuspect)
 	}
+
 	r.align(seg, &m, records)
 	r.next, r.broken = m.base, nil
 	r.segments = append(r.segments, seg)
@@ -197,7 +223,13 @@ func (r *replay) align(seg *segment, m *marker, records stateValues) {
 		g := r.groups[id]
 		rec, bad := decodeGroupRecord(records[string(groupKey(id))], seg.num, id)
 		if bad != nil {
-			damage := &CorruptionError{File: seg.path, Key: fmt.Sprintf("s/%d", id), Want: bad.want, Got: bad.got, Detail: bad.what}
+			damage := &CorruptionError{
+				File:   seg.path,
+				Key:    fmt.Sprintf("s/%d", id),
+				Want:   bad.want,
+				Got:    bad.got,
+				Detail: bad.what,
+			}
 			if g == nil {
 				r.groups[id] = newGroup(id, wire.Membership{})
 				r.suspect(id, damage)
@@ -207,6 +239,7 @@ func (r *replay) align(seg *segment, m *marker, records stateValues) {
 			}
 			continue
 		}
+
 		if g == nil {
 			g = newGroup(id, wire.Membership{})
 			r.groups[id] = g
@@ -219,6 +252,7 @@ func (r *replay) align(seg *segment, m *marker, records stateValues) {
 		g.reconcile(&rec, r.counts)
 		delete(r.suspects, id)
 	}
+
 	for id, g := range r.groups {
 		if _, ok := slices.BinarySearch(m.groups, id); !ok {
 			g.drop(r.counts)
@@ -230,7 +264,9 @@ func (r *replay) align(seg *segment, m *marker, records stateValues) {
 }
 
 // trusted reports whether none of the damage seen so far can concern group id.
-func (r *replay) trusted(id wire.GroupID) bool { return r.allSuspect == nil && r.suspects[id] == nil }
+func (r *replay) trusted(id wire.GroupID) bool {
+	return r.allSuspect == nil && r.suspects[id] == nil
+}
 
 // agrees reports whether the replayed group matches its state record. A record of a quarantine always matches, because a scrub
 // may have found damage that this replay did not see.
@@ -280,6 +316,7 @@ func (r *replay) blob(seg *segment, end uint64, key, value []byte) error {
 			return err
 		}
 	}
+
 	var seq uint64
 	if len(key) == 8 {
 		seq = binary.BigEndian.Uint64(key)
@@ -293,6 +330,7 @@ func (r *replay) blob(seg *segment, end uint64, key, value []byte) error {
 			return nil
 		}
 	}
+
 	r.next = seq + 1
 	r.blobs++
 	seg.blobBytes += int64(len(value))
@@ -300,7 +338,13 @@ func (r *replay) blob(seg *segment, end uint64, key, value []byte) error {
 		if d.version != 0 {
 			return &FormatError{File: seg.path, Detail: fmt.Sprintf("%s; this version reads %d", d.what, blobVersion)}
 		}
-		damage := &CorruptionError{File: seg.path, Key: blobName(seq), Want: d.want, Got: d.got, Detail: d.what}
+		damage := &CorruptionError{
+			File:   seg.path,
+			Key:    blobName(seq),
+			Want:   d.want,
+			Got:    d.got,
+			Detail: d.what,
+		}
 		switch {
 		case d.harmless:
 			r.report(Corrupted{Err: damage, Harmless: true})
@@ -330,24 +374,35 @@ func (r *replay) record(seg *segment, seq uint64, rec *record) {
 	if g == nil && !u.Create {
 		g = newGroup(u.Group, wire.Membership{})
 		r.groups[u.Group] = g
-		r.suspect(u.Group, &CorruptionError{File: seg.path, Key: blobName(seq), Detail: "record of a group never created"})
+		r.suspect(u.Group, &CorruptionError{
+			File:   seg.path,
+			Key:    blobName(seq),
+			Detail: "record of a group never created",
+		})
 	}
+
 	if u.Drop {
 		g.drop(r.counts)
 		delete(r.groups, u.Group)
 		delete(r.suspects, u.Group)
 		return
 	}
+
 	shape := Shape{}
 	if g != nil {
 		shape = ShapeOf(g.state())
 	}
 	if err := shape.Apply(u); err != nil {
 		if g == nil || r.trusted(u.Group) && g.err == nil {
-			r.suspect(u.Group, &CorruptionError{File: seg.path, Key: blobName(seq), Detail: err.Error()})
+			r.suspect(u.Group, &CorruptionError{
+				File:   seg.path,
+				Key:    blobName(seq),
+				Detail: err.Error(),
+			})
 		}
 		return
 	}
+
 	if g == nil {
 		g = newGroup(u.Group, u.Membership)
 		r.groups[u.Group] = g
@@ -387,6 +442,7 @@ func (r *replay) whyUntrusted(g *group) error {
 	if !is {
 		return nil
 	}
+
 	damage := &CorruptionError{Key: "j", Groups: []wire.GroupID{g.id}}
 	if len(r.segments) > 0 {
 		damage.File = r.segments[0].path

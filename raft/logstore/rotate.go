@@ -47,11 +47,18 @@ func (h *housekeeper) prepare(s *Store) {
 // prepareSegment makes the empty files of a segment. On failure it removes them; a later commit retries with the next number.
 func prepareSegment(o *Options, stats *counters, num uint32) (_ *segment, err error) {
 	path := filepath.Join(o.Dir, segmentName(num))
-	a := &activeSegment{num: num, path: path, files: o.files, stats: stats, txToken: make(chan struct{}, 1)}
+	a := &activeSegment{
+		num:     num,
+		path:    path,
+		files:   o.files,
+		stats:   stats,
+		txToken: make(chan struct{}, 1),
+	}
 	a.file, err = o.files.open(journalPath(path), os.O_RDWR|os.O_CREATE|os.O_EXCL)
 	if err != nil {
 		return nil, err
 	}
+
 	a.journalWriter, err = journal.Create(journalFile{a.file, o.files, stats}, num, o.journalBytes())
 	if err == nil {
 		// This syncs the directory, and so the journal's name too.
@@ -68,7 +75,13 @@ func prepareSegment(o *Options, stats *counters, num uint32) (_ *segment, err er
 		}
 	}
 	if err != nil {
-		return nil, errors.Join(err, a.file.Close(), removeIfExists(o.files, path), removeIfExists(o.files, path+tmpSuffix), removeIfExists(o.files, journalPath(path)))
+		return nil, errors.Join(
+			err,
+			a.file.Close(),
+			removeIfExists(o.files, path),
+			removeIfExists(o.files, path+tmpSuffix),
+			removeIfExists(o.files, journalPath(path)),
+		)
 	}
 	return &segment{num: num, path: path, source: newSource(a, nil)}, nil
 }
@@ -103,15 +116,18 @@ func (h *housekeeper) rotationTarget(s *Store) (*segment, error) {
 	if w.segment == nil {
 		return h.first(s)
 	}
+
 	rotate, size := s.opts.RotateBytes, w.segment.source.active.size()
 	due := size >= rotate || h.rotateEarly
 	if !due && size < rotate/2 {
 		return nil, nil
 	}
+
 	// If the disk is slow to prepare a file, wait for it rather than outgrow the map.
 	if due && (len(h.ready) > 0 || size >= 2*rotate) {
 		_ = h.collect(s) // on failure keep the active file; collect has emitted an event
 	}
+
 	h.prepare(s)
 	if !due {
 		return nil, nil
@@ -144,7 +160,11 @@ func (h *housekeeper) stop(s *Store) error {
 	}
 	err := h.prepared.source.active.close()
 	if s.Fenced() == nil { // otherwise it may hold the commit that failed
-		err = errors.Join(err, removeIfExists(s.opts.files, h.prepared.path), removeIfExists(s.opts.files, journalPath(h.prepared.path)))
+		err = errors.Join(
+			err,
+			removeIfExists(s.opts.files, h.prepared.path),
+			removeIfExists(s.opts.files, journalPath(h.prepared.path)),
+		)
 	}
 	h.prepared = nil
 	return err
@@ -158,6 +178,7 @@ func (s *Store) switchTo(next *segment) {
 	if last != nil {
 		last.bytes = last.source.active.size()
 	}
+
 	s.mu.segments[next.num] = next
 	s.mu.Unlock()
 	w.oldestFirst = append(w.oldestFirst, next)
@@ -195,6 +216,7 @@ func (s *Store) seal(seg *segment, a *activeSegment) {
 		s.opts.Events(HousekeepingFailed{What: "seal " + seg.path, Err: err})
 		return
 	}
+
 	next := newSource(nil, p)
 	s.mu.Lock()
 	old := seg.source
@@ -203,6 +225,7 @@ func (s *Store) seal(seg *segment, a *activeSegment) {
 	} else { // unlinked meanwhile
 		old = next
 	}
+
 	s.mu.Unlock()
 	old.retire()
 	if err := cutToLength(seg.path, p.Bytes()); err != nil {
@@ -229,6 +252,7 @@ func (s *Store) unlinkUnneeded() int {
 	if n == 0 {
 		return 0
 	}
+
 	unneeded := slices.Clone(w.oldestFirst[:n])
 	w.oldestFirst = slices.Clone(w.oldestFirst[n:])
 	sources := make([]*source, n)
@@ -250,7 +274,8 @@ func (s *Store) unlink(unneeded []*segment, sources []*source) {
 		s.opts.Events(Unlinked{Generation: seg.num, Bytes: seg.bytes})
 	}
 	errs = append(errs, s.opts.files.syncDir(s.opts.Dir))
-	for _, seg := range unneeded { // journals go last: a file without its journal would count as damaged
+	// journals go last: a file without its journal would count as damaged
+	for _, seg := range unneeded {
 		if errors.Join(errs...) == nil {
 			errs = append(errs, removeIfExists(s.opts.files, journalPath(seg.path)))
 		}

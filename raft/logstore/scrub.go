@@ -40,6 +40,7 @@ func (s *Store) Scrub(ctx context.Context, pace func(ctx context.Context, n int)
 	if err := s.Fenced(); err != nil { // the store has halted
 		return out, err
 	}
+
 	// Take s.writing only after inspect has released the files: Close holds that lock while it waits for them.
 	lost, rotateEarly, found, err := s.inspect(&out, func(n int) error { return pace(ctx, n) })
 	// An error that lasts may be a bad sector, and a commit that touches one halts the store.
@@ -49,6 +50,7 @@ func (s *Store) Scrub(ctx context.Context, pace func(ctx context.Context, n int)
 	if err != nil {
 		return out, err
 	}
+
 	for _, c := range found {
 		s.opts.Events(c)
 	}
@@ -61,12 +63,16 @@ func (s *Store) Scrub(ctx context.Context, pace func(ctx context.Context, n int)
 }
 
 // inspect replays a frozen view of the log. It returns the lost entries, whether to rotate early, and all damage found.
-func (s *Store) inspect(out *Scrubbed, pace func(n int) error) (lost []loss, rotateEarly bool, found []Corrupted, err error) {
+func (s *Store) inspect(
+	out *Scrubbed,
+	pace func(n int) error,
+) (lost []loss, rotateEarly bool, found []Corrupted, err error) {
 	f, err := s.freeze()
 	if err != nil {
 		return nil, false, nil, err
 	}
 	defer f.release()
+
 	r := newReplay(s.opts.files, func(c Corrupted) { found = append(found, c) })
 	defer r.close()
 	r.pace = func(n int) error {
@@ -79,8 +85,10 @@ func (s *Store) inspect(out *Scrubbed, pace func(n int) error) (lost []loss, rot
 			return nil, false, nil, fmt.Errorf("scrub log: %w", err)
 		}
 	}
+
 	lost, rotateEarly = f.findLosses(r)
-	if len(lost) == 0 && !rotateEarly { // reporting damage must not wait for the comparison, or fail with it
+	// reporting damage must not wait for the comparison, or fail with it
+	if len(lost) == 0 && !rotateEarly {
 		out.Refreshed, err = f.refresh(found, pace)
 	}
 	return lost, rotateEarly, found, err
@@ -111,7 +119,12 @@ func (s *Store) freeze() (*frozenLog, error) {
 	if s.mu.closed {
 		return nil, ErrClosed
 	}
-	f := &frozenLog{next: s.writer.next, groups: map[wire.GroupID]*group{}, records: map[wire.GroupID]groupRecord{}}
+
+	f := &frozenLog{
+		next:    s.writer.next,
+		groups:  map[wire.GroupID]*group{},
+		records: map[wire.GroupID]groupRecord{},
+	}
 	for _, seg := range s.mu.segments {
 		if seg.base >= f.next {
 			continue // its first commit is not visible yet
@@ -119,6 +132,7 @@ func (s *Store) freeze() (*frozenLog, error) {
 		seg.source.acquire()
 		f.segments = append(f.segments, *seg)
 	}
+
 	slices.SortFunc(f.segments, func(a, b segment) int { return cmp.Compare(a.num, b.num) })
 	for id, g := range s.mu.groups {
 		f.groups[id], f.records[id] = g, g.record()
@@ -160,10 +174,12 @@ func (f *frozenLog) active(r *replay, seg *segment, a *activeSegment, base, end 
 	if err != nil {
 		return err
 	}
+
 	m, err := r.begin(seg, records)
 	if m == nil || err != nil {
 		return err
 	}
+
 	for seq := base; seq < end; seq++ {
 		var blob []byte
 		err := a.withBlobs(seq, func(get func(uint64) ([]byte, error)) error {
@@ -181,12 +197,14 @@ func (f *frozenLog) active(r *replay, seg *segment, a *activeSegment, base, end 
 			return err
 		}
 	}
+
 	r.end(seg, end)
 	// Flushing to bbolt from memory supersedes whatever is corrupt in the journal. The next commit reports a failure.
 	// If the tree is damaged, a flush could halt the store before a rotation repairs it.
 	if r.allSuspect == nil {
 		_ = a.flush(txExtras{})
 	}
+
 	return r.tolerateDamage(a.view("e", func(tx *bolt.Tx) error {
 		_, err := decodeEndRecord(tx.Bucket(bucketEnd).Get(endRecordKey), seg, uint64(tx.ID()))
 		return err
@@ -204,6 +222,7 @@ func (f *frozenLog) findLosses(r *replay) (lost []loss, rotateEarly bool) {
 		m.groups = append(m.groups, id)
 		records[string(groupKey(id))] = appendGroupRecord(virtual.num, &rec)
 	}
+
 	slices.Sort(m.groups)
 	r.align(virtual, &m, records)
 	for id, g := range r.groups {
@@ -229,11 +248,13 @@ func (s *Store) quarantineLost(lost []loss) map[wire.GroupID]error {
 	if len(lost) == 0 {
 		return out
 	}
+
 	s.writing.Lock() // guards changes to the index
 	defer s.writing.Unlock()
 	if !s.isClosed() {
 		s.linkDamagedFiles(s.writer.oldestFirst)
 	}
+
 	s.mu.Lock()
 	for _, l := range lost {
 		g := l.group
@@ -246,6 +267,7 @@ func (s *Store) quarantineLost(lost []loss) map[wire.GroupID]error {
 		}
 		g.spans = nil
 	}
+
 	s.mu.Unlock()
 	for id, err := range out {
 		s.opts.Events(Quarantined{Group: id, Err: err})

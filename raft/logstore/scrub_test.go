@@ -33,6 +33,7 @@ func populatedStore(t *testing.T, dir string) (*logstore.Store, map[wire.GroupID
 		mustCommit(t, s, newGroup(g))
 		bounds[g] = [2]wire.Index{1, 0}
 	}
+
 	for round := range 30 {
 		var batch []wire.LogUpdate
 		for g := wire.GroupID(1); g <= scrubGroups; g++ {
@@ -80,6 +81,7 @@ func TestScrub(t *testing.T) {
 	if testenv.Quick() {
 		flips = 40
 	}
+
 	quarantinedGroups, renewed, halted := 0, 0, 0
 	// bbolt's layout differs from run to run, so flips go on until both kinds of damage were seen.
 	for i := 0; i < flips || i < 1000 && (quarantinedGroups == 0 || renewed == 0); i++ {
@@ -91,10 +93,12 @@ func TestScrub(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%s: %v", what, err)
 		}
+
 		quarantinedGroups += len(res.Damaged)
 		if res.Renewed {
 			renewed++
 		}
+
 		for g, b := range bounds {
 			st, _ := s.State(g)
 			err := checkEntries(s, g, b[0], b[1])
@@ -102,26 +106,31 @@ func TestScrub(t *testing.T) {
 			switch {
 			case res.Damaged[g] == nil && (err != nil || st.Err != nil):
 				t.Errorf("%s: group %d is intact, but: %v, %v", what, g, err, st.Err)
-			case res.Damaged[g] != nil && (!errors.As(err, &damage) || st.Err == nil || !errors.As(res.Damaged[g], &damage)):
+			case res.Damaged[g] != nil &&
+				(!errors.As(err, &damage) || st.Err == nil || !errors.As(res.Damaged[g], &damage)):
 				t.Errorf("%s: group %d is damaged (%v), but: %v, %v", what, g, res.Damaged[g], err, st.Err)
 			}
 		}
+
 		if err := s.Commit([]wire.LogUpdate{newGroup(100)}); errors.Is(err, wire.ErrFenced) {
 			halted++
 			continue // bbolt has met the damage: the node stops
 		} else if err != nil {
 			t.Fatalf("%s: %v", what, err)
 		}
+
 		again, err := s.Scrub(t.Context(), unpaced)
 		if err != nil || len(again.Damaged) != 0 {
 			t.Errorf("%s: the next pass: %+v, %v", what, again, err)
 		}
+
 		s.Close()
 		s, err = logstore.Open(logstore.Options{Dir: dir})
 		if err != nil {
 			t.Errorf("%s: %v", what, err)
 			continue
 		}
+
 		for g, b := range bounds {
 			st, known := s.State(g)
 			if !known || (st.Err != nil) != (res.Damaged[g] != nil) {
@@ -136,6 +145,7 @@ func TestScrub(t *testing.T) {
 		s.Close()
 		os.RemoveAll(dir)
 	}
+
 	t.Logf("%d flips: %d groups damaged, %d files renewed, %d halted", flips, quarantinedGroups, renewed, halted)
 	if quarantinedGroups == 0 || renewed == 0 {
 		t.Error("no flip hit what it should")
@@ -181,10 +191,12 @@ func TestScrubBesideWork(t *testing.T) {
 		}
 		bounds[g] = b
 	}
+
 	cancel()
 	if err := <-scrubbed; !errors.Is(err, context.Canceled) {
 		t.Error(err)
 	}
+
 	s.Close()
 	if _, err := s.Scrub(t.Context(), unpaced); !errors.Is(err, logstore.ErrClosed) {
 		t.Errorf("scrub of a closed store: %v", err)
@@ -237,10 +249,12 @@ func TestSpaceReturnsAfterCorruption(t *testing.T) {
 	if n := s.Stats().Generations; n < 10 { // the number of segments
 		t.Fatalf("%d files: a corrupt entry was carried along", n)
 	}
+
 	res, err := s.Scrub(t.Context(), unpaced)
 	if err != nil || res.Damaged[2] == nil || len(res.Damaged) != 1 {
 		t.Fatalf("%+v, %v", res, err)
 	}
+
 	work(40)
 	if n := s.Stats().Generations; n > 4 {
 		t.Errorf("%d files hold two entries", n)
@@ -285,6 +299,7 @@ func TestScrubRotatesAwayFromDamage(t *testing.T) {
 	f, err := os.OpenFile(name, os.O_RDWR, 0)
 	must(t, err)
 	defer f.Close()
+
 	element := make([]byte, 4)
 	third := root + 16 + 2*16 // as in TestDamagedKeyHidesNoGroup
 	_, err = f.ReadAt(element, third+4)
@@ -295,11 +310,13 @@ func TestScrubRotatesAwayFromDamage(t *testing.T) {
 	if err != nil || !res.Renewed || len(res.Damaged) != 0 {
 		t.Fatalf("%+v, %v", res, err)
 	}
+
 	s.Quiesce()
 	mustCommit(t, s, appendEntry(1, 2, 100))
 	if s.ActivePath() == name {
 		t.Error("the damaged file is written still")
 	}
+
 	s.Close()
 	s = openStore(t, logstore.Options{Dir: dir})
 	if st, known := s.State(1); !known || st.Err != nil || st.Last != 2 {

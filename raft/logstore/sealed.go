@@ -75,7 +75,8 @@ func (s *sealed) recordBlob(key []byte, at boltfile.Place) {
 		return
 	}
 	seq := binary.BigEndian.Uint64(key)
-	if i := seq - s.base; seq >= s.base && i < uint64(s.Bytes())/blobHeaderBytes { // no blob is smaller
+	// no blob is smaller
+	if i := seq - s.base; seq >= s.base && i < uint64(s.Bytes())/blobHeaderBytes {
 		for uint64(len(s.blobs)) <= i {
 			s.blobs = append(s.blobs, boltfile.Place{})
 		}
@@ -92,7 +93,11 @@ func (s *sealed) locate(base uint64) error {
 	if err != nil || !ok {
 		return corruption(err)
 	}
-	w := boltfile.Walker{Own: blobKey, Note: s.recordBlob, Bad: func(d *boltfile.Damage) error { return d }}
+	w := boltfile.Walker{
+		Own:  blobKey,
+		Note: s.recordBlob,
+		Bad:  func(d *boltfile.Damage) error { return d },
+	}
 	return corruption(w.Walk(root))
 }
 
@@ -108,6 +113,7 @@ func (s *sealed) record(seg *segment, seq uint64, off uint32) ([]byte, error) {
 			return b, err
 		})
 	}
+
 	var at boltfile.Place
 	if i := seq - s.base; seq >= s.base && i < uint64(len(s.blobs)) {
 		at = s.blobs[i]
@@ -115,6 +121,7 @@ func (s *sealed) record(seg *segment, seq uint64, off uint32) ([]byte, error) {
 	if at.N == 0 {
 		return nil, lostBlob(seg.path, seq)
 	}
+
 	return verifiedRecord(seg, seq, off, at.N, func(o, n int64) ([]byte, error) {
 		b, err := s.Read(at.Off+o, n)
 		return b, corruption(err)

@@ -82,7 +82,9 @@ func (s *source) withRecords(minSeq uint64, use func(recordReader) error) error 
 			if err != nil {
 				return nil, err
 			}
-			payload, err := verifiedRecord(seg, seq, off, int64(len(blob)), func(o, n int64) ([]byte, error) { return blob[o : o+n], nil })
+			payload, err := verifiedRecord(seg, seq, off, int64(len(blob)), func(o, n int64) ([]byte, error) {
+				return blob[o : o+n], nil
+			})
 			return bytes.Clone(payload), err
 		})
 	})
@@ -106,23 +108,38 @@ func lostBlob(path string, seq uint64) error {
 func blobName(seq uint64) string { return fmt.Sprintf("j/%d", seq) }
 
 // verifiedRecord gets a record out of a blob of blobLen bytes and verifies it.
-func verifiedRecord(seg *segment, seq uint64, off uint32, blobLen int64, get func(off, n int64) ([]byte, error)) ([]byte, error) {
+func verifiedRecord(
+	seg *segment,
+	seq uint64,
+	off uint32,
+	blobLen int64,
+	get func(off, n int64) ([]byte, error),
+) ([]byte, error) {
 	at := int64(off)
 	damage := func(detail string, want, got uint32) error {
-		return &CorruptionError{File: seg.path, Key: fmt.Sprintf("%s at byte %d", blobName(seq), off), Detail: detail, Want: want, Got: got}
+		return &CorruptionError{
+			File:   seg.path,
+			Key:    fmt.Sprintf("%s at byte %d", blobName(seq), off),
+			Detail: detail,
+			Want:   want,
+			Got:    got,
+		}
 	}
 	if at+recHeaderBytes > blobLen {
 		return nil, damage("record out of bounds", 0, 0)
 	}
+
 	header, err := get(at, recHeaderBytes)
 	if err != nil {
 		return nil, err
 	}
+
 	n := int64(binary.BigEndian.Uint32(header))
 	want := binary.BigEndian.Uint32(header[4:])
 	if at+recHeaderBytes+n > blobLen {
 		return nil, damage("record out of bounds", 0, 0)
 	}
+
 	payload, err := get(at+recHeaderBytes, n)
 	if err != nil {
 		return nil, err
@@ -147,7 +164,9 @@ func boltOptions(fs fileSystem, rotateBytes int64, lockTimeout time.Duration) *b
 		InitialMmapSize: int(mapped),
 		PageSize:        boltfile.PageSize,
 		NoStatistics:    true,
-		OpenFile:        func(path string, flag int, _ os.FileMode) (*os.File, error) { return fs.open(path, flag) },
+		OpenFile: func(path string, flag int, _ os.FileMode) (*os.File, error) {
+			return fs.open(path, flag)
+		},
 	}
 }
 

@@ -40,6 +40,7 @@ func TestPreparationFails(t *testing.T) {
 			t.Errorf("commit without a file: %v", err)
 		}
 	}
+
 	if names, err := files.list(dir); err != nil || len(names) != 1 {
 		t.Errorf("beside the lock, tries that failed have left %v, %v", names, err)
 	}
@@ -61,6 +62,7 @@ func TestFailedReclaimLeavesNoDrain(t *testing.T) {
 	}})
 	must(t, err)
 	defer s.Close()
+
 	commit := func(u wire.LogUpdate) {
 		t.Helper()
 		must(t, s.Commit([]wire.LogUpdate{u}))
@@ -75,6 +77,7 @@ func TestFailedReclaimLeavesNoDrain(t *testing.T) {
 		commit(wire.LogUpdate{Group: id, Create: true, Membership: wire.Membership{Voters: []wire.NodeID{1}}})
 		grow(id, 1)
 	}
+
 	grow(1, 2)
 	grow(2, 2)
 	commit(wire.LogUpdate{Group: 1, Drop: true})
@@ -82,8 +85,10 @@ func TestFailedReclaimLeavesNoDrain(t *testing.T) {
 	if s.Reclaim() {
 		t.Fatal("Reclaim goes on without a new file")
 	}
+
 	files.full.Store(false)
-	for at := wire.Index(3); at < 36; at++ { // past two files, so it rotates however slow the disk is
+	// past two files, so it rotates however slow the disk is
+	for at := wire.Index(3); at < 36; at++ {
 		grow(2, at)
 	}
 	if n := drains.Load(); n != 0 {

@@ -36,6 +36,7 @@ func (s *Store) removeDamagedLinks() {
 			return
 		}
 	}
+
 	s.writer.hasDamagedLinks = false
 	names, err := s.opts.files.list(s.opts.Dir)
 	var paths []string
@@ -44,6 +45,7 @@ func (s *Store) removeDamagedLinks() {
 			paths = append(paths, filepath.Join(s.opts.Dir, name))
 		}
 	}
+
 	err = errors.Join(err, s.removeAll(paths))
 	if err != nil { // the next start does it
 		s.opts.Events(HousekeepingFailed{What: "remove what was set aside", Err: err})

@@ -37,6 +37,7 @@ func (s *Shape) apply(u *wire.LogUpdate) string {
 	if u.Drop {
 		return s.drop(u)
 	}
+
 	switch {
 	case u.Create && s.Held:
 		return "create of a group that is held"
@@ -45,10 +46,12 @@ func (s *Shape) apply(u *wire.LogUpdate) string {
 	case u.Create:
 		*s = Shape{Held: true, First: 1}
 	}
+
 	m := &u.Membership
 	if (u.Create || u.SetMembership) && (!m.WellFormed() || uint64(m.Index) > wire.MaxNumber) {
 		return "membership is not well formed"
 	}
+
 	known := max(s.Hard.Commit, s.First-1)
 	if violation := s.hardState(u); violation != "" {
 		return violation
@@ -59,6 +62,7 @@ func (s *Shape) apply(u *wire.LogUpdate) string {
 	if violation := s.entries(u); violation != "" {
 		return violation
 	}
+
 	switch {
 	case s.Hard.Commit > s.Last:
 		return fmt.Sprintf("commit index %d beyond the last index %d", s.Hard.Commit, s.Last)
@@ -133,10 +137,12 @@ func (s *Shape) entries(u *wire.LogUpdate) string {
 	if uint64(len(u.Entries)) > math.MaxUint32 {
 		return "too many entries"
 	}
+
 	first := u.Entries[0].Index
 	if first < s.First || first > s.Last+1 {
 		return fmt.Sprintf("entries from %d on do not fit a log of [%d,%d]", first, s.First, s.Last)
 	}
+
 	for i := range u.Entries {
 		e := &u.Entries[i]
 		switch {

@@ -21,6 +21,7 @@ func TestPowerCut(t *testing.T) {
 	if testing.Short() {
 		steps = 50
 	}
+
 	dir := t.TempDir()
 	files := logstore.NewForgetfulFiles()
 	type cut struct {
@@ -55,6 +56,7 @@ func TestPowerCut(t *testing.T) {
 		}
 		cuts = nil
 	}
+
 	must(t, s.Close())
 	if drained < 3 {
 		t.Errorf("%d files were drained in %d commits", drained, steps)
@@ -78,10 +80,12 @@ func TestPowerCutAmongLargeCommits(t *testing.T) {
 		if s.ActivePath() == path && s.Stats().Journalled == journalled {
 			direct[path]++
 		}
+
 		err := recoversToFrom(t, filesAfterPowerCut(t, files, dir), step+1, step+1, mixedBatch)
 		if err != nil {
 			t.Fatalf("step %d, acknowledged: %v", step, err)
 		}
+
 		for i, c := range cuts {
 			for _, chance := range []*rand.Rand{rng, nil} {
 				err := recoversToFrom(t, tornImage(chance, c[0], c[1]), step, step+1, mixedBatch)
@@ -92,6 +96,7 @@ func TestPowerCutAmongLargeCommits(t *testing.T) {
 		}
 		cuts = nil
 	}
+
 	found, err := s.Scrub(t.Context(), func(context.Context, int) error { return nil })
 	if err != nil || found.Renewed || len(found.Damaged) > 0 {
 		t.Errorf("a scrub finds %+v, error %v", found, err)

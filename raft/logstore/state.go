@@ -47,7 +47,9 @@ type marker struct {
 	groups []wire.GroupID
 }
 
-func (m *marker) known() bool { return m.version == formatVersion || m.version == formatWithoutJournal }
+func (m *marker) known() bool {
+	return m.version == formatVersion || m.version == formatWithoutJournal
+}
 
 // groupRecord is one group's state at the beginning of a segment.
 type groupRecord struct {
@@ -57,7 +59,9 @@ type groupRecord struct {
 	reason string
 }
 
-func groupKey(g wire.GroupID) []byte { return binary.BigEndian.AppendUint64([]byte{'g'}, uint64(g)) }
+func groupKey(g wire.GroupID) []byte {
+	return binary.BigEndian.AppendUint64([]byte{'g'}, uint64(g))
+}
 
 // stateValues is the content of a segment's state bucket, by key.
 type stateValues map[string][]byte
@@ -113,11 +117,13 @@ func decodeMarker(value []byte, seg uint32) (marker, *blobDamage) {
 	if bad != nil {
 		return marker{}, bad
 	}
+
 	r := wire.NewReader(payload)
 	m := marker{version: r.Uint()}
 	if r.Err() == nil && !m.known() {
 		return m, nil // the caller looks at the version first
 	}
+
 	m.segment = uint32(r.UintMax(1<<32 - 1))
 	m.base = r.Uint()
 	m.tx = r.Uint()
@@ -126,6 +132,7 @@ func decodeMarker(value []byte, seg uint32) (marker, *blobDamage) {
 	for range n {
 		m.groups = append(m.groups, wire.GroupID(r.UintMax(wire.MaxNumber)))
 	}
+
 	if err := r.Done(); err != nil || m.segment != seg || m.base == 0 || !slices.IsSorted(m.groups) {
 		return marker{}, &blobDamage{what: fmt.Sprintf("marker does not decode: %v", err)}
 	}
@@ -157,10 +164,12 @@ func decodeGroupRecord(value []byte, seg uint32, group wire.GroupID) (groupRecor
 		bad.group = group
 		return groupRecord{}, bad
 	}
+
 	r := wire.NewReader(payload)
 	if v := r.Uint(); r.Err() == nil && v != stateVersion {
 		r.Fail("version", wire.ErrInvalid)
 	}
+
 	rec := groupRecord{state: wire.GroupState{
 		Group:      wire.GroupID(r.UintMax(wire.MaxNumber)),
 		HardState:  wire.ReadHardState(r),
@@ -173,10 +182,12 @@ func decodeGroupRecord(value []byte, seg uint32, group wire.GroupID) (groupRecor
 	if n%2 != 0 {
 		r.Fail("term runs", wire.ErrInvalid)
 	}
+
 	for range n / 2 {
 		run := termRun{wire.Index(r.UintMax(wire.MaxNumber)), wire.Term(r.UintMax(wire.MaxNumber))}
 		rec.runs = append(rec.runs, run)
 	}
+
 	rec.reason = r.String(maxReasonBytes)
 	if r.Err() == nil && !rec.plausible(group) {
 		r.Fail("group state", wire.ErrInvalid)
@@ -199,5 +210,7 @@ func (r *groupRecord) plausible(group wire.GroupID) bool {
 	if len(r.runs) == 0 || r.runs[0].first > s.First || r.runs[len(r.runs)-1].first > s.Last {
 		return false
 	}
-	return slices.IsSortedFunc(r.runs, func(a, b termRun) int { return cmp.Compare(a.first, b.first) })
+	return slices.IsSortedFunc(r.runs, func(a, b termRun) int {
+		return cmp.Compare(a.first, b.first)
+	})
 }

@@ -11,14 +11,19 @@ import (
 // or log. The records of later segments are compared with the replay, but those of the oldest have only their checksum.
 func TestEveryBitOfAStateCounts(t *testing.T) {
 	rec := groupRecord{state: wire.GroupState{
-		Group: 7, HardState: wire.HardState{Term: 3, Vote: 1, Commit: 5}, Membership: wire.Membership{Voters: []wire.NodeID{1}},
-		First: 4, Last: 9, PrevTerm: 1,
+		Group:      7,
+		HardState:  wire.HardState{Term: 3, Vote: 1, Commit: 5},
+		Membership: wire.Membership{Voters: []wire.NodeID{1}},
+		First:      4,
+		Last:       9,
+		PrevTerm:   1,
 	}, runs: []termRun{{3, 1}, {6, 3}}}
 	group := appendGroupRecord(3, &rec)
 	begin := appendMarker(&marker{version: stateVersion, segment: 3, base: 8, tx: 3, groups: []wire.GroupID{1, 7}})
 	if _, bad := decodeGroupRecord(group, 3, 7); bad != nil {
 		t.Fatalf("an unharmed record: %+v", bad)
 	}
+
 	if _, bad := decodeMarker(begin, 3); bad != nil {
 		t.Fatalf("an unharmed marker: %+v", bad)
 	}
@@ -32,6 +37,7 @@ func TestEveryBitOfAStateCounts(t *testing.T) {
 			t.Errorf("bit %d of byte %d: taken as %+v", bit%8, bit/8, got)
 		}
 	}
+
 	for bit := range 8 * len(begin) {
 		if got, bad := decodeMarker(flipped(begin, bit), 3); bad == nil {
 			t.Errorf("bit %d of byte %d: taken as %+v", bit%8, bit/8, got)

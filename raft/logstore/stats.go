@@ -53,6 +53,7 @@ func (s *Store) Stats() Stats {
 	st.Fdatasyncs = s.stats.journalSyncs.Load() + syncsPerTransaction*st.Transactions
 	s.mu.RLock()
 	defer s.mu.RUnlock()
+
 	st.Generations = len(s.mu.segments)
 	for _, seg := range s.mu.segments {
 		if a := seg.source.active; a != nil {

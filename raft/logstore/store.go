@@ -47,7 +47,8 @@ func (o *Options) Validate() error {
 		errs = append(errs, errors.New("logstore: no directory"))
 	}
 	if o.RotateBytes != 0 && (o.RotateBytes < minRotateBytes || o.RotateBytes > maxRotateBytes) {
-		errs = append(errs, fmt.Errorf("logstore: RotateBytes %d outside [%d, %d]", o.RotateBytes, minRotateBytes, int64(maxRotateBytes)))
+		errs = append(errs, fmt.Errorf("logstore: RotateBytes %d outside [%d, %d]",
+			o.RotateBytes, minRotateBytes, int64(maxRotateBytes)))
 	}
 	if o.LockTimeout < 0 || o.CacheBytes < 0 {
 		errs = append(errs, errors.New("logstore: negative LockTimeout or CacheBytes"))
@@ -145,14 +146,17 @@ func Open(o Options) (*Store, error) {
 	if err := fileutil.MakeAbs(&o.Dir); err != nil {
 		return nil, err
 	}
+
 	o = o.withDefaults()
 	if err := makeDir(o.files, o.Dir); err != nil {
 		return nil, fmt.Errorf("create log directory: %w", err)
 	}
+
 	lock, err := lockDir(o.Dir, syscall.LOCK_EX, os.O_RDWR|os.O_CREATE, o.LockTimeout)
 	if err != nil {
 		return nil, err
 	}
+
 	s := &Store{opts: o, lock: lock, housekeeper: housekeeper{ready: make(chan prepareResult, 1)}}
 	if err := s.load(); err != nil {
 		return nil, errors.Join(fmt.Errorf("open log %s: %w", o.Dir, err), s.closeSources(), lock.Close())
@@ -169,6 +173,7 @@ func (s *Store) load() error {
 	for _, seg := range r.segments {
 		s.mu.segments[seg.num] = seg
 	}
+
 	switch {
 	case err != nil:
 		return err
@@ -177,6 +182,7 @@ func (s *Store) load() error {
 	case r.allSuspect != nil:
 		return r.allSuspect
 	}
+
 	if err := s.resync(r.segments); err != nil {
 		return err
 	}
@@ -184,19 +190,26 @@ func (s *Store) load() error {
 	if err := s.removeAll(r.leftovers); err != nil {
 		return err
 	}
+
 	for _, seg := range r.segments { // the last active one may be longer than it need be
 		if err := cutToLength(seg.path, seg.source.file.Bytes()); err != nil {
 			return fmt.Errorf("cut to length: %w", err)
 		}
 	}
+
 	s.writer = writer{
-		next: max(r.next, 1), last: last, counts: r.counts, oldestFirst: r.segments, shapes: map[wire.GroupID]Shape{},
+		next:        max(r.next, 1),
+		last:        last,
+		counts:      r.counts,
+		oldestFirst: r.segments,
+		shapes:      map[wire.GroupID]Shape{},
 	}
 	s.commits.Store(s.writer.next - 1)
 	s.writer.hasDamagedLinks = true
 	if r.newlyQuarantined {
 		s.linkDamagedFiles(r.segments)
 	}
+
 	s.removeDamagedLinks()
 	s.chooseDrain()
 	s.emitOpened(r)

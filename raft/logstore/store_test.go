@@ -12,7 +12,12 @@ import (
 func entriesOf(first wire.Index, term wire.Term, n int, size int) []wire.Entry {
 	es := make([]wire.Entry, n)
 	for i := range es {
-		es[i] = wire.Entry{Term: term, Index: first + wire.Index(i), Kind: wire.EntryData, Data: fillData(first+wire.Index(i), term, size)}
+		es[i] = wire.Entry{
+			Term:  term,
+			Index: first + wire.Index(i),
+			Kind:  wire.EntryData,
+			Data:  fillData(first+wire.Index(i), term, size),
+		}
 	}
 	return es
 }
@@ -54,14 +59,17 @@ func TestCommittedEntriesSurviveAReopen(t *testing.T) {
 		if run == 0 {
 			commit(t, s, create(7))
 		}
+
 		_, last := s.Bounds(7)
 		for i := range 100 {
 			commit(t, s, appendUpdate(7, 1, entriesOf(last+1+wire.Index(i), 1, 1, 2000)))
 		}
+
 		es, err := s.Entries(7, nil, 1, last+101, 1<<30)
 		if err != nil || len(es) != int(last)+100 {
 			t.Fatal(len(es), err)
 		}
+
 		for i, e := range es {
 			if string(e.Data) != string(fillData(wire.Index(i+1), 1, 2000)) {
 				t.Fatal(i)
@@ -70,10 +78,12 @@ func TestCommittedEntriesSurviveAReopen(t *testing.T) {
 		t.Logf("%+v", s.Stats())
 		must(t, s.Close())
 	}
+
 	s := open(t, Options{Dir: dir, RotateBytes: 1 << 16})
 	if _, err := s.Entries(7, nil, 501, 502, 1); !errors.Is(err, wire.ErrUnavailable) {
 		t.Fatal(err)
 	}
+
 	commit(t, s, wire.LogUpdate{Group: 7, CompactTo: 499})
 	if _, err := s.Entries(7, nil, 1, 502, 1); !errors.Is(err, wire.ErrCompacted) {
 		t.Fatal(err)

@@ -14,7 +14,10 @@ import (
 // A read that the disk fails says nothing of the data. Neither a scrub nor a reader may call it damage, for which the node would give
 // up its replicas.
 func TestFailedReadIsNoDamage(t *testing.T) {
-	for name, fail := range map[string]func(*testing.T, *logstore.Store) (heal func()){"meta pages": failMetaPages, "mapping": failMapping} {
+	for name, fail := range map[string]func(*testing.T, *logstore.Store) (heal func()){
+		"meta pages": failMetaPages,
+		"mapping":    failMapping,
+	} {
 		t.Run(name, func(t *testing.T) {
 			s := openStore(t, logstore.Options{Dir: t.TempDir(), ReserveBytes: -1})
 			mustCommit(t, s, newGroup(1), appendEntry(1, 1, 100))

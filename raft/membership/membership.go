@@ -47,11 +47,13 @@ func Validate(m *wire.Membership) error {
 			last = n
 		}
 	}
+
 	for _, n := range m.Learners {
 		if m.IsVoter(n) {
 			fault("node %d is voter and learner", n)
 		}
 	}
+
 	for _, n := range m.Demoted {
 		if slices.Contains(m.Voters, n) || !slices.Contains(m.Outgoing, n) {
 			fault("node %d is demoted and no outgoing voter", n)
@@ -60,6 +62,7 @@ func Validate(m *wire.Membership) error {
 	if m.Joint() && len(m.Voters) == 0 {
 		fault("nobody is to vote when the joint configuration is left")
 	}
+
 	if n := len(m.Members()); n > wire.MaxMembers {
 		fault("%d members", n)
 	}
@@ -71,7 +74,8 @@ func Validate(m *wire.Membership) error {
 func Next(m wire.Membership, index wire.Index, set *wire.ChangeSet) (wire.Membership, error) {
 	switch {
 	case set.SetBase && set.Base != m.Index:
-		return m, fmt.Errorf("%w: it is that of index %d, the change is meant for that of %d", ErrBase, m.Index, set.Base)
+		return m, fmt.Errorf("%w: it is that of index %d, the change is meant for that of %d",
+			ErrBase, m.Index, set.Base)
 	case len(set.Changes) == 0:
 		return leave(m, index)
 	case m.Joint():
@@ -79,6 +83,7 @@ func Next(m wire.Membership, index wire.Index, set *wire.ChangeSet) (wire.Member
 	case len(set.Changes) > wire.MaxChanges:
 		return m, fmt.Errorf("%w: %d changes", ErrMalformed, len(set.Changes))
 	}
+
 	next := wire.Membership{Index: index, Voters: m.Voters, Learners: m.Learners}
 	var demoted []wire.NodeID
 	for i, ch := range set.Changes {
@@ -89,6 +94,7 @@ func Next(m wire.Membership, index wire.Index, set *wire.ChangeSet) (wire.Member
 		if err != nil {
 			return m, fmt.Errorf("%s node %d: %w", verb(ch.Kind), ch.Node, err)
 		}
+
 		switch ch.Kind {
 		case wire.ChangeAddLearner:
 			next.Learners = With(next.Learners, ch.Node)
@@ -125,7 +131,11 @@ func leave(m wire.Membership, index wire.Index) (wire.Membership, error) {
 	if !m.Joint() {
 		return m, fmt.Errorf("leave: %w", ErrNotJoint)
 	}
-	return wire.Membership{Index: index, Voters: m.Voters, Learners: merge(m.Learners, m.Demoted)}, nil
+	return wire.Membership{
+		Index:    index,
+		Voters:   m.Voters,
+		Learners: merge(m.Learners, m.Demoted),
+	}, nil
 }
 
 // Moved returns how many nodes are in one of two sorted lists only.

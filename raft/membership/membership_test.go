@@ -128,6 +128,7 @@ func TestQuorumsOfAStepOverlap(t *testing.T) {
 		if err != nil {
 			continue
 		}
+
 		if err := membership.Validate(&next); err != nil || !next.WellFormed() {
 			t.Fatalf("%v made of %v: %v", s, m, err)
 		}
@@ -144,8 +145,10 @@ func TestQuorumsOfAStepOverlap(t *testing.T) {
 		}
 		m = next
 	}
+
 	if joint < 200 || demoted < 80 {
-		t.Errorf("%d joint configurations, %d with demoted voters: the walk does not go where it should", joint, demoted)
+		t.Errorf("%d joint configurations, %d with demoted voters: the walk does not go where it should",
+			joint, demoted)
 	}
 }
 
@@ -163,11 +166,13 @@ func TestJointEndsWhereTheSetSays(t *testing.T) {
 				from.Learners = append(from.Learners, n)
 			}
 		}
+
 		s := randomSet(r)
 		next, err := membership.Next(from, 5, &s)
 		if err != nil {
 			continue
 		}
+
 		tried++
 		r.Shuffle(len(s.Changes), func(i, j int) { s.Changes[i], s.Changes[j] = s.Changes[j], s.Changes[i] })
 		if again, err := membership.Next(from, 5, &s); err != nil || !cmp.Equal(next, again) {
@@ -179,6 +184,7 @@ func TestJointEndsWhereTheSetSays(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		for n := wire.NodeID(1); n <= 8; n++ {
 			voter, learner := from.IsVoter(n), from.IsLearner(n)
 			for _, ch := range s.Changes {
@@ -231,6 +237,7 @@ func TestValidate(t *testing.T) {
 	for i := range wire.MaxMembers + 1 {
 		tooMany = append(tooMany, wire.NodeID(i+1))
 	}
+
 	for _, test := range []struct {
 		name string
 		m    wire.Membership
@@ -255,6 +262,7 @@ func TestValidate(t *testing.T) {
 			t.Errorf("%s: %v", test.name, err)
 		}
 	}
+
 	full := wire.Membership{Voters: tooMany[:wire.MaxMembers]}
 	more := set(add(9999))
 	if _, err := membership.Next(full, 1, &more); !errors.Is(err, membership.ErrFull) {

@@ -33,7 +33,11 @@ type waiter struct {
 func (j *applyJob) refuse(why *wire.Error) {
 	for _, w := range j.waiters {
 		for _, p := range w.props {
-			p.finish(Result{}, &wire.Error{Code: wire.CodeUnknownOutcome, Group: j.g.id, Cause: why})
+			p.finish(Result{}, &wire.Error{
+				Code:  wire.CodeUnknownOutcome,
+				Group: j.g.id,
+				Cause: why,
+			})
 		}
 	}
 	if j.read != nil {
@@ -53,6 +57,7 @@ func (w *worker) applyGroup(job *applyJob) {
 			if w.closeAt(g, e) {
 				return
 			}
+
 			g.handedOut = e.Index
 			if props := g.pending.commit(g, e.Index, e.Term); props != nil {
 				job.waiters = append(job.waiters, waiter{index: e.Index, props: props})
@@ -62,7 +67,9 @@ func (w *worker) applyGroup(job *applyJob) {
 			} else if e.Kind == wire.EntryData {
 				w.e.foreground.recordRequest(g)
 			}
-			if w.snapshotDue(g, e) { // split the job, so that the state is frozen at exactly this entry
+
+			// split the job, so that the state is frozen at exactly this entry
+			if w.snapshotDue(g, e) {
 				rest := entries[i+1:]
 				job.entries = job.entries[:len(job.entries)-len(rest)]
 				w.submit(job)
@@ -146,6 +153,7 @@ func (a *applier) run(g *group) {
 			}
 		}
 	}
+
 	if !noSpace {
 		a.handleError(g, a.flush(g))
 	}
@@ -179,11 +187,13 @@ func (a *applier) addToBatch(g *group, job *applyJob) error {
 			a.commands = a.commands[:before]
 			return err
 		}
+
 		s := span{index: e.Index, term: e.Term, count: len(a.commands) - before}
 		if len(job.waiters) > 0 && job.waiters[0].index == e.Index {
 			s.waiting = job.waiters[0].props
 			job.waiters = job.waiters[1:]
 		}
+
 		a.spans = append(a.spans, s)
 		a.bytes += e.Size()
 		if s.count == 0 {
@@ -197,6 +207,7 @@ func (a *applier) addToBatch(g *group, job *applyJob) error {
 			return err
 		}
 	}
+
 	job.entries = nil
 	switch {
 	case job.freeze != nil:
@@ -220,7 +231,8 @@ func (a *applier) flush(g *group) error {
 		return nil
 	}
 	last := a.spans[len(a.spans)-1]
-	assert.That(uint64(a.spans[0].index) == g.applied.Load()+1, "group %d: applying %d after %d", g.id, a.spans[0].index, g.applied.Load())
+	assert.That(uint64(a.spans[0].index) == g.applied.Load()+1, "group %d: applying %d after %d",
+		g.id, a.spans[0].index, g.applied.Load())
 	var results [][]byte
 	if len(a.commands) > 0 {
 		var err error
@@ -230,6 +242,7 @@ func (a *applier) flush(g *group) error {
 		}
 		g.apply.lastCommand.Store(uint64(a.commands[len(a.commands)-1].Index))
 	}
+
 	g.clearNoSpace()
 	g.applied.Store(uint64(last.index))
 	a.deliverResults(g, results)
@@ -247,7 +260,10 @@ func (a *applier) flush(g *group) error {
 // canDeferNotice reports whether the worker can wait until its next turn to learn of the batch that was just applied. It cannot if the core
 // may be holding back further entries, if an entry had no commands (such as the first of a term), in group 0, or while the node stops.
 func (a *applier) canDeferNotice(g *group) bool {
-	return a.bytes <= maxDeferredNoticeBytes && g.applied.Load() == g.commit.Load() && g.id != wire.MetadataGroup && !a.e.closing.Load() &&
+	return a.bytes <= maxDeferredNoticeBytes &&
+		g.applied.Load() == g.commit.Load() &&
+		g.id != wire.MetadataGroup &&
+		!a.e.closing.Load() &&
 		!slices.ContainsFunc(a.spans, func(s span) bool { return s.count == 0 })
 }
 
@@ -263,8 +279,10 @@ func (a *applier) apply(g *group) (results [][]byte, failure error) {
 		if err == nil {
 			return
 		}
-		failure = fmt.Errorf("apply entries %d to %d of group %d: %w", a.spans[0].index, a.spans[len(a.spans)-1].index, g.id, err)
-		if _, aborted := err.(*guard.Abort); aborted { // after a Goexit, no caller is left to do this
+		failure = fmt.Errorf("apply entries %d to %d of group %d: %w",
+			a.spans[0].index, a.spans[len(a.spans)-1].index, g.id, err)
+		// after a Goexit, no caller is left to do this
+		if _, aborted := err.(*guard.Abort); aborted {
 			a.handleError(g, failure)
 		}
 	})
@@ -279,7 +297,8 @@ func (a *applier) deliverResults(g *group, results [][]byte) {
 		for n, p := range s.waiting {
 			var value []byte
 			if results != nil && n < s.count {
-				value = byteio.CloneLarge(results[at+n]) // it may be part of the state, or of the log
+				// it may be part of the state, or of the log
+				value = byteio.CloneLarge(results[at+n])
 			}
 			p.finish(Result{Index: s.index, Term: s.term, Value: value}, nil)
 		}

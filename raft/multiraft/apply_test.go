@@ -51,11 +51,13 @@ func TestMachineWithoutSpaceRecovers(t *testing.T) {
 		if err != nil || string(got) != "1" {
 			t.Errorf("stale read without space: %q, %v", got, err)
 		}
+
 		mustPropose(t, n.engine, 2, "another group")
 		full.Store(false)
 		if r := <-waiting; string(r.Value) != "2:without space" {
 			t.Errorf("result %q", r.Value)
 		}
+
 		mustPropose(t, n.engine, 1, "after")
 		waits := eventsOf[ApplyWaits](n.events)
 		resumed := eventsOf[ApplyGoesOn](n.events)
@@ -82,11 +84,13 @@ func TestFollowerWithoutSpaceCatchesUp(t *testing.T) {
 		for i := range 40 {
 			mustPropose(t, leader.engine, 1, fmt.Sprintf("%d %s", i, strings.Repeat("x", 256<<10)))
 		}
+
 		c.net.isolate(follower.id, false)
 		time.Sleep(time.Second)
 		if tries.Load() == 0 || len(follower.machines[1].commands()) != 0 {
 			t.Fatalf("%d tries, %d commands", tries.Load(), len(follower.machines[1].commands()))
 		}
+
 		full.Store(false)
 		want, _ := leader.engine.GroupStatus(1)
 		w, err := follower.engine.Watch(1)

@@ -103,6 +103,7 @@ func (p *applyPool) grow() {
 		case <-p.e.done:
 			return
 		}
+
 		p.mu.Lock()
 		taken, waiting := l.taken, uint64(l.len())
 		p.mu.Unlock()
@@ -112,6 +113,7 @@ func (p *applyPool) grow() {
 		case <-p.e.done:
 			return
 		}
+
 		late := time.Since(began) > lateTimer
 		p.mu.Lock()
 		if served := l.taken - taken; p.needsApplier() && served < waiting && (served == 0 || !late) {

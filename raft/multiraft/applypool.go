@@ -30,9 +30,10 @@ type applyState struct {
 	running   bool       // guarded by the pool
 
 	// Owned by the applier that runs the group.
-	pruneAt     int32
-	lastCommand atomic.Uint64 // the index of the last command applied, or of the last snapshot restored; anyone may read it
-	parked      []*read       // by rising index
+	pruneAt int32
+	// the index of the last command applied, or of the last snapshot restored; anyone may read it
+	lastCommand atomic.Uint64
+	parked      []*read // by rising index
 	deferred    deferredWork
 	frozen      chan struct{} // closed when the last FreezeBeside has ended; nil before the first
 }
@@ -52,7 +53,9 @@ func (p *applyPool) submit(job applyJob) {
 
 // submitLast has an applier call do after g's earlier jobs. g must have a fault, so that later jobs are refused. It returns false
 // after close.
-func (p *applyPool) submitLast(g *group, do func()) bool { return p.put(g, &applyJob{g: g, last: do}) }
+func (p *applyPool) submitLast(g *group, do func()) bool {
+	return p.put(g, &applyJob{g: g, last: do})
+}
 
 // read queues r for an applier, and returns false after close. A read of a ConcurrentQuerier whose index is applied already
 // needs no applier, and is released at once.
@@ -112,6 +115,7 @@ func (p *applyPool) runNextOf(l *applyLane, a *applier) bool {
 		p.mu.Unlock()
 		return false
 	}
+
 	g := l.pop()
 	a.jobs, g.apply.queue = g.apply.queue, a.jobs[:0]
 	g.apply.running = true

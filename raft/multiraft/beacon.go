@@ -29,21 +29,26 @@ type peer struct {
 	id wire.NodeID
 
 	// What this node sends.
-	sharedGroups int            // replicas here that have the peer as a member; it gets beacons while there are any
+	// replicas here that have the peer as a member; it gets beacons while there are any
+	sharedGroups int
 	wakeUpsOut   uint64         // wake-ups for the peer since this process started, sent or not
 	unsent       []wire.GroupID // the groups of the latest of those, which leave with the next tick
 
 	// What this node has received.
-	bootID      uint64 // names the process that sent the last beacon
-	wakeUpsIn   uint64 // that process's count of wake-ups, as far as they were acted on; a jump shows that one was lost
-	silentTicks int    // ticks since the last beacon
-	alive       bool   // beacons pass in both directions
-	noBeacons   bool   // it has connected and sent no beacon since, so it may be a version without beacons
+	bootID uint64 // names the process that sent the last beacon
+	// that process's count of wake-ups, as far as they were acted on; a jump shows that one was lost
+	wakeUpsIn   uint64
+	silentTicks int  // ticks since the last beacon
+	alive       bool // beacons pass in both directions
+	// it has connected and sent no beacon since, so it may be a version without beacons
+	noBeacons bool
 }
 
 // peer returns the record of node id, and makes one if necessary. The caller holds the lock.
 func (b *beacons) peer(id wire.NodeID) *peer {
-	at, found := slices.BinarySearchFunc(b.peers, id, func(p *peer, id wire.NodeID) int { return cmp.Compare(p.id, id) })
+	at, found := slices.BinarySearchFunc(b.peers, id, func(p *peer, id wire.NodeID) int {
+		return cmp.Compare(p.id, id)
+	})
 	if !found {
 		b.peers = slices.Insert(b.peers, at, &peer{id: id})
 	}
@@ -67,7 +72,9 @@ func (b *beacons) setMembers(g *group, members []wire.NodeID) {
 	for _, n := range g.sleep.members {
 		b.peer(n).sharedGroups--
 	}
-	g.sleep.members = slices.DeleteFunc(slices.Clone(members), func(n wire.NodeID) bool { return n == b.e.cfg.Self })
+	g.sleep.members = slices.DeleteFunc(slices.Clone(members), func(n wire.NodeID) bool {
+		return n == b.e.cfg.Self
+	})
 	for _, n := range g.sleep.members {
 		b.peer(n).sharedGroups++
 	}
@@ -98,18 +105,21 @@ func (b *beacons) tick() {
 		}
 		out = b.appendBeacons(out, p)
 	}
+
 	b.mu.Unlock()
 	b.out = out
 	if !b.e.isResponsive() {
 		return
 	}
+
 	for len(out) > 0 {
 		n := 1
 		for n < len(out) && out[n].To == out[0].To {
 			n++
 		}
 		b.e.stats.beacons.Add(1)
-		_ = b.e.cfg.Transport.Send(out[0].To, wire.LaneControl, out[:n]) // the next beacon's count reveals lost wake-ups
+		// the next beacon's count reveals lost wake-ups
+		_ = b.e.cfg.Transport.Send(out[0].To, wire.LaneControl, out[:n])
 		out = out[n:]
 	}
 }
@@ -117,7 +127,8 @@ func (b *beacons) tick() {
 // appendBeacons appends p's unsent wake-ups, or else a plain beacon.
 // A peer that sends beacons gets them even if it shares no group: a new or lagging replica here may not know yet that it does.
 func (b *beacons) appendBeacons(out []wire.Message, p *peer) []wire.Message {
-	beacon := wire.Beacon{Boot: b.bootID, Alarms: p.wakeUpsOut - uint64(len(p.unsent))} // Alarms counts wake-ups
+	// Alarms counts wake-ups
+	beacon := wire.Beacon{Boot: b.bootID, Alarms: p.wakeUpsOut - uint64(len(p.unsent))}
 	if p.silentTicks <= b.e.cfg.electionTicks() {
 		beacon.Hears = p.bootID
 	}
@@ -134,7 +145,9 @@ func (b *beacons) appendBeacons(out []wire.Message, p *peer) []wire.Message {
 
 // isResponsive reports whether the replicas here would react if they were woken. Only then may a beacon vouch for them.
 func (e *Engine) isResponsive() bool {
-	hangs := func(w *worker) bool { return e.sinceTick(w.ticked.Load()) > deadElections*e.cfg.ElectionTimeout }
+	hangs := func(w *worker) bool {
+		return e.sinceTick(w.ticked.Load()) > deadElections*e.cfg.ElectionTimeout
+	}
 	return !e.halted.Load() && !slices.ContainsFunc(e.workers, hangs)
 }
 
@@ -144,6 +157,7 @@ func (b *beacons) handleBeacon(from wire.NodeID, beacon wire.Beacon) {
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	p := b.peer(from)
 	switch {
 	case beacon.Boot != p.bootID:
@@ -156,6 +170,7 @@ func (b *beacons) handleBeacon(from wire.NodeID, beacon wire.Beacon) {
 	case beacon.Alarms > p.wakeUpsIn: // the lost wake-ups may have named any group
 		b.forAllGroups((*worker).wakeIfReliesOn, from)
 	}
+
 	p.wakeUpsIn = max(p.wakeUpsIn, beacon.Alarms)
 	p.silentTicks = 0
 	p.noBeacons = false

@@ -80,6 +80,7 @@ func TestBehindInApplying(t *testing.T) {
 		if !lagging.considersBehind(lagging) {
 			t.Error("it does not count as behind")
 		}
+
 		time.Sleep(time.Minute)
 		if lagging.considersBehind(lagging) {
 			t.Error("it still counts as behind")
@@ -98,6 +99,7 @@ func TestTransferYieldsUntilItIsUrgent(t *testing.T) {
 		if !leader.considersBehind(lagging) || !lagging.considersBehind(lagging) {
 			t.Error("it does not count as behind")
 		}
+
 		expect := func(when string, want bool) {
 			t.Helper()
 			sender, receiver := leader.engine.Yielding(), lagging.engine.Yielding()
@@ -107,7 +109,8 @@ func TestTransferYieldsUntilItIsUrgent(t *testing.T) {
 		}
 		read := func() {
 			for range 4 {
-				_, _ = lagging.engine.Query(timeoutCtx(150*time.Millisecond), 1, nil) // it cannot answer yet
+				// it cannot answer yet
+				_, _ = lagging.engine.Query(timeoutCtx(150*time.Millisecond), 1, nil)
 			}
 		}
 		expect("idle", false)
@@ -138,6 +141,7 @@ func TestBusyFollowsTheDisk(t *testing.T) {
 		if !busyAtEndOf(10 * time.Millisecond) {
 			t.Error("10 ms are not late on a fast disk")
 		}
+
 		for range 50 {
 			busyAtEndOf(10 * time.Millisecond)
 		}
@@ -154,6 +158,7 @@ func TestLearnerOnSlowerDiskIsPromoted(t *testing.T) {
 		for _, n := range c.nodes {
 			n.log.mu.groups[1].state.Membership = wire.Membership{Voters: []wire.NodeID{1}}
 		}
+
 		c.start(1, 2)
 		c.nodes[2].log.onCommit(func([]wire.LogUpdate) error {
 			time.Sleep(20 * time.Millisecond)
@@ -188,13 +193,16 @@ func TestLogOutgrowsStateDuringTransfer(t *testing.T) {
 				mustPropose(t, leader.engine, 1, string(make([]byte, minTailBytes/8)))
 				time.Sleep(time.Millisecond)
 			}
+
 			time.Sleep(100 * time.Millisecond)
 			if transfers == 2 {
 				leader.engine.DropTail(1)
 			}
+
 			time.Sleep(6 * time.Second)
 			if got := lagging.machines[1].restored(); got != transfers || leader.considersBehind(lagging) {
-				t.Errorf("%d snapshots were installed, want %d; behind: %v", got, transfers, leader.considersBehind(lagging))
+				t.Errorf("%d snapshots were installed, want %d; behind: %v",
+					got, transfers, leader.considersBehind(lagging))
 			}
 		})
 	}
@@ -216,6 +224,7 @@ func TestBehindByCompaction(t *testing.T) {
 			mustPropose(t, leader.engine, 1, string(make([]byte, 4<<10)))
 			time.Sleep(10 * time.Millisecond)
 		}
+
 		time.Sleep(300 * time.Millisecond)
 		if !leader.considersBehind(lagging) || !lagging.considersBehind(lagging) {
 			t.Error("it does not count as behind")

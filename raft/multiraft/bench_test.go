@@ -59,6 +59,7 @@ func benchmarkPropose(b *testing.B, groups, clients int, commit time.Duration) {
 			}
 		})
 	}
+
 	wait.Wait()
 	took := time.Since(began)
 	b.StopTimer()
@@ -74,6 +75,7 @@ func benchCluster(b *testing.B, groups int, commit time.Duration) *cluster {
 	for g := range wire.GroupID(groups) {
 		ids = append(ids, g)
 	}
+
 	c := newCluster(b, 3, ids...)
 	c.config = func(cfg *Config) { cfg.Workers, cfg.ApplyWorkers = 0, 0 }
 	c.machines = func(wire.NodeID, wire.GroupID) StateMachine { return nopMachine{} }

@@ -31,12 +31,14 @@ func (e *Engine) CloseGroup(ctx context.Context, id wire.GroupID) error {
 	if err != nil {
 		return err
 	}
+
 	e.log.markClosing(id)
 	p := e.newProposal(g, nil, nil)
 	p.cost = 0 // it takes no space in the queues, which may be full
 	if !g.w.inbox.enqueueTask(func(w *worker) { w.proposeClosing(p) }) {
 		return g.stoppedError()
 	}
+
 	out, cancelErr := p.wait(ctx, id)
 	switch {
 	case cancelErr != nil:
@@ -70,6 +72,7 @@ func (w *worker) proposeClosing(p *proposal) {
 		p.finish(Result{}, g.haltedError())
 		return
 	}
+
 	proposed := false
 	w.withActiveCore(g, func(core *raft.Core) {
 		g.keepAwake()
@@ -93,7 +96,12 @@ func (w *worker) closeAt(g *group, e *wire.Entry) bool {
 	if !isClosing(e) {
 		return false
 	}
-	fault := &wire.Error{Code: wire.CodeUnknownGroup, Group: g.id, Cause: ErrGroupClosed, Detail: "it is being deleted"}
+	fault := &wire.Error{
+		Code:   wire.CodeUnknownGroup,
+		Group:  g.id,
+		Cause:  ErrGroupClosed,
+		Detail: "it is being deleted",
+	}
 	if g.fault.CompareAndSwap(nil, fault) {
 		w.e.stats.quarantined.Add(1)
 		w.e.awake.Store(g, nil)

@@ -13,7 +13,9 @@ func TestClosedReplicaRefusesAsUnknown(t *testing.T) {
 		c := startCluster(t, 3, 1)
 		leader := c.leader(1)
 		late := c.other(leader)
-		c.net.dropIf(func(_, to wire.NodeID, m *wire.Message) bool { return to == late.id && m.Type != wire.MsgGroupRefused })
+		c.net.dropIf(func(_, to wire.NodeID, m *wire.Message) bool {
+			return to == late.id && m.Type != wire.MsgGroupRefused
+		})
 		must(t, leader.engine.CloseGroup(timeoutCtx(time.Minute), 1))
 		waitFor(t, "a refusal", func() bool { return len(eventsOf[GroupRefused](late.events)) > 0 })
 		for _, e := range eventsOf[GroupRefused](late.events) {

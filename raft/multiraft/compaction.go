@@ -46,7 +46,9 @@ func (m *logSizes) add(index wire.Index, size, step int64) bool {
 
 // before returns the last checkpoint's index that is followed by at least bytes of log, 0 for none.
 func (m *logSizes) before(bytes int64) wire.Index {
-	at := sort.Search(len(m.checkpoints), func(i int) bool { return m.total-m.checkpoints[i].total < bytes })
+	at := sort.Search(len(m.checkpoints), func(i int) bool {
+		return m.total-m.checkpoints[i].total < bytes
+	})
 	if at == 0 {
 		return 0
 	}
@@ -55,7 +57,9 @@ func (m *logSizes) before(bytes int64) wire.Index {
 
 // after returns about how many bytes of log follow index.
 func (m *logSizes) after(index wire.Index) int64 {
-	at := sort.Search(len(m.checkpoints), func(i int) bool { return m.checkpoints[i].index >= index })
+	at := sort.Search(len(m.checkpoints), func(i int) bool {
+		return m.checkpoints[i].index >= index
+	})
 	if at == len(m.checkpoints) {
 		return 0
 	}
@@ -64,7 +68,9 @@ func (m *logSizes) after(index wire.Index) int64 {
 
 // forget drops the checkpoints below index.
 func (m *logSizes) forget(index wire.Index) {
-	m.checkpoints = slices.DeleteFunc(m.checkpoints, func(k sizeCheckpoint) bool { return k.index < index })
+	m.checkpoints = slices.DeleteFunc(m.checkpoints, func(k sizeCheckpoint) bool {
+		return k.index < index
+	})
 }
 
 // shareOf returns how much of full bytes of log one group gets. With more than fullLogs groups it shrinks, down to minBytes.
@@ -110,6 +116,7 @@ func (w *worker) compact(g *group, core *raft.Core, lowSpace bool) {
 	if s.newest > g.handedOut {
 		return // received but not installed; if it is damaged, the older snapshot needs the log
 	}
+
 	to := min(s.newest, s.applied, wire.Index(g.durableApplied.Load()))
 	forFollowers := max(s.bytes, minTailBytes)
 	if !lowSpace {
@@ -118,6 +125,7 @@ func (w *worker) compact(g *group, core *raft.Core, lowSpace bool) {
 	if !lowSpace && s.followerCatchingUp {
 		forFollowers = max(forFollowers, w.shareOf(neededBytes, minNeededBytes))
 	}
+
 	minBytes := s.log.before(forFollowers)
 	for _, x := range s.sends {
 		to = min(to, max(x.minIndex, minBytes))
@@ -125,6 +133,7 @@ func (w *worker) compact(g *group, core *raft.Core, lowSpace bool) {
 	if first, _ := w.e.cfg.Log.Bounds(g.id); to < first {
 		return
 	}
+
 	compacted := core.Compact(to, minBytes)
 	s.log.forget(compacted)
 	if compacted < to { // kept for a follower, which may stop sending and not need it

@@ -79,10 +79,12 @@ func TestSlowLogLevelsOff(t *testing.T) {
 		wantSnapshots("with an old log", 1)
 		age()
 		write(minSnapshotBytes)
-		wantSnapshots("with a log of about the size of the state", 1) // the machine keeps all commands
+		// the machine keeps all commands
+		wantSnapshots("with a log of about the size of the state", 1)
 		for len(n.snaps.saved()) == 1 && write(minSnapshotBytes) < first+2*stateShare {
 			time.Sleep(time.Second)
 		}
+
 		wantSnapshots("with a log far larger than the state", 2)
 		if got := n.firstIndex(1); got != first+1 {
 			t.Errorf("the log begins at %d, want it right after the older snapshot at %d", got, first)
@@ -105,7 +107,8 @@ func TestRaisedThresholdKeepsASlowLog(t *testing.T) {
 		s := &snapshots{machine: &recordingMachine{}, age: &logAge{}}
 		s.log.total = 2 * minSnapshotBytes
 		if got := w.dueByAge(s, 100); got != c.want {
-			t.Errorf("SnapshotBytes %d, TailBytes %d: a snapshot is due by age: %t, want %t", c.snapshotBytes, c.tailBytes, got, c.want)
+			t.Errorf("SnapshotBytes %d, TailBytes %d: a snapshot is due by age: %t, want %t",
+				c.snapshotBytes, c.tailBytes, got, c.want)
 		}
 	}
 }

@@ -106,14 +106,18 @@ func (g *group) trackWritten(entries []wire.Entry) {
 // unfit reports whether g should avoid the leadership. Replaying counts only while the machine is behind what it was given. A
 // replica that has applied all of that is waiting for a leader to commit the rest, so it may as well become that leader.
 func (w *worker) unfit(g *group) bool {
-	return w.draining || g.isBehind() || !g.localCondition().CanLead() || g.condition() == Replaying && g.snaps.applied < g.handedOut
+	return w.draining ||
+		g.isBehind() ||
+		!g.localCondition().CanLead() ||
+		g.condition() == Replaying && g.snaps.applied < g.handedOut
 }
 
 // newlyStuck reports whether g has only just become Stuck. If its followers are stuck on the same command, they have not had the
 // time to say so yet.
 func (g *group) newlyStuck() bool {
 	cfg := &g.e.cfg
-	return g.localCondition() == Stuck && g.e.calls.stuckNow()[g.id].For <= stuckElections*cfg.ElectionTimeout+(responsiveTicks+1)*cfg.Heartbeat
+	return g.localCondition() == Stuck &&
+		g.e.calls.stuckNow()[g.id].For <= stuckElections*cfg.ElectionTimeout+(responsiveTicks+1)*cfg.Heartbeat
 }
 
 // handleCondition acts on g's condition once per tick. It notifies the feeds of a change, and has an unfit leader hand over.
@@ -126,19 +130,23 @@ func (w *worker) handleCondition(g *group) {
 		published.unfit = now
 		g.publishUnhealthy(published)
 	}
+
 	g.sleep.unfit = w.unfit(g)
 	g.core.SetUnfit(g.sleep.unfit)
 	if !g.sleep.unfit || g.view.Load().role != raft.Leader {
 		return
 	}
+
 	// A new leader has yet to learn which followers are fit, and may have a moment's replay left.
 	if w.e.ticks.Load()-g.leaderSince.Load() < int64(w.e.cfg.electionTicks()) {
 		return
 	}
+
 	// If a command is slow on every replica, the followers are stuck a moment later. A hand-over would only lose its result.
 	if g.newlyStuck() {
 		return
 	}
+
 	// Proposals wait during a transfer, so none is tried with a follower that does not keep up.
 	to := bestFollower(g.core)
 	if to.Node != wire.NoNode && !to.Unfit && uint64(to.Match) >= g.commit.Load() {

@@ -53,12 +53,14 @@ func TestUnfitLeaderHandsOver(t *testing.T) {
 					})
 					time.Sleep(200 * time.Millisecond)
 				}
+
 				callers.Wait()
 				healthy := c.other(impaired).engine
 				_ = healthy.TransferLeader(timeoutCtx(time.Minute), 1, impaired.id)
 				if s, _ := healthy.GroupStatus(1); s.Leader == impaired.id || impaired.engine.Condition(1) != want {
 					t.Errorf("node %d is %v, and node %d leads", impaired.id, impaired.engine.Condition(1), s.Leader)
 				}
+
 				s, _ := healthy.GroupStatus(1)
 				if want != Stalled { // a stalled follower answers nothing
 					s, _ = c.nodes[s.Leader].engine.GroupStatus(1)
@@ -86,12 +88,14 @@ func TestSlowDiskRecoversByFastWritesNotByIdleness(t *testing.T) {
 				_, _ = leader.engine.Propose(timeoutCtx(time.Second), 1, nil)
 				time.Sleep(100 * time.Millisecond)
 			}
+
 			for second := range 60 {
 				if !impaired.engine.DiskSlow() {
 					t.Fatalf("writes take %v, and the disk counts as fast after %d idle seconds", takes, second)
 				}
 				time.Sleep(time.Second)
 			}
+
 			impaired.log.onCommit(func([]wire.LogUpdate) error { return nil })
 			time.Sleep(15 * time.Second)
 			if impaired.engine.DiskSlow() {
@@ -121,6 +125,7 @@ func TestHandOverFailsNoCaller(t *testing.T) {
 				}
 			})
 		}
+
 		for range 6 {
 			next := c.other(leader)
 			testenv.NoError(t, leader.engine.TransferLeader(timeoutCtx(time.Minute), 1, next.id))
@@ -203,6 +208,7 @@ func TestLeaderWhoseReadHangsHandsOver(t *testing.T) {
 		if s.Condition != Fit || s.Leader != impaired.id || !s.Asleep {
 			t.Fatalf("after a long scan: %+v", s)
 		}
+
 		end := machines[impaired.id].beginRead()
 		scan()
 		if s, _ := impaired.engine.GroupStatus(1); s.Condition != Stuck || s.Leader == impaired.id {
@@ -283,12 +289,15 @@ func TestSnapshotEndsTheReplayOfALostTail(t *testing.T) {
 		for range 300 {
 			_, _ = old.engine.Propose(timeoutCtx(time.Millisecond), 1, nil)
 		}
+
 		c.kill(old.id)
 		leader := c.leader(1)
 		proposeMany(t, leader.engine, 1, 100)
-		if _, err := leader.engine.MakeSnapshot(timeoutCtx(time.Minute), 1); err != nil { // no entry follows it
+		// no entry follows it
+		if _, err := leader.engine.MakeSnapshot(timeoutCtx(time.Minute), 1); err != nil {
 			t.Fatal(err)
 		}
+
 		waitFor(t, "a compacted log", func() bool { return leader.firstIndex(1) > 5 })
 		c.net.isolate(old.id, false)
 		c.start(old.id)

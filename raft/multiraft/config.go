@@ -90,7 +90,8 @@ func (c Config) Validate() error {
 	fault(c.ApplyWorkers < 1, "%d apply workers: 1 at least", c.ApplyWorkers)
 	fault(c.MaxApplyWorkers < c.ApplyWorkers, "%d apply workers, but %d at most", c.ApplyWorkers, c.MaxApplyWorkers)
 	fault(c.Heartbeat < time.Millisecond, "heartbeat %v: 1ms at least", c.Heartbeat)
-	fault(c.ElectionTimeout < 3*c.Heartbeat, "election timeout %v: three heartbeats of %v at least", c.ElectionTimeout, c.Heartbeat)
+	fault(c.ElectionTimeout < 3*c.Heartbeat, "election timeout %v: three heartbeats of %v at least",
+		c.ElectionTimeout, c.Heartbeat)
 	fault(c.SnapshotBytes < 0 || c.TailBytes < 0 || c.SnapshotSends < 0, "negative limit of snapshots")
 	fault(c.NodeBytes < 0 || c.GroupBytes < 0, "negative byte limit")
 	return errors.Join(faults...)

@@ -15,6 +15,7 @@ func (w *worker) watchDisk() {
 	if w.outstanding == 0 {
 		w.stallTicks = 0
 	}
+
 	hangs := w.stallTicks >= w.e.cfg.electionTicks()
 	switch {
 	case hangs && !w.stalled:
@@ -23,6 +24,7 @@ func (w *worker) watchDisk() {
 	case !hangs && w.stalled:
 		w.e.emit(DiskRecovered{})
 	}
+
 	w.stalled = hangs
 	w.handleFullLog()
 	if w.draining {
@@ -63,7 +65,13 @@ func (w *worker) sendTimeoutNow(g *group) {
 	}
 	defer w.quarantineOnPanic(g)
 	if to := successor(g.core); to != wire.NoNode {
-		w.out.add(wire.Message{Type: wire.MsgTimeoutNow, Group: g.id, From: w.e.cfg.Self, To: to, Term: v.term})
+		w.out.add(wire.Message{
+			Type:  wire.MsgTimeoutNow,
+			Group: g.id,
+			From:  w.e.cfg.Self,
+			To:    to,
+			Term:  v.term,
+		})
 	}
 }
 

@@ -39,17 +39,20 @@ func TestHungDisk(t *testing.T) {
 			}
 			time.Sleep(50 * time.Millisecond)
 		}
+
 		if took := time.Since(began); took > 4*time.Second {
 			t.Errorf("leadership moved after %v", took)
 		}
 		if got := len(eventsOf[DiskStalled](old.events)); got == 0 {
 			t.Error("no event was emitted")
 		}
+
 		before, _ := old.engine.GroupStatus(1)
 		time.Sleep(10 * time.Second) // no candidacy from a node that cannot persist
 		if s, _ := c.other(old).engine.GroupStatus(1); s.Leader == old.id || s.Leader == wire.NoNode {
 			t.Errorf("group led by %d", s.Leader)
 		}
+
 		close(gate)
 		time.Sleep(2 * time.Second)
 		mustPropose(t, c.leader(1).engine, 1, "healed")
@@ -87,6 +90,7 @@ func TestFailedCommitHaltsTheNode(t *testing.T) {
 		if !errors.Is(old.engine.Err(), eio) {
 			t.Errorf("reason: %v", old.engine.Err())
 		}
+
 		time.Sleep(5 * time.Second)
 		old.transport.mu.Lock()
 		old.transport.mu.record = true
@@ -105,6 +109,7 @@ func TestFailedCommitHaltsTheNode(t *testing.T) {
 			}
 			mustPropose(t, c.leader(g).engine, g, "after")
 		}
+
 		time.Sleep(30 * time.Second)
 		if got := old.transport.mu.sends; len(got) != 0 {
 			t.Errorf("the halted node sent %+v", got[0])
@@ -156,9 +161,11 @@ func TestNoSpaceRecovers(t *testing.T) {
 		if _, err := n.engine.QueryStale(timeoutCtx(time.Second), 1, nil); err != nil {
 			t.Errorf("read with a full disk: %v", err)
 		}
+
 		time.Sleep(10 * time.Second)
 		n.log.onCommit(nil)
-		wantCode(t, <-waiting, wire.CodeUnknownOutcome) // ten seconds are too long to lead without a disk
+		// ten seconds are too long to lead without a disk
+		wantCode(t, <-waiting, wire.CodeUnknownOutcome)
 		mustPropose(t, c.leader(1).engine, 1, "after")
 		full, freed := eventsOf[DiskFull](n.events), eventsOf[DiskFreed](n.events)
 		if len(full) != 1 || len(freed) != 1 {
@@ -208,12 +215,14 @@ func TestNoSpaceTriesOncePerTick(t *testing.T) {
 		for g := range wire.GroupID(8) {
 			groups = append(groups, g+1)
 		}
+
 		c := startCluster(t, 3, groups...)
 		for _, g := range groups {
 			if n := c.leader(g); n.id == 3 {
 				must(t, n.engine.TransferLeader(timeoutCtx(time.Minute), g, 1))
 			}
 		}
+
 		var tries atomic.Int64
 		c.nodes[3].log.onCommit(func([]wire.LogUpdate) error {
 			if tries.Add(1) > 10_000 {
@@ -226,6 +235,7 @@ func TestNoSpaceTriesOncePerTick(t *testing.T) {
 				mustPropose(t, c.leaderOf(g, 1, 2).engine, g, strings.Repeat("x", 1<<20))
 			}
 		}
+
 		time.Sleep(3 * time.Second)
 		if n := tries.Load(); n > 100 {
 			t.Errorf("%d commits tried in 3 s of a full disk", n)
@@ -240,6 +250,7 @@ func TestHungDiskBoundsWhatWaits(t *testing.T) {
 		for g := range wire.GroupID(8) {
 			groups = append(groups, g+1)
 		}
+
 		c := newCluster(t, 3, groups...)
 		c.config = func(cfg *Config) { cfg.NodeBytes = 4 << 20 }
 		c.startAll()
@@ -248,6 +259,7 @@ func TestHungDiskBoundsWhatWaits(t *testing.T) {
 				must(t, n.engine.TransferLeader(timeoutCtx(time.Minute), g, 1))
 			}
 		}
+
 		gate := make(chan struct{})
 		n := c.nodes[3]
 		n.log.onCommit(func([]wire.LogUpdate) error {
@@ -259,15 +271,18 @@ func TestHungDiskBoundsWhatWaits(t *testing.T) {
 				mustPropose(t, c.leaderOf(g, 1, 2).engine, g, strings.Repeat("x", 1<<20))
 			}
 		}
+
 		waiting := 0
 		n.engine.log.mu.Lock()
 		for _, t := range n.engine.log.mu.queue.turns {
 			waiting += t.bytes
 		}
+
 		n.engine.log.mu.Unlock()
 		if waiting > 8<<20 {
 			t.Errorf("%d MiB wait for the disk, 4 is the node's limit", waiting>>20)
 		}
+
 		close(gate)
 		for _, g := range groups { // and it catches up
 			want, _ := c.leaderOf(g, 1, 2).engine.GroupStatus(g)
@@ -290,6 +305,7 @@ func TestNodeWithoutSpaceGoesOnVoting(t *testing.T) {
 				must(t, l.engine.TransferLeader(timeoutCtx(time.Minute), g, 1))
 			}
 		}
+
 		var full atomic.Bool
 		full.Store(true)
 		n.log.onCommit(func(batch []wire.LogUpdate) error {
@@ -301,7 +317,8 @@ func TestNodeWithoutSpaceGoesOnVoting(t *testing.T) {
 			return nil
 		})
 		mustPropose(t, c.leaderOf(1, 1, 2).engine, 1, "has no space on node 3")
-		c.net.dropIf(func(from, to wire.NodeID, m *wire.Message) bool { // group 2's appends do not get there
+		// group 2's appends do not get there
+		c.net.dropIf(func(from, to wire.NodeID, m *wire.Message) bool {
 			return to == 3 && m.Group == 2 && m.Type == wire.MsgAppend
 		})
 		for range 4 {
@@ -309,11 +326,13 @@ func TestNodeWithoutSpaceGoesOnVoting(t *testing.T) {
 			must(t, l.engine.TransferLeader(timeoutCtx(time.Minute), 2, 3-l.id))
 			time.Sleep(500 * time.Millisecond)
 		}
+
 		must(t, n.engine.Err())
 		leads, _ := c.leaderOf(2, 1, 2).engine.GroupStatus(2)
 		if s, _ := n.log.State(2); s.HardState.Term != leads.Term {
 			t.Errorf("term %d on the disk of node 3, the group is in term %d", s.HardState.Term, leads.Term)
 		}
+
 		full.Store(false)
 		c.net.dropIf(nil)
 		time.Sleep(3 * time.Second)

@@ -44,8 +44,9 @@ type Engine struct {
 	groups           sync.Map // wire.GroupID -> *group
 	awake            sync.Map // set of *group: those that do not sleep
 	outOfSpaceGroups sync.Map // set of *group: those whose machine has no space
-	lockedGroups     sync.Map // set of wire.GroupID: replicas that are being created, restarted or removed (see lockGroup)
-	feeds            sync.Map // set of *Feed; each is notified when the status of a replica changes
+	// set of wire.GroupID: replicas that are being created, restarted or removed (see lockGroup)
+	lockedGroups sync.Map
+	feeds        sync.Map // set of *Feed; each is notified when the status of a replica changes
 
 	sampling atomic.Pointer[Sample] // the one that waits for its entry, or nil
 
@@ -63,9 +64,10 @@ type Engine struct {
 	workCounts  workTracker
 
 	// The time, written by the ticker.
-	ticks    atomic.Int64                  // since the start
-	nextTick atomic.Pointer[chan struct{}] // closed and replaced at each tick, so that a waiting read needs no timer of its own
-	electing chan struct{}                 // signals the ticker: see expectElection
+	ticks atomic.Int64 // since the start
+	// closed and replaced at each tick, so that a waiting read needs no timer of its own
+	nextTick atomic.Pointer[chan struct{}]
+	electing chan struct{} // signals the ticker: see expectElection
 
 	// Readiness, written once by the worker of group 0: isReady is set, then ready is closed.
 	isReady atomic.Bool
@@ -81,13 +83,16 @@ type Engine struct {
 	// Start and stop (shutdown.go). A stop sets closing, lets the workers drain, cancels ctx, closes done, and waits for looping
 	// and then for running.
 	started atomic.Bool
-	closing atomic.Bool             // new work is refused
-	killed  chan struct{}           // closed by Kill, to skip the draining
-	ctx     context.Context         // for work that must end with the engine, such as forwards and snapshot transfers
-	cancel  context.CancelCauseFunc // cancels ctx
-	done    chan struct{}           // closed when the goroutines are to return
-	looping sync.WaitGroup          // the workers and the ticker, which never wait for anything outside
-	running sync.WaitGroup          // the log writer, appliers and savers, which may hang in the disk or in a machine
+	closing atomic.Bool   // new work is refused
+	killed  chan struct{} // closed by Kill, to skip the draining
+	// for work that must end with the engine, such as forwards and snapshot transfers
+	ctx    context.Context
+	cancel context.CancelCauseFunc // cancels ctx
+	done   chan struct{}           // closed when the goroutines are to return
+	// the workers and the ticker, which never wait for anything outside
+	looping sync.WaitGroup
+	// the log writer, appliers and savers, which may hang in the disk or in a machine
+	running sync.WaitGroup
 	once    struct{ start, killed, stop sync.Once }
 	stopErr error // written within once.stop
 }
@@ -126,6 +131,7 @@ func (e *Engine) AddGroup(cfg GroupConfig) error {
 	if e.closing.Load() {
 		return &wire.Error{Code: wire.CodeStopped, Group: cfg.ID}
 	}
+
 	g, err := e.newGroup(cfg)
 	if err != nil {
 		return fmt.Errorf("add group %d: %w", cfg.ID, err)
@@ -133,6 +139,7 @@ func (e *Engine) AddGroup(cfg GroupConfig) error {
 	if _, loaded := e.groups.LoadOrStore(cfg.ID, g); loaded {
 		return fmt.Errorf("add group %d: it is here already", cfg.ID)
 	}
+
 	e.stats.groups.Add(1)
 	e.awake.Store(g, nil)
 	g.changed()
@@ -178,7 +185,11 @@ func (e *Engine) group(id wire.GroupID) (*group, error) {
 	}
 	g := e.lookup(id)
 	if g == nil {
-		return nil, e.countFailure(&wire.Error{Code: wire.CodeUnknownGroup, Group: id, Detail: "not on node " + e.cfg.Self.String()})
+		return nil, e.countFailure(&wire.Error{
+			Code:   wire.CodeUnknownGroup,
+			Group:  id,
+			Detail: "not on node " + e.cfg.Self.String(),
+		})
 	}
 	return g, nil
 }

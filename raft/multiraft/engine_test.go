@@ -26,12 +26,14 @@ func TestProposeAtEachNode(t *testing.T) {
 				t.Errorf("node %d: result without place: %+v", id, res)
 			}
 		}
+
 		for id, n := range c.nodes {
 			got, err := n.engine.Query(timeoutCtx(time.Second), 1, nil)
 			if err != nil || string(got) != "3" {
 				t.Errorf("node %d: query %q, %v; want 3", id, got, err)
 			}
 		}
+
 		_, err := c.nodes[1].engine.Propose(context.Background(), 99, nil)
 		if wire.CodeOf(err) != wire.CodeUnknownGroup {
 			t.Errorf("unknown group: %v", err)
@@ -70,6 +72,7 @@ func TestReadyOnceGroupZeroHasAppliedTheLeadersTerm(t *testing.T) {
 		if isClosed(c.nodes[1].engine.Ready()) {
 			t.Fatal("ready alone")
 		}
+
 		c.start(2)
 		leader := c.leader(0)
 		<-leader.engine.Ready()
@@ -82,14 +85,17 @@ func TestReadyOnceGroupZeroHasAppliedTheLeadersTerm(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		s, _ := c.nodes[3].engine.GroupStatus(0)
 		if s.Leader != leader.id || isClosed(c.nodes[3].engine.Ready()) {
-			t.Fatalf("node 3 knows leader %d and has applied nothing, ready %v", s.Leader, isClosed(c.nodes[3].engine.Ready()))
+			t.Fatalf("node 3 knows leader %d and has applied nothing, ready %v",
+				s.Leader, isClosed(c.nodes[3].engine.Ready()))
 		}
+
 		c.net.dropIf(nil)
 		<-c.nodes[3].engine.Ready()
 		synctest.Wait() // the event follows the signal
 		if got := len(eventsOf[NodeReady](c.nodes[3].events)); got != 1 {
 			t.Errorf("reported %d times", got)
 		}
+
 		for range 20 { // fast restarts in the same term
 			c.kill(3)
 			c.start(3)

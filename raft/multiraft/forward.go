@@ -12,8 +12,9 @@ import (
 type operation uint8
 
 const (
-	opPropose    operation = 1 // data is a command; reply [index, term, value]
-	opQuery      operation = 2 // data is a request; reply [applied index, term, answer], where version 0.2 has zeros
+	opPropose operation = 1 // data is a command; reply [index, term, value]
+	// data is a request; reply [applied index, term, answer], where version 0.2 has zeros
+	opQuery      operation = 2
 	opQueryStale operation = 3 // as opQuery
 	opChange     operation = 4 // data is a change; reply [index, term, nil]
 	opTransfer   operation = 5 // data is [node]; reply [0, 0, nil]
@@ -78,7 +79,11 @@ func (r *request) readData(data []byte) error {
 func readForwardRequest(b []byte) (forwardRequest, error) {
 	r := wire.NewReader(b)
 	r.Array(3)
-	req := forwardRequest{group: wire.GroupID(r.UintMax(wire.MaxNumber)), op: operation(r.UintMax(uint64(maxForwardOp))), data: r.Bytes()}
+	req := forwardRequest{
+		group: wire.GroupID(r.UintMax(wire.MaxNumber)),
+		op:    operation(r.UintMax(uint64(maxForwardOp))),
+		data:  r.Bytes(),
+	}
 	if r.Err() == nil && req.op == 0 {
 		r.Fail("forward op", wire.ErrInvalid)
 	}
@@ -106,7 +111,11 @@ func appendForwardReply(dst []byte, res Result) []byte {
 func readForwardReply(b []byte) (Result, error) {
 	r := wire.NewReader(b)
 	r.Array(3)
-	res := Result{Index: wire.Index(r.UintMax(wire.MaxNumber)), Term: wire.Term(r.UintMax(wire.MaxNumber)), Value: r.Bytes()}
+	res := Result{
+		Index: wire.Index(r.UintMax(wire.MaxNumber)),
+		Term:  wire.Term(r.UintMax(wire.MaxNumber)),
+		Value: r.Bytes(),
+	}
 	return res, r.Done()
 }
 
@@ -129,7 +138,13 @@ func (e *Engine) QueryStaleAt(ctx context.Context, to wire.NodeID, id wire.Group
 
 // ReadAt is QueryAt, or with stale QueryStaleAt, and also reports how far that replica was: the result has its term, and an
 // index that it had applied. A stale answer has everything up to that index. Version 0.2 leaves both 0.
-func (e *Engine) ReadAt(ctx context.Context, to wire.NodeID, id wire.GroupID, request []byte, stale bool) (Result, error) {
+func (e *Engine) ReadAt(
+	ctx context.Context,
+	to wire.NodeID,
+	id wire.GroupID,
+	request []byte,
+	stale bool,
+) (Result, error) {
 	req := forwardRequest{group: id, op: opQuery, data: request}
 	if stale {
 		req.op = opQueryStale
@@ -209,15 +224,21 @@ func (e *Engine) beginForward(req *forwardRequest) ([]byte, error) {
 func (e *Engine) endForward(id wire.GroupID, reply []byte, err error) (Result, error) {
 	if err != nil {
 		failure := toWireError(id, err, wire.CodeUnknownOutcome)
-		if failure.Group != id { // the transport knows no groups, and may give one error to many requests
+		// the transport knows no groups, and may give one error to many requests
+		if failure.Group != id {
 			named := *failure
 			named.Group, failure = id, &named
 		}
 		return Result{}, e.countFailure(failure)
 	}
+
 	res, err := readForwardReply(reply)
 	if err != nil {
-		return Result{}, e.countFailure(&wire.Error{Code: wire.CodeUnknownOutcome, Group: id, Cause: err})
+		return Result{}, e.countFailure(&wire.Error{
+			Code:  wire.CodeUnknownOutcome,
+			Group: id,
+			Cause: err,
+		})
 	}
 	return res, nil
 }
@@ -238,21 +259,36 @@ func (e *Engine) HandleForward(ctx context.Context, from wire.NodeID, request []
 func (e *Engine) decodeForwarded(from wire.NodeID, encoded []byte) (request, error) {
 	req, err := readForwardRequest(encoded)
 	if err != nil {
-		return request{}, e.countFailure(&wire.Error{Code: wire.CodeBadRequest, Cause: err, Detail: "forwarded by node " + from.String()})
+		return request{}, e.countFailure(&wire.Error{
+			Code:   wire.CodeBadRequest,
+			Cause:  err,
+			Detail: "forwarded by node " + from.String(),
+		})
 	}
+
 	g, err := e.group(req.group)
 	if err != nil {
 		return request{}, err
 	}
 	if req.op != opTransfer && req.op != opChange && g.isBackedUp() {
-		return request{}, e.countFailure(g.errorf(wire.CodeOverloaded, "the state machine on node %d is stuck: try later", e.cfg.Self))
+		return request{}, e.countFailure(g.errorf(
+			wire.CodeOverloaded, "the state machine on node %d is stuck: try later", e.cfg.Self,
+		))
 	}
 	if req.op == opQueryStale {
 		if c := g.condition(); c == Replaying || c == Stuck && g.readers == nil {
-			return request{}, e.countFailure(g.errorf(wire.CodeUnreachable, "the replica on node %d is %v", e.cfg.Self, c))
+			return request{}, e.countFailure(g.errorf(wire.CodeUnreachable, "the replica on node %d is %v",
+				e.cfg.Self, c))
 		}
 	}
-	r := request{group: g.id, g: g, op: req.op, fromPeer: true, applied: wire.Index(g.applied.Load())}
+
+	r := request{
+		group:    g.id,
+		g:        g,
+		op:       req.op,
+		fromPeer: true,
+		applied:  wire.Index(g.applied.Load()),
+	}
 	err = r.readData(req.data)
 	return r, err
 }
@@ -280,7 +316,9 @@ func toWireError(id wire.GroupID, err error, code wire.Code) *wire.Error {
 }
 
 // toWireError returns a core's refusal as a *wire.Error of g.
-func (g *group) toWireError(err error) *wire.Error { return toWireError(g.id, err, wire.CodeInternal) }
+func (g *group) toWireError(err error) *wire.Error {
+	return toWireError(g.id, err, wire.CodeInternal)
+}
 
 // forwardedProposal is a proposal that another node forwarded, served by StartForward. No goroutine waits for it. The
 // goroutine that learns its outcome calls done.
@@ -294,19 +332,27 @@ type forwardedProposal struct {
 // another goroutine; done must not block. cancel gives up as the end of a context does, and done has run when it returns.
 //
 // If the request needs a goroutine, StartForward does nothing and returns nil. HandleForward serves it then.
-func (e *Engine) StartForward(_ wire.NodeID, encoded []byte, done func(reply []byte, err error)) (cancel func(cause error)) {
+func (e *Engine) StartForward(
+	_ wire.NodeID,
+	encoded []byte,
+	done func(reply []byte, err error),
+) (cancel func(cause error)) {
 	req, err := readForwardRequest(encoded)
 	if err != nil || req.op != opPropose || e.closing.Load() {
 		return nil
 	}
+
 	g := e.lookup(req.group)
-	if g == nil || g.isBackedUp() || !g.validateIsQuick(req.data) { // a slow Vet would hold up the peer's requests for all groups
+	// a slow Vet would hold up the peer's requests for all groups
+	if g == nil || g.isBackedUp() || !g.validateIsQuick(req.data) {
 		return nil
 	}
+
 	s := &forwardedProposal{r: request{group: g.id, g: g, op: opPropose, data: req.data, fromPeer: true}, done: done}
 	s.r.callback = s.handleResponse
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	s.r.begin(e, nil)
 	s.r.data = nil
 	if s.r.local == nil {

@@ -36,7 +36,11 @@ func TestForwardedProposalIsAnsweredOnceWhenCancelled(t *testing.T) {
 		command string
 		before  func()
 		want    wire.Code
-	}{{"early", func() {}, wire.CodeTimeout}, {"taken", func() { h.turn(n) }, wire.CodeUnknownOutcome}, {"done", h.settle, wire.CodeOf(nil)}} {
+	}{
+		{"early", func() {}, wire.CodeTimeout},
+		{"taken", func() { h.turn(n) }, wire.CodeUnknownOutcome},
+		{"done", h.settle, wire.CodeOf(nil)},
+	} {
 		var got []wire.Code
 		encoded := (&forwardRequest{group: 1, op: opPropose, data: []byte(tc.command)}).append(nil)
 		cancel := n.engine.StartForward(2, encoded, func(_ []byte, err error) { got = append(got, wire.CodeOf(err)) })
@@ -49,6 +53,7 @@ func TestForwardedProposalIsAnsweredOnceWhenCancelled(t *testing.T) {
 			t.Errorf("%s: answered %v, want %v", tc.command, got, tc.want)
 		}
 	}
+
 	got := n.machines[1].commands()
 	if len(got) != 2 || string(got[0].Data) != "taken" || n.engine.bytes.Load() != 0 {
 		t.Errorf("applied %+v, and %d bytes stay reserved", got, n.engine.bytes.Load())
@@ -80,7 +85,9 @@ func TestStartForwardCallsAQuickVet(t *testing.T) {
 		c.quickValidate = true
 		encoded := (&forwardRequest{group: 1, op: opPropose, data: make([]byte, tc.size)}).append(nil)
 		refused := false
-		cancel := c.prepare(1).engine.StartForward(2, encoded, func(_ []byte, err error) { refused = wire.CodeOf(err) == wire.CodeBadRequest })
+		cancel := c.prepare(1).engine.StartForward(2, encoded, func(_ []byte, err error) {
+			refused = wire.CodeOf(err) == wire.CodeBadRequest
+		})
 		if started := cancel != nil; started != tc.started || refused != tc.started {
 			t.Errorf("%+v: started %v, refused %v", tc, started, refused)
 		}

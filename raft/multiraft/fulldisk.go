@@ -54,13 +54,15 @@ func (l *logWriter) commitFromReserve() error {
 		waiting.move(&l.mu.queue, len(l.mu.queue.turns))
 		l.mu.queue.move(waiting, len(waiting.turns))
 	}()
+
 	l.forgetDropped()
 	blocked := map[wire.GroupID]bool{}
 	hasData := map[wire.GroupID]bool{}
 	var ahead []wire.GroupID
 	for i := range waiting.updates {
 		u := &waiting.updates[i]
-		hasData[u.Group] = hasData[u.Group] || slices.ContainsFunc(u.Entries, func(e wire.Entry) bool { return len(e.Data) > 0 })
+		hasData[u.Group] = hasData[u.Group] ||
+			slices.ContainsFunc(u.Entries, func(e wire.Entry) bool { return len(e.Data) > 0 })
 		if len(u.Entries) > 0 && !blocked[u.Group] {
 			blocked[u.Group] = true
 			if l.mayUseReserve(u.Group) {
@@ -68,6 +70,7 @@ func (l *logWriter) commitFromReserve() error {
 			}
 		}
 	}
+
 	if _, err := l.commitPart(func(id wire.GroupID) bool { return !blocked[id] }); err != nil {
 		return err
 	}
@@ -95,7 +98,9 @@ func (l *logWriter) forgetDropped() {
 		}
 	}
 	if len(dropped) > 0 {
-		l.remove(func(i int) bool { return dropped[b.updates[i].Group] && b.notices[i].done == nil })
+		l.remove(func(i int) bool {
+			return dropped[b.updates[i].Group] && b.notices[i].done == nil
+		})
 	}
 }
 
@@ -110,6 +115,7 @@ func (l *logWriter) commitPart(has func(wire.GroupID) bool) (refused bool, err e
 			part.notices = append(part.notices, b.notices[i])
 		}
 	}
+
 	if err := l.write(part.updates); errors.Is(err, wire.ErrNoSpace) {
 		return true, nil
 	} else if err != nil {

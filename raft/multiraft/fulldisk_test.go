@@ -12,7 +12,9 @@ import (
 
 // onlyReserve is a log store that has nothing left but its reserve.
 func onlyReserve(batch []wire.LogUpdate) error {
-	if slices.ContainsFunc(batch, func(u wire.LogUpdate) bool { return len(u.Entries) > 0 && u.Group != wire.MetadataGroup && !u.Closing }) {
+	if slices.ContainsFunc(batch, func(u wire.LogUpdate) bool {
+		return len(u.Entries) > 0 && u.Group != wire.MetadataGroup && !u.Closing
+	}) {
 		return wire.ErrNoSpace
 	}
 	return nil
@@ -28,6 +30,7 @@ func TestFullDisksLeaveSpaceToDelete(t *testing.T) {
 		for _, n := range c.nodes {
 			n.log.onCommit(onlyReserve)
 		}
+
 		for g := wire.GroupID(1); g <= 2; g++ {
 			go leaders[g].engine.Propose(timeoutCtx(time.Second), g, []byte("finds no space")) //nolint:errcheck // it never commits
 		}
@@ -35,6 +38,7 @@ func TestFullDisksLeaveSpaceToDelete(t *testing.T) {
 		for _, n := range c.nodes {
 			mustPropose(t, n.engine, 0, "group 0 goes on")
 		}
+
 		for tries, closed := 0, false; !closed; tries++ {
 			if tries == 100 {
 				t.Fatal("group 1 cannot be closed")
@@ -44,11 +48,13 @@ func TestFullDisksLeaveSpaceToDelete(t *testing.T) {
 			}
 			time.Sleep(100 * time.Millisecond)
 		}
+
 		for _, n := range c.nodes {
 			if n.engine.DiskErr() == nil {
 				t.Errorf("node %d does not report its full disk", n.id)
 			}
-			for g := wire.GroupID(1); g <= 2; g++ { // group 2 is not closed, as in a deletion by force
+			// group 2 is not closed, as in a deletion by force
+			for g := wire.GroupID(1); g <= 2; g++ {
 				if err := n.engine.RemoveGroup(timeoutCtx(time.Second), g); err != nil {
 					t.Errorf("node %d, group %d: %v", n.id, g, err)
 				}
@@ -68,6 +74,7 @@ func TestGroupZeroOvertakesUpdatesThatWaitForSpace(t *testing.T) {
 				must(t, n.engine.TransferLeader(timeoutCtx(time.Minute), g, 1))
 			}
 		}
+
 		full := c.nodes[3]
 		full.log.onCommit(onlyReserve)
 		for range 4 {
@@ -75,6 +82,7 @@ func TestGroupZeroOvertakesUpdatesThatWaitForSpace(t *testing.T) {
 				mustPropose(t, c.leaderOf(g, 1, 2).engine, g, strings.Repeat("x", 1<<20))
 			}
 		}
+
 		catchesUp := func(groups ...wire.GroupID) {
 			time.Sleep(5 * time.Second)
 			for _, g := range groups {
@@ -128,6 +136,7 @@ func TestTurnsDoNotPileUpWhileTheLogIsFull(t *testing.T) {
 		for range 200 {
 			mustPropose(t, n.engine, 0, "goes ahead")
 		}
+
 		synctest.Wait()
 		n.engine.log.mu.Lock()
 		waiting := len(n.engine.log.mu.queue.turns)
@@ -135,6 +144,7 @@ func TestTurnsDoNotPileUpWhileTheLogIsFull(t *testing.T) {
 		if waiting > 5 {
 			t.Errorf("%d turns wait for space", waiting)
 		}
+
 		n.log.onCommit(nil)
 		time.Sleep(5 * time.Second)
 		synctest.Wait()

@@ -32,16 +32,17 @@ import (
 // no padding, and TestReplicaStaysSmall bounds the size.
 type group struct {
 	// Set by newGroup and never changed, so anyone may read them.
-	id            wire.GroupID
-	e             *Engine
-	w             *worker
-	machine       StateMachine               // called by the applier that runs the group
-	validate      func(command []byte) error // GroupConfig.Vet; nil accepts every command
-	readers       chan struct{}              // one element per concurrent query; nil unless machine is a ConcurrentQuerier
-	progress      *atomic.Uint64             // nil unless machine is a Progressor
-	maxCommand    int32                      // in bytes
-	quickValidate bool                       // GroupConfig.QuickVet
-	usesStamp     bool                       // GroupConfig.Stamped
+	id       wire.GroupID
+	e        *Engine
+	w        *worker
+	machine  StateMachine               // called by the applier that runs the group
+	validate func(command []byte) error // GroupConfig.Vet; nil accepts every command
+	// one element per concurrent query; nil unless machine is a ConcurrentQuerier
+	readers       chan struct{}
+	progress      *atomic.Uint64 // nil unless machine is a Progressor
+	maxCommand    int32          // in bytes
+	quickValidate bool           // GroupConfig.QuickVet
+	usesStamp     bool           // GroupConfig.Stamped
 
 	// Owned by the worker: the core, and the group's place in the worker's lists.
 	active        bool       // it is in worker.active
@@ -58,16 +59,20 @@ type group struct {
 	deposedTicks int32           // since the leadership was lost with proposals pending
 
 	// Owned by the worker: what it does by itself about elections and members.
-	campaignTicks int32                           // for which GroupConfig.Campaign still holds
-	bumpedTerm    wire.Term                       // the last term in which the epoch bump was proposed
-	learner       wire.NodeID                     // caught up as of this turn, NoNode for none
-	promote       wire.Index                      // the entry of the promotion in progress, 0 for none
-	refused       map[wire.NodeID]wire.RefuseCode // peers that do not serve the group, until they do; MaxMembers at most
+	campaignTicks int32 // for which GroupConfig.Campaign still holds
+	// the last term in which the epoch bump was proposed
+	bumpedTerm wire.Term
+	learner    wire.NodeID // caught up as of this turn, NoNode for none
+	// the entry of the promotion in progress, 0 for none
+	promote wire.Index
+	// peers that do not serve the group, until they do; MaxMembers at most
+	refused map[wire.NodeID]wire.RefuseCode
 
 	// Owned by the worker: how far the machine is, as the worker knows it.
-	handedOut    wire.Index      // the last entry given to the apply pool
-	appliedTerm  wire.Term       // of the last entry that the machine has reported as applied
-	lastProgress uint64          // the applied index plus the machine's progress counter, as of the last tick
+	handedOut   wire.Index // the last entry given to the apply pool
+	appliedTerm wire.Term  // of the last entry that the machine has reported as applied
+	// the applied index plus the machine's progress counter, as of the last tick
+	lastProgress uint64
 	required     requiredTracker // how far it should be
 	snaps        snapshots       // anyone may read snaps.machine, which never changes
 
@@ -76,22 +81,29 @@ type group struct {
 	fault atomic.Pointer[wire.Error]
 
 	// Written by the worker and read by anyone: this is what status and the routing of requests see of the core.
-	view            atomic.Pointer[view]           // replaced through publish
-	unhealthy       atomic.Pointer[unhealthyPeers] // nil before the first peer was unhealthy
-	commit          atomic.Uint64                  // the last entry given to the apply pool; an install raises it from the applier
-	replayTo        atomic.Uint64                  // the replica is Replaying until it has applied this index
-	snapshot        atomic.Uint64                  // the index of the newest snapshot here
-	leaderSince     atomic.Int64                   // Engine.ticks when the leader last changed
-	noProgressTicks atomic.Int32                   // for which a leader has had entries to apply and its machine has done nothing
+	view      atomic.Pointer[view]           // replaced through publish
+	unhealthy atomic.Pointer[unhealthyPeers] // nil before the first peer was unhealthy
+	// the last entry given to the apply pool; an install raises it from the applier
+	commit atomic.Uint64
+	// the replica is Replaying until it has applied this index
+	replayTo    atomic.Uint64
+	snapshot    atomic.Uint64 // the index of the newest snapshot here
+	leaderSince atomic.Int64  // Engine.ticks when the leader last changed
+	// for which a leader has had entries to apply and its machine has done nothing
+	noProgressTicks atomic.Int32
 	asleep          atomic.Bool
 
 	// Written by the applier that runs the group, and read by anyone.
-	applied        atomic.Uint64 // raised only after the machine has returned, so the data is visible by then
-	durableApplied atomic.Uint64 // a machine on disk restarts at this index or later, so compaction stops here
-	noSpace        atomic.Bool   // the machine has refused a batch for lack of space, and apply.deferred has it
+	// raised only after the machine has returned, so the data is visible by then
+	applied atomic.Uint64
+	// a machine on disk restarts at this index or later, so compaction stops here
+	durableApplied atomic.Uint64
+	// the machine has refused a batch for lack of space, and apply.deferred has it
+	noSpace atomic.Bool
 
 	// Written by any goroutine.
-	lastHeartbeatTick atomic.Uint32 // low bits of Engine.ticks at the last heartbeat that came while out of service; 0 for none
+	// low bits of Engine.ticks at the last heartbeat that came while out of service; 0 for none
+	lastHeartbeatTick atomic.Uint32
 	work              atomic.Uint32 // requests since the last TakeWork
 	bytes             atomic.Int64  // reserved by waiting requests, within Config.GroupBytes
 	nextAbort         atomic.Int64  // the tick from which RequestPanicked is emitted again
@@ -173,28 +185,44 @@ func (l logReader) Entries(dst []wire.Entry, lo, hi wire.Index, maxBytes int) ([
 func (e *Engine) newGroup(cfg GroupConfig) (*group, error) {
 	state, ok := e.cfg.Log.State(cfg.ID)
 	if !ok {
-		return nil, &wire.Error{Code: wire.CodeUnknownGroup, Group: cfg.ID, Detail: "the log store does not hold it"}
+		return nil, &wire.Error{
+			Code:   wire.CodeUnknownGroup,
+			Group:  cfg.ID,
+			Detail: "the log store does not hold it",
+		}
 	}
-	g := &group{id: cfg.ID, e: e, w: e.workerOf(cfg.ID), machine: cfg.Machine, validate: cfg.Vet, quickValidate: cfg.QuickVet}
+
+	g := &group{
+		id:            cfg.ID,
+		e:             e,
+		w:             e.workerOf(cfg.ID),
+		machine:       cfg.Machine,
+		validate:      cfg.Vet,
+		quickValidate: cfg.QuickVet,
+	}
 	g.usesStamp = cfg.Stamped && e.cfg.Stamp != nil
 	g.maxCommand = int32(min(cmp.Or(cfg.MaxCommand, MaxCommandBytes), LargestCommand))
 	if e.cfg.Snapshots != nil {
 		g.snaps.machine, _ = cfg.Machine.(Snapshotter)
 		g.snaps.referable = cfg.Referable && g.snaps.machine != nil
 	}
+
 	if _, ok := cfg.Machine.(ConcurrentQuerier); ok {
 		g.readers = make(chan struct{}, maxConcurrentQueries)
 	}
 	if p, ok := cfg.Machine.(Progressor); ok {
 		g.progress = p.Progress()
 	}
+
 	seed := mix(e.cfg.Seed, uint64(cfg.ID), uint64(e.cfg.Self)) + cfg.salt
 	g.reads.next = seed
 	if cfg.Campaign {
 		g.campaignTicks = int32(e.cfg.electionTicks())
 	}
+
 	g.leaderSince.Store(e.ticks.Load())
-	err := cmp.Or(cfg.Fault, state.Err) // without a machine, a damaged replica could not be rebuilt either
+	// without a machine, a damaged replica could not be rebuilt either
+	err := cmp.Or(cfg.Fault, state.Err)
 	if err == nil {
 		var r restored
 		r, err = e.restore(&cfg, state)
@@ -205,6 +233,7 @@ func (e *Engine) newGroup(cfg GroupConfig) (*group, error) {
 	if g.appliedTerm == 0 {
 		g.appliedTerm, _ = e.cfg.Log.Term(cfg.ID, cfg.Applied) // 0 if the entry is gone
 	}
+
 	g.handedOut, g.required.next = cfg.Applied, cfg.Applied
 	g.applied.Store(uint64(cfg.Applied))
 	g.durableApplied.Store(uint64(cfg.Applied))
@@ -213,12 +242,24 @@ func (e *Engine) newGroup(cfg GroupConfig) (*group, error) {
 	g.view.Store(&view{term: state.HardState.Term, members: state.Membership})
 	if err == nil {
 		g.core, err = raft.New(raft.Config{
-			Group: cfg.ID, Self: e.cfg.Self, ElectionTicks: e.cfg.electionTicks(), HeartbeatTicks: 1, Seed: seed,
-			Log: logReader{store: e.cfg.Log, id: cfg.ID, onReadError: afterFailedRead(cfg.Machine)}, HardState: state.HardState,
-			Membership: state.Membership, Since: cfg.Since, Applied: cfg.Applied,
+			Group:          cfg.ID,
+			Self:           e.cfg.Self,
+			ElectionTicks:  e.cfg.electionTicks(),
+			HeartbeatTicks: 1,
+			Seed:           seed,
+			Log: logReader{
+				store:       e.cfg.Log,
+				id:          cfg.ID,
+				onReadError: afterFailedRead(cfg.Machine),
+			},
+			HardState:  state.HardState,
+			Membership: state.Membership,
+			Since:      cfg.Since,
+			Applied:    cfg.Applied,
 		})
 	}
-	if err == nil { // the machine may have applied changes of membership that the store has not recorded
+	// the machine may have applied changes of membership that the store has not recorded
+	if err == nil {
 		g.snaps.begin(e, g, cfg.Applied)
 		g.replayTo.Store(uint64(e.lastCommand(cfg.ID, max(cfg.Applied, state.HardState.Commit), state.Last)))
 		g.sleep.commitUnstored = g.replayTo.Load() > uint64(max(cfg.Applied, state.HardState.Commit))
@@ -232,7 +273,8 @@ func (e *Engine) newGroup(cfg GroupConfig) (*group, error) {
 		}
 	}
 	if err != nil {
-		g.quarantine(fmt.Errorf("restore group %d: %w", cfg.ID, err)) // the node starts with its other groups
+		// the node starts with its other groups
+		g.quarantine(fmt.Errorf("restore group %d: %w", cfg.ID, err))
 	}
 	return g, nil
 }
@@ -293,10 +335,14 @@ func (g *group) errorf(code wire.Code, format string, args ...any) *wire.Error {
 }
 
 // stoppedError returns the error for a request that meets a stopped engine.
-func (g *group) stoppedError() *wire.Error { return &wire.Error{Code: wire.CodeStopped, Group: g.id} }
+func (g *group) stoppedError() *wire.Error {
+	return &wire.Error{Code: wire.CodeStopped, Group: g.id}
+}
 
 // haltedError returns the error for a request that meets a log which has failed for good.
-func (g *group) haltedError() *wire.Error { return g.errorf(wire.CodeStorage, "the log has halted") }
+func (g *group) haltedError() *wire.Error {
+	return g.errorf(wire.CodeStorage, "the log has halted")
+}
 
 // mix hashes numbers into one (splitmix64).
 func mix(xs ...uint64) uint64 {

@@ -24,10 +24,12 @@ func (e *Engine) HandleMessages(from wire.NodeID, msgs []wire.Message) {
 			beacons++
 			continue
 		}
+
 		g := e.lookup(m.Group)
 		if g == nil {
 			g = e.keepEarly(*m)
 		}
+
 		switch {
 		case g == nil:
 			s.refuse(m, wire.RefuseUnknownGroup)
@@ -39,6 +41,7 @@ func (e *Engine) HandleMessages(from wire.NodeID, msgs []wire.Message) {
 			s.inbound[n] = append(s.inbound[n], inboundMessage{g: g, m: *m})
 		}
 	}
+
 	e.stats.messagesIn.Add(uint64(len(msgs) - beacons))
 	for n, inbound := range s.inbound {
 		if len(inbound) > 0 {
@@ -84,7 +87,14 @@ func (e *Engine) putBack(s *routingBuffer) {
 
 // refusal answers m with the reason why its group is not served here. It is never the answer to a refusal.
 func refusal(m *wire.Message, why wire.RefuseCode) wire.Message {
-	return wire.Message{Type: wire.MsgGroupRefused, Group: m.Group, From: m.To, To: m.From, Term: m.Term, Context: uint64(why)}
+	return wire.Message{
+		Type:    wire.MsgGroupRefused,
+		Group:   m.Group,
+		From:    m.To,
+		To:      m.From,
+		Term:    m.Term,
+		Context: uint64(why),
+	}
 }
 
 // refusedBy records that a peer does not serve g. The peer's other groups are not affected.
@@ -93,11 +103,13 @@ func (w *worker) refusedBy(g *group, m *wire.Message) {
 	if g.campaignTicks > 0 {
 		return // the peer is about to create its replica
 	}
+
 	w.wakeIfReliesOn(g, m.From)
 	// The refusal of a first vote may arrive just after the election. It must not hold back the first append, which the peer keeps.
 	if m.Term != 1 || g.commit.Load() > 0 {
 		g.core.Unreachable(m.From)
 	}
+
 	why := wire.RefuseCode(m.Context)
 	if g.refused[m.From] == why || len(g.refused) >= wire.MaxMembers {
 		return // report it once, not for every refused heartbeat
@@ -151,6 +163,7 @@ func (w *worker) peerLeft(id wire.NodeID, event wire.PeerEvent) {
 		w.died = append(w.died, id)
 		return
 	}
+
 	for _, g := range w.groups {
 		v := g.view.Load()
 		if g.core == nil || !v.members.Contains(id) {
@@ -197,12 +210,14 @@ func (e *Engine) keepEarly(m wire.Message) *group {
 	if m.Term != 1 || m.Index != 0 || m.Type != wire.MsgPreVote && m.Type != wire.MsgVote && m.Type != wire.MsgAppend {
 		return nil
 	}
-	if len(m.Entries) > 0 { // only the empty entry that begins the term is kept, because data would hold on to its frame
+	// only the empty entry that begins the term is kept, because data would hold on to its frame
+	if len(m.Entries) > 0 {
 		if m.Entries[0].Kind != wire.EntryEmpty {
 			return nil
 		}
 		m.Entries = []wire.Entry{{Term: 1, Index: 1, Kind: wire.EntryEmpty}}
 	}
+
 	e.early.mu.Lock()
 	defer e.early.mu.Unlock()
 	if g := e.lookup(m.Group); g != nil {

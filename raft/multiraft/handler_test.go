@@ -29,7 +29,9 @@ func TestMisaddressedMessagesReachNoCore(t *testing.T) {
 // An inbox that is full of appends still takes control messages, up to a limit of their own.
 func TestFullInboxStillTakesHeartbeats(t *testing.T) {
 	b := newInbox(64 << 10)
-	bulk := inboundMessage{m: wire.Message{Type: wire.MsgAppend, Entries: []wire.Entry{{Index: 1, Term: 1, Data: make([]byte, 4<<10)}}}}
+	bulk := inboundMessage{
+		m: wire.Message{Type: wire.MsgAppend, Entries: []wire.Entry{{Index: 1, Term: 1, Data: make([]byte, 4<<10)}}},
+	}
 	beat := inboundMessage{m: wire.Message{Type: wire.MsgHeartbeat}}
 	fill := func(l inboundMessage) (taken int) {
 		for range 10_000 {

@@ -88,10 +88,12 @@ func (p *transport) Send(to wire.NodeID, lane wire.Lane, msgs []wire.Message) er
 	if p.mu.record {
 		p.mu.sends = append(p.mu.sends, recordedSend{to: to, lane: lane, msgs: slices.Clone(msgs)})
 	}
+
 	p.mu.Unlock()
 	if p.net.reachable(p.self, to) == nil {
 		return &wire.Error{Code: wire.CodeUnreachable}
 	}
+
 	kept := make([]wire.Message, 0, len(msgs))
 	for _, m := range msgs {
 		if m.Type.Lane() != lane {
@@ -103,6 +105,7 @@ func (p *transport) Send(to wire.NodeID, lane wire.Lane, msgs []wire.Message) er
 		m.Entries = slices.Clone(m.Entries)
 		kept = append(kept, m)
 	}
+
 	deliver := func() {
 		if e := p.net.reachable(p.self, to); e != nil && len(kept) > 0 {
 			e.HandleMessages(p.self, kept)
@@ -137,6 +140,7 @@ func (p *transport) Forward(ctx context.Context, to wire.NodeID, request []byte)
 	if e == nil {
 		return nil, &wire.Error{Code: wire.CodeUnreachable}
 	}
+
 	reply, err := serveForward(ctx, e, p.self, request)
 	var w *wire.Error
 	if errors.As(err, &w) { // as the wire would carry it
@@ -295,10 +299,19 @@ func (c *cluster) prepare(id wire.NodeID) *node {
 	n.transport = c.net.transport(id)
 	n.events = &eventLog{}
 	c.starts++
-	cfg := Config{Self: id, Workers: 2, ApplyWorkers: 2, Seed: c.starts, Log: n.log, Transport: n.transport, Events: n.events.add}
+	cfg := Config{
+		Self:         id,
+		Workers:      2,
+		ApplyWorkers: 2,
+		Seed:         c.starts,
+		Log:          n.log,
+		Transport:    n.transport,
+		Events:       n.events.add,
+	}
 	if c.config != nil {
 		c.config(&cfg)
 	}
+
 	e, err := New(cfg)
 	must(c.t, err)
 	n.engine = e
@@ -314,7 +327,14 @@ func (c *cluster) prepare(id wire.NodeID) *node {
 				m = own
 			}
 		}
-		must(c.t, e.AddGroup(GroupConfig{ID: g, Machine: m, Vet: c.validate, QuickVet: c.quickValidate, Referable: c.mayRefer}))
+
+		must(c.t, e.AddGroup(GroupConfig{
+			ID:        g,
+			Machine:   m,
+			Vet:       c.validate,
+			QuickVet:  c.quickValidate,
+			Referable: c.mayRefer,
+		}))
 	}
 	return n
 }
@@ -360,7 +380,8 @@ func (c *cluster) leader(g wire.GroupID) *node {
 	c.t.Helper()
 	for range 200 {
 		if n := c.leaderNow(g); n != nil {
-			time.Sleep(time.Nanosecond) // in a bubble, this lets a leader of this very instant finish applying its first entry
+			// in a bubble, this lets a leader of this very instant finish applying its first entry
+			time.Sleep(time.Nanosecond)
 			return n
 		}
 		time.Sleep(50 * time.Millisecond)

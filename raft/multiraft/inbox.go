@@ -69,9 +69,10 @@ type inbox struct {
 
 	mu struct {
 		sync.Mutex
-		closed        bool
-		in            inboxItems
-		proposalsHeld bool         // the last swap left the proposals here, because the disk is behind
+		closed bool
+		in     inboxItems
+		// the last swap left the proposals here, because the disk is behind
+		proposalsHeld bool
 		lastLoneGroup wire.GroupID // of the last request that mayStartBurst found alone
 	}
 }

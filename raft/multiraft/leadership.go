@@ -74,7 +74,9 @@ func (g *group) tickDeposed() {
 	g.deposedTicks++
 	if int(g.deposedTicks) > 2*g.e.cfg.electionTicks() || !g.localCondition().Serves() {
 		g.deposedTicks = 0
-		g.pending.drop(g.errorf(wire.CodeUnknownOutcome, "leadership was lost and no new leader has reported the outcome"))
+		g.pending.drop(
+			g.errorf(wire.CodeUnknownOutcome, "leadership was lost and no new leader has reported the outcome"),
+		)
 	}
 }
 

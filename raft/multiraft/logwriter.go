@@ -94,13 +94,15 @@ type logWriter struct {
 
 	// How long the store is taking, written by the writer and read by anyone. Busy needs the precision of the clock. A hang is
 	// judged in ticks, which do not jump when the clock is set.
-	since   atomic.Int64 // when the commit in progress began, in nanoseconds of Config.Now; 0 for none
+	// when the commit in progress began, in nanoseconds of Config.Now; 0 for none
+	since   atomic.Int64
 	inStore atomic.Bool  // a call of the store is in progress
 	entered atomic.Int64 // Engine.ticks at the start of that call
 
 	// Who may still write when the disk is full.
 	reserveExhausted atomic.Bool // by the writer: the store has no space even for group 0
-	closing          sync.Map    // by CloseGroup: wire.GroupID -> the tick until which that group may use the store's reserve
+	// by CloseGroup: wire.GroupID -> the tick until which that group may use the store's reserve
+	closing sync.Map
 }
 
 // delivery is what one worker is sent after a commit.
@@ -110,7 +112,11 @@ type delivery struct {
 }
 
 func newLogWriter(e *Engine) *logWriter {
-	return &logWriter{e: e, wake: make(chan struct{}, 1), deliveries: make([]delivery, e.cfg.Workers)}
+	return &logWriter{
+		e:          e,
+		wake:       make(chan struct{}, 1),
+		deliveries: make([]delivery, e.cfg.Workers),
+	}
 }
 
 func (l *logWriter) notify() { syncutil.Notify(l.wake) }
@@ -201,6 +207,7 @@ func (l *logWriter) take() (more bool) {
 	for _, t := range l.writing.turns {
 		size += t.bytes
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	n := 0

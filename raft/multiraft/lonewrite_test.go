@@ -40,6 +40,7 @@ func TestCostOfALoneWrite(t *testing.T) {
 		if f, s, n := count(); f-frames != 6 || s-syncs != 3 || n-turns > 10 {
 			t.Errorf("%d frames, %d syncs and %d turns, want 6, 3 and at most 10", f-frames, s-syncs, n-turns)
 		}
+
 		for id, n := range c.nodes {
 			if s, _ := n.engine.GroupStatus(1); s.Applied < written {
 				t.Errorf("node %d needs a heartbeat to apply the write", id)
@@ -66,7 +67,9 @@ func TestLostAcknowledgementsAreAskedForAgain(t *testing.T) {
 func TestCostOfALoneRead(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, leader := lightLoad(t)
-		c.net.dropIf(func(_, _ wire.NodeID, m *wire.Message) bool { return m.Type == wire.MsgAppend && m.IsCommitNotice() })
+		c.net.dropIf(func(_, _ wire.NodeID, m *wire.Message) bool {
+			return m.Type == wire.MsgAppend && m.IsCommitNotice()
+		})
 		mustPropose(t, leader, 1, "x")
 		synctest.Wait()
 		var messages atomic.Int64

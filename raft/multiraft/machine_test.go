@@ -22,6 +22,7 @@ func TestPanickingMachineAmongHundredGroups(t *testing.T) {
 		for g := range wire.GroupID(100) {
 			groups = append(groups, g)
 		}
+
 		c := startCluster(t, 3, groups...)
 		for _, n := range c.nodes {
 			n.machines[13].onApply = func(batch []Command) error {
@@ -32,6 +33,7 @@ func TestPanickingMachineAmongHundredGroups(t *testing.T) {
 			}
 			n.machines[14].onApply = func([]Command) error { return errors.New("no") }
 		}
+
 		leader := c.leader(13)
 		mustPropose(t, leader.engine, 13, "fine")
 		for _, g := range []wire.GroupID{13, 14} {
@@ -48,12 +50,14 @@ func TestPanickingMachineAmongHundredGroups(t *testing.T) {
 				}
 			}
 		}
+
 		for _, g := range groups {
 			if g != 13 && g != 14 {
 				c.leader(g)
 				mustPropose(t, c.nodes[1].engine, g, "x")
 			}
 		}
+
 		for id, n := range c.nodes {
 			if got := len(eventsOf[GroupQuarantined](n.events)); got != 2 {
 				t.Errorf("node %d: %d quarantines, want 2", id, got)
@@ -78,9 +82,11 @@ func TestQuarantineOnOneNode(t *testing.T) {
 			mustPropose(t, leader.engine, 1, fmt.Sprint(i))
 			mustPropose(t, broken.engine, 2, fmt.Sprint(i))
 		}
+
 		time.Sleep(time.Second)
 		refused := eventsOf[GroupRefused](leader.events)
-		if len(refused) == 0 || refused[0] != (GroupRefused{Group: 1, Peer: broken.id, Reason: wire.RefuseQuarantined}) {
+		if len(refused) == 0 ||
+			refused[0] != (GroupRefused{Group: 1, Peer: broken.id, Reason: wire.RefuseQuarantined}) {
 			t.Errorf("refusals seen by the leader: %v", refused)
 		}
 	})
@@ -120,10 +126,13 @@ func TestGroupMissingOnOneNode(t *testing.T) {
 			mustPropose(t, leader.engine, g, "x")
 			time.Sleep(time.Second)
 			refused := eventsOf[GroupRefused](leader.events)
-			if g == 2 && (len(refused) == 0 || refused[0] != (GroupRefused{Group: 2, Peer: 3, Reason: wire.RefuseUnknownGroup})) {
+			if g == 2 &&
+				(len(refused) == 0 ||
+					refused[0] != (GroupRefused{Group: 2, Peer: 3, Reason: wire.RefuseUnknownGroup})) {
 				t.Errorf("refusals: %v", refused)
 			}
 		}
+
 		if got := len(c.nodes[3].machines[1].commands()); got != 1 {
 			t.Errorf("group 1 on node 3 applied %d commands", got)
 		}
@@ -161,6 +170,7 @@ func underLoad(t *testing.T, c *cluster) map[string]Result {
 		engines[id] = &atomic.Pointer[Engine]{}
 		engines[id].Store(n.engine)
 	}
+
 	for id := range c.nodes {
 		for w := range 4 {
 			writers.Go(func() {
@@ -178,6 +188,7 @@ func underLoad(t *testing.T, c *cluster) map[string]Result {
 			})
 		}
 	}
+
 	rng := rand.New(rand.NewPCG(1, 2))
 	for round := range 12 {
 		id := wire.NodeID(rng.IntN(3) + 1)
@@ -207,6 +218,7 @@ func checkMachines(t *testing.T, c *cluster, acked map[string]Result) {
 	if len(acked) < 1000 {
 		t.Errorf("only %d commands acknowledged: no load", len(acked))
 	}
+
 	first := c.nodes[1].machines[1].commands()
 	byData := map[string]Command{}
 	for i, cmd := range first {
@@ -218,11 +230,13 @@ func checkMachines(t *testing.T, c *cluster, acked map[string]Result) {
 		}
 		byData[string(cmd.Data)] = cmd
 	}
+
 	for data, res := range acked {
 		if cmd := byData[data]; cmd.Index != res.Index || cmd.Term != res.Term {
 			t.Fatalf("acknowledged %q at %d/%d, applied at %d/%d", data, res.Index, res.Term, cmd.Index, cmd.Term)
 		}
 	}
+
 	for id := range c.nodes {
 		got := c.nodes[id].machines[1].commands()
 		if !slices.EqualFunc(got, first, func(a, b Command) bool {
@@ -231,6 +245,7 @@ func checkMachines(t *testing.T, c *cluster, acked map[string]Result) {
 			t.Errorf("node %d applied %d commands, node 1 %d: they differ", id, len(got), len(first))
 		}
 	}
+
 	bumps := c.nodes[1].machines[0].commands()
 	for i, cmd := range bumps { // once for each acquisition of leadership
 		if string(cmd.Data) != fmt.Sprintf("bump %d", cmd.Term) || i > 0 && bumps[i-1].Term == cmd.Term {
@@ -276,6 +291,7 @@ func TestChangeTakesEffectBeforeLaterCommands(t *testing.T) {
 	if w.Applied() != 1 { // the no-op
 		t.Fatalf("applied %d after the no-op", w.Applied())
 	}
+
 	g := n.engine.lookup(1)
 	change := n.engine.newProposal(g, nil, new(wire.OneChange(wire.ChangeAddLearner, 9)))
 	must(t, g.reserve(change.cost))
@@ -291,6 +307,7 @@ func TestChangeTakesEffectBeforeLaterCommands(t *testing.T) {
 	if out := <-change.done; out.err != nil || out.result.Index != 2 {
 		t.Errorf("change: %+v", out)
 	}
+
 	if out := <-done; out.err != nil || out.result.Index != 3 {
 		t.Errorf("command: %+v", out)
 	}
@@ -327,6 +344,7 @@ func TestWatcher(t *testing.T) {
 		if len(reached) != 0 || w.Applied() != index-1 {
 			t.Fatal("visible before the machine has returned")
 		}
+
 		wantCode(t, w.Wait(timeoutCtx(time.Second), index), wire.CodeTimeout)
 		close(gate)
 		if err := <-reached; err != nil {
@@ -361,6 +379,7 @@ func TestSlowMachineDelaysNoOtherGroup(t *testing.T) {
 				mustPropose(t, slow.engine, g, "x")
 			}
 		}
+
 		synctest.Wait()
 		held := 0
 		for _, job := range slow.engine.lookup(1).apply.queue {
@@ -371,6 +390,7 @@ func TestSlowMachineDelaysNoOtherGroup(t *testing.T) {
 		if held > 5<<20 { // raft.Config.MaxCommittedBytes and one entry
 			t.Errorf("%d bytes held for a slow machine", held)
 		}
+
 		close(gate)
 		time.Sleep(time.Second)
 		for i, cmd := range slow.machines[1].commands() {
@@ -404,6 +424,7 @@ func TestRefusalIsReportedOnce(t *testing.T) {
 		if n := reported(); n != 1 {
 			t.Errorf("reported %d times in 30 s", n)
 		}
+
 		c.kill(bad.id)
 		c.start(bad.id)
 		time.Sleep(5 * time.Second)

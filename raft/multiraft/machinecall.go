@@ -53,12 +53,15 @@ func (g *group) progressed() uint64 {
 const (
 	methodValidate        = "Vet"
 	methodQueryConcurrent = "QueryConcurrent"
-	methodFlush           = "the flush for a snapshot" // FreezeBeside, after it has let the group continue
-	methodWriteTo         = "Frozen.WriteTo"
-	methodCloseFrozen     = "Frozen.Close"
+	// FreezeBeside, after it has let the group continue
+	methodFlush       = "the flush for a snapshot"
+	methodWriteTo     = "Frozen.WriteTo"
+	methodCloseFrozen = "Frozen.Close"
 )
 
-func calledBySaver(method string) bool { return method == methodWriteTo || method == methodCloseFrozen }
+func calledBySaver(method string) bool {
+	return method == methodWriteTo || method == methodCloseFrozen
+}
 
 // blocksApplier reports whether a call of method that hangs stops the group's applier, at once or soon. The empty name stands for no
 // call. A read of the file does, because the next command may need the same page. So does a flush, because changes pile up behind it.
@@ -190,13 +193,17 @@ func (w *callWatch) tick(e *Engine) (stuck map[wire.GroupID]MachineStuck, savers
 		if c.group != wire.MetadataGroup && calledBySaver(c.method) {
 			savers++
 		}
+
 		if done := c.progressed(g); done != c.seen {
 			c.seen = done
 			c.age.Store(0)
 		}
+
 		age := time.Duration(c.age.Add(1)) * e.cfg.Heartbeat
 		other := stuck[c.group]
-		if age > stuckElections*e.cfg.ElectionTimeout && !blocksApplier(other.Method) && (blocksApplier(c.method) || age > other.For) {
+		if age > stuckElections*e.cfg.ElectionTimeout &&
+			!blocksApplier(other.Method) &&
+			(blocksApplier(c.method) || age > other.For) {
 			stuck[c.group] = MachineStuck{Group: c.group, Method: c.method, For: age}
 		}
 	})
@@ -218,6 +225,7 @@ func (e *Engine) watchMachines() {
 			waiting += g.bytes.Load()
 		}
 	}
+
 	e.calls.stuckBytes.Store(waiting)
 	for id := range before {
 		if _, still := stuck[id]; !still {

@@ -97,7 +97,11 @@ func exercise(e *Engine, g wire.GroupID) error {
 }
 
 func TestCallbackThatDoesNotReturn(t *testing.T) {
-	for how, abort := range map[string]func(){"boom": func() { panic("boom") }, "inline": func() { panic("inline") }, "Goexit": runtime.Goexit} {
+	for how, abort := range map[string]func(){
+		"boom":   func() { panic("boom") },
+		"inline": func() { panic("inline") },
+		"Goexit": runtime.Goexit,
+	} {
 		for method, endsReplica := range map[string]bool{
 			"Vet": false, "Query": false, "Close": false,
 			"Apply": true, "Freeze": true, "WriteTo": true, "Frozen.Close": true, "Restore": true,
@@ -133,6 +137,7 @@ func TestCallbackThatDoesNotReturn(t *testing.T) {
 					if err == nil || !strings.Contains(err.Error(), how) {
 						t.Errorf("the caller got %v", err)
 					}
+
 					if w, ok := errors.AsType[*wire.Error](err); ok && !endsReplica && w.Retryable() {
 						t.Errorf("the caller is told to try again: %v", err)
 					}
@@ -162,10 +167,12 @@ func TestBlockedMachinesDelayOnlyThemselves(t *testing.T) {
 				for g := range wire.GroupID(blocked) {
 					_ = exercise(e, g+1)
 				}
+
 				testenv.NoError(t, errors.Join(exercise(e, 0), exercise(e, blocked+1)))
 				if s, _ := e.GroupStatus(1); s.Stuck == nil || !strings.Contains(s.Stuck.Error(), method) {
 					t.Errorf("status says %v", s.Stuck)
 				}
+
 				close(gate)
 				time.Sleep(time.Second)
 				if s, _ := e.GroupStatus(1); s.Stuck != nil {
@@ -202,6 +209,7 @@ func TestSlicesOfCallersAreCopied(t *testing.T) {
 		if r, err := e.Propose(timeoutCtx(time.Second), 1, buffer); string(r.Value) != "1:mine" {
 			t.Errorf("applied %q, %v", r.Value, err)
 		}
+
 		gate, seen := make(chan struct{}), make(chan string, 1)
 		c.nodes[1].machines[1].onQuery = func(request []byte) {
 			<-gate
@@ -254,6 +262,7 @@ func TestGroupZeroNeedsNoSharedGoroutine(t *testing.T) {
 			for _, g := range c.groups[1:] {
 				_ = exercise(e, g)
 			}
+
 			testenv.NoError(t, exercise(e, 0))
 			time.Sleep(5 * time.Second)
 			close(gate)
@@ -309,6 +318,7 @@ func TestQueriesBesideApply(t *testing.T) {
 		}
 		e := c.startSingle()
 		defer close(gates["slow"])
+
 		ask := func(op operation, request string, want wire.Code) {
 			t.Helper()
 			answer, err := e.query(timeoutCtx(time.Second), 1, []byte(request), op)
@@ -328,7 +338,8 @@ func TestQueriesBesideApply(t *testing.T) {
 		if _, err := wait(); err != nil {
 			t.Error(err)
 		}
-		wantCode(t, e.RemoveGroup(timeoutCtx(time.Second), 1), wire.CodeTimeout) // Close waits for the slow query
+		// Close waits for the slow query
+		wantCode(t, e.RemoveGroup(timeoutCtx(time.Second), 1), wire.CodeTimeout)
 	})
 }
 

@@ -15,16 +15,21 @@ func TestLearnersArePromoted(t *testing.T) {
 		for _, n := range c.nodes { // nodes 4 and 5 are outside at first
 			n.log.mu.groups[1].state.Membership = wire.Membership{Voters: []wire.NodeID{1, 2, 3}}
 		}
+
 		c.start(1, 2, 3, 4, 5)
 		leader := c.leaderOf(1, 1, 2, 3)
 		for i := range 300 {
 			mustPropose(t, leader.engine, 1, fmt.Sprint(i))
 		}
+
 		for _, id := range []wire.NodeID{4, 5} {
-			for c.nodes[1].engine.Change(timeoutCtx(10*time.Second), 1, wire.OneChange(wire.ChangeAddLearner, id)) != nil {
+			for c.nodes[1].engine.Change(
+				timeoutCtx(10*time.Second), 1, wire.OneChange(wire.ChangeAddLearner, id),
+			) != nil {
 				time.Sleep(10 * time.Millisecond)
 			}
 		}
+
 		time.Sleep(3 * time.Second)
 		for id, n := range c.nodes {
 			s, _ := n.engine.GroupStatus(1)
@@ -32,12 +37,14 @@ func TestLearnersArePromoted(t *testing.T) {
 				t.Errorf("node %d: voters %v, learners %v", id, s.Voters, s.Learners)
 			}
 		}
+
 		promotions := map[wire.Change]int{}
 		for _, e := range leader.log.mu.groups[1].entries {
 			if e.Kind == wire.EntryChange {
 				promotions[wire.ReadChangeSet(wire.NewReader(e.Data)).Changes[0]]++
 			}
 		}
+
 		for _, id := range []wire.NodeID{4, 5} {
 			if got := promotions[wire.Change{Kind: wire.ChangePromote, Node: id}]; got != 1 {
 				t.Errorf("%d promotions of node %d in the log, want 1", got, id)
@@ -61,6 +68,7 @@ func TestVotersAreExchanged(t *testing.T) {
 				others = append(others, c.nodes[id])
 			}
 		}
+
 		set := wire.ChangeSet{SetBase: true, Changes: []wire.Change{
 			{Kind: wire.ChangeRemove, Node: others[0].id}, {Kind: wire.ChangeRemove, Node: others[1].id},
 		}}
@@ -73,6 +81,7 @@ func TestVotersAreExchanged(t *testing.T) {
 				t.Errorf("node %d: voters %v, outgoing %v", n.id, s.Voters, s.Outgoing)
 			}
 		}
+
 		joint := eventsOf[MembershipChanged](leader.events)
 		if len(joint) != 2 || len(joint[0].Membership.Outgoing) != 5 || joint[1].Membership.Joint() {
 			t.Errorf("memberships %+v", joint)
@@ -114,13 +123,21 @@ func TestMembershipAheadOfTheStore(t *testing.T) {
 	log.create(0, wire.Membership{Voters: []wire.NodeID{1, 2}})
 	set := wire.OneChange(wire.ChangePromote, 3)
 	ch := wire.AppendChangeSet(nil, &set)
-	err := log.Commit([]wire.LogUpdate{{Group: 0, SetHardState: true, HardState: wire.HardState{Term: 1, Commit: 1}, Entries: []wire.Entry{
-		{Index: 1, Term: 1, Kind: wire.EntryEmpty}, {Index: 2, Term: 1, Kind: wire.EntryChange, Data: ch},
-	}}})
+	err := log.Commit(
+		[]wire.LogUpdate{{
+			Group:        0,
+			SetHardState: true,
+			HardState:    wire.HardState{Term: 1, Commit: 1},
+			Entries: []wire.Entry{
+				{Index: 1, Term: 1, Kind: wire.EntryEmpty}, {Index: 2, Term: 1, Kind: wire.EntryChange, Data: ch},
+			},
+		}},
+	)
 	must(t, err)
 	e, err := New(Config{Self: 1, Log: log, Transport: c.net.transport(1)})
 	must(t, err)
 	defer e.Kill()
+
 	must(t, e.AddGroup(GroupConfig{ID: 0, Machine: &recordingMachine{}, Applied: 2}))
 	if s, _ := e.GroupStatus(0); len(s.Voters) != 3 {
 		t.Errorf("voters %v, the machine has applied the change that adds 3", s.Voters)

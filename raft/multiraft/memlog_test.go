@@ -16,7 +16,8 @@ type memLog struct {
 
 	mu struct {
 		sync.Mutex
-		before  func([]wire.LogUpdate) error // called before a commit, without the lock: it may wait, or fail it
+		// called before a commit, without the lock: it may wait, or fail it
+		before  func([]wire.LogUpdate) error
 		groups  map[wire.GroupID]*memGroup
 		commits int
 		updates int
@@ -53,6 +54,7 @@ func (l *memLog) Commit(batch []wire.LogUpdate) error {
 			return err
 		}
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.mu.commits++
@@ -67,6 +69,7 @@ func (l *memLog) Commit(batch []wire.LogUpdate) error {
 			delete(l.mu.groups, u.Group)
 			continue
 		}
+
 		g := l.mu.groups[u.Group]
 		if u.SetHardState {
 			g.state.HardState = u.HardState
@@ -86,6 +89,7 @@ func (l *memLog) Commit(batch []wire.LogUpdate) error {
 			}
 			g.entries = append(g.entries, u.Entries...)
 		}
+
 		if u.SetMembership {
 			g.state.Membership = u.Membership
 		}
@@ -112,7 +116,8 @@ func (l *memLog) check(batch []wire.LogUpdate) error {
 		h := u.HardState
 		if u.SetHardState {
 			if h.Term < was.Term || h.Term == was.Term && was.Vote != wire.NoNode && h.Vote != was.Vote {
-				return fmt.Errorf("group %d: term and vote %d, %d after %d, %d", u.Group, h.Term, h.Vote, was.Term, was.Vote)
+				return fmt.Errorf("group %d: term and vote %d, %d after %d, %d",
+					u.Group, h.Term, h.Vote, was.Term, was.Vote)
 			}
 			now[u.Group] = h
 		}
@@ -170,6 +175,7 @@ func (l *memLog) Entries(id wire.GroupID, dst []wire.Entry, lo, hi wire.Index, m
 	if l.unreadable.Load() {
 		return dst, syscall.EIO
 	}
+
 	g := l.mu.groups[id]
 	entries := g.entries
 	if lo < g.state.First {
@@ -178,6 +184,7 @@ func (l *memLog) Entries(id wire.GroupID, dst []wire.Entry, lo, hi wire.Index, m
 	if lo < 1 || int(hi) > len(entries)+1 {
 		return dst, wire.ErrUnavailable
 	}
+
 	size := 0
 	for i := lo; i < hi; i++ {
 		e := entries[i-1]

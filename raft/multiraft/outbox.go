@@ -166,7 +166,9 @@ func supersedes(next, m *wire.Message) bool {
 	if next.IsCommitNotice() && !m.IsCommitNotice() {
 		return false // m asks for an answer, and next would get none
 	}
-	return next.Type == m.Type && next.Term == m.Term && (m.Type == wire.MsgHeartbeat || next.Index == m.Index && next.Context == m.Context)
+	return next.Type == m.Type &&
+		next.Term == m.Term &&
+		(m.Type == wire.MsgHeartbeat || next.Index == m.Index && next.Context == m.Context)
 }
 
 // endLingering queues all that lingers if its time is up or the worker stops. A halted worker is silent.
@@ -179,6 +181,7 @@ func (o *outbox) endLingering(w *worker) {
 	if !c.due && !w.e.closing.Load() {
 		return
 	}
+
 	c.due = false
 	for _, b := range o.peers {
 		l := &b.lingering

@@ -38,11 +38,13 @@ func TestEmptyAppendsLinger(t *testing.T) {
 		if appends.Load() != 100 {
 			t.Errorf("%d appends for 50 writes, want 100", appends.Load())
 		}
+
 		time.Sleep(lingerTime)
 		synctest.Wait()
 		if s, _ := follower.GroupStatus(1); s.Applied != last.Index {
 			t.Errorf("the follower has applied %d of %d", s.Applied, last.Index)
 		}
+
 		write(promptPerTick)
 		if _, err := follower.Query(timeoutCtx(lingerTime/2), 1, nil); err != nil {
 			t.Errorf("a read at the follower waited: %v", err)
@@ -78,6 +80,7 @@ func TestRedundantHeartbeatsLinger(t *testing.T) {
 		if heartbeats.Load() < 20 {
 			t.Errorf("the first 10 reads took %d heartbeats, want both followers asked each time", heartbeats.Load())
 		}
+
 		read(2 * int(leader.cfg.Heartbeat/lingerTime))
 		<-*leader.nextTick.Load()
 		synctest.Wait()
@@ -85,6 +88,7 @@ func TestRedundantHeartbeatsLinger(t *testing.T) {
 		if took := read(50); took != 0 || heartbeats.Load() != 50 {
 			t.Errorf("50 reads took %v and %d heartbeats, want no time and 50", took, heartbeats.Load())
 		}
+
 		c.net.dropIf(func(_, to wire.NodeID, _ *wire.Message) bool { return uint64(to) == quick.Load() })
 		if took := read(50); took > lingerTime {
 			t.Errorf("without the quicker follower, 50 reads took %v", took)
@@ -118,11 +122,13 @@ func TestBurstOverQuietGroupsSharesSyncs(t *testing.T) {
 		for g := range wire.GroupID(100) {
 			groups = append(groups, g+1)
 		}
+
 		c := startCluster(t, 1, groups...)
 		defer c.killAll()
 		for _, g := range groups {
 			c.leader(g)
 		}
+
 		e := c.nodes[1].engine
 		before := e.Stats().Commits
 		var callers sync.WaitGroup
@@ -133,6 +139,7 @@ func TestBurstOverQuietGroupsSharesSyncs(t *testing.T) {
 				}
 			})
 		}
+
 		callers.Wait()
 		syncs := int(e.Stats().Commits - before)
 		t.Logf("%d syncs", syncs)

@@ -78,6 +78,7 @@ func unpack(dst []Command, e *wire.Entry) ([]Command, error) {
 	if version := r.Uint(); r.Err() == nil && version != packVersion {
 		r.Fail("pack version", wire.ErrInvalid)
 	}
+
 	for range n - 1 {
 		data := r.Bytes()
 		if r.Err() != nil {

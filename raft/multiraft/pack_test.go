@@ -81,14 +81,17 @@ func FuzzUnpack(f *testing.F) {
 		if err != nil {
 			return
 		}
+
 		props := make([]*proposal, 0, len(commands))
 		for _, c := range commands {
 			props = append(props, &proposal{data: c.Data})
 		}
+
 		again, err := unpack(nil, &wire.Entry{Index: 1, Data: pack(props)})
 		if err != nil || len(again) != len(commands) {
 			t.Fatalf("%d commands became %d, %v", len(commands), len(again), err)
 		}
+
 		for i := range again {
 			if !bytes.Equal(again[i].Data, commands[i].Data) {
 				t.Fatalf("command %d changed", i)

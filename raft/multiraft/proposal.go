@@ -36,7 +36,8 @@ func (e *Engine) Propose(ctx context.Context, id wire.GroupID, data []byte) (Res
 func (e *Engine) Submit(ctx context.Context, id wire.GroupID, data []byte) (wait func() (Result, error)) {
 	r := &request{group: id, op: opPropose, data: data}
 	r.begin(e, context.Cause(ctx))
-	if r.forwardTo != wire.NoNode { // the leader may change before wait is called, so start again then
+	// the leader may change before wait is called, so start again then
+	if r.forwardTo != wire.NoNode {
 		data := bytes.Clone(data)
 		return func() (Result, error) { return e.Propose(ctx, id, data) }
 	}
@@ -70,6 +71,7 @@ func (r *request) beginProposal() error {
 	if r.change != nil {
 		r.change.Changes = slices.Clone(r.change.Changes)
 	}
+
 	p := g.e.newProposal(g, r.data, r.change)
 	p.empty, p.callback = r.op == opBarrier, r.callback
 	if r.op == opPropose && g.validate != nil {
@@ -80,6 +82,7 @@ func (r *request) beginProposal() error {
 	if r.op == opPropose && g.usesStamp && len(p.data)+maxStampBytes <= int(g.maxCommand) {
 		p.data = g.e.cfg.Stamp(p.data)
 	}
+
 	if err := g.reserve(p.cost); err != nil {
 		return err
 	}
@@ -101,10 +104,19 @@ func (n NotYet) Error() string { return string(n) }
 func (p *proposal) validate() (err error) {
 	g := p.g
 	if g.e.cfg.NoGoexit { // unlike callIsolated, this allocates nothing
-		g.e.callInline(&p.validateCall, g.id, methodValidate, func() error { return g.validate(p.data) }, func(result error) { err = result })
+		g.e.callInline(
+			&p.validateCall,
+			g.id,
+			methodValidate,
+			func() error { return g.validate(p.data) },
+			func(result error) { err = result },
+		)
 	} else {
-		err = g.e.callIsolated(g.id, methodValidate, func(*machineCall) error { return g.validate(p.data) })
+		err = g.e.callIsolated(g.id, methodValidate, func(*machineCall) error {
+			return g.validate(p.data)
+		})
 	}
+
 	if abort, ok := err.(*guard.Abort); ok {
 		return g.requestAborted(wire.CodeBadRequest, methodValidate, abort)
 	}

@@ -22,10 +22,12 @@ func TestOutcomeNotApplied(t *testing.T) {
 			_, err := old.engine.Propose(timeoutCtx(time.Minute), 1, []byte("lost"))
 			lost <- err
 		}()
-		time.Sleep(1900 * time.Millisecond) // the others elect; the old one has stepped down but not given up
+		// the others elect; the old one has stepped down but not given up
+		time.Sleep(1900 * time.Millisecond)
 		if len(lost) != 0 {
 			t.Fatalf("answered by %v while nobody can know", <-lost)
 		}
+
 		c.net.isolate(old.id, false)
 		wantCode(t, <-lost, wire.CodeNotApplied)
 		mustPropose(t, c.leader(1).engine, 1, "x")
@@ -48,13 +50,17 @@ func TestOutcomeUnknown(t *testing.T) {
 		if !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("cause is lost: %v", err)
 		}
+
 		began := time.Now()
-		_, err = old.engine.Propose(context.Background(), 1, []byte("b")) // steps down, and no leader reveals the outcome
+		// steps down, and no leader reveals the outcome
+		_, err = old.engine.Propose(context.Background(), 1, []byte("b"))
 		wantCode(t, err, wire.CodeUnknownOutcome)
 		if took := time.Since(began); took > 5*time.Second {
 			t.Errorf("unknown only after %v", took)
 		}
-		time.Sleep(time.Second) // the caller may give up in the same tick as the worker, and before it
+
+		// the caller may give up in the same tick as the worker, and before it
+		time.Sleep(time.Second)
 		if got := old.engine.Stats().WaitingBytes; got != 0 {
 			t.Errorf("%d bytes wait for nobody", got)
 		}
@@ -78,6 +84,7 @@ func TestOutcomeTimeoutBeforeAccepted(t *testing.T) {
 	}()
 	for n.engine.bytes.Load() == 0 { // until it is in the inbox
 	}
+
 	cancel()
 	wantCode(t, <-failed, wire.CodeTimeout)
 	h.settle()
@@ -173,6 +180,7 @@ func TestForwardOnce(t *testing.T) {
 			v.leader = pair[1].id
 			pair[0].engine.lookup(1).view.Store(&v)
 		}
+
 		_, err := a.engine.ProposeAt(timeoutCtx(time.Second), b.id, 1, []byte("x"))
 		wantCode(t, err, wire.CodeNotLeader)
 		var w *wire.Error
@@ -180,6 +188,7 @@ func TestForwardOnce(t *testing.T) {
 		if w.Leader != leader.id {
 			t.Errorf("names leader %d, want %d", w.Leader, leader.id)
 		}
+
 		mustPropose(t, a.engine, 1, "its sender follows the hint")
 		if a.transport.mu.forwards != 3 || b.transport.mu.forwards != 0 {
 			t.Errorf("%d and %d hops, want 3 and 0", a.transport.mu.forwards, b.transport.mu.forwards)
@@ -207,6 +216,7 @@ func TestMalformedAndOversizedRequestsAreRefused(t *testing.T) {
 				t.Errorf("%s: %v, want code %v", name, err, tc.want)
 			}
 		}
+
 		_, err := e.Propose(context.Background(), 1, make([]byte, MaxCommandBytes+1))
 		wantCode(t, err, wire.CodeTooLarge)
 		if _, err := e.Propose(context.Background(), 1, make([]byte, MaxCommandBytes)); err != nil {
@@ -228,6 +238,7 @@ func TestWaitingRequestsAreBounded(t *testing.T) {
 				must(t, leader.engine.TransferLeader(timeoutCtx(time.Second), g, 1))
 			}
 		}
+
 		e := c.nodes[1].engine
 		c.net.isolate(1, true)
 		admitted := map[wire.GroupID]int{}
@@ -242,6 +253,7 @@ func TestWaitingRequestsAreBounded(t *testing.T) {
 		if fmt.Sprint(admitted) != "map[1:9 2:9 3:4]" {
 			t.Errorf("admitted %v, want 9 for a group and 22 for the node", admitted)
 		}
+
 		_, err := e.Propose(context.Background(), 1, make([]byte, 1000))
 		wantCode(t, err, wire.CodeOverloaded)
 		c.net.isolate(1, false)

@@ -25,7 +25,8 @@ func (a *applier) serveReads(g *group) {
 // costs more than a typical query.
 func (a *applier) serve(g *group, n int) {
 	served, inQuery := 0, false
-	defer func() { g.apply.parked = slices.Delete(g.apply.parked, 0, served) }() // also after a Goexit
+	// also after a Goexit
+	defer func() { g.apply.parked = slices.Delete(g.apply.parked, 0, served) }()
 	ask := func() error {
 		for ; served < n; served++ {
 			inQuery = false
@@ -92,6 +93,7 @@ func (g *group) queryConcurrently(ctx context.Context, r *read) (out outcome, ca
 		return outcome{err: err}, nil
 	}
 	defer g.release(r.cost)
+
 	select {
 	case g.readers <- struct{}{}:
 	case <-ctx.Done():
@@ -99,19 +101,22 @@ func (g *group) queryConcurrently(ctx context.Context, r *read) (out outcome, ca
 	case <-g.e.done:
 		return outcome{err: g.stoppedError()}, nil
 	}
+
 	started := g.e.appliers.spawn(func() {
 		defer func() { <-g.readers }()
 		if fault := g.fault.Load(); fault != nil { // the machine may be closed
 			r.respond(outcome{err: fault})
 			return
 		}
+
 		var value []byte
 		g.e.callInline(new(machineCall), g.id, "QueryConcurrent", func() (err error) {
 			value, err = callConcurrentQuery(ctx, g.machine, r.request)
 			return err
 		}, func(err error) {
 			err = g.queryError("QueryConcurrent", err)
-			if fault := g.fault.Load(); fault != nil { // the query may have seen what a failed Apply left behind
+			// the query may have seen what a failed Apply left behind
+			if fault := g.fault.Load(); fault != nil {
 				err = fault
 			}
 			r.respond(outcome{result: Result{Value: value}, err: err})

@@ -18,12 +18,13 @@ import (
 // until it has its read index; then, like the others, to the applier.
 type read struct {
 	caller
-	g          *group
-	op         operation // opQuery, opQueryStale or opWait
-	request    []byte
-	index      wire.Index
-	cost       int
-	concurrent bool // for a ConcurrentQuerier: finish only says that the index is applied, and queryConcurrently then asks
+	g       *group
+	op      operation // opQuery, opQueryStale or opWait
+	request []byte
+	index   wire.Index
+	cost    int
+	// for a ConcurrentQuerier: finish only says that the index is applied, and queryConcurrently then asks
+	concurrent bool
 }
 
 // finish releases and answers r.
@@ -73,7 +74,8 @@ func (r *request) beginRead() error {
 	if r.op == opQuery && g.e.halted.Load() {
 		return g.errorf(wire.CodeStorage, "the log has halted: ask another node")
 	}
-	if err := g.reserveBytes(cost); err != nil { // not reserve: reads continue when the disk is full
+	// not reserve: reads continue when the disk is full
+	if err := g.reserveBytes(cost); err != nil {
 		return err
 	}
 	return r.queueRead(cost)
@@ -86,6 +88,7 @@ func (r *request) queueRead(cost int) error {
 	if !ok {
 		rd = &read{caller: caller{done: make(chan outcome, 1)}}
 	}
+
 	rd.g = g
 	rd.op = r.op
 	rd.index = r.index
@@ -165,6 +168,7 @@ func (b *readTracker) handleReadIndex(g *group, a raft.Read) {
 			g.e.stats.readRetries.Add(1)
 			return
 		}
+
 		for _, r := range round.reads {
 			r.index = a.Index
 			if !g.e.appliers.read(r) {
@@ -189,6 +193,7 @@ func (b *readTracker) tick(g *group, limit int) bool {
 	if int(b.leaderless) > limit && len(b.waiting)+len(b.rounds) > 0 {
 		b.drop(g.errorf(wire.CodeNoLeader, "none for %v", time.Duration(b.leaderless)*g.e.cfg.Heartbeat))
 	}
+
 	for i := 0; i < len(b.rounds); i++ {
 		b.rounds[i].age++
 		if b.rounds[i].age > limit {
@@ -275,6 +280,7 @@ func (e *Engine) queryWithFallback(ctx context.Context, id wire.GroupID, request
 	if err != nil {
 		return nil, err
 	}
+
 	for tries := 0; ; tries++ { // each lasts until the next tick or longer
 		if refusal := g.leaderFallback(); refusal != nil {
 			answer, err := e.QueryAt(ctx, refusal.Leader, id, request)
@@ -282,7 +288,12 @@ func (e *Engine) queryWithFallback(ctx context.Context, id wire.GroupID, request
 				return answer, err
 			}
 			if tries >= 2*e.cfg.electionTicks() {
-				return nil, e.countFailure(g.errorf(wire.CodeStorage, "%s, and the leader did not answer (%v): ask another node", refusal.Detail, err))
+				return nil, e.countFailure(g.errorf(
+					wire.CodeStorage,
+					"%s, and the leader did not answer (%v): ask another node",
+					refusal.Detail,
+					err,
+				))
 			}
 		}
 		if answer, err := e.query(ctx, id, request, opQuery); !errors.Is(err, errReadAtLeader) {

@@ -26,6 +26,7 @@ func TestReadsAreLinearizableAndBatched(t *testing.T) {
 				t.Fatalf("after %d commands: %q, %v", i+1, got, err)
 			}
 		}
+
 		g := follower.engine.lookup(1)
 		rounds := make(chan uint64, 1)
 		count := func() uint64 {
@@ -40,6 +41,7 @@ func TestReadsAreLinearizableAndBatched(t *testing.T) {
 				}
 			}()
 		}
+
 		time.Sleep(100 * time.Millisecond)
 		if got := count() - before; got > 5 {
 			t.Errorf("%d read index rounds for 100 reads at once", got)
@@ -76,11 +78,13 @@ func TestReadsSurviveLossAndLeaderChange(t *testing.T) {
 		if err := <-answered; err != nil {
 			t.Errorf("read across a leader change: %v", err)
 		}
+
 		for id, n := range c.nodes {
 			if id != follower.id && !n.engine.closing.Load() {
 				c.kill(id)
 			}
 		}
+
 		time.Sleep(5 * time.Second)
 		_, err = follower.engine.Query(timeoutCtx(time.Second), 1, nil)
 		wantCode(t, err, wire.CodeNoLeader) // without a majority, the error is typed
@@ -88,6 +92,7 @@ func TestReadsSurviveLossAndLeaderChange(t *testing.T) {
 		if err != nil || string(got) != "1" {
 			t.Errorf("stale read alone: %q, %v", got, err)
 		}
+
 		time.Sleep(200 * time.Millisecond)
 		if got := follower.engine.bytes.Load(); got > 0 {
 			t.Errorf("%d bytes wait for nobody", got)
@@ -160,6 +165,7 @@ func TestLateAnswerConfirmsNoRead(t *testing.T) {
 	if len(g.reads.rounds) != 0 || len(g.reads.waiting) != 1 {
 		t.Fatal("an old round is not asked again")
 	}
+
 	g.reads.startRound(g.core)
 	g.reads.handleReadIndex(g, raft.Read{Context: first, Index: 1})
 	if len(g.reads.rounds) != 1 {

@@ -31,6 +31,7 @@ func (e *Engine) createGroup(cfg GroupConfig, origin wire.Membership, onDone fun
 	if !ok {
 		return
 	}
+
 	_, exists := e.cfg.Log.State(cfg.ID)
 	switch {
 	case e.lookup(cfg.ID) != nil:
@@ -43,13 +44,17 @@ func (e *Engine) createGroup(cfg GroupConfig, origin wire.Membership, onDone fun
 		made(e.AddGroup(cfg))
 		return
 	}
+
 	update := wire.LogUpdate{Group: cfg.ID, Create: true, SetMembership: true, Membership: origin}
-	e.dropSnapshots(cfg.ID, func(err error) { // a crash may have left snapshots of an earlier replica
+	// a crash may have left snapshots of an earlier replica
+	e.dropSnapshots(cfg.ID, func(err error) {
 		if err != nil {
 			made(fmt.Errorf("create group %d: remove old snapshots: %w", cfg.ID, err))
 			return
 		}
-		e.enqueueTask(cfg.ID, made, func(w *worker) { w.commitUpdates(func() { made(e.AddGroup(cfg)) }, update) })
+		e.enqueueTask(cfg.ID, made, func(w *worker) {
+			w.commitUpdates(func() { made(e.AddGroup(cfg)) }, update)
+		})
 	})
 }
 
@@ -65,7 +70,11 @@ func (e *Engine) createLog(id wire.GroupID, s wire.Snapshot, onDone func(error))
 		return
 	}
 	if _, exists := e.cfg.Log.State(id); exists || e.lookup(id) != nil {
-		done(&wire.Error{Code: wire.CodeConflict, Group: id, Detail: "there is a log of it already"})
+		done(&wire.Error{
+			Code:   wire.CodeConflict,
+			Group:  id,
+			Detail: "there is a log of it already",
+		})
 		return
 	}
 	made := wire.LogUpdate{Group: id, Create: true, SetMembership: true}
@@ -94,7 +103,11 @@ func (e *Engine) enqueueTask(id wire.GroupID, refused func(error), do task) {
 }
 
 func busyError(id wire.GroupID) *wire.Error {
-	return &wire.Error{Code: wire.CodeOverloaded, Group: id, Detail: "its replica here is being created or removed"}
+	return &wire.Error{
+		Code:   wire.CodeOverloaded,
+		Group:  id,
+		Detail: "its replica here is being created or removed",
+	}
 }
 
 // RemoveGroup removes this node's replica of a group. It closes the machine, durably drops the log, then drops the snapshots. It
@@ -111,11 +124,13 @@ func (e *Engine) removeGroup(id wire.GroupID, onDone func(error)) {
 	if !ok {
 		return
 	}
+
 	g := e.lookup(id)
 	if g == nil {
 		e.removeLeftovers(id, done)
 		return
 	}
+
 	e.groups.Delete(id)
 	e.log.closing.Delete(id)
 	e.stats.groups.Add(-1)
@@ -124,6 +139,7 @@ func (e *Engine) removeGroup(id wire.GroupID, onDone func(error)) {
 	if !g.fault.CompareAndSwap(nil, gone) {
 		e.stats.quarantined.Add(^uint64(0)) // it was out of service, and is no longer counted
 	}
+
 	var closed error
 	remove := func(w *worker) {
 		w.removeGroup(g)

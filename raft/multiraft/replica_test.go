@@ -41,11 +41,13 @@ func TestReplicaIsRemovedAndCreatedAgain(t *testing.T) {
 			if m := machines[victim.id]; m != nil && m.closed.Load() != 1 {
 				t.Errorf("the machine of node %d was closed %d times", victim.id, m.closed.Load())
 			}
+
 			c.leader(2)
 			mustPropose(t, victim.engine, 2, "the other group goes on")
 
 			leader := c.leaderOf(1, c.others(victim.id)...)
-			mustChange(t, leader, wire.OneChange(wire.ChangeRemove, victim.id)) // or the leader would count on what it had
+			// or the leader would count on what it had
+			mustChange(t, leader, wire.OneChange(wire.ChangeRemove, victim.id))
 			mustChange(t, leader, wire.OneChange(wire.ChangeAddLearner, victim.id))
 			s, _ := leader.engine.GroupStatus(1)
 			machine := &closable{}
@@ -54,6 +56,7 @@ func TestReplicaIsRemovedAndCreatedAgain(t *testing.T) {
 			for range 2 { // twice does no harm
 				must(t, victim.engine.CreateGroup(timeoutCtx(10*time.Second), cfg, origin))
 			}
+
 			r := mustProposeSoon(t, leader.engine, 1)
 			w, _ := victim.engine.Watch(1)
 			must(t, w.Wait(timeoutCtx(time.Minute), r.Index)) // it gets the whole log
@@ -74,21 +77,32 @@ func removeUnderLoad(t *testing.T, c *cluster, victim *node, round int) {
 			ends <- err
 		}()
 	}
+
 	for range 10 {
 		go func() {
 			_, err := victim.engine.Query(timeoutCtx(10*time.Second), 1, nil)
 			ends <- err
 		}()
 	}
+
 	w, err := victim.engine.Watch(1)
 	must(t, err)
 	go func() { ends <- w.Wait(timeoutCtx(time.Minute), 1<<40) }()
 	must(t, victim.engine.RemoveGroup(timeoutCtx(10*time.Second), 1))
 	for range 61 {
 		if err := <-ends; err != nil {
-			wantNilOrCode(t, err, wire.CodeUnknownGroup, wire.CodeUnknownOutcome, wire.CodeNoLeader, wire.CodeNotLeader, wire.CodeNotApplied)
+			wantNilOrCode(
+				t,
+				err,
+				wire.CodeUnknownGroup,
+				wire.CodeUnknownOutcome,
+				wire.CodeNoLeader,
+				wire.CodeNotLeader,
+				wire.CodeNotApplied,
+			)
 		}
 	}
+
 	if _, here := victim.log.State(1); here {
 		t.Error("the log is still there")
 	}
@@ -258,7 +272,11 @@ func TestCreationGoesOnAfterItsCallerHasLeft(t *testing.T) {
 		n := c.leader(1)
 		n.log.onCommit(func([]wire.LogUpdate) error { return wire.ErrNoSpace })
 		cfg := GroupConfig{ID: 2, Machine: &recordingMachine{}}
-		wantCode(t, n.engine.CreateGroup(timeoutCtx(time.Second), cfg, wire.Membership{Voters: []wire.NodeID{1}}), wire.CodeTimeout)
+		wantCode(
+			t,
+			n.engine.CreateGroup(timeoutCtx(time.Second), cfg, wire.Membership{Voters: []wire.NodeID{1}}),
+			wire.CodeTimeout,
+		)
 		wantCode(t, n.engine.RemoveGroup(timeoutCtx(time.Second), 2), wire.CodeOverloaded)
 		_, err := n.engine.HasGroup(2)
 		wantCode(t, err, wire.CodeOverloaded)

@@ -29,7 +29,8 @@ type request struct {
 	applied  wire.Index      // for an opQueryStale from a peer: how far the replica was before it
 	fromPeer bool            // another node forwarded it
 	onlyHere bool            // it must not be forwarded
-	callback func(outcome)   // the callback of a Call or a forwardedProposal for the local answer; nil if wait is used
+	// the callback of a Call or a forwardedProposal for the local answer; nil if wait is used
+	callback func(outcome)
 
 	g         *group
 	local     *caller     // not nil while the request waits here
@@ -103,12 +104,14 @@ func (r *request) handleResponse(out outcome) {
 		p.recycle()
 		return
 	}
+
 	r.fail(out.err)
 	if r.read != nil {
 		if out.err == nil && r.op != opWait {
 			e.stats.reads.Add(1)
 		}
-		if out.err == nil && r.op == opQuery { // a stale read concerns no other replica, and leaves the group asleep
+		// a stale read concerns no other replica, and leaves the group asleep
+		if out.err == nil && r.op == opQuery {
 			r.g.countWork(1, len(out.result.Value))
 		}
 		r.read.recycle()
@@ -137,6 +140,7 @@ func (r *request) wait(ctx context.Context) (Result, error) {
 		if r.forwardTo == wire.NoNode {
 			return r.out.result, r.out.err
 		}
+
 		result, err := r.g.e.forward(ctx, r.g.tenureContext(r.forwardTo), r.forwardTo, r.forwardRequest())
 		if r.op == opPropose && wire.CodeOf(err) == wire.CodeStopped {
 			r.g.awaitSuccessor(ctx, r.forwardTo)
@@ -151,17 +155,24 @@ func (r *request) wait(ctx context.Context) (Result, error) {
 // effect, and the leadership has moved meanwhile, r is retried at the new leader and the result is true.
 func (r *request) redirected(err error) bool {
 	refusal, ok := errors.AsType[*wire.Error](err)
-	if !ok || r.op != opPropose || r.redirects == maxRedirects || refusal.Ambiguous() || !refusal.Retryable() && refusal.Code != wire.CodeUnknownGroup {
+	if !ok ||
+		r.op != opPropose ||
+		r.redirects == maxRedirects ||
+		refusal.Ambiguous() ||
+		!refusal.Retryable() && refusal.Code != wire.CodeUnknownGroup {
 		return false
 	}
+
 	e := r.g.e
 	leader := cmp.Or(refusal.Leader, r.g.view.Load().leader)
 	if leader == r.forwardTo || leader == wire.NoNode && refusal.Code != wire.CodeStopped || e.closing.Load() {
 		return false
 	}
+
 	r.redirects++
 	r.proposal, r.forwardTo, r.out = nil, leader, outcome{}
-	if leader == e.cfg.Self || leader == wire.NoNode { // the local worker proposes it, or holds it until the hand-over ends
+	// the local worker proposes it, or holds it until the hand-over ends
+	if leader == e.cfg.Self || leader == wire.NoNode {
 		r.forwardTo = wire.NoNode
 		r.fail(r.beginProposal())
 	}

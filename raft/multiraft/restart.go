@@ -51,7 +51,8 @@ func Passing(err error) bool {
 		return true
 	}
 	return errors.As(err, new(*startError)) && !errors.As(err, new(*restoreError)) &&
-		(Obstacle(err) || errors.Is(err, errLogNotReset) || errors.Is(err, snapshotstream.ErrNotHeld)) // the last: a newer one has replaced it
+		// the last: a newer one has replaced it
+		(Obstacle(err) || errors.Is(err, errLogNotReset) || errors.Is(err, snapshotstream.ErrNotHeld))
 }
 
 // Obstacle reports whether err is a failure of the environment that says nothing about the data: disk space, descriptors or memory were
@@ -80,10 +81,12 @@ func (e *Engine) RestartGroup(ctx context.Context, id wire.GroupID, r Restart) e
 		return busyError(id)
 	}
 	defer done(nil)
+
 	old, err := e.group(id)
 	if err != nil {
 		return err
 	}
+
 	fault := old.fault.Load()
 	if fault == nil {
 		return old.errorf(wire.CodeConflict, "the replica here is in service")
@@ -91,24 +94,31 @@ func (e *Engine) RestartGroup(ctx context.Context, id wire.GroupID, r Restart) e
 	if err := e.await(ctx, id, old.quiesce); err != nil {
 		return err
 	}
+
 	var intact *GroupConfig
 	if start, ok := errors.AsType[*startError](fault); ok && Passing(fault) && !errors.Is(fault, ErrReopen) {
 		intact = new(start.cfg)
 	}
+
 	cfg := r.Config(intact)
 	if cfg.ID != id || cfg.Machine == nil && cfg.Fault == nil {
 		return fmt.Errorf("restart group %d: state machine is missing", id)
 	}
-	cfg.salt = mix(old.reads.next, uint64(e.ticks.Load())) // reads.next derives from the earlier seed, so no two salts are equal
+
+	// reads.next derives from the earlier seed, so no two salts are equal
+	cfg.salt = mix(old.reads.next, uint64(e.ticks.Load()))
 	cfg.pace, cfg.commit = r.Pace, func(u wire.LogUpdate) error {
 		return e.await(ctx, id, func(onDone func(error)) {
-			e.enqueueTask(id, onDone, func(w *worker) { w.commitUpdates(func() { onDone(nil) }, u) })
+			e.enqueueTask(id, onDone, func(w *worker) {
+				w.commitUpdates(func() { onDone(nil) }, u)
+			})
 		})
 	}
 	g, err := e.newGroup(cfg)
 	if err != nil {
 		return fmt.Errorf("restart group %d: %w", id, err)
 	}
+
 	return e.await(context.WithoutCancel(ctx), id, func(onDone func(error)) {
 		e.enqueueTask(id, onDone, func(w *worker) {
 			w.replace(old, g)
@@ -122,14 +132,16 @@ func (e *Engine) RestartGroup(ctx context.Context, id wire.GroupID, r Restart) e
 func (g *group) quiesce(onDone func(error)) {
 	e := g.e
 	flushLog := func(w *worker) {
-		if state, _ := e.cfg.Log.State(g.id); state.Err != nil { // the store takes no update of a damaged log
+		// the store takes no update of a damaged log
+		if state, _ := e.cfg.Log.State(g.id); state.Err != nil {
 			onDone(nil)
 			return
 		}
 		w.commitUpdates(func() { onDone(nil) }, wire.LogUpdate{Group: g.id})
 	}
 	queued := e.appliers.submitLast(g, func() {
-		g.excludeReaders()() // waits for the concurrent queries in progress; later ones see the fault
+		// waits for the concurrent queries in progress; later ones see the fault
+		g.excludeReaders()()
 		// The worker evicts g first. Updates that it has collected in this turn are submitted before it takes the next task.
 		e.enqueueTask(g.id, onDone, flushLog)
 	})

@@ -16,10 +16,14 @@ import (
 func (n *node) reopen(t *testing.T, pace func(int) error) {
 	t.Helper()
 	n.engine.Quarantine(1, ErrReopen)
-	err := n.engine.RestartGroup(timeoutCtx(time.Minute), 1, Restart{Pace: pace, Config: func(*GroupConfig) GroupConfig {
-		n.machines[1] = &recordingMachine{}
-		return GroupConfig{ID: 1, Machine: n.machines[1]}
-	}})
+	err := n.engine.RestartGroup(
+		timeoutCtx(time.Minute),
+		1,
+		Restart{Pace: pace, Config: func(*GroupConfig) GroupConfig {
+			n.machines[1] = &recordingMachine{}
+			return GroupConfig{ID: 1, Machine: n.machines[1]}
+		}},
+	)
 	must(t, err)
 }
 
@@ -48,6 +52,7 @@ func TestRestartsInPlaceLoseAndRepeatNoCommand(t *testing.T) {
 				}
 			})
 		}
+
 		for round := range 8 {
 			n := c.leader(1)
 			time.Sleep(300 * time.Millisecond)
@@ -56,6 +61,7 @@ func TestRestartsInPlaceLoseAndRepeatNoCommand(t *testing.T) {
 			}
 			n.reopen(t, nil)
 		}
+
 		over.Store(true)
 		writers.Wait()
 		c.waitApplied(1, mustPropose(t, c.leader(1).engine, 1, "last").Index)
@@ -67,6 +73,7 @@ func TestRestartsInPlaceLoseAndRepeatNoCommand(t *testing.T) {
 			}
 			applied[string(command.Data)] = command.Index
 		}
+
 		for data, index := range acked.Range {
 			if got := applied[data.(string)]; got != index {
 				t.Errorf("%s is acknowledged at %d and applied at %d", data, index, got)
@@ -92,7 +99,8 @@ func TestLogThatIsDamagedDuringARestartIsNotUsed(t *testing.T) {
 			n.engine.Quarantine(1, damage)
 			return nil
 		})
-		if s, _ := n.engine.GroupStatus(1); !errors.Is(s.Err, damage) || Passing(s.Err) { // Passing means transient
+		// Passing means transient
+		if s, _ := n.engine.GroupStatus(1); !errors.Is(s.Err, damage) || Passing(s.Err) {
 			t.Errorf("the replica's error is %v", s.Err)
 		}
 	})
@@ -107,6 +115,7 @@ func TestFailedReadOfTheLogIsTransient(t *testing.T) {
 		for range 50 {
 			mustPropose(t, leader.engine, 1, "x")
 		}
+
 		time.Sleep(3 * time.Second) // the entries leave the leader's memory
 		leader.log.unreadable.Store(true)
 		c.start(behind)
@@ -114,6 +123,7 @@ func TestFailedReadOfTheLogIsTransient(t *testing.T) {
 		if s, _ := leader.engine.GroupStatus(1); !Passing(s.Err) {
 			t.Fatalf("the replica has the fault %v, which does not pass", s.Err)
 		}
+
 		leader.log.unreadable.Store(false)
 		leader.reopen(t, nil)
 		c.waitApplied(1, mustPropose(t, c.leader(1).engine, 1, "last").Index)

@@ -58,10 +58,12 @@ func (e *Engine) Sample(ctx context.Context, id wire.GroupID, after wire.Index, 
 	if _, ok := g.machine.(Comparable); !ok {
 		return nil, g.errorf(wire.CodeBadRequest, "its state machine cannot be compared")
 	}
+
 	s := &Sample{g: g, after: after, to: w, done: make(chan struct{})}
 	if !e.sampling.CompareAndSwap(nil, s) {
 		return nil, g.errorf(wire.CodeOverloaded, "another sample waits on this node")
 	}
+
 	context.AfterFunc(ctx, func() {
 		if e.sampling.CompareAndSwap(s, nil) {
 			s.finish(context.Cause(ctx))
@@ -99,6 +101,7 @@ func (a *applier) sampleAt(g *group, index wire.Index) error {
 	if err := a.flush(g); err != nil || !a.e.sampling.CompareAndSwap(s, nil) {
 		return err
 	}
+
 	var frozen Frozen
 	err := a.e.callIsolated(g.id, "FreezeToCompare", func(*machineCall) (err error) {
 		frozen, s.format, err = g.machine.(Comparable).FreezeToCompare()
@@ -120,7 +123,8 @@ func (s *Sample) write(frozen Frozen) error {
 	to := &snapshotWriter{to: s.to, g: g, call: new(machineCall)}
 	counted := int64(0)
 	err := g.e.callIsolated(g.id, methodWriteTo, func(c *machineCall) (err error) {
-		c.pause() // nothing waits for a sample, so a slow one must not make the replica count as stuck
+		// nothing waits for a sample, so a slow one must not make the replica count as stuck
+		c.pause()
 		counted, err = frozen.WriteTo(to)
 		return err
 	})

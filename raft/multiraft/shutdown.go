@@ -44,6 +44,7 @@ func (e *Engine) drain(ctx context.Context) {
 		return
 	default:
 	}
+
 	limit := time.NewTimer(2 * e.cfg.ElectionTimeout)
 	defer limit.Stop()
 	e.beginDrain()
@@ -96,6 +97,7 @@ func (e *Engine) shutDown(ctx context.Context) error {
 	for n, w := range e.workers {
 		remaining[n] = w.inbox.close()
 	}
+
 	close(e.done)
 	e.appliers.close()
 	e.saver.close()
@@ -105,6 +107,7 @@ func (e *Engine) shutDown(ctx context.Context) error {
 	for n, w := range e.workers {
 		w.abandon(&remaining[n])
 	}
+
 	err := e.join(ctx)
 	for _, w := range e.workers {
 		for _, g := range w.groups {
@@ -129,6 +132,7 @@ func (e *Engine) join(ctx context.Context) error {
 		return nil
 	case <-ctx.Done():
 	}
+
 	grace := time.NewTimer(joinGrace)
 	defer grace.Stop()
 	select {

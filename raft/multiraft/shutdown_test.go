@@ -30,7 +30,15 @@ func TestCloseMissesNobody(t *testing.T) {
 					callers.Go(func() {
 						for !over.Load() {
 							_, err := leader.engine.Propose(context.Background(), 1, []byte("x"))
-							wantNilOrCode(t, err, wire.CodeUnknownOutcome, wire.CodeStopped, wire.CodeNoLeader, wire.CodeNotLeader, wire.CodeNotApplied)
+							wantNilOrCode(
+								t,
+								err,
+								wire.CodeUnknownOutcome,
+								wire.CodeStopped,
+								wire.CodeNoLeader,
+								wire.CodeNotLeader,
+								wire.CodeNotApplied,
+							)
 							calls.Add(1)
 							time.Sleep(time.Microsecond)
 						}
@@ -43,6 +51,7 @@ func TestCloseMissesNobody(t *testing.T) {
 						}
 					})
 				}
+
 				forever := make(chan error, 1)
 				go func() {
 					w, _ := leader.engine.Watch(2)
@@ -102,6 +111,7 @@ func TestCloseHandsOver(t *testing.T) {
 		for _, g := range c.groups {
 			mustPropose(t, c.leader(g).engine, g, "x")
 		}
+
 		leaving := c.leader(1)
 		time.Sleep(heartbeat - time.Since(started)%heartbeat + time.Millisecond) // no tick is near
 		began := time.Now()
@@ -109,6 +119,7 @@ func TestCloseHandsOver(t *testing.T) {
 		if took := time.Since(began); took > 50*time.Millisecond {
 			t.Errorf("close took %v", took)
 		}
+
 		for _, g := range c.groups {
 			if c.leader(g).id == leaving.id {
 				t.Errorf("group %d is led by who left", g)
@@ -117,6 +128,7 @@ func TestCloseHandsOver(t *testing.T) {
 		if took := time.Since(began); took > 200*time.Millisecond {
 			t.Errorf("leaderships moved after %v", took)
 		}
+
 		if err := leaving.engine.Close(context.Background()); err != nil { // idempotent
 			t.Errorf("second close: %v", err)
 		}
@@ -159,6 +171,7 @@ func TestCloseInOddStates(t *testing.T) {
 		if err := n.engine.Close(context.Background()); err != nil {
 			t.Errorf("before start: %v", err)
 		}
+
 		c.startAll()
 		leader := c.leader(1)
 		c.net.isolate(leader.id, true)
@@ -172,6 +185,7 @@ func TestCloseInOddStates(t *testing.T) {
 		if err := leader.engine.Close(context.Background()); err != nil {
 			t.Errorf("without a quorum: %v", err)
 		}
+
 		if took := time.Since(began); took > 2*time.Second {
 			t.Errorf("close without a quorum took %v", took)
 		}
@@ -191,6 +205,7 @@ func TestCloseWithHungDisk(t *testing.T) {
 		n := c.leader(1)
 		gate := make(chan struct{})
 		defer close(gate)
+
 		n.log.onCommit(func([]wire.LogUpdate) error {
 			<-gate
 			return nil
@@ -262,6 +277,7 @@ func TestGoodbyeOfALeaderStartsElectionsAtOnce(t *testing.T) {
 				n.engine.HandlePeer(leaving.id, wire.PeerGoodbye)
 			}
 		}
+
 		c.leader(1)
 		if took := time.Since(began); took > 600*time.Millisecond {
 			t.Errorf("new leader after %v, the election timeout is 1s", took)

@@ -48,14 +48,17 @@ import (
 
 // sleepState is what the worker keeps about the sleep of one group.
 type sleepState struct {
-	ticking        bool // the group is in worker.ticking
-	slept          bool // it has slept since its view last changed, so other replicas may still sleep in reliance on that view
+	ticking bool // the group is in worker.ticking
+	// it has slept since its view last changed, so other replicas may still sleep in reliance on that view
+	slept          bool
 	commitUnstored bool // a command was written to the log since storeCommit last ran
-	unfit          bool // what the core was last set to; an unfit replica is still ticked, so that its leader learns when it is fit
+	// what the core was last set to; an unfit replica is still ticked, so that its leader learns when it is fit
+	unfit bool
 
-	requiredTicks int32         // since requiredTracker.index last moved by time
-	awakeFor      int32         // ticks for which it stays awake after a request
-	observedTicks int32         // ticks since it woke or the state of a member became uncertain; a follower must have answered within them
+	requiredTicks int32 // since requiredTracker.index last moved by time
+	awakeFor      int32 // ticks for which it stays awake after a request
+	// ticks since it woke or the state of a member became uncertain; a follower must have answered within them
+	observedTicks int32
 	members       []wire.NodeID // the other members, as the beacons count them
 }
 
@@ -90,6 +93,7 @@ func (w *worker) tickSleep(g *group) {
 	case r.awakeFor == 0 && !w.stalled && g.hasNoWork() && g.core.SleepAmong(g.presence):
 		r.slept = true
 	}
+
 	g.publishWake()
 	r.awakeFor = max(r.awakeFor-1, 0)
 	r.observedTicks++

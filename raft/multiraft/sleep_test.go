@@ -57,7 +57,8 @@ func (d sleepCluster) within(ticks int, what string, cond func() bool) {
 	d.t.Helper()
 	for n := 0; !cond(); n++ {
 		if n == ticks {
-			d.t.Fatalf("not within %d ticks: %s\n%+v %+v %+v", ticks, what, d.engine(1).Totals(), d.engine(2).Totals(), d.engine(3).Totals())
+			d.t.Fatalf("not within %d ticks: %s\n%+v %+v %+v",
+				ticks, what, d.engine(1).Totals(), d.engine(2).Totals(), d.engine(3).Totals())
 		}
 		d.advance(1)
 	}
@@ -66,13 +67,17 @@ func (d sleepCluster) within(ticks int, what string, cond func() bool) {
 func (d sleepCluster) asleepWithin(ticks int, nodes ...wire.NodeID) {
 	d.t.Helper()
 	d.within(ticks, "all sleep", func() bool {
-		return !slices.ContainsFunc(nodes, func(id wire.NodeID) bool { return d.engine(id).Totals().Asleep < len(d.c.groups) })
+		return !slices.ContainsFunc(nodes, func(id wire.NodeID) bool {
+			return d.engine(id).Totals().Asleep < len(d.c.groups)
+		})
 	})
 }
 
 func (d sleepCluster) takenOverWithin(ticks, groups int) {
 	d.t.Helper()
-	d.within(ticks, "nodes 2 and 3 take over", func() bool { return d.engine(2).Totals().Led+d.engine(3).Totals().Led == groups })
+	d.within(ticks, "nodes 2 and 3 take over", func() bool {
+		return d.engine(2).Totals().Led+d.engine(3).Totals().Led == groups
+	})
 }
 
 func (d sleepCluster) wantTerm(term wire.Term) {
@@ -117,10 +122,12 @@ func TestCostFollowsTheGroupsAwake(t *testing.T) {
 	if visits, frames, messages := d.cost(50); visits != 0 || frames != 2*50 || messages != 2*50 {
 		t.Errorf("50 ticks while idle: %d visits, %d frames, %d messages", visits, frames, messages)
 	}
+
 	now := d.engine(2).Stats()
 	if now.Visits != follower.Visits || now.Sends != follower.Sends || now.Beacons != follower.Beacons+2*50 {
 		t.Errorf("a follower while idle went from %+v to %+v", follower, now)
 	}
+
 	d.write(7)
 	// In each tick the group is ticked, sends heartbeats and takes the replies.
 	if visits, frames, messages := d.cost(10); visits != 3*10 || frames != 4*10 || messages != 4*10 {
@@ -161,10 +168,12 @@ func TestLossOfTheLeadersNode(t *testing.T) {
 	if s := d.engine(2).Stats(); s.Led < n/3 || s.Led > 2*n/3 || s.Commits-commits > 20 {
 		t.Errorf("node 2 leads %d of %d after %d commits", s.Led, n, s.Commits-commits)
 	}
+
 	d.advance(1) // node 1 ticks first here, and so counts the silence from a tick later
 	if got := d.engine(1).Totals(); got != (Totals{Groups: n, Leaderless: n}) {
 		t.Errorf("the isolated node has %+v", got)
 	}
+
 	d.asleepWithin(12, 2, 3)
 	d.c.net.isolate(1, false)
 	d.asleepWithin(8, 1, 2, 3)
@@ -180,7 +189,8 @@ func TestLossOfAFollowersNode(t *testing.T) {
 	}
 	d.write(1)
 	d.asleepWithin(22, 1, 2)
-	d.c.net.dropIf(func(_, _ wire.NodeID, m *wire.Message) bool { return m.Type == wire.MsgPreVote }) // a learner sends none
+	// a learner sends none
+	d.c.net.dropIf(func(_, _ wire.NodeID, m *wire.Message) bool { return m.Type == wire.MsgPreVote })
 	d.restart(3)
 	d.c.net.isolate(3, false)
 	d.asleepWithin(8, 1, 2, 3)
@@ -366,7 +376,15 @@ func TestLateRepliesDoNotWake(t *testing.T) {
 
 func TestSleeperGrantsNoVote(t *testing.T) {
 	d := newSleepingCluster(t, 1)
-	d.engine(2).HandleMessages(3, []wire.Message{{Type: wire.MsgVote, Group: 1, From: 3, To: 2, Term: 2, Index: 1, LogTerm: 1}})
+	d.engine(2).HandleMessages(3, []wire.Message{{
+		Type:    wire.MsgVote,
+		Group:   1,
+		From:    3,
+		To:      2,
+		Term:    2,
+		Index:   1,
+		LogTerm: 1,
+	}})
 	d.advance(5)
 	d.wantTerm(1)
 }
@@ -413,6 +431,7 @@ func TestLateLearnerThatDoesNotKnowItsLeader(t *testing.T) {
 	for _, id := range []wire.NodeID{1, 2} {
 		c.nodes[id].log.create(1, wire.Membership{Voters: []wire.NodeID{1, 2}, Learners: []wire.NodeID{3}})
 	}
+
 	c.config = func(cfg *Config) { cfg.Promote = func(wire.GroupID, wire.NodeID) bool { return false } }
 	d := sleepCluster{newManualCluster(c), t}
 	d.lead(c.nodes[1])
@@ -422,7 +441,11 @@ func TestLateLearnerThatDoesNotKnowItsLeader(t *testing.T) {
 	d.advance(2)
 	c.net.isolate(3, false)
 	machine := &recordingMachine{}
-	d.engine(3).createGroup(GroupConfig{ID: 1, Machine: machine}, wire.Membership{Voters: []wire.NodeID{2}}, func(error) {})
+	d.engine(3).createGroup(
+		GroupConfig{ID: 1, Machine: machine},
+		wire.Membership{Voters: []wire.NodeID{2}},
+		func(error) {},
+	)
 	d.within(100, "the learner gets the write", func() bool { return len(machine.commands()) == 1 })
 }
 

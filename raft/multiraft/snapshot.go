@@ -39,21 +39,24 @@ type snapshots struct {
 	backoff     int32             // ticks until the next try after a failure
 	saving      bool              // a state is being frozen or written
 	wanted      bool              // one is to be made as soon as the group is free
-	missed      bool              // one came due while the group was not free; after a quiet election timeout, this becomes wanted
-	referable   bool              // GroupConfig.Referable
-	isReference bool              // the newest snapshot is a reference
+	// one came due while the group was not free; after a quiet election timeout, this becomes wanted
+	missed      bool
+	referable   bool // GroupConfig.Referable
+	isReference bool // the newest snapshot is a reference
 
 	// Compacting the log (compaction.go).
-	compact            bool       // try it in the next turn
-	followerCatchingUp bool       // a transfer moves, or its follower is still behind after it
-	compactIn          uint8      // ticks until compact is set again, 0 for never
-	applied            wire.Index // the applied index that the core has been told; it lags behind group.applied
-	log                logSizes   // how many bytes of log follow an index
+	compact            bool  // try it in the next turn
+	followerCatchingUp bool  // a transfer moves, or its follower is still behind after it
+	compactIn          uint8 // ticks until compact is set again, 0 for never
+	// the applied index that the core has been told; it lags behind group.applied
+	applied wire.Index
+	log     logSizes // how many bytes of log follow an index
 
 	// Transfers to followers (snapshotsend.go) and from the leader (snapshotinstall.go).
-	needs      []raft.SnapshotNeed // the followers that the core has named in this turn, and the postponed ones
-	sends      []*snapshotSend     // one per follower at most; each holds back compaction
-	installing *installation       // nil unless an install is in progress
+	// the followers that the core has named in this turn, and the postponed ones
+	needs      []raft.SnapshotNeed
+	sends      []*snapshotSend // one per follower at most; each holds back compaction
+	installing *installation   // nil unless an install is in progress
 }
 
 // logAge is what dueByAge goes by.
@@ -86,6 +89,7 @@ func (w *worker) snapshotDue(g *group, e *wire.Entry) bool {
 	if s.log.add(e.Index, size, w.tail(s)/checkpointsPerTail) {
 		s.compact = true
 	}
+
 	s.bytesSinceLast += size
 	s.quietTicks = 0
 	threshold := w.shareOf(w.e.cfg.SnapshotBytes, minSnapshotBytes)
@@ -93,12 +97,14 @@ func (w *worker) snapshotDue(g *group, e *wire.Entry) bool {
 	if s.isReference {
 		share = referredShare
 	}
+
 	for threshold < s.bytes/share {
 		threshold *= 2
 	}
 	if s.bytesSinceLast < threshold {
 		return w.dueByAge(s, e.Index)
 	}
+
 	s.bytesSinceLast, s.age = 0, &logAge{index: e.Index, total: s.log.total, tick: w.e.ticks.Load()}
 	// If the group is not free, skip this snapshot: a delayed one would match no other replica's. tick makes up for it once the
 	// group is quiet.
@@ -124,6 +130,7 @@ func (w *worker) dueByAge(s *snapshots, index wire.Index) bool {
 	if s.log.total-s.age.total < max(minSnapshotBytes, stateShare*s.bytes) {
 		return false
 	}
+
 	now := w.e.ticks.Load()
 	if now-s.age.tick < int64(logAgeElections*w.e.cfg.electionTicks()) || !s.canStart() {
 		return false
@@ -140,13 +147,17 @@ func (w *worker) takeSnapshot(g *group) {
 	if !s.canStart() || g.handedOut == 0 {
 		return
 	}
-	file := !g.mayRefer(&g.view.Load().members) || slices.ContainsFunc(s.requests, func(a snapshotRequest) bool { return a.file })
+
+	file := !g.mayRefer(&g.view.Load().members) ||
+		slices.ContainsFunc(s.requests, func(a snapshotRequest) bool { return a.file })
 	s.refresh(w.e, g)
-	if have := w.e.newestReadable(g.id, file); have.Index >= g.handedOut { // made here, or sent by a peer
+	// made here, or sent by a peer
+	if have := w.e.newestReadable(g.id, file); have.Index >= g.handedOut {
 		s.wanted = have.Index <= s.wantedAfter
 		s.completeRequests(have, file)
 		return
 	}
+
 	state, err := g.core.SnapshotAt(g.handedOut)
 	if err != nil {
 		w.snapshotFailed(g, err)
@@ -172,6 +183,7 @@ func (w *worker) finishSave(g *group, state wire.Snapshot, err error) {
 		w.snapshotFailed(g, err)
 		return
 	}
+
 	w.e.stats.snapshotsMade.Add(1)
 	s.refresh(w.e, g)
 	w.e.emit(SnapshotMade{Group: g.id, Snapshot: state, Bytes: s.bytes})
@@ -207,7 +219,12 @@ func (w *worker) snapshotFailed(g *group, err error) {
 	s.wanted = true
 	w.e.stats.snapshotsFailed.Add(1)
 	w.e.emit(SnapshotFailed{Group: g.id, Err: err})
-	s.failRequests(&wire.Error{Code: wire.CodeStorage, Group: g.id, Cause: err, Detail: "no snapshot was made"})
+	s.failRequests(&wire.Error{
+		Code:   wire.CodeStorage,
+		Group:  g.id,
+		Cause:  err,
+		Detail: "no snapshot was made",
+	})
 }
 
 // completeRequests answers the callers of MakeSnapshot for which state will do. isFile says that it is known to have a file.
@@ -245,6 +262,7 @@ func (s *snapshots) tick(w *worker, g *group) {
 		s.compactIn--
 		s.compact = s.compact || s.compactIn == 0
 	}
+
 	if s.compact {
 		w.activate(g)
 	}
@@ -290,7 +308,11 @@ func (e *Engine) awaitSnapshot(ctx context.Context, id wire.GroupID, file bool) 
 	case a := <-made:
 		return a.s, a.err
 	case <-ctx.Done():
-		return wire.Snapshot{}, &wire.Error{Code: wire.CodeTimeout, Group: id, Cause: context.Cause(ctx)}
+		return wire.Snapshot{}, &wire.Error{
+			Code:  wire.CodeTimeout,
+			Group: id,
+			Cause: context.Cause(ctx),
+		}
 	}
 }
 
@@ -316,17 +338,26 @@ func (w *worker) requestSnapshot(g *group, file bool, onDone func(wire.Snapshot,
 	case s.machine == nil:
 		onDone(wire.Snapshot{}, g.errorf(wire.CodeBadRequest, "its state machine makes no snapshots"))
 	case g.handedOut == 0:
-		onDone(wire.Snapshot{}, &wire.Error{Code: wire.CodeNoLeader, Group: g.id, Cause: fmt.Errorf("nothing is applied yet")})
+		onDone(wire.Snapshot{}, &wire.Error{
+			Code:  wire.CodeNoLeader,
+			Group: g.id,
+			Cause: fmt.Errorf("nothing is applied yet"),
+		})
 	default:
 		if have := w.e.newestReadable(g.id, file); have.Index >= g.handedOut {
 			onDone(have, nil)
 			return
 		}
 		if len(s.requests) >= maxSnapshotRequests {
-			onDone(wire.Snapshot{}, g.errorf(wire.CodeOverloaded, "%d callers wait for a snapshot: try later", len(s.requests)))
+			onDone(wire.Snapshot{}, g.errorf(wire.CodeOverloaded, "%d callers wait for a snapshot: try later",
+				len(s.requests)))
 			return
 		}
-		s.requests = append(s.requests, snapshotRequest{from: g.handedOut, file: file, onDone: onDone})
+		s.requests = append(s.requests, snapshotRequest{
+			from:   g.handedOut,
+			file:   file,
+			onDone: onDone,
+		})
 		w.withCore(g, func(*raft.Core) { w.takeSnapshot(g) })
 	}
 }

@@ -28,6 +28,7 @@ func installSlowly(t *testing.T, usedSlots int64, asyncInstall bool) {
 	for _, n := range c.nodes {
 		n.courier.asyncInstall = asyncInstall
 	}
+
 	c.startAll()
 	defer c.killAll()
 	_, behind := c.leaveBehind(t, 300)
@@ -43,15 +44,18 @@ func installSlowly(t *testing.T, usedSlots int64, asyncInstall bool) {
 	for _, n := range c.nodes {
 		n.engine.sends.Add(usedSlots)
 	}
+
 	var last Result
 	for range 60 {
 		last = proposeMany(t, c.leader(1).engine, 1, 2)
 		time.Sleep(time.Second)
 	}
+
 	waitFor(t, "the end of it", func() bool { return behind.machines[1].restored() > 0 })
 	for _, n := range c.nodes {
 		n.engine.sends.Add(-usedSlots)
 	}
+
 	c.waitApplied(1, last.Index)
 	time.Sleep(2 * time.Minute)
 	if n := behind.machines[1].restored(); n != 1 {
@@ -74,9 +78,11 @@ func TestMakeSnapshotAcceptsAReceivedSnapshot(t *testing.T) {
 			_, err := behind.engine.MakeSnapshot(timeoutCtx(time.Hour), 1)
 			made <- err
 		}()
-		if _, err := leader.engine.MakeSnapshot(timeoutCtx(time.Minute), 1); err != nil { // nothing comes behind it
+		// nothing comes behind it
+		if _, err := leader.engine.MakeSnapshot(timeoutCtx(time.Minute), 1); err != nil {
 			t.Fatal(err)
 		}
+
 		c.net.isolate(behind.id, false)
 		select {
 		case err := <-made:
@@ -113,8 +119,11 @@ func (f customFrozen) Close() error { return f.close() }
 // If Frozen.Close panics or Freeze returns no state, that replica is quarantined and nothing else is affected.
 func TestFrozenThatPanics(t *testing.T) {
 	for name, frozen := range map[string]Frozen{
-		"close": customFrozen{write: func(io.Writer) (int64, error) { return 0, nil }, close: func() error { panic("odd") }},
-		"none":  nil,
+		"close": customFrozen{
+			write: func(io.Writer) (int64, error) { return 0, nil },
+			close: func() error { panic("odd") },
+		},
+		"none": nil,
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T) {
@@ -156,10 +165,12 @@ func TestKillWhileALargeStateIsWritten(t *testing.T) {
 			config(cfg)
 			cfg.Snapshots = slowSnaps{c.nodes[1].snaps}
 		}
-		custom := &customMachine{frozen: customFrozen{close: func() error { return nil }, write: func(w io.Writer) (int64, error) {
-			n, err := w.Write(make([]byte, 60<<20))
-			return int64(n), err
-		}}}
+		custom := &customMachine{
+			frozen: customFrozen{close: func() error { return nil }, write: func(w io.Writer) (int64, error) {
+				n, err := w.Write(make([]byte, 60<<20))
+				return int64(n), err
+			}},
+		}
 		c.machines = func(wire.NodeID, wire.GroupID) StateMachine { return custom }
 		c.startAll()
 		e := c.leader(1).engine
@@ -271,17 +282,20 @@ func TestNoCompactionByASnapshotThatIsGone(t *testing.T) {
 		for len(n.snaps.saved()) < 2 {
 			proposeMany(t, n.engine, 1, 1)
 		}
+
 		time.Sleep(time.Second)
 		saved := n.snaps.saved()
 		if n.firstIndex(1) > saved[0]+1 {
 			t.Fatalf("the log begins at %d already, the first snapshot is at %d", n.firstIndex(1), saved[0])
 		}
+
 		n.snaps.setAside(1)
 		n.snaps.failWith(errors.New("no disk"))
 		proposeMany(t, n.engine, 1, 300)
 		if n.firstIndex(1) > saved[0]+1 {
 			t.Errorf("the log begins at %d, the only snapshot is at %d", n.firstIndex(1), saved[0])
 		}
+
 		c.kill(1)
 		n.snaps.failWith(nil)
 		c.start(1)
@@ -331,7 +345,8 @@ func TestEndOfACancelledTransferIsNotCreditedToTheNext(t *testing.T) {
 		c.net.isolate(behind.id, false)
 		waitFor(t, "a transfer", func() bool { return leader.courier.running() == 1 })
 		before := leader.courier.count()
-		time.Sleep(65 * time.Second) // nothing is heard of a transfer for ten election timeouts each time
+		// nothing is heard of a transfer for ten election timeouts each time
+		time.Sleep(65 * time.Second)
 		if n := leader.courier.count() - before; n > 7 {
 			t.Errorf("%d transfers in the time of six", n)
 		}
@@ -343,10 +358,12 @@ func TestMakeSnapshotIsBounded(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 1, 1), 1<<20)
 		release := make(chan struct{})
-		custom := &customMachine{frozen: customFrozen{close: func() error { return nil }, write: func(io.Writer) (int64, error) {
-			<-release
-			return 0, nil
-		}}}
+		custom := &customMachine{
+			frozen: customFrozen{close: func() error { return nil }, write: func(io.Writer) (int64, error) {
+				<-release
+				return 0, nil
+			}},
+		}
 		c.machines = func(wire.NodeID, wire.GroupID) StateMachine { return custom }
 		c.startAll()
 		e := c.leader(1).engine
@@ -355,6 +372,7 @@ func TestMakeSnapshotIsBounded(t *testing.T) {
 			_, err := e.MakeSnapshot(timeoutCtx(time.Millisecond), 1)
 			wantCode(t, err, wire.CodeTimeout)
 		}
+
 		_, err := e.MakeSnapshot(timeoutCtx(time.Millisecond), 1)
 		wantCode(t, err, wire.CodeOverloaded)
 		close(release)
@@ -388,10 +406,12 @@ func TestGroupsComeAndGoWhileALargeStateIsWritten(t *testing.T) {
 			cfg.Snapshots = slowSnaps{c.nodes[1].snaps}
 		}
 		machine := func(bytes int) StateMachine {
-			return &customMachine{frozen: customFrozen{close: func() error { return nil }, write: func(w io.Writer) (int64, error) {
-				n, err := w.Write(make([]byte, bytes))
-				return int64(n), err
-			}}}
+			return &customMachine{
+				frozen: customFrozen{close: func() error { return nil }, write: func(w io.Writer) (int64, error) {
+					n, err := w.Write(make([]byte, bytes))
+					return int64(n), err
+				}},
+			}
 		}
 		c.machines = func(_ wire.NodeID, g wire.GroupID) StateMachine { return machine(int(2-g) * 90 << 20) }
 		c.startAll()
@@ -402,8 +422,13 @@ func TestGroupsComeAndGoWhileALargeStateIsWritten(t *testing.T) {
 			e.makeSnapshot(g+1, true, func(wire.Snapshot, error) {})
 			time.Sleep(time.Second)
 		}
+
 		must(t, e.RemoveGroup(timeoutCtx(time.Minute), 2))
-		must(t, e.CreateGroup(timeoutCtx(time.Minute), GroupConfig{ID: 3, Machine: machine(1)}, wire.Membership{Voters: []wire.NodeID{1}}))
+		must(t, e.CreateGroup(
+			timeoutCtx(time.Minute),
+			GroupConfig{ID: 3, Machine: machine(1)},
+			wire.Membership{Voters: []wire.NodeID{1}},
+		))
 		time.Sleep(3 * time.Minute)
 		if s, _, ok := c.nodes[1].snaps.Newest(2); ok {
 			t.Errorf("the replica that was ended has left the snapshot at %d", s.Index)

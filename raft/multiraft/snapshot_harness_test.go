@@ -19,7 +19,8 @@ import (
 
 // memSnaps is a SnapshotStore in memory. It outlives engines, as a disk does.
 type memSnaps struct {
-	reportsZeroSize atomic.Bool // Newest gives the size 0, as for a state whose keys are overwritten
+	// Newest gives the size 0, as for a state whose keys are overwritten
+	reportsZeroSize atomic.Bool
 
 	slow time.Duration // what a Save takes
 
@@ -168,8 +169,9 @@ type fakeCourier struct {
 	mu struct {
 		sync.Mutex
 		sends, peak, now int
-		fail             error                  // every transfer ends with it
-		arrived          func(wire.NodeID) bool // false: the receiver dies between store and install
+		fail             error // every transfer ends with it
+		// false: the receiver dies between store and install
+		arrived func(wire.NodeID) bool
 	}
 }
 
@@ -197,6 +199,7 @@ func (r *fakeCourier) transfer(ctx context.Context, m wire.Message, minIndex wir
 	if !ok || x.s.Index < minIndex {
 		return snapshotstream.ErrNotHeld
 	}
+
 	e := r.c.net.reachable(r.from, m.To)
 	if e == nil {
 		return &wire.Error{Code: wire.CodeUnreachable}
@@ -204,6 +207,7 @@ func (r *fakeCourier) transfer(ctx context.Context, m wire.Message, minIndex wir
 	if err := e.OfferSnapshot(ctx, m); err != nil {
 		return err
 	}
+
 	for range 2 {
 		select {
 		case <-ctx.Done():
@@ -212,16 +216,19 @@ func (r *fakeCourier) transfer(ctx context.Context, m wire.Message, minIndex wir
 		}
 		moved()
 	}
+
 	e = r.c.net.reachable(r.from, m.To)
 	if e == nil {
 		return &wire.Error{Code: wire.CodeUnreachable}
 	}
+
 	r.mu.Lock()
 	fail, arrived := r.mu.fail, r.mu.arrived
 	r.mu.Unlock()
 	if fail != nil {
 		return fail
 	}
+
 	r.c.nodes[m.To].snaps.receive(m.Group, x)
 	if arrived != nil && !arrived(m.To) {
 		return errors.New("the receiver is gone")
@@ -253,14 +260,18 @@ func (r *recordingMachine) Restore(at wire.Index, state io.Reader) error {
 			return err
 		}
 	}
+
 	var log []Command
 	for len(raw) > 0 {
 		n := binary.BigEndian.Uint64(raw[16:])
 		log = append(log, Command{
-			Index: wire.Index(binary.BigEndian.Uint64(raw)), Term: wire.Term(binary.BigEndian.Uint64(raw[8:])), Data: raw[24 : 24+n],
+			Index: wire.Index(binary.BigEndian.Uint64(raw)),
+			Term:  wire.Term(binary.BigEndian.Uint64(raw[8:])),
+			Data:  raw[24 : 24+n],
 		})
 		raw = raw[24+n:]
 	}
+
 	if n := len(log); n > 0 && log[n-1].Index > at {
 		return fmt.Errorf("a state up to %d holds a command of %d", at, log[n-1].Index)
 	}

@@ -23,9 +23,11 @@ func TestSnapshotsAreMadeAndLogsCompacted(t *testing.T) {
 			waitFor(t, "a log that was compacted", func() bool { return n.firstIndex(1) > 100 })
 			synctest.Wait() // no further snapshot and compaction between the two readings
 			if s, _, _ := n.snaps.Newest(1); n.firstIndex(1) > s.Index+1 {
-				t.Errorf("node %d: the log begins at %d, after its newest snapshot at %d", n.id, n.firstIndex(1), s.Index)
+				t.Errorf("node %d: the log begins at %d, after its newest snapshot at %d",
+					n.id, n.firstIndex(1), s.Index)
 			}
 		}
+
 		if a, b := c.nodes[1].snaps.saved(), c.nodes[2].snaps.saved(); !slices.Equal(a[:5], b[:5]) {
 			t.Errorf("nodes 1 and 2 made snapshots at different indexes: %v and %v", a, b)
 		}
@@ -60,15 +62,18 @@ func TestSnapshotToALaggingFollower(t *testing.T) {
 		for c.leaderNow(1) == nil {
 			time.Sleep(20 * time.Millisecond)
 		}
+
 		last = proposeMany(t, c.leader(1).engine, 1, 100)
 		c.waitApplied(1, last.Index)
 		if seen := <-jumped; seen < int(last.Index)-200 {
 			t.Errorf("a watcher was woken when the machine held %d commands", seen)
 		}
+
 		n := len(eventsOf[SnapshotInstalled](behind.events))
 		if n != 1 || behind.machines[1].restored() != 1 {
 			t.Errorf("%d snapshots were installed, %d restored", n, behind.machines[1].restored())
 		}
+
 		sends := 0
 		for _, n := range c.nodes {
 			sends += n.courier.count()
@@ -94,7 +99,9 @@ func TestSnapshotToANewLearner(t *testing.T) {
 		s, _ := leader.engine.GroupStatus(1)
 		victim.machines[1] = &recordingMachine{}
 		cfg := GroupConfig{ID: 1, Machine: victim.machines[1], Since: s.Members.Index}
-		must(t, victim.engine.CreateGroup(timeoutCtx(time.Minute), cfg, wire.Membership{Voters: []wire.NodeID{1, 2, 3}}))
+		must(t, victim.engine.CreateGroup(timeoutCtx(time.Minute), cfg, wire.Membership{
+			Voters: []wire.NodeID{1, 2, 3},
+		}))
 		waitFor(t, "the learner is a voter", func() bool {
 			s, _ := victim.engine.GroupStatus(1)
 			return slices.Contains(s.Voters, victim.id) && s.Applied >= last.Index
@@ -116,8 +123,10 @@ func TestInstallIsFinishedAtTheStart(t *testing.T) {
 		}
 		c.start(behind.id)
 		st, _ := behind.engine.GroupStatus(1)
-		if st.Err != nil || st.Applied < s.Index || behind.machines[1].restored() != 1 || behind.firstIndex(1) != s.Index+1 {
-			t.Fatalf("after the start: %+v, log from %d, %d restored", st, behind.firstIndex(1), behind.machines[1].restored())
+		if st.Err != nil || st.Applied < s.Index || behind.machines[1].restored() != 1 ||
+			behind.firstIndex(1) != s.Index+1 {
+			t.Fatalf("after the start: %+v, log from %d, %d restored",
+				st, behind.firstIndex(1), behind.machines[1].restored())
 		}
 		c.waitApplied(1, proposeMany(t, c.leader(1).engine, 1, 1).Index)
 		c.wantSameCommands(1)
@@ -180,7 +189,9 @@ func TestDamagedSnapshotAtTheStart(t *testing.T) {
 		c.startAll()
 		last := proposeMany(t, c.leader(1).engine, 1, 200)
 		c.waitApplied(1, last.Index)
-		waitFor(t, "a compacted log", func() bool { return c.nodes[2].firstIndex(1) > 50 && len(c.nodes[2].snaps.saved()) >= 5 })
+		waitFor(t, "a compacted log", func() bool {
+			return c.nodes[2].firstIndex(1) > 50 && len(c.nodes[2].snaps.saved()) >= 5
+		})
 		time.Sleep(time.Second)
 		c.kill(2)
 		c.nodes[2].snaps.corrupt(1)
@@ -188,10 +199,12 @@ func TestDamagedSnapshotAtTheStart(t *testing.T) {
 		if st, _ := c.nodes[2].engine.GroupStatus(1); st.Err != nil {
 			t.Fatalf("with one snapshot left: %v", st.Err)
 		}
+
 		reported := eventsOf[SnapshotDamaged](c.nodes[2].events)
 		if len(reported) != 1 || reported[0].Group != 1 || !errors.Is(reported[0].Err, snapshotstream.ErrCorrupt) {
 			t.Errorf("reported damage: %+v", reported)
 		}
+
 		c.waitApplied(1, proposeMany(t, c.leader(1).engine, 1, 1).Index)
 		c.wantSameCommands(1)
 
@@ -221,14 +234,17 @@ func TestLogStaysFromTheLastCommand(t *testing.T) {
 			must(t, err)
 			end = at
 		}
+
 		s, err := n.engine.MakeSnapshot(t.Context(), 1)
 		if err != nil || s.Index < end {
 			t.Fatalf("a snapshot at %d after %d: %v", s.Index, end, err)
 		}
+
 		time.Sleep(time.Second) // lets all nodes become idle
 		if first := n.firstIndex(1); first > last+1 || first == 1 {
 			t.Errorf("the log begins at %d, the machine was given %d last", first, last)
 		}
+
 		proposeMany(t, n.engine, 1, 1)
 		_, err = n.engine.MakeSnapshot(t.Context(), 1)
 		must(t, err)
@@ -331,6 +347,7 @@ func TestSnapshotTransfersAreCancelled(t *testing.T) {
 		for _, n := range c.nodes {
 			n.courier.time = time.Hour
 		}
+
 		c.startAll()
 		leader, behind := c.leaveBehind(t, 200)
 		c.net.isolate(behind.id, false)
@@ -338,8 +355,11 @@ func TestSnapshotTransfersAreCancelled(t *testing.T) {
 		if c.leaderNow(1) == leader {
 			third := c.nodes[6-leader.id-behind.id]
 			must(t, leader.engine.TransferLeader(timeoutCtx(time.Minute), 1, third.id))
-			waitFor(t, "the end of the transfer of who leads no more", func() bool { return leader.courier.running() == 0 })
+			waitFor(t, "the end of the transfer of who leads no more", func() bool {
+				return leader.courier.running() == 0
+			})
 		}
+
 		now := c.leader(1)
 		waitFor(t, "a transfer of the new leader", func() bool { return now.courier.running() == 1 })
 		c.kill(now.id)
@@ -360,6 +380,7 @@ func TestMakeSnapshot(t *testing.T) {
 				t.Fatalf("%+v, %v", s, err)
 			}
 		}
+
 		if n := len(c.nodes[1].snaps.saved()); n != 1 {
 			t.Errorf("%d snapshots of one state", n)
 		}

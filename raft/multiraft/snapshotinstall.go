@@ -58,6 +58,7 @@ func (w *worker) handleSnapshotOffer(g *group, m wire.Message, onDone func(error
 		onDone(g.outOfService())
 		return
 	}
+
 	wanted := false
 	w.withActiveCore(g, func(core *raft.Core) {
 		if m.Relayed() { // only the catalog is passed on without a leader
@@ -73,7 +74,9 @@ func (w *worker) handleSnapshotOffer(g *group, m wire.Message, onDone func(error
 		onDone(g.takesNoSnapshots())
 		return
 	}
-	if g.snaps.installing != nil { // on this code the sender keeps its log: see group.stillInstalling
+
+	// on this code the sender keeps its log: see group.stillInstalling
+	if g.snaps.installing != nil {
 		onDone(g.errorf(wire.CodeOverloaded, "an earlier snapshot is being installed"))
 		return
 	}
@@ -81,7 +84,8 @@ func (w *worker) handleSnapshotOffer(g *group, m wire.Message, onDone func(error
 		onDone(g.errorf(wire.CodeNotApplied, "node %d does not need the snapshot at %d", w.e.cfg.Self, m.Index))
 		return
 	}
-	g.required.index = max(g.required.index, g.handedOut+1) // a leader of an older release does not say so
+	// a leader of an older release does not say so
+	g.required.index = max(g.required.index, g.handedOut+1)
 	onDone(nil)
 }
 
@@ -110,7 +114,9 @@ func (e *Engine) installSnapshot(id wire.GroupID, s wire.Snapshot, onDone func(e
 		onDone(err)
 		return
 	}
-	e.enqueueTask(id, onDone, func(w *worker) { w.beginInstall(g, &installation{state: s, onDone: onDone}) })
+	e.enqueueTask(id, onDone, func(w *worker) {
+		w.beginInstall(g, &installation{state: s, onDone: onDone})
+	})
 }
 
 // beginInstall queues the restore behind the entries already handed to the machine. The core hands out no more until it ends
@@ -141,6 +147,7 @@ func (a *applier) install(g *group, t *installation) error {
 	if fault := g.fault.Load(); fault != nil { // the freeze may have broken the machine
 		return fault
 	}
+
 	release := g.excludeReaders()
 	defer release()
 	err := a.e.recordRestore(g.snaps.machine, g.id, RestoreNote{Index: t.state.Index, Term: t.state.Term})
@@ -154,6 +161,7 @@ func (a *applier) install(g *group, t *installation) error {
 			return a.e.stopReason(g)
 		})
 	}
+
 	if _, broken := errors.AsType[*restoreError](err); broken {
 		g.quarantine(err) // before readers are admitted to what is left of the state
 		return err
@@ -178,9 +186,15 @@ func (w *worker) finishInstall(g *group, t *installation, err error) {
 	if err != nil {
 		w.withActiveCore(g, func(core *raft.Core) { core.AbandonInstall() })
 		w.e.emit(SnapshotFailed{Group: g.id, Err: err})
-		t.onDone(&wire.Error{Code: wire.CodeStorage, Group: g.id, Cause: err, Detail: "the snapshot was not installed"})
+		t.onDone(&wire.Error{
+			Code:   wire.CodeStorage,
+			Group:  g.id,
+			Cause:  err,
+			Detail: "the snapshot was not installed",
+		})
 		return
 	}
+
 	err = g.errorf(wire.CodeQuarantined, "the core failed")
 	w.withActiveCore(g, func(core *raft.Core) {
 		core.Installed()
@@ -195,7 +209,8 @@ func (w *worker) finishInstall(g *group, t *installation, err error) {
 // advanceToSnapshot advances the worker's state of g to the installed snapshot s.
 func (w *worker) advanceToSnapshot(g *group, s *wire.Snapshot) {
 	g.handedOut, g.appliedTerm = s.Index, s.Term
-	g.replayTo.Store(min(g.replayTo.Load(), uint64(s.Index))) // what the log had beyond s was never committed
+	// what the log had beyond s was never committed
+	g.replayTo.Store(min(g.replayTo.Load(), uint64(s.Index)))
 	g.pending.advanceToSnapshot(g, s.Index, s.Term)
 	if g.promote != 0 && s.Index >= g.promote {
 		g.promote = 0

@@ -40,7 +40,9 @@ func (e *Engine) recordRestore(m Snapshotter, id wire.GroupID, n RestoreNote) er
 type restoreError struct{ cause error }
 
 // Error returns the cause.
-func (e *restoreError) Error() string { return fmt.Sprintf("restore the state machine: %v", e.cause) }
+func (e *restoreError) Error() string {
+	return fmt.Sprintf("restore the state machine: %v", e.cause)
+}
 
 // Unwrap returns the cause.
 func (e *restoreError) Unwrap() error { return e.cause }
@@ -63,12 +65,17 @@ func (e *Engine) load(m Snapshotter, id wire.GroupID, s *wire.Snapshot, onChunk 
 			err = from.checkEnd()
 			if err != nil {
 				undefined = true
-				err = errors.Join(err, e.recordRestore(m, id, RestoreNote{Index: s.Index, Term: s.Term, Partial: true}))
+				err = errors.Join(err, e.recordRestore(m, id, RestoreNote{
+					Index:   s.Index,
+					Term:    s.Term,
+					Partial: true,
+				}))
 			}
 		}
 		if undefined || err != nil && from.err == nil && !errors.Is(err, wire.ErrNoSpace) {
 			broken = &restoreError{cause: err}
-		} else if from.err != nil && !errors.Is(err, from.err) { // the store must learn of damage, whatever the machine makes of it
+		} else if from.err != nil && !errors.Is(err, from.err) {
+			// the store must learn of damage, whatever the machine makes of it
 			err = fmt.Errorf("%w: %w", err, from.err)
 		}
 		return err
@@ -109,12 +116,14 @@ func (w *restoreReader) Read(p []byte) (n int, err error) {
 	case w.err != nil:
 		return 0, w.err
 	}
+
 	w.call.pause()
 	defer w.call.resume()
 	err = cmp.Or(w.e.stopReason(nil), w.onChunk(w.last))
 	if err == nil {
 		n, err = w.from.Read(p)
 	}
+
 	w.last, w.bytes = n, w.bytes+int64(n)
 	w.eof = err == io.EOF
 	if !w.eof {
@@ -136,7 +145,8 @@ func (w *restoreReader) checkEnd() error {
 		return nil
 	}
 	if w.err != nil {
-		return fmt.Errorf("the state machine's Restore returned nil although a read had failed after %d bytes: it must return that error: %w", w.bytes, w.err)
+		return fmt.Errorf("the state machine's Restore returned nil although a read had failed after %d bytes: it must return that error: %w",
+			w.bytes, w.err)
 	}
 	if err := CheckConsumed(w.from); err != nil {
 		return fmt.Errorf("after %d bytes of the snapshot: %w", w.bytes, err)
@@ -198,10 +208,12 @@ func (w *snapshotWriter) finish(counted int64, err error) error {
 	case err != nil:
 		return err
 	case failed != nil:
-		return fmt.Errorf("the state machine's Frozen.WriteTo returned nil although a write had failed: it must return that error: %w", failed)
+		return fmt.Errorf("the state machine's Frozen.WriteTo returned nil although a write had failed: it must return that error: %w",
+			failed)
 	case counted > w.bytes && w.bytes%bufioBytes == 0 && (w.bytes == 0 || counted-w.bytes <= bufioBytes):
 		// Any other wrong count is tolerated: a machine that compresses often counts what went into the compressor.
-		return fmt.Errorf("the state machine's Frozen.WriteTo counted %d bytes and wrote %d: it must flush its buffer before it returns", counted, w.bytes)
+		return fmt.Errorf("the state machine's Frozen.WriteTo counted %d bytes and wrote %d: it must flush its buffer before it returns",
+			counted, w.bytes)
 	}
 	return nil
 }

@@ -43,7 +43,12 @@ func TestRestoreMustHaveReadTheWholeState(t *testing.T) {
 func TestLogMustAgreeWithTheRestoredTerm(t *testing.T) {
 	log := newMemLog()
 	log.create(1, wire.Membership{Voters: []wire.NodeID{1}})
-	err := log.Commit([]wire.LogUpdate{{Group: 1, SetHardState: true, HardState: wire.HardState{Term: 2}, Entries: []wire.Entry{{Index: 1, Term: 1}}}})
+	err := log.Commit([]wire.LogUpdate{{
+		Group:        1,
+		SetHardState: true,
+		HardState:    wire.HardState{Term: 2},
+		Entries:      []wire.Entry{{Index: 1, Term: 1}},
+	}})
 	must(t, err)
 	state, _ := log.State(1)
 	e := &Engine{cfg: Config{Log: log, Snapshots: newMemSnaps()}, ctx: t.Context()}
@@ -93,7 +98,9 @@ func TestSnapshotOfACarelessMachineIsRefused(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T) {
 				c := withSnapshots(newCluster(t, 1, 1), 1<<20)
-				c.machines = func(wire.NodeID, wire.GroupID) StateMachine { return &carelessMachine{writeTo: tc.writeTo} }
+				c.machines = func(wire.NodeID, wire.GroupID) StateMachine {
+					return &carelessMachine{writeTo: tc.writeTo}
+				}
 				e := c.startSingle()
 				mustPropose(t, e, 1, "x")
 				_, err := e.MakeSnapshot(timeoutCtx(time.Minute), 1)

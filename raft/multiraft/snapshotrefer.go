@@ -73,6 +73,7 @@ func (e *Engine) saveReference(g *group, state wire.Snapshot, frozen Frozen) boo
 	if !ok {
 		return false
 	}
+
 	var source snapshotstream.Source
 	var size int64
 	err := guard.Catch(func() error {
@@ -87,9 +88,11 @@ func (e *Engine) saveReference(g *group, state wire.Snapshot, frozen Frozen) boo
 	if e.isSmallState(size) {
 		return false
 	}
+
 	e.remover.put(saverJob{
 		do: func() {
-			err := e.stopReason(g) // a removed replica must not get a snapshot after its others were dropped
+			// a removed replica must not get a snapshot after its others were dropped
+			err := e.stopReason(g)
 			if err == nil {
 				e.cfg.Snapshots.(referenceStore).Refer(g.id, state, source)
 			}

@@ -112,8 +112,11 @@ func (a *applier) freeze(g *group, req *freezeRequest) error {
 	req.lastCommand = g.apply.lastCommand.Load()
 	m, ok := g.snaps.machine.(concurrentFreezer)
 	if !ok || !e.started.Load() {
-		return e.freezeAndSave(g, req, func(*machineCall) (Frozen, error) { return g.snaps.machine.Freeze() })
+		return e.freezeAndSave(g, req, func(*machineCall) (Frozen, error) {
+			return g.snaps.machine.Freeze()
+		})
 	}
+
 	resumed := make(chan error, 2) // for resume and the end; the applier takes the first
 	ended := make(chan struct{})
 	g.apply.frozen = ended
@@ -188,7 +191,8 @@ func (e *Engine) write(g *group, state wire.Snapshot, frozen Frozen) error {
 		if err := to.finish(counted, err); err != nil {
 			return err
 		}
-		return e.stopReason(g) // a removed replica must not get a snapshot after its others were dropped
+		// a removed replica must not get a snapshot after its others were dropped
+		return e.stopReason(g)
 	})
 }
 

@@ -66,7 +66,9 @@ func TestARestartWaitsForTheFlushOfTheEarlierMachine(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		_, e, m := hangInFlush(t)
 		e.lookup(1).quarantine(ErrReopen)
-		restart := Restart{Config: func(*GroupConfig) GroupConfig { return GroupConfig{ID: 1, Machine: new(recordingMachine)} }}
+		restart := Restart{
+			Config: func(*GroupConfig) GroupConfig { return GroupConfig{ID: 1, Machine: new(recordingMachine)} },
+		}
 		err := e.RestartGroup(timeoutCtx(time.Minute), 1, restart)
 		if !errors.Is(err, context.DeadlineExceeded) {
 			t.Fatalf("a restart during the flush: %v", err)
@@ -85,7 +87,8 @@ func TestAGroupGoesOnBesideAFreezeButItsSnapshotWaits(t *testing.T) {
 			time.Sleep(time.Minute)
 			n := c.nodes[1]
 			if s, _ := e.GroupStatus(1); len(n.snaps.saved()) > 0 || n.firstIndex(1) > 1 || s.Stuck == nil {
-				t.Fatalf("while the disk hangs: snapshots %v, a log from %d, stuck: %v", n.snaps.saved(), n.firstIndex(1), s.Stuck)
+				t.Fatalf("while the disk hangs: snapshots %v, a log from %d, stuck: %v",
+					n.snaps.saved(), n.firstIndex(1), s.Stuck)
 			}
 			m.disk <- outcome
 			time.Sleep(time.Second)

@@ -36,26 +36,33 @@ func (w *worker) startTransfers(g *group) {
 	if w.e.cfg.Courier == nil || w.e.cfg.Snapshots == nil {
 		return
 	}
+
 	term := g.core.Status().Term
 	for i, need := range needs {
 		// A postponed need may have outlasted its term, or have been named again.
-		if need.Term != term || slices.ContainsFunc(needs[i+1:], func(n raft.SnapshotNeed) bool { return n.Node == need.Node }) {
+		if need.Term != term ||
+			slices.ContainsFunc(needs[i+1:], func(n raft.SnapshotNeed) bool { return n.Node == need.Node }) {
 			continue
 		}
+
 		g.required.index = max(g.required.index, min(need.Index, g.snaps.applied))
 		state := w.e.newestReadable(g.id, false)
-		if state.Index == 0 || state.Index < need.Index { // the newest was damaged, or a reference that has lapsed
+		// the newest was damaged, or a reference that has lapsed
+		if state.Index == 0 || state.Index < need.Index {
 			if !g.snaps.saving {
 				w.takeSnapshot(g)
 			}
 			g.snaps.postpone(need)
 			continue
 		}
+
 		for _, x := range g.snaps.sends {
-			if x.to == need.Node { // failed or silent; it holds back compaction until it is replaced
+			// failed or silent; it holds back compaction until it is replaced
+			if x.to == need.Node {
 				x.cancel(errStalled)
 			}
 		}
+
 		urgent := g.id == wire.MetadataGroup || !slices.Contains(g.view.Load().members.Learners, need.Node)
 		if w.e.beginSend(urgent) {
 			w.send(g, need, state)
@@ -79,10 +86,12 @@ func (w *worker) send(g *group, need raft.SnapshotNeed, state wire.Snapshot) {
 			w.e.endSend()
 		}
 	}()
+
 	m, err := g.core.SendSnapshot(need.Node, state)
 	if err != nil {
 		return // the follower caught up, or the core wants a newer snapshot and will ask again
 	}
+
 	releaseSlot = false
 	ctx, cancel := context.WithCancelCause(w.e.ctx)
 	x := &snapshotSend{to: need.Node, term: need.Term, minIndex: need.Index, cancel: cancel}
@@ -114,6 +123,7 @@ func (w *worker) finishSend(g *group, x *snapshotSend, index wire.Index, err err
 	if w.halted || g.core == nil {
 		return
 	}
+
 	report := raft.SnapshotSent
 	switch {
 	case err == nil:
@@ -123,6 +133,7 @@ func (w *worker) finishSend(g *group, x *snapshotSend, index wire.Index, err err
 	default:
 		report = raft.SnapshotFailed
 	}
+
 	w.report(g, x, report)
 	if isSnapshotUnusable(err) {
 		w.withActiveCore(g, func(core *raft.Core) { w.requestNewerSnapshot(g, core) })
@@ -154,7 +165,8 @@ func (s *snapshots) cancelUnawaited(core *raft.Core) {
 func (w *worker) requestNewerSnapshot(g *group, core *raft.Core) {
 	g.snaps.refresh(w.e, g)
 	g.snaps.wantedAfter = g.snaps.newest
-	if st := core.Status(); g.snaps.wantedAfter >= g.handedOut && st.Last == st.Commit { // with uncommitted entries, one more would not help
+	// with uncommitted entries, one more would not help
+	if st := core.Status(); g.snaps.wantedAfter >= g.handedOut && st.Last == st.Commit {
 		_, _, _ = core.ProposeEmpty() // a deposed leader needs no snapshot
 	}
 	w.takeSnapshot(g)

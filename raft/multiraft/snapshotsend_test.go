@@ -27,8 +27,11 @@ func TestVoterGetsItsSnapshotAmongLearners(t *testing.T) {
 		if n := learnersAsk(); n >= defaultSnapshotSends {
 			t.Fatalf("learners took %d slots while a voter waits", n)
 		}
+
 		waitFor(t, "the voter's snapshot", func() bool { return behind.machines[1].restored() > 0 })
-		waitFor(t, "all slots for learners", func() bool { return learnersAsk() > 0 && e.sends.Load() == defaultSnapshotSends })
+		waitFor(t, "all slots for learners", func() bool {
+			return learnersAsk() > 0 && e.sends.Load() == defaultSnapshotSends
+		})
 	})
 }
 
@@ -69,10 +72,15 @@ func TestOutdatedNeedBreaksNoTransfer(t *testing.T) {
 				leader.courier.time = time.Second
 				e.sends.Add(defaultSnapshotSends) // so that the follower goes on waiting
 				c.net.isolate(behind.id, false)
-				time.Sleep(10 * time.Second) // of fake time, until the core knows that the follower needs a snapshot
+				// of fake time, until the core knows that the follower needs a snapshot
+				time.Sleep(10 * time.Second)
 				g.w.inbox.enqueueTask(func(w *worker) {
 					e.sends.Add(-defaultSnapshotSends)
-					g.snaps.needs = outdate(raft.SnapshotNeed{Node: behind.id, Term: g.core.Status().Term, Index: leader.firstIndex(1) - 1})
+					g.snaps.needs = outdate(raft.SnapshotNeed{
+						Node:  behind.id,
+						Term:  g.core.Status().Term,
+						Index: leader.firstIndex(1) - 1,
+					})
 					w.activate(g)
 				})
 				waitFor(t, "the follower's snapshot", func() bool { return behind.machines[1].restored() > 0 })

@@ -32,6 +32,7 @@ func (e *Engine) restore(cfg *GroupConfig, state wire.GroupState) (restored, err
 		r.term = cfg.Restored.Term
 		r.partial = cfg.Restored.Partial
 	}
+
 	err := e.useSnapshot(cfg, &r)
 	if err == nil {
 		err = e.checkLogContinues(cfg, &r)
@@ -39,6 +40,7 @@ func (e *Engine) restore(cfg *GroupConfig, state wire.GroupState) (restored, err
 	if err == nil {
 		return r, nil
 	}
+
 	failed := &startError{cause: err, cfg: *cfg}
 	failed.cfg.Applied = r.applied
 	if r.term != 0 {
@@ -58,10 +60,12 @@ func (e *Engine) useSnapshot(cfg *GroupConfig, r *restored) error {
 		if !ok || s.Index+1 < r.state.First {
 			return nil // too old to be of use
 		}
+
 		logLacks, err := e.logLacks(cfg.ID, &r.state, &s)
 		if err != nil {
 			return err
 		}
+
 		// A machine on disk replays the log if that reaches back far enough, which is cheaper than a restore.
 		usable := !r.partial && r.applied+1 >= r.state.First
 		if r.applied == 0 || !usable || logLacks && r.applied < s.Index {
@@ -72,7 +76,8 @@ func (e *Engine) useSnapshot(cfg *GroupConfig, r *restored) error {
 				e.emit(SnapshotDamaged{Group: cfg.ID, Index: s.Index, Err: err})
 				r.damaged = fmt.Errorf("snapshot at %d: %w", s.Index, err)
 				if e.newestReadable(cfg.ID, true).Index == s.Index {
-					return r.damaged // the store could not set it aside, so this loop would never end
+					// the store could not set it aside, so this loop would never end
+					return r.damaged
 				}
 				continue
 			case errors.Is(err, wire.ErrNoSpace) && usable:
@@ -82,6 +87,7 @@ func (e *Engine) useSnapshot(cfg *GroupConfig, r *restored) error {
 				return fmt.Errorf("snapshot at %d: %w", s.Index, err)
 			}
 		}
+
 		if logLacks {
 			return e.resetLog(cfg, r, &s)
 		}
@@ -106,6 +112,7 @@ func (e *Engine) loadAtStart(cfg *GroupConfig, r *restored, s *wire.Snapshot, lo
 			return err
 		}
 	}
+
 	if err := e.load(machine, cfg.ID, s, pace); err != nil {
 		return err
 	}
@@ -134,13 +141,15 @@ func (e *Engine) checkLogContinues(cfg *GroupConfig, r *restored) error {
 			kind = ErrNoState
 		}
 	case r.partial:
-		why = fmt.Sprintf("the state machine has kept only a part of the snapshot at %d, and no snapshot is here to replace it", r.applied)
+		why = fmt.Sprintf("the state machine has kept only a part of the snapshot at %d, and no snapshot is here to replace it",
+			r.applied)
 	case err == nil && r.term != 0 && term != r.term:
 		why = fmt.Sprintf("the state machine has restored a snapshot that ends with entry %d of term %d, the log has term %d there, and the snapshot is gone",
 			r.applied, r.term, term)
 	default:
 		return nil
 	}
+
 	if r.damaged != nil {
 		return fmt.Errorf("%w: %s; %w", kind, why, r.damaged)
 	}
@@ -163,7 +172,8 @@ func (e *Engine) logLacks(id wire.GroupID, state *wire.GroupState, s *wire.Snaps
 func (e *Engine) resetLog(cfg *GroupConfig, r *restored, s *wire.Snapshot) error {
 	id := r.state.Group
 	commit := cfg.commit
-	if commit == nil && e.started.Load() { // only the log writer may commit, and the caller may be a worker, which must not wait
+	// only the log writer may commit, and the caller may be a worker, which must not wait
+	if commit == nil && e.started.Load() {
 		return fmt.Errorf("a crash cut off the install of the snapshot at %d: %w", s.Index, errLogNotReset)
 	} else if commit == nil {
 		commit = func(u wire.LogUpdate) error { return e.cfg.Log.Commit([]wire.LogUpdate{u}) }

@@ -103,8 +103,18 @@ func (g *group) status() GroupStatus {
 	v, since := g.view.Load(), g.leaderSince.Load()
 	applied := wire.Index(g.applied.Load()) // before commit, which is never behind it
 	s := GroupStatus{
-		ID: g.id, Role: v.role, Leader: v.leader, Term: v.term, Applied: applied, Commit: wire.Index(g.commit.Load()),
-		Members: v.members, SteadyTicks: int(g.e.ticks.Load() - since), Voters: v.members.Voters, Learners: v.members.Learners, Outgoing: v.members.Outgoing, WaitingBytes: g.bytes.Load(),
+		ID:           g.id,
+		Role:         v.role,
+		Leader:       v.leader,
+		Term:         v.term,
+		Applied:      applied,
+		Commit:       wire.Index(g.commit.Load()),
+		Members:      v.members,
+		SteadyTicks:  int(g.e.ticks.Load() - since),
+		Voters:       v.members.Voters,
+		Learners:     v.members.Learners,
+		Outgoing:     v.members.Outgoing,
+		WaitingBytes: g.bytes.Load(),
 	}
 	s.Snapshot, s.Asleep = wire.Index(g.snapshot.Load()), g.asleep.Load()
 	s.Condition = g.condition()
@@ -113,6 +123,7 @@ func (g *group) status() GroupStatus {
 		heard := g.lastHeartbeatTick.Load()
 		s.LeftBehind = heard != 0 && uint32(g.e.ticks.Load())-heard <= uint32(outvotedElections*g.e.cfg.electionTicks())
 	}
+
 	peers := g.unhealthyPeers()
 	s.Refusing = peers.refusing
 	s.Unfit = peers.unfit
@@ -150,7 +161,8 @@ func (g *group) whyStuck() error {
 	case g.noSpace.Load():
 		return g.errorf(wire.CodeStorage, "the state machine has no space")
 	case int(still) > 2*g.e.cfg.electionTicks():
-		return g.errorf(wire.CodeTimeout, "nothing applied for %v though entries wait", time.Duration(still)*g.e.cfg.Heartbeat)
+		return g.errorf(wire.CodeTimeout, "nothing applied for %v though entries wait",
+			time.Duration(still)*g.e.cfg.Heartbeat)
 	}
 	return nil
 }
@@ -225,7 +237,12 @@ type Totals struct {
 // Totals returns the totals in constant time.
 func (e *Engine) Totals() Totals {
 	c := &e.stats
-	t := Totals{Groups: int(c.groups.Load()), Led: int(c.led.Load()), Asleep: int(c.asleep.Load()), Quarantined: int(c.quarantined.Load())}
+	t := Totals{
+		Groups:      int(c.groups.Load()),
+		Led:         int(c.led.Load()),
+		Asleep:      int(c.asleep.Load()),
+		Quarantined: int(c.quarantined.Load()),
+	}
 	t.Leaderless = max(t.Groups-t.Quarantined-int(c.withLeader.Load()), 0)
 	return t
 }

@@ -17,7 +17,9 @@ func TestStatusShowsGroupsWithoutProgress(t *testing.T) {
 		leader := c.leader(1)
 		mustPropose(t, leader.engine, 1, "before")
 		var lose atomic.Bool
-		c.net.dropIf(func(_, _ wire.NodeID, m *wire.Message) bool { return lose.Load() && m.Group == 1 && len(m.Entries) > 0 })
+		c.net.dropIf(func(_, _ wire.NodeID, m *wire.Message) bool {
+			return lose.Load() && m.Group == 1 && len(m.Entries) > 0
+		})
 		stuck := func() (by []wire.NodeID) {
 			for _, n := range c.nodes {
 				for _, s := range n.engine.Status() {
@@ -34,6 +36,7 @@ func TestStatusShowsGroupsWithoutProgress(t *testing.T) {
 		if by := stuck(); by != nil {
 			t.Errorf("idle, and stuck on nodes %d", by)
 		}
+
 		lose.Store(true)
 		waiting := make(chan error, 1)
 		go func() {
@@ -44,10 +47,12 @@ func TestStatusShowsGroupsWithoutProgress(t *testing.T) {
 		if by := stuck(); by != nil {
 			t.Errorf("stuck on nodes %d after one election timeout", by)
 		}
+
 		time.Sleep(2 * time.Second)
 		if by := stuck(); len(by) != 1 || by[0] != leader.id {
 			t.Errorf("stuck on nodes %d, want %d", by, leader.id)
 		}
+
 		lose.Store(false)
 		testenv.NoError(t, <-waiting)
 		time.Sleep(time.Second)
@@ -75,13 +80,15 @@ func TestReadsWithoutALeader(t *testing.T) {
 		}
 		c.kill(c.other(n).id)
 		c.net.isolate(leader.id, true)
-		read(5 * time.Second) // up to two election timeouts until the leader is missed, and two without
+		// up to two election timeouts until the leader is missed, and two without
+		read(5 * time.Second)
 		read(200 * time.Millisecond)
 		c.net.isolate(leader.id, false)
 		time.Sleep(10 * time.Second)
 		if _, err := n.engine.Query(timeoutCtx(time.Second), 1, nil); err != nil {
 			t.Errorf("with a leader: %v", err)
 		}
+
 		c.net.isolate(leader.id, true)
 		began := time.Now()
 		healed := time.AfterFunc(1500*time.Millisecond, func() { c.net.isolate(leader.id, false) })

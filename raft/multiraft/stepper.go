@@ -42,7 +42,12 @@ func NewStepper(cfg Config, forward Forwarder) (*Stepper, error) {
 		return nil, err
 	}
 	e.stepped = true
-	return &Stepper{e: e, forward: forward, applier: applier{e: e}, again: make([]bool, len(e.workers))}, nil
+	return &Stepper{
+		e:       e,
+		forward: forward,
+		applier: applier{e: e},
+		again:   make([]bool, len(e.workers)),
+	}, nil
 }
 
 // Engine returns the engine.
@@ -220,7 +225,12 @@ func (c *Call) Leave(cause error) {
 		c.proceed()
 	default:
 		c.cancel()
-		c.finish(Result{}, c.s.e.countFailure(&wire.Error{Code: wire.CodeUnknownOutcome, Group: c.r.group, Detail: "no reply in time", Cause: cause}))
+		c.finish(Result{}, c.s.e.countFailure(&wire.Error{
+			Code:   wire.CodeUnknownOutcome,
+			Group:  c.r.group,
+			Detail: "no reply in time",
+			Cause:  cause,
+		}))
 	}
 }
 
@@ -240,6 +250,7 @@ func (c *Call) forward() {
 		c.finish(Result{}, e.countFailure(err))
 		return
 	}
+
 	c.s.forwards = append(c.s.forwards, c)
 	endForward := func() (first bool) {
 		at := slices.Index(c.s.forwards, c)
@@ -263,6 +274,7 @@ func (c *Call) forward() {
 	if c.r.redirects != redirects { // the reply came at once, and the next forward has begun
 		return
 	}
+
 	c.cancel = func() {
 		if endForward() {
 			cancel()

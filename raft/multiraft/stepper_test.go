@@ -79,6 +79,7 @@ func (c *steppedCluster) settle() {
 		for _, deliver := range frames {
 			deliver()
 		}
+
 		for _, n := range c.nodes {
 			due := n.s.Due()
 			idle = idle && due == 0
@@ -138,6 +139,7 @@ func TestStepper(t *testing.T) {
 	if reported[""] != 0 {
 		t.Error("a wait ended early")
 	}
+
 	leader.s.Tick()
 	c.settle()
 	c.nodes[1].s.Transfer(1, 3, func(err error) {
@@ -173,6 +175,7 @@ func TestStepperLeave(t *testing.T) {
 	if !slices.Equal(codes, want) {
 		t.Errorf("got %v, want %v", codes, want)
 	}
+
 	if got, _ := leader.machine.Query(nil); string(got) != "b c" {
 		t.Errorf("applied %q", got)
 	}
@@ -194,6 +197,7 @@ func TestStepperDrainsAndIsKilled(t *testing.T) {
 	if leader.s.Drained() {
 		t.Error("drained with a command under way")
 	}
+
 	for range 3 {
 		c.settle()
 		for _, n := range c.nodes {
@@ -203,17 +207,20 @@ func TestStepperDrainsAndIsKilled(t *testing.T) {
 	if st, _ := leader.s.Engine().GroupStatus(1); !leader.s.Drained() || st.Role == raft.Leader {
 		t.Errorf("drained %v: %+v", leader.s.Drained(), st)
 	}
+
 	successor := c.nodes[statusAtNode2(c, 1).Leader-1]
 	successor.s.Propose(1, []byte("b"), func(_ Result, err error) { codes = append(codes, wire.CodeOf(err)) })
 	successor.s.Turn()
 	if !successor.s.BeginCommit() || len(successor.s.Writing()) != 1 {
 		t.Errorf("under way to the disk: %v", successor.s.Writing())
 	}
+
 	successor.s.Kill()
 	other := c.nodes[1] // whose request has left for the successor
 	if other == successor {
 		other = c.nodes[2]
 	}
+
 	other.s.Propose(1, []byte("c"), func(_ Result, err error) { codes = append(codes, wire.CodeOf(err)) })
 	other.s.Kill()
 	if want := []wire.Code{0, wire.CodeUnknownOutcome, wire.CodeUnknownOutcome}; !slices.Equal(codes, want) {

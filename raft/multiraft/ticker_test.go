@@ -15,8 +15,10 @@ func TestNodesTickTogetherExceptAroundElections(t *testing.T) {
 				c.config = func(cfg *Config) { cfg.NoSleep = scenario == "silence while awake" }
 				for id := range wire.NodeID(3) {
 					c.start(id + 1)
-					time.Sleep(7 * time.Millisecond) // nodes that start at the same instant would tick together anyway
+					// nodes that start at the same instant would tick together anyway
+					time.Sleep(7 * time.Millisecond)
 				}
+
 				cfg := c.leader(1).engine.cfg
 				a, b := c.nodes[cfg.Self%3+1].engine, c.nodes[(cfg.Self+1)%3+1].engine
 				want := func(together bool, when string) {

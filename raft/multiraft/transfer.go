@@ -24,7 +24,11 @@ func (e *Engine) TransferLeader(ctx context.Context, id wire.GroupID, to wire.No
 
 // TransferLeaderAt is TransferLeader at node at. If that node does not lead the group, it does not forward again.
 func (e *Engine) TransferLeaderAt(ctx context.Context, at wire.NodeID, id wire.GroupID, to wire.NodeID) error {
-	_, err := e.forward(ctx, e.ctx, at, forwardRequest{group: id, op: opTransfer, data: appendTransfer(nil, to)})
+	_, err := e.forward(ctx, e.ctx, at, forwardRequest{
+		group: id,
+		op:    opTransfer,
+		data:  appendTransfer(nil, to),
+	})
 	return err
 }
 
@@ -51,16 +55,22 @@ func (w *worker) beginTransfer(g *group, t *transferWait) {
 		t.respond(outcome{err: g.fault.Load()})
 		return
 	}
-	if t.to != w.e.cfg.Self && g.view.Load().members.IsVoter(t.to) && slices.Contains(g.membersBehind(), t.to) { // proposals would wait for it
-		t.respond(outcome{err: g.errorf(wire.CodeUnreachable, "node %d is behind: try again when it has caught up", t.to)})
+
+	// proposals would wait for it
+	if t.to != w.e.cfg.Self && g.view.Load().members.IsVoter(t.to) && slices.Contains(g.membersBehind(), t.to) {
+		t.respond(outcome{
+			err: g.errorf(wire.CodeUnreachable, "node %d is behind: try again when it has caught up", t.to),
+		})
 		return
 	}
+
 	g.transfer = append(g.transfer, t) // first, so that evict answers it if the core panics
 	w.withActiveCore(g, func(core *raft.Core) {
 		if err := core.TransferTo(t.to); err != nil {
 			g.transfer = g.transfer[:len(g.transfer)-1]
 			t.respond(outcome{err: g.toWireError(err)})
-		} else if g.view.Load().leader == t.to { // this node has taken over while the request waited, so no change will settle it
+		} else if g.view.Load().leader == t.to {
+			// this node has taken over while the request waited, so no change will settle it
 			g.completeTransfers(t.to)
 		}
 	})
@@ -113,7 +123,8 @@ func (w *worker) handOver() (led int) {
 		led++
 		w.withActiveCore(g, func(core *raft.Core) {
 			if to := successor(core); to != wire.NoNode {
-				_ = core.TransferTo(to) // a refusal is no harm: a transfer may be in progress already
+				// a refusal is no harm: a transfer may be in progress already
+				_ = core.TransferTo(to)
 			}
 		})
 	}
@@ -126,9 +137,15 @@ func successor(core *raft.Core) wire.NodeID { return bestFollower(core).Node }
 // bestFollower returns what is known of the successor. A voter that is fit and answers comes first, then the one with the longest
 // log. The result is zero if there is no other voter.
 func bestFollower(core *raft.Core) (best raft.FollowerStatus) {
-	willing := func(f raft.FollowerStatus) int64 { return oneIf(!f.Unfit && f.QuietTicks <= responsiveTicks) }
+	willing := func(f raft.FollowerStatus) int64 {
+		return oneIf(!f.Unfit && f.QuietTicks <= responsiveTicks)
+	}
 	for _, f := range core.Status().Followers {
-		better := cmp.Or(cmp.Compare(willing(f), willing(best)), cmp.Compare(f.Match, best.Match), cmp.Compare(best.QuietTicks, f.QuietTicks))
+		better := cmp.Or(
+			cmp.Compare(willing(f), willing(best)),
+			cmp.Compare(f.Match, best.Match),
+			cmp.Compare(best.QuietTicks, f.QuietTicks),
+		)
 		if !f.Learner && (best.Node == wire.NoNode || better > 0) {
 			best = f
 		}

@@ -56,6 +56,7 @@ func (w *worker) tick() {
 		w.tickLeaderlessMetadata()
 		return
 	}
+
 	w.ageTenures()
 	w.e.stats.visits.Add(uint64(len(w.ticking)))
 	for _, g := range w.ticking {
@@ -63,6 +64,7 @@ func (w *worker) tick() {
 			w.tickGroup(g)
 		}
 	}
+
 	w.ticking = slices.DeleteFunc(w.ticking, func(g *group) bool {
 		g.sleep.ticking = !g.finishSleep()
 		return !g.sleep.ticking
@@ -84,6 +86,7 @@ func (w *worker) tickGroup(g *group) {
 	if g.noSpace.Load() {
 		w.e.appliers.put(g, nil)
 	}
+
 	g.watchProgress()
 	g.snaps.tick(w, g)
 	if len(g.transfer) > 0 {
@@ -107,6 +110,7 @@ func (w *worker) step() {
 		w.stallTicks = 0
 		assert.That(w.outstanding >= 0, "a worker got back more log batches than it gave")
 	}
+
 	for _, d := range w.inboxItems.durable {
 		if d.done != nil {
 			d.done()
@@ -114,13 +118,16 @@ func (w *worker) step() {
 		}
 		w.withActiveCore(d.g, func(core *raft.Core) { core.Persisted(d.token) })
 	}
+
 	for _, a := range w.inboxItems.applied {
 		w.withActiveCore(a.g, func(core *raft.Core) { core.Applied(a.index) })
-		if a.index > a.g.snaps.applied { // else a snapshot that was installed behind it was reported first
+		// else a snapshot that was installed behind it was reported first
+		if a.index > a.g.snaps.applied {
 			a.g.appliedTerm, a.g.snaps.applied = a.term, a.index
 		}
 		w.e.checkReady(a.g)
 	}
+
 	for i := range w.inboxItems.messages {
 		w.stepMessage(&w.inboxItems.messages[i])
 	}
@@ -154,6 +161,7 @@ func (w *worker) stepMessage(l *inboundMessage) {
 		w.refusedBy(g, &l.m)
 		return
 	}
+
 	if _, refuses := g.refused[l.m.From]; refuses {
 		delete(g.refused, l.m.From)
 		g.publishRefusing()
@@ -166,6 +174,7 @@ func (w *worker) stepMessage(l *inboundMessage) {
 		w.e.stats.dropped.Add(1) // the leader probes until the disk has caught up
 		return
 	}
+
 	w.activate(g)
 	if l.m.Type == wire.MsgTimeoutNow { // a replica that has slept was not told lately
 		g.core.SetUnfit(w.unfit(g))
@@ -173,6 +182,7 @@ func (w *worker) stepMessage(l *inboundMessage) {
 	if !w.stepCore(g, &l.m) {
 		return
 	}
+
 	switch {
 	case carriesRequiredIndex(&l.m):
 		g.receiveRequiredIndex(&l.m)
@@ -213,6 +223,7 @@ func (w *worker) proposeGroup(g *group) {
 	if g.core.HandingOver() {
 		return
 	}
+
 	g.incoming = slices.DeleteFunc(g.incoming, func(p *proposal) bool {
 		accepted := p.accept()
 		if !accepted {
@@ -301,12 +312,14 @@ func (w *worker) collectGroup(g *group) {
 		if !g.core.HasReady() {
 			return
 		}
+
 		rd := &w.rd
 		g.core.Ready(rd)
 		w.publishLeadership(g, rd)
 		for i := range rd.Messages {
 			w.annotateMessage(g, &rd.Messages[i])
-			w.out.put(&rd.Messages[i], g.core.Spare(&rd.Messages[i])) // Spare: a redundant heartbeat
+			// Spare: a redundant heartbeat
+			w.out.put(&rd.Messages[i], g.core.Spare(&rd.Messages[i]))
 		}
 		if rd.Token != 0 {
 			g.trackWritten(rd.Update.Entries)
@@ -315,10 +328,12 @@ func (w *worker) collectGroup(g *group) {
 		if len(rd.Committed) > 0 {
 			w.toApply = append(w.toApply, applyJob{g: g, entries: slices.Clone(rd.Committed)})
 		}
+
 		g.snaps.needs = append(g.snaps.needs, rd.NeedSnapshot...)
 		for _, r := range rd.Reads {
 			w.readResults = append(w.readResults, readIndexResult{g: g, read: r})
 		}
+
 		for _, node := range rd.Promotable {
 			if (w.e.cfg.Promote == nil || w.e.cfg.Promote(g.id, node)) && !slices.Contains(g.membersBehind(), node) {
 				g.learner = node

@@ -28,7 +28,8 @@ func newManualCluster(c *cluster) *manualCluster {
 	h := &manualCluster{c: c, a: map[*Engine]*applier{}}
 	for id := range wire.NodeID(len(c.nodes)) {
 		n := c.prepare(id + 1)
-		n.engine.cfg.Now = func() time.Time { return time.Unix(1, 0) } // a slow test machine is no overload
+		// a slow test machine is no overload
+		n.engine.cfg.Now = func() time.Time { return time.Unix(1, 0) }
 		c.connect(n)
 		h.a[n.engine] = &applier{e: n.engine}
 	}
@@ -125,6 +126,7 @@ func TestOrderInsideATurn(t *testing.T) {
 			return nil
 		}
 	}
+
 	h.lead(leader)
 	c.net.dropIf(func(from, to wire.NodeID, m *wire.Message) bool {
 		switch {
@@ -149,6 +151,7 @@ func TestOrderInsideATurn(t *testing.T) {
 	if len(done) != 0 {
 		t.Fatal("answered before anything is durable")
 	}
+
 	follower.engine.log.commit()
 	h.turn(follower) // acknowledges
 	h.turn(leader)
@@ -156,13 +159,16 @@ func TestOrderInsideATurn(t *testing.T) {
 	if len(done) != 0 {
 		t.Fatal("answered before it is durable on a majority")
 	}
+
 	leader.engine.log.commit()
 	h.turn(leader)
 	h.apply(leader)
 	if len(done) != 1 {
 		t.Fatal("not answered")
 	}
-	want := fmt.Sprintf("node 1 sends %[1]d|node 2 commits %[1]d|node 2 acknowledges %[1]d|node 1 commits %[1]d|node 1 applies %[1]d", next)
+
+	want := fmt.Sprintf("node 1 sends %[1]d|node 2 commits %[1]d|node 2 acknowledges %[1]d|node 1 commits %[1]d|node 1 applies %[1]d",
+		next)
 	if got := strings.Join(slices.Compact(trace), "|"); got != want {
 		t.Errorf("order:\n got %s\nwant %s", got, want)
 	}
@@ -174,6 +180,7 @@ func TestThousandGroupsOnePeer(t *testing.T) {
 	for g := range wire.GroupID(1000) {
 		groups = append(groups, g)
 	}
+
 	c := newCluster(t, 2, groups...)
 	c.config = func(cfg *Config) { cfg.Workers = 1 }
 	h := newManualCluster(c)
@@ -182,6 +189,7 @@ func TestThousandGroupsOnePeer(t *testing.T) {
 	for _, g := range groups {
 		h.propose(leader, g, "x")
 	}
+
 	leader.engine.tick()
 	leader.transport.mu.record = true
 	h.turn(leader)
@@ -203,6 +211,7 @@ func TestOneCommitForAllGroups(t *testing.T) {
 	for g := range wire.GroupID(64) {
 		groups = append(groups, g)
 	}
+
 	c := newCluster(t, 1, groups...)
 	h := newManualCluster(c)
 	n := c.nodes[1]
@@ -211,11 +220,13 @@ func TestOneCommitForAllGroups(t *testing.T) {
 	for _, g := range groups {
 		h.propose(n, g, "x")
 	}
+
 	h.turn(n) // two workers, one batch
 	n.engine.log.commit()
 	if got := n.log.mu.commits - before; got != 1 {
 		t.Errorf("%d disk commits for %d groups, want 1", got, len(groups))
 	}
+
 	h.turn(n)
 	h.apply(n)
 	for _, g := range groups {
@@ -231,6 +242,7 @@ func TestUnreachablePeerCostsOneFailureATurn(t *testing.T) {
 	for g := range wire.GroupID(100) {
 		groups = append(groups, g)
 	}
+
 	c := newCluster(t, 3, groups...)
 	c.config = func(cfg *Config) { cfg.Workers = 1 }
 	h := newManualCluster(c)
@@ -260,6 +272,7 @@ func TestProposalsArePackedWhileTheDiskIsBusy(t *testing.T) {
 		early = append(early, h.propose(n, 1, fmt.Sprintf("early %d", i)))
 		h.turn(n)
 	}
+
 	var late []chan outcome
 	for i := range 100 {
 		late = append(late, h.propose(n, 1, fmt.Sprintf("late %d", i)))
@@ -268,16 +281,19 @@ func TestProposalsArePackedWhileTheDiskIsBusy(t *testing.T) {
 	if got := n.log.mu.groups[1].state.Last; got != 1 {
 		t.Fatalf("log ends at %d before the disk did anything", got)
 	}
+
 	h.settle()
 	if got := n.log.mu.groups[1].state.Last; got != 1+maxOutstandingBatches+1 {
 		t.Errorf("log ends at %d, want %d: late proposals packed into one entry", got, 1+maxOutstandingBatches+1)
 	}
+
 	for i, done := range early {
 		want := fmt.Sprintf("%d:early %d", i+1, i)
 		if out := <-done; out.err != nil || string(out.result.Value) != want {
 			t.Errorf("early %d: %q, %v; want %q", i, out.result.Value, out.err, want)
 		}
 	}
+
 	for i, done := range late {
 		want := fmt.Sprintf("%d:late %d", maxOutstandingBatches+i+1, i)
 		if out := <-done; out.err != nil || string(out.result.Value) != want {
@@ -321,6 +337,7 @@ func TestLatencyIsNoTick(t *testing.T) {
 		for i := range 10 {
 			mustPropose(t, leader.engine, 1, fmt.Sprint(i))
 		}
+
 		if took := time.Since(began); took != 20*time.Millisecond {
 			t.Errorf("10 commands over a round trip of 2 ms took %v, want 20 ms", took)
 		}

@@ -25,6 +25,7 @@ func TestUnreadableCommandIsRefused(t *testing.T) {
 			_, err := n.engine.Propose(timeoutCtx(10*time.Second), 1, []byte("poison"))
 			wantCode(t, err, wire.CodeBadRequest)
 		}
+
 		forwarded := forwardRequest{group: 1, op: opPropose, data: []byte("poison")}
 		_, err := leader.engine.HandleForward(timeoutCtx(10*time.Second), c.other(leader).id, forwarded.append(nil))
 		wantCode(t, err, wire.CodeBadRequest)

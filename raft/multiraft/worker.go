@@ -26,10 +26,11 @@ import (
 //   - Once halted is set, the worker takes no more output from its cores, so the node votes and acknowledges no more.
 type worker struct {
 	// Any goroutine may use these. All other fields belong to the worker's own.
-	e       *Engine
-	number  int // its index in Engine.workers
-	inbox   *inbox
-	ticked  atomic.Int64  // Engine.ticks at the last tick processed, which shows that the worker does not hang
+	e      *Engine
+	number int // its index in Engine.workers
+	inbox  *inbox
+	// Engine.ticks at the last tick processed, which shows that the worker does not hang
+	ticked  atomic.Int64
 	drained chan struct{} // closed once when a draining worker has nothing left
 
 	// The groups, by how much attention they need.
@@ -46,14 +47,16 @@ type worker struct {
 	batch       logBatch          // for persist
 	toApply     []applyJob        // for apply
 	readResults []readIndexResult // for handleReadIndexes
-	peakTicking int               // the most groups that were ticking since freeBuffers last freed this memory
+	// the most groups that were ticking since freeBuffers last freed this memory
+	peakTicking int
 
 	// How far the disk is behind this worker.
-	outstanding int  // log batches on their way to the disk
-	stallTicks  int  // ticks for which some have been outstanding and none has become durable
-	stalled     bool // stallTicks has reached an election timeout, and the leaderships were offered to others
-	sawFull     bool // Engine.full as of the last tick
-	halted      bool // the log has failed for good
+	outstanding int // log batches on their way to the disk
+	stallTicks  int // ticks for which some have been outstanding and none has become durable
+	// stallTicks has reached an election timeout, and the leaderships were offered to others
+	stalled bool
+	sawFull bool // Engine.full as of the last tick
+	halted  bool // the log has failed for good
 
 	overload overload // whether turns take so long that ticks are withheld
 	draining bool     // Close has asked it to hand its leaderships over and finish the requests
@@ -162,7 +165,12 @@ func (g *group) deactivate(why *wire.Error) {
 // failAll fails the requests that the worker holds for g. Commands in the log get CodeUnknownOutcome, because other replicas or
 // the next start may still apply them.
 func (g *group) failAll(why *wire.Error) {
-	g.pending.drop(&wire.Error{Code: wire.CodeUnknownOutcome, Group: g.id, Cause: why, Detail: why.Code.String()})
+	g.pending.drop(&wire.Error{
+		Code:   wire.CodeUnknownOutcome,
+		Group:  g.id,
+		Cause:  why,
+		Detail: why.Code.String(),
+	})
 	for _, p := range g.incoming {
 		p.finish(Result{}, why)
 	}

@@ -10,10 +10,12 @@ import (
 
 // foregroundLoad is what background work needs to know of the node's more urgent work.
 type foregroundLoad struct {
-	seen        atomic.Bool   // a data group has had a command or a linearizable read during this tick
+	// a data group has had a command or a linearizable read during this tick
+	seen        atomic.Bool
 	history     atomic.Uint32 // seen for the last 16 ticks, a bit each; written by the ticker
 	urgentUntil atomic.Int64  // the tick until which a transfer from or to this node is urgent
-	usualCommit atomic.Int64  // nanoseconds that a commit takes on this disk when nothing is in its way; written by the log writer
+	// nanoseconds that a commit takes on this disk when nothing is in its way; written by the log writer
+	usualCommit atomic.Int64
 }
 
 // recordRequest records a client's request to g.
@@ -44,7 +46,8 @@ func (d *foregroundLoad) committed(took time.Duration) {
 // Busy reports whether the current log commit is late for this disk. Background disk work should slow down then.
 func (e *Engine) Busy() bool {
 	since := e.log.since.Load()
-	return since != 0 && e.cfg.Now().UnixNano()-since > max(int64(minLateCommit), lateFactor*e.foreground.usualCommit.Load())
+	return since != 0 &&
+		e.cfg.Now().UnixNano()-since > max(int64(minLateCommit), lateFactor*e.foreground.usualCommit.Load())
 }
 
 // Yielding reports whether transfers of snapshots should yield to clients. They should while requests keep coming, unless a

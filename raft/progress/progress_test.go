@@ -27,6 +27,7 @@ func TestProbeThenReplicate(t *testing.T) {
 	if f.Probing() || f.Room() != 0 { // Room is the free space in the window
 		t.Fatal("a second probe before the answer")
 	}
+
 	f.Refused(10, 4)
 	check(t, &f, progress.Probe, 0, 5, 0, 0)
 	f.Sent(12, 100, 5)
@@ -35,6 +36,7 @@ func TestProbeThenReplicate(t *testing.T) {
 	if f.Probing() {
 		t.Fatal("a late refusal ended the probe that is out")
 	}
+
 	f.Acked(12)
 	check(t, &f, progress.Replicate, 12, 13, 0, 0)
 	f.Sent(14, 300, 5)
@@ -86,6 +88,7 @@ func TestWindowLimits(t *testing.T) {
 	if f.Room() != 0 {
 		t.Fatalf("room of %d beside an append larger than the window", f.Room())
 	}
+
 	f.Acked(1)
 	for i := range wire.Index(8) {
 		if f.Room() == 0 {
@@ -96,6 +99,7 @@ func TestWindowLimits(t *testing.T) {
 	if f.Room() != 0 {
 		t.Fatal("a ninth message of eight")
 	}
+
 	f.Acked(4)
 	if got := f.Room(); got != 1000-50 {
 		t.Fatalf("free space %d", got)
@@ -116,6 +120,7 @@ func TestStallIsFound(t *testing.T) {
 	if !f.Alive() {
 		t.Fatal("nothing acknowledged, something in flight, and not stalled")
 	}
+
 	f.Acked(2)
 	f.Alive()
 	if f.Alive() {
@@ -180,6 +185,7 @@ func TestWalk(t *testing.T) {
 					}
 				}
 			}
+
 			if f.Match() < match || f.Match() >= f.Next() {
 				t.Fatalf("match %d after %d, next %d", f.Match(), match, f.Next())
 			}

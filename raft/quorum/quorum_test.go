@@ -37,6 +37,7 @@ func TestSizeTable(t *testing.T) {
 		if 2*quorum.Size(n) <= n {
 			t.Errorf("two majorities of %d voters need not meet", n)
 		}
+
 		// One voter less than a majority decides nothing, a majority does.
 		values := make([]wire.Index, n)
 		for reached := 0; reached <= n; reached++ {
@@ -120,6 +121,7 @@ func TestVerdictExhaustively(t *testing.T) {
 		for i := range n {
 			voters = append(voters, wire.NodeID(i+1))
 		}
+
 		for granted := 0; granted <= n; granted++ {
 			for refused := 0; granted+refused <= n; refused++ {
 				var tally quorum.Tally
@@ -144,11 +146,13 @@ func TestTallyCountsVotersOnce(t *testing.T) {
 	for _, n := range []wire.NodeID{1, 7, 8, 9, 1, 1} {
 		tally.Grant(n)
 	}
+
 	tally.Refuse(2)
 	tally.Grant(2)
 	if got := tally.Verdict(voters, nil); got != quorum.Open {
 		t.Fatalf("one vote of five and three of non-members: %s", got)
 	}
+
 	tally.Grant(3)
 	tally.Grant(4)
 	if got := tally.Verdict(voters, nil); got != quorum.Won {
@@ -157,6 +161,7 @@ func TestTallyCountsVotersOnce(t *testing.T) {
 	if got := tally.Verdict([]wire.NodeID{2, 5, 6, 1}, nil); got != quorum.Open {
 		t.Fatalf("the same answers among other voters: %s", got)
 	}
+
 	tally.Reset()
 	if got := tally.Verdict(voters, nil); got != quorum.Open {
 		t.Fatalf("after Reset: %s", got)
@@ -223,20 +228,25 @@ func TestJointSizeTable(t *testing.T) {
 							refusals.Refuse(voters[i])
 						}
 					}
+
 					for i := range o {
 						if i < out {
 							grants.Grant(leaving[i])
 							refusals.Refuse(leaving[i])
 						}
 					}
+
 					decided := in >= majority[n] && out >= majority[o]
 					if got := quorum.Joint(incoming, outgoing); (got == 7) != decided {
-						t.Fatalf("%d of %d incoming and %d of %d outgoing voters reached 7: agreed on %d", in, n, out, o, got)
+						t.Fatalf("%d of %d incoming and %d of %d outgoing voters reached 7: agreed on %d",
+							in, n, out, o, got)
 					}
+
 					got := grants.Verdict(voters, leaving)
 					if (got == quorum.Won) != decided || got == quorum.Lost {
 						t.Fatalf("%d of %d incoming and %d of %d outgoing voters granted: %s", in, n, out, o, got)
 					}
+
 					lost := n-in < majority[n] || o-out < majority[o]
 					if got := refusals.Verdict(voters, leaving); (got == quorum.Lost) != lost || got == quorum.Won {
 						t.Fatalf("%d of %d incoming and %d of %d outgoing voters refused: %s", in, n, out, o, got)
@@ -273,6 +283,7 @@ func naiveJointResult(answers map[wire.NodeID]bool, incoming, outgoing []wire.No
 			missing = append(missing, n)
 		}
 	}
+
 	granted := func(half []wire.NodeID, more int) bool {
 		yes := 0
 		for _, n := range half {
@@ -290,6 +301,7 @@ func naiveJointResult(answers map[wire.NodeID]bool, incoming, outgoing []wire.No
 			won = false
 		}
 	}
+
 	switch {
 	case won:
 		return quorum.Won
@@ -323,6 +335,7 @@ func TestJointVerdictRandomly(t *testing.T) {
 				tally.Refuse(n)
 			}
 		}
+
 		got := tally.Verdict(incoming, outgoing)
 		want := naiveJointResult(answers, incoming, outgoing)
 		if got != want {

@@ -60,7 +60,8 @@ func commitTerm(m *Model, e *Event) error {
 	}
 	r := m.Replica(e.Node)
 	if t := r.View.At(r.Now.Commit).Term; t != r.Now.Term {
-		return fmt.Errorf("leader %s of term %d commits entry %d of term %d by counting", e.Node, r.Now.Term, r.Now.Commit, t)
+		return fmt.Errorf("leader %s of term %d commits entry %d of term %d by counting",
+			e.Node, r.Now.Term, r.Now.Commit, t)
 	}
 	return nil
 }
@@ -81,7 +82,9 @@ func (asked linearizableRead) observe(m *Model, e *Event) error {
 	case EventRead:
 		asked[q] = m.MaxCommit()
 	case EventCrash:
-		maps.DeleteFunc(asked, func(old readRequest, _ wire.Index) bool { return old.node == e.Node })
+		maps.DeleteFunc(asked, func(old readRequest, _ wire.Index) bool {
+			return old.node == e.Node
+		})
 	case EventReadDone:
 		floor, ok := asked[q]
 		delete(asked, q)
@@ -89,9 +92,11 @@ func (asked linearizableRead) observe(m *Model, e *Event) error {
 		case !ok:
 			return fmt.Errorf("%s answers read %d, which nobody waits for", e.Node, e.Context)
 		case e.Err == nil && e.Index < floor:
-			return fmt.Errorf("%s answers read %d with index %d, and %d was committed when it was asked", e.Node, e.Context, e.Index, floor)
+			return fmt.Errorf("%s answers read %d with index %d, and %d was committed when it was asked",
+				e.Node, e.Context, e.Index, floor)
 		case e.Err == nil && e.Index > m.MaxCommit():
-			return fmt.Errorf("%s answers read %d with index %d, and only %d is committed", e.Node, e.Context, e.Index, m.MaxCommit())
+			return fmt.Errorf("%s answers read %d with index %d, and only %d is committed",
+				e.Node, e.Context, e.Index, m.MaxCommit())
 		}
 	}
 	return nil

@@ -57,16 +57,19 @@ func ackDurability(m *Model, e *Event) error {
 	if e.Kind != EventSend || msg.Type != wire.MsgAppendReply || msg.Reject || msg.Index == 0 {
 		return nil
 	}
+
 	r := m.Replica(e.Node)
 	if msg.Index > r.Durable.Last() {
 		return fmt.Errorf("%s acknowledges %d to %s and has %d on disk", e.Node, msg.Index, msg.To, r.Durable.Last())
 	}
+
 	leader := m.Replica(msg.To)
 	if !leader.Alive || !isLeader(leader.Now) || leader.Now.Term != msg.Term {
 		return nil
 	}
 	if got, want := r.Durable.At(msg.Index), leader.View.At(msg.Index); got != want {
-		return fmt.Errorf("%s acknowledges entry %d of term %d to leader %s, who has term %d there", e.Node, msg.Index, got.Term, msg.To, want.Term)
+		return fmt.Errorf("%s acknowledges entry %d of term %d to leader %s, who has term %d there",
+			e.Node, msg.Index, got.Term, msg.To, want.Term)
 	}
 	return nil
 }

@@ -26,7 +26,8 @@ func (leaders electionSafety) observe(m *Model, e *Event) error {
 	}
 	now := incarnation{e.Node, m.Replica(e.Node).Starts}
 	if old, ok := leaders[e.Term]; ok && old != now {
-		return fmt.Errorf("term %d has leader %s (life %d) after leader %s (life %d)", e.Term, now.node, now.start, old.node, old.start)
+		return fmt.Errorf("term %d has leader %s (life %d) after leader %s (life %d)",
+			e.Term, now.node, now.start, old.node, old.start)
 	}
 	leaders[e.Term] = now
 	return nil
@@ -44,9 +45,12 @@ func (votes electionQuorum) observe(m *Model, e *Event) error {
 	if !becameLeader(m, e) {
 		return nil
 	}
-	voters := slices.DeleteFunc(slices.Clone(e.Membership.AllVoters()), func(v wire.NodeID) bool { return votes[ballot{v, e.Term}] != e.Node })
+	voters := slices.DeleteFunc(slices.Clone(e.Membership.AllVoters()), func(v wire.NodeID) bool {
+		return votes[ballot{v, e.Term}] != e.Node
+	})
 	if !isQuorum(&e.Membership, voters) {
-		return fmt.Errorf("%s leads term %d with %s of %s", e.Node, e.Term, Plural(len(voters), "durable vote"), FormatMembership(&e.Membership))
+		return fmt.Errorf("%s leads term %d with %s of %s",
+			e.Node, e.Term, Plural(len(voters), "durable vote"), FormatMembership(&e.Membership))
 	}
 	return nil
 }
@@ -63,6 +67,7 @@ func leaderCompleteness(m *Model, e *Event) error {
 			return err
 		}
 	}
+
 	r := m.Replica(e.Node)
 	for _, n := range m.Nodes {
 		other := m.Replicas[n]
@@ -93,7 +98,8 @@ func onlyVotersCampaign(m *Model, e *Event) error {
 		return nil
 	}
 	if r := m.Replica(e.Node); !r.Membership.IsVoter(e.Node) {
-		return fmt.Errorf("%s asks for a vote in term %d and knows %s", e.Node, e.Message.Term, FormatMembership(&r.Membership))
+		return fmt.Errorf("%s asks for a vote in term %d and knows %s",
+			e.Node, e.Message.Term, FormatMembership(&r.Membership))
 	}
 	return nil
 }

@@ -32,6 +32,7 @@ func (seen logMatching) observe(m *Model, e *Event) error {
 	case e.Kind == EventSend && e.Message.Type == wire.MsgAppend:
 		entries, previous = e.Message.Entries, e.Message.LogTerm
 	}
+
 	for i := range entries {
 		now := link{fingerprintOf(&entries[i]), previous, e.Node}
 		at := position{entries[i].Index, entries[i].Term}
@@ -82,7 +83,8 @@ func (c *stateMachineSafety) committed(m *Model, e *Event) error {
 	}
 	for i := r.Now.Commit; i > r.Was.Commit; i-- {
 		if got, want := r.View.At(i), m.Committed[i-1]; got != want {
-			return fmt.Errorf("%s regards entry %d of term %d as committed, another one had committed term %d there", e.Node, i, got.Term, want.Term)
+			return fmt.Errorf("%s regards entry %d of term %d as committed, another one had committed term %d there",
+				e.Node, i, got.Term, want.Term)
 		}
 	}
 	return nil
@@ -93,6 +95,7 @@ func (c *stateMachineSafety) apply(m *Model, e *Event) error {
 	if want := c.next[e.Node]; i != want {
 		return fmt.Errorf("%s applies entry %d, its next one is %d", e.Node, i, want)
 	}
+
 	c.next[e.Node] = i + 1
 	if r := m.Replica(e.Node); i > r.Now.Commit {
 		return fmt.Errorf("%s applies entry %d beyond its commit index %d", e.Node, i, r.Now.Commit)
@@ -103,8 +106,10 @@ func (c *stateMachineSafety) apply(m *Model, e *Event) error {
 	if int(i) == len(c.applied)+1 {
 		c.applied = append(c.applied, fingerprint)
 	}
+
 	if want := c.applied[i-1]; fingerprint != want {
-		return fmt.Errorf("%s applies entry %d of term %d, another one had applied term %d there", e.Node, i, fingerprint.Term, want.Term)
+		return fmt.Errorf("%s applies entry %d of term %d, another one had applied term %d there",
+			e.Node, i, fingerprint.Term, want.Term)
 	}
 	return nil
 }
@@ -116,7 +121,8 @@ func durableApply(m *Model, e *Event) error {
 		return nil
 	}
 	if got := m.Replica(e.Node).Durable.At(e.Entry.Index); got != fingerprintOf(&e.Entry) {
-		return fmt.Errorf("%s applies entry %d of term %d, its disk has term %d there", e.Node, e.Entry.Index, e.Entry.Term, got.Term)
+		return fmt.Errorf("%s applies entry %d of term %d, its disk has term %d there",
+			e.Node, e.Entry.Index, e.Entry.Term, got.Term)
 	}
 	return nil
 }
@@ -128,6 +134,7 @@ func oneChange(m *Model, e *Event) error {
 	if e.Kind != EventWrite || !isLeader(r.Now) {
 		return nil
 	}
+
 	commit := max(r.Now.Commit, e.Update.HardState.Commit) // the write shows it first
 	for i := range e.Update.Entries {
 		entry := &e.Update.Entries[i]
@@ -135,7 +142,8 @@ func oneChange(m *Model, e *Event) error {
 			continue
 		}
 		if r.View.At(commit).Term != r.Now.Term {
-			return fmt.Errorf("%s appends change %d before an entry of its term %d is committed", e.Node, entry.Index, r.Now.Term)
+			return fmt.Errorf("%s appends change %d before an entry of its term %d is committed",
+				e.Node, entry.Index, r.Now.Term)
 		}
 		for j := commit + 1; j < entry.Index; j++ {
 			if r.View.At(j).Kind == wire.EntryChange {

@@ -37,7 +37,8 @@ func maySleep(m *Model, n wire.NodeID) error {
 	for _, o := range r.Membership.Members() {
 		other := m.Replica(o)
 		if got, want := other.Durable.At(r.Now.Commit), r.View.At(r.Now.Commit); got != want {
-			return fmt.Errorf("leader %s falls asleep with commit %d, which is not on the disk of %s", n, r.Now.Commit, o)
+			return fmt.Errorf("leader %s falls asleep with commit %d, which is not on the disk of %s",
+				n, r.Now.Commit, o)
 		}
 	}
 	return nil

@@ -67,7 +67,9 @@ func (c *snapshotSafety) start(m *Model, e *Event) error {
 
 // recordMembership records a membership in effect.
 func (c *snapshotSafety) recordMembership(ms wire.Membership) {
-	at, found := slices.BinarySearchFunc(c.memberships, ms.Index, func(a wire.Membership, i wire.Index) int { return int(a.Index) - int(i) })
+	at, found := slices.BinarySearchFunc(c.memberships, ms.Index, func(a wire.Membership, i wire.Index) int {
+		return int(a.Index) - int(i)
+	})
 	if !found {
 		c.memberships = slices.Insert(c.memberships, at, ms)
 	}
@@ -86,12 +88,14 @@ func (c *snapshotSafety) checkSnapshot(m *Model, e *Event) error {
 	if sum != e.Sum {
 		return fmt.Errorf("%s has snapshot %d with another state", e.Node, s.Index)
 	}
+
 	at := len(c.memberships) - 1
 	for at >= 0 && c.memberships[at].Index > s.Index {
 		at--
 	}
 	if want := &c.memberships[at]; !want.Equal(&s.Membership) {
-		return fmt.Errorf("%s has snapshot %d with %s, in effect there: %s", e.Node, s.Index, FormatMembership(&s.Membership), FormatMembership(want))
+		return fmt.Errorf("%s has snapshot %d with %s, in effect there: %s",
+			e.Node, s.Index, FormatMembership(&s.Membership), FormatMembership(want))
 	}
 	return nil
 }

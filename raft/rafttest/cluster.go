@@ -55,7 +55,14 @@ type node struct {
 // observe gets every event during a core's turn, so it must not move the cluster. It may keep the message of an EventSend.
 func NewCluster(config raft.Config, initial wire.Membership, observe func(*Event)) *Cluster {
 	config.Group = Group
-	return &Cluster{config: config, initial: initial, nodes: map[wire.NodeID]*node{}, model: NewModel(), checkers: Checkers(), observe: observe}
+	return &Cluster{
+		config:   config,
+		initial:  initial,
+		nodes:    map[wire.NodeID]*node{},
+		model:    NewModel(),
+		checkers: Checkers(),
+		observe:  observe,
+	}
 }
 
 // Err returns the first *Violation, or nil.
@@ -109,6 +116,7 @@ func (c *Cluster) guard(n *node, call func()) {
 		}
 		c.fail("core", fmt.Errorf("node %s: panic: %v\n%s", n.id, p, debug.Stack()))
 	}()
+
 	call()
 	c.poll(n)
 	if err := n.core.Err(); err != nil && n.disk.broken == nil {
@@ -135,18 +143,27 @@ func (c *Cluster) Restart(id wire.NodeID) {
 	if s := n.restorable(); s != nil {
 		cfg.Applied, n.machine = s.Index, slices.Clip(s.machine)
 	}
+
 	core, err := raft.New(cfg)
 	if err != nil {
 		c.fail("core", fmt.Errorf("node %s does not start: %w", id, err))
 		return
 	}
+
 	n.core = core
 	n.rd = raft.Ready{}
 	n.toApply = nil
 	n.promotable = nil
 	n.last = State{Term: cfg.HardState.Term, Commit: cfg.HardState.Commit}
 	n.membership = cfg.Membership
-	c.emit(&Event{Kind: EventStart, Node: id, HardState: cfg.HardState, Membership: cfg.Membership, Index: cfg.Applied, Sum: sumOf(n.machine)})
+	c.emit(&Event{
+		Kind:       EventStart,
+		Node:       id,
+		HardState:  cfg.HardState,
+		Membership: cfg.Membership,
+		Index:      cfg.Applied,
+		Sum:        sumOf(n.machine),
+	})
 	c.guard(n, func() {})
 }
 

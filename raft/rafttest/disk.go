@@ -90,6 +90,7 @@ func (d *Disk) legal(token raft.Token, u *wire.LogUpdate) error {
 		_ = shape.Apply(&w.copied) // it was legal
 		newest = w.token
 	}
+
 	commit := shape.Hard.Commit
 	switch err := shape.Apply(u); {
 	case token <= newest:

@@ -20,6 +20,7 @@ func TestDiskForgetsWhatIsNotSynced(t *testing.T) {
 	if _, last := d.Bounds(); last != 0 {
 		t.Errorf("last index %d before any sync", last)
 	}
+
 	for range 2 {
 		_, _, err := d.Sync()
 		must(t, err)
@@ -27,6 +28,7 @@ func TestDiskForgetsWhatIsNotSynced(t *testing.T) {
 	if lost := d.Crash(); lost != 1 {
 		t.Errorf("lost %d writes, want 1", lost)
 	}
+
 	hard, _ := d.Restore()
 	if term, err := d.Term(2); err != nil || term != 2 || hard.Term != 2 || hard.Vote != 0 {
 		t.Errorf("term of entry 2: %d, %v; hard state %v", term, err, hard)
@@ -42,6 +44,7 @@ func TestDiskReadsAsItsPortSays(t *testing.T) {
 	if first, last := d.Bounds(); first != 3 || last != 4 {
 		t.Errorf("bounds %d, %d", first, last)
 	}
+
 	if term, err := d.Term(2); term != 1 || err != nil {
 		t.Errorf("term at the border: %d, %v", term, err)
 	}
@@ -51,6 +54,7 @@ func TestDiskReadsAsItsPortSays(t *testing.T) {
 	if _, err := d.Entries(nil, 3, 6, 1<<20); !errors.Is(err, wire.ErrUnavailable) {
 		t.Errorf("entries above: %v", err)
 	}
+
 	if got, err := d.Entries(nil, 3, 5, 1); len(got) != 1 || err != nil {
 		t.Errorf("entries within a byte: %v, %v", got, err)
 	}

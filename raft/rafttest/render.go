@@ -14,11 +14,13 @@ func (e *Event) String() string {
 	switch e.Kind {
 	case EventStart:
 		return fmt.Sprintf("%d starts: term %d vote %s commit %d applied %d, %s",
-			e.Node, e.HardState.Term, FormatNode(e.HardState.Vote), e.HardState.Commit, e.Index, FormatMembership(&e.Membership))
+			e.Node, e.HardState.Term, FormatNode(e.HardState.Vote), e.HardState.Commit, e.Index,
+			FormatMembership(&e.Membership))
 	case EventCrash:
 		return fmt.Sprintf("%d crashes, %s lost", e.Node, Plural(e.Count, "write"))
 	case EventState:
-		return fmt.Sprintf("%d is %s, term %d leader %s commit %d", e.Node, e.Role, e.Term, FormatNode(e.Leader), e.Index)
+		return fmt.Sprintf("%d is %s, term %d leader %s commit %d",
+			e.Node, e.Role, e.Term, FormatNode(e.Leader), e.Index)
 	case EventWrite:
 		return fmt.Sprintf("%d writes #%d: %s", e.Node, e.Token, FormatUpdate(&e.Update))
 	case EventDurable:
@@ -61,11 +63,20 @@ func (e *Event) String() string {
 }
 
 var messageNames = [...]string{
-	wire.MsgPreVote: "pre-vote", wire.MsgPreVoteReply: "pre-vote-reply", wire.MsgVote: "vote", wire.MsgVoteReply: "vote-reply",
-	wire.MsgAppend: "append", wire.MsgAppendReply: "append-reply", wire.MsgHeartbeat: "heartbeat",
-	wire.MsgHeartbeatReply: "heartbeat-reply", wire.MsgReadIndex: "read-index", wire.MsgReadIndexReply: "read-index-reply",
-	wire.MsgTimeoutNow: "timeout-now", wire.MsgGroupRefused: "group-refused", wire.MsgSnapshot: "snapshot",
-	wire.MsgSleep: "sleep",
+	wire.MsgPreVote:        "pre-vote",
+	wire.MsgPreVoteReply:   "pre-vote-reply",
+	wire.MsgVote:           "vote",
+	wire.MsgVoteReply:      "vote-reply",
+	wire.MsgAppend:         "append",
+	wire.MsgAppendReply:    "append-reply",
+	wire.MsgHeartbeat:      "heartbeat",
+	wire.MsgHeartbeatReply: "heartbeat-reply",
+	wire.MsgReadIndex:      "read-index",
+	wire.MsgReadIndexReply: "read-index-reply",
+	wire.MsgTimeoutNow:     "timeout-now",
+	wire.MsgGroupRefused:   "group-refused",
+	wire.MsgSnapshot:       "snapshot",
+	wire.MsgSleep:          "sleep",
 }
 
 func messageName(t wire.MessageType) string {
@@ -89,6 +100,7 @@ func FormatMessage(m *wire.Message) string {
 	} else if m.Reject {
 		b.WriteString(" reject")
 	}
+
 	switch m.Type {
 	case wire.MsgPreVote, wire.MsgVote, wire.MsgSnapshot:
 		fmt.Fprintf(&b, " last %d@%d", m.Index, m.LogTerm)
@@ -104,6 +116,7 @@ func FormatMessage(m *wire.Message) string {
 	case wire.MsgReadIndexReply:
 		fmt.Fprintf(&b, " index %d", m.Index)
 	}
+
 	if m.Context != 0 {
 		fmt.Fprintf(&b, " context %d", m.Context)
 	}
@@ -118,7 +131,8 @@ func FormatEntries(entries []wire.Entry) string {
 			b.WriteString(", ")
 		}
 		if i == 3 && len(entries) > 5 {
-			fmt.Fprintf(&b, "... %d more up to %d@%d", len(entries)-i, entries[len(entries)-1].Index, entries[len(entries)-1].Term)
+			fmt.Fprintf(&b, "... %d more up to %d@%d",
+				len(entries)-i, entries[len(entries)-1].Index, entries[len(entries)-1].Term)
 			break
 		}
 		b.WriteString(FormatEntry(&entries[i]))
@@ -141,7 +155,10 @@ func FormatEntry(e *wire.Entry) string {
 }
 
 var changeNames = [...]string{
-	wire.ChangeAddLearner: "add-learner", wire.ChangePromote: "promote", wire.ChangeRemove: "remove", wire.ChangeDemote: "demote",
+	wire.ChangeAddLearner: "add-learner",
+	wire.ChangePromote:    "promote",
+	wire.ChangeRemove:     "remove",
+	wire.ChangeDemote:     "demote",
 }
 
 // ChangeNamed returns the kind of change that traces and transcripts call by this name, 0 for an unknown one.
@@ -155,10 +172,12 @@ func formatChange(data []byte) string {
 	if r.Done() != nil {
 		return fmt.Sprintf("change %x", data)
 	}
+
 	parts := make([]string, len(set.Changes))
 	for i, ch := range set.Changes {
 		parts[i] = fmt.Sprintf("%s %s", changeNames[ch.Kind], ch.Node)
 	}
+
 	s := strings.Join(parts, " + ")
 	if len(parts) == 0 {
 		s = "leave joint"
@@ -185,6 +204,7 @@ func FormatUpdate(u *wire.LogUpdate) string {
 	if u.SetMembership {
 		parts = append(parts, FormatMembership(&u.Membership))
 	}
+
 	if u.CompactTo != 0 {
 		parts = append(parts, fmt.Sprintf("compact to %d", u.CompactTo))
 	}

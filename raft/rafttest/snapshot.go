@@ -116,6 +116,7 @@ func (c *Cluster) BeginInstall(t Transfer) (err error) {
 	if n.core == nil {
 		return fmt.Errorf("%s is down", n.id)
 	}
+
 	for len(n.toApply) > 0 && c.err == nil {
 		c.Apply(n.id, len(n.toApply))
 	}
@@ -124,7 +125,11 @@ func (c *Cluster) BeginInstall(t Transfer) (err error) {
 		if err != nil {
 			return
 		}
-		n.installing = &Snapshot{Snapshot: t.Data.Snapshot, machine: t.Data.machine, announced: t.Message.Term}
+		n.installing = &Snapshot{
+			Snapshot:  t.Data.Snapshot,
+			machine:   t.Data.machine,
+			announced: t.Message.Term,
+		}
 		c.emit(&Event{Kind: EventInstall, Node: n.id, Snapshot: t.Data.Snapshot})
 	})
 	return err

@@ -54,19 +54,39 @@ func (c *Cluster) handleReady(n *node, rd *raft.Ready) {
 		m := rd.Messages[i]
 		m.Entries = slices.Clone(m.Entries)
 		rd.Messages[i] = wire.Message{Type: 255}
-		if m.From != n.id || m.To == n.id || m.To == wire.NoNode || m.Group != Group || !m.Type.Valid() || m.Type == wire.MsgSnapshot {
+		if m.From != n.id ||
+			m.To == n.id ||
+			m.To == wire.NoNode ||
+			m.Group != Group ||
+			!m.Type.Valid() ||
+			m.Type == wire.MsgSnapshot {
 			c.fail("core", fmt.Errorf("node %s sends what it must not: %s", n.id, FormatMessage(&m)))
 			return
 		}
 		c.emit(&Event{Kind: EventSend, Node: n.id, Message: m})
 	}
+
 	for _, r := range rd.Reads {
-		c.emit(&Event{Kind: EventReadDone, Node: n.id, Context: r.Context, Index: r.Index, Err: r.Err})
+		c.emit(&Event{
+			Kind:    EventReadDone,
+			Node:    n.id,
+			Context: r.Context,
+			Index:   r.Index,
+			Err:     r.Err,
+		})
 	}
+
 	clear(rd.Reads)
 	for _, need := range rd.NeedSnapshot {
-		c.emit(&Event{Kind: EventNeed, Node: n.id, Peer: need.Node, Term: need.Term, Index: need.Index})
+		c.emit(&Event{
+			Kind:  EventNeed,
+			Node:  n.id,
+			Peer:  need.Node,
+			Term:  need.Term,
+			Index: need.Index,
+		})
 	}
+
 	clear(rd.NeedSnapshot)
 	n.promotable = append(n.promotable[:0], rd.Promotable...)
 	n.toApply = append(n.toApply, rd.Committed...)
@@ -96,6 +116,7 @@ func (c *Cluster) Apply(id wire.NodeID, limit int) int {
 	if n == nil || n.core == nil {
 		return 0
 	}
+
 	k := min(limit, len(n.toApply))
 	batch := n.toApply[:k]
 	n.toApply = n.toApply[k:]

@@ -27,5 +27,10 @@ func (m *Message) Beacon() (Beacon, bool) {
 	if m.Type != MsgGroupRefused || m.Group != MaxNumber || m.Context != 0 {
 		return Beacon{}, false
 	}
-	return Beacon{Boot: uint64(m.Term), Hears: uint64(m.LogTerm), Alarms: uint64(m.Index), Wake: GroupID(m.Hint)}, true
+	return Beacon{
+		Boot:   uint64(m.Term),
+		Hears:  uint64(m.LogTerm),
+		Alarms: uint64(m.Index),
+		Wake:   GroupID(m.Hint),
+	}, true
 }

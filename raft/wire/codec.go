@@ -119,6 +119,7 @@ func ReadNodes(r *Reader) []NodeID {
 	if n == 0 {
 		return nil
 	}
+
 	ids := make([]NodeID, 0, n)
 	for last := NoNode; len(ids) < n; {
 		off := r.off
@@ -161,6 +162,7 @@ func ReadChangeSet(r *Reader) ChangeSet {
 	if s.SetBase {
 		s.Base = Index(r.UintMax(MaxNumber))
 	}
+
 	nodes := map[NodeID]bool{}
 	for range r.ArrayLen(MaxChanges) {
 		c := readChange(r)
@@ -222,6 +224,7 @@ func ReadError(r *Reader) *Error {
 	if r.err != nil {
 		return nil
 	}
+
 	if e.Code > maxCode {
 		e.Code = CodeUnknownOutcome
 	}

@@ -84,6 +84,7 @@ func readMessage(r *Reader, maxEntries int) Message {
 	if r.err == nil && (!m.Type.Valid() || m.From == NoNode || m.To == NoNode) {
 		r.failAt(off, "message", ErrInvalid)
 	}
+
 	m.Entries = readEntries(r, &m, maxEntries)
 	if r.err != nil {
 		return Message{}
@@ -106,6 +107,7 @@ func readEntries(r *Reader, m *Message, limit int) []Entry {
 		r.failAt(off, "entries outside an append", ErrInvalid)
 		return nil
 	}
+
 	entries := make([]Entry, 0, n)
 	prev := Entry{Term: m.LogTerm, Index: m.Index}
 	for range n {

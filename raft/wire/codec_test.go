@@ -44,11 +44,21 @@ var (
 func someMessages() []Message {
 	return []Message{
 		{Type: MsgVote, Group: 3, From: 1, To: 2, Term: 7, Index: 300, LogTerm: 6, Context: 1},
-		{Type: MsgAppend, Group: math.MaxInt64, From: MaxNodeID, To: 1, Term: 90000, LogTerm: 4, Index: 70000, Commit: 1 << 40, Entries: []Entry{
-			{Term: 5, Index: 70001, Kind: EntryEmpty},
-			{Term: 5, Index: 70002, Kind: EntryData, Data: []byte("put")},
-			{Term: 90000, Index: 70003, Kind: EntryChange, Data: AppendChangeSet(nil, &exchange)},
-		}},
+		{
+			Type:    MsgAppend,
+			Group:   math.MaxInt64,
+			From:    MaxNodeID,
+			To:      1,
+			Term:    90000,
+			LogTerm: 4,
+			Index:   70000,
+			Commit:  1 << 40,
+			Entries: []Entry{
+				{Term: 5, Index: 70001, Kind: EntryEmpty},
+				{Term: 5, Index: 70002, Kind: EntryData, Data: []byte("put")},
+				{Term: 90000, Index: 70003, Kind: EntryChange, Data: AppendChangeSet(nil, &exchange)},
+			},
+		},
 		{Type: MsgAppendReply, Reject: true, From: 2, To: 3, Term: 1, Index: 9, Hint: 4, HintTerm: 200},
 		{Type: MsgReadIndex, From: 2, To: 3, Context: math.MaxUint64},
 		{Type: MsgSnapshot, Group: 3, From: 1, To: 2, Term: 7, Index: 300, LogTerm: 6},
@@ -67,20 +77,28 @@ func TestRoundTrips(t *testing.T) {
 	if diff := cmp.Diff(msgs, got); diff != "" {
 		t.Error(diff)
 	}
+
 	for _, h := range []HardState{{}, {Term: 1}, {Term: 9, Vote: MaxNodeID, Commit: MaxNumber}} {
 		if r := NewReader(AppendHardState(nil, h)); ReadHardState(r) != h || r.Done() != nil {
 			t.Errorf("%+v: %v", h, r.Err())
 		}
 	}
+
 	for _, m := range []Membership{
-		{}, {Index: 5, Voters: []NodeID{1, 2, 300}}, {Voters: []NodeID{2}, Learners: []NodeID{1, MaxNodeID}}, jointMembership,
+		{},
+		{Index: 5, Voters: []NodeID{1, 2, 300}},
+		{Voters: []NodeID{2}, Learners: []NodeID{1, MaxNodeID}},
+		jointMembership,
 	} {
 		r := NewReader(AppendMembership(nil, &m))
 		if diff := cmp.Diff(m, ReadMembership(r)); diff != "" || r.Done() != nil {
 			t.Errorf("%v %s", r.Err(), diff)
 		}
 	}
-	for _, s := range []ChangeSet{{}, exchange, OneChange(ChangeDemote, 3), {SetBase: true}, {Changes: exchange.Changes}} {
+
+	for _, s := range []ChangeSet{
+		{}, exchange, OneChange(ChangeDemote, 3), {SetBase: true}, {Changes: exchange.Changes},
+	} {
 		r := NewReader(AppendChangeSet(nil, &s))
 		if diff := cmp.Diff(s, ReadChangeSet(r)); diff != "" || r.Done() != nil {
 			t.Errorf("%v %s", r.Err(), diff)
@@ -178,12 +196,14 @@ func TestMembershipAgainstLibrary(t *testing.T) {
 		if err := msgpack.Unmarshal(b, &fields); err != nil || fields.Index != uint64(m.Index) {
 			t.Fatalf("%+v read as %+v, %v", m, fields, err)
 		}
+
 		for i, list := range [][]uint64{fields.Voters, fields.Learners, fields.Outgoing, fields.Demoted} {
 			if !slices.EqualFunc(list, lists[i], func(a uint64, n NodeID) bool { return a == uint64(n) }) {
 				t.Fatalf("%+v read as %+v", m, fields)
 			}
 		}
 	}
+
 	for _, s := range []ChangeSet{{}, exchange, OneChange(ChangeRemove, 3)} {
 		sameBytes(t, "change set", AppendChangeSet(nil, &s), encoded(t, func(e *msgpack.Encoder) error {
 			errs := []error{e.EncodeArrayLen(changeSetFields)}
@@ -194,7 +214,12 @@ func TestMembershipAgainstLibrary(t *testing.T) {
 			}
 			errs = append(errs, e.EncodeArrayLen(len(s.Changes)))
 			for _, c := range s.Changes {
-				errs = append(errs, e.EncodeArrayLen(changeFields), e.EncodeUint(uint64(c.Kind)), e.EncodeUint(uint64(c.Node)))
+				errs = append(
+					errs,
+					e.EncodeArrayLen(changeFields),
+					e.EncodeUint(uint64(c.Kind)),
+					e.EncodeUint(uint64(c.Node)),
+				)
 			}
 			return errors.Join(errs...)
 		}))
@@ -205,14 +230,17 @@ func TestErrorTravels(t *testing.T) {
 	sent := Error{Code: CodeNotLeader, Group: 4, Leader: 3, Detail: "propose", Cause: errors.New("local")}
 	r := NewReader(AppendError(nil, &sent))
 	got := ReadError(r)
-	if r.Done() != nil || got.Code != sent.Code || got.Group != 4 || got.Leader != 3 || got.Detail != "propose" || got.Cause != nil {
+	if r.Done() != nil || got.Code != sent.Code || got.Group != 4 || got.Leader != 3 ||
+		got.Detail != "propose" || got.Cause != nil {
 		t.Errorf("got %+v, %v", got, r.Err())
 	}
+
 	long := Error{Code: CodeInternal, Detail: strings.Repeat("x", MaxDetail-1) + "é"}
 	got = ReadError(NewReader(AppendError(nil, &long)))
 	if got == nil || len(got.Detail) != MaxDetail-1 || !utf8.ValidString(got.Detail) {
 		t.Errorf("got %+v", got)
 	}
+
 	// A code of a later version must not read as "not applied".
 	got = ReadError(NewReader(AppendError(nil, &Error{Code: maxCode + 1})))
 	if got == nil || !got.Ambiguous() {
@@ -234,10 +262,17 @@ func libraryMessages(e *msgpack.Encoder, msgs []Message) error {
 		} {
 			errs = append(errs, e.EncodeUint(v))
 		}
+
 		errs = append(errs, e.EncodeArrayLen(len(m.Entries)))
 		for _, x := range m.Entries {
-			errs = append(errs, e.EncodeArrayLen(entryFields), e.EncodeUint(uint64(x.Term)), e.EncodeUint(uint64(x.Index)),
-				e.EncodeUint(uint64(x.Kind)), e.EncodeBytes(x.Data))
+			errs = append(
+				errs,
+				e.EncodeArrayLen(entryFields),
+				e.EncodeUint(uint64(x.Term)),
+				e.EncodeUint(uint64(x.Index)),
+				e.EncodeUint(uint64(x.Kind)),
+				e.EncodeBytes(x.Data),
+			)
 		}
 	}
 	return errors.Join(errs...)
@@ -345,10 +380,12 @@ func TestSmallValuesRefused(t *testing.T) {
 	for i := range NodeID(MaxMembers) {
 		many, others = append(many, i+1), append(others, i+MaxMembers)
 	}
+
 	tooMany := make([]Change, MaxChanges+1)
 	for i := range tooMany {
 		tooMany[i] = Change{ChangeRemove, NodeID(i + 1)}
 	}
+
 	for _, c := range []struct {
 		name string
 		in   []byte
@@ -359,15 +396,35 @@ func TestSmallValuesRefused(t *testing.T) {
 		{"change of kind 0", set(Change{Node: 1}), func(r *Reader) { ReadChangeSet(r) }, ErrInvalid},
 		{"change of kind 5", set(Change{5, 1}), func(r *Reader) { ReadChangeSet(r) }, ErrInvalid},
 		{"change of nobody", set(Change{Kind: ChangeRemove}), func(r *Reader) { ReadChangeSet(r) }, ErrInvalid},
-		{"two changes of one node", set(Change{ChangeRemove, 3}, Change{ChangePromote, 2}, Change{ChangePromote, 3}), func(r *Reader) { ReadChangeSet(r) }, ErrInvalid},
+		{
+			"two changes of one node",
+			set(Change{ChangeRemove, 3}, Change{ChangePromote, 2}, Change{ChangePromote, 3}),
+			func(r *Reader) { ReadChangeSet(r) },
+			ErrInvalid,
+		},
 		{"too many changes", set(tooMany...), func(r *Reader) { ReadChangeSet(r) }, ErrLimit},
 		{"node 0", nodes(0), func(r *Reader) { ReadNodes(r) }, ErrInvalid},
 		{"nodes unsorted", nodes(2, 1), func(r *Reader) { ReadNodes(r) }, ErrInvalid},
 		{"node twice", nodes(2, 2), func(r *Reader) { ReadNodes(r) }, ErrInvalid},
 		{"voter is learner", member(Membership{Voters: []NodeID{1, 5}, Learners: []NodeID{5}}), func(r *Reader) { ReadMembership(r) }, ErrInvalid},
-		{"outgoing is learner", member(Membership{Voters: []NodeID{1}, Learners: []NodeID{5}, Outgoing: []NodeID{5}}), func(r *Reader) { ReadMembership(r) }, ErrInvalid},
-		{"demoted stays voter", member(Membership{Voters: []NodeID{1, 5}, Outgoing: []NodeID{5}, Demoted: []NodeID{5}}), func(r *Reader) { ReadMembership(r) }, ErrInvalid},
-		{"demoted was no voter", member(Membership{Voters: []NodeID{1}, Outgoing: []NodeID{1}, Demoted: []NodeID{5}}), func(r *Reader) { ReadMembership(r) }, ErrInvalid},
+		{
+			"outgoing is learner",
+			member(Membership{Voters: []NodeID{1}, Learners: []NodeID{5}, Outgoing: []NodeID{5}}),
+			func(r *Reader) { ReadMembership(r) },
+			ErrInvalid,
+		},
+		{
+			"demoted stays voter",
+			member(Membership{Voters: []NodeID{1, 5}, Outgoing: []NodeID{5}, Demoted: []NodeID{5}}),
+			func(r *Reader) { ReadMembership(r) },
+			ErrInvalid,
+		},
+		{
+			"demoted was no voter",
+			member(Membership{Voters: []NodeID{1}, Outgoing: []NodeID{1}, Demoted: []NodeID{5}}),
+			func(r *Reader) { ReadMembership(r) },
+			ErrInvalid,
+		},
 		{"nobody is to vote", member(Membership{Outgoing: []NodeID{1}}), func(r *Reader) { ReadMembership(r) }, ErrInvalid},
 		{"too many members", member(Membership{Voters: many, Learners: []NodeID{999}}), func(r *Reader) { ReadMembership(r) }, ErrInvalid},
 		{"too many voters in both halves", member(Membership{Voters: many, Outgoing: others}), func(r *Reader) { ReadMembership(r) }, ErrInvalid},

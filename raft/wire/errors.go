@@ -51,12 +51,24 @@ const (
 )
 
 var codeText = [...]string{
-	CodeInternal: "internal error", CodeNotLeader: "not the leader", CodeNoLeader: "no leader known",
-	CodeOverloaded: "overloaded", CodeUnknownGroup: "unknown group", CodeQuarantined: "group quarantined",
-	CodeStopped: "node stopping", CodeStaleEpoch: "stale epoch", CodeUnknownOutcome: "outcome unknown",
-	CodeTooLarge: "too large", CodeUnreachable: "peer unreachable", CodeNotApplied: "not applied",
-	CodeStorage: "storage refuses writes", CodeBadRequest: "bad request", CodeTimeout: "timed out before it was taken in",
-	CodeConflict: "conflict", CodeUnsafe: "unsafe", CodeForbidden: "forbidden",
+	CodeInternal:       "internal error",
+	CodeNotLeader:      "not the leader",
+	CodeNoLeader:       "no leader known",
+	CodeOverloaded:     "overloaded",
+	CodeUnknownGroup:   "unknown group",
+	CodeQuarantined:    "group quarantined",
+	CodeStopped:        "node stopping",
+	CodeStaleEpoch:     "stale epoch",
+	CodeUnknownOutcome: "outcome unknown",
+	CodeTooLarge:       "too large",
+	CodeUnreachable:    "peer unreachable",
+	CodeNotApplied:     "not applied",
+	CodeStorage:        "storage refuses writes",
+	CodeBadRequest:     "bad request",
+	CodeTimeout:        "timed out before it was taken in",
+	CodeConflict:       "conflict",
+	CodeUnsafe:         "unsafe",
+	CodeForbidden:      "forbidden",
 }
 
 // Codes returns all codes.

@@ -159,6 +159,7 @@ func FuzzReaderAgainstLibrary(f *testing.F) {
 		f.Add(AppendUint(nil, v))
 		f.Add(binary.BigEndian.AppendUint64([]byte{codeInt64}, v))
 	}
+
 	seeds(f, AppendString(nil, "abc"), AppendBytes(nil, []byte("abc")), AppendBool(nil, true))
 	f.Fuzz(func(t *testing.T, in []byte) {
 		r := NewReader(in)
@@ -169,6 +170,7 @@ func FuzzReaderAgainstLibrary(f *testing.F) {
 				t.Fatalf("% x: we read %d, the library %d, %v", in, got, want, err)
 			}
 		}
+
 		r.Reset(in)
 		if got := r.Bytes(); r.Err() == nil {
 			want, err := msgpack.NewDecoder(bytes.NewReader(in)).DecodeBytes()
@@ -176,6 +178,7 @@ func FuzzReaderAgainstLibrary(f *testing.F) {
 				t.Fatalf("% x: we read %q, the library %q, %v", in, got, want, err)
 			}
 		}
+
 		r.Reset(in)
 		if got := r.String(1 << 20); r.Err() == nil {
 			want, err := msgpack.NewDecoder(bytes.NewReader(in)).DecodeString()
@@ -183,6 +186,7 @@ func FuzzReaderAgainstLibrary(f *testing.F) {
 				t.Fatalf("% x: we read %q, the library %q, %v", in, got, want, err)
 			}
 		}
+
 		r.Reset(in)
 		if got := r.Bool(); r.Err() == nil {
 			want, err := msgpack.NewDecoder(bytes.NewReader(in)).DecodeBool()

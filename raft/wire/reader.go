@@ -145,6 +145,7 @@ func (r *Reader) wideUint() uint64 {
 		r.failAt(off, "uint", ErrKind)
 		return 0
 	}
+
 	if c >= codeInt8 {
 		if bits := 8 << (c - codeInt8); v>>(bits-1) != 0 { // the sign bit of that width
 			r.failAt(off, "uint", ErrInvalid)

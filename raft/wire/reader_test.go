@@ -49,6 +49,7 @@ func TestPrimitivesAgainstLibrary(t *testing.T) {
 			}
 		}
 	}
+
 	for _, n := range lengths {
 		s := strings.Repeat("x", n)
 		str := AppendString(nil, s)
@@ -61,15 +62,18 @@ func TestPrimitivesAgainstLibrary(t *testing.T) {
 		if got := r.String(n); got != s || r.Done() != nil {
 			t.Errorf("string of %d: %v", n, r.Err())
 		}
+
 		r = NewReader(bin)
 		if got := r.Bytes(); string(got) != s || got == nil || cap(got) != n || r.Done() != nil {
 			t.Errorf("bytes of %d: %d, cap %d, %v", n, len(got), cap(got), r.Err())
 		}
+
 		r = NewReader(append(arr, make([]byte, n)...))
 		if got := r.ArrayLen(n); got != n || r.Len() != n || r.Err() != nil {
 			t.Errorf("array of %d: %d, %v", n, got, r.Err())
 		}
 	}
+
 	for _, v := range []bool{false, true} {
 		b := AppendBool(nil, v)
 		sameBytes(t, "bool", b, encoded(t, func(e *msgpack.Encoder) error { return e.EncodeBool(v) }))
@@ -77,8 +81,14 @@ func TestPrimitivesAgainstLibrary(t *testing.T) {
 			t.Errorf("bool %v: %v", v, r.Err())
 		}
 	}
+
 	sameBytes(t, "nil", AppendNil(nil), encoded(t, func(e *msgpack.Encoder) error { return e.EncodeNil() }))
-	sameBytes(t, "nil bytes", AppendBytes(nil, nil), encoded(t, func(e *msgpack.Encoder) error { return e.EncodeBytes(nil) }))
+	sameBytes(
+		t,
+		"nil bytes",
+		AppendBytes(nil, nil),
+		encoded(t, func(e *msgpack.Encoder) error { return e.EncodeBytes(nil) }),
+	)
 	if r := NewReader(AppendNil(nil)); r.Bytes() != nil || r.Done() != nil {
 		t.Errorf("nil bytes: %v", r.Err())
 	}
@@ -92,7 +102,9 @@ func TestUintOfSignedForms(t *testing.T) {
 			t.Errorf("int64 %d read as %d, %v", v, got, r.Err())
 		}
 	}
-	for _, b := range [][]byte{{0xd0, 0x80}, {0xd1, 0xff, 0xff}, {0xd2, 0x80, 0, 0, 0}, {0xd3, 0x80, 0, 0, 0, 0, 0, 0, 0}} {
+	for _, b := range [][]byte{
+		{0xd0, 0x80}, {0xd1, 0xff, 0xff}, {0xd2, 0x80, 0, 0, 0}, {0xd3, 0x80, 0, 0, 0, 0, 0, 0, 0},
+	} {
 		if r := NewReader(b); r.Uint() != 0 || !errors.Is(r.Err(), ErrInvalid) {
 			t.Errorf("% x: got %v, want ErrInvalid", b, r.Err())
 		}
@@ -129,10 +141,12 @@ func TestBombs(t *testing.T) {
 			for _, bomb := range bombs {
 				in := append(bytes.Clone(d.good[:at]), bomb.bytes...)
 				r := NewReader(in)
-				if n := allocated(func() { d.read(r) }); n > 16<<10 { // the error itself and the values before it
+				// the error itself and the values before it
+				if n := allocated(func() { d.read(r) }); n > 16<<10 {
 					t.Errorf("%s: %s at %d: allocated %d bytes", d.name, bomb.name, at, n)
 				}
-				if at == 0 && !errors.Is(r.Err(), ErrShort) && !errors.Is(r.Err(), ErrKind) && !errors.Is(r.Err(), ErrLimit) {
+				if at == 0 && !errors.Is(r.Err(), ErrShort) && !errors.Is(r.Err(), ErrKind) &&
+					!errors.Is(r.Err(), ErrLimit) {
 					t.Errorf("%s: %s: got %v", d.name, bomb.name, r.Err())
 				}
 			}
@@ -155,14 +169,17 @@ func TestFirstFailureSticks(t *testing.T) {
 	if r.Uint() != 0 || !errors.Is(r.Err(), ErrKind) {
 		t.Fatalf("a bool read as uint: %v", r.Err())
 	}
+
 	first := r.Err()
 	r.Fail("again", ErrLimit)
-	if r.Uint() != 0 || r.Bool() || r.String(9) != "" || r.Bytes() != nil || r.ArrayLen(9) != 0 || r.Nil() || r.Len() != 0 {
+	if r.Uint() != 0 || r.Bool() || r.String(9) != "" || r.Bytes() != nil || r.ArrayLen(9) != 0 || r.Nil() ||
+		r.Len() != 0 {
 		t.Error("a value was read after a failure")
 	}
 	if r.Err() != first || r.Done() != first {
 		t.Errorf("got %v, want %v", r.Err(), first)
 	}
+
 	var bad *DecodeError
 	if !errors.As(first, &bad) || bad.Offset != 0 || bad.What != "uint" {
 		t.Errorf("got %+v", bad)

@@ -19,5 +19,10 @@ func AppendStart(dst []byte, s Start) []byte {
 // ReadStart reads what AppendStart appends.
 func ReadStart(r *Reader) Start {
 	r.Array(4)
-	return Start{Generation: Generation(r.Uint()), Incarnation: Incarnation(r.Uint()), Boot: r.Uint(), Commits: r.Uint()}
+	return Start{
+		Generation:  Generation(r.Uint()),
+		Incarnation: Incarnation(r.Uint()),
+		Boot:        r.Uint(),
+		Commits:     r.Uint(),
+	}
 }

@@ -41,6 +41,7 @@ func (d *disk) store(text []byte) error {
 	if d.fault != nil {
 		return d.fault
 	}
+
 	for line := range strings.Lines(string(text)) {
 		var e struct {
 			Event, Of, Keyspace string
@@ -68,14 +69,19 @@ func TestAFloodCostsOnlyItsOwnLines(t *testing.T) {
 		for range flood {
 			l.Write(Event{Kind: Refusal, Keyspace: "loud"})
 		}
-		for _, e := range []Event{{Kind: Refusal, Keyspace: "quiet"}, {Kind: Users, Keyspace: "loud"}, {Kind: Admin, Keyspace: "loud"}} {
+
+		for _, e := range []Event{
+			{Kind: Refusal, Keyspace: "quiet"}, {Kind: Users, Keyspace: "loud"}, {Kind: Admin, Keyspace: "loud"},
+		} {
 			l.Write(e)
 		}
+
 		time.Sleep(2 * time.Second)
 		l.Write(Event{Kind: Refusal, Keyspace: "loud"})
 		must(t, l.Close())
 		kept, lost := d.lines["refusal loud"], d.lost["refusal loud"]
-		if kept+lost != flood+1 || kept > 1000 || l.Lost() != uint64(lost) || d.lines["refusal quiet"]+d.lines["users loud"]+d.lines["admin loud"] != 3 {
+		if kept+lost != flood+1 || kept > 1000 || l.Lost() != uint64(lost) ||
+			d.lines["refusal quiet"]+d.lines["users loud"]+d.lines["admin loud"] != 3 {
 			t.Errorf("lines %v, lost %v and %d", d.lines, d.lost, l.Lost())
 		}
 	})
@@ -85,7 +91,10 @@ func TestRefusedHandshakesTakeLittleSpace(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		d := newDisk()
 		l := start(d.store, d.store, d.store)
-		refused := &tls.CertificateVerificationError{UnverifiedCertificates: []*x509.Certificate{{SerialNumber: big.NewInt(1)}}, Err: errors.New("ended")}
+		refused := &tls.CertificateVerificationError{
+			UnverifiedCertificates: []*x509.Certificate{{SerialNumber: big.NewInt(1)}},
+			Err:                    errors.New("ended"),
+		}
 		for range 1000 {
 			l.HandshakeFailed("http", &net.TCPAddr{}, refused)
 			l.HandshakeFailed("http", &net.TCPAddr{}, io.EOF)
@@ -110,15 +119,18 @@ func TestABadDiskDelaysNobodyAndWhatIsLostIsCounted(t *testing.T) {
 					return d.store(text)
 				}
 			}
+
 			l, began := start(store, store, store), time.Now()
 			for range events {
 				l.Write(Event{Kind: Admin, Target: strings.Repeat("x", 2*maxText)})
 			}
+
 			waited := time.Since(began)
 			time.Sleep(2 * hungAfter)
 			if waited > 0 || !errors.Is(l.Err(), fault) {
 				t.Errorf("%v: waited %v, and the log says %v", fault, waited, l.Err())
 			}
+
 			d.setFault(nil)
 			close(repaired)
 			time.Sleep(3 * retryDelay)
@@ -163,6 +175,7 @@ func TestFailingDiskDoesNotStopAStart(t *testing.T) {
 			if err != nil || !errors.Is(l.Err(), fault) {
 				t.Fatalf("%v: Open says %v, and the log %v", fault, err, l.Err())
 			}
+
 			l.Write(Event{Kind: Admin})
 			_ = syncutil.Sleep(t.Context(), time.Minute)
 			repair()

@@ -106,7 +106,13 @@ const handshakeAction = "handshake"
 // refusals: port scans, health checks and callers that do not trust this node.
 func (l *Log) HandshakeFailed(port string, from net.Addr, why error) {
 	if shown := pki.RefusedCertificate(why); shown != nil {
-		l.Write(Event{Kind: Refusal, Action: handshakeAction, Caller: CallerOf(port, from.String(), shown, false), Outcome: Refused, Error: why.Error()})
+		l.Write(Event{
+			Kind:    Refusal,
+			Action:  handshakeAction,
+			Caller:  CallerOf(port, from.String(), shown, false),
+			Outcome: Refused,
+			Error:   why.Error(),
+		})
 	}
 }
 

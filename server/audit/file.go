@@ -19,24 +19,32 @@ type file struct {
 
 // append adds whole lines, or none.
 func (f file) append(lines []byte) (err error) {
-	if info, err := os.Stat(f.path); err == nil && len(lines) > 0 && info.Size() > 0 && info.Size()+int64(len(lines)) > f.limit {
+	if info, err := os.Stat(f.path); err == nil &&
+		len(lines) > 0 &&
+		info.Size() > 0 &&
+		info.Size()+int64(len(lines)) > f.limit {
 		if err := f.rotate(); err != nil {
 			return err
 		}
 	}
+
 	out, err := os.OpenFile(f.path, os.O_RDWR|os.O_APPEND|os.O_CREATE, 0o600)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, out.Close()) }()
+
 	info, err := out.Stat()
 	if err != nil || len(lines) == 0 {
 		return err
 	}
+
 	var last [1]byte
-	if n, _ := out.ReadAt(last[:], max(info.Size()-1, 0)); n == 1 && last[0] != '\n' { // a crash has torn the last line
+	// a crash has torn the last line
+	if n, _ := out.ReadAt(last[:], max(info.Size()-1, 0)); n == 1 && last[0] != '\n' {
 		lines = append([]byte{'\n'}, lines...)
 	}
+
 	_, err = out.Write(lines)
 	if err == nil && f.synced {
 		err = out.Sync()

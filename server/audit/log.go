@@ -61,15 +61,22 @@ func Open(dir string, o Options) (*Log, error) {
 	}
 	var stores [3]func([]byte) error
 	for i, name := range []string{"admin.jsonl", "access.jsonl", "writes.jsonl"} {
-		f := file{path: filepath.Join(dir, name), limit: cmp.Or(o.FileBytes, DefaultFileBytes), kept: cmp.Or(o.Files, DefaultFiles), synced: i == 0}
+		f := file{
+			path:   filepath.Join(dir, name),
+			limit:  cmp.Or(o.FileBytes, DefaultFileBytes),
+			kept:   cmp.Or(o.Files, DefaultFiles),
+			synced: i == 0,
+		}
 		stores[i] = f.append
 	}
+
 	return open(func() error {
 		err := os.MkdirAll(dir, 0o700)
 		for i := 0; i < len(stores) && err == nil; i++ {
 			err = stores[i](nil)
 		}
-		if errors.Is(err, syscall.EROFS) { // if the log has been written before, the kernel has stopped writing to a failing disk
+		// if the log has been written before, the kernel has stopped writing to a failing disk
+		if errors.Is(err, syscall.EROFS) {
 			if _, missing := os.Stat(filepath.Join(dir, "admin.jsonl")); missing != nil {
 				return fmt.Errorf("%w: %w", fs.ErrPermission, err)
 			}
@@ -109,18 +116,29 @@ func open(prepare func() error, stores [3]func([]byte) error) (*Log, error) {
 
 // isConfigError reports whether err is about the path or its permissions, and not about the disk.
 func isConfigError(err error) bool {
-	configErrors := []error{fs.ErrPermission, fs.ErrNotExist, syscall.ENOTDIR, syscall.EISDIR, syscall.ELOOP, syscall.ENAMETOOLONG, syscall.EINVAL}
-	return slices.ContainsFunc(configErrors, func(configErr error) bool { return errors.Is(err, configErr) })
+	configErrors := []error{
+		fs.ErrPermission, fs.ErrNotExist, syscall.ENOTDIR, syscall.EISDIR, syscall.ELOOP,
+		syscall.ENAMETOOLONG, syscall.EINVAL,
+	}
+	return slices.ContainsFunc(configErrors, func(configErr error) bool {
+		return errors.Is(err, configErr)
+	})
 }
 
 func start(admin, access, writes func([]byte) error) *Log {
-	l := &Log{admin: newStream(admin, 0), access: newStream(access, accessBytes), writes: newStream(writes, writeBytes), stopped: make(chan struct{})}
+	l := &Log{
+		admin:   newStream(admin, 0),
+		access:  newStream(access, accessBytes),
+		writes:  newStream(writes, writeBytes),
+		stopped: make(chan struct{}),
+	}
 	l.unprepared.Store(new(error))
 	l.ctx, l.stop = context.WithCancel(context.Background())
 	var writers sync.WaitGroup
 	for _, s := range l.streams() {
 		writers.Go(func() { s.run(l.ctx) })
 	}
+
 	go func() {
 		writers.Wait()
 		close(l.stopped)

@@ -57,7 +57,13 @@ type stream struct {
 }
 
 func newStream(store func([]byte) error, rateLimit int) *stream {
-	return &stream{store: store, rateLimit: rateLimit, wake: make(chan struct{}, 1), used: map[source]int{}, lost: map[source]int{}}
+	return &stream{
+		store:     store,
+		rateLimit: rateLimit,
+		wake:      make(chan struct{}, 1),
+		used:      map[source]int{},
+		lost:      map[source]int{},
+	}
 }
 
 // add queues the line of e, or counts e as lost.
@@ -69,6 +75,7 @@ func (s *stream) add(e Event) {
 	if e.Action == handshakeAction {
 		from.Action, rateLimit = e.Action, handshakeBytes
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	defer syncutil.Notify(s.wake)
@@ -81,6 +88,7 @@ func (s *stream) add(e Event) {
 		s.lostEver.Add(1)
 		return
 	}
+
 	before := len(s.queue)
 	s.queue = appendLine(s.queue, struct {
 		Time time.Time `json:"time"`
@@ -112,6 +120,7 @@ func (s *stream) run(ctx context.Context) {
 		case <-s.wake:
 		case <-ctx.Done():
 		}
+
 		ending = ctx.Err() != nil
 		if len(batch) == 0 || ending {
 			withLosses := ending || time.Since(lossesReportedAt) >= time.Second
@@ -120,6 +129,7 @@ func (s *stream) run(ctx context.Context) {
 				lossesReportedAt = time.Now()
 			}
 		}
+
 		delay := retryDelay
 		if s.write(batch) == nil {
 			batch, delay = nil, batchDelay

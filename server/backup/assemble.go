@@ -53,30 +53,47 @@ type assembly struct {
 // A group of which the backup has nothing yet is deleted in the archive. If an object is missing or cannot be used, and no other can
 // replace it, its keyspace ends before it or is left out, and the error is ErrPartial. Assembled.Lacking names all of these. After any
 // other error no file is left.
-func (r *Reader) Assemble(ctx context.Context, path string, policy archive.Policy, program string, report func(done, all int)) (Assembled, error) {
+func (r *Reader) Assemble(
+	ctx context.Context,
+	path string,
+	policy archive.Policy,
+	program string,
+	report func(done, all int),
+) (Assembled, error) {
 	return r.AssembleAt(ctx, time.Time{}, path, policy, program, report)
 }
 
 // AssembleAt is Assemble for the keyspaces as they were at a time, or for the latest state if that is zero. Other groups are as they
 // were last saved before it. Certificates that were revoked since stay so, and CAs that were distrusted since stay out.
 // The archive counts as saved at that time.
-func (r *Reader) AssembleAt(ctx context.Context, at time.Time, path string, policy archive.Policy, program string, report func(done, all int)) (Assembled, error) {
+func (r *Reader) AssembleAt(
+	ctx context.Context,
+	at time.Time,
+	path string,
+	policy archive.Policy,
+	program string,
+	report func(done, all int),
+) (Assembled, error) {
 	var a *assembly
 	err := reread(ctx, func() error {
 		p, err := r.newPlan(ctx, at)
 		if err != nil {
 			return err
 		}
+
 		var chains []chain
 		for _, k := range p.keyspaces {
 			chains = append(chains, k.chain)
 		}
+
 		needed, err := r.checkSpace(ctx, chains, p.moment, filepath.Dir(path))
 		if err != nil {
 			return err
 		}
 		defer r.beginSpool(chains, needed)()
-		for { // an archive begins with the list of its groups, so it is written again if one drops out
+
+		// an archive begins with the list of its groups, so it is written again if one drops out
+		for {
 			a = &assembly{plan: p}
 			if err := a.write(ctx, path, policy, program, report); !errors.Is(err, errLeftOut) {
 				return err
@@ -86,6 +103,7 @@ func (r *Reader) AssembleAt(ctx context.Context, at time.Time, path string, poli
 	if err != nil {
 		return Assembled{}, err
 	}
+
 	for _, err := range a.truncated {
 		a.addFault(0, err)
 	}
@@ -99,17 +117,35 @@ func (r *Reader) AssembleAt(ctx context.Context, at time.Time, path string, poli
 	return a.result, err
 }
 
-func (a *assembly) write(ctx context.Context, path string, policy archive.Policy, program string, report func(done, all int)) error {
+func (a *assembly) write(
+	ctx context.Context,
+	path string,
+	policy archive.Policy,
+	program string,
+	report func(done, all int),
+) error {
 	name := a.incarnation.name(ctx, a.bucket)
 	first, err := a.catalog.without(a.leftOut())
 	if err != nil {
 		return err
 	}
+
 	saved := cmp.Or(a.moment.Time.UTC(), time.Now().UTC()).Truncate(time.Second)
-	f, err := archive.Create(path, archive.Manifest{ClusterID: a.Cluster(), Cluster: name, Epoch: a.catalog.Epoch, Saved: saved, Program: program}, policy)
+	f, err := archive.Create(
+		path,
+		archive.Manifest{
+			ClusterID: a.Cluster(),
+			Cluster:   name,
+			Epoch:     a.catalog.Epoch,
+			Saved:     saved,
+			Program:   program,
+		},
+		policy,
+	)
 	if err != nil {
 		return err
 	}
+
 	if err := a.fill(ctx, f, first, report); err != nil {
 		return errors.Join(err, f.Abort())
 	}
@@ -133,13 +169,16 @@ func (a *assembly) fill(ctx context.Context, f *archive.File, first io.Reader, r
 		if !more {
 			return nil
 		}
+
 		var err error
 		if a.keyspaces[id] != nil {
 			err = a.addKeyspace(ctx, id, add)
 		} else if saved, found := a.snapshots[id]; !found {
 			err = a.addState(id, 0, 0, writeEmptyKV, add)
 		} else {
-			err = a.readPieces(ctx, []piece{saved}, func(_ extent, content io.Reader) error { return add(content) })
+			err = a.readPieces(ctx, []piece{saved}, func(_ extent, content io.Reader) error {
+				return add(content)
+			})
 		}
 		if errors.Is(err, errLeftOut) {
 			return cmp.Or(a.dryRunAfter(ctx, id), err)
@@ -184,10 +223,16 @@ func (a *assembly) stateOf(ctx context.Context, id wire.GroupID) (s *State, err 
 	})
 	switch name := k.chain.base.Name; {
 	case errors.Is(err, errClock):
-		a.truncated = append(a.truncated, fmt.Errorf("keyspace %s has revision %d, which may be that of another point in time: %w", name, s.Revision, err))
+		a.truncated = append(a.truncated, fmt.Errorf(
+			"keyspace %s has revision %d, which may be that of another point in time: %w",
+			name,
+			s.Revision,
+			err,
+		))
 		return s, nil
 	case err != nil && s != nil:
-		a.truncated = append(a.truncated, fmt.Errorf("keyspace %s ends early, with revision %d of %s: %w", name, s.Revision, formatTime(s.Time.UnixMilli()), err))
+		a.truncated = append(a.truncated, fmt.Errorf("keyspace %s ends early, with revision %d of %s: %w",
+			name, s.Revision, formatTime(s.Time.UnixMilli()), err))
 		return s, nil
 	case isPieceError(err) || IsUnsound(err):
 		delete(a.keyspaces, id)
@@ -220,7 +265,13 @@ func writeEmptyKV(w io.Writer) error {
 }
 
 // addState writes the state twice, because a snapshot begins with its length and checksum, and a copy would take scratch space.
-func (a *assembly) addState(id wire.GroupID, index wire.Index, term wire.Term, write func(io.Writer) error, add func(io.Reader) error) error {
+func (a *assembly) addState(
+	id wire.GroupID,
+	index wire.Index,
+	term wire.Term,
+	write func(io.Writer) error,
+	add func(io.Reader) error,
+) error {
 	at := a.catalog.state // a restore replaces the members
 	at.Group = id
 	at.Index = max(index, 1)
@@ -234,6 +285,7 @@ func (a *assembly) addState(id wire.GroupID, index wire.Index, term wire.Term, w
 	if err != nil {
 		return err
 	}
+
 	return piped(func(w io.Writer) error {
 		e, err := snapshotstream.NewEncoder(w, header)
 		if err != nil {

@@ -77,13 +77,19 @@ func (s *Shipper) audit(ctx context.Context, t *target) error {
 	stored := map[flotilla.GroupID]bool{}
 	for g := range view.Live() {
 		if at, known, _ := s.tracker.position(g.ID); known && g.Until == 0 {
-			shipped[g.ID], results[g.ID] = at, auditResult{Group: g.ID, Baseless: true, BaseAt: at.BaseAt}
+			shipped[g.ID], results[g.ID] = at, auditResult{
+				Group:    g.ID,
+				Baseless: true,
+				BaseAt:   at.BaseAt,
+			}
 		}
 	}
+
 	watermarks, old, err := readWatermarks(ctx, t.bucket, t.cluster)
 	if err != nil {
 		return err
 	}
+
 	mixtures := mixtureSearch{reader: readerOf(t.bucket, t.cluster)}
 	err = t.eachGroup(ctx, func(l *keyspaceHistory) error {
 		e := l.pieces[0].extent
@@ -100,6 +106,7 @@ func (s *Shipper) audit(ctx context.Context, t *target) error {
 	if err != nil || s.followSeries() != t.settings.Series {
 		return err
 	}
+
 	s.audits.setMixed(mixtures.result(ctx))
 	var incomplete []string
 	var list []auditResult
@@ -117,14 +124,19 @@ func (s *Shipper) audit(ctx context.Context, t *target) error {
 		r.Seen = watermarks[g].Seen
 		list = append(list, r)
 	}
+
 	slices.Sort(incomplete)
 	if s.audits.setIncomplete(incomplete) {
-		s.log.Warn("the bucket has lost objects, which are uploaded again; earlier points in time may no longer be restorable", "of", abbreviateNames(incomplete))
+		s.log.Warn("the bucket has lost objects, which are uploaded again; earlier points in time may no longer be restorable",
+			"of", abbreviateNames(incomplete))
 	}
+
 	for some := range slices.Chunk(list, perAudit) {
 		s.sendAuditResults(ctx, auditMessage{Series: t.settings.Series, Results: some})
 	}
-	maps.DeleteFunc(watermarks, func(g flotilla.GroupID, _ watermark) bool { return !stored[g] && isDeleted(view, g) })
+	maps.DeleteFunc(watermarks, func(g flotilla.GroupID, _ watermark) bool {
+		return !stored[g] && isDeleted(view, g)
+	})
 	_, err = s.register(ctx, t)
 	if err := errors.Join(err, s.putWatermarks(ctx, t, watermarks)); err != nil {
 		return err
@@ -140,16 +152,25 @@ func (l *keyspaceHistory) compareWith(at position, t *target) auditResult {
 		r.Baseless = !slices.ContainsFunc(l.ofKind(kindSnapshot), isLatest)
 		return r
 	}
+
 	bases := l.ofKind(kindBase)
 	// An older base will do, unless it may be for another key.
 	r.Baseless = len(bases) == 0 || len(t.recipients) > 0 && !slices.ContainsFunc(bases, isLatest)
 	if len(bases) == 0 {
 		return r
 	}
+
 	end, newest := bases[0].extent, bases[len(bases)-1].To
 	for _, p := range append(l.ofKind(kindChanges), piece{extent: extent{From: at.Index}}) {
 		if to := min(p.From, at.Index); to > end.To {
-			h := hole{From: end.To, To: to, Time: end.Last, Before: end.Revision, After: end.Revision, Needed: to > newest}
+			h := hole{
+				From:   end.To,
+				To:     to,
+				Time:   end.Last,
+				Before: end.Revision,
+				After:  end.Revision,
+				Needed: to > newest,
+			}
 			if to == at.Index {
 				h.After = at.Revision
 			}
@@ -223,6 +244,7 @@ func (s *Shipper) latestIndexes(ctx context.Context) map[flotilla.GroupID]flotil
 			}
 		}
 	}
+
 	latest := map[flotilla.GroupID]flotilla.Index{}
 	for _, r := range leaders {
 		g, _ := s.host.View().FindGroup(r.Group)
@@ -245,12 +267,16 @@ type auditSchedule struct {
 func (s *Shipper) auditIfDue(a *auditSchedule, settings catalog.Backup, interval time.Duration) {
 	shipments := s.shipments.Load()
 	waited := time.Since(a.last)
-	if !s.audits.wanted.Swap(false) && !a.due(interval, shipments) && waited < idleAuditInterval && (a.retryDelay == 0 || waited < a.retryDelay) {
+	if !s.audits.wanted.Swap(false) &&
+		!a.due(interval, shipments) &&
+		waited < idleAuditInterval &&
+		(a.retryDelay == 0 || waited < a.retryDelay) {
 		if a.done && a.checkMarker.due(markerCheckInterval, shipments) {
 			a.checkMarker = periodicTask{time.Now(), shipments, s.runWork(workAuditing, settings, s.checkMarker)}
 		}
 		return
 	}
+
 	a.checkMarker = periodicTask{time.Now(), shipments, true}
 	done := s.runWork(workAuditing, settings, s.audit) && len(s.audits.incompleteGroups()) == 0
 	a.periodicTask = (periodicTask{time.Now(), shipments, done})

@@ -42,10 +42,12 @@ func TestEmptiedBucketIsReportedAndFilledAgain(t *testing.T) {
 			c.wait(shipInterval)
 			warned = warned || slices.Contains(c.findings(), "backup_incomplete")
 		}
+
 		f := c.leader(g).keyspaceStatus(g)
 		if !warned || c.findings() != nil || !f.Whole.After(emptied) || f.Error != "" {
 			t.Errorf("warned: %v, and now %v with %+v", warned, c.findings(), f)
 		}
+
 		c.expect("busy", Moment{}, busy)
 		c.expect("quiet", Moment{}, quiet)
 		if saved := c.files("groups/*"); len(saved) != 2 || !c.complete("quiet").After(emptied) {
@@ -65,6 +67,7 @@ func TestLostChangesAreShippedAgainFromTheLog(t *testing.T) {
 		if got, err := c.restored("a", Moment{}); !errors.Is(err, ErrNoMoment) {
 			t.Errorf("without its end, the backup gives revision %d, %v", got.revision, err)
 		}
+
 		if _, faults := c.verify(); !errors.Is(faults, ErrNoMoment) {
 			t.Errorf("without its end, verify finds %v", faults)
 		}
@@ -72,12 +75,14 @@ func TestLostChangesAreShippedAgainFromTheLog(t *testing.T) {
 		if err != nil || len(spans) != 1 || !spans[0].Lost {
 			t.Fatalf("without its end, the list is %+v, %v", spans, err)
 		}
+
 		c.remove(changes[0])
 		c.configure(catalog.Backup{})
 		f := c.nodes[1].keyspaceStatus(spans[0].Group)
 		if f.Error == "" || !slices.Contains(c.findings(), "backup_incomplete") {
 			t.Errorf("until the next audit, the keyspace has %+v, and the status %v", f, c.findings())
 		}
+
 		for _, m := range past {
 			c.expect("a", Moment{Time: m.time}, m)
 			c.expect("a", Moment{Revision: m.revision}, m)
@@ -104,6 +109,7 @@ func TestBackupBecomesCompleteAgain(t *testing.T) {
 				}
 				past = append(past, c.apply(g, randomCommand(r)))
 			}
+
 			c.wait(time.Minute)
 			c.incarnations(1)
 			c.expect("a", Moment{}, past[len(past)-1])
@@ -125,7 +131,8 @@ func TestDeletedKeyspaceIsShippedToItsEnd(t *testing.T) {
 		before := c.apply(g, put("k", "1", 0))
 		check(t, s.node.BeforeDelete(t.Context(), g))
 		between := c.apply(g, put("k", "2", 0))
-		check(t, s.host.Admin().ForceDeleteKeyspace(t.Context(), "a")) // the second half of a deletion
+		// the second half of a deletion
+		check(t, s.host.Admin().ForceDeleteKeyspace(t.Context(), "a"))
 		c.wait(2 * shipInterval)
 		c.setBucketUp(true)
 		last := c.apply(c.create("b"), put("k", "1", 0))
@@ -196,16 +203,19 @@ func TestFollowerShipsWhatTheLeadersLogLacks(t *testing.T) {
 		c.lead(g, 2)
 		c.setBucketUp(false)
 		first := c.apply(g, put("k", "1", 0))
-		s.tracker.setPendingBase(g, 1<<30, true) // node 1 keeps no log for the backup, like one that is rebuilt from a snapshot
+		// node 1 keeps no log for the backup, like one that is rebuilt from a snapshot
+		s.tracker.setPendingBase(g, 1<<30, true)
 		for range 16 {
 			c.apply(g, put("k", strings.Repeat("v", 32<<10), 0))
 		}
+
 		s.tracker.setPendingBase(g, 0, false)
 		at, _, _ := s.tracker.position(g)
 		_, _, err := s.host.Group(g).Commands(at.Index, at.Index+1, 1)
 		if !errors.Is(err, flotilla.ErrCompacted) {
 			t.Fatalf("node 1 still has its log: %v", err)
 		}
+
 		c.lead(g, 1)
 		c.setBucketUp(true)
 		c.wait(3 * shipInterval)
@@ -221,7 +231,11 @@ func TestRetentionKeepsTheBaseBeforeADamagedOne(t *testing.T) {
 		m := c.apply(g, put("k", "1", 0))
 		c.wait(shipInterval)
 		c.sort()
-		check(t, os.WriteFile(c.files(fmt.Sprintf("keyspaces/a/*/base-0-*-%d-*", m.revision))[0], []byte("damaged"), 0o600))
+		check(t, os.WriteFile(
+			c.files(fmt.Sprintf("keyspaces/a/*/base-0-*-%d-*", m.revision))[0],
+			[]byte("damaged"),
+			0o600,
+		))
 		c.wait(90 * time.Second)
 		c.expect("a", Moment{}, m)
 	})

@@ -56,8 +56,11 @@ func (s *Shipper) beginJob(g flotilla.GroupID, work string, timeout time.Duratio
 	if j.running[g] || g != wire.MetadataGroup && (len(j.running) >= maxJobs || time.Since(j.failed[g]) < jobBackoff) {
 		return
 	}
+
 	j.running[g] = true
-	maps.DeleteFunc(j.failed, func(_ flotilla.GroupID, at time.Time) bool { return time.Since(at) >= jobBackoff })
+	maps.DeleteFunc(j.failed, func(_ flotilla.GroupID, at time.Time) bool {
+		return time.Since(at) >= jobBackoff
+	})
 	s.tasks.Go(func() {
 		ctx, cancel := context.WithTimeout(s.ctx, timeout)
 		defer cancel()
@@ -84,11 +87,13 @@ func (s *Shipper) beginBase(t *target, m *mvcc.Machine, at position, restart boo
 			return nil // the replica has left or failed, which is not a failure of the backup
 		}
 		defer capture.Close()
+
 		e, after := s.baseOf(capture, at, restart)
 		if restart {
 			s.tracker.setPendingBase(at.Group, capture.Index, true)
 			defer s.tracker.setPendingBase(at.Group, 0, false)
 		}
+
 		err = putObject(ctx, t.bucket, e.key(t.cluster), t.writer(), func(w *objectWriter) error {
 			return w.add(e, s.parentHashAt(e.Group, e.To), func(to io.Writer) error {
 				_, err := capture.WriteTo(s.node.Tenant(at.Group).Share.Writer(ctx, to))
@@ -111,6 +116,7 @@ func (s *Shipper) saveOtherGroups(t *target, view *catalog.View) {
 	} else if s.maySaveCatalog(view) {
 		s.saveCatalog(t, view)
 	}
+
 	leads := false
 	for g := range view.Live() {
 		if g.Name != "" || g.ID == wire.MetadataGroup {
@@ -122,8 +128,12 @@ func (s *Shipper) saveOtherGroups(t *target, view *catalog.View) {
 		}
 		leads = true
 		at, known, _ := s.tracker.position(g.ID)
-		if !known || s.audits.of(g.ID).Baseless || r.Applied > at.Index && at.savedBefore(time.Duration(t.settings.EverySeconds)*time.Second) {
-			s.beginJob(g.ID, workSnapshots, snapshotTimeout, func(ctx context.Context) error { return s.saveGroup(ctx, t, g.ID) })
+		if !known ||
+			s.audits.of(g.ID).Baseless ||
+			r.Applied > at.Index && at.savedBefore(time.Duration(t.settings.EverySeconds)*time.Second) {
+			s.beginJob(g.ID, workSnapshots, snapshotTimeout, func(ctx context.Context) error {
+				return s.saveGroup(ctx, t, g.ID)
+			})
 		}
 	}
 	if !leads {
@@ -148,10 +158,12 @@ func (s *Shipper) saveCatalog(t *target, view *catalog.View) {
 	if current {
 		j.saved = view // the next comparison skips a table that has not changed
 	}
+
 	j.mu.Unlock()
 	if current && !s.audits.of(wire.MetadataGroup).Baseless {
 		return
 	}
+
 	s.beginJob(wire.MetadataGroup, workCatalog, jobTimeout, func(ctx context.Context) error {
 		if !s.leads(wire.MetadataGroup) {
 			ctx = catalogsync.BestEffort(ctx)
@@ -198,6 +210,7 @@ func (s *Shipper) saveGroup(ctx context.Context, t *target, id flotilla.GroupID)
 	if id == wire.MetadataGroup {
 		e.Revision = deletions(s.host.View())
 	}
+
 	err := putObject(ctx, t.bucket, e.key(t.cluster), t.writer(), func(w *objectWriter) error {
 		return w.add(e, parentHash{}, func(to io.Writer) error {
 			header, err := s.host.Group(id).Export(ctx, to)

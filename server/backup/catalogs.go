@@ -122,12 +122,15 @@ func (r *Reader) lostSuccessor(ctx context.Context, histories []*keyspaceHistory
 	if err != nil {
 		return 0, err
 	}
+
 	c, _, err := r.lastCatalog(ctx, snapshots[wire.MetadataGroup])
-	if isPieceError(err) || errors.Is(err, errNoCatalog) { // a single keyspace can be restored without one
+	// a single keyspace can be restored without one
+	if isPieceError(err) || errors.Is(err, errNoCatalog) {
 		return 0, nil
 	} else if err != nil {
 		return 0, err
 	}
+
 	for _, l := range slices.Backward(histories) {
 		if bases := l.ofKind(kindBase); len(bases) > 0 {
 			if holder, _ := c.Keyspace(bases[0].Name); holder > bases[0].Group {
@@ -141,7 +144,9 @@ func (r *Reader) lostSuccessor(ctx context.Context, histories []*keyspaceHistory
 
 // savedBy returns how many of the snapshots were saved by that time. The zero time stands for now.
 func savedBy(snapshots []piece, at time.Time) int {
-	return sort.Search(len(snapshots), func(i int) bool { return !at.IsZero() && snapshots[i].Last > at.UnixMilli() })
+	return sort.Search(len(snapshots), func(i int) bool {
+		return !at.IsZero() && snapshots[i].Last > at.UnixMilli()
+	})
 }
 
 // without returns the snapshot of c in which some groups are deleted.

@@ -61,13 +61,22 @@ func readChanges(r io.Reader, use func(change) error) error {
 		if err == io.EOF {
 			return nil
 		}
+
 		term, termErr := binary.ReadUvarint(in)
 		later, timeErr := binary.ReadVarint(in)
 		size, sizeErr := binary.ReadUvarint(in)
 		if errors.Join(err, termErr, timeErr, sizeErr) != nil || size > flotilla.MaxKeyspaceCommand {
 			return errChanges
 		}
-		c = change{flotilla.Command{Index: c.Index + flotilla.Index(step), Term: flotilla.Term(term), Data: make([]byte, size)}, c.time + later}
+
+		c = change{
+			flotilla.Command{
+				Index: c.Index + flotilla.Index(step),
+				Term:  flotilla.Term(term),
+				Data:  make([]byte, size),
+			},
+			c.time + later,
+		}
 		if _, err := io.ReadFull(in, c.Data); err != nil {
 			return errChanges
 		}

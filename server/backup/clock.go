@@ -23,7 +23,9 @@ const (
 // clockReading is the request and the reply of clockService. Nodes of release 0.4 do not answer.
 type clockReading struct{ UnixMilli int64 }
 
-var clockService = peerrpc.NewService("backup.clock", peerrpc.Record[clockReading](&codec), peerrpc.Record[clockReading](&codec))
+var clockService = peerrpc.NewService(
+	"backup.clock", peerrpc.Record[clockReading](&codec), peerrpc.Record[clockReading](&codec),
+)
 
 func (s *Shipper) serveClock(context.Context, flotilla.NodeID, clockReading) (clockReading, error) {
 	return clockReading{time.Now().UnixMilli()}, nil
@@ -67,11 +69,14 @@ func (s *Shipper) checkClock(ctx context.Context) error {
 			differing++
 		}
 	}
+
 	switch jump := s.observeClock(); {
 	case 2*differing > len(readings):
-		return fmt.Errorf("old objects are kept, because this node's clock differs from those of %d other nodes by over %v: set the clocks", differing, maxClockError)
+		return fmt.Errorf("old objects are kept, because this node's clock differs from those of %d other nodes by over %v: set the clocks",
+			differing, maxClockError)
 	case jump != 0 && len(readings) == 0:
-		return fmt.Errorf("old objects are kept for up to %v, because this node's clock has jumped by %v: check it", jumpTrustedAfter, jump.Round(time.Second))
+		return fmt.Errorf("old objects are kept for up to %v, because this node's clock has jumped by %v: check it",
+			jumpTrustedAfter, jump.Round(time.Second))
 	}
 	return nil
 }

@@ -76,14 +76,22 @@ func (s *Shipper) Compare(ctx context.Context, groups []ops.Remains) (ops.Backup
 		}
 		list = append(list, r)
 	}
+
 	c, copies, err := s.compare(ctx, list)
 	if err != nil {
 		return ops.BackupComparison{}, err
 	}
+
 	result := ops.BackupComparison{Copies: copies}
 	for _, k := range c.lostKeyspaces() {
-		if k.Only && len(result.OnlyInBackup) < ops.MaxGroupsPerRequest { // a repeat of the command finds the rest
-			result.OnlyInBackup = append(result.OnlyInBackup, ops.GroupRecovery{Group: k.Group, Keyspace: k.Name, From: ops.FromBackup, Backup: k})
+		// a repeat of the command finds the rest
+		if k.Only && len(result.OnlyInBackup) < ops.MaxGroupsPerRequest {
+			result.OnlyInBackup = append(result.OnlyInBackup, ops.GroupRecovery{
+				Group:    k.Group,
+				Keyspace: k.Name,
+				From:     ops.FromBackup,
+				Backup:   k,
+			})
 		}
 	}
 	return result, nil
@@ -95,14 +103,20 @@ func (s *Shipper) compare(ctx context.Context, groups []remains) (*comparison, m
 	if c.view.Backup().IsZero() {
 		return c, nil, nil
 	}
+
 	var copies map[wire.GroupID]ops.BackupCopy
-	err := s.readLives(ctx, c.view.Backup(), reachTimeout, func(ctx context.Context, t *target, lives map[wire.ClusterID]foundIncarnation) (err error) {
-		err = s.listLives(ctx, t, c, lives, groups)
-		if err == nil {
-			copies, err = s.findCopies(ctx, c, groups)
-		}
-		return err
-	})
+	err := s.readLives(
+		ctx,
+		c.view.Backup(),
+		reachTimeout,
+		func(ctx context.Context, t *target, lives map[wire.ClusterID]foundIncarnation) (err error) {
+			err = s.listLives(ctx, t, c, lives, groups)
+			if err == nil {
+				copies, err = s.findCopies(ctx, c, groups)
+			}
+			return err
+		},
+	)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -112,17 +126,22 @@ func (s *Shipper) compare(ctx context.Context, groups []remains) (*comparison, m
 // readLives lists the lives of a backup, which may take as long as reach, and then calls read. It returns before ctx ends even if a
 // directory hangs, so that its caller has the time to say that the backup cannot be read. After an error, read may still be running.
 func (s *Shipper) readLives(
-	ctx context.Context, b catalog.Backup, reach time.Duration, read func(context.Context, *target, map[wire.ClusterID]foundIncarnation) error,
+	ctx context.Context,
+	b catalog.Backup,
+	reach time.Duration,
+	read func(context.Context, *target, map[wire.ClusterID]foundIncarnation) error,
 ) error {
 	limit := maintenanceTimeout
 	if deadline, ok := ctx.Deadline(); ok {
 		limit = time.Until(deadline) * 3 / 4
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	done := make(chan error, 1)
 	silence := time.NewTimer(reach)
 	defer silence.Stop()
+
 	go func() {
 		done <- s.guard.Do(guard.NoGroup, panicLabel, func() error {
 			t, err := s.open(b)
@@ -130,13 +149,15 @@ func (s *Shipper) readLives(
 				return err
 			}
 			defer t.close()
+
 			lives, err := findIncarnations(ctx, t.bucket)
 			silence.Stop()
 			if err != nil {
 				return err
 			}
 			if _, registered := lives[t.cluster]; !registered && len(earlierLives(lives, t.cluster)) == 0 {
-				if has, err := hasHistory(ctx, t.bucket, t.cluster); !has { // as at a mount point without its volume
+				// as at a mount point without its volume
+				if has, err := hasHistory(ctx, t.bucket, t.cluster); !has {
 					return cmp.Or(err, errors.New("it has nothing of this cluster"))
 				}
 			}
@@ -156,7 +177,13 @@ func (s *Shipper) readLives(
 }
 
 // listLives fills c. It skips an earlier life that can change no answer.
-func (s *Shipper) listLives(ctx context.Context, t *target, c *comparison, found map[wire.ClusterID]foundIncarnation, groups []remains) error {
+func (s *Shipper) listLives(
+	ctx context.Context,
+	t *target,
+	c *comparison,
+	found map[wire.ClusterID]foundIncarnation,
+	groups []remains,
+) error {
 	ids := append([]wire.ClusterID{t.cluster}, earlierLives(found, t.cluster)...)
 	s.followSeries()
 	_, positions := s.tracker.all()
@@ -164,12 +191,22 @@ func (s *Shipper) listLives(ctx context.Context, t *target, c *comparison, found
 	for _, p := range positions {
 		c.shipped[p.Group] = p
 	}
+
 	forks := c.view.Recovery().Forks
 	if !s.catalogHasLeader() { // this is what a recovery would record now
-		forks = append(slices.Clip(forks), catalog.Fork{Epoch: wire.MaxNumber, Shared: c.view.Applied, FirstFree: wire.MaxNumber})
+		forks = append(slices.Clip(forks), catalog.Fork{
+			Epoch:     wire.MaxNumber,
+			Shared:    c.view.Applied,
+			FirstFree: wire.MaxNumber,
+		})
 	}
+
 	for i, id := range ids {
-		l := &lifeEnds{Reader: readerOf(t.bucket, id), earlier: i > 0, byName: map[string][]groupEnd{}}
+		l := &lifeEnds{
+			Reader:  readerOf(t.bucket, id),
+			earlier: i > 0,
+			byName:  map[string][]groupEnd{},
+		}
 		unchecked, settled, err := uncheckedForks(ctx, l.bucket, id, forks)
 		if !settled {
 			l.forks = unchecked
@@ -180,13 +217,15 @@ func (s *Shipper) listLives(ctx context.Context, t *target, c *comparison, found
 		if err != nil {
 			return err
 		}
+
 		c.lives = append(c.lives, l)
 		groups = slices.DeleteFunc(slices.Clone(groups), func(r remains) bool {
 			_, has := l.endOf(c.view, r)
 			return has
 		})
 	}
-	c.view = s.host.View() // so that it knows every keyspace that the cluster itself has shipped meanwhile
+	// so that it knows every keyspace that the cluster itself has shipped meanwhile
+	c.view = s.host.View()
 	return nil
 }
 
@@ -196,11 +235,16 @@ func (l *lifeEnds) list(ctx context.Context, view *catalog.View, groups []remain
 	if err != nil {
 		return err
 	}
+
 	visit := func(h *keyspaceHistory) error {
 		end := groupEnd{last: h.pieces[0], deleted: len(h.ofKind(kindEnded)) > 0}
 		for _, p := range h.pieces {
 			// Changes are preferred to a base at the same index, because they have the time of its command.
-			if cmp.Or(cmp.Compare(p.To, end.last.To), cmp.Compare(endRank[p.Kind], endRank[end.last.Kind]), cmp.Compare(p.Last, end.last.Last)) > 0 {
+			if cmp.Or(
+				cmp.Compare(p.To, end.last.To),
+				cmp.Compare(endRank[p.Kind], endRank[end.last.Kind]),
+				cmp.Compare(p.Last, end.last.Last),
+			) > 0 {
 				end.last = p
 			}
 			end.revision = max(end.revision, p.Revision)
@@ -216,14 +260,18 @@ func (l *lifeEnds) list(ctx context.Context, view *catalog.View, groups []remain
 		}
 		delete(names, "")
 	}
+
 	for name := range names {
 		if err := l.eachKeyspace(ctx, name, visit); err != nil {
 			return err
 		}
 	}
+
 	err = eachHistory(ctx, l.bucket, l.cluster, groupsFolder(l.cluster), visit)
 	for _, ends := range l.byName {
-		slices.SortFunc(ends, func(a, b groupEnd) int { return cmp.Compare(a.last.Group, b.last.Group) })
+		slices.SortFunc(ends, func(a, b groupEnd) int {
+			return cmp.Compare(a.last.Group, b.last.Group)
+		})
 	}
 	return err
 }
@@ -242,7 +290,9 @@ func (l *lifeEnds) endOf(view *catalog.View, r remains) (groupEnd, bool) {
 	if end, lost := l.lostKeyspace(view, name); lost && name == r.name && end.last.Group > r.group {
 		return end, true
 	}
-	i := slices.IndexFunc(l.byName[name], func(end groupEnd) bool { return end.last.Group == r.group })
+	i := slices.IndexFunc(l.byName[name], func(end groupEnd) bool {
+		return end.last.Group == r.group
+	})
 	if i < 0 {
 		return groupEnd{}, false
 	}
@@ -261,11 +311,20 @@ func (l *lifeEnds) lostKeyspace(view *catalog.View, name string) (groupEnd, bool
 }
 
 func (l *lifeEnds) isLost(view *catalog.View, e extent) bool {
-	return slices.ContainsFunc(l.forks, func(f catalog.Fork) bool { return lostAt(f, view, e) != "" })
+	return slices.ContainsFunc(l.forks, func(f catalog.Fork) bool {
+		return lostAt(f, view, e) != ""
+	})
 }
 
 func (l *lifeEnds) copyOf(end groupEnd) ops.BackupCopy {
-	c := ops.BackupCopy{Index: end.last.To, Life: l.Life(), Earlier: l.earlier, Name: end.last.Name, Group: end.last.Group, Time: end.last.Last}
+	c := ops.BackupCopy{
+		Index:   end.last.To,
+		Life:    l.Life(),
+		Earlier: l.earlier,
+		Name:    end.last.Name,
+		Group:   end.last.Group,
+		Time:    end.last.Last,
+	}
 	if c.Name != "" {
 		c.Revision = end.revision
 	}
@@ -302,7 +361,11 @@ func (c *comparison) laterCatalogs() (lives []string) {
 }
 
 // findCopies returns the newest copy of each group that the backup has, or should have.
-func (s *Shipper) findCopies(ctx context.Context, c *comparison, groups []remains) (map[wire.GroupID]ops.BackupCopy, error) {
+func (s *Shipper) findCopies(
+	ctx context.Context,
+	c *comparison,
+	groups []remains,
+) (map[wire.GroupID]ops.BackupCopy, error) {
 	copies := map[wire.GroupID]ops.BackupCopy{}
 	var claims []*claim
 	for _, r := range groups {
@@ -316,6 +379,7 @@ func (s *Shipper) findCopies(ctx context.Context, c *comparison, groups []remain
 			if !has {
 				end.last.Group, end.last.Name = r.group, r.shippedName(c.view)
 			}
+
 			found := l.copyOf(end)
 			err := l.unreadableSince(max(end.last.Last, l.watermarks[r.group].Until))
 			if err != nil && r.name != "" {
@@ -323,15 +387,22 @@ func (s *Shipper) findCopies(ctx context.Context, c *comparison, groups []remain
 			} else if !has && shipped == 0 {
 				continue
 			}
+
 			found.Ahead = found.Doubt != "" || found.Group != r.group
 			if found.Group == r.group {
 				found.Index = max(found.Index, shipped)
-				claims = append(claims, &claim{remains: r, from: l.Reader, last: end.last, upTo: found.Index})
+				claims = append(claims, &claim{
+					remains: r,
+					from:    l.Reader,
+					last:    end.last,
+					upTo:    found.Index,
+				})
 			}
 			copies[r.group] = found
 			break
 		}
 	}
+
 	err := s.checkClaims(ctx, claims)
 	for _, x := range claims {
 		found := copies[x.group]

@@ -66,7 +66,10 @@ func (c *cluster) proposeAtOnce(at *Shipper, g flotilla.GroupID, entries int) {
 func withAndWithoutEncryption(t *testing.T, test func(*testing.T, *cluster, catalog.Backup)) {
 	key, err := age.GenerateX25519Identity()
 	check(t, err)
-	for name, b := range map[string]catalog.Backup{"plain": {}, "encrypted": {Recipients: []string{key.Recipient().String()}}} {
+	for name, b := range map[string]catalog.Backup{
+		"plain":     {},
+		"encrypted": {Recipients: []string{key.Recipient().String()}},
+	} {
 		t.Run(name, func(t *testing.T) { simulateRunning(t, 3, func(t *testing.T, c *cluster) { test(t, c, b) }) })
 	}
 }
@@ -95,6 +98,7 @@ func TestBackupIsComparedWithTheSurvivor(t *testing.T) {
 		if last, _, _ := left.host.Group(deposed).LogEnd(); last <= result.Copies[deposed].Index {
 			t.Fatalf("the deposed leader's log ends at %d, and the backup at %d", last, result.Copies[deposed].Index)
 		}
+
 		found := result.Copies[behind]
 		if !slices.Equal(ahead, want) || found.Revision != late.revision || found.Earlier {
 			t.Fatalf("without group 0 the backup has more of %q, and %+v", ahead, found)
@@ -137,7 +141,8 @@ func TestSurvivorWithALowCommitIndexIsNotBehind(t *testing.T) {
 		follower := leader.host.NodeID()%3 + 1
 		c.apply(g, put("k", "awake", 0))
 		c.proposeAtOnce(leader, g, 4)
-		c.wait(1500 * time.Microsecond) // the entries take 1 ms to arrive, and the commit index 3 ms
+		// the entries take 1 ms to arrive, and the commit index 3 ms
+		c.wait(1500 * time.Microsecond)
 		c.kill(follower)
 		c.wait(3 * shipInterval)
 		c.killAll()
@@ -146,7 +151,8 @@ func TestSurvivorWithALowCommitIndexIsNotBehind(t *testing.T) {
 		ahead, result := c.compared(c.nodes[follower], g)
 		last, _, _ := c.nodes[follower].host.Group(g).LogEnd()
 		if r, _ := c.nodes[follower].host.Replica(g); r.Commit+1 >= last || last != result.Copies[g].Index {
-			t.Fatalf("the replica has %d entries, of which %d are committed, and the backup ends at %d", last, r.Commit, result.Copies[g].Index)
+			t.Fatalf("the replica has %d entries, of which %d are committed, and the backup ends at %d",
+				last, r.Commit, result.Copies[g].Index)
 		}
 		if ahead != nil {
 			t.Errorf("the backup has more: %+v", result)

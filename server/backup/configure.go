@@ -45,7 +45,12 @@ type probe struct {
 }
 
 func locationOf(b catalog.Backup) bucket.Location {
-	return bucket.Location{URL: b.To, Endpoint: b.Endpoint, Region: b.Region, Credentials: b.Credentials}
+	return bucket.Location{
+		URL:         b.To,
+		Endpoint:    b.Endpoint,
+		Region:      b.Region,
+		Credentials: b.Credentials,
+	}
 }
 
 // open makes a target of settings, without a request.
@@ -59,12 +64,14 @@ func (s *Shipper) open(b catalog.Backup) (t *target, err error) {
 	if len(b.Recipients) > 0 {
 		t.recipients, err = age.ParseRecipients(strings.NewReader(strings.Join(b.Recipients, "\n")))
 		if err != nil {
-			return nil, errors.New("an encryption key is not an age public key, which begins with age1") // it might be a private one
+			// it might be a private one
+			return nil, errors.New("an encryption key is not an age public key, which begins with age1")
 		}
 		if _, err := age.Encrypt(io.Discard, t.recipients...); err != nil {
 			return nil, fmt.Errorf("the keys to encrypt to: %w", err)
 		}
 	}
+
 	t.bucket, err = bucket.OpenWithNames(locationOf(b), &s.requests, s.host.Names().Bucket)
 	if err != nil {
 		return nil, err
@@ -79,9 +86,11 @@ func (s *Shipper) open(b catalog.Backup) (t *target, err error) {
 // Every node that is up must be able to use the bucket, or the error has CodeConflict. Wrong settings are CodeBadRequest. Like a setting,
 // a backup needs every node to run a version after 0.2.
 func (s *Shipper) Configure(ctx context.Context, b catalog.Backup) error {
-	if _, err := s.host.Admin().Settings(ctx); err != nil { // this brings the local catalog up to date
+	// this brings the local catalog up to date
+	if _, err := s.host.Admin().Settings(ctx); err != nil {
 		return err
 	}
+
 	was := s.host.View().Backup()
 	if b.IsZero() {
 		if was.IsZero() {
@@ -89,10 +98,14 @@ func (s *Shipper) Configure(ctx context.Context, b catalog.Backup) error {
 		}
 		soon, cancel := context.WithTimeout(ctx, shipNowTimeout)
 		defer cancel()
-		shipNowService.Gather(soon, s.host, s.host.Reached(), peerrpc.None{}) // for the changes since the last round
+		// for the changes since the last round
+		shipNowService.Gather(soon, s.host, s.host.Reached(), peerrpc.None{})
 		return s.host.Admin().SetBackup(ctx, b)
 	}
-	b.KeepSeconds, b.EverySeconds = cmp.Or(b.KeepSeconds, int64(DefaultKeep.Seconds())), cmp.Or(b.EverySeconds, int64(DefaultEvery.Seconds()))
+
+	b.KeepSeconds, b.EverySeconds = cmp.Or(b.KeepSeconds, int64(DefaultKeep.Seconds())), cmp.Or(
+		b.EverySeconds, int64(DefaultEvery.Seconds()),
+	)
 	b.Life = was.Life
 	if backupLocationOf(b) != backupLocationOf(was) {
 		b.Life = ""
@@ -102,6 +115,7 @@ func (s *Shipper) Configure(ctx context.Context, b catalog.Backup) error {
 	} else {
 		b.Series = newSeries()
 	}
+
 	if err := checkLimits(b); err != nil {
 		return &wire.Error{Code: wire.CodeBadRequest, Detail: err.Error()}
 	}
@@ -113,8 +127,12 @@ func (s *Shipper) Configure(ctx context.Context, b catalog.Backup) error {
 	if onlyShortens(was, b) { // it is the remedy for a full bucket, which would fail the probe
 		return s.host.Admin().SetBackup(ctx, b)
 	}
+
 	if err := s.probeNodes(ctx, t, was); err != nil {
-		return &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf("the backup settings were not changed: %v", err)}
+		return &wire.Error{
+			Code:   wire.CodeConflict,
+			Detail: fmt.Sprintf("the backup settings were not changed: %v", err),
+		}
 	}
 	if b.Series == was.Series {
 		defer s.sendAuditResults(ctx, auditMessage{Series: b.Series, Wanted: true})
@@ -156,11 +174,13 @@ func (s *Shipper) probeNodes(ctx context.Context, t *target, was catalog.Backup)
 		return fmt.Errorf("node %d cannot write to %s: %w", s.host.NodeID(), t.settings.To, err)
 	}
 	defer func() { _ = t.bucket.Delete(ctx, []string{key}) }() // it is a few bytes
+
 	nodes := s.host.Reached()
 	errs := map[flotilla.NodeID]error{}
 	for a := range probeService.Each(ctx, s.host, nodes, probe{t.settings, key}) {
 		errs[a.Node] = a.Err
 	}
+
 	for _, node := range nodes {
 		err := errs[node]
 		if e, ok := errors.AsType[*wire.Error](err); ok && e.Code == wire.CodeConflict {
@@ -183,7 +203,9 @@ func (s *Shipper) probeNodes(ctx context.Context, t *target, was catalog.Backup)
 	return err
 }
 
-func probeKey(c wire.ClusterID) string { return c.String() + "/probes/" + strings.ToLower(rand.Text()) }
+func probeKey(c wire.ClusterID) string {
+	return c.String() + "/probes/" + strings.ToLower(rand.Text())
+}
 
 func (s *Shipper) serveProbe(ctx context.Context, _ flotilla.NodeID, p probe) (peerrpc.None, error) {
 	t, err := s.open(p.Settings)

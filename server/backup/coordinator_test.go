@@ -68,16 +68,25 @@ func (c *cluster) expectPartialArchive(at flotilla.NodeID, g flotilla.GroupID) {
 	c.t.Helper()
 	host := c.nodes[at].host
 	cl, err := client.Dial(c.t.Context(), client.Config{
-		Endpoints: []string{c.addrs[at]}, TLS: host.TLS().DialNode(protocol.ALPN, 0), Conn: c.net.Listen(c.t, "127.0.10.99:7400"),
+		Endpoints: []string{c.addrs[at]},
+		TLS:       host.TLS().DialNode(protocol.ALPN, 0),
+		Conn:      c.net.Listen(c.t, "127.0.10.99:7400"),
 	})
 	check(c.t, err)
 	defer cl.Close()
-	m := archive.Manifest{ClusterID: host.View().Identity.ClusterID, Cluster: "test", Epoch: host.Epoch(), Saved: time.Now().UTC().Truncate(time.Second)}
+
+	m := archive.Manifest{
+		ClusterID: host.View().Identity.ClusterID,
+		Cluster:   "test",
+		Epoch:     host.Epoch(),
+		Saved:     time.Now().UTC().Truncate(time.Second),
+	}
 	hollow, err := archive.Create(filepath.Join(c.dir, "hollow.snap"), m, archive.Fresh)
 	check(c.t, err)
 	if _, err := cl.SaveWithout(c.t.Context(), hollow, []flotilla.GroupID{0, 1, g}, nil); err == nil {
 		c.t.Fatal("an archive without any data was saved")
 	}
+
 	check(c.t, hollow.Abort())
 	f, err := archive.Create(filepath.Join(c.dir, "partial.snap"), m, archive.Fresh)
 	check(c.t, err)
@@ -85,6 +94,7 @@ func (c *cluster) expectPartialArchive(at flotilla.NodeID, g flotilla.GroupID) {
 	if err != nil || len(saved) != 3 || saved[2].Group != g {
 		c.t.Fatalf("the archive has %+v: %v", saved, err)
 	}
+
 	var empty bytes.Buffer
 	check(c.t, writeEmptyKV(&empty))
 	want, err := snapshotstream.HeaderOf(saved[1].State, &empty, 256<<10)
@@ -102,6 +112,7 @@ func TestBackupGoesOnWithoutGroup0(t *testing.T) {
 		for _, id := range stay { // this makes every group unverified
 			check(t, os.RemoveAll(filepath.Join(c.dir, fmt.Sprint(id), positionsFile)))
 		}
+
 		each(stay, c.start)
 		past = append(past, c.writeAndExpect(g, "after a cold start"))
 		c.expectPartialArchive(stay[0], g)
@@ -109,6 +120,7 @@ func TestBackupGoesOnWithoutGroup0(t *testing.T) {
 		if len(c.files("keyspaces/a/*/*changes*")) == 0 {
 			t.Error("no node sorts the packs")
 		}
+
 		c.recoverWithout(gone)
 		c.killAll()
 		each(stay, c.start)
@@ -139,6 +151,7 @@ func TestRecoveryLeavesWhatItHasLostInTheBucket(t *testing.T) {
 				c.killAll()
 				each(stay, c.start)
 			}
+
 			c.writeAndExpect(g, "beside a keyspace that the catalog lacks")
 			c.recoverWithout(gone)
 			incarnations := c.incarnations(2)
@@ -160,10 +173,12 @@ func TestBackupFollowsAGroupThatIsRecoveredBehindIt(t *testing.T) {
 		}
 		c.startAll()
 		c.configure(catalog.Backup{EverySeconds: 60})
-		left := c.nodes[1] // it leads neither group, so that the folder gets ahead of it in group 1 alone
+		// it leads neither group, so that the folder gets ahead of it in group 1 alone
+		left := c.nodes[1]
 		for left.leads(0) || left.leads(1) {
 			left = c.nodes[left.host.NodeID()+1]
 		}
+
 		self := left.host.NodeID()
 		gone := slices.DeleteFunc([]flotilla.NodeID{1, 2, 3}, func(id flotilla.NodeID) bool { return id == self })
 		last, _, err := left.host.Group(1).LogEnd()
@@ -171,11 +186,13 @@ func TestBackupFollowsAGroupThatIsRecoveredBehindIt(t *testing.T) {
 		if began, err := left.PrepareRecovery(ctx, 1, last); began || err != nil {
 			t.Fatalf("a backup that is not ahead begins a life: %v, %v", began, err)
 		}
+
 		each(gone, func(id flotilla.NodeID) { c.net.Cut(c.addrs[self], c.addrs[id]) })
 		for range 20 {
 			_, err := c.nodes[gone[0]].host.Group(1).Propose(ctx, command)
 			check(t, err)
 		}
+
 		c.wait(time.Minute + 2*shipInterval)
 		lost := saved()
 		each(gone, c.kill)
@@ -188,6 +205,7 @@ func TestBackupFollowsAGroupThatIsRecoveredBehindIt(t *testing.T) {
 				t.Fatalf("a new life: %v, %v; want %v", began, err, want)
 			}
 		}
+
 		_, err = groupsAt(left.host).RecoverOne(ctx, 1)
 		check(t, err)
 		c.wait(4 * shipInterval)
@@ -196,6 +214,7 @@ func TestBackupFollowsAGroupThatIsRecoveredBehindIt(t *testing.T) {
 		if saved() != lost {
 			t.Errorf("the old life ends at %d, not at %d", saved(), lost)
 		}
+
 		c.source.Life = incarnations[1].ID
 		if saved() <= plan.KeptUpTo || saved() >= lost {
 			t.Errorf("the new life ends at %d, not between %d and %d", saved(), plan.KeptUpTo, lost)
@@ -228,7 +247,9 @@ func TestNextNodeSortsIfTheActingCoordinatorDoesNot(t *testing.T) {
 		if len(packs) == 0 {
 			t.Fatal("it has sorted packs that are new")
 		}
-		check(t, os.Rename(packs[0], filepath.Join(c.source.URL, packKey(next.cluster(), 1, time.Now().Add(-2*sortInterval)))))
+		check(t, os.Rename(packs[0], filepath.Join(c.source.URL, packKey(
+			next.cluster(), 1, time.Now().Add(-2*sortInterval),
+		))))
 		next.sortIfOverdue(next.host.View().Backup())
 		if len(c.files("packs/*")) > 0 {
 			t.Error("it has left an old pack")
@@ -238,8 +259,17 @@ func TestNextNodeSortsIfTheActingCoordinatorDoesNot(t *testing.T) {
 
 func TestWhatCountsAsLostAtAFork(t *testing.T) {
 	f := catalog.Fork{Shared: 8, FirstSkipped: 1, FirstFree: 1000}
-	view := &catalog.View{Spent: 1000, Groups: []catalog.Group{{Recovery: catalog.Recovery{Index: 12, Forks: []catalog.Fork{f}}}, {ID: 500}}}
-	for e, lost := range map[extent]bool{{To: 8}: false, {To: 9}: true, {Group: 2}: true, {Group: 500}: false, {Group: 1000}: false} {
+	view := &catalog.View{
+		Spent:  1000,
+		Groups: []catalog.Group{{Recovery: catalog.Recovery{Index: 12, Forks: []catalog.Fork{f}}}, {ID: 500}},
+	}
+	for e, lost := range map[extent]bool{
+		{To: 8}:       false,
+		{To: 9}:       true,
+		{Group: 2}:    true,
+		{Group: 500}:  false,
+		{Group: 1000}: false,
+	} {
 		e.Kind = kindSnapshot
 		if got := lostAt(f, view, e); (got != "") != lost {
 			t.Errorf("group %d at index %d: %q", e.Group, e.To, got)
@@ -263,7 +293,8 @@ func TestEveryRecoveryIsReconciledOnce(t *testing.T) {
 			check(t, n.reconcile(t.Context(), folder, &view))
 			return n.isReconciled(&view)
 		}
-		if !agrees(catalog.Fork{Epoch: 10, Shared: 1000}) || !agrees(catalog.Fork{Epoch: 10, Shared: 1}, catalog.Fork{Epoch: 20, Shared: 2000}) {
+		if !agrees(catalog.Fork{Epoch: 10, Shared: 1000}) ||
+			!agrees(catalog.Fork{Epoch: 10, Shared: 1}, catalog.Fork{Epoch: 20, Shared: 2000}) {
 			t.Error("a recovery that has its mark is held against later catalogs")
 		}
 		if agrees(catalog.Fork{Epoch: 30, Shared: 1}, catalog.Fork{Epoch: 40, Shared: 3000}) {

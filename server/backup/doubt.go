@@ -21,7 +21,14 @@ var errClock = fmt.Errorf("%w with certainty", ErrNoMoment)
 
 // checkTimes returns errClock if s, to which the chain c of l has led at the time at, may not be the state of that time. times has
 // the commands of that replay.
-func (r *Reader) checkTimes(ctx context.Context, l *keyspaceHistory, c chain, s *State, times *timeline, at time.Time) error {
+func (r *Reader) checkTimes(
+	ctx context.Context,
+	l *keyspaceHistory,
+	c chain,
+	s *State,
+	times *timeline,
+	at time.Time,
+) error {
 	if err := r.readAhead(ctx, c, s.index, times); err != nil {
 		return err
 	}
@@ -29,11 +36,13 @@ func (r *Reader) checkTimes(ctx context.Context, l *keyspaceHistory, c chain, s 
 	if !found {
 		return nil
 	}
+
 	choices, complete := r.choicesAt(ctx, l, f, at)
 	choices[s.index] = s.Revision
 	if complete && len(choices) == 1 {
 		return nil // whichever clock was wrong
 	}
+
 	var options []string
 	for _, revision := range slices.Compact(slices.Sorted(maps.Values(choices))) {
 		options = append(options, fmt.Sprint("--revision ", revision))
@@ -50,6 +59,7 @@ func (r *Reader) readAhead(ctx context.Context, c chain, index wire.Index, times
 	if len(rest) == 0 {
 		return nil
 	}
+
 	rest[0].after = index
 	var first int64
 	err := r.readPieces(ctx, rest, func(e extent, content io.Reader) error {
@@ -80,7 +90,12 @@ func (r *Reader) readAhead(ctx context.Context, c chain, index wire.Index, times
 
 // choicesAt returns the revisions, by their index, that a keyspace may have had at a time that f puts in doubt: the last before the fall, and on each
 // side of the fall the last that is dated no later. complete says that it could reach them all.
-func (r *Reader) choicesAt(ctx context.Context, l *keyspaceHistory, f fall, at time.Time) (choices map[wire.Index]int64, complete bool) {
+func (r *Reader) choicesAt(
+	ctx context.Context,
+	l *keyspaceHistory,
+	f fall,
+	at time.Time,
+) (choices map[wire.Index]int64, complete bool) {
 	choices = map[wire.Index]int64{}
 	bases := l.ofKind(kindBase)
 	c := l.chainFrom(bases[0])
@@ -89,11 +104,13 @@ func (r *Reader) choicesAt(ctx context.Context, l *keyspaceHistory, f fall, at t
 			c = l.chainFrom(base)
 		}
 	}
+
 	s, err := r.loadBase(ctx, c.base)
 	if err != nil {
 		return choices, false
 	}
 	defer s.Close()
+
 	var passedTime, passedFall bool
 	err = r.advance(ctx, s, c.changes, func(next change) (bool, error) {
 		later := next.leaderTime() > at.UnixMilli()
@@ -110,8 +127,11 @@ func (r *Reader) choicesAt(ctx context.Context, l *keyspaceHistory, f fall, at t
 	if err != nil {
 		return choices, false
 	}
+
 	choices[s.index] = s.Revision
-	return choices, s.index >= f.after && c.base.To <= max(f.since, bases[0].To) && (passedTime && passedFall || c.afterGap == nil)
+	return choices, s.index >= f.after &&
+		c.base.To <= max(f.since, bases[0].To) &&
+		(passedTime && passedFall || c.afterGap == nil)
 }
 
 // checkSuccessors returns errClock if a later keyspace of the name than the one that c restores may have had that name at the time
@@ -123,6 +143,7 @@ func checkSuccessors(histories []*keyspaceHistory, c chain, at time.Time) error 
 		if at.IsZero() || len(bases) == 0 || bases[0].Group <= c.base.Group {
 			continue
 		}
+
 		began, now := bases[0], time.Now().UnixMilli()
 		f := fall{high: began.First, low: now, toNow: true}
 		for _, p := range changes {
@@ -130,7 +151,9 @@ func checkSuccessors(histories []*keyspaceHistory, c chain, at time.Time) error 
 				f.low, f.toNow = p.First, false
 			}
 		}
-		if isFuture(f.high, f.low) && at.UnixMilli() <= now && at.UnixMilli() >= max(c.end.Last, f.low-noticedWithin*(f.high-f.low)) {
+		if isFuture(f.high, f.low) &&
+			at.UnixMilli() <= now &&
+			at.UnixMilli() >= max(c.end.Last, f.low-noticedWithin*(f.high-f.low)) {
 			return fmt.Errorf("%w: keyspace %s was replaced at an unknown time: %v; --revision %d gives the end of the old one, and --revision %d the beginning of the new one",
 				errClock, began.Name, f, c.end.Revision, began.Revision)
 		}

@@ -59,9 +59,14 @@ func (f *forged) ship(released bool, batches ...[]timedWrite) {
 		for _, w := range batch {
 			e.To, e.Revision = e.To+1, e.Revision+1
 			stamp := f.time(w.at + w.off).UnixMilli()
-			commands = append(commands, flotilla.Command{Index: e.To, Term: 1, Data: mvccwire.AppendTime(put("k", "v", 0), stamp)})
+			commands = append(commands, flotilla.Command{
+				Index: e.To,
+				Term:  1,
+				Data:  mvccwire.AppendTime(put("k", "v", 0), stamp),
+			})
 			points = append(points, appliedPoint{e.To, e.Revision, stamp, stamp})
 		}
+
 		content := encodeChanges(&e, commands, points)
 		before := (change{})
 		if released {
@@ -71,15 +76,23 @@ func (f *forged) ship(released bool, batches ...[]timedWrite) {
 				content, before, e.Last = appendChange(content, c, before), c, c.time
 			}
 		}
-		check(f.t, putObject(f.t.Context(), f.target.bucket, e.key(f.target.cluster), f.target.writer(), func(w *objectWriter) error {
-			return w.addSmall(e, parentHash{}, content)
-		}))
+
+		check(f.t, putObject(
+			f.t.Context(),
+			f.target.bucket,
+			e.key(f.target.cluster),
+			f.target.writer(),
+			func(w *objectWriter) error {
+				return w.addSmall(e, parentHash{}, content)
+			},
+		))
 	}
 }
 
 // revisionAt returns the revision that the keyspace really had.
 func (f *forged) revisionAt(writes []timedWrite, seconds int) int64 {
-	return f.base.Revision + int64(len(slices.DeleteFunc(slices.Clone(writes), func(w timedWrite) bool { return w.at > seconds })))
+	return f.base.Revision +
+		int64(len(slices.DeleteFunc(slices.Clone(writes), func(w timedWrite) bool { return w.at > seconds })))
 }
 
 func TestWrongClockGivesTheRightStateOrARefusal(t *testing.T) {
@@ -95,7 +108,9 @@ func TestWrongClockGivesTheRightStateOrARefusal(t *testing.T) {
 			refused: []int{25, 35, 100}, restored: []int{5, 2*day + 5},
 		},
 		"behind for seconds": {
-			writes:  []timedWrite{{10, 0}, {2 * hour, 0}, {2*hour + 10, -hour}, {2*hour + 20, -hour}, {2*hour + 30, 0}, {2*hour + 40, 0}},
+			writes: []timedWrite{
+				{10, 0}, {2 * hour, 0}, {2*hour + 10, -hour}, {2*hour + 20, -hour}, {2*hour + 30, 0}, {2*hour + 40, 0},
+			},
 			refused: []int{2*hour + 5}, restored: []int{5, 2*hour + 35},
 		},
 		"behind to the end": {
@@ -131,22 +146,28 @@ func (f *forged) expectMoments(writes []timedWrite, refused, restored []int) {
 	for _, at := range refused {
 		choice := fmt.Sprintf("--revision %d", f.revisionAt(writes, at))
 		got, err := f.restored("a", Moment{Time: f.time(at)})
-		if !errors.Is(err, errClock) || !strings.Contains(err.Error(), choice) || !strings.Contains(err.Error(), "clock") {
+		if !errors.Is(err, errClock) ||
+			!strings.Contains(err.Error(), choice) ||
+			!strings.Contains(err.Error(), "clock") {
 			f.t.Errorf("second %d: revision %d, %v; want a refusal that offers %s", at, got.revision, err, choice)
 		}
 	}
+
 	for _, at := range restored {
 		got, err := f.restored("a", Moment{Time: f.time(at)})
 		if err != nil || got.revision != f.revisionAt(writes, at) {
 			f.t.Errorf("second %d: revision %d, %v; want %d", at, got.revision, err, f.revisionAt(writes, at))
 		}
 	}
+
 	for _, w := range writes {
 		got, err := f.restored("a", Moment{Time: f.time(w.at)})
 		if len(refused) > 0 && !errors.Is(err, errClock) && got.revision != f.revisionAt(writes, w.at) {
-			f.t.Errorf("second %d: revision %d, %v; want %d or a refusal", w.at, got.revision, err, f.revisionAt(writes, w.at))
+			f.t.Errorf("second %d: revision %d, %v; want %d or a refusal",
+				w.at, got.revision, err, f.revisionAt(writes, w.at))
 		}
 	}
+
 	last := f.base.Revision + int64(len(writes))
 	for _, m := range []Moment{{}, {Revision: last}} {
 		if got, err := f.restored("a", m); err != nil || got.revision != last {
@@ -166,12 +187,18 @@ func (f *forged) expectVerified(outOfOrder bool) {
 // copyPiece stores the content of a base or a snapshot again, under another extent.
 func (f *forged) copyPiece(p piece, e extent) {
 	check(f.t, f.reader().readPieces(f.t.Context(), []piece{p}, func(_ extent, content io.Reader) error {
-		return putObject(f.t.Context(), f.target.bucket, e.key(f.target.cluster), f.target.writer(), func(w *objectWriter) error {
-			return w.add(e, parentHash{}, func(to io.Writer) error {
-				_, err := io.Copy(to, content)
-				return err
-			})
-		})
+		return putObject(
+			f.t.Context(),
+			f.target.bucket,
+			e.key(f.target.cluster),
+			f.target.writer(),
+			func(w *objectWriter) error {
+				return w.add(e, parentHash{}, func(to io.Writer) error {
+					_, err := io.Copy(to, content)
+					return err
+				})
+			},
+		)
 	}))
 }
 
@@ -182,14 +209,21 @@ func TestBaseThatIsDatedTooEarlyIsNoEarlierState(t *testing.T) {
 		s, err := f.reader().Restore(t.Context(), "a", Moment{})
 		check(t, err)
 		defer s.Close()
+
 		e := f.base.extent
 		e.To, e.Revision, e.First, e.Last = s.index, s.Revision, f.time(50).UnixMilli(), f.time(50).UnixMilli()
-		check(t, putObject(t.Context(), f.target.bucket, e.key(f.target.cluster), f.target.writer(), func(w *objectWriter) error {
-			return w.add(e, parentHash{}, func(to io.Writer) error {
-				_, err := s.WriteTo(to)
-				return err
-			})
-		}))
+		check(t, putObject(
+			t.Context(),
+			f.target.bucket,
+			e.key(f.target.cluster),
+			f.target.writer(),
+			func(w *objectWriter) error {
+				return w.add(e, parentHash{}, func(to io.Writer) error {
+					_, err := s.WriteTo(to)
+					return err
+				})
+			},
+		))
 		f.expectMoments([]timedWrite{{100, 0}, {200, 0}}, []int{60, 150}, []int{1000})
 	})
 }
@@ -216,10 +250,14 @@ func TestAssembleNamesWhatAWrongClockPutsInDoubt(t *testing.T) {
 			e.To, e.First, e.Last = e.To+1, f.time(at).UnixMilli(), f.time(at).UnixMilli()
 			f.copyPiece(catalogs[0], e)
 		}
+
 		f.wait(3 * time.Hour)
-		made, err := f.reader().AssembleAt(t.Context(), f.time(35), filepath.Join(f.dir, "all.snap"), archive.Fresh, "test", nil)
+		made, err := f.reader().AssembleAt(
+			t.Context(), f.time(35), filepath.Join(f.dir, "all.snap"), archive.Fresh, "test", nil,
+		)
 		said := strings.Join(made.Lacking, "\n")
-		if !errors.Is(err, ErrPartial) || made.Keyspaces != 1 || !strings.Contains(said, "--revision 4") || !strings.Contains(said, "the list of keyspaces may be") {
+		if !errors.Is(err, ErrPartial) || made.Keyspaces != 1 || !strings.Contains(said, "--revision 4") ||
+			!strings.Contains(said, "the list of keyspaces may be") {
 			t.Errorf("%+v, %v", made, err)
 		}
 	})

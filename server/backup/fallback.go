@@ -39,13 +39,19 @@ func (r *Reader) replayWithFallback(ctx context.Context, l *keyspaceHistory, tar
 		if !stopped && !d.reachesMoment(c, s) {
 			return s, errors.Join(d.faults...)
 		}
+
 		s.Latest = !stopped && target.afterGap == nil && c.end.To >= target.end.To
 		for _, f := range d.faults {
-			s.Avoided = append(s.Avoided, fmt.Sprintf("keyspace %s is complete without an object that cannot be used: %v", target.base.Name, f))
+			s.Avoided = append(s.Avoided, fmt.Sprintf(
+				"keyspace %s is complete without an object that cannot be used: %v",
+				target.base.Name,
+				f,
+			))
 		}
 		if m.Time.IsZero() {
 			return s, nil
 		}
+
 		err = r.checkTimes(ctx, l, c, s, times, m.Time)
 		if err != nil && !errors.Is(err, errClock) {
 			return nil, errors.Join(err, s.Close())
@@ -57,7 +63,9 @@ func (r *Reader) replayWithFallback(ctx context.Context, l *keyspaceHistory, tar
 
 // avoid replaces a piece by its intact sections.
 func (d *fallback) avoid(f *pieceError) {
-	others := slices.DeleteFunc(slices.Clone(d.usable.pieces), func(p piece) bool { return p.id() == f.piece })
+	others := slices.DeleteFunc(slices.Clone(d.usable.pieces), func(p piece) bool {
+		return p.id() == f.piece
+	})
 	d.usable.pieces = append(others, f.intact...)
 	d.bad = append(d.bad, f.bad...)
 	d.faults = append(d.faults, f)
@@ -94,12 +102,15 @@ func (d *fallback) reachesMoment(c chain, s *State) bool {
 	case m.Time.IsZero():
 		return m.Revision > 0 && s.Revision == m.Revision
 	}
-	return c.end.To >= d.target.base.To && slices.ContainsFunc(d.bad, func(p piece) bool { // the next command came after the moment
+	// the next command came after the moment
+	return c.end.To >= d.target.base.To && slices.ContainsFunc(d.bad, func(p piece) bool {
 		return p.Kind == kindChanges && p.From <= c.end.To && c.end.To < p.To && d.moment.precedes(p)
 	})
 }
 
 // historyOf returns the history that has the chain c.
 func historyOf(histories []*keyspaceHistory, c chain) *keyspaceHistory {
-	return histories[slices.IndexFunc(histories, func(l *keyspaceHistory) bool { return l.pieces[0].Group == c.base.Group })]
+	return histories[slices.IndexFunc(histories, func(l *keyspaceHistory) bool {
+		return l.pieces[0].Group == c.base.Group
+	})]
 }

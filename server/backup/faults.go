@@ -43,7 +43,10 @@ func isPieceError(err error) bool { return errors.As(err, new(*pieceError)) }
 // IsUnsound reports whether an error of a Reader is due to damaged or missing data in the backup. Any other error may be transient, or
 // local to this machine.
 func IsUnsound(err error) bool {
-	return errors.As(err, new(*ObjectError)) || errors.Is(err, ErrNoMoment) || errors.Is(err, ErrDiffers) || errors.Is(err, errChanges)
+	return errors.As(err, new(*ObjectError)) ||
+		errors.Is(err, ErrNoMoment) ||
+		errors.Is(err, ErrDiffers) ||
+		errors.Is(err, errChanges)
 }
 
 // classify classifies err, with which reading p has ended. It returns a *pieceError if the piece itself is the cause, and otherwise another
@@ -51,7 +54,8 @@ func IsUnsound(err error) bool {
 func (r *Reader) classify(ctx context.Context, p piece, err error) error {
 	f := &pieceError{error: &ObjectError{p.object.Key, err}, piece: p.id(), bad: []piece{p}}
 	switch {
-	case isPieceError(err) || errors.As(err, new(*ObjectError)): // of a base that was read meanwhile
+	case isPieceError(err) || errors.As(err, new(*ObjectError)):
+		// of a base that was read meanwhile
 		return err
 	case errors.Is(err, bucket.ErrMissing) || errors.Is(err, ErrMixed):
 		return f.error
@@ -60,6 +64,7 @@ func (r *Reader) classify(ctx context.Context, p piece, err error) error {
 	case errors.Is(err, ErrForeign) || errors.Is(err, ErrKey):
 		return f
 	}
+
 	f.error = fmt.Errorf("read %s: %w", p.object.Key, err)
 	if errors.Is(err, errUndelivered) && r.bucketResponds(ctx) {
 		return f
@@ -87,6 +92,7 @@ func (r *Reader) confirmDamage(ctx context.Context, p piece, f *pieceError) (err
 	if err == nil {
 		bad, err = badSections(ctx, r.bucket, p.object.Key, sections)
 	}
+
 	switch {
 	case errors.Is(err, ErrDamaged):
 		return f
@@ -97,6 +103,7 @@ func (r *Reader) confirmDamage(ctx context.Context, p piece, f *pieceError) (err
 	case len(bad) == 0:
 		return fmt.Errorf("read %s: %w", p.object.Key, errGarbled)
 	}
+
 	f.bad = nil
 	for _, s := range sections {
 		part := piece{extent: s.Extent, object: p.object, packed: &s}
@@ -110,7 +117,12 @@ func (r *Reader) confirmDamage(ctx context.Context, p piece, f *pieceError) (err
 }
 
 // badSections downloads adjacent sections of an object, and returns those with a wrong checksum. It needs no key.
-func badSections(ctx context.Context, b bucket.Bucket, key string, sections []locatedSection) ([]locatedSection, error) {
+func badSections(
+	ctx context.Context,
+	b bucket.Bucket,
+	key string,
+	sections []locatedSection,
+) ([]locatedSection, error) {
 	if len(sections) == 0 {
 		return nil, nil
 	}

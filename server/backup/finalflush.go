@@ -96,6 +96,7 @@ func (t keyspaceObserver) Commands(g flotilla.GroupID, batch []flotilla.Command)
 	if !fs.any.Load() {
 		return
 	}
+
 	m := t.node.Store().Lookup(g)
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
@@ -103,6 +104,7 @@ func (t keyspaceObserver) Commands(g flotilla.GroupID, batch []flotilla.Command)
 	if f == nil || f.full || len(batch) > 0 && batch[len(batch)-1].Index <= f.extent.To {
 		return
 	}
+
 	f.full = true // if a panic loses this batch, no later one may follow
 	kept, _ := fs.copyLocked(f, batch)
 	f.full = len(kept) == 0 || m == nil || batch[0].Index <= f.extent.To
@@ -130,14 +132,22 @@ func (t keyspaceObserver) BeforeDelete(ctx context.Context, id flotilla.GroupID)
 }
 
 func (s *Shipper) reachedMembers(g *catalog.Group) []flotilla.NodeID {
-	return slices.DeleteFunc(s.host.Reached(), func(node flotilla.NodeID) bool { return !g.Hosted(node) })
+	return slices.DeleteFunc(s.host.Reached(), func(node flotilla.NodeID) bool {
+		return !g.Hosted(node)
+	})
 }
 
-func (s *Shipper) serveFinalFlush(ctx context.Context, _ flotilla.NodeID, id flotilla.GroupID) (none peerrpc.None, _ error) {
+func (s *Shipper) serveFinalFlush(
+	ctx context.Context,
+	_ flotilla.NodeID,
+	id flotilla.GroupID,
+) (none peerrpc.None, _ error) {
 	m := s.node.Store().Lookup(id)
-	if r, here := s.host.Replica(id); m == nil || !here || r.Err != nil { // a closed replica keeps the final flush that it has
+	// a closed replica keeps the final flush that it has
+	if r, here := s.host.Replica(id); m == nil || !here || r.Err != nil {
 		return none, nil
 	}
+
 	f := &finalFlush{to: backupLocationOf(s.host.View().Backup()), began: time.Now()}
 	if s.leads(id) {
 		bounded, cancel := context.WithTimeout(ctx, shipNowTimeout)
@@ -152,10 +162,12 @@ func (s *Shipper) serveFinalFlush(ctx context.Context, _ flotilla.NodeID, id flo
 			s.shipNow(ctx)
 		}
 	}
+
 	at, known, _ := s.tracker.position(id)
 	if !known || s.isUnverified(id) {
 		return none, nil
 	}
+
 	f.parentHash = s.parentHashAt(id, at.Index)
 	s.finalFlushes.set(id, f) // before Latest, so that no command falls between the two
 	latest, revision := m.Latest()
@@ -164,25 +176,47 @@ func (s *Shipper) serveFinalFlush(ctx context.Context, _ flotilla.NodeID, id flo
 	if err == nil && last >= latest && s.finalFlushes.addBacklog(f, at, backlog, last, revision) {
 		return none, nil
 	}
+
 	s.finalFlushes.set(id, nil)
 	if !s.leads(id) {
 		return none, nil
 	}
-	return none, &wire.Error{Code: wire.CodeConflict, Group: id, Detail: "the backup lacks too many of its changes: " +
-		"repeat this once it has caught up, or give them up with --unsafe-force"}
+
+	return none, &wire.Error{
+		Code:  wire.CodeConflict,
+		Group: id,
+		Detail: "the backup lacks too many of its changes: " +
+			"repeat this once it has caught up, or give them up with --unsafe-force",
+	}
 }
 
 // addBacklog puts the commands from a position up to last before those that f has taken meanwhile, and reports whether they fit.
-func (fs *finalFlushes) addBacklog(f *finalFlush, at position, backlog []flotilla.Command, last flotilla.Index, revision int64) bool {
+func (fs *finalFlushes) addBacklog(
+	f *finalFlush,
+	at position,
+	backlog []flotilla.Command,
+	last flotilla.Index,
+	revision int64,
+) bool {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
 	if fs.of[at.Group] != f { // a second deletion has taken over
 		return true
 	}
+
 	kept, fits := fs.copyLocked(f, backlog)
 	if fits {
-		f.commands = append(kept, slices.DeleteFunc(f.commands, func(c flotilla.Command) bool { return c.Index <= last })...)
-		f.extent = extent{Kind: kindChanges, Group: at.Group, Name: at.Name, From: at.Index, To: max(last, f.extent.To), Revision: max(revision, f.extent.Revision)}
+		f.commands = append(kept, slices.DeleteFunc(f.commands, func(c flotilla.Command) bool {
+			return c.Index <= last
+		})...)
+		f.extent = extent{
+			Kind:     kindChanges,
+			Group:    at.Group,
+			Name:     at.Name,
+			From:     at.Index,
+			To:       max(last, f.extent.To),
+			Revision: max(revision, f.extent.Revision),
+		}
 	}
 	return fits
 }
@@ -197,7 +231,8 @@ func (s *Shipper) dueFinalFlushes(view *catalog.View) (list []finalFlush) {
 	s.finalFlushes.mu.Unlock()
 	for g, f := range all {
 		switch r, _ := s.host.Replica(g); {
-		case f.to != backupLocationOf(view.Backup()), !isDeleted(view, g) && r.Err == nil && time.Since(f.began) > finalFlushTTL:
+		case f.to != backupLocationOf(view.Backup()),
+			!isDeleted(view, g) && r.Err == nil && time.Since(f.began) > finalFlushTTL:
 			s.finalFlushes.set(g, nil)
 		case isDeleted(view, g) && f.extent.Kind != 0:
 			list = append(list, f)
@@ -217,7 +252,9 @@ func (s *Shipper) shipFinalFlushes(ctx context.Context, t *target, list []finalF
 			e.First, e.Last = f.began.UnixMilli(), f.began.UnixMilli()
 			err := s.guard.Persist(e.Group, workFinalFlushes, func() error {
 				content := encodeChanges(&e, f.commands, nil)
-				return putObject(ctx, t.bucket, e.key(t.cluster), t.writer(), func(w *objectWriter) error { return w.addSmall(e, f.parentHash, content) })
+				return putObject(ctx, t.bucket, e.key(t.cluster), t.writer(), func(w *objectWriter) error {
+					return w.addSmall(e, f.parentHash, content)
+				})
 			})
 			if guard.Aborted(err) {
 				panicked = err
@@ -226,11 +263,13 @@ func (s *Shipper) shipFinalFlushes(ctx context.Context, t *target, list []finalF
 				return err
 			}
 		}
+
 		s.finalFlushes.set(f.extent.Group, nil)
 		if f.until != 0 {
 			watermarks.add(watermark{Group: f.extent.Group, To: f.extent.To, Until: f.until})
 		}
 	}
+
 	if len(watermarks) == 0 {
 		return panicked
 	}

@@ -38,27 +38,34 @@ func (s *Shipper) chooseFolder(ctx context.Context, t *target) error {
 	if err != nil {
 		return err
 	}
+
 	peers := historyService.Gather(ctx, s.host, s.host.Reached(), historyState{})
 	idInUse := false
 	var own foundIncarnation
 	for id, l := range incarnations {
 		idInUse = idInUse || l.cluster == s.cluster() && id != l.cluster
 		for _, peer := range peers {
-			if l.began > own.began && slices.ContainsFunc(l.series, func(series uint64) bool { return slices.Contains(peer.Followed, series) }) {
+			if l.began > own.began &&
+				slices.ContainsFunc(l.series, func(series uint64) bool {
+					return slices.Contains(peer.Followed, series)
+				}) {
 				own = l
 			}
 		}
 	}
+
 	if own.began != 0 {
 		s.moveTo(t, own.id)
 		return nil
 	}
+
 	has, err := hasHistory(ctx, t.bucket, s.cluster())
 	switch {
 	case err != nil || !has && !idInUse:
 		return err
 	case !s.mayBeginIncarnation():
-		return fmt.Errorf("%s has a backup under this cluster's id, which may be from before a restore or a recovery: %s", t.settings.To, newIncarnationAdvice)
+		return fmt.Errorf("%s has a backup under this cluster's id, which may be from before a restore or a recovery: %s",
+			t.settings.To, newIncarnationAdvice)
 	}
 	s.moveTo(t, newIncarnationID())
 	return nil
@@ -83,7 +90,9 @@ func nextIncarnationID(earlier wire.ClusterID) wire.ClusterID {
 
 // earlierLives returns those of the lives that have led to one by recoveries, newest first.
 func earlierLives(found map[wire.ClusterID]foundIncarnation, of wire.ClusterID) (ids []wire.ClusterID) {
-	distance := func(id wire.ClusterID) int8 { return int8(of[generationByte] - id[generationByte]) }
+	distance := func(id wire.ClusterID) int8 {
+		return int8(of[generationByte] - id[generationByte])
+	}
 	for id := range found {
 		if bytes.Equal(id[generationByte+1:], of[generationByte+1:]) && distance(id) > 0 {
 			ids = append(ids, id)
@@ -143,16 +152,22 @@ func (s *Shipper) beginIncarnation(ctx context.Context, t target, next wire.Clus
 	if _, err := s.host.Admin().Settings(ctx); err != nil || !s.host.View().Backup().Equal(t.settings) {
 		return err
 	}
+
 	left := t.cluster
 	s.moveTo(&t, next)
 	t.settings.Series = newSeries()
 	if err := s.host.Admin().SetBackup(ctx, t.settings); err != nil {
 		return err
 	}
+
 	s.log.Warn("the backup starts a new history, and keeps the earlier one", "life", t.settings.Life)
 	_, err := s.register(ctx, &t) // otherwise registerFirst does it
 	if r := s.host.View().Recovery(); err == nil && r.Epoch != 0 {
-		err = t.bucket.Put(ctx, fmt.Sprint(recoveriesFolder(left), leftPrefix, uint64(r.Epoch)), strings.NewReader(formatTime(time.Now().UnixMilli())))
+		err = t.bucket.Put(
+			ctx,
+			fmt.Sprint(recoveriesFolder(left), leftPrefix, uint64(r.Epoch)),
+			strings.NewReader(formatTime(time.Now().UnixMilli())),
+		)
 	}
 	return err
 }

@@ -13,10 +13,13 @@ func TestIDOfALifeNamesTheEarlierOnes(t *testing.T) {
 	third := nextIncarnationID(second)
 	fourth := nextIncarnationID(third)
 	found := map[wire.ClusterID]foundIncarnation{}
-	for _, id := range []wire.ClusterID{first, third, fourth, nextIncarnationID(third), nextIncarnationID(fourth), newIncarnationID()} {
+	for _, id := range []wire.ClusterID{
+		first, third, fourth, nextIncarnationID(third), nextIncarnationID(fourth), newIncarnationID(),
+	} {
 		found[id] = foundIncarnation{id: id}
 	}
-	if got := earlierLives(found, fourth); !slices.Equal(got, []wire.ClusterID{third, first}) { // the second was never registered
+	// the second was never registered
+	if got := earlierLives(found, fourth); !slices.Equal(got, []wire.ClusterID{third, first}) {
 		t.Errorf("the earlier lives are %v, not %v and %v", got, third, first)
 	}
 }

@@ -20,7 +20,9 @@ import (
 )
 
 // historyService tells a node that the folder has another history, and answers with what that node knows of the folder.
-var historyService = peerrpc.NewService("backup.history", peerrpc.Record[historyState](&codec), peerrpc.Record[historyState](&codec))
+var historyService = peerrpc.NewService(
+	"backup.history", peerrpc.Record[historyState](&codec), peerrpc.Record[historyState](&codec),
+)
 
 // maxClockJump is how far the wall clock may jump ahead of the node's own timers. A machine that is reverted with its memory sees more.
 const maxClockJump = 10 * time.Second
@@ -82,12 +84,14 @@ func (s *Shipper) mergeHistoryState(state historyState) historyState {
 		if state.Listed && h.listed.IsZero() {
 			h.listed = time.Now()
 			for _, d := range state.Unverified {
-				if was, twice := h.unverified[d.Last.Group]; !twice || !isForeign(s.host.View(), was.Last) { // a group may have two names
+				// a group may have two names
+				if was, twice := h.unverified[d.Last.Group]; !twice || !isForeign(s.host.View(), was.Last) {
 					h.unverified[d.Last.Group] = d
 				}
 			}
 		}
 	}
+
 	var followed []uint64
 	for series := range s.everFollowed.Range {
 		followed = append(followed, series.(uint64))
@@ -128,7 +132,9 @@ func (s *Shipper) ownsFolder() bool {
 }
 
 func hasMajority(ids, reached []flotilla.NodeID) bool {
-	return voters.Count(ids, func(id flotilla.NodeID) voters.Facts { return voters.Facts{Down: !slices.Contains(reached, id)} }).HasQuorum()
+	return voters.Count(ids, func(id flotilla.NodeID) voters.Facts {
+		return voters.Facts{Down: !slices.Contains(reached, id)}
+	}).HasQuorum()
 }
 
 func (s *Shipper) isUnverified(g flotilla.GroupID) bool {
@@ -156,6 +162,7 @@ func (s *Shipper) checkHistory(ctx context.Context, t *target) error {
 		}
 		s.loadWatermarks(ctx, t)
 	}
+
 	if known.Fork == "" {
 		if s.verifyPieces(ctx, t, known.Unverified) == "" {
 			return nil
@@ -168,16 +175,22 @@ func (s *Shipper) checkHistory(ctx context.Context, t *target) error {
 			return nil
 		}
 	}
+
 	s.exchangeHistory(ctx, historyState{Series: t.settings.Series, Fork: known.Fork})
 	err := fmt.Errorf("the backup has another history of this cluster: %s", known.Fork)
 	if !t.forkMarked {
 		bounded, cancel := context.WithTimeout(ctx, shipInterval)
 		defer cancel()
-		t.forkMarked = t.bucket.Put(bounded, fmt.Sprint(forksFolder(t.cluster), t.settings.Series), strings.NewReader(formatTime(time.Now().UnixMilli()))) == nil
+		t.forkMarked = t.bucket.Put(
+			bounded,
+			fmt.Sprint(forksFolder(t.cluster), t.settings.Series),
+			strings.NewReader(formatTime(time.Now().UnixMilli())),
+		) == nil
 	}
 	if s.leads(wire.MetadataGroup) && s.mayBeginIncarnation() {
 		next := newIncarnationID()
-		if s.host.View().Recovery().Index != 0 { // a recovery takes nothing from a life that was only left by a revert
+		// a recovery takes nothing from a life that was only left by a revert
+		if s.host.View().Recovery().Index != 0 {
 			next = nextIncarnationID(t.cluster)
 		}
 		err = errors.Join(err, s.beginIncarnation(ctx, *t, next))
@@ -201,12 +214,16 @@ func (s *Shipper) listHistory(ctx context.Context, t *target) (historyState, err
 	if err := t.checkNotShutOut(ctx, s.host.View()); err != nil {
 		return state, err
 	}
+
 	for _, err := range t.bucket.List(ctx, forksFolder(t.cluster)) {
 		state.Fork = "that was found before"
 		return state, err
 	}
+
 	err := t.eachGroup(ctx, func(l *keyspaceHistory) error {
-		last := slices.MaxFunc(l.pieces, func(a, b piece) int { return cmp.Or(cmp.Compare(a.To, b.To), cmp.Compare(a.Last, b.Last)) })
+		last := slices.MaxFunc(l.pieces, func(a, b piece) int {
+			return cmp.Or(cmp.Compare(a.To, b.To), cmp.Compare(a.Last, b.Last))
+		})
 		if ends := l.ofKind(kindEnded); len(ends) > 0 && isForeign(s.host.View(), ends[0].extent) {
 			last = ends[0]
 		}
@@ -235,7 +252,11 @@ func (e extent) subject() string {
 
 // readerOf returns a node's reader of a life, which has no private key. If the marker can be read, a pack that cannot stops nothing.
 func readerOf(b bucket.Bucket, life wire.ClusterID) *Reader {
-	return &Reader{bucket: retryingBucket{b}, cluster: life, marker: bucket.Object{Key: clustersFolder + life.String()}}
+	return &Reader{
+		bucket:  retryingBucket{b},
+		cluster: life,
+		marker:  bucket.Object{Key: clustersFolder + life.String()},
+	}
 }
 
 // eachGroup visits what the folder has of each group, in packs or sorted, as a restore would find it.

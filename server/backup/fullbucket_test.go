@@ -19,6 +19,7 @@ func TestAFullBucketCanBeFreed(t *testing.T) {
 			c.apply(g, put("k", fmt.Sprint(i), 0))
 			c.wait(9 * time.Second)
 		}
+
 		c.sort()
 		last := c.apply(g, put("k", "in a pack", 0))
 		c.wait(shipInterval + time.Second)
@@ -28,6 +29,7 @@ func TestAFullBucketCanBeFreed(t *testing.T) {
 		if _, err := os.Stat(filepath.Join(c.source.URL, ".partial")); err == nil {
 			t.Fatal("a shorter retention has written to the bucket")
 		}
+
 		c.wait(90 * time.Second)
 		if after := len(c.files("keyspaces/a/*/*")); after >= before {
 			t.Errorf("of %d objects, %d are left", before, after)

@@ -24,9 +24,12 @@ func TestRekeyingLeavesNoGap(t *testing.T) {
 		for i := range 2 {
 			key, err := age.GenerateX25519Identity()
 			check(t, err)
-			public, private = append(public, key.Recipient().String()), append(private, filepath.Join(c.dir, fmt.Sprint("key", i)))
+			public, private = append(public, key.Recipient().String()), append(
+				private, filepath.Join(c.dir, fmt.Sprint("key", i)),
+			)
 			check(t, os.WriteFile(private[i], []byte(key.String()), 0o600))
 		}
+
 		busy := c.create("busy")
 		still := c.apply(c.create("still"), put("large", strings.Repeat("x", 2*maxPackedBase), 0))
 		c.configure(catalog.Backup{Recipients: public[:1]})
@@ -80,7 +83,9 @@ func TestReplicaWithoutALeaderSaysWhatWasShipped(t *testing.T) {
 func TestUsersCanChangeDuringABackup(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g := c.createBackedUp("a")
-		check(t, c.write(c.nodes[1], g, mvccwire.Request(mvccwire.OpAuth, mvccwire.UserAdd.Message(mvccwire.AppendBytes(nil, 1, []byte("u"))))))
+		check(t, c.write(c.nodes[1], g, mvccwire.Request(
+			mvccwire.OpAuth, mvccwire.UserAdd.Message(mvccwire.AppendBytes(nil, 1, []byte("u"))),
+		)))
 	})
 }
 
@@ -95,7 +100,8 @@ func TestGapIsLoggedOnce(t *testing.T) {
 		s.log = slog.New(slog.NewTextHandler(&log, nil))
 		c.setBucketUp(false)
 		s.tracker.mu.Lock()
-		s.tracker.positions[g] = position{Group: g, Name: "a", BaseAt: 1} // the log of a restored keyspace begins later
+		// the log of a restored keyspace begins later
+		s.tracker.positions[g] = position{Group: g, Name: "a", BaseAt: 1}
 		s.tracker.mu.Unlock()
 		c.apply(g, put("k", "1", 0))
 		c.wait(3 * shipInterval)
@@ -129,12 +135,14 @@ func TestRestartKeepsTheLogForTheBackup(t *testing.T) {
 		for i := range 24 {
 			if i == 12 {
 				c.kill(1)
-				check(t, os.RemoveAll(filepath.Join(c.dir, "1", positionsFile))) // it is written only now and then
+				// it is written only now and then
+				check(t, os.RemoveAll(filepath.Join(c.dir, "1", positionsFile)))
 				c.start(1)
 				<-c.nodes[1].host.Ready()
 			}
 			c.apply(g, put("k", strings.Repeat("v", 32<<10), 0))
 		}
+
 		c.lead(g, 1)
 		c.setBucketUp(true)
 		c.wait(2 * shipInterval)
@@ -147,11 +155,15 @@ func TestListedEndOfAReplacedKeyspaceCanBeRestored(t *testing.T) {
 		{extent: extent{Kind: kindBase, Group: 2, To: 1, First: 100, Last: 100}},
 		{extent: extent{Kind: kindChanges, Group: 2, From: 1, To: 5, First: 200, Last: 510}},
 	}}
-	histories := []*keyspaceHistory{replaced, {[]piece{{extent: extent{Kind: kindBase, Group: 3, To: 1, First: 500, Last: 900}}}}}
+	histories := []*keyspaceHistory{
+		replaced,
+		{[]piece{{extent: extent{Kind: kindBase, Group: 3, To: 1, First: 500, Last: 900}}}},
+	}
 	c, err := chooseChain(histories, Moment{Time: replaced.spans()[0].To})
 	if err != nil || c.base.Group != 2 {
 		t.Errorf("the listed end leads to group %d: %v", c.base.Group, err)
 	}
+
 	for _, at := range []int64{509, 511} {
 		if c, err := chooseChain(histories, Moment{Time: time.UnixMilli(at)}); !errors.Is(err, ErrNoMoment) {
 			t.Errorf("at %d, group %d stands in for its successor: %v", at, c.base.Group, err)

@@ -64,7 +64,9 @@ func (s *Shipper) fetchAllPositions(ctx context.Context, t *target) {
 func (s *Shipper) gossip(ctx context.Context, g gossip) {
 	ctx, cancel := context.WithTimeout(ctx, gossipTimeout)
 	defer cancel()
-	others := slices.DeleteFunc(s.host.Reached(), func(node flotilla.NodeID) bool { return node == s.host.NodeID() })
+	others := slices.DeleteFunc(s.host.Reached(), func(node flotilla.NodeID) bool {
+		return node == s.host.NodeID()
+	})
 	for a := range gossipService.Each(ctx, s.host, others, g) {
 		if a.Err == nil {
 			s.tracker.merge(a.Reply.Series, a.Reply.Positions)
@@ -78,13 +80,15 @@ func (s *Shipper) serveGossip(_ context.Context, _ flotilla.NodeID, g gossip) (g
 	if len(g.Positions) > 0 {
 		s.shipments.Add(1)
 	}
+
 	for _, id := range g.Wanted {
 		p, known, _ := s.tracker.position(id)
 		if known {
 			reply.Positions = append(reply.Positions, p)
 		}
 		if m := s.node.Store().Lookup(id); m != nil && known {
-			if index, _ := m.Latest(); index > p.Index { // what a snapshot has brought has opened no backlog
+			// what a snapshot has brought has opened no backlog
+			if index, _ := m.Latest(); index > p.Index {
 				s.tracker.markOpen(id, time.Now().UnixMilli())
 			}
 		}
@@ -106,12 +110,14 @@ func (s *Shipper) loadPositions() {
 	if errors.Is(err, fs.ErrNotExist) {
 		return
 	}
+
 	var file storedPositions
 	var g gossip
 	if err == nil {
 		err = codec.Unmarshal(b, &file)
 	}
-	if err == nil && (file.Format != 1 || file.CRC != crc32.ChecksumIEEE(file.Gossip) || codec.Unmarshal(file.Gossip, &g) != nil) {
+	if err == nil &&
+		(file.Format != 1 || file.CRC != crc32.ChecksumIEEE(file.Gossip) || codec.Unmarshal(file.Gossip, &g) != nil) {
 		err = ErrDamaged
 	}
 	if err != nil {
@@ -141,7 +147,8 @@ func (s *Shipper) storePositions(was positionsFileState, last bool) positionsFil
 	}
 	body := codec.Marshal(&gossip{Series: series, Positions: positions})
 	b := codec.Marshal(&storedPositions{1, s.cluster(), body, crc32.ChecksumIEEE(body)})
-	if fileutil.WriteAtomic(filepath.Join(s.dir, positionsFile), b) != nil { // the host reports a disk that fails
+	// the host reports a disk that fails
+	if fileutil.WriteAtomic(filepath.Join(s.dir, positionsFile), b) != nil {
 		return was
 	}
 	return now

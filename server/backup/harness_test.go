@@ -53,8 +53,13 @@ func newCluster(t *testing.T, nodes int) *cluster {
 	ca, err := pki.CreateCA("test")
 	check(t, err)
 	c := &cluster{
-		t: t, net: quictest.NewNetwork(time.Millisecond), ca: ca, dir: t.TempDir(),
-		addrs: map[flotilla.NodeID]string{}, nodes: map[flotilla.NodeID]*Shipper{}, kills: map[flotilla.NodeID]func() error{},
+		t:     t,
+		net:   quictest.NewNetwork(time.Millisecond),
+		ca:    ca,
+		dir:   t.TempDir(),
+		addrs: map[flotilla.NodeID]string{},
+		nodes: map[flotilla.NodeID]*Shipper{},
+		kills: map[flotilla.NodeID]func() error{},
 	}
 	t.Cleanup(c.net.Close)
 	c.source = Source{Location: bucket.Location{URL: filepath.Join(c.dir, "bucket")}, TempDir: c.dir}
@@ -92,9 +97,17 @@ func (c *cluster) start(id flotilla.NodeID) {
 	credentials, err := bundle.Credentials()
 	check(c.t, err)
 	cfg := flotilla.Config{
-		Dir: filepath.Join(c.dir, fmt.Sprint(id)), NodeID: id, Cluster: "test", Listen: c.addrs[id], Conn: c.net.Listen(c.t, c.addrs[id]),
-		InitialCluster: c.addrs, Groups: 1, TLS: pki.NewSource(credentials), Heartbeat: 500 * time.Millisecond, ElectionTimeout: 3 * time.Second,
-		Logger: slog.New(slog.NewTextHandler(c.t.Output(), nil)).With("node", id),
+		Dir:             filepath.Join(c.dir, fmt.Sprint(id)),
+		NodeID:          id,
+		Cluster:         "test",
+		Listen:          c.addrs[id],
+		Conn:            c.net.Listen(c.t, c.addrs[id]),
+		InitialCluster:  c.addrs,
+		Groups:          1,
+		TLS:             pki.NewSource(credentials),
+		Heartbeat:       500 * time.Millisecond,
+		ElectionTimeout: 3 * time.Second,
+		Logger:          slog.New(slog.NewTextHandler(c.t.Output(), nil)).With("node", id),
 	}
 	if c.change != nil {
 		c.change(&cfg)
@@ -196,7 +209,8 @@ func (c *cluster) apply(g flotilla.GroupID, command []byte) (m recordedState) {
 		return err
 	})
 	c.retry(func(ctx context.Context, _ *Shipper) error {
-		s := c.leader(g) // asked again: if the leader has changed, the first node has forwarded the command, and may not have applied it yet
+		// asked again: if the leader has changed, the first node has forwarded the command, and may not have applied it yet
+		s := c.leader(g)
 		h, err := s.node.HashKeyspace(ctx, g)
 		m.sum = h.Sum
 		if err == nil {
@@ -211,7 +225,9 @@ func (c *cluster) apply(g flotilla.GroupID, command []byte) (m recordedState) {
 }
 
 func put(key, value string, lease int64) []byte {
-	return mvccwire.Request(mvccwire.OpPut, mvccwire.AppendInt(mvccwire.AppendBytes(mvccwire.AppendBytes(nil, 1, []byte(key)), 2, []byte(value)), 3, lease))
+	return mvccwire.Request(mvccwire.OpPut, mvccwire.AppendInt(
+		mvccwire.AppendBytes(mvccwire.AppendBytes(nil, 1, []byte(key)), 2, []byte(value)), 3, lease,
+	))
 }
 
 // setBucketUp takes the directory away from the nodes or gives it back, as a mount would.
@@ -248,14 +264,17 @@ func (c *cluster) restored(name string, m Moment) (recordedState, error) {
 func (c *cluster) expect(name string, m Moment, want recordedState) {
 	c.t.Helper()
 	if got, err := c.restored(name, m); err != nil || got.sum != want.sum {
-		c.t.Errorf("%s at %+v: revision %d with hash %.4x, %v; want revision %d with hash %.4x", name, m, got.revision, got.sum, err, want.revision, want.sum)
+		c.t.Errorf("%s at %+v: revision %d with hash %.4x, %v; want revision %d with hash %.4x",
+			name, m, got.revision, got.sum, err, want.revision, want.sum)
 	}
 }
 
 // verify verifies the backup, and returns how many bases were compared, and what is not intact.
 func (c *cluster) verify() (compared int, faults error) {
 	c.t.Helper()
-	check(c.t, c.reader().Verify(c.t.Context(), "", nil, func(v Verdict) { faults, compared = errors.Join(faults, v.Err), compared+v.Compared }))
+	check(c.t, c.reader().Verify(c.t.Context(), "", nil, func(v Verdict) {
+		faults, compared = errors.Join(faults, v.Err), compared+v.Compared
+	}))
 	return compared, faults
 }
 

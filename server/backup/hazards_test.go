@@ -68,10 +68,13 @@ func TestLostMomentIsNotThatOfAnEarlierKeyspace(t *testing.T) {
 			state, err := c.reader().Restore(t.Context(), "a", Moment{})
 			check(t, err)
 			defer state.Close()
+
 			var saved strings.Builder
 			_, err = state.WriteTo(&saved)
 			check(t, err)
-			g, _, err := c.nodes[1].host.Admin().ReplaceKeyspaceState(t.Context(), "a", strings.NewReader(saved.String()))
+			g, _, err := c.nodes[1].host.Admin().ReplaceKeyspaceState(
+				t.Context(), "a", strings.NewReader(saved.String()),
+			)
 			check(t, err)
 			c.wait(2 * shipInterval)
 			lost := c.apply(g, put("k", "new", 0))
@@ -79,6 +82,7 @@ func TestLostMomentIsNotThatOfAnEarlierKeyspace(t *testing.T) {
 				c.apply(g, put("k", "later", 0))
 				c.wait(9 * time.Second)
 			}
+
 			c.wait(shipInterval)
 			c.sort()
 			c.killAll()
@@ -87,6 +91,7 @@ func TestLostMomentIsNotThatOfAnEarlierKeyspace(t *testing.T) {
 					check(t, os.Remove(file))
 				}
 			}
+
 			if got, err := c.restored("a", Moment{Time: lost.time}); !errors.Is(err, ErrNoMoment) {
 				t.Errorf("%s: got revision %d for %d, %v", how, got.revision, lost.revision, err)
 			}
@@ -149,7 +154,10 @@ func TestKeyspaceWithoutABaseSpoilsNoEarlierMoment(t *testing.T) {
 				check(t, os.Remove(file))
 			}
 		}
-		made, err := c.reader().AssembleAt(t.Context(), moment, filepath.Join(c.dir, "all.snap"), archive.Fresh, "test", nil)
+
+		made, err := c.reader().AssembleAt(
+			t.Context(), moment, filepath.Join(c.dir, "all.snap"), archive.Fresh, "test", nil,
+		)
 		if err != nil || !slices.Contains(made.Lacking, "keyspace late is left out: it has no base snapshot") {
 			t.Errorf("%+v, %v", made, err)
 		}

@@ -88,10 +88,22 @@ func findIncarnations(ctx context.Context, b bucket.Bucket) (map[wire.ClusterID]
 				return nil, err
 			}
 			if id, ok := parseID(strings.TrimPrefix(o.Key, clustersFolder)); ok {
-				incarnations[id] = foundIncarnation{id: id, cluster: id, nameObject: o, hasMarker: true}
+				incarnations[id] = foundIncarnation{
+					id:         id,
+					cluster:    id,
+					nameObject: o,
+					hasMarker:  true,
+				}
 			} else if e, ok := parseSeriesEntry(o.Key); ok {
 				l := incarnations[e.incarnation]
-				incarnations[e.incarnation] = foundIncarnation{e.incarnation, e.cluster, o, l.hasMarker, append(l.series, e.series), min(cmp.Or(l.began, e.time), e.time)}
+				incarnations[e.incarnation] = foundIncarnation{
+					e.incarnation,
+					e.cluster,
+					o,
+					l.hasMarker,
+					append(l.series, e.series),
+					min(cmp.Or(l.began, e.time), e.time),
+				}
 			}
 		}
 	}
@@ -122,7 +134,11 @@ func Lives(ctx context.Context, at bucket.Location) ([]Life, error) {
 	return describeIncarnations(ctx, b, found)
 }
 
-func describeIncarnations(ctx context.Context, b bucket.Bucket, found map[wire.ClusterID]foundIncarnation) (incarnations []Life, _ error) {
+func describeIncarnations(
+	ctx context.Context,
+	b bucket.Bucket,
+	found map[wire.ClusterID]foundIncarnation,
+) (incarnations []Life, _ error) {
 	for _, f := range found {
 		l := Life{ID: f.id.String(), Cluster: f.cluster.String(), Name: f.name(ctx, b)}
 		times, err := f.times(ctx, b)
@@ -134,7 +150,9 @@ func describeIncarnations(ctx context.Context, b bucket.Bucket, found map[wire.C
 		}
 		incarnations = append(incarnations, l)
 	}
-	slices.SortFunc(incarnations, func(a, b Life) int { return cmp.Or(a.Began.Compare(b.Began), cmp.Compare(a.ID, b.ID)) })
+	slices.SortFunc(incarnations, func(a, b Life) int {
+		return cmp.Or(a.Began.Compare(b.Began), cmp.Compare(a.ID, b.ID))
+	})
 	return incarnations, nil
 }
 
@@ -175,7 +193,9 @@ func chooseIncarnation(ctx context.Context, b bucket.Bucket, s Source) (foundInc
 	if err != nil {
 		return foundIncarnation{}, fmt.Errorf("read %s: %w", s.URL, err)
 	}
-	if id, whole := parseID(cmp.Or(s.Life, s.Cluster)); whole && all[id].id != id { // its marker and its entries may be lost
+
+	// its marker and its entries may be lost
+	if id, whole := parseID(cmp.Or(s.Life, s.Cluster)); whole && all[id].id != id {
 		if has, err := hasHistory(ctx, b, id); err != nil {
 			return foundIncarnation{}, fmt.Errorf("read %s: %w", s.URL, err)
 		} else if has {
@@ -183,8 +203,13 @@ func chooseIncarnation(ctx context.Context, b bucket.Bucket, s Source) (foundInc
 		}
 	}
 	if len(all) == 0 {
-		return foundIncarnation{}, fmt.Errorf("%w: %s has no backup; if it has a folder of 32 digits, give those with --life", ErrNoMoment, s.URL)
+		return foundIncarnation{}, fmt.Errorf(
+			"%w: %s has no backup; if it has a folder of 32 digits, give those with --life",
+			ErrNoMoment,
+			s.URL,
+		)
 	}
+
 	fits := func(id wire.ClusterID, prefix string) bool {
 		return strings.HasPrefix(id.String(), strings.ToLower(prefix))
 	}
@@ -195,11 +220,13 @@ func chooseIncarnation(ctx context.Context, b bucket.Bucket, s Source) (foundInc
 	if len(fitting) == 1 {
 		return slices.Collect(maps.Values(fitting))[0], nil
 	}
+
 	offered := fitting
 	problem := "several clusters, or several histories of one"
 	if len(fitting) == 0 {
 		offered, problem = all, "no such cluster or life"
 	}
+
 	incarnations, err := describeIncarnations(ctx, b, offered)
 	if err != nil {
 		return foundIncarnation{}, err
@@ -209,11 +236,19 @@ func chooseIncarnation(ctx context.Context, b bucket.Bucket, s Source) (foundInc
 			return fitting[id], err
 		}
 	}
+
 	var offers []string
 	for _, l := range incarnations {
-		offers = append(offers, fmt.Sprintf("%s (%q, %s to %s)", l.ID, l.Name, l.Began.Format(time.RFC3339), l.Last.Format(time.RFC3339)))
+		offers = append(offers, fmt.Sprintf(
+			"%s (%q, %s to %s)",
+			l.ID,
+			l.Name,
+			l.Began.Format(time.RFC3339),
+			l.Last.Format(time.RFC3339),
+		))
 	}
-	return foundIncarnation{}, fmt.Errorf("%w: %s has %s; choose one with --life: %s", ErrNoMoment, s.URL, problem, strings.Join(offers, ", "))
+	return foundIncarnation{}, fmt.Errorf("%w: %s has %s; choose one with --life: %s",
+		ErrNoMoment, s.URL, problem, strings.Join(offers, ", "))
 }
 
 // latestOf returns the last incarnation that has any objects, because a Configure that fails can leave an empty one. It finds none if the
@@ -227,7 +262,9 @@ func latestOf(ctx context.Context, b bucket.Bucket, incarnations []Life) (id wir
 		if has, err := hasHistory(ctx, b, id); err != nil {
 			return id, false, fmt.Errorf("list life %s: %w", id, err)
 		} else if has {
-			return id, !slices.ContainsFunc(incarnations[:i], func(l Life) bool { return l.Cluster != last.Cluster && l.Last.After(last.Began) }), nil
+			return id, !slices.ContainsFunc(incarnations[:i], func(l Life) bool {
+				return l.Cluster != last.Cluster && l.Last.After(last.Began)
+			}), nil
 		}
 	}
 	return id, false, nil

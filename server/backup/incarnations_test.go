@@ -50,7 +50,8 @@ func TestRebootstrappedClusterKeepsThePreviousBackup(t *testing.T) {
 			check(t, c.nodes[1].Configure(t.Context(), catalog.Backup{}))
 			check(t, c.nodes[1].Configure(t.Context(), catalog.Backup{To: t.TempDir()}))
 			c.wait(shipInterval)
-			c.configure(catalog.Backup{KeepSeconds: 60}) // neither a stop nor a temporary change of location begins an incarnation
+			// neither a stop nor a temporary change of location begins an incarnation
+			c.configure(catalog.Backup{KeepSeconds: 60})
 			past = append(past, c.apply(g, put("k", fmt.Sprint(incarnation), 0)))
 			c.wait(shipInterval)
 			c.source.Life = LatestLife
@@ -61,11 +62,13 @@ func TestRebootstrappedClusterKeepsThePreviousBackup(t *testing.T) {
 			}
 			c.killAll()
 		}
+
 		incarnations := c.incarnations(2)
 		_, err := Open(t.Context(), Source{Location: c.source.Location, Cluster: incarnations[0].Cluster})
 		if !errors.Is(err, ErrNoMoment) || !strings.Contains(err.Error(), incarnations[1].ID+` ("test", 20`) {
 			t.Errorf("without a choice: %v", err)
 		}
+
 		for _, lost := range []string{clustersFolder, incarnationsFolder} {
 			check(t, os.RemoveAll(filepath.Join(c.source.URL, lost)))
 			c.source.Life = incarnations[0].ID
@@ -101,6 +104,7 @@ func TestRevertedClusterBeginsANewIncarnation(t *testing.T) {
 				c.startAll()
 				c.leader(g)
 			}
+
 			written := write("new", x.written)
 			c.setBucketUp(true)
 			c.wait(6 * shipInterval)
@@ -127,7 +131,13 @@ func TestPieceThatAPeerRemembersIsNoFork(t *testing.T) {
 		s.tracker.mu.Lock()
 		delete(s.tracker.positions, g)
 		s.tracker.mu.Unlock()
-		last := extent{Group: g, Name: "a", To: at.Index, Revision: at.Revision, Last: time.Now().Add(-2 * maxClockSkew).UnixMilli()}
+		last := extent{
+			Group:    g,
+			Name:     "a",
+			To:       at.Index,
+			Revision: at.Revision,
+			Last:     time.Now().Add(-2 * maxClockSkew).UnixMilli(),
+		}
 		h, _ := s.lockForkDetector()
 		h.unverified[g] = unverifiedPiece{last, time.Now().UnixMilli()}
 		h.mu.Unlock()
@@ -161,12 +171,16 @@ func TestMixedHistoriesAreRefused(t *testing.T) {
 			for index := x.from + 1; index <= x.to; index++ {
 				commands = append(commands, flotilla.Command{Index: index, Term: 1, Data: put("k", "other", 0)})
 			}
+
 			content := encodeChanges(&e, commands, nil)
-			check(t, putObject(t.Context(), to.bucket, e.key(to.cluster), to.writer(), func(w *objectWriter) error { return w.addSmall(e, x.after, content) }))
+			check(t, putObject(t.Context(), to.bucket, e.key(to.cluster), to.writer(), func(w *objectWriter) error {
+				return w.addSmall(e, x.after, content)
+			}))
 			_, err := c.restored("a", Moment{})
 			if !errors.Is(err, ErrMixed) || !strings.Contains(err.Error(), e.key(to.cluster)) {
 				t.Errorf("%s: %v", name, err)
 			}
+
 			if _, faults := c.verify(); !errors.Is(faults, ErrMixed) {
 				t.Errorf("%s: verify finds %v", name, faults)
 			}
@@ -177,12 +191,17 @@ func TestMixedHistoriesAreRefused(t *testing.T) {
 			c.expect("a", Moment{Time: past[2].time}, past[2])
 			check(t, to.bucket.Delete(t.Context(), []string{e.key(to.cluster)}))
 		}
-		check(t, r.readPieces(t.Context(), incarnations[0].ofKind(kindChanges)[1:], func(e extent, content io.Reader) error {
-			if parentHashIn(content) == (parentHash{}) {
-				t.Errorf("the node has shipped %+v without a parent hash", e)
-			}
-			return nil
-		}))
+
+		check(t, r.readPieces(
+			t.Context(),
+			incarnations[0].ofKind(kindChanges)[1:],
+			func(e extent, content io.Reader) error {
+				if parentHashIn(content) == (parentHash{}) {
+					t.Errorf("the node has shipped %+v without a parent hash", e)
+				}
+				return nil
+			},
+		))
 	})
 }
 
@@ -206,9 +225,18 @@ func TestStatusReportsMixedHistories(t *testing.T) {
 		to, err := s.open(s.host.View().Backup())
 		check(t, err)
 		at, _, _ := s.tracker.position(g)
-		e := extent{Kind: kindChanges, Group: g, Name: "a", From: at.Index, To: at.Index + 1, Revision: time.Now().UnixMicro()}
+		e := extent{
+			Kind:     kindChanges,
+			Group:    g,
+			Name:     "a",
+			From:     at.Index,
+			To:       at.Index + 1,
+			Revision: time.Now().UnixMicro(),
+		}
 		content := encodeChanges(&e, []flotilla.Command{{Index: e.To, Term: 1, Data: put("k", "other", 0)}}, nil)
-		check(t, putObject(t.Context(), to.bucket, e.key(to.cluster), to.writer(), func(w *objectWriter) error { return w.addSmall(e, parentHash{}, content) }))
+		check(t, putObject(t.Context(), to.bucket, e.key(to.cluster), to.writer(), func(w *objectWriter) error {
+			return w.addSmall(e, parentHash{}, content)
+		}))
 		for _, want := range [][]string{{"backup_incomplete"}, nil} {
 			check(t, s.audit(t.Context(), to))
 			if !slices.Equal(c.findings(), want) {

@@ -9,7 +9,11 @@ import (
 )
 
 // withoutMixed returns the histories of the names that are not mixed by a moment, and the error of each other name.
-func (r *Reader) withoutMixed(ctx context.Context, histories []*keyspaceHistory, m Moment) (intact []*keyspaceHistory, faults map[string]error) {
+func (r *Reader) withoutMixed(
+	ctx context.Context,
+	histories []*keyspaceHistory,
+	m Moment,
+) (intact []*keyspaceHistory, faults map[string]error) {
 	byName := map[string][]*keyspaceHistory{}
 	faults = map[string]error{}
 	for _, l := range histories {
@@ -42,13 +46,19 @@ func (p *plan) checkEnds() {
 			}
 		}
 	}
+
 	if len(uncertain) > 0 {
-		p.addWarning(0, "the backup of %s is known to be complete only up to %s: a later write may be missing", abbreviateNames(uncertain), formatTime(earliest.UnixMilli()))
+		p.addWarning(0, "the backup of %s is known to be complete only up to %s: a later write may be missing",
+			abbreviateNames(uncertain), formatTime(earliest.UnixMilli()))
 	}
 }
 
 // mixedOrTruncated returns a result for each name that is mixed, and for each keyspace whose last objects are lost.
-func (x *verification) mixedOrTruncated(ctx context.Context, histories []*keyspaceHistory, watermarks watermarks) (results []Verdict) {
+func (x *verification) mixedOrTruncated(
+	ctx context.Context,
+	histories []*keyspaceHistory,
+	watermarks watermarks,
+) (results []Verdict) {
 	histories, faults := x.withoutMixed(ctx, histories, Moment{})
 	for _, name := range slices.Sorted(maps.Keys(faults)) {
 		results = append(results, Verdict{Span: Span{Name: name}, Err: faults[name]})
@@ -56,10 +66,14 @@ func (x *verification) mixedOrTruncated(ctx context.Context, histories []*keyspa
 	if x.latest {
 		histories = x.current(histories)
 	}
+
 	for _, l := range histories {
 		if c, found := l.newestChain(); found && c.afterGap == nil {
 			if _, err := watermarks.completeUntil(c); err != nil {
-				results = append(results, Verdict{Span: Span{Name: c.base.Name, Group: c.base.Group, ToRevision: c.end.Revision}, Err: err})
+				results = append(results, Verdict{
+					Span: Span{Name: c.base.Name, Group: c.base.Group, ToRevision: c.end.Revision},
+					Err:  err,
+				})
 			}
 		}
 	}
@@ -83,7 +97,8 @@ func (m *mixtureSearch) add(ctx context.Context, l *keyspaceHistory) {
 
 func (m *mixtureSearch) result(ctx context.Context) []string {
 	slices.SortFunc(m.histories, compareHistories)
-	if errors.Is(m.reader.checkUnmixed(ctx, m.histories...), ErrMixed) && !slices.Contains(m.names, m.histories[0].pieces[0].Name) {
+	if errors.Is(m.reader.checkUnmixed(ctx, m.histories...), ErrMixed) &&
+		!slices.Contains(m.names, m.histories[0].pieces[0].Name) {
 		m.names = append(m.names, m.histories[0].pieces[0].Name)
 	}
 	m.histories = nil

@@ -16,7 +16,13 @@ import (
 const clustersFolder = "clusters/"
 
 // kindNames has the word for each kind in keys.
-var kindNames = []string{kindBase: "base", kindChanges: "changes", kindSnapshot: "snapshot", kindEnded: "ended", kindBegan: "began"}
+var kindNames = []string{
+	kindBase:     "base",
+	kindChanges:  "changes",
+	kindSnapshot: "snapshot",
+	kindEnded:    "ended",
+	kindBegan:    "began",
+}
 
 func packsFolder(c wire.ClusterID) string { return c.String() + "/packs/" }
 
@@ -52,7 +58,17 @@ func (e extent) key(c wire.ClusterID) string {
 	if e.Name != "" {
 		folder = keyspacesFolder(c, e.Name)
 	}
-	return fmt.Sprintf("%s%d/%s-%d-%d-%d-%d-%d", folder, e.Group, kindNames[e.Kind], e.From, e.To, e.Revision, e.First, e.Last)
+	return fmt.Sprintf(
+		"%s%d/%s-%d-%d-%d-%d-%d",
+		folder,
+		e.Group,
+		kindNames[e.Kind],
+		e.From,
+		e.To,
+		e.Revision,
+		e.First,
+		e.Last,
+	)
 }
 
 // parseKey is the reverse of extent.key. It reports false for any other key, such as that of a file which somebody has put there.
@@ -66,6 +82,7 @@ func parseKey(c wire.ClusterID, key string) (e extent, ok bool) {
 	if len(folders) == 5 {
 		e.Name = folders[2]
 	}
+
 	number := func(text string) int64 {
 		n, _ := strconv.ParseInt(text, 10, 64) // a wrong one gives another key
 		return n

@@ -27,7 +27,13 @@ type piece struct {
 type keyspaceHistory struct{ pieces []piece }
 
 // eachHistory calls visit for the objects of each group below a folder.
-func eachHistory(ctx context.Context, b bucket.Bucket, c wire.ClusterID, folder string, visit func(*keyspaceHistory) error) error {
+func eachHistory(
+	ctx context.Context,
+	b bucket.Bucket,
+	c wire.ClusterID,
+	folder string,
+	visit func(*keyspaceHistory) error,
+) error {
 	var l keyspaceHistory
 	for o, err := range b.List(ctx, folder) {
 		if err != nil {
@@ -45,6 +51,7 @@ func eachHistory(ctx context.Context, b bucket.Bucket, c wire.ClusterID, folder 
 		}
 		l.pieces = append(l.pieces, piece{extent: e, object: o})
 	}
+
 	if len(l.pieces) == 0 {
 		return nil
 	}
@@ -54,7 +61,9 @@ func eachHistory(ctx context.Context, b bucket.Bucket, c wire.ClusterID, folder 
 // ofKind returns the pieces of one kind in their order.
 func (l *keyspaceHistory) ofKind(k kind) []piece {
 	pieces := slices.DeleteFunc(slices.Clone(l.pieces), func(p piece) bool { return p.Kind != k })
-	slices.SortStableFunc(pieces, func(a, b piece) int { return compareExtents(a.extent, b.extent) })
+	slices.SortStableFunc(pieces, func(a, b piece) int {
+		return compareExtents(a.extent, b.extent)
+	})
 	return pieces
 }
 
@@ -78,7 +87,8 @@ func (l *keyspaceHistory) chainFrom(base piece) chain {
 			break
 		}
 		p.after = c.end.To
-		if n := len(c.changes); n > 0 && p.Last < c.changes[n-1].Last-ordinarySkew { // a time that was ahead must not hide what follows
+		// a time that was ahead must not hide what follows
+		if n := len(c.changes); n > 0 && p.Last < c.changes[n-1].Last-ordinarySkew {
 			c.end.Last = p.Last
 		}
 		c.changes = append(c.changes, p)
@@ -86,15 +96,19 @@ func (l *keyspaceHistory) chainFrom(base piece) chain {
 		c.end.Revision = max(c.end.Revision, p.Revision)
 		c.end.Last = max(c.end.Last, p.Last)
 	}
+
 	lastBase := c.end.Last
 	for _, p := range l.ofKind(kindBase) {
 		if p.To <= c.end.To {
 			lastBase = max(lastBase, p.Last)
-		} else if c.afterGap == nil || p.First < c.afterGap.First || p.To == c.afterGap.From { // changes may be older than the base they follow
+		} else if c.afterGap == nil || p.First < c.afterGap.First || p.To == c.afterGap.From {
+			// changes may be older than the base they follow
 			c.afterGap = &p
 		}
 	}
-	if c.afterGap == nil { // before a gap, a base does not prove that the state still held: its replica may have been cut off
+
+	// before a gap, a base does not prove that the state still held: its replica may have been cut off
+	if c.afterGap == nil {
 		c.end.Last = lastBase
 	}
 	return c
@@ -128,9 +142,15 @@ func formatTime(ms int64) string { return timeAt(ms).Format("2006-01-02T15:04:05
 
 // gapError says that what was asked for lies after the end of c, and before something later.
 func (c *chain) gapError() error {
-	return fmt.Errorf("%w: nothing leads from revision %d at %s to the object %s of %s; objects are missing, or the backup was restarted, "+
-		"or the bucket was unreachable for too long",
-		ErrNoMoment, c.end.Revision, formatTime(c.end.Last), c.afterGap.object.Key, formatTime(c.afterGap.First))
+	return fmt.Errorf(
+		"%w: nothing leads from revision %d at %s to the object %s of %s; objects are missing, or the backup was restarted, "+
+			"or the bucket was unreachable for too long",
+		ErrNoMoment,
+		c.end.Revision,
+		formatTime(c.end.Last),
+		c.afterGap.object.Key,
+		formatTime(c.afterGap.First),
+	)
 }
 
 // chooseChain returns the chain that leads to m most quickly. histories are those of one name, oldest first.
@@ -138,8 +158,10 @@ func chooseChain(histories []*keyspaceHistory, m Moment) (chain, error) {
 	for at, l := range slices.Backward(histories) {
 		bases := l.ofKind(kindBase)
 		if len(bases) == 0 && m == (Moment{}) && len(l.ofKind(kindChanges)) > 0 {
-			return chain{}, fmt.Errorf("%w: the base snapshot that %s follows is missing", ErrNoMoment, l.ofKind(kindChanges)[0].object.Key)
+			return chain{}, fmt.Errorf("%w: the base snapshot that %s follows is missing",
+				ErrNoMoment, l.ofKind(kindChanges)[0].object.Key)
 		}
+
 		for i, base := range slices.Backward(bases) {
 			if m.precedes(base) {
 				continue
@@ -160,6 +182,7 @@ func chooseChain(histories []*keyspaceHistory, m Moment) (chain, error) {
 			}
 			break // an earlier history may have had the revision
 		}
+
 		if l.lacksBaseFor(m) && !slices.ContainsFunc(histories[:at], m.isListedFor) {
 			return chain{}, fmt.Errorf("%w: the base snapshot for that time has expired, is missing, "+
 				"or was not taken yet; it has %s", ErrNoMoment, describeSpans([]*keyspaceHistory{l}))
@@ -181,15 +204,21 @@ func (m Moment) precedes(p piece) bool {
 // isListedFor reports whether m is, to the millisecond, the beginning or the end of a span of l. Such a time was copied from the list
 // and names that state, even if a successor had the name by then: a replaced keyspace applies its last command just after the swap.
 func (m Moment) isListedFor(l *keyspaceHistory) bool {
-	return slices.ContainsFunc(l.spans(), func(s Span) bool { return m.Time.Equal(s.From) || m.Time.Equal(s.To) })
+	return slices.ContainsFunc(l.spans(), func(s Span) bool {
+		return m.Time.Equal(s.From) || m.Time.Equal(s.To)
+	})
 }
 
 // lacksBaseFor reports whether l had begun by m, but has no base that early. An earlier history must not be used in its place then.
 func (l *keyspaceHistory) lacksBaseFor(m Moment) bool {
 	has := func(k kind) bool {
-		return slices.ContainsFunc(l.pieces, func(p piece) bool { return p.Kind == k && !m.precedes(p) })
+		return slices.ContainsFunc(l.pieces, func(p piece) bool {
+			return p.Kind == k && !m.precedes(p)
+		})
 	}
-	awaited := func(p piece) bool { return p.Kind == kindBase && !m.Time.IsZero() && p.First <= m.Time.UnixMilli() }
+	awaited := func(p piece) bool {
+		return p.Kind == kindBase && !m.Time.IsZero() && p.First <= m.Time.UnixMilli()
+	}
 	return !has(kindBase) && (has(kindBegan) || has(kindChanges) || slices.ContainsFunc(l.pieces, awaited))
 }
 
@@ -216,8 +245,14 @@ type Span struct {
 func (l *keyspaceHistory) spans() (spans []Span) {
 	for _, c := range l.chains() {
 		s := Span{
-			Name: c.base.Name, Group: c.base.Group, From: timeAt(c.base.Last), To: timeAt(c.end.Last),
-			FromRevision: c.base.Revision, ToRevision: c.end.Revision, Gap: c.afterGap != nil, Deleted: len(l.ofKind(kindEnded)) > 0,
+			Name:         c.base.Name,
+			Group:        c.base.Group,
+			From:         timeAt(c.base.Last),
+			To:           timeAt(c.end.Last),
+			FromRevision: c.base.Revision,
+			ToRevision:   c.end.Revision,
+			Gap:          c.afterGap != nil,
+			Deleted:      len(l.ofKind(kindEnded)) > 0,
 		}
 		for _, p := range l.pieces {
 			if c.base.To <= p.To && p.To <= c.end.To && p.Kind != kindEnded {

@@ -34,14 +34,17 @@ func (s *Shipper) Review(ctx context.Context, name string) (review ops.BackupRev
 	} else if exists || view.Recovery().Index == 0 && s.catalogHasLeader() {
 		return review, nil
 	}
+
 	c, copies, err := s.compare(ctx, groups)
 	if err != nil {
 		return review, err
 	}
+
 	review = c.review()
 	if name == "" {
 		return review, nil
 	}
+
 	found, has := copies[id]
 	i := slices.IndexFunc(review.Keyspaces, func(k ops.BackupCopy) bool { return k.Name == name })
 	if i >= 0 && !has {
@@ -62,20 +65,29 @@ func (c *comparison) review() ops.BackupReview {
 func (s *Shipper) Settle(ctx context.Context, lives []string) error {
 	c, _, err := s.compare(ctx, nil)
 	if err != nil || !s.catalogHasLeader() {
-		return &wire.Error{Code: wire.CodeConflict, Cause: err, Detail: "that needs the backup, and a leader of group 0"}
+		return &wire.Error{
+			Code:   wire.CodeConflict,
+			Cause:  err,
+			Detail: "that needs the backup, and a leader of group 0",
+		}
 	}
+
 	review := c.review()
 	t, err := s.open(c.view.Backup())
 	if err != nil {
 		return err
 	}
 	defer t.close()
+
 	for _, life := range review.Lives() {
 		id, _ := parseID(life)
 		if slices.Contains(lives, life) {
 			err := t.bucket.Put(ctx, settledKey(id), strings.NewReader(formatTime(time.Now().UnixMilli())))
 			if err != nil {
-				return &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf("node %d cannot write to %s: %v", s.host.NodeID(), t.settings.To, err)}
+				return &wire.Error{
+					Code:   wire.CodeConflict,
+					Detail: fmt.Sprintf("node %d cannot write to %s: %v", s.host.NodeID(), t.settings.To, err),
+				}
 			}
 		}
 	}
@@ -103,10 +115,12 @@ func (s *Shipper) watchLeftBehind(view *catalog.View) {
 	if view.Recovery().Index == 0 || view.Backup().Life == "" || !s.catalogHasLeader() {
 		return
 	}
+
 	known := b.of == reconciliationOf(view)
 	if known && len(was.Lives()) == 0 || time.Since(b.checked) < leftBehindInterval && !s.audits.wanted.Load() {
 		return
 	}
+
 	b.checked = time.Now()
 	s.runWork(workLeftBehind, view.Backup(), func(ctx context.Context, t *target) error {
 		for i := 0; known && i < len(was.Lives()); i++ {
@@ -120,6 +134,7 @@ func (s *Shipper) watchLeftBehind(view *catalog.View) {
 		if known {
 			return nil
 		}
+
 		review, err := s.Review(ctx, "")
 		if err == nil {
 			b.review.Store(&review)
@@ -135,6 +150,7 @@ func (b *leftBehind) describe(view *catalog.View) (text, next string) {
 	if review == nil {
 		return "", ""
 	}
+
 	var names, parts []string
 	for _, k := range review.Keyspaces {
 		if holder, _ := view.Keyspace(k.Name); holder < k.Group {
@@ -150,7 +166,9 @@ func (b *leftBehind) describe(view *catalog.View) (text, next string) {
 	if len(parts) == 0 {
 		return "", ""
 	}
-	return fmt.Sprintf("the backup's earlier life %s has what a recovery has lost: %s", strings.Join(review.Lives(), " or "), strings.Join(parts, ", and ")),
+
+	return fmt.Sprintf("the backup's earlier life %s has what a recovery has lost: %s",
+			strings.Join(review.Lives(), " or "), strings.Join(parts, ", and ")),
 		fmt.Sprintf("run `flotilla cluster recover --gone %s`, which brings that back; with --without-backup it only ends this warning",
 			ops.NodeList(view.Recovery().Gone))
 }

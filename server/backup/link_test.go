@@ -27,19 +27,30 @@ func TestAFollowerIsRestoredToARevisionInsideOneCommand(t *testing.T) {
 		var snapshot bytes.Buffer
 		_, err := s.host.Admin().ExportKeyspace(ctx, "source", &snapshot)
 		check(t, err)
-		made, err := s.node.ImportLinked(ctx, "copy", &snapshot, 0, linkwire.Source{Endpoints: []string{"http://127.0.0.1:1"}}, 7)
+		made, err := s.node.ImportLinked(
+			ctx,
+			"copy",
+			&snapshot,
+			0,
+			linkwire.Source{Endpoints: []string{"http://127.0.0.1:1"}},
+			7,
+		)
 		check(t, err)
 		c.configure(catalog.Backup{})
 		c.wait(20 * time.Second)
 		var e linkwire.Encoder
 		for revision := int64(2); revision <= 10; revision++ {
-			e.Event(mvccwire.KeyValue{Key: []byte("k"), CreateRevision: 2, ModRevision: revision, Version: revision - 1}, false)
+			e.Event(
+				mvccwire.KeyValue{Key: []byte("k"), CreateRevision: 2, ModRevision: revision, Version: revision - 1},
+				false,
+			)
 			if revision%5 == 0 {
 				replica, _ := s.host.Replica(made.Group)
 				_, err := s.node.Replay(ctx, made.Group, replica.Term, e.Flush()...)
 				check(t, err)
 			}
 		}
+
 		c.wait(20 * time.Second)
 		for _, revision := range []int64{3, 5, 8, 10} {
 			state, err := c.reader().Restore(ctx, "copy", Moment{Revision: revision})
@@ -58,9 +69,15 @@ func TestAFollowerIsRestoredToARevisionInsideOneCommand(t *testing.T) {
 // importFollower makes a keyspace that follows at a revision. Its credentials do not exist, so its link dials nothing.
 func (c *cluster) importFollower(name string, revision int64) flotilla.GroupID {
 	c.t.Helper()
-	l := linkwire.Link{State: linkwire.Following, Source: linkwire.Source{Endpoints: []string{"http://source.invalid"}, Credentials: c.dir + "/absent"}}
+	l := linkwire.Link{
+		State:  linkwire.Following,
+		Source: linkwire.Source{Endpoints: []string{"http://source.invalid"}, Credentials: c.dir + "/absent"},
+	}
 	var saved bytes.Buffer
-	check(c.t, state.NewWriter(&saved, state.Head{Revision: revision, Compacted: -1, Link: string(l.Append(nil))}).Close())
+	check(
+		c.t,
+		state.NewWriter(&saved, state.Head{Revision: revision, Compacted: -1, Link: string(l.Append(nil))}).Close(),
+	)
 	g, err := c.nodes[1].host.Admin().ImportKeyspaceState(c.t.Context(), name, &saved)
 	check(c.t, err)
 	return g
@@ -69,7 +86,10 @@ func (c *cluster) importFollower(name string, revision int64) flotilla.GroupID {
 func TestPromotionToALongRevisionIsNoSecondHistory(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		long := time.Now().AddDate(0, -1, 0).UnixMicro() + 123_456_789
-		for name, x := range map[string]struct{ from, bump int64 }{"bumped": {5, 2e14}, "long": {long, revisions.Fresh(long, time.Now()) - long}} {
+		for name, x := range map[string]struct{ from, bump int64 }{
+			"bumped": {5, 2e14},
+			"long":   {long, revisions.Fresh(long, time.Now()) - long},
+		} {
 			g := c.importFollower(name, x.from)
 			c.configure(catalog.Backup{})
 			promoted := c.apply(g, linkwire.Change{Step: linkwire.Promote, Attempt: 9, Bump: x.bump}.Command())
@@ -132,6 +152,7 @@ func TestBackupOfAFailoverByVersion04(t *testing.T) {
 			c.expect(name, Moment{}, want)
 		}
 	}
+
 	_, err = c.reader().Assemble(t.Context(), filepath.Join(t.TempDir(), "all.snap"), archive.Fresh, "test", nil)
 	if _, faults := c.verify(); err != nil || faults != nil {
 		t.Errorf("assemble: %v; verify: %v", err, faults)

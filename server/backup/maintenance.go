@@ -71,7 +71,9 @@ func (s *Shipper) runMaintenance() {
 		if b := view.Backup(); !s.isCoordinator() || b.IsZero() || !b.Equal(settings) {
 			// The first run comes early, or frequent elections would put it off forever.
 			early := time.Now().Add(-sortInterval * 5 / 6)
-			sorting, retention, settings = periodicTask{last: early}, periodicTask{last: time.Now().Add(sortInterval/6 - retentionInterval)}, b
+			sorting, retention, settings = periodicTask{last: early}, periodicTask{
+				last: time.Now().Add(sortInterval/6 - retentionInterval),
+			}, b
 			s.workErrors.record(workMaintenance, nil)
 			s.workErrors.record(workAuditing, nil)
 			s.workErrors.record(workLeftBehind, nil)
@@ -81,14 +83,18 @@ func (s *Shipper) runMaintenance() {
 			audits = auditSchedule{periodicTask: retention}
 			continue
 		}
+
 		if !s.ownsFolder() {
 			continue
 		}
 		s.watchLeftBehind(view)
 		if !s.isReconciled(view) {
-			s.runWork(workAuditing, settings, func(ctx context.Context, t *target) error { return s.reconcile(ctx, t, view) })
+			s.runWork(workAuditing, settings, func(ctx context.Context, t *target) error {
+				return s.reconcile(ctx, t, view)
+			})
 			continue
 		}
+
 		quarter, shipments := time.Duration(settings.KeepSeconds)*time.Second/4, s.shipments.Load()
 		if sorting.due(min(sortInterval, quarter), shipments) {
 			sorting = periodicTask{time.Now(), shipments, s.runTask(settings, s.sortOrFreeSpace)}
@@ -96,11 +102,17 @@ func (s *Shipper) runMaintenance() {
 		if !expiry.IsZero() && time.Now().After(expiry) {
 			retention.done = false
 		}
-		if sorting.done && s.mayApplyRetention() && retention.due(min(retentionInterval, quarter), shipments) { // a deletion counts as a shipment, of the catalog
-			retention = periodicTask{time.Now(), shipments, s.runTask(settings, func(ctx context.Context, t *target) (err error) {
-				expiry, err = s.retain(ctx, t)
-				return err
-			})}
+
+		// a deletion counts as a shipment, of the catalog
+		if sorting.done && s.mayApplyRetention() && retention.due(min(retentionInterval, quarter), shipments) {
+			retention = periodicTask{
+				time.Now(),
+				shipments,
+				s.runTask(settings, func(ctx context.Context, t *target) (err error) {
+					expiry, err = s.retain(ctx, t)
+					return err
+				}),
+			}
 		}
 		s.auditIfDue(&audits, settings, min(retentionInterval, quarter))
 	}
@@ -183,7 +195,12 @@ type batch struct {
 }
 
 // sort sorts the first of packs, and returns the rest.
-func (b *batch) sort(ctx context.Context, t *target, dir string, packs []bucket.Object) (rest []bucket.Object, err error) {
+func (b *batch) sort(
+	ctx context.Context,
+	t *target,
+	dir string,
+	packs []bucket.Object,
+) (rest []bucket.Object, err error) {
 	b.spool, err = os.CreateTemp(dir, "backup-spool-")
 	if err != nil {
 		return nil, err
@@ -192,9 +209,11 @@ func (b *batch) sort(ctx context.Context, t *target, dir string, packs []bucket.
 	if err := os.Remove(b.spool.Name()); err != nil {
 		return nil, err
 	}
+
 	b.sections = map[flotilla.GroupID][]locatedSection{}
 	var readErrs []error
-	for ; len(packs) > 0 && (b.size == 0 || b.size+packs[0].Size <= b.limit && b.count < maxSpoolSections); packs = packs[1:] {
+	for ; len(packs) > 0 &&
+		(b.size == 0 || b.size+packs[0].Size <= b.limit && b.count < maxSpoolSections); packs = packs[1:] {
 		err := b.addPack(ctx, t, packs[0])
 		if errors.Is(err, errUndelivered) && len(readErrs) < maxUndelivered {
 			b.log("a pack of the backup cannot be read", "object", packs[0].Key, "error", err)
@@ -206,15 +225,21 @@ func (b *batch) sort(ctx context.Context, t *target, dir string, packs []bucket.
 	if len(b.toDelete) == 0 && len(readErrs) > 0 {
 		return nil, readErrs[0]
 	}
+
 	putting, failing := errgroup.WithContext(ctx)
 	putting.SetLimit(putsAtOnce)
 	for sections := range maps.Values(b.sections) {
 		for _, run := range runsOf(sections) {
-			putting.Go(func() error { return guard.Catch(func() error { return b.put(failing, t, run) }) })
+			putting.Go(func() error {
+				return guard.Catch(func() error { return b.put(failing, t, run) })
+			})
 		}
 	}
+
 	for _, s := range b.damaged {
-		putting.Go(func() error { return guard.Catch(func() error { return b.put(failing, t, []locatedSection{s}) }) })
+		putting.Go(func() error {
+			return guard.Catch(func() error { return b.put(failing, t, []locatedSection{s}) })
+		})
 	}
 	if err := putting.Wait(); err != nil {
 		return nil, err
@@ -231,12 +256,14 @@ func (b *batch) addPack(ctx context.Context, t *target, o bucket.Object) error {
 	if errors.Is(err, bucket.ErrMissing) { // an earlier leader has just sorted it
 		return nil
 	}
+
 	for _, s := range bad {
 		t.reportDamage(pieceID{o.Key, s.offset})
 	}
 	createdAt, _ := packTime(o.Key)
 	old := time.Since(time.UnixMilli(createdAt)) > t.keep()
-	if len(bad) > 0 && !old { // an old one is sorted, because its intact sections may be bases that are still needed
+	// an old one is sorted, because its intact sections may be bases that are still needed
+	if len(bad) > 0 && !old {
 		err = fmt.Errorf("%w: a section fails its checksum", ErrDamaged)
 	}
 	if errors.Is(err, ErrDamaged) || errors.Is(err, ErrForeign) {
@@ -248,9 +275,11 @@ func (b *batch) addPack(ctx context.Context, t *target, o bucket.Object) error {
 	} else if err != nil {
 		return err
 	}
+
 	for _, s := range sections {
 		if slices.ContainsFunc(bad, func(x locatedSection) bool { return x.offset == s.offset }) {
-			s.Extent.Last++ // its object must not take the name, and so the place, of an intact copy
+			// its object must not take the name, and so the place, of an intact copy
+			s.Extent.Last++
 			s.offset += b.size
 			b.damaged = append(b.damaged, s)
 			continue
@@ -258,6 +287,7 @@ func (b *batch) addPack(ctx context.Context, t *target, o bucket.Object) error {
 		s.offset += b.size
 		b.sections[s.Extent.Group] = append(b.sections[s.Extent.Group], s)
 	}
+
 	b.size = b.size + o.Size
 	b.count = b.count + len(sections)
 	b.toDelete = append(b.toDelete, o.Key)
@@ -283,7 +313,9 @@ func (b *batch) copy(ctx context.Context, t *target, o bucket.Object) (sections,
 // runsOf divides the sections of one group into those of single objects: each base alone, and changes as far as they follow each other.
 // It leaves out the changes that earlier ones cover.
 func runsOf(sections []locatedSection) (runs [][]locatedSection) {
-	slices.SortFunc(sections, func(a, b locatedSection) int { return compareExtents(a.Extent, b.Extent) })
+	slices.SortFunc(sections, func(a, b locatedSection) int {
+		return compareExtents(a.Extent, b.Extent)
+	})
 	for _, s := range sections {
 		var last extent
 		if n := len(runs); n > 0 {
@@ -302,7 +334,13 @@ func runsOf(sections []locatedSection) (runs [][]locatedSection) {
 // compareExtents orders by name and kind, and then by position in the log. Of two that begin alike, the one that was shipped first has the
 // better times, and it is the shorter one.
 func compareExtents(a, b extent) int {
-	return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.From, b.From), cmp.Compare(a.To, b.To), cmp.Compare(a.Last, b.Last))
+	return cmp.Or(
+		cmp.Compare(a.Name, b.Name),
+		cmp.Compare(a.Kind, b.Kind),
+		cmp.Compare(a.From, b.From),
+		cmp.Compare(a.To, b.To),
+		cmp.Compare(a.Last, b.Last),
+	)
 }
 
 // extentOf returns the extent of an object with these sections, of which there is at least one.
@@ -318,14 +356,22 @@ func extentOf(sections []locatedSection) extent {
 func (b *batch) put(ctx context.Context, t *target, run []locatedSection) error {
 	e := run[0].Extent
 	if e.Kind != kindBase && e.Kind != kindChanges || catalog.CheckKeyspaceName(e.Name) != nil {
-		return fmt.Errorf("a pack has a section of kind %d for %.64q", e.Kind, e.Name) // the name would become a path
+		// the name would become a path
+		return fmt.Errorf("a pack has a section of kind %d for %.64q", e.Kind, e.Name)
 	}
-	return putObject(ctx, verifyingBucket{retryingBucket{t.bucket}}, extentOf(run).key(t.cluster), t.writer(), func(w *objectWriter) error {
-		for _, s := range run {
-			if err := w.addEncoded(s.section, io.NewSectionReader(b.spool, s.offset, s.Length)); err != nil {
-				return err
+
+	return putObject(
+		ctx,
+		verifyingBucket{retryingBucket{t.bucket}},
+		extentOf(run).key(t.cluster),
+		t.writer(),
+		func(w *objectWriter) error {
+			for _, s := range run {
+				if err := w.addEncoded(s.section, io.NewSectionReader(b.spool, s.offset, s.Length)); err != nil {
+					return err
+				}
 			}
-		}
-		return nil
-	})
+			return nil
+		},
+	)
 }

@@ -21,7 +21,11 @@ var ErrMixed = errors.New("the backup mixes two histories of this keyspace")
 const minBump = 500_000_000
 
 func mixedError(p, q piece) error {
-	return &ObjectError{p.object.Key, fmt.Errorf("%w: the other has %s; --from and an --at before the second began restore the first", ErrMixed, q.object.Key)}
+	return &ObjectError{
+		p.object.Key,
+		fmt.Errorf("%w: the other has %s; --from and an --at before the second began restore the first",
+			ErrMixed, q.object.Key),
+	}
 }
 
 // continuityCheck verifies that the changes of one section continue what a replay has applied before.
@@ -51,7 +55,8 @@ func (s *continuityCheck) skip(c change) {
 // check is called once all applied commands are skipped.
 func (s *continuityCheck) check() error {
 	if s.want != (parentHash{}) && s.got != s.want && (s.overlaps || s.got != parentHash{}) {
-		return fmt.Errorf("%w: this object continues another command at index %d than the one before it has", ErrMixed, s.have)
+		return fmt.Errorf("%w: this object continues another command at index %d than the one before it has",
+			ErrMixed, s.have)
 	}
 	return nil
 }
@@ -75,7 +80,10 @@ func (r *Reader) checkRevisions(ctx context.Context, l *keyspaceHistory) error {
 	for i, q := range pieces {
 		switch rise := q.Revision - p.Revision; {
 		case i == 0:
-		case -rise > minBump && q.Kind == kindChanges && q.Revision >= jumpedFrom && (q.From < jumpedTo.To || q.Revision == tooLow):
+		case -rise > minBump &&
+			q.Kind == kindChanges &&
+			q.Revision >= jumpedFrom &&
+			(q.From < jumpedTo.To || q.Revision == tooLow):
 			tooLow = q.Revision
 			continue
 		case rise < 0 && q.Kind == kindBase || -rise > minBump:
@@ -106,11 +114,14 @@ func (r *Reader) mayHaveBumped(ctx context.Context, l *keyspaceHistory, p, q pie
 				return nil
 			})
 		})
-		if found || err != nil { // a piece that cannot be read matters only to a replay that needs it
+		// a piece that cannot be read matters only to a replay that needs it
+		if found || err != nil {
 			return true
 		}
+
 		reached = c.From
-		if reached < p.To && (p.Kind == kindBase || c.Revision < p.Revision) { // changes may name too low a revision
+		// changes may name too low a revision
+		if reached < p.To && (p.Kind == kindBase || c.Revision < p.Revision) {
 			return false
 		}
 	}
@@ -121,7 +132,11 @@ func (r *Reader) mayHaveBumped(ctx context.Context, l *keyspaceHistory, p, q pie
 }
 
 // unmixed returns the histories of one name, unless they are mixed. For a time before the second history began, it returns those of the first.
-func (r *Reader) unmixed(ctx context.Context, histories []*keyspaceHistory, m Moment) (earlier []*keyspaceHistory, _ error) {
+func (r *Reader) unmixed(
+	ctx context.Context,
+	histories []*keyspaceHistory,
+	m Moment,
+) (earlier []*keyspaceHistory, _ error) {
 	if err := r.checkUnmixed(ctx, histories...); err == nil || m.Time.IsZero() {
 		return histories, err
 	}
@@ -148,11 +163,15 @@ func (r *Reader) checkUnmixed(ctx context.Context, histories ...*keyspaceHistory
 		if len(pieces) == 0 {
 			continue
 		}
+
 		// The ids of groups rise, and a revision that version 0.3 has restored is the time of the restore in microseconds.
 		for _, p := range before {
 			const longestRestore = dayMillis
 			restored, last := p.Revision/1000, pieces[len(pieces)-1]
-			if last.Last < restored && restored <= p.Last && p.Last < restored+longestRestore && last.Revision < p.Revision {
+			if last.Last < restored &&
+				restored <= p.Last &&
+				p.Last < restored+longestRestore &&
+				last.Revision < p.Revision {
 				return mixedError(p, last)
 			}
 		}
@@ -169,7 +188,8 @@ func (r *Reader) checkOverlaps(ctx context.Context, l *keyspaceHistory) error {
 			end := min(p.To, furthest.To)
 			one, err := r.lastParentHash(ctx, p, p.From, end)
 			other, otherErr := r.lastParentHash(ctx, furthest, p.From, end)
-			if err == nil && otherErr == nil && one != other { // a piece that cannot be read matters only to a replay that needs it
+			// a piece that cannot be read matters only to a replay that needs it
+			if err == nil && otherErr == nil && one != other {
 				return mixedError(p, furthest)
 			}
 		}

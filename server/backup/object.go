@@ -36,7 +36,12 @@ const (
 )
 
 var codec = record.Codec{Limits: record.Limits{
-	"name": 63, "text": 512, "seconds": catalog.Never, "recipients": catalog.MaxRecipients, "recipient": 4 << 10, // as in the catalog
+	// as in the catalog
+	"name":       63,
+	"text":       512,
+	"seconds":    catalog.Never,
+	"recipients": catalog.MaxRecipients,
+	"recipient":  4 << 10,
 }}
 
 // kind says what a section holds. The numbers never change.
@@ -109,8 +114,13 @@ var (
 )
 
 func newEncoder(w io.Writer) *zstd.Encoder {
-	e, _ := zstd.NewWriter(w, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(window),
-		zstd.WithZeroFrames(true)) // only a wrong option fails
+	e, _ := zstd.NewWriter(
+		w,
+		zstd.WithEncoderLevel(zstd.SpeedFastest),
+		zstd.WithEncoderConcurrency(1),
+		zstd.WithWindowSize(window),
+		zstd.WithZeroFrames(true),
+	) // only a wrong option fails
 	return e
 }
 
@@ -199,7 +209,11 @@ type locatedSection struct {
 }
 
 // readIndex returns the sections of an object of size bytes, of which read returns a part.
-func readIndex(cluster wire.ClusterID, size int64, read func(offset, length int64) ([]byte, error)) ([]locatedSection, error) {
+func readIndex(
+	cluster wire.ClusterID,
+	size int64,
+	read func(offset, length int64) ([]byte, error),
+) ([]locatedSection, error) {
 	if size < int64(trailerBytes) {
 		return nil, fmt.Errorf("%w: it has only %d bytes", ErrDamaged, size)
 	}
@@ -207,6 +221,7 @@ func readIndex(cluster wire.ClusterID, size int64, read func(offset, length int6
 	if err != nil {
 		return nil, err
 	}
+
 	trailer := tail[len(tail)-trailerBytes:]
 	length := int64(binary.BigEndian.Uint32(trailer[sha256.Size:]))
 	ending := string(trailer[sha256.Size+4:])
@@ -216,6 +231,7 @@ func readIndex(cluster wire.ClusterID, size int64, read func(offset, length int6
 	case ending != magic || length == 0 || length > min(size-int64(trailerBytes), maxIndexBytes):
 		return nil, fmt.Errorf("%w, or is truncated, or is not a backup object", ErrDamaged)
 	}
+
 	start := size - int64(trailerBytes) - length
 	body := tail[:len(tail)-trailerBytes]
 	if length <= int64(len(body)) {
@@ -226,6 +242,7 @@ func readIndex(cluster wire.ClusterID, size int64, read func(offset, length int6
 			return nil, err
 		}
 	}
+
 	var x index
 	if sha256.Sum256(body) != [32]byte(trailer) || codec.Unmarshal(body, &x) != nil {
 		return nil, fmt.Errorf("%w: its index fails its checksum", ErrDamaged)
@@ -233,6 +250,7 @@ func readIndex(cluster wire.ClusterID, size int64, read func(offset, length int6
 	if x.Cluster != cluster {
 		return nil, fmt.Errorf("%w: it belongs to cluster %s", ErrForeign, x.Cluster)
 	}
+
 	sections := make([]locatedSection, len(x.Sections))
 	offset := int64(0)
 	for i, s := range x.Sections {
@@ -309,11 +327,14 @@ func decode(r io.Reader, encrypted bool, identities []age.Identity, use func(io.
 			return err
 		}
 	}
+
 	d, pooled := decoders.Get().(*zstd.Decoder)
 	if !pooled {
-		d, _ = zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(2*maxPackBytes)) // only a wrong option fails
+		// only a wrong option fails
+		d, _ = zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(2*maxPackBytes))
 	}
 	defer decoders.Put(d)
+
 	compressed := bufio.NewReader(r)
 	after := peekParentHash(compressed)
 	if err := d.Reset(compressed); err != nil {

@@ -57,6 +57,7 @@ func (s *Shipper) shipPack(ctx context.Context, t *target, view *catalog.View) (
 	if s.workErrors.first(workShipping) != "" {
 		p.bytesLeft = probeBytes
 	}
+
 	var failures, panics []error
 	for _, d := range s.findDue(ctx, t, view) {
 		if p.bytesLeft <= 0 {
@@ -69,7 +70,9 @@ func (s *Shipper) shipPack(ctx context.Context, t *target, view *catalog.View) (
 			failures = append(failures, err)
 		}
 	}
-	s.workErrors.record(workKeyspace, errors.Join(panics...)) // as workShipping, it would make the packs of all others small
+
+	// as workShipping, it would make the packs of all others small
+	s.workErrors.record(workKeyspace, errors.Join(panics...))
 	var err error
 	if len(p.positions) > 0 {
 		bounded, cancel := context.WithTimeout(ctx, putTimeout)
@@ -82,6 +85,7 @@ func (s *Shipper) shipPack(ctx context.Context, t *target, view *catalog.View) (
 			s.announce(ctx, t, p.positions)
 		}
 	}
+
 	if ctx.Err() == nil {
 		s.workErrors.record(workShipping, errors.Join(append(failures, err)...))
 	}
@@ -95,7 +99,9 @@ func (s *Shipper) addGuarded(p *pack, t *target, d dueKeyspace) error {
 	positions := p.positions
 	bytesLeft := p.bytesLeft
 	more := p.more
-	err := s.guard.Attempt(d.group.ID, panicLabel, func() error { return errors.Join(s.addKeyspace(p, t, d), s.refill(p, t, d)) })
+	err := s.guard.Attempt(d.group.ID, panicLabel, func() error {
+		return errors.Join(s.addKeyspace(p, t, d), s.refill(p, t, d))
+	})
 	if guard.Aborted(err) {
 		p.bytes.Truncate(size)
 		p.index.Sections = sections
@@ -124,14 +130,19 @@ func (s *Shipper) findDue(ctx context.Context, t *target, view *catalog.View) (l
 		if !s.leads(id) {
 			s.audits.clearWork(id)
 		}
+
 		index, _ := machine.Latest()
 		if known && index <= p.Index && !renamed(&g, p) && !p.lacksBase() && !s.audits.of(id).asksForWork() {
 			s.tracker.markIdle(id, p.Index)
 			return
 		}
+
 		r, _ := s.host.Replica(id)
 		leads, old := r.Leader == s.host.NodeID(), time.Since(time.UnixMilli(since)) > followerCheckAfter
-		ships := r.Err == nil && !g.Spreading && !s.isUnverified(id) && (leads || old && r.Leader == wire.NoNode || s.tracker.hasTakenOver(id, time.Now().UnixMilli()))
+		ships := r.Err == nil &&
+			!g.Spreading &&
+			!s.isUnverified(id) &&
+			(leads || old && r.Leader == wire.NoNode || s.tracker.hasTakenOver(id, time.Now().UnixMilli()))
 		// An earlier life may have more than a replica without a quorum, and a base in this one would pass for the newest state.
 		if ships && !known && t.settings.Life != "" {
 			ships = leads && hasMajority(r.Voters, s.host.Reached())
@@ -158,7 +169,8 @@ func renamed(g *catalog.Group, p position) bool { return g.Until == 0 && g.Name 
 // addKeyspace adds what one keyspace has to ship to the pack, or begins a base that is too large for that.
 func (s *Shipper) addKeyspace(p *pack, t *target, d dueKeyspace) error {
 	index, revision := d.machine.Latest()
-	at, known, appliedPoints := s.tracker.snapshot(d.group.ID) // after Latest, so that its commands have their applied points
+	// after Latest, so that its commands have their applied points
+	at, known, appliedPoints := s.tracker.snapshot(d.group.ID)
 	if !known || renamed(&d.group, at) {
 		return s.addBase(p, t, d, position{Group: d.group.ID, Name: cmp.Or(d.group.FormerName, d.group.Name)}, true)
 	}
@@ -167,6 +179,7 @@ func (s *Shipper) addKeyspace(p *pack, t *target, d dueKeyspace) error {
 	} else if index <= at.Index {
 		return nil
 	}
+
 	commands, last, err := s.host.Group(at.Group).Commands(at.Index, index, min(p.bytesLeft, maxShareBytes))
 	if errors.Is(err, flotilla.ErrCompacted) {
 		if s.findTakeOver(t, d, at) {
@@ -182,8 +195,18 @@ func (s *Shipper) addKeyspace(p *pack, t *target, d dueKeyspace) error {
 	if err != nil || last == at.Index {
 		return err
 	}
+
 	now := time.Now().UnixMilli()
-	e := extent{Kind: kindChanges, Group: at.Group, Name: at.Name, From: at.Index, To: last, Revision: revision, First: now, Last: now}
+	e := extent{
+		Kind:     kindChanges,
+		Group:    at.Group,
+		Name:     at.Name,
+		From:     at.Index,
+		To:       last,
+		Revision: revision,
+		First:    now,
+		Last:     now,
+	}
 	if last < index {
 		p.more, e.Revision = true, at.Revision
 		for _, m := range appliedPoints {
@@ -192,10 +215,12 @@ func (s *Shipper) addKeyspace(p *pack, t *target, d dueKeyspace) error {
 			}
 		}
 	}
+
 	content := encodeChanges(&e, commands, appliedPoints)
 	if err := p.addSmall(e, s.parentHashAt(e.Group, e.From), content); err != nil {
 		return err
 	}
+
 	stored := at
 	at.Index = last
 	at.Revision = e.Revision
@@ -206,7 +231,8 @@ func (s *Shipper) addKeyspace(p *pack, t *target, d dueKeyspace) error {
 	outgrown := at.SinceBase > max(d.machine.Summary().Size, minRenewal)
 	aged := time.Since(time.UnixMilli(at.BaseAt)) > min(t.keep()/4, maxBaseAge)
 	if (outgrown || aged) && last == index {
-		return s.addBase(p, t, d, stored, false) // a large base may arrive although this pack does not
+		// a large base may arrive although this pack does not
+		return s.addBase(p, t, d, stored, false)
 	}
 	return nil
 }
@@ -221,11 +247,13 @@ func (s *Shipper) addBase(p *pack, t *target, d dueKeyspace, at position, restar
 		s.beginBase(t, d.machine, at, restart)
 		return nil
 	}
+
 	capture, err := d.machine.Capture()
 	if err != nil {
 		return err
 	}
 	defer capture.Close()
+
 	e, after := s.baseOf(capture, at, restart)
 	var content bytes.Buffer
 	if _, err := capture.WriteTo(&content); err != nil {
@@ -246,10 +274,12 @@ func (s *Shipper) baseOf(c mvcc.Capture, at position, restart bool) (extent, pos
 	if _, known, since := s.tracker.position(at.Group); !known && since != 0 {
 		first = min(cmp.Or(s.namedAt(at.Group), since), now)
 	}
+
 	// A base must count as later than one that is lost or was dated by a clock that was ahead. Otherwise each round would ship another.
 	if at.BaseAt > now {
 		at.BaseAt++
 	}
+
 	at.BaseAt = max(now, at.BaseAt, s.audits.of(at.Group).BaseAt+1)
 	at.SinceBase = 0
 	if restart {
@@ -257,5 +287,14 @@ func (s *Shipper) baseOf(c mvcc.Capture, at position, restart bool) (extent, pos
 		at.Revision = c.Revision
 		at.Shipped = now
 	}
-	return extent{Kind: kindBase, Group: at.Group, Name: at.Name, To: c.Index, Revision: c.Revision, First: first, Last: now}, at
+
+	return extent{
+		Kind:     kindBase,
+		Group:    at.Group,
+		Name:     at.Name,
+		To:       c.Index,
+		Revision: c.Revision,
+		First:    first,
+		Last:     now,
+	}, at
 }

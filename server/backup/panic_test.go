@@ -28,9 +28,11 @@ func TestAPanicLeavesThePackAsItWas(t *testing.T) {
 		if err := add("a", panicsAfterWriting{&p.bytes}); !guard.Aborted(err) {
 			t.Fatalf("got %v", err)
 		}
+
 		check(t, add("b", &p.bytes))
 		all := p.index.Sections
-		if len(all) != 1 || len(p.positions) != 1 || all[0].Extent.Name != "b" || all[0].Length != int64(p.bytes.Len()) {
+		if len(all) != 1 || len(p.positions) != 1 || all[0].Extent.Name != "b" ||
+			all[0].Length != int64(p.bytes.Len()) {
 			t.Errorf("the pack has %d bytes in the sections %+v", p.bytes.Len(), all)
 		}
 	})

@@ -79,10 +79,12 @@ func (p *packedNames) update(ctx context.Context, r *Reader) error {
 	for key := range p.packs {
 		r.packs[key] = []locatedSection{} // readPacks skips it
 	}
+
 	listed, err := r.readPacks(ctx)
 	if listed == nil && err != nil {
 		return err
 	}
+
 	for key := range p.packs {
 		if _, still := r.packs[key]; !still {
 			*p = packedNames{}
@@ -93,7 +95,9 @@ func (p *packedNames) update(ctx context.Context, r *Reader) error {
 		p.packs = map[string]bool{}
 		p.byName = map[string]namesakes{}
 	}
-	for key, sections := range r.packs { // also after an error, so that the next try has less to read
+
+	// also after an error, so that the next try has less to read
+	for key, sections := range r.packs {
 		for _, s := range sections {
 			if p.byName[s.Extent.Name] == nil {
 				p.byName[s.Extent.Name] = namesakes{}
@@ -119,17 +123,26 @@ func newPastSearch() *pastSearch {
 }
 
 // inPacks returns what the packs of a life have under some names. It forgets the packs of lives that are no longer searched.
-func (s *pastSearch) inPacks(ctx context.Context, r *Reader, lives []wire.ClusterID, names []string) (map[string]namesakes, error) {
+func (s *pastSearch) inPacks(
+	ctx context.Context,
+	r *Reader,
+	lives []wire.ClusterID,
+	names []string,
+) (map[string]namesakes, error) {
 	if err := s.turn.Acquire(ctx, 1); err != nil {
 		return nil, err
 	}
 	defer s.turn.Release(1)
-	maps.DeleteFunc(s.packed, func(life wire.ClusterID, _ *packedNames) bool { return !slices.Contains(lives, life) })
+
+	maps.DeleteFunc(s.packed, func(life wire.ClusterID, _ *packedNames) bool {
+		return !slices.Contains(lives, life)
+	})
 	p := cmp.Or(s.packed[r.cluster], &packedNames{})
 	s.packed[r.cluster] = p
 	if err := p.update(ctx, r); err != nil {
 		return nil, err
 	}
+
 	found := map[string]namesakes{}
 	for _, name := range names {
 		found[name] = maps.Clone(p.byName[name])
@@ -139,23 +152,34 @@ func (s *pastSearch) inPacks(ctx context.Context, r *Reader, lives []wire.Cluste
 
 // find returns the last keyspace of each name that was written to, from the first of the lives that has one. The packs of the first life
 // are read only if one of the names may be recent there.
-func (s *pastSearch) find(ctx context.Context, b bucket.Bucket, lives []wire.ClusterID, names []string, recent func(string) bool) (map[string]Written, error) {
+func (s *pastSearch) find(
+	ctx context.Context,
+	b bucket.Bucket,
+	lives []wire.ClusterID,
+	names []string,
+	recent func(string) bool,
+) (map[string]Written, error) {
 	var mu sync.Mutex
 	found := map[string]Written{}
 	for i, life := range lives {
-		names = slices.DeleteFunc(slices.Clone(names), func(name string) bool { return found[name].Group != 0 })
+		names = slices.DeleteFunc(slices.Clone(names), func(name string) bool {
+			return found[name].Group != 0
+		})
 		if len(names) == 0 {
 			break
 		}
+
 		r := readerOf(b, life)
 		var packed map[string]namesakes
-		if i > 0 || slices.ContainsFunc(names, recent) { // before the folders, so that a section which moves meanwhile is not missed
+		// before the folders, so that a section which moves meanwhile is not missed
+		if i > 0 || slices.ContainsFunc(names, recent) {
 			var err error
 			packed, err = s.inPacks(ctx, r, lives, names)
 			if err != nil {
 				return nil, err
 			}
 		}
+
 		listing, failing := errgroup.WithContext(ctx)
 		listing.SetLimit(fetchesAtOnce)
 		for _, name := range names {
@@ -195,9 +219,18 @@ func (r *Reader) lastWrittenOf(ctx context.Context, name string, packed namesake
 
 // lineage returns a life and those that it has succeeded since a time, newest first. A cluster that is restored, or founded again with another
 // CA, has another id. So a life with the same cluster name counts too, unless it was still written to when its successor began.
-func lineage(ctx context.Context, b bucket.Bucket, found map[wire.ClusterID]foundIncarnation, own foundIncarnation, name string, since int64) ([]wire.ClusterID, error) {
+func lineage(
+	ctx context.Context,
+	b bucket.Bucket,
+	found map[wire.ClusterID]foundIncarnation,
+	own foundIncarnation,
+	name string,
+	since int64,
+) ([]wire.ClusterID, error) {
 	lives, next := []wire.ClusterID{own.id}, own
-	newestFirst := slices.SortedFunc(maps.Values(found), func(a, b foundIncarnation) int { return cmp.Compare(b.began, a.began) })
+	newestFirst := slices.SortedFunc(maps.Values(found), func(a, b foundIncarnation) int {
+		return cmp.Compare(b.began, a.began)
+	})
 	for _, l := range newestFirst {
 		if next.began < since {
 			break
@@ -235,7 +268,9 @@ func (r *Reader) LastWritten(ctx context.Context, name string) (_ Written, found
 	if err != nil {
 		return Written{}, false, err
 	}
-	written, err := newPastSearch().find(ctx, r.bucket, lives, []string{name}, func(string) bool { return true })
+	written, err := newPastSearch().find(ctx, r.bucket, lives, []string{name}, func(string) bool {
+		return true
+	})
 	w, found := written[name]
 	return w, found, err
 }
@@ -253,26 +288,43 @@ func (s *Shipper) Past(ctx context.Context, q ops.PastRequest) (ops.Pasts, error
 	} else if q.Unread != "" {
 		return s.possiblePasts(view, names, q.Unread), nil
 	}
+
 	var pasts ops.Pasts
-	err := s.readLives(ctx, view.Backup(), shipInterval, func(ctx context.Context, t *target, found map[wire.ClusterID]foundIncarnation) error {
-		now := time.Now()
-		own, registered := found[t.cluster]
-		if !registered {
-			own = foundIncarnation{id: t.cluster, cluster: s.cluster(), began: now.UnixMilli()}
-		}
-		lives, err := lineage(ctx, retryingBucket{t.bucket}, found, own, view.Identity.ClusterName, now.Add(-t.keep()).UnixMilli())
-		if err != nil {
-			return err
-		}
-		s.past.lives.Store(&lives)
-		written, err := s.past.find(ctx, t.bucket, lives, names, func(name string) bool { return certauth.WasDeleted(view, name) })
-		for _, name := range names {
-			if w, has := written[name]; has {
-				pasts.Keyspaces = append(pasts.Keyspaces, w.describe(name, t.cluster, view))
+	err := s.readLives(
+		ctx,
+		view.Backup(),
+		shipInterval,
+		func(ctx context.Context, t *target, found map[wire.ClusterID]foundIncarnation) error {
+			now := time.Now()
+			own, registered := found[t.cluster]
+			if !registered {
+				own = foundIncarnation{id: t.cluster, cluster: s.cluster(), began: now.UnixMilli()}
 			}
-		}
-		return err
-	})
+
+			lives, err := lineage(
+				ctx,
+				retryingBucket{t.bucket},
+				found,
+				own,
+				view.Identity.ClusterName,
+				now.Add(-t.keep()).UnixMilli(),
+			)
+			if err != nil {
+				return err
+			}
+
+			s.past.lives.Store(&lives)
+			written, err := s.past.find(ctx, t.bucket, lives, names, func(name string) bool {
+				return certauth.WasDeleted(view, name)
+			})
+			for _, name := range names {
+				if w, has := written[name]; has {
+					pasts.Keyspaces = append(pasts.Keyspaces, w.describe(name, t.cluster, view))
+				}
+			}
+			return err
+		},
+	)
 	if err != nil {
 		return s.possiblePasts(view, names, err.Error()), ctx.Err()
 	}
@@ -306,11 +358,16 @@ func (s *Shipper) possiblePasts(view *catalog.View, names []string, why string) 
 	if lives := s.past.lives.Load(); lives != nil && (*lives)[0] == cmp.Or(present, s.cluster()) {
 		laterLife = len(*lives) > 1
 	}
+
 	pasts := ops.Pasts{Unread: why}
 	for _, name := range names {
 		if deleted := certauth.WasDeleted(view, name); deleted || laterLife {
 			pasts.Keyspaces = append(pasts.Keyspaces, ops.PastKeyspace{
-				Name: name, Known: fmt.Sprintf("the backup cannot tell (%.300s)", why), Restore: "flotilla keyspace restore " + name, Deleted: deleted, Uncertain: true,
+				Name:      name,
+				Known:     fmt.Sprintf("the backup cannot tell (%.300s)", why),
+				Restore:   "flotilla keyspace restore " + name,
+				Deleted:   deleted,
+				Uncertain: true,
 			})
 		}
 	}

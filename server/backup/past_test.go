@@ -18,7 +18,15 @@ func (c *cluster) wantPast(when string, names []string, want ...string) {
 		check(c.t, err)
 		var got []string
 		for _, k := range pasts.Keyspaces {
-			got = append(got, fmt.Sprint(k.Name, " ", k.Deleted, " ", k.Uncertain, " ", strings.TrimPrefix(k.Restore, "flotilla keyspace ")))
+			got = append(got, fmt.Sprint(
+				k.Name,
+				" ",
+				k.Deleted,
+				" ",
+				k.Uncertain,
+				" ",
+				strings.TrimPrefix(k.Restore, "flotilla keyspace "),
+			))
 		}
 		if fmt.Sprint(got) != fmt.Sprint(want) {
 			c.t.Errorf("%s, at node %d: got %q (%s), want %q", when, id, got, pasts.Unread, want)
@@ -48,6 +56,7 @@ func TestDeletedKeyspacesWithDataAreKnownUntilTheyExpire(t *testing.T) {
 		if err != nil || !found || w.Group != a {
 			t.Fatalf("beside an empty successor: %+v, %v, %v", w, found, err)
 		}
+
 		c.expect("a", Moment{Time: w.Time}, written)
 		check(t, admin.DeleteKeyspace(t.Context(), "a"))
 		c.sort()
@@ -70,6 +79,7 @@ func TestKeyspacesOfALostClusterAreKnownUntilTheRetentionHasPassed(t *testing.T)
 			if otherID {
 				c.ca = newCluster(t, 1).ca
 			}
+
 			c.startAll()
 			c.configure(catalog.Backup{KeepSeconds: 60})
 			c.wantPast("after the loss", names, "a false false restore a --life "+lost)

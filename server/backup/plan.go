@@ -50,7 +50,12 @@ func (p *plan) addFault(id wire.GroupID, err error) {
 
 // newPlan finds the catalog of a time, or the latest, and the pieces of each group in it.
 func (r *Reader) newPlan(ctx context.Context, at time.Time) (*plan, error) {
-	p := &plan{Reader: r, moment: Moment{Time: at}, keyspaces: map[wire.GroupID]*keyspaceSource{}, snapshots: map[wire.GroupID]piece{}}
+	p := &plan{
+		Reader:    r,
+		moment:    Moment{Time: at},
+		keyspaces: map[wire.GroupID]*keyspaceSource{},
+		snapshots: map[wire.GroupID]piece{},
+	}
 	snapshots, err := r.allSnapshots(ctx)
 	if err == nil {
 		err = p.findCatalog(ctx, snapshots[wire.MetadataGroup])
@@ -58,11 +63,14 @@ func (r *Reader) newPlan(ctx context.Context, at time.Time) (*plan, error) {
 	if err != nil {
 		return nil, err
 	}
-	p.watermarks, _, _ = readWatermarks(ctx, r.bucket, r.cluster) // without them, less counts as complete
+
+	// without them, less counts as complete
+	p.watermarks, _, _ = readWatermarks(ctx, r.bucket, r.cluster)
 	histories, err := r.histories(ctx, "")
 	if err != nil {
 		return nil, err
 	}
+
 	for _, key := range slices.Sorted(maps.Keys(r.unreadable)) {
 		if err := r.unreadable[key]; errors.Is(err, errUndelivered) {
 			p.addFault(0, err)
@@ -70,11 +78,13 @@ func (r *Reader) newPlan(ctx context.Context, at time.Time) (*plan, error) {
 			p.addWarning(0, "%v", err)
 		}
 	}
+
 	histories, mixed := r.withoutMixed(ctx, histories, p.moment)
 	for _, name := range slices.Sorted(maps.Keys(mixed)) {
 		id, _ := p.catalog.Keyspace(name)
 		p.addFault(id, fmt.Errorf("keyspace %s is left out: %w", name, mixed[name]))
 	}
+
 	byName := p.byName(histories)
 	for g := range p.catalog.Live() {
 		if g.Name != "" && g.Until == 0 && mixed[g.Name] == nil {
@@ -88,6 +98,7 @@ func (r *Reader) newPlan(ctx context.Context, at time.Time) (*plan, error) {
 	if !at.IsZero() && len(p.keyspaces) == 0 && savedBy(snapshots[wire.MetadataGroup], at) == 0 {
 		return nil, fmt.Errorf("%w: it has nothing as early as %s", ErrNoMoment, formatTime(at.UnixMilli()))
 	}
+
 	p.checkEnds()
 	p.checkUnreadablePacks()
 	p.checkSnapshotTimes(snapshots)
@@ -106,7 +117,8 @@ func (p *plan) checkUnreadablePacks() {
 			complete, _ = p.watermarks.completeUntil(k.chain) // checkEnds reports the error
 		}
 		if err := p.unreadableSince(complete.UnixMilli()); err != nil && (at.IsZero() || at.After(complete)) {
-			p.addFault(0, fmt.Errorf("keyspace %s, and any other, may lack writes that were in a pack: %w", g.Name, err))
+			p.addFault(0, fmt.Errorf("keyspace %s, and any other, may lack writes that were in a pack: %w",
+				g.Name, err))
 			return
 		}
 	}
@@ -116,19 +128,28 @@ func (p *plan) checkUnreadablePacks() {
 func (p *plan) findCatalog(ctx context.Context, catalogs []piece) error {
 	newest, faults, err := p.lastCatalog(ctx, catalogs)
 	for _, fault := range faults {
-		p.addFault(0, fmt.Errorf("keyspaces, trust and revocations are those of %s, because a later catalog cannot be used: %w", formatTime(newest.saved), fault))
+		p.addFault(
+			0,
+			fmt.Errorf("keyspaces, trust and revocations are those of %s, because a later catalog cannot be used: %w",
+				formatTime(newest.saved), fault),
+		)
 	}
+
 	p.catalog, p.newest = newest, newest
 	if err != nil || p.moment.Time.IsZero() || newest.saved <= p.moment.Time.UnixMilli() {
 		return err
 	}
+
 	p.catalog, faults, err = p.catalogAt(ctx, catalogs, p.moment.Time)
 	if err != nil {
 		return err
 	}
+
 	for _, fault := range faults {
-		p.addFault(0, fmt.Errorf("the keyspaces are those of %s, because a nearer catalog cannot be used: %w", formatTime(p.catalog.saved), fault))
+		p.addFault(0, fmt.Errorf("the keyspaces are those of %s, because a nearer catalog cannot be used: %w",
+			formatTime(p.catalog.saved), fault))
 	}
+
 	for i := range p.catalog.Groups {
 		g := &p.catalog.Groups[i]
 		if now, _ := newest.FindGroup(g.ID); g.ID == wire.MetadataGroup || now.Name == g.Name && !g.Deleted {
@@ -176,14 +197,17 @@ func (p *plan) byName(histories []*keyspaceHistory) map[string][]*keyspaceHistor
 	for _, l := range histories {
 		e, earlier := l.pieces[0].extent, !p.moment.Time.IsZero()
 		switch g, _ := p.catalog.FindGroup(e.Group); {
-		case g.Name == e.Name && g.Until == 0, earlier && g.FormerName == e.Name: // not one that was shipped under a temporary name
+		case g.Name == e.Name && g.Until == 0, earlier && g.FormerName == e.Name:
+			// not one that was shipped under a temporary name
 			byName[e.Name] = append(byName[e.Name], l)
 		case !p.existedByMoment(l):
 		case isLater(e, p.catalog.View):
 			p.later = append(p.later, l)
-			p.addWarning(e.Group, "keyspace %s was created or restored after the catalog was last saved: restore it by itself into the new cluster", e.Name)
+			p.addWarning(e.Group, "keyspace %s was created or restored after the catalog was last saved: restore it by itself into the new cluster",
+				e.Name)
 		case earlier && isDeleted(p.catalog.View, e.Group) && p.mayHaveExisted(l):
-			p.addWarning(0, "keyspace %s (group %d) was deleted before %s: if it is wanted, restore it by itself", e.Name, e.Group, formatTime(p.catalog.saved))
+			p.addWarning(0, "keyspace %s (group %d) was deleted before %s: if it is wanted, restore it by itself",
+				e.Name, e.Group, formatTime(p.catalog.saved))
 		}
 	}
 	return byName
@@ -200,7 +224,10 @@ func isLater(e extent, view *catalog.View) bool {
 }
 
 func (p *plan) existedByMoment(l *keyspaceHistory) bool {
-	return p.moment.Time.IsZero() || slices.ContainsFunc(l.pieces, func(x piece) bool { return x.First <= p.moment.Time.UnixMilli() })
+	return p.moment.Time.IsZero() ||
+		slices.ContainsFunc(l.pieces, func(x piece) bool {
+			return x.First <= p.moment.Time.UnixMilli()
+		})
 }
 
 // mayHaveExisted reports whether nothing shows that a deleted keyspace had ended by the moment.
@@ -219,6 +246,7 @@ func (p *plan) findKeyspace(id wire.GroupID, name string, histories []*keyspaceH
 		p.addWarning(id, "keyspace %s is left out: its backup begins after that time", name)
 		return
 	}
+
 	c, err := p.chainOf(histories)
 	hasChanges := func(l *keyspaceHistory) bool { return len(l.ofKind(kindChanges)) > 0 }
 	now, _ := p.newest.FindGroup(id)
@@ -233,6 +261,7 @@ func (p *plan) findKeyspace(id wire.GroupID, name string, histories []*keyspaceH
 	case c.afterGap != nil && p.moment.Time.IsZero():
 		p.addFault(id, fmt.Errorf("keyspace %s ends early: %w", name, c.gapError()))
 	}
+
 	if err := checkSuccessors(histories, c, p.moment.Time); err != nil {
 		p.addFault(id, err)
 	}
@@ -264,6 +293,7 @@ func (p *plan) findSnapshot(ctx context.Context, id wire.GroupID, snapshots []pi
 		p.addWarning(id, "group %d is left out: it was never saved", id)
 		return nil
 	}
+
 	until := savedBy(snapshots, p.moment.Time)
 	for i, s := range slices.Backward(snapshots[:max(until, 1)]) {
 		if err := p.readPieces(ctx, []piece{s}, discard); isPieceError(err) {

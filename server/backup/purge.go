@@ -48,11 +48,14 @@ func (r *Reader) Deleted(ctx context.Context, ids []wire.GroupID) ([]wire.GroupI
 	if err != nil {
 		return nil, err
 	}
-	c, _, err := r.lastCatalog(ctx, snapshots[wire.MetadataGroup]) // a deletion in an older one holds too
+	// a deletion in an older one holds too
+	c, _, err := r.lastCatalog(ctx, snapshots[wire.MetadataGroup])
 	if err != nil {
 		return nil, err
 	}
-	return slices.DeleteFunc(slices.Clone(ids), func(id wire.GroupID) bool { return !isDeleted(c.View, id) }), nil
+	return slices.DeleteFunc(slices.Clone(ids), func(id wire.GroupID) bool {
+		return !isDeleted(c.View, id)
+	}), nil
 }
 
 // OtherLives returns the ids of the other incarnations at the same location. A purge leaves them alone, and nothing of an earlier
@@ -92,12 +95,15 @@ func (r *Reader) Purge(ctx context.Context, ids []wire.GroupID) (done Purged, _ 
 		if err != nil {
 			return done, err
 		}
+
 		if len(keys)+len(packs) == 0 {
 			return done, r.unreadableSince(0)
 		}
-		if err := r.bucket.Delete(ctx, keys); err != nil { // first, because that needs no space in a full bucket
+		// first, because that needs no space in a full bucket
+		if err := r.bucket.Delete(ctx, keys); err != nil {
 			return done, err
 		}
+
 		done.Objects += len(keys)
 		var failed error
 		for _, key := range slices.Sorted(maps.Keys(packs)) {
@@ -122,13 +128,20 @@ func (r *Reader) repack(ctx context.Context, o bucket.Object, toDelete func(loca
 		if err != nil {
 			return err
 		}
+
 		key := o.Key[:strings.LastIndex(o.Key, "-")+1] + strings.ToLower(rand.Text()[:8])
-		err = putObject(ctx, verifyingBucket{r.bucket}, key, objectWriter{index: index{Cluster: r.cluster}}, func(w *objectWriter) (err error) {
-			for _, s := range kept {
-				err = cmp.Or(err, w.addEncoded(s.section, bytes.NewReader(stored[s.offset:])))
-			}
-			return err
-		})
+		err = putObject(
+			ctx,
+			verifyingBucket{r.bucket},
+			key,
+			objectWriter{index: index{Cluster: r.cluster}},
+			func(w *objectWriter) (err error) {
+				for _, s := range kept {
+					err = cmp.Or(err, w.addEncoded(s.section, bytes.NewReader(stored[s.offset:])))
+				}
+				return err
+			},
+		)
 		if err == nil {
 			err = r.chownLikeFolder(key)
 		}

@@ -74,10 +74,13 @@ func Open(ctx context.Context, s Source) (_ *Reader, err error) {
 		}
 		identities, err := age.ParseIdentities(strings.NewReader(trimLines(text)))
 		if err != nil {
-			return nil, fmt.Errorf("%w: %s has no private key of age, which begins with AGE-SECRET-KEY", bucket.ErrLocation, file) // the cause may quote it
+			// the cause may quote it
+			return nil, fmt.Errorf("%w: %s has no private key of age, which begins with AGE-SECRET-KEY",
+				bucket.ErrLocation, file)
 		}
 		r.identities = append(r.identities, identities...)
 	}
+
 	r.bucket, err = bucket.Open(s.Location, nil)
 	if err != nil {
 		return nil, err
@@ -86,7 +89,8 @@ func Open(ctx context.Context, s Source) (_ *Reader, err error) {
 		r.Close()
 		return nil, err
 	}
-	r.bucket = retryingBucket{r.bucket} // only now, so that a wrong address or key is refused at once
+	// only now, so that a wrong address or key is refused at once
+	r.bucket = retryingBucket{r.bucket}
 	return r, nil
 }
 
@@ -116,7 +120,8 @@ func (r *Reader) Life() string { return r.cluster.String() }
 
 // List returns what can be restored of the keyspace with that name, or of all if it is empty, by name and then by age. It needs no key.
 func (r *Reader) List(ctx context.Context, name string) (spans []Span, err error) {
-	watermarks, _, _ := readWatermarks(ctx, r.bucket, r.cluster) // without them, a lost end does not show
+	// without them, a lost end does not show
+	watermarks, _, _ := readWatermarks(ctx, r.bucket, r.cluster)
 	err = r.eachKeyspace(ctx, name, func(l *keyspaceHistory) error {
 		spans = append(spans, l.spans()...)
 		if c, incarnation := l.newestChain(); incarnation && c.afterGap == nil {
@@ -125,7 +130,9 @@ func (r *Reader) List(ctx context.Context, name string) (spans []Span, err error
 		}
 		return nil
 	})
-	slices.SortStableFunc(spans, func(a, b Span) int { return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Group, b.Group)) })
+	slices.SortStableFunc(spans, func(a, b Span) int {
+		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Group, b.Group))
+	})
 	return spans, err
 }
 
@@ -150,14 +157,20 @@ func (r *Reader) eachKeyspace(ctx context.Context, name string, visit func(*keys
 	if err != nil {
 		return err
 	}
+
 	packed := map[key][]piece{}
 	for _, o := range packs {
 		for i, s := range r.packs[o.Key] {
 			if k := (key{s.Extent.Name, s.Extent.Group}); name == "" || k.name == name {
-				packed[k] = append(packed[k], piece{extent: s.Extent, object: o, packed: &r.packs[o.Key][i]})
+				packed[k] = append(packed[k], piece{
+					extent: s.Extent,
+					object: o,
+					packed: &r.packs[o.Key][i],
+				})
 			}
 		}
 	}
+
 	err = eachHistory(ctx, r.bucket, r.cluster, keyspacesFolder(r.cluster, name), func(l *keyspaceHistory) error {
 		k := key{l.pieces[0].Name, l.pieces[0].Group}
 		l.pieces = append(l.pieces, packed[k]...)
@@ -178,6 +191,7 @@ func (r *Reader) readPacks(ctx context.Context) ([]bucket.Object, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	known := r.packs
 	r.packs = map[string][]locatedSection{}
 	r.unreadable = map[string]error{}
@@ -194,6 +208,7 @@ func (r *Reader) readPacks(ctx context.Context) ([]bucket.Object, error) {
 				if errors.Is(err, ErrDamaged) { // perhaps only in transit
 					sections, err = r.indexOf(failing, o)
 				}
+
 				onlyThisPack := errors.Is(err, errUndelivered) && r.bucketResponds(failing)
 				mu.Lock()
 				defer mu.Unlock()
@@ -228,7 +243,9 @@ func (r *Reader) fetch(ctx context.Context, key string, offset, length int64) ([
 }
 
 func (r *Reader) indexOf(ctx context.Context, o bucket.Object) ([]locatedSection, error) {
-	return readIndex(r.cluster, o.Size, func(offset, length int64) ([]byte, error) { return r.fetch(ctx, o.Key, offset, length) })
+	return readIndex(r.cluster, o.Size, func(offset, length int64) ([]byte, error) {
+		return r.fetch(ctx, o.Key, offset, length)
+	})
 }
 
 // openedPiece is a piece that is ready to be read: its sections, and their stored bytes unless those are too many.
@@ -255,9 +272,12 @@ func (r *Reader) open(ctx context.Context, p piece) (o openedPiece) {
 	default:
 		o.stored, o.err = r.fetch(ctx, p.object.Key, 0, p.size())
 		if o.err == nil {
-			o.sections, o.err = readIndex(r.cluster, p.size(), func(offset, length int64) ([]byte, error) { return o.stored[offset:][:length], nil })
+			o.sections, o.err = readIndex(r.cluster, p.size(), func(offset, length int64) ([]byte, error) {
+				return o.stored[offset:][:length], nil
+			})
 		}
 	}
+
 	if o.err == nil && (len(o.sections) == 0 || extentOf(o.sections) != p.extent) {
 		o.err = fmt.Errorf("%w: its content does not match its name", ErrForeign)
 	}
@@ -274,6 +294,7 @@ func (r *Reader) readPieces(ctx context.Context, pieces []piece, use func(extent
 	var fetching sync.WaitGroup
 	defer fetching.Wait()
 	defer cancel()
+
 	ahead := make([]chan openedPiece, len(pieces))
 	for i, p := range pieces {
 		for next := i; next < min(i+fetchesAtOnce, len(pieces)); next++ {
@@ -316,6 +337,7 @@ func (r *Reader) readPiece(ctx context.Context, p piece, o openedPiece, use func
 		defer body.Close()
 		stored = body
 	}
+
 	for _, s := range o.sections {
 		if s.Extent.Kind == kindChanges && s.Extent.To <= p.after {
 			if _, err := io.CopyN(io.Discard, stored, s.Length); err != nil {
@@ -323,7 +345,9 @@ func (r *Reader) readPiece(ctx context.Context, p piece, o openedPiece, use func
 			}
 			continue
 		}
-		err := decodeSection(s.section, stored, r.identities, func(content io.Reader) error { return use(s.Extent, content) })
+		err := decodeSection(s.section, stored, r.identities, func(content io.Reader) error {
+			return use(s.Extent, content)
+		})
 		if err != nil {
 			return err
 		}

@@ -40,6 +40,7 @@ func TestBadObjectsAreRefusedByName(t *testing.T) {
 		if len(changes) != 3 {
 			t.Fatal(changes)
 		}
+
 		intact, err := os.ReadFile(changes[1])
 		check(t, err)
 		other, err := os.ReadFile(changes[2])
@@ -48,20 +49,26 @@ func TestBadObjectsAreRefusedByName(t *testing.T) {
 			t.Helper()
 			_, err := c.restored("a", Moment{})
 			_, faults := c.verify()
-			if !errors.Is(err, want) || !errors.Is(faults, want) || !strings.Contains(err.Error(), filepath.Base(named)) {
+			if !errors.Is(err, want) ||
+				!errors.Is(faults, want) ||
+				!strings.Contains(err.Error(), filepath.Base(named)) {
 				t.Errorf("%s: restore says %v, and verify %v", what, err, faults)
 			}
 		}
-		for _, at := range []int{0, 20, len(intact) - trailerBytes - 1, len(intact) - trailerBytes, len(intact) - 6, len(intact) - 1} {
+		for _, at := range []int{
+			0, 20, len(intact) - trailerBytes - 1, len(intact) - trailerBytes, len(intact) - 6, len(intact) - 1,
+		} {
 			flipped := bytes.Clone(intact)
 			flipped[at] ^= 1
 			check(t, os.WriteFile(changes[1], flipped, 0o600))
 			refused("a flipped bit", ErrDamaged, changes[1])
 		}
+
 		for _, size := range []int{0, 10, len(intact) - 1} {
 			check(t, os.WriteFile(changes[1], intact[:size], 0o600))
 			refused("cut short", ErrDamaged, changes[1])
 		}
+
 		check(t, os.WriteFile(changes[1], other, 0o600))
 		refused("another object", ErrForeign, changes[1])
 		check(t, os.WriteFile(changes[1], sampleObject(t), 0o600))
@@ -82,12 +89,14 @@ func TestEncryptedBackupNeedsItsKey(t *testing.T) {
 		if _, err := c.restored("a", Moment{}); !errors.Is(err, ErrKey) {
 			t.Errorf("without a key: %v", err)
 		}
+
 		file := filepath.Join(c.dir, "key")
 		c.source.IdentityFiles = []string{file}
 		check(t, os.WriteFile(file, []byte(wrong.String()), 0o600))
 		if _, err := c.restored("a", Moment{}); !errors.Is(err, ErrKey) {
 			t.Errorf("with a wrong key: %v", err)
 		}
+
 		check(t, os.WriteFile(file, []byte("\ufeff# ours\r\n \""+right.String()+"\" \r\n"), 0o600))
 		c.expect("a", Moment{}, past[2])
 		for _, name := range c.files("keyspaces/a/*/*") {
@@ -115,6 +124,7 @@ func TestAssemble(t *testing.T) {
 		if made.Keyspaces != 1 || len(made.Lacking) != 1 || !strings.Contains(made.Lacking[0], "lost") {
 			t.Errorf("%+v", made)
 		}
+
 		f, err := os.Open(path)
 		check(t, err)
 		defer f.Close()
@@ -148,14 +158,21 @@ func sampleObject(t testing.TB) []byte {
 
 // changesIn reads an object of the sample's cluster.
 func changesIn(stored []byte) (changes []change, err error) {
-	sections, err := readIndex(wire.ClusterID{1}, int64(len(stored)), func(offset, length int64) ([]byte, error) { return stored[offset:][:length], nil })
+	sections, err := readIndex(wire.ClusterID{1}, int64(len(stored)), func(offset, length int64) ([]byte, error) {
+		return stored[offset:][:length], nil
+	})
 	for _, s := range sections {
-		err = errors.Join(err, decodeSection(s.section, bytes.NewReader(stored[s.offset:]), nil, func(content io.Reader) error {
-			return readChanges(content, func(c change) error {
-				changes = append(changes, c)
-				return nil
-			})
-		}))
+		err = errors.Join(err, decodeSection(
+			s.section,
+			bytes.NewReader(stored[s.offset:]),
+			nil,
+			func(content io.Reader) error {
+				return readChanges(content, func(c change) error {
+					changes = append(changes, c)
+					return nil
+				})
+			},
+		))
 	}
 	return changes, err
 }
@@ -180,6 +197,7 @@ func FuzzObject(f *testing.F) {
 		if changes, err := changesIn(stored); err == nil && len(changes) != 2 {
 			t.Errorf("an object with the right checksums has %v", changes)
 		}
-		_ = readChanges(bytes.NewReader(stored), func(change) error { return nil }) // it must not panic
+		// it must not panic
+		_ = readChanges(bytes.NewReader(stored), func(change) error { return nil })
 	})
 }

@@ -50,11 +50,13 @@ func (s *Shipper) reconcile(ctx context.Context, t *target, view *catalog.View) 
 		s.reconciled.Store(reconciliationOf(view))
 		return nil
 	}
+
 	fork, err := t.findLostChanges(ctx, view, unchecked)
 	if err != nil || fork != "" {
 		s.mergeHistoryState(historyState{Series: t.settings.Series, Fork: fork})
 		return err
 	}
+
 	err = t.bucket.Put(ctx, reconciledKey(t.cluster, r.Epoch), strings.NewReader(formatTime(time.Now().UnixMilli())))
 	if err == nil {
 		s.reconciled.Store(reconciliationOf(view))
@@ -67,7 +69,12 @@ func reconciledKey(life wire.ClusterID, e epoch.Epoch) string {
 }
 
 // uncheckedForks returns the forks that the folder of a life is not known to agree with, and whether that life is settled.
-func uncheckedForks(ctx context.Context, b bucket.Bucket, life wire.ClusterID, forks []catalog.Fork) (unchecked []catalog.Fork, settled bool, _ error) {
+func uncheckedForks(
+	ctx context.Context,
+	b bucket.Bucket,
+	life wire.ClusterID,
+	forks []catalog.Fork,
+) (unchecked []catalog.Fork, settled bool, _ error) {
 	markers := map[string]bool{}
 	for o, err := range b.List(ctx, recoveriesFolder(life)) {
 		if err != nil {
@@ -77,7 +84,8 @@ func uncheckedForks(ctx context.Context, b bucket.Bucket, life wire.ClusterID, f
 	}
 	unchecked = forks
 	for i, f := range forks {
-		if f.Epoch == 0 || markers[reconciledKey(life, f.Epoch)] { // a marker also covers the recoveries before its own
+		// a marker also covers the recoveries before its own
+		if f.Epoch == 0 || markers[reconciledKey(life, f.Epoch)] {
 			unchecked = forks[i+1:]
 		}
 	}
@@ -103,7 +111,11 @@ func (t *target) checkNotShutOut(ctx context.Context, view *catalog.View) error 
 }
 
 // findLostChanges describes something in the folder that stems from a change which was lost at one of forks, or returns "".
-func (t *target) findLostChanges(ctx context.Context, view *catalog.View, forks []catalog.Fork) (found string, _ error) {
+func (t *target) findLostChanges(
+	ctx context.Context,
+	view *catalog.View,
+	forks []catalog.Fork,
+) (found string, _ error) {
 	err := t.eachGroup(ctx, func(l *keyspaceHistory) error {
 		for _, p := range l.pieces {
 			for _, f := range forks {
@@ -118,7 +130,8 @@ func (t *target) findLostChanges(ctx context.Context, view *catalog.View, forks 
 // lostAt describes e if it may stem from the lost side of f, or returns "". A skipped id counts as foreign, because view never knows it.
 func lostAt(f catalog.Fork, view *catalog.View, e extent) string {
 	g, _ := view.FindGroup(e.Group)
-	lostSwap := g.Until != 0 && g.FormerName == "" && !g.Deleted && g.Name != e.Name // the successor has got its real name
+	// the successor has got its real name
+	lostSwap := g.Until != 0 && g.FormerName == "" && !g.Deleted && g.Name != e.Name
 	switch {
 	case e.Group == wire.MetadataGroup && e.To > f.Shared:
 		return "its catalog is later than the one from which group 0 was recovered"
@@ -131,14 +144,21 @@ func lostAt(f catalog.Fork, view *catalog.View, e extent) string {
 // PrepareRecovery must precede the recovery of a data group whose log is kept up to an index. If the folder has a later state of the
 // group, or cannot be listed, the backup begins another incarnation, and PrepareRecovery reports that. In the old folder, the lost state would
 // count as the newest until the log had passed its index, and would then expire although it is the last copy of some writes.
-func (s *Shipper) PrepareRecovery(ctx context.Context, id wire.GroupID, keptUpTo wire.Index) (newIncarnation bool, _ error) {
+func (s *Shipper) PrepareRecovery(
+	ctx context.Context,
+	id wire.GroupID,
+	keptUpTo wire.Index,
+) (newIncarnation bool, _ error) {
 	settings := s.host.View().Backup()
 	if settings.IsZero() {
 		return false, nil
 	}
+
 	refusal := func(why any) error {
 		return &wire.Error{Code: wire.CodeConflict, Group: id, Detail: fmt.Sprintf(
-			"the backup may be ahead of the surviving replicas, and cannot start a new history (%v): fix that, or give the backup another place", why)}
+			"the backup may be ahead of the surviving replicas, and cannot start a new history (%v): fix that, or give the backup another place",
+			why,
+		)}
 	}
 	g, _ := s.host.View().FindGroup(id)
 	_, copies, err := s.compare(ctx, []remains{{id, g.Name, s.reachedMembers(&g), keptUpTo}})
@@ -147,6 +167,7 @@ func (s *Shipper) PrepareRecovery(ctx context.Context, id wire.GroupID, keptUpTo
 	if err == nil && (found.Earlier || !found.Ahead && max(found.Index, at.Index) <= keptUpTo) {
 		return false, nil
 	}
+
 	t, err := s.open(settings)
 	if err != nil {
 		return false, refusal(err)
@@ -155,6 +176,7 @@ func (s *Shipper) PrepareRecovery(ctx context.Context, id wire.GroupID, keptUpTo
 	if !s.mayBeginIncarnation() {
 		return false, refusal("the upgrade is not finalized")
 	}
+
 	// Once the catalog has the new incarnation, a bucket that is down must not hold up the recovery.
 	err = s.beginIncarnation(ctx, *t, nextIncarnationID(t.cluster))
 	if backupLocationOf(s.host.View().Backup()) == backupLocationOf(settings) {

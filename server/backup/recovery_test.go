@@ -39,10 +39,14 @@ func TestRecovery(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, c *cluster) {
 		x, original := newLostCluster(c), c.source.URL
 		for i, try := range []func(){
-			x.olderBaseIsUsedInstead, x.overlappingCopyIsUsedInstead, x.damagedEndIsNamed, x.lostTenantsStopNoOther, x.flakyConnectionIsNotDamage,
-			x.badSectorIsNoDamage, x.packsAreFetchedOnce, x.verifyReportsMissingObjects, x.tooLittleSpaceIsRefused, x.earlierMomentKeepsRevocations,
-			x.purgeLeavesTheOthers, x.sortingKeepsPacksUntilReadBack, x.sortingPassesABadSector, x.predecessorIsNotTheLatest,
-			x.lossShowsWithoutAnAudit, x.printedTimesLeadToTheirRevisions, x.emptyIncarnationIsNotTheLatest, x.packWithoutAnIndexIsALoss,
+			x.olderBaseIsUsedInstead, x.overlappingCopyIsUsedInstead, x.damagedEndIsNamed,
+			x.lostTenantsStopNoOther, x.flakyConnectionIsNotDamage,
+			x.badSectorIsNoDamage, x.packsAreFetchedOnce, x.verifyReportsMissingObjects,
+			x.tooLittleSpaceIsRefused, x.earlierMomentKeepsRevocations,
+			x.purgeLeavesTheOthers, x.sortingKeepsPacksUntilReadBack, x.sortingPassesABadSector,
+			x.predecessorIsNotTheLatest,
+			x.lossShowsWithoutAnAudit, x.printedTimesLeadToTheirRevisions, x.emptyIncarnationIsNotTheLatest,
+			x.packWithoutAnIndexIsALoss,
 		} {
 			c.source.URL = fmt.Sprint(original, i)
 			check(t, os.CopyFS(c.source.URL, os.DirFS(original)))
@@ -60,10 +64,15 @@ func newLostCluster(c *cluster) *lostCluster {
 	for _, name := range names {
 		x.groups[name] = c.create(name)
 	}
+
 	c.configure(catalog.Backup{})
 	for _, name := range []string{"a", "gone"} {
-		check(c.t, errors.Join(admin.SetKeyspaceOpen(ctx, name, true), admin.SetKeyspace(ctx, name, "audit-writes", "on")))
+		check(c.t, errors.Join(
+			admin.SetKeyspaceOpen(ctx, name, true),
+			admin.SetKeyspace(ctx, name, "audit-writes", "on"),
+		))
 	}
+
 	for i := range 3 {
 		for _, name := range names {
 			x.past[name] = append(x.past[name], c.apply(x.groups[name], put("k", fmt.Sprint(name, " secret ", i), 0)))
@@ -73,9 +82,13 @@ func newLostCluster(c *cluster) *lostCluster {
 			c.configure(catalog.Backup{Series: 1})
 		}
 	}
+
 	check(c.t, admin.DeleteKeyspace(ctx, "gone"))
 	c.wait(2 * shipInterval)
-	check(c.t, errors.Join(admin.SetKeyspaceOpen(ctx, "a", false), admin.Revoke(ctx, catalog.Revocation{Kind: catalog.RevokedSerial, Name: "abc"})))
+	check(c.t, errors.Join(
+		admin.SetKeyspaceOpen(ctx, "a", false),
+		admin.Revoke(ctx, catalog.Revocation{Kind: catalog.RevokedSerial, Name: "abc"}),
+	))
 	c.wait(2 * shipInterval)
 	target, err := s.open(s.host.View().Backup())
 	check(c.t, err)
@@ -120,6 +133,7 @@ func (x *lostCluster) assemble(r *Reader, at time.Time, wantErr error, want map[
 	if !errors.Is(err, wantErr) {
 		x.t.Fatalf("assemble says %v, want %v", err, wantErr)
 	}
+
 	stored, err := os.ReadFile(path)
 	check(x.t, err)
 	saved, err := archive.NewReader(bytes.NewReader(stored))
@@ -127,13 +141,16 @@ func (x *lostCluster) assemble(r *Reader, at time.Time, wantErr error, want map[
 	if got := saved.Manifest().Saved; !at.IsZero() && got.Unix() != at.Unix() {
 		x.t.Errorf("the archive of %v counts as saved at %v", at, got)
 	}
+
 	got := map[string]int{}
 	for group, err := saved.Next(); err != io.EOF; group, err = saved.Next() {
 		check(x.t, err)
 		body, err := io.ReadAll(group)
 		check(x.t, err)
 		if g, _ := saved.Catalog().FindGroup(group.Group); g.Name != "" {
-			got[g.Name] = slices.IndexFunc(x.past[g.Name], func(m recordedState) bool { return m.sum == sha256.Sum256(body) })
+			got[g.Name] = slices.IndexFunc(x.past[g.Name], func(m recordedState) bool {
+				return m.sum == sha256.Sum256(body)
+			})
 		}
 	}
 	if !maps.Equal(got, want) {
@@ -299,6 +316,7 @@ func (x *lostCluster) tooLittleSpaceIsRefused() {
 	if !fileutil.IsDiskFull(err) {
 		x.t.Errorf("without room for the archive: %v", err)
 	}
+
 	files := map[string]bool{}
 	r.freeSpace = func(dir string) (int64, error) {
 		files[dir] = true
@@ -309,6 +327,7 @@ func (x *lostCluster) tooLittleSpaceIsRefused() {
 	if len(files) < 4 { // the scratch space, its probe, and a store for each base
 		x.t.Errorf("verify lets one file grow through all bases: %v", files)
 	}
+
 	r.tempDir = filepath.Join(x.dir, "absent")
 	err = r.Verify(x.t.Context(), "", nil, func(v Verdict) { x.t.Errorf("%+v", v) })
 	if !errors.Is(err, ErrScratch) {
@@ -324,12 +343,14 @@ func (x *lostCluster) earlierMomentKeepsRevocations() {
 			x.t.Errorf("the groups are %+v", v.Groups)
 		}
 	}
+
 	for name, open := range map[string]bool{"a": false, "gone": true} {
 		got, err := r.Terms(x.t.Context(), name, x.groups[name])
 		if err != nil || got.Access.Open != open || !got.Wishes.AuditWrites || len(got.Revoked) != 1 {
 			x.t.Errorf("%s has the terms %+v, %v", name, got, err)
 		}
 	}
+
 	_, err := r.AssembleAt(x.t.Context(), time.Unix(1, 0), x.source.URL+".early", archive.Fresh, "test", nil)
 	if !errors.Is(err, ErrNoMoment) {
 		x.t.Errorf("before the backup began: %v", err)
@@ -345,6 +366,7 @@ func (x *lostCluster) purgeLeavesTheOthers() {
 	if err == nil || done.Objects == 0 {
 		x.t.Errorf("in a bucket that stores nothing: %+v, %v", done, err)
 	}
+
 	_, err = x.reader().Purge(x.t.Context(), ids)
 	check(x.t, err)
 	for _, file := range append(x.files("packs/*"), x.files("keyspaces/*/*/*")...) {
@@ -383,10 +405,17 @@ func (x *lostCluster) predecessorIsNotTheLatest() {
 	s, err := r.Restore(ctx, "a", Moment{})
 	check(x.t, err)
 	defer s.Close()
+
 	e := extent{Kind: kindBase, Group: 1, Name: "b", To: s.index, Revision: s.Revision, First: 1, Last: 1}
-	check(x.t, putObject(ctx, r.bucket, e.key(r.cluster), objectWriter{index: index{Cluster: r.cluster}}, func(w *objectWriter) error {
-		return w.add(e, parentHash{}, s.machine.WriteState)
-	}))
+	check(x.t, putObject(
+		ctx,
+		r.bucket,
+		e.key(r.cluster),
+		objectWriter{index: index{Cluster: r.cluster}},
+		func(w *objectWriter) error {
+			return w.add(e, parentHash{}, s.machine.WriteState)
+		},
+	))
 	_, err = x.restored("b", Moment{})
 	x.expectMentions(err, "gives the one before")
 	x.expect("b", Moment{Revision: s.Revision}, x.past["a"][2])
@@ -397,7 +426,9 @@ func (x *lostCluster) lossShowsWithoutAnAudit() {
 	r, bases := x.reader(), x.pieces("a", kindBase)
 	lose := func(p piece) {
 		_, err := r.readPacks(x.t.Context())
-		check(x.t, errors.Join(err, r.repack(x.t.Context(), p.object, func(s locatedSection) bool { return s.Extent == p.extent })))
+		check(x.t, errors.Join(err, r.repack(x.t.Context(), p.object, func(s locatedSection) bool {
+			return s.Extent == p.extent
+		})))
 	}
 	lose(bases[1])
 	lose(x.pieces("a", kindChanges)[1])
@@ -409,7 +440,10 @@ func (x *lostCluster) lossShowsWithoutAnAudit() {
 func (x *lostCluster) printedTimesLeadToTheirRevisions() {
 	spans, err := x.reader().List(x.t.Context(), "b")
 	check(x.t, err)
-	for revision, at := range map[int64]time.Time{spans[0].FromRevision: spans[0].From, spans[0].ToRevision: spans[0].To} {
+	for revision, at := range map[int64]time.Time{
+		spans[0].FromRevision: spans[0].From,
+		spans[0].ToRevision:   spans[0].To,
+	} {
 		printed, err := time.Parse(time.RFC3339, formatTime(at.UnixMilli()))
 		check(x.t, err)
 		got, err := x.restored("b", Moment{Time: printed})
@@ -421,7 +455,11 @@ func (x *lostCluster) printedTimesLeadToTheirRevisions() {
 
 func (x *lostCluster) emptyIncarnationIsNotTheLatest() {
 	r := x.reader()
-	check(x.t, r.bucket.Put(x.t.Context(), seriesEntry{newIncarnationID(), newIncarnationID(), 1, time.Now().UnixMilli()}.key(), strings.NewReader("test")))
+	check(x.t, r.bucket.Put(
+		x.t.Context(),
+		seriesEntry{newIncarnationID(), newIncarnationID(), 1, time.Now().UnixMilli()}.key(),
+		strings.NewReader("test"),
+	))
 	got, err := chooseIncarnation(x.t.Context(), r.bucket, Source{Life: LatestLife})
 	if err != nil || got.id != r.cluster {
 		x.t.Errorf("the latest is %v, %v", got.id, err)

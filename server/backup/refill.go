@@ -148,11 +148,13 @@ func (s *Shipper) refill(p *pack, t *target, d dueKeyspace) error {
 		return nil
 	}
 	defer func() { s.audits.setResult(*r) }()
+
 	for floor := max(p.bytesLeft-maxShareBytes, 0); len(r.Holes) > 0; {
 		if p.bytesLeft <= floor {
 			p.more = true
 			return nil
 		}
+
 		h := &r.Holes[0]
 		commands, last, err := s.host.Group(at.Group).Commands(h.From, h.To, p.bytesLeft-floor)
 		if err != nil || last == h.From || !allTimed(commands) {
@@ -160,11 +162,22 @@ func (s *Shipper) refill(p *pack, t *target, d dueKeyspace) error {
 			r.Holes = r.Holes[1:]
 			continue
 		}
-		e := extent{Kind: kindChanges, Group: at.Group, Name: at.Name, From: h.From, To: last, Revision: h.Before, First: h.Time, Last: h.Time}
+
+		e := extent{
+			Kind:     kindChanges,
+			Group:    at.Group,
+			Name:     at.Name,
+			From:     h.From,
+			To:       last,
+			Revision: h.Before,
+			First:    h.Time,
+			Last:     h.Time,
+		}
 		h.From = last
 		if last == h.To {
 			e.Revision, r.Holes = h.After, r.Holes[1:]
 		}
+
 		content := encodeChanges(&e, commands, nil)
 		if err := p.addSmall(e, s.parentHashAt(e.Group, e.From), content); err != nil {
 			return err
@@ -172,6 +185,7 @@ func (s *Shipper) refill(p *pack, t *target, d dueKeyspace) error {
 		p.bytesLeft = p.bytesLeft - len(content)
 		p.positions = append(p.positions, at)
 	}
+
 	r.Baseless = r.Baseless && at.BaseAt <= r.BaseAt
 	if r.Baseless {
 		return s.addBase(p, t, d, at, false)
@@ -184,9 +198,13 @@ func (s *Shipper) refill(p *pack, t *target, d dueKeyspace) error {
 func (s *Shipper) findTakeOver(t *target, d dueKeyspace, at position) bool {
 	ctx, cancel := context.WithTimeout(s.ctx, gossipTimeout)
 	defer cancel()
-	for a := range takeOverService.Each(ctx, s.host, s.reachedMembers(&d.group), gossip{Series: t.settings.Series, Positions: []position{at}}) {
+	for a := range takeOverService.Each(ctx, s.host, s.reachedMembers(&d.group), gossip{
+		Series:    t.settings.Series,
+		Positions: []position{at},
+	}) {
 		if a.Err == nil {
-			s.fetchPositions(ctx, t, []flotilla.GroupID{at.Group}) // the local position may be outdated too
+			// the local position may be outdated too
+			s.fetchPositions(ctx, t, []flotilla.GroupID{at.Group})
 			return true
 		}
 	}
@@ -198,15 +216,18 @@ func (s *Shipper) serveTakeOver(_ context.Context, _ flotilla.NodeID, g gossip) 
 	if g.Series != s.followSeries() || len(g.Positions) != 1 {
 		return none, refusal
 	}
+
 	s.tracker.merge(g.Series, g.Positions)
 	at, _, _ := s.tracker.position(g.Positions[0].Group)
 	if at.Index > g.Positions[0].Index {
 		return none, nil
 	}
+
 	m := s.node.Store().Lookup(at.Group)
 	if m == nil {
 		return none, refusal
 	}
+
 	latest, _ := m.Latest()
 	if _, last, err := s.host.Group(at.Group).Commands(at.Index, latest, 1); err != nil || last == at.Index {
 		return none, refusal

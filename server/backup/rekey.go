@@ -12,7 +12,9 @@ import (
 
 // onlyRekeyed reports whether a backup stays at its location, and has other keys.
 func onlyRekeyed(was, now catalog.Backup) bool {
-	return !was.IsZero() && backupLocationOf(was) == backupLocationOf(now) && !slices.Equal(was.Recipients, now.Recipients)
+	return !was.IsZero() &&
+		backupLocationOf(was) == backupLocationOf(now) &&
+		!slices.Equal(was.Recipients, now.Recipients)
 }
 
 // rekey begins a series in which the keyspaces keep their positions, but lack a base. The other groups are saved again.

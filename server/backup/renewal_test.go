@@ -24,9 +24,12 @@ func TestKeepAlivesDoNotQueueForADistantLeader(t *testing.T) {
 		var renewing sync.WaitGroup
 		for range 4096 {
 			renewing.Go(func() {
-				testenv.NoError(t, c.write(c.nodes[2], g, mvccwire.Request(mvccwire.OpLeaseRenew, mvccwire.AppendInt(nil, 1, 7))))
+				testenv.NoError(t, c.write(c.nodes[2], g, mvccwire.Request(
+					mvccwire.OpLeaseRenew, mvccwire.AppendInt(nil, 1, 7),
+				)))
 			})
 		}
+
 		renewing.Wait()
 		if time.Since(began) > 2*time.Second {
 			t.Errorf("they took %v, which is longer than the shortest lease", time.Since(began))

@@ -22,7 +22,12 @@ func (c *cluster) replace(s *Shipper, name string, from flotilla.GroupID) flotil
 	c.t.Helper()
 	var saved bytes.Buffer
 	check(c.t, s.node.Store().Lookup(from).WriteState(&saved))
-	made, err := s.host.Admin().RestoreKeyspace(c.t.Context(), name, &saved, flotilla.RestoreOptions{State: true, Replace: true})
+	made, err := s.host.Admin().RestoreKeyspace(
+		c.t.Context(),
+		name,
+		&saved,
+		flotilla.RestoreOptions{State: true, Replace: true},
+	)
 	check(c.t, err)
 	return made
 }
@@ -62,11 +67,15 @@ func TestNodeThatMissesARestoreAcknowledgesNoWrite(t *testing.T) {
 		if !strings.Contains(notes, "node 3: the old keyspace takes no more writes") {
 			t.Errorf("the notes: %s", notes)
 		}
+
 		check(t, c.nodes[2].host.Admin().SetKeyspaceSuspended(t.Context(), s.host.View().NameOf(old), false))
 		if name := stale.host.View().NameOf(old); name != "a" {
 			t.Fatalf("node 3 knows it as %s", name)
 		}
-		addUser := mvccwire.Request(mvccwire.OpAuth, mvccwire.UserAdd.Message(mvccwire.AppendBytes(nil, 1, []byte("u"))))
+
+		addUser := mvccwire.Request(
+			mvccwire.OpAuth, mvccwire.UserAdd.Message(mvccwire.AppendBytes(nil, 1, []byte("u"))),
+		)
 		// The put comes last. It waits for node 1 to report its free space, and node 2 may relay the catalog meanwhile.
 		for _, command := range [][]byte{addUser, put("k", "later", 0)} {
 			err := c.write(stale, old, command)
@@ -110,9 +119,12 @@ func TestReplacedKeyspaceGoesAfterADay(t *testing.T) {
 		if warnsOfReplaced(c.nodes[1]) {
 			t.Error("status warns of a keyspace that was retired")
 		}
+
 		c.wait(2 * time.Minute)
 		s := c.nodes[1]
-		if !isDeleted(s.host.View(), old) || s.node.Store().Lookup(old) != nil || s.host.View().NameOf(made.Group) != "a" {
+		if !isDeleted(s.host.View(), old) ||
+			s.node.Store().Lookup(old) != nil ||
+			s.host.View().NameOf(made.Group) != "a" {
 			t.Errorf("after a day there are %v", s.host.View().Keyspaces())
 		}
 	})
@@ -131,11 +143,13 @@ func TestWritesOfAMajorityThatMissesARestoreAreKept(t *testing.T) {
 				c.net.Cut(addr, c.addrs[far[1]])
 			}
 		}
+
 		c.wait(40 * time.Second)
 		notes := strings.Join(c.replace(c.nodes[near], "a", old).Notes, "\n")
 		if !strings.Contains(notes, "kept until you delete it") || !strings.Contains(notes, "stop such nodes") {
 			t.Errorf("the notes: %s", notes)
 		}
+
 		check(t, c.write(c.nodes[far[0]], old, put("k", "later", 0)))
 		c.killAll()
 		c.net.Heal()
@@ -145,15 +159,18 @@ func TestWritesOfAMajorityThatMissesARestoreAreKept(t *testing.T) {
 		if isDeleted(c.nodes[near].host.View(), old) {
 			t.Fatal("the only keyspace with an acknowledged write has expired")
 		}
+
 		copied, err := c.leader(old).node.CopyKeyspace(t.Context(), old, "rescued", 0)
 		if err != nil || copied.Revision != 2 {
 			t.Errorf("its copy is %+v, %v", copied, err)
 		}
+
 		for id, s := range c.nodes {
 			if !warnsOfReplaced(s) {
 				t.Errorf("node %d finds only %v", id, s.node.Findings())
 			}
 		}
+
 		s := c.nodes[near]
 		check(t, s.host.Admin().DeleteKeyspace(t.Context(), s.host.View().NameOf(old)))
 		c.wait(time.Second)
@@ -179,6 +196,7 @@ func TestKeyspaceThatIsReplacedBeforeItsFirstBase(t *testing.T) {
 		if err != nil || got.revision != between.revision {
 			t.Errorf("revision %d for %d, %v", got.revision, between.revision, err)
 		}
+
 		if got, err := c.restored(name, Moment{Time: between.time}); err == nil && got.revision != between.revision {
 			t.Errorf("an earlier keyspace stands in with revision %d", got.revision)
 		}

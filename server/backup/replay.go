@@ -77,7 +77,8 @@ func (r *Reader) Restore(ctx context.Context, name string, m Moment) (s *State, 
 		return nil, err
 	}
 	err = reread(ctx, func() error {
-		watermarks, _, _ := readWatermarks(ctx, r.bucket, r.cluster) // without them, less counts as complete
+		// without them, less counts as complete
+		watermarks, _, _ := readWatermarks(ctx, r.bucket, r.cluster)
 		histories, err := r.histories(ctx, name)
 		if err == nil {
 			histories, err = r.unmixed(ctx, histories, m)
@@ -85,6 +86,7 @@ func (r *Reader) Restore(ctx context.Context, name string, m Moment) (s *State, 
 		if err != nil {
 			return err
 		}
+
 		c, err := chooseChain(histories, m)
 		if err != nil {
 			return errors.Join(r.unreadableSince(c.end.Last), explainTimes(histories, m, err))
@@ -95,28 +97,44 @@ func (r *Reader) Restore(ctx context.Context, name string, m Moment) (s *State, 
 		if _, err := r.checkSpace(ctx, []chain{c}, m, ""); err != nil {
 			return err
 		}
+
 		s, err = r.replayWithFallback(ctx, historyOf(histories, c), c, m)
 		if errors.Is(err, errClock) {
 			return errors.Join(err, s.Close())
 		} else if err != nil && s != nil {
-			return errors.Join(fmt.Errorf("%w; restore the last state before it with --revision %d", err, s.Revision), s.Close())
+			return errors.Join(
+				fmt.Errorf("%w; restore the last state before it with --revision %d", err, s.Revision),
+				s.Close(),
+			)
 		}
 		if err == nil && s.through > 0 && s.Revision > s.through {
-			return errors.Join(fmt.Errorf("%w: %s has skipped revision %d at a recovery or a promotion, and went on at %d", ErrNoMoment, name, s.through, s.Revision), s.Close())
+			return errors.Join(
+				fmt.Errorf("%w: %s has skipped revision %d at a recovery or a promotion, and went on at %d",
+					ErrNoMoment, name, s.through, s.Revision),
+				s.Close(),
+			)
 		}
 		if err != nil || !s.Latest || m.Time.IsZero() && m.Revision > 0 {
 			return err
 		}
+
 		if err := r.unreadableSince(c.end.Last); err != nil {
-			return errors.Join(fmt.Errorf("%w; it may have later changes, so restore what it has with --revision %d, or move it away", err, s.Revision), s.Close())
+			return errors.Join(
+				fmt.Errorf("%w; it may have later changes, so restore what it has with --revision %d, or move it away",
+					err, s.Revision),
+				s.Close(),
+			)
 		}
+
 		s.Complete, err = watermarks.completeUntil(c)
 		if err != nil && (m.Time.IsZero() || m.Time.After(s.Complete)) {
 			return errors.Join(err, s.Close())
 		}
+
 		s.Successor, err = r.lostSuccessor(ctx, histories)
 		if s.Successor != 0 && m.Time.IsZero() {
-			err = fmt.Errorf("%w: it has no base snapshot of the keyspace that was last called %s; --revision %d gives the one before", ErrNoMoment, name, s.Revision)
+			err = fmt.Errorf("%w: it has no base snapshot of the keyspace that was last called %s; --revision %d gives the one before",
+				ErrNoMoment, name, s.Revision)
 		}
 		if err != nil {
 			return errors.Join(err, s.Close())
@@ -131,7 +149,13 @@ func (r *Reader) Restore(ctx context.Context, name string, m Moment) (s *State, 
 
 // replay follows a chain as far as m, and at least to minIndex. stopped says that it has met a command after m. times gets
 // the commands that it applies.
-func (r *Reader) replay(ctx context.Context, c chain, m Moment, minIndex wire.Index, times *timeline) (s *State, stopped bool, err error) {
+func (r *Reader) replay(
+	ctx context.Context,
+	c chain,
+	m Moment,
+	minIndex wire.Index,
+	times *timeline,
+) (s *State, stopped bool, err error) {
 	s, err = r.loadBase(ctx, c.base)
 	if err != nil {
 		return nil, false, err
@@ -139,6 +163,7 @@ func (r *Reader) replay(ctx context.Context, c chain, m Moment, minIndex wire.In
 	if m.Time.IsZero() {
 		s.through = m.Revision
 	}
+
 	times.pass(c.base.To, false)
 	err = r.advance(ctx, s, c.changes, func(next change) (bool, error) {
 		stop := !m.Time.IsZero() && next.time > m.Time.UnixMilli()
@@ -173,7 +198,14 @@ func (r *Reader) loadBase(ctx context.Context, base piece) (*State, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrScratch, err)
 	}
-	s := &State{Group: base.Group, Revision: base.Revision, Time: time.UnixMilli(base.Last), dir: dir, index: base.To}
+
+	s := &State{
+		Group:    base.Group,
+		Revision: base.Revision,
+		Time:     time.UnixMilli(base.Last),
+		dir:      dir,
+		index:    base.To,
+	}
 	var machine flotilla.StateMachine
 	s.store, err = mvcc.Open(dir, mvcc.Options{NoSync: true, FreeSpace: r.free})
 	if err == nil {
@@ -199,6 +231,7 @@ func (r *Reader) advance(ctx context.Context, s *State, pieces []piece, wanted f
 		if e.From > have {
 			return fmt.Errorf("%w after index %d", errHole, have)
 		}
+
 		continuity := newContinuityCheck(have, s.parentHash, e, content)
 		last := flotilla.Command{}
 		err := readChanges(content, func(c change) error {
@@ -211,6 +244,7 @@ func (r *Reader) advance(ctx context.Context, s *State, pieces []piece, wanted f
 			} else if !keepGoing {
 				return errStopReading
 			}
+
 			if err := continuity.check(); err != nil {
 				return err
 			}
@@ -226,6 +260,7 @@ func (r *Reader) advance(ctx context.Context, s *State, pieces []piece, wanted f
 		if err != nil || e.To <= have {
 			return err
 		}
+
 		s.index, s.parentHash = e.To, (parentHash{})
 		if last.Index == e.To {
 			s.parentHash = parentHashOf(last)

@@ -23,6 +23,7 @@ func (s *Shipper) keyspaceStatus(g flotilla.GroupID) *protocol.KeyspaceBackup {
 	if s.followSeries() == 0 {
 		return nil
 	}
+
 	group, _ := s.host.View().FindGroup(g)
 	p, known, since := s.tracker.position(g)
 	r, here := s.host.Replica(g)
@@ -30,6 +31,7 @@ func (s *Shipper) keyspaceStatus(g flotilla.GroupID) *protocol.KeyspaceBackup {
 	if !reports || group.Until != 0 {
 		return nil
 	}
+
 	f := &protocol.KeyspaceBackup{Revision: p.Revision}
 	if known {
 		f.Shipped = time.UnixMilli(p.Shipped).UTC()
@@ -41,14 +43,18 @@ func (s *Shipper) keyspaceStatus(g flotilla.GroupID) *protocol.KeyspaceBackup {
 		since = time.Now().UnixMilli()
 		s.tracker.markOpen(g, since)
 	}
+
 	if m := s.node.Store().Lookup(g); m != nil && since != 0 {
 		if index, _ := m.Latest(); !known || index > p.Index || p.lacksBase() {
-			f.BehindSeconds, f.Error = max(time.Since(time.UnixMilli(since)).Seconds(), 0.001), s.workErrors.first(workShipping, workBases)
+			f.BehindSeconds, f.Error = max(
+				time.Since(time.UnixMilli(since)).Seconds(), 0.001,
+			), s.workErrors.first(workShipping, workBases)
 		}
 	}
 	if f.Error == "" && !s.audits.of(g).isComplete() {
 		f.Error = "the bucket has lost objects, which are shipped again"
-	} else if f.BehindSeconds == 0 && s.audits.hasFailed(g) { // while it is behind, an error would keep a restore from waiting for the round
+	} else if f.BehindSeconds == 0 && s.audits.hasFailed(g) {
+		// while it is behind, an error would keep a restore from waiting for the round
 		f.Error = "the bucket had lost objects, and no audit has yet seen that they are back"
 	}
 	return f
@@ -83,24 +89,49 @@ func (s *Shipper) Findings() (list []protocol.Finding) {
 	}
 	if names, worst := s.laggingKeyspaces(); len(names) > 0 {
 		behind := time.Duration(worst) * time.Second
-		warn(findings.BackupBehind, fmt.Sprintf("the backup is up to %v behind in %s", behind, survey.Names("keyspace", names)),
-			fmt.Sprintf("check the connection from node %d to the bucket; writes go on meanwhile", self))
+		warn(
+			findings.BackupBehind,
+			fmt.Sprintf("the backup is up to %v behind in %s", behind, survey.Names("keyspace", names)),
+			fmt.Sprintf("check the connection from node %d to the bucket; writes go on meanwhile", self),
+		)
 	}
+
 	if names := s.audits.incompleteGroups(); len(names) > 0 {
-		warn(findings.BackupIncomplete, "the bucket has lost objects, so the backup cannot restore "+abbreviateNames(names),
-			"find what deletes them, such as a lifecycle rule of the bucket; the nodes upload them again")
+		warn(
+			findings.BackupIncomplete,
+			"the bucket has lost objects, so the backup cannot restore "+abbreviateNames(names),
+			"find what deletes them, such as a lifecycle rule of the bucket; the nodes upload them again",
+		)
 	}
 	if names := s.audits.mixedKeyspaces(); len(names) > 0 {
-		warn(findings.BackupIncomplete, "the backup mixes two histories, so it cannot restore the latest state of "+survey.Names("keyspace", names),
-			"continue in another directory or prefix with `flotilla backup configure --to`, and keep this one for earlier points in time")
+		warn(
+			findings.BackupIncomplete,
+			"the backup mixes two histories, so it cannot restore the latest state of "+survey.Names("keyspace", names),
+			"continue in another directory or prefix with `flotilla backup configure --to`, and keep this one for earlier points in time",
+		)
 	}
+
 	if text, next := s.leftBehind.describe(s.host.View()); text != "" {
 		warn(findings.BackupLeftBehind, text, next)
 	}
 	if fork := s.mergeHistoryState(historyState{}).Fork; fork != "" && !s.mayBeginIncarnation() {
-		warn(findings.BackupFailing, fmt.Sprintf("node %d: nothing is uploaded, because the backup has another history of this cluster: %s", self, fork), newIncarnationAdvice)
-	} else if why := s.workErrors.first(workShipping, workKeyspace, workBases, workCatalog, workSnapshots, workMaintenance, workAuditing, workFinalFlushes,
-		workLeftBehind); why != "" {
+		warn(
+			findings.BackupFailing,
+			fmt.Sprintf("node %d: nothing is uploaded, because the backup has another history of this cluster: %s",
+				self, fork),
+			newIncarnationAdvice,
+		)
+	} else if why := s.workErrors.first(
+		workShipping,
+		workKeyspace,
+		workBases,
+		workCatalog,
+		workSnapshots,
+		workMaintenance,
+		workAuditing,
+		workFinalFlushes,
+		workLeftBehind,
+	); why != "" {
 		warn(findings.BackupFailing, fmt.Sprintf("node %d: %s", self, why),
 			"fix the cause, or choose another destination with `flotilla backup configure`; the nodes keep trying")
 	}
@@ -114,22 +145,43 @@ func (s *Shipper) Collectors() []prometheus.Collector {
 	}
 	oneIf := map[bool]float64{true: 1}
 	return []prometheus.Collector{
-		gauge("configured", "1 if the cluster has a continuous backup.", func() float64 { return oneIf[s.series.Load() != 0] }),
-		gauge("behind_seconds", "The age of the oldest change that the backup lacks, among the keyspaces led here.", func() float64 {
-			_, worst := s.laggingKeyspaces()
-			return worst
+		gauge("configured", "1 if the cluster has a continuous backup.", func() float64 {
+			return oneIf[s.series.Load() != 0]
 		}),
-		gauge("late_keyspaces", "Keyspaces led here whose backup is a minute behind, or whose first backup has taken 15 minutes.", func() float64 {
-			names, _ := s.laggingKeyspaces()
-			return float64(len(names))
+		gauge(
+			"behind_seconds",
+			"The age of the oldest change that the backup lacks, among the keyspaces led here.",
+			func() float64 {
+				_, worst := s.laggingKeyspaces()
+				return worst
+			},
+		),
+		gauge(
+			"late_keyspaces",
+			"Keyspaces led here whose backup is a minute behind, or whose first backup has taken 15 minutes.",
+			func() float64 {
+				names, _ := s.laggingKeyspaces()
+				return float64(len(names))
+			},
+		),
+		gauge("failing", "1 while some work of this node for the backup fails.", func() float64 {
+			return oneIf[s.workErrors.any()]
 		}),
-		gauge("failing", "1 while some work of this node for the backup fails.", func() float64 { return oneIf[s.workErrors.any()] }),
 		gauge("incomplete", "Keyspaces and other groups whose newest state the bucket lacked at the last audit, at the leader of group 0.",
-			func() float64 { return float64(len(s.audits.incompleteGroups()) + len(s.audits.mixedKeyspaces())) }),
-		prometheus.NewCounterFunc(prometheus.CounterOpts{Name: "flotilla_backup_losses_total", Help: "How often a group was found incomplete in the bucket."},
-			func() float64 { return float64(s.audits.losses.Load()) }),
-		prometheus.NewCounterFunc(prometheus.CounterOpts{Name: "flotilla_backup_requests_total", Help: "Requests to the backup's bucket."},
-			func() float64 { return float64(s.requests.Load()) }),
+			func() float64 {
+				return float64(len(s.audits.incompleteGroups()) + len(s.audits.mixedKeyspaces()))
+			}),
+		prometheus.NewCounterFunc(
+			prometheus.CounterOpts{
+				Name: "flotilla_backup_losses_total",
+				Help: "How often a group was found incomplete in the bucket.",
+			},
+			func() float64 { return float64(s.audits.losses.Load()) },
+		),
+		prometheus.NewCounterFunc(
+			prometheus.CounterOpts{Name: "flotilla_backup_requests_total", Help: "Requests to the backup's bucket."},
+			func() float64 { return float64(s.requests.Load()) },
+		),
 	}
 }
 

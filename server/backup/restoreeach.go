@@ -38,10 +38,13 @@ func (r *Reader) findWanted(ctx context.Context, copies []ops.BackupCopy) ([]wan
 	for _, l := range all {
 		byName[l.pieces[0].Name] = append(byName[l.pieces[0].Name], l)
 	}
+
 	wanted := make([]wantedCopy, len(copies))
 	for i, k := range copies {
 		w := &wanted[i]
-		w.histories = slices.DeleteFunc(slices.Clone(byName[k.Name]), func(l *keyspaceHistory) bool { return l.pieces[0].Group > k.Group })
+		w.histories = slices.DeleteFunc(slices.Clone(byName[k.Name]), func(l *keyspaceHistory) bool {
+			return l.pieces[0].Group > k.Group
+		})
 		w.chain, w.err = chooseChain(w.histories, Moment{})
 		switch {
 		case w.err != nil:
@@ -77,7 +80,11 @@ func (r *Reader) CheckCopies(ctx context.Context, copies []ops.BackupCopy) ([]er
 // RestoreCopies rebuilds the copies of many keyspaces side by side, from one listing, and fetches each pack once. It passes each state to
 // use, with its RevisionBump, and closes it afterwards. It returns the error of each copy, which may be that of use. It is for
 // `flotilla cluster recover`.
-func (r *Reader) RestoreCopies(ctx context.Context, copies []ops.BackupCopy, use func(i int, s *State, bump int64) error) []error {
+func (r *Reader) RestoreCopies(
+	ctx context.Context,
+	copies []ops.BackupCopy,
+	use func(i int, s *State, bump int64) error,
+) []error {
 	problems := slices.Repeat([]error{bucket.ErrMissing}, len(copies))
 	_ = reread(ctx, func() error { // problems has the errors
 		wanted, err := r.findWanted(ctx, copies)
@@ -86,6 +93,7 @@ func (r *Reader) RestoreCopies(ctx context.Context, copies []ops.BackupCopy, use
 			chains = append(chains, w.chain)
 		}
 		defer r.beginSpool(chains, 0)()
+
 		turns := semaphore.NewWeighted(restoresAtOnce)
 		var restoring sync.WaitGroup
 		for i, w := range wanted {
@@ -101,7 +109,9 @@ func (r *Reader) RestoreCopies(ctx context.Context, copies []ops.BackupCopy, use
 				restoring.Go(func() {
 					defer turns.Release(weight)
 					problems[i] = guard.Catch(func() error {
-						return r.restoreWanted(ctx, w, func(s *State, bump int64) error { return use(i, s, bump) })
+						return r.restoreWanted(ctx, w, func(s *State, bump int64) error {
+							return use(i, s, bump)
+						})
 					})
 				})
 			}
@@ -119,6 +129,7 @@ func (r *Reader) restoreWanted(ctx context.Context, w wantedCopy, use func(*Stat
 	if _, err := r.checkSpace(ctx, []chain{w.chain}, Moment{}, ""); err != nil {
 		return err
 	}
+
 	s, err := r.replayWithFallback(ctx, historyOf(w.histories, w.chain), w.chain, Moment{})
 	if s == nil {
 		return err
@@ -127,6 +138,7 @@ func (r *Reader) restoreWanted(ctx context.Context, w wantedCopy, use func(*Stat
 	if err != nil {
 		return fmt.Errorf("%w; it is intact up to revision %d", err, s.Revision)
 	}
+
 	var seen []revisions.Seen
 	for _, l := range w.histories {
 		for _, span := range l.spans() {
@@ -185,28 +197,34 @@ func (s *Shipper) RestoreGroup(ctx context.Context, q ops.SavedGroup) (successor
 	refusal := func(why any) error {
 		return &wire.Error{Code: wire.CodeConflict, Group: id, Detail: fmt.Sprint(why)}
 	}
-	if _, err := s.host.Admin().Settings(ctx); err != nil { // this brings the local catalog up to date
+	// this brings the local catalog up to date
+	if _, err := s.host.Admin().Settings(ctx); err != nil {
 		return 0, err
 	}
+
 	view := s.host.View()
 	g, _ := view.FindGroup(id)
 	if id == wire.MetadataGroup || g.Name != "" || g.Deleted || 2*view.LostVoters(&g) < len(g.Members.Voters) {
 		return 0, refusal("it is not a group of kv that has lost its quorum")
 	}
+
 	_, copies, err := s.compare(ctx, []remains{{group: id, nodes: s.reachedMembers(&g)}})
 	if err != nil || !copies[id].Ahead {
 		return 0, refusal(cmp.Or(err, errors.New("the backup has no more of it than the survivors")))
 	}
+
 	t, err := s.open(view.Backup())
 	if err != nil {
 		return 0, refusal(err)
 	}
 	defer t.close()
+
 	life, _ := parseID(copies[id].Life)
 	r := readerOf(t.bucket, life)
 	if len(q.FileKey) > 0 {
 		r.identities = []age.Identity{age.NewInjectedFileKeyIdentity(q.FileKey)}
 	}
+
 	newest, err := r.newestSnapshots(ctx)
 	if err == nil { // nothing is changed until the whole object is known to be intact
 		err = r.readPieces(ctx, []piece{newest[id]}, discard)
@@ -216,6 +234,7 @@ func (s *Shipper) RestoreGroup(ctx context.Context, q ops.SavedGroup) (successor
 	} else if err != nil {
 		return 0, refusal(err)
 	}
+
 	var restoreErr error
 	err = r.readPieces(ctx, []piece{newest[id]}, func(_ extent, content io.Reader) error {
 		successor, restoreErr = s.host.Admin().ForceRestoreGroup(ctx, id, content)

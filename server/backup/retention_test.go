@@ -11,16 +11,22 @@ import (
 // Under turnover each saved catalog shows a deletion. It outlasts the keyspace that was deleted, but not by a day if the retention is short.
 func TestCatalogsOfDeletionsFollowTheRetention(t *testing.T) {
 	const catalogs = 100
-	for keep, kept := range map[time.Duration]time.Duration{10 * time.Minute: 20 * time.Minute, 240 * time.Hour: 264 * time.Hour} {
+	for keep, kept := range map[time.Duration]time.Duration{
+		10 * time.Minute: 20 * time.Minute,
+		240 * time.Hour:  264 * time.Hour,
+	} {
 		var l keyspaceHistory
 		step := kept.Milliseconds() / (catalogs / 2)
 		for i := range int64(catalogs) {
-			l.pieces = append(l.pieces, piece{extent: extent{Kind: kindSnapshot, To: wire.Index(i), Revision: i, Last: i * step}})
+			l.pieces = append(l.pieces, piece{
+				extent: extent{Kind: kindSnapshot, To: wire.Index(i), Revision: i, Last: i * step},
+			})
 		}
 		// The half that is younger stays, and so does the last catalog before it with its predecessor.
 		expired, _ := l.expired(false, catalogs*step-1, keep.Milliseconds())
 		if len(expired) != catalogs/2-2 {
-			t.Errorf("with a retention of %v, %d of %d catalogs go; want those older than %v", keep, len(expired), catalogs, kept)
+			t.Errorf("with a retention of %v, %d of %d catalogs go; want those older than %v",
+				keep, len(expired), catalogs, kept)
 		}
 	}
 }

@@ -40,7 +40,9 @@ func (o *outage) shouldRetry(ctx context.Context, err error) bool {
 		o.since = time.Now()
 	}
 	o.backoff = min(max(2*o.backoff, minBackoff), maxBackoff)
-	return !errors.Is(err, fs.ErrPermission) && time.Since(o.since) < outageTimeout && syncutil.Sleep(ctx, o.backoff) == nil
+	return !errors.Is(err, fs.ErrPermission) &&
+		time.Since(o.since) < outageTimeout &&
+		syncutil.Sleep(ctx, o.backoff) == nil
 }
 
 // Get returns a reader of exactly length bytes. Its errors are bucket.ErrMissing, errUndelivered, and that of ctx.
@@ -71,6 +73,7 @@ func (d *download) Read(b []byte) (int, error) {
 		if err != nil {
 			_ = d.Close() // it was only read
 		}
+
 		switch {
 		case n > 0 || err == nil:
 			return n, nil
@@ -80,7 +83,8 @@ func (d *download) Read(b []byte) (int, error) {
 		case d.ctx.Err() != nil:
 			d.err = fmt.Errorf("%w (%v)", d.ctx.Err(), err)
 		default:
-			d.err = fmt.Errorf("%w: %v", errUndelivered, err) // the cause may be an EOF, or the cancellation of a stalled request
+			// the cause may be an EOF, or the cancellation of a stalled request
+			d.err = fmt.Errorf("%w: %v", errUndelivered, err)
 		}
 	}
 	return 0, d.err

@@ -15,7 +15,12 @@ func TestShipsToS3(t *testing.T) {
 		c.source.Location = server.Location
 		c.startAll()
 		g, s, at := c.create("a"), c.nodes[1], server.Location
-		check(t, s.Configure(t.Context(), catalog.Backup{To: at.URL, Endpoint: at.Endpoint, Region: at.Region, Credentials: at.Credentials}))
+		check(t, s.Configure(t.Context(), catalog.Backup{
+			To:          at.URL,
+			Endpoint:    at.Endpoint,
+			Region:      at.Region,
+			Credentials: at.Credentials,
+		}))
 		await := func(what string, done func() bool) {
 			c.retry(func(context.Context, *Shipper) error {
 				if !done() {

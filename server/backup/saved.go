@@ -30,13 +30,19 @@ func (r *Reader) Saved(ctx context.Context, at time.Time) (*saved.Cluster, error
 	if err != nil {
 		return nil, err
 	}
-	p.catalog.Groups[0].Backup = p.newest.Backup() // an earlier moment must not advise earlier keys, or none
+
+	// an earlier moment must not advise earlier keys, or none
+	p.catalog.Groups[0].Backup = p.newest.Backup()
 	state, endSpool := p.catalog.state, func() {}
 	c := &saved.Cluster{
-		ID: r.Cluster(), Name: r.incarnation.name(ctx, r.bucket), Catalog: p.catalog.View, Epoch: max(p.catalog.Epoch, epoch.Epoch(state.Epoch)),
+		ID:      r.Cluster(),
+		Name:    r.incarnation.name(ctx, r.bucket),
+		Catalog: p.catalog.View,
+		Epoch:   max(p.catalog.Epoch, epoch.Epoch(state.Epoch)),
 		Groups: map[wire.GroupID]*saved.Group{wire.MetadataGroup: {
-			Position: saved.Position{Index: state.Index, Term: state.Term, Committed: state.Index}, From: r.url,
-			Lacks: "changes after " + formatTime(p.catalog.saved),
+			Position: saved.Position{Index: state.Index, Term: state.Term, Committed: state.Index},
+			From:     r.url,
+			Lacks:    "changes after " + formatTime(p.catalog.saved),
 		}},
 		Close: sync.OnceFunc(func() {
 			endSpool()
@@ -48,6 +54,7 @@ func (r *Reader) Saved(ctx context.Context, at time.Time) (*saved.Cluster, error
 			c.Groups[g.ID] = &saved.Group{From: r.url}
 		}
 	}
+
 	for _, l := range p.later {
 		e := l.pieces[0]
 		if at.IsZero() && len(l.ofKind(kindEnded)) == 0 {
@@ -55,17 +62,20 @@ func (r *Reader) Saved(ctx context.Context, at time.Time) (*saved.Cluster, error
 			c.Groups[e.Group] = &saved.Group{From: r.url, NewName: e.Name}
 		}
 	}
+
 	var chains []chain
 	var largest int64
 	for id, k := range p.keyspaces {
 		p.describeKeyspace(c.Groups[id], id)
 		chains, largest = append(chains, k.chain), max(largest, storedBytes(k.chain.until(p.moment)))
 	}
+
 	for id, snapshot := range p.snapshots {
 		if err := p.describeSnapshot(ctx, c.Groups[id], snapshot); err != nil {
 			return nil, err
 		}
 	}
+
 	p.sortRemarks(c)
 	c.Begin = func(scratch string) {
 		r.tempDir = scratch
@@ -81,7 +91,8 @@ func (p *plan) sortRemarks(c *saved.Cluster) {
 		switch ofGroup := g != nil && x.group != wire.MetadataGroup; {
 		case !ofGroup && x.fault != nil:
 			c.Faults = append(c.Faults, x.text)
-		case !ofGroup, x.fault == nil && g.Open == nil && !p.moment.Time.IsZero(): // it may not have existed at that moment
+		case !ofGroup, x.fault == nil && g.Open == nil && !p.moment.Time.IsZero():
+			// it may not have existed at that moment
 			c.Notes = append(c.Notes, x.text)
 		case x.fault != nil || g.Open == nil:
 			g.Fault = x.text
@@ -103,8 +114,11 @@ func (p *plan) describeKeyspace(g *saved.Group, id wire.GroupID) {
 			until = at
 		}
 	}
+
 	g.Lacks = "writes after " + formatTime(until.UnixMilli())
-	g.FindTerm = func(ctx context.Context) wire.Term { return p.lastTerm(ctx, p.keyspaces[id].history, c.end.To) }
+	g.FindTerm = func(ctx context.Context) wire.Term {
+		return p.lastTerm(ctx, p.keyspaces[id].history, c.end.To)
+	}
 	g.Open = func(ctx context.Context) (saved.State, error) {
 		a := &assembly{plan: p}
 		s, err := a.stateOf(ctx, id)
@@ -114,8 +128,12 @@ func (p *plan) describeKeyspace(g *saved.Group, id wire.GroupID) {
 		if err != nil {
 			return saved.State{}, err
 		}
+
 		state := saved.State{
-			Position: saved.Position{Index: s.index, Term: s.term, Committed: g.Committed}, Notes: s.Avoided, Write: s.machine.WriteState, Close: s.Close,
+			Position: saved.Position{Index: s.index, Term: s.term, Committed: g.Committed},
+			Notes:    s.Avoided,
+			Write:    s.machine.WriteState,
+			Close:    s.Close,
 		}
 		if len(a.truncated) > 0 {
 			state.Fault = a.truncated[0].Error()
@@ -132,6 +150,7 @@ func (r *Reader) lastTerm(ctx context.Context, l *keyspaceHistory, end wire.Inde
 	if i < 0 {
 		return 0
 	}
+
 	for _, p := range slices.Backward(chains[i].changes) {
 		err := r.readPieces(ctx, []piece{p}, func(_ extent, content io.Reader) error {
 			return readChanges(content, func(c change) error {
@@ -159,7 +178,8 @@ func (p *plan) describeSnapshot(ctx context.Context, g *saved.Group, snapshot pi
 		})
 	}
 	every := time.Duration(p.catalog.Backup().EverySeconds) * time.Second
-	g.Lacks = fmt.Sprintf("all writes after %s: it was saved only every %s", formatTime(snapshot.Last), textutil.FormatDuration(every))
+	g.Lacks = fmt.Sprintf("all writes after %s: it was saved only every %s",
+		formatTime(snapshot.Last), textutil.FormatDuration(every))
 	g.Open = func(ctx context.Context) (saved.State, error) {
 		return saved.State{Position: g.Position, Write: func(w io.Writer) error {
 			return read(ctx, func(d *snapshotstream.Decoder) error {
@@ -168,8 +188,13 @@ func (p *plan) describeSnapshot(ctx context.Context, g *saved.Group, snapshot pi
 			})
 		}}, nil
 	}
-	return read(ctx, func(d *snapshotstream.Decoder) error { // the object's name has only an earlier index
-		g.Position = saved.Position{Index: d.Header().Index, Term: d.Header().Term, Committed: d.Header().Index}
+	// the object's name has only an earlier index
+	return read(ctx, func(d *snapshotstream.Decoder) error {
+		g.Position = saved.Position{
+			Index:     d.Header().Index,
+			Term:      d.Header().Term,
+			Committed: d.Header().Index,
+		}
 		return errStopReading
 	})
 }

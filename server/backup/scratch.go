@@ -57,18 +57,23 @@ func (r *Reader) checkSpace(ctx context.Context, chains []chain, m Moment, archi
 	if err != nil {
 		return 0, fmt.Errorf("%w: %w", ErrScratch, err)
 	}
+
 	free, err := r.free(probe)
 	err = errors.Join(err, os.Remove(probe))
 	if err != nil {
 		return 0, fmt.Errorf("%w: %w", ErrScratch, err)
 	}
+
 	var stored int64
 	for _, c := range chains {
 		stored += storedBytes(c.until(m))
 	}
+
 	archiveFree, err := r.free(archiveDir)
-	tight := archiveDir != "" && err == nil && archiveFree < ample(stored) // creating the file reports a wrong directory
+	// creating the file reports a wrong directory
+	tight := archiveDir != "" && err == nil && archiveFree < ample(stored)
 	defer r.beginSpool(chains, 0)()
+
 	var all footprint
 	for _, c := range chains {
 		pieces := c.until(m)
@@ -80,10 +85,12 @@ func (r *Reader) checkSpace(ctx context.Context, chains []chain, m Moment, archi
 			}
 		}
 		if need.scratch > free {
-			return 0, fmt.Errorf("%w: keyspace %s needs %d MiB in %s, which has %d MiB free", ErrScratch, c.base.Name, need.scratch>>20+1, r.scratchDir(), free>>20)
+			return 0, fmt.Errorf("%w: keyspace %s needs %d MiB in %s, which has %d MiB free",
+				ErrScratch, c.base.Name, need.scratch>>20+1, r.scratchDir(), free>>20)
 		}
 		all = footprint{max(all.scratch, need.scratch), all.archive + need.archive}
 	}
+
 	if tight && sameVolume(archiveDir, r.scratchDir()) {
 		all.archive += all.scratch
 		all.scratch = all.archive
@@ -142,9 +149,11 @@ func (r *Reader) measure(ctx context.Context, c chain, m Moment) (footprint, err
 			base = f.archive
 			return err
 		}
+
 		err := readChanges(content, func(c change) error {
 			add(c.Data)
-			if len(c.Data) > 0 && mvccwire.Op(c.Data[0]) == mvccwire.OpCompact || linkwire.Compacts(c.Data) { // the changes so far may all be history
+			// the changes so far may all be history
+			if len(c.Data) > 0 && mvccwire.Op(c.Data[0]) == mvccwire.OpCompact || linkwire.Compacts(c.Data) {
 				f.archive = base
 			}
 			return nil

@@ -112,7 +112,14 @@ func (t *target) writer() objectWriter {
 // Start begins to follow the backup of the cluster that node belongs to. dir is the node's data directory, and log may be nil. Call it at
 // every node, right after keyspaces.Node.Start.
 func Start(node *keyspaces.Node, dir string, log *slog.Logger) *Shipper {
-	s := &Shipper{node: node, guard: node.Guard(), host: node.Host(), dir: dir, log: cmp.Or(log, slog.New(slog.DiscardHandler)), stop: make(chan struct{})}
+	s := &Shipper{
+		node:  node,
+		guard: node.Guard(),
+		host:  node.Host(),
+		dir:   dir,
+		log:   cmp.Or(log, slog.New(slog.DiscardHandler)),
+		stop:  make(chan struct{}),
+	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.workErrors.log = s.log
 	s.gaps = map[flotilla.GroupID]flotilla.Index{}
@@ -197,7 +204,9 @@ func (s *Shipper) recoverReplacedEarlier() {
 	_, positions := s.tracker.all()
 	maps.DeleteFunc(s.replacedEarlier, func(id flotilla.GroupID, _ bool) bool {
 		g, _ := s.host.View().FindGroup(id)
-		return slices.ContainsFunc(positions, func(p position) bool { return p.Name == g.FormerName && p.Group <= id })
+		return slices.ContainsFunc(positions, func(p position) bool {
+			return p.Name == g.FormerName && p.Group <= id
+		})
 	})
 }
 
@@ -271,6 +280,7 @@ func (s *Shipper) run() {
 	defer func() { s.target.close() }()
 	ticks := time.NewTicker(shipInterval)
 	defer ticks.Stop()
+
 	file := positionsFileState{version: s.tracker.version()}
 	s.waiting = s.series.Load() != 0
 	for last := false; !last; {
@@ -279,6 +289,7 @@ func (s *Shipper) run() {
 		if s.waiting || len(s.ledElsewhere) > 0 {
 			poll = time.After(pollInterval)
 		}
+
 		select {
 		case <-poll:
 			if !s.waiting && !slices.ContainsFunc(s.ledElsewhere, s.leads) {
@@ -291,8 +302,11 @@ func (s *Shipper) run() {
 		case <-s.ctx.Done():
 			return
 		}
+
 		s.guard.Try(guard.NoGroup, panicLabel, func() {
-			for began := time.Now(); s.round(s.ctx) && time.Since(began) < storeInterval && syncutil.Sleep(s.ctx, time.Millisecond) == nil; {
+			for began := time.Now(); s.round(s.ctx) &&
+				time.Since(began) < storeInterval &&
+				syncutil.Sleep(s.ctx, time.Millisecond) == nil; {
 			}
 		})
 		done()
@@ -318,12 +332,14 @@ func (s *Shipper) round(ctx context.Context) (more bool) {
 		s.target.close()
 		s.target, s.seen, s.seenAt = nil, &catalog.View{}, 0
 	}
+
 	finalFlushes := s.dueFinalFlushes(view)
 	if view.Backup().IsZero() {
 		s.mergeHistoryState(historyState{}) // it forgets the folder
 		s.workErrors.clear()
 		return false
 	}
+
 	s.findNew(view)
 	if s.target == nil {
 		t, err := s.open(view.Backup())
@@ -333,6 +349,7 @@ func (s *Shipper) round(ctx context.Context) (more bool) {
 		}
 		s.target = t
 	}
+
 	err := s.checkHistory(ctx, s.target)
 	if err != nil && ctx.Err() == nil {
 		s.workErrors.record(workShipping, err)
@@ -341,6 +358,7 @@ func (s *Shipper) round(ctx context.Context) (more bool) {
 		s.waiting = err == nil
 		return false
 	}
+
 	if err := s.registerFirst(ctx, s.target); err != nil {
 		s.workErrors.record(workShipping, err)
 		return false
@@ -363,7 +381,9 @@ func (s *Shipper) findNew(view *catalog.View) {
 	if deleted {
 		s.tracker.forget(func(id flotilla.GroupID) bool { return isDeleted(view, id) })
 		s.audits.forget(func(id flotilla.GroupID) bool { return isDeleted(view, id) })
-		maps.DeleteFunc(s.gaps, func(id flotilla.GroupID, _ flotilla.Index) bool { return isDeleted(view, id) })
+		maps.DeleteFunc(s.gaps, func(id flotilla.GroupID, _ flotilla.Index) bool {
+			return isDeleted(view, id)
+		})
 	}
 }
 

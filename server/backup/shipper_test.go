@@ -23,7 +23,10 @@ func randomCommand(r *rand.Rand) []byte {
 	case 0:
 		return mvccwire.Request(mvccwire.OpDeleteRange, mvccwire.AppendBytes(nil, 1, []byte(key)))
 	case 1:
-		return mvccwire.Request(mvccwire.OpLeaseGrant, mvccwire.AppendInt(mvccwire.AppendInt(nil, 1, 100_000), 2, lease))
+		return mvccwire.Request(
+			mvccwire.OpLeaseGrant,
+			mvccwire.AppendInt(mvccwire.AppendInt(nil, 1, 100_000), 2, lease),
+		)
 	case 2:
 		return mvccwire.Request(mvccwire.OpLeaseRevoke, mvccwire.AppendInt(nil, 1, lease))
 	case 3:
@@ -59,6 +62,7 @@ func TestEveryMomentCanBeRestored(t *testing.T) {
 				}
 				past = append(past, c.apply(g, randomCommand(r)))
 			}
+
 			c.setBucketUp(true)
 			c.leader(g)
 			c.wait(3 * shipInterval)
@@ -119,7 +123,9 @@ func TestOutageIsReportedAndCaughtUp(t *testing.T) {
 		m := c.apply(g, put("k", "1", 0))
 		c.wait(lateAfter)
 		f := c.nodes[1].keyspaceStatus(g)
-		if !slices.Equal(c.findings(), []string{"backup_behind", "backup_failing"}) || f.BehindSeconds < 60 || f.Error == "" {
+		if !slices.Equal(c.findings(), []string{"backup_behind", "backup_failing"}) ||
+			f.BehindSeconds < 60 ||
+			f.Error == "" {
 			t.Errorf("during the outage: %v, %+v", c.findings(), f)
 		}
 		c.setBucketUp(true)
@@ -214,12 +220,14 @@ func TestRetention(t *testing.T) {
 				c.expect("gone", Moment{}, gone)
 			}
 		}
+
 		c.killAll()
 		for _, m := range past {
 			if time.Since(m.time) <= time.Minute {
 				c.expect("a", Moment{Time: m.time}, m)
 			}
 		}
+
 		c.expect("still", Moment{}, still)
 		if _, err := c.restored("a", Moment{Time: past[0].time}); !errors.Is(err, ErrNoMoment) {
 			t.Errorf("a moment of three retentions ago: %v", err)

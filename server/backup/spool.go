@@ -40,8 +40,13 @@ func (r *Reader) beginSpool(chains []chain, reserved int64) (end func()) {
 	if err != nil {
 		return func() {}
 	}
+
 	_ = os.Remove(file.Name()) // so that a kill leaves nothing
-	r.spool = &spool{file: file, limit: (free - reserved) / spoolShare, packs: map[string]*spooled{}}
+	r.spool = &spool{
+		file:  file,
+		limit: (free - reserved) / spoolShare,
+		packs: map[string]*spooled{},
+	}
 	return func() {
 		r.spool = nil
 		_ = file.Close() // its content is of no more use
@@ -54,6 +59,7 @@ func (s *spool) section(ctx context.Context, b bucket.Bucket, o bucket.Object, a
 	if p == nil {
 		return nil
 	}
+
 	p.once.Do(func() {
 		p.whole = copyObject(ctx, io.NewOffsetWriter(s.file, p.offset), b, o) == nil
 		if !p.whole && ctx.Err() != nil { // this keyspace has enough, and the next one tries again
@@ -65,6 +71,7 @@ func (s *spool) section(ctx context.Context, b bucket.Bucket, o bucket.Object, a
 	if !p.whole {
 		return nil
 	}
+
 	stored := make([]byte, at.Length)
 	if _, err := s.file.ReadAt(stored, p.offset+at.offset); err != nil {
 		return nil

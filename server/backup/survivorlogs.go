@@ -23,7 +23,9 @@ import (
 // crash. So the entries themselves are compared.
 
 // entriesService describes one entry in each of some logs of a node.
-var entriesService = peerrpc.NewService("backup.entries", peerrpc.Record[logEntries](&codec), peerrpc.Record[logEntries](&codec))
+var entriesService = peerrpc.NewService(
+	"backup.entries", peerrpc.Record[logEntries](&codec), peerrpc.Record[logEntries](&codec),
+)
 
 // logEntries is the request and the reply of entriesService. A reply leaves out the groups without a replica.
 type logEntries struct{ Of []logEntry }
@@ -49,9 +51,11 @@ func (s *Shipper) serveEntries(_ context.Context, _ flotilla.NodeID, q logEntrie
 		if err != nil || !here {
 			continue
 		}
+
 		e.Commit = max(r.Commit, r.Applied)
 		if e.Commit < e.Index && e.Index <= e.Last {
-			_ = g.ReadLogTail(e.Index-1, func(batch []flotilla.Command) error { // an entry that cannot be read matches nothing
+			// an entry that cannot be read matches nothing
+			_ = g.ReadLogTail(e.Index-1, func(batch []flotilla.Command) error {
 				for _, c := range batch {
 					if c.Index == e.Index {
 						e.Hash = parentHashOf(c)
@@ -88,16 +92,19 @@ func (s *Shipper) checkClaims(ctx context.Context, claims []*claim) error {
 			asked[node] = append(asked[node], logEntry{Group: x.group, Index: x.last.To})
 		}
 	}
+
 	for node, entries := range asked {
 		for some := range slices.Chunk(entries, perGossip) {
 			reply, err := entriesService.Call(ctx, s.host, node, logEntries{some})
-			for flotilla.CodeOf(err) == wire.CodeStaleEpoch && syncutil.Sleep(ctx, pollInterval) == nil { // group 0 has just got a leader
+			// group 0 has just got a leader
+			for flotilla.CodeOf(err) == wire.CodeStaleEpoch && syncutil.Sleep(ctx, pollInterval) == nil {
 				reply, err = entriesService.Call(ctx, s.host, node, logEntries{some})
 			}
 			if x := byGroup[some[0].Group]; err != nil && x.keptUpTo != 0 {
 				reply.Of = []logEntry{{Group: x.group, Commit: x.keptUpTo, Last: x.keptUpTo, LastTerm: wire.MaxNumber}}
 			} else if err != nil {
-				return fmt.Errorf("node %d, which must run flotilla 0.5 or later, does not say what its logs have: %w", node, err)
+				return fmt.Errorf("node %d, which must run flotilla 0.5 or later, does not say what its logs have: %w",
+					node, err)
 			}
 			for _, e := range reply.Of {
 				if x := byGroup[e.Group]; x != nil {
@@ -106,12 +113,15 @@ func (s *Shipper) checkClaims(ctx context.Context, claims []*claim) error {
 			}
 		}
 	}
+
 	var checking errgroup.Group
 	checking.SetLimit(fetchesAtOnce)
 	for _, x := range claims {
 		checking.Go(func() error {
 			return guard.Catch(func() error {
-				x.held = slices.ContainsFunc(x.logs, func(e logEntry) bool { return x.isHeldBy(ctx, e) })
+				x.held = slices.ContainsFunc(x.logs, func(e logEntry) bool {
+					return x.isHeldBy(ctx, e)
+				})
 				return ctx.Err()
 			})
 		})
@@ -129,18 +139,22 @@ func (x *claim) isHeldBy(ctx context.Context, log logEntry) bool {
 			return log.Last >= state.Index && log.LastTerm >= state.Term
 		}
 	}
+
 	switch {
 	case log.Commit >= x.last.To:
 		return true
 	case log.Hash == parentHash{}:
 		return false
-	case log.Commit+1 == x.last.To: // a term begins with an empty entry, so two commands that follow the same entry are the same
+	case log.Commit+1 == x.last.To:
+		// a term begins with an empty entry, so two commands that follow the same entry are the same
 		return true
 	}
+
 	if hash := x.from.hashAtEnd(ctx, x.last); hash != (parentHash{}) {
 		return hash == log.Hash
 	}
-	return x.last.Kind == kindChanges && x.last.Last == log.Time // this much shows without the private key
+	// this much shows without the private key
+	return x.last.Kind == kindChanges && x.last.Last == log.Time
 }
 
 // peek passes the beginning of a piece's content to use. Nothing checks it, because the checksum would need the whole piece.
@@ -160,7 +174,8 @@ func (r *Reader) hashAtEnd(ctx context.Context, p piece) (hash parentHash) {
 	switch {
 	case p.packed != nil && p.packed.Encrypted:
 	case p.Kind == kindBase:
-		_ = r.peek(ctx, p, func(content io.Reader) { hash = parentHashIn(content) }) // the hash stays zero
+		// the hash stays zero
+		_ = r.peek(ctx, p, func(content io.Reader) { hash = parentHashIn(content) })
 	case p.Kind == kindChanges:
 		p.after = p.To - 1
 		if last, err := r.lastParentHash(ctx, p, p.To-1, p.To); err == nil {

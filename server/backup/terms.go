@@ -48,7 +48,13 @@ func (r *Reader) Terms(ctx context.Context, name string, id wire.GroupID) (t Ter
 	return t, err
 }
 
-func (r *Reader) terms(ctx context.Context, catalogs []piece, name string, id wire.GroupID, histories []*keyspaceHistory) (t Terms, err error) {
+func (r *Reader) terms(
+	ctx context.Context,
+	catalogs []piece,
+	name string,
+	id wire.GroupID,
+	histories []*keyspaceHistory,
+) (t Terms, err error) {
 	if len(catalogs) == 0 {
 		return t, fmt.Errorf("%w: the catalog is missing", ErrNoMoment)
 	}
@@ -56,6 +62,7 @@ func (r *Reader) terms(ctx context.Context, catalogs []piece, name string, id wi
 	if err != nil {
 		return t, err
 	}
+
 	t, err = r.lastTerms(ctx, catalogs, newest, name, id)
 	if err != nil {
 		return t, err
@@ -72,7 +79,13 @@ func (r *Reader) terms(ctx context.Context, catalogs []piece, name string, id wi
 }
 
 // lastTerms returns the Terms in the last catalog in which the group id, or what has replaced it, has the name.
-func (r *Reader) lastTerms(ctx context.Context, catalogs []piece, c savedCatalog, name string, id wire.GroupID) (_ Terms, err error) {
+func (r *Reader) lastTerms(
+	ctx context.Context,
+	catalogs []piece,
+	c savedCatalog,
+	name string,
+	id wire.GroupID,
+) (_ Terms, err error) {
 	isGone := func(c savedCatalog) bool {
 		g, _ := c.FindGroup(id)
 		_, exists := c.Keyspace(name)
@@ -92,10 +105,12 @@ func (r *Reader) lastTerms(ctx context.Context, catalogs []piece, c savedCatalog
 			return Terms{}, readErr
 		}
 	}
+
 	owner, exists := c.Keyspace(name)
 	if g, _ := c.FindGroup(id); !exists || cmp.Or(g.FormerName, g.Name) != name {
 		return Terms{}, fmt.Errorf("%w: no saved catalog has keyspace %s as group %d", ErrNoMoment, name, id)
 	}
+
 	g, _ := c.FindGroup(owner)
 	return Terms{
 		Access: g.Access, Wishes: g.Wishes, Saved: timeAt(c.saved), Tenant: g.TenantID(r.Cluster()),

@@ -46,7 +46,8 @@ type timeline struct {
 
 func newTimeline(l *keyspaceHistory) *timeline {
 	t := &timeline{pending: append(l.history(), l.ofKind(kindSnapshot)...)}
-	if bases := l.ofKind(kindBase); len(bases) > 0 { // the pause after the first base may hide a step
+	// the pause after the first base may hide a step
+	if bases := l.ofKind(kindBase); len(bases) > 0 {
 		first := bases[0].Last
 		if changes := l.ofKind(kindChanges); len(changes) > 0 {
 			first = min(first, changes[0].First)
@@ -95,7 +96,8 @@ func (t *timeline) pass(index wire.Index, read bool) {
 			t.reached = max(t.reached, p.To)
 			t.addBound(p.Last)
 		case read || p.To <= t.reached:
-		case p.Revision == t.revision: // it may have no command, and then has the time at which it was shipped
+		case p.Revision == t.revision:
+			// it may have no command, and then has the time at which it was shipped
 			t.addBound(p.Last)
 		default:
 			t.addChanges(p.extent)
@@ -162,6 +164,7 @@ func fallBetween(before, after []stretch) fall {
 			break
 		}
 	}
+
 	for i, s := range after {
 		if s.unread && s.last-s.first >= size && s.first-low <= noticedWithin*size {
 			f.until = max(f.until, min(s.last, high+noticedWithin*size))
@@ -177,7 +180,10 @@ func fallBetween(before, after []stretch) fall {
 			f.until = max(f.until, high+noticedWithin*size)
 		}
 	}
-	f.since = before[max(0, slices.IndexFunc(before, func(s stretch) bool { return s.last >= f.from }))].after
+
+	f.since = before[max(0, slices.IndexFunc(before, func(s stretch) bool {
+		return s.last >= f.from
+	}))].after
 	return f
 }
 
@@ -194,14 +200,18 @@ func (t *timeline) fallAt(at time.Time) (fall, bool) {
 // String says what shows that a clock was wrong.
 func (f fall) String() string {
 	if f.toNow {
-		return fmt.Sprintf("a change is dated %s, which is in the future by the clock of this machine", formatTime(f.high))
+		return fmt.Sprintf("a change is dated %s, which is in the future by the clock of this machine",
+			formatTime(f.high))
 	}
-	return fmt.Sprintf("its times are out of order, because a node's clock was wrong: %s is followed by %s", formatTime(f.high), formatTime(f.low))
+	return fmt.Sprintf("its times are out of order, because a node's clock was wrong: %s is followed by %s",
+		formatTime(f.high), formatTime(f.low))
 }
 
 // describe says in a sentence which moments the times cannot place. It is empty if they are in order.
 func (t *timeline) describe(first, last wire.Index) string {
-	falls := slices.DeleteFunc(t.falls(), func(f fall) bool { return f.after < first || f.after > last })
+	falls := slices.DeleteFunc(t.falls(), func(f fall) bool {
+		return f.after < first || f.after > last
+	})
 	if len(falls) == 0 {
 		return ""
 	}
@@ -209,5 +219,6 @@ func (t *timeline) describe(first, last wire.Index) string {
 	for _, f := range falls {
 		from, until = min(from, f.from), max(until, f.until)
 	}
-	return fmt.Sprintf("%v; between %s and %s, --at may be refused, and --revision is exact", falls[0], formatTime(from), formatTime(until))
+	return fmt.Sprintf("%v; between %s and %s, --at may be refused, and --revision is exact",
+		falls[0], formatTime(from), formatTime(until))
 }

@@ -111,14 +111,19 @@ func (l *tracker) applied(g flotilla.GroupID, index flotilla.Index, revision, no
 	if l.series == 0 || index <= l.positions[g].Index {
 		return
 	}
+
 	b := l.backlogLocked(g, now)
 	if b.caughtUp {
 		b.since, b.caughtUp = now, false
 	}
-	if n := len(b.appliedPoints); n > 0 && index <= b.appliedPoints[n-1].index { // the replica applies them again after a restart
+
+	// the replica applies them again after a restart
+	if n := len(b.appliedPoints); n > 0 && index <= b.appliedPoints[n-1].index {
 		return
 	} else if n > 0 && now-b.appliedPoints[n-1].first < appliedPointMillis {
-		b.appliedPoints[n-1] = appliedPoint{index, revision, b.appliedPoints[n-1].first, max(now, b.appliedPoints[n-1].last)}
+		b.appliedPoints[n-1] = appliedPoint{
+			index, revision, b.appliedPoints[n-1].first, max(now, b.appliedPoints[n-1].last),
+		}
 		return
 	}
 	if len(b.appliedPoints) == maxAppliedPoints {
@@ -145,7 +150,9 @@ func thinned(appliedPoints []appliedPoint) []appliedPoint {
 // timeOf returns the time of a command: that at which its leader proposed it, or at which the local replica applied it, if that is earlier.
 // The second counts if the leader's clock was ahead, or if the leader did not know of the backup yet and gave it no time.
 func timeOf(c flotilla.Command, appliedPoints []appliedPoint, now int64) int64 {
-	i := sort.Search(len(appliedPoints), func(i int) bool { return appliedPoints[i].index >= c.Index })
+	i := sort.Search(len(appliedPoints), func(i int) bool {
+		return appliedPoints[i].index >= c.Index
+	})
 	if i < len(appliedPoints) {
 		now = appliedPoints[i].last
 	}
@@ -162,6 +169,7 @@ func (l *tracker) merge(series uint64, positions []position) {
 	if series != l.series {
 		return
 	}
+
 	for _, p := range positions {
 		old, known := l.positions[p.Group]
 		if known && p.Index <= old.Index && p.BaseAt <= old.BaseAt {
@@ -177,10 +185,13 @@ func (l *tracker) merge(series uint64, positions []position) {
 			p.BaseAt = old.BaseAt
 			p.SinceBase = old.SinceBase
 		}
+
 		l.positions[p.Group] = p
 		l.changes++
 		if b := l.open[p.Group]; b != nil {
-			b.appliedPoints = slices.DeleteFunc(b.appliedPoints, func(m appliedPoint) bool { return m.index <= p.Index })
+			b.appliedPoints = slices.DeleteFunc(b.appliedPoints, func(m appliedPoint) bool {
+				return m.index <= p.Index
+			})
 			if len(b.appliedPoints) > 0 {
 				b.since = b.appliedPoints[0].first
 			}
@@ -223,7 +234,9 @@ func (l *tracker) markIdle(g flotilla.GroupID, index flotilla.Index) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	b := l.open[g]
-	if b != nil && !b.hasPendingBase && (len(b.appliedPoints) == 0 || b.appliedPoints[len(b.appliedPoints)-1].index <= index) {
+	if b != nil &&
+		!b.hasPendingBase &&
+		(len(b.appliedPoints) == 0 || b.appliedPoints[len(b.appliedPoints)-1].index <= index) {
 		delete(l.open, g)
 	}
 }

@@ -10,11 +10,19 @@ import (
 func TestThinnedAppliedPointsCoverEveryCommand(t *testing.T) {
 	var appliedPoints []appliedPoint
 	for i := range int64(maxAppliedPoints) {
-		appliedPoints = append(appliedPoints, appliedPoint{index: flotilla.Index(i + 1), revision: i + 1, first: i * appliedPointMillis, last: i * appliedPointMillis})
+		appliedPoints = append(appliedPoints, appliedPoint{
+			index:    flotilla.Index(i + 1),
+			revision: i + 1,
+			first:    i * appliedPointMillis,
+			last:     i * appliedPointMillis,
+		})
 	}
+
 	kept, next := thinned(appliedPoints), int64(0)
 	for _, m := range kept {
-		if m.first != next*appliedPointMillis || m.last != (m.revision-1)*appliedPointMillis || int64(m.index) != m.revision {
+		if m.first != next*appliedPointMillis ||
+			m.last != (m.revision-1)*appliedPointMillis ||
+			int64(m.index) != m.revision {
 			t.Fatalf("the mark after command %d is %+v", next, m)
 		}
 		next = m.revision

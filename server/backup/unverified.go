@@ -33,11 +33,13 @@ func (s *Shipper) verifyPieces(ctx context.Context, t *target, unverified []unve
 	for _, d := range unverified {
 		e := d.Last
 		if isForeign(s.host.View(), e) {
-			if confirmed() && isForeign(s.host.View(), e) { // the local catalog may only have been behind
+			// the local catalog may only have been behind
+			if confirmed() && isForeign(s.host.View(), e) {
 				return fmt.Sprintf("its %s is not that of the catalog", e.subject())
 			}
 			continue
 		}
+
 		at, known, _ := s.tracker.position(e.Group)
 		switch r, here := s.host.Replica(e.Group); {
 		case known && at.Index >= e.To || isDeleted(s.host.View(), e.Group):
@@ -132,10 +134,13 @@ func (s *Shipper) wasOverwritten(d unverifiedPiece) bool {
 // entries of elections have then taken the places of the lost ones.
 func (s *Shipper) hasFewerCommands(e extent, at position) bool {
 	commands, last, err := s.host.Group(e.Group).Commands(at.Index, e.To, maxShareBytes)
-	return err == nil && last == e.To && int64(len(commands)) < e.Revision-at.Revision && !slices.ContainsFunc(commands, func(c flotilla.Command) bool {
-		proposedAt, found := mvccwire.ReadTime(c.Data)
-		return !found || proposedAt >= e.Last
-	})
+	return err == nil &&
+		last == e.To &&
+		int64(len(commands)) < e.Revision-at.Revision &&
+		!slices.ContainsFunc(commands, func(c flotilla.Command) bool {
+			proposedAt, found := mvccwire.ReadTime(c.Data)
+			return !found || proposedAt >= e.Last
+		})
 }
 
 // resume has a keyspace whose last position all nodes have lost continue from its last piece, so that a crash leaves no gap. If it had
@@ -145,7 +150,13 @@ func (s *Shipper) resume(t *target, e extent) {
 	g, _ := s.host.View().FindGroup(e.Group)
 	commands, last, err := s.host.Group(e.Group).Commands(e.To, r.Commit, maxPackBytes)
 	if err == nil && last >= r.Commit && allTimed(commands) && g.Name == e.Name {
-		s.tracker.merge(t.settings.Series, []position{{Group: e.Group, Name: e.Name, Index: e.To, Revision: e.Revision, Shipped: e.Last}})
+		s.tracker.merge(t.settings.Series, []position{{
+			Group:    e.Group,
+			Name:     e.Name,
+			Index:    e.To,
+			Revision: e.Revision,
+			Shipped:  e.Last,
+		}})
 	}
 }
 

@@ -37,12 +37,22 @@ type Verdict struct {
 // compares the hash of the state with that of each later base, and with the one in live for that group, if the backup reaches it. It calls
 // report for each span, and for each keyspace of the saved catalog that is missing. Without a name it also reads the newest snapshot of
 // each other group, and reports a missing catalog. It ends with an error if the bucket or the scratch space fails.
-func (r *Reader) Verify(ctx context.Context, name string, live map[wire.GroupID]flotilla.StateHash, report func(Verdict)) error {
+func (r *Reader) Verify(
+	ctx context.Context,
+	name string,
+	live map[wire.GroupID]flotilla.StateHash,
+	report func(Verdict),
+) error {
 	return (&verification{Reader: r, name: name, live: live, report: report}).run(ctx)
 }
 
 // VerifyLatest is Verify for what a recovery of the latest state reads: the newest base of each keyspace that exists, and its changes.
-func (r *Reader) VerifyLatest(ctx context.Context, name string, live map[wire.GroupID]flotilla.StateHash, report func(Verdict)) error {
+func (r *Reader) VerifyLatest(
+	ctx context.Context,
+	name string,
+	live map[wire.GroupID]flotilla.StateHash,
+	report func(Verdict),
+) error {
 	return (&verification{Reader: r, name: name, live: live, report: report, latest: true}).run(ctx)
 }
 
@@ -67,27 +77,33 @@ func (x *verification) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	watermarks, _, err := readWatermarks(ctx, x.bucket, x.cluster)
 	if err != nil {
 		return err
 	}
+
 	histories, err := x.awaitHistories(ctx)
 	if err != nil {
 		return err
 	}
+
 	others = slices.Concat(x.mixedOrTruncated(ctx, histories, watermarks), x.missing(histories), others)
 	if x.latest {
 		histories = x.current(histories)
 	}
+
 	var chains []chain
 	for _, l := range histories {
 		chains = append(chains, x.wanted(l).stages()...)
 	}
+
 	needed, err := x.checkSpace(ctx, chains, Moment{}, "")
 	if err != nil {
 		return err
 	}
 	defer x.beginSpool(chains, needed)()
+
 	for _, key := range slices.Sorted(maps.Keys(x.unreadable)) {
 		x.report(Verdict{Err: x.unreadable[key]})
 	}
@@ -96,6 +112,7 @@ func (x *verification) run(ctx context.Context) error {
 			return err
 		}
 	}
+
 	for _, v := range others {
 		x.report(v)
 	}
@@ -111,6 +128,7 @@ func (x *verification) verifyGroups(ctx context.Context) (results []Verdict, _ e
 	if _, found := snapshots[wire.MetadataGroup]; !found {
 		results = append(results, Verdict{Err: errNoCatalog})
 	}
+
 	for _, id := range slices.Sorted(maps.Keys(snapshots)) {
 		p := snapshots[id]
 		if id == wire.MetadataGroup {
@@ -121,15 +139,22 @@ func (x *verification) verifyGroups(ctx context.Context) (results []Verdict, _ e
 		if err != nil && !isPieceError(err) {
 			return nil, err
 		}
-		results = append(results, Verdict{Span: Span{Group: id, From: timeAt(p.Last), To: timeAt(p.Last), Bytes: p.size()}, Err: err})
+		results = append(results, Verdict{
+			Span: Span{Group: id, From: timeAt(p.Last), To: timeAt(p.Last), Bytes: p.size()},
+			Err:  err,
+		})
 	}
+
 	if x.name != "" {
 		return nil, nil
 	}
 	if x.catalog.View != nil && time.Since(timeAt(x.catalog.saved)) > firstSaveTimeout {
 		for g := range x.catalog.Live() {
 			if _, saved := snapshots[g.ID]; !saved && g.Name == "" {
-				results = append(results, Verdict{Span: Span{Group: g.ID}, Err: fmt.Errorf("%w: group %d has no snapshot", ErrNoMoment, g.ID)})
+				results = append(results, Verdict{
+					Span: Span{Group: g.ID},
+					Err:  fmt.Errorf("%w: group %d has no snapshot", ErrNoMoment, g.ID),
+				})
 			}
 		}
 	}
@@ -170,13 +195,20 @@ func (x *verification) missing(histories []*keyspaceHistory) (results []Verdict)
 	}
 	shipped := map[Span]bool{}
 	for _, l := range histories {
-		hasData := slices.ContainsFunc(l.pieces, func(p piece) bool { return p.Kind == kindBase || p.Kind == kindChanges })
+		hasData := slices.ContainsFunc(l.pieces, func(p piece) bool {
+			return p.Kind == kindBase || p.Kind == kindChanges
+		})
 		shipped[Span{Name: l.pieces[0].Name, Group: l.pieces[0].Group}] = hasData
 	}
+
 	for g := range x.catalog.Live() {
 		s := (Span{Name: g.Name, Group: g.ID})
 		if g.Name != "" && g.Until == 0 && cmp.Or(x.name, g.Name) == g.Name && !shipped[s] {
-			results = append(results, Verdict{Span: s, Err: fmt.Errorf("%w: keyspace %s is in the saved catalog, but has no base snapshot", ErrNoMoment, g.Name)})
+			results = append(results, Verdict{
+				Span: s,
+				Err: fmt.Errorf("%w: keyspace %s is in the saved catalog, but has no base snapshot",
+					ErrNoMoment, g.Name),
+			})
 		}
 	}
 	return results
@@ -211,6 +243,7 @@ func (x *verification) reportHistory(ctx context.Context, l *keyspaceHistory) er
 	if ctx.Err() != nil || err != nil && !isTransient(err) {
 		return cmp.Or(ctx.Err(), err)
 	}
+
 	for i, v := range results {
 		c, _ := l.newestChain()
 		if i+1 == len(results) && errors.Is(v.Err, ErrDamaged) && c.afterGap == nil && x.isRestorable(ctx, l, c) {
@@ -228,7 +261,9 @@ func (x *verification) wanted(l *keyspaceHistory) *keyspaceHistory {
 		return l
 	}
 	part := *l
-	part.pieces = slices.DeleteFunc(slices.Clone(l.pieces), func(p piece) bool { return p.Kind == kindBase && p.id() != c.base.id() })
+	part.pieces = slices.DeleteFunc(slices.Clone(l.pieces), func(p piece) bool {
+		return p.Kind == kindBase && p.id() != c.base.id()
+	})
 	return &part
 }
 
@@ -254,7 +289,11 @@ func (r *Reader) relist(ctx context.Context, l *keyspaceHistory) error {
 	return err
 }
 
-func (r *Reader) verifyHistory(ctx context.Context, l *keyspaceHistory, live map[wire.GroupID]flotilla.StateHash) (results []Verdict) {
+func (r *Reader) verifyHistory(
+	ctx context.Context,
+	l *keyspaceHistory,
+	live map[wire.GroupID]flotilla.StateHash,
+) (results []Verdict) {
 	chains, spans := l.chains(), l.spans()
 	_, err := chooseChain([]*keyspaceHistory{l}, Moment{})
 	if len(chains) == 0 && len(l.ofKind(kindChanges)) > 0 {
@@ -278,23 +317,34 @@ type checkpoint struct {
 	base  *piece
 }
 
-func (r *Reader) verifyChain(ctx context.Context, l *keyspaceHistory, c chain, live map[wire.GroupID]flotilla.StateHash, v *Verdict) error {
+func (r *Reader) verifyChain(
+	ctx context.Context,
+	l *keyspaceHistory,
+	c chain,
+	live map[wire.GroupID]flotilla.StateHash,
+	v *Verdict,
+) error {
 	var points []checkpoint
 	for _, base := range l.ofKind(kindBase) {
 		if base.extent != c.base.extent && c.base.To <= base.To && base.To <= c.end.To {
 			points = append(points, checkpoint{base.To, &base})
 		}
 	}
+
 	running, known := live[c.base.Group]
 	if known && c.base.To <= running.Index && (running.Index <= c.end.To || c.afterGap == nil) {
 		points = append(points, checkpoint{index: running.Index})
 	}
-	slices.SortStableFunc(points, func(a, b checkpoint) int { return cmp.Compare(a.index, b.index) })
+
+	slices.SortStableFunc(points, func(a, b checkpoint) int {
+		return cmp.Compare(a.index, b.index)
+	})
 	s, err := r.loadBase(ctx, c.base)
 	if err != nil {
 		return err
 	}
 	defer s.Close()
+
 	compareBefore := func(index flotilla.Index) error {
 		for ; len(points) > 0 && points[0].index < index; points = points[1:] {
 			if err := r.compare(ctx, s, points[0], running.Sum, c.end.To, v); err != nil {
@@ -318,7 +368,14 @@ func (r *Reader) verifyChain(ctx context.Context, l *keyspaceHistory, c chain, l
 }
 
 // compare checks s against a checkpoint. The running keyspace may be beyond the end of the backup, and then differs with good reason.
-func (r *Reader) compare(ctx context.Context, s *State, p checkpoint, running [32]byte, end flotilla.Index, v *Verdict) error {
+func (r *Reader) compare(
+	ctx context.Context,
+	s *State,
+	p checkpoint,
+	running [32]byte,
+	end flotilla.Index,
+	v *Verdict,
+) error {
 	got, err := s.sum()
 	if err != nil {
 		return err
@@ -330,6 +387,7 @@ func (r *Reader) compare(ctx context.Context, s *State, p checkpoint, running [3
 		}
 		return nil
 	}
+
 	if err := r.rebase(ctx, s, *p.base); err != nil {
 		return err
 	}

@@ -66,19 +66,25 @@ func readWatermarks(ctx context.Context, b bucket.Bucket, c wire.ClusterID) (sum
 		if _, ours := packTime(o.Key); !ours {
 			continue
 		}
+
 		keys = append(keys, o.Key)
 		if o.Size <= sha256.Size || o.Size > maxIndexBytes {
 			continue
 		}
+
 		content, err := fetch(ctx, b, o.Key, 0, o.Size)
 		if errors.Is(err, bucket.ErrMissing) {
 			continue
 		} else if err != nil {
 			return nil, nil, fmt.Errorf("read %s: %w", o.Key, err)
 		}
+
 		var stored storedWatermarks
 		body := content[:o.Size-sha256.Size]
-		if sha256.Sum256(body) == [32]byte(content[len(body):]) && codec.Unmarshal(body, &stored) == nil && stored.Format == 1 && stored.Life == c {
+		if sha256.Sum256(body) == [32]byte(content[len(body):]) &&
+			codec.Unmarshal(body, &stored) == nil &&
+			stored.Format == 1 &&
+			stored.Life == c {
 			for _, x := range stored.Reaches {
 				sum.add(x.asOf(time.Now().UnixMilli()))
 			}
@@ -110,8 +116,13 @@ func (s *Shipper) loadWatermarks(ctx context.Context, t *target) {
 func (r watermarks) completeUntil(c chain) (time.Time, error) {
 	x := r[c.base.Group]
 	if x.To > c.end.To {
-		return timeAt(c.end.Last), fmt.Errorf("%w: the objects of keyspace %s after %s were uploaded, but are missing; --revision %d gives what is left",
-			ErrNoMoment, c.base.Name, formatTime(c.end.Last), c.end.Revision)
+		return timeAt(c.end.Last), fmt.Errorf(
+			"%w: the objects of keyspace %s after %s were uploaded, but are missing; --revision %d gives what is left",
+			ErrNoMoment,
+			c.base.Name,
+			formatTime(c.end.Last),
+			c.end.Revision,
+		)
 	}
 	return timeAt(max(c.end.Last, x.Until)), nil
 }

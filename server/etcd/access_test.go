@@ -81,7 +81,8 @@ var methodRequests = map[string]struct {
 	"Maintenance/Hash":       {inspect, `{}`},
 	"Maintenance/HashKV":     {inspect, `{}`},
 	"Maintenance/Defragment": {administer, `{}`},
-	"Maintenance/MoveLeader": {inspect, `{}`}, // this one and others that are not served give advice
+	// this one and others that are not served give advice
+	"Maintenance/MoveLeader": {inspect, `{}`},
 	"Maintenance/Downgrade":  {inspect, `{}`},
 	"Maintenance/Snapshot":   {inspect, `{}`},
 	"Cluster/MemberList":     {mayLogIn, `{"linearizable":true}`},
@@ -193,8 +194,13 @@ func (v testCaller) overJSON(t *testing.T) func(etcd.Method, string) string {
 	if v.endpoint.tls != nil {
 		scheme = "https"
 	}
+
 	return func(m etcd.Method, body string) string {
-		r := mustValue(http.NewRequest(http.MethodPost, fmt.Sprintf("%s://%s.%s%s", scheme, v.keyspace, etcdtest.Domain, m.Path), strings.NewReader(body)))
+		r := mustValue(http.NewRequest(
+			http.MethodPost,
+			fmt.Sprintf("%s://%s.%s%s", scheme, v.keyspace, etcdtest.Domain, m.Path),
+			strings.NewReader(body),
+		))
 		r.Header.Set("Authorization", v.token)
 		response := mustValue(transport.RoundTrip(r))
 		defer response.Body.Close()
@@ -208,7 +214,11 @@ func seedSecret(t *testing.T, owner *grpc.ClientConn) {
 	eventuallyEquals(t, nil, func() error {
 		return errOf(pb.NewLeaseClient(owner).LeaseGrant(t.Context(), &pb.LeaseGrantRequest{ID: 7, TTL: 600}))
 	})
-	mustValue(pb.NewKVClient(owner).Put(t.Context(), &pb.PutRequest{Key: []byte("secret/7"), Value: []byte("SECRET"), Lease: 7}))
+	mustValue(pb.NewKVClient(owner).Put(t.Context(), &pb.PutRequest{
+		Key:   []byte("secret/7"),
+		Value: []byte("SECRET"),
+		Lease: 7,
+	}))
 	wantError(t, tryPut(t.Context(), owner, "seen/1", "SECRET"), nil)
 }
 
@@ -223,7 +233,13 @@ func stateOf(t *testing.T, owner *grpc.ClientConn) string {
 
 // everyCaller returns the rows of the tables in docs/reference/access.md, at one node. The keyspaces "on" and "other" have Auth on, "open"
 // is marked as open, and "off" is neither. "on" and "off" trust the same CA.
-func everyCaller(t *testing.T, c *etcdtest.Cluster, node flotilla.NodeID, ca *etcdtest.Authority, tokens map[string]string) []testCaller {
+func everyCaller(
+	t *testing.T,
+	c *etcdtest.Cluster,
+	node flotilla.NodeID,
+	ca *etcdtest.Authority,
+	tokens map[string]string,
+) []testCaller {
 	n := c.Node(node)
 	ours := func(rights pki.Rights) endpoint { return endpoint{c, n.Addr, c.ClientTLS(rights)} }
 	foreign := func(name string) endpoint { return endpoint{c, n.Addr, c.ForeignTLS(ca, name)} }
@@ -259,17 +275,33 @@ func everyCaller(t *testing.T, c *etcdtest.Cluster, node flotilla.NodeID, ca *et
 	for name, d := range map[string]endpoint{"loopback": loopback, "TLS": anonymous, "plain text": unsafe} {
 		all = append(all,
 			testCaller{name + " as root", d, "on", root, everything},
-			testCaller{name + " as app", d, "on", app, limited}, testCaller{name + " with another's token", d, "on", other, nothing},
-			testCaller{name + " with a token that lacks its proof", d, "on", root[:strings.LastIndex(root, ".")+1], nothing},
+			testCaller{name + " as app", d, "on", app, limited},
+			testCaller{name + " with another's token", d, "on", other, nothing},
+			testCaller{
+				name + " with a token that lacks its proof",
+				d,
+				"on",
+				root[:strings.LastIndex(root, ".")+1],
+				nothing,
+			},
 			testCaller{name + " at an open keyspace", d, "open", "", everything})
 		if d != loopback {
 			all = append(all, testCaller{name, d, "on", "", nothing},
-				testCaller{name + " at a closed keyspace", d, "off", "", nothing}, testCaller{name + " at no keyspace", d, "none", "", nothing},
-				testCaller{name + " with the token of a keyspace without users", d, "off", tokens["anybody@off"], nothing})
+				testCaller{name + " at a closed keyspace", d, "off", "", nothing},
+				testCaller{name + " at no keyspace", d, "none", "", nothing},
+				testCaller{
+					name + " with the token of a keyspace without users",
+					d,
+					"off",
+					tokens["anybody@off"],
+					nothing,
+				})
 		}
 	}
+
 	for i := range all {
-		if all[i].endpoint == loopback { // that port trusts every local process with the cluster, and users guard only their keyspace
+		// that port trusts every local process with the cluster, and users guard only their keyspace
+		if all[i].endpoint == loopback {
 			all[i].allowed |= readSite
 		}
 	}
@@ -279,7 +311,10 @@ func everyCaller(t *testing.T, c *etcdtest.Cluster, node flotilla.NodeID, ca *et
 func TestNoCallerGoesBeyondItsRights(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{
-			Nodes: 2, TLS: true, Host: func(c *flotilla.Config) { c.Replication = 1 }, Server: func(c *etcd.Config) { c.Passwords = true },
+			Nodes:  2,
+			TLS:    true,
+			Host:   func(c *flotilla.Config) { c.Replication = 1 },
+			Server: func(c *etcd.Config) { c.Passwords = true },
 		})
 		ca := etcdtest.NewAuthority(t, "theirs")
 		owners := map[string]*grpc.ClientConn{}
@@ -289,6 +324,7 @@ func TestNoCallerGoesBeyondItsRights(t *testing.T) {
 			owners[name] = c.Dial(1, name)
 			seedSecret(t, owners[name])
 		}
+
 		c.Trust("on", ca)
 		c.Trust("off", ca)
 		c.SetOpen("open", true)
@@ -298,6 +334,7 @@ func TestNoCallerGoesBeyondItsRights(t *testing.T) {
 			user, keyspace, _ := strings.Cut(login, "@")
 			tokens[login] = mustValue(logIn(t.Context(), owners[keyspace], user, passwordOf(user)))
 		}
+
 		states := func() (all string) {
 			for _, name := range []string{"default", "on", "other", "open", "off"} {
 				all += name + ": " + stateOf(t, owners[name]) + "\n"
@@ -309,6 +346,7 @@ func TestNoCallerGoesBeyondItsRights(t *testing.T) {
 		for _, v := range everyCaller(t, c, 3-c.Leader("on"), ca, tokens) {
 			tries = append(tries, v.tryAll(t, "gRPC", v.overGRPC(t)))
 		}
+
 		for _, v := range everyCaller(t, c, c.Leader("on"), ca, tokens) {
 			tries = append(tries, v.tryAll(t, "JSON", v.overJSON(t)))
 		}
@@ -319,6 +357,7 @@ func TestNoCallerGoesBeyondItsRights(t *testing.T) {
 		if after := states(); after != before {
 			t.Errorf("calls that were refused have changed\n%s\nto\n%s", before, after)
 		}
+
 		untouched := stateOf(t, owners["default"]) + stateOf(t, owners["other"])
 		for _, try := range tries {
 			try(true)
@@ -338,11 +377,17 @@ func (v testCaller) tryAll(t *testing.T, transport string, call func(etcd.Method
 			if !found {
 				t.Fatalf("no attempt at %s", name)
 			}
-			switches := name == "Auth/AuthEnable" || name == "Auth/AuthDisable" // would change what the others may
-			if allowed != (v.allowed&a.needs == a.needs) || allowed && switches || name == "Auth/Authenticate" || transport == "JSON" && m.Path == "" {
+
+			// would change what the others may
+			switches := name == "Auth/AuthEnable" || name == "Auth/AuthDisable"
+			if allowed != (v.allowed&a.needs == a.needs) || allowed && switches ||
+				name == "Auth/Authenticate" || transport == "JSON" && m.Path == "" {
 				continue
 			}
-			got := call(m, inBase64.ReplaceAllStringFunc(a.body, func(s string) string { return base64.StdEncoding.EncodeToString([]byte(s[1 : len(s)-1])) }))
+
+			got := call(m, inBase64.ReplaceAllStringFunc(a.body, func(s string) string {
+				return base64.StdEncoding.EncodeToString([]byte(s[1 : len(s)-1]))
+			}))
 			if refusal.MatchString(got) == allowed || strings.Contains(got, "Unavailable") {
 				t.Errorf("%s, %s over %s: allowed is %v, but got %.200q", v.name, name, transport, allowed, got)
 			}

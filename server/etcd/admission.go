@@ -57,6 +57,7 @@ func (l *listener) admit(c *conn) (err error) {
 	if err != nil {
 		return err
 	}
+
 	if !c.expires.IsZero() {
 		c.disconnectAt(c.expires)
 	}
@@ -93,11 +94,13 @@ func (l *listener) assign(c *conn, p limitScope) (err error) {
 	default:
 		return fmt.Errorf("keyspace %s is at its limit of %d connections", p.keyspace, limits.KeyspaceConnections)
 	}
+
 	id, _ := l.view().Keyspace(p.keyspace) // group 0 if the connection is not for one keyspace
 	p.memory, err = l.reserveMemory(c, id)
 	if err != nil {
 		return err
 	}
+
 	l.unassign(c)
 	l.admitted[c] = p
 	if p.sharesLimit {
@@ -173,7 +176,10 @@ func (l *listener) evictionDelay(from netip.Prefix) time.Duration {
 	if counts, highest := l.countAnonymous(); counts[from] < highest/4 {
 		return 0
 	}
-	delay := min(max(time.Until(l.nextEviction), 0)+anonymousTurnoverTime/time.Duration(l.maxAnonymous), anonymousTurnoverTime)
+	delay := min(
+		max(time.Until(l.nextEviction), 0)+anonymousTurnoverTime/time.Duration(l.maxAnonymous),
+		anonymousTurnoverTime,
+	)
 	l.nextEviction = time.Now().Add(delay)
 	return delay
 }
@@ -207,7 +213,9 @@ func (l *listener) admitAnonymous(c *conn) error {
 // evictAnonymous closes the oldest anonymous connection of the machine that has most. So a flood from one does not affect a login from another.
 func (l *listener) evictAnonymous() {
 	counts, highest := l.countAnonymous()
-	c := l.anonymous[slices.IndexFunc(l.anonymous, func(s anonymousConn) bool { return counts[s.from] == highest })].conn
+	c := l.anonymous[slices.IndexFunc(l.anonymous, func(s anonymousConn) bool {
+		return counts[s.from] == highest
+	})].conn
 	l.unassign(c)
 	c.disconnect()
 }

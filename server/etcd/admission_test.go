@@ -43,6 +43,7 @@ func TestAnonymousFloodEvictsItsOwnConnections(t *testing.T) {
 		for range 100 {
 			connect(2, noCertificate)
 		}
+
 		connect(3, ownCertificate)
 		if n := len(l.connections()); login.ctx.Err() != nil || n > l.maxAnonymous+1 {
 			t.Errorf("%s: %d connections, and the one of another machine: %v", name, n, login.ctx.Err())
@@ -59,6 +60,7 @@ func TestManyAnonymousClientsHaveTimeToLogIn(t *testing.T) {
 		if delay := l.evictionDelay(clients); delay != 0 {
 			t.Errorf("a connection waits %v for an empty pool", delay)
 		}
+
 		l.anonymous = slices.Repeat([]anonymousConn{{from: clients}}, poolSize)
 		for i := range time.Duration(2 * poolSize) {
 			got := l.evictionDelay(clients)

@@ -33,7 +33,8 @@ func TestAllocationsPerRequest(t *testing.T) {
 		}},
 	} {
 		minimum := testing.AllocsPerRun(200, request.make)
-		for try := 0; try < 50 && minimum > request.maxAllocs; try++ { // on a starved machine, the node's own work adds to a round
+		// on a starved machine, the node's own work adds to a round
+		for try := 0; try < 50 && minimum > request.maxAllocs; try++ {
 			minimum = min(minimum, testing.AllocsPerRun(20, request.make))
 		}
 		t.Logf("%s: %.0f", request.name, minimum)

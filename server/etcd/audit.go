@@ -31,8 +31,13 @@ const scrapeAction = "GET /metrics"
 
 // auditedWrites names the commands that are logged as writes. Renewals of leases are left out: they change no key, and are many.
 var auditedWrites = map[mvccwire.Op]string{
-	mvccwire.OpPut: "Put", mvccwire.OpDeleteRange: "DeleteRange", mvccwire.OpTxn: "Txn", mvccwire.OpCompact: "Compact",
-	mvccwire.OpLeaseGrant: "LeaseGrant", mvccwire.OpLeaseRevoke: "LeaseRevoke", mvccwire.OpAlarm: "Alarm",
+	mvccwire.OpPut:         "Put",
+	mvccwire.OpDeleteRange: "DeleteRange",
+	mvccwire.OpTxn:         "Txn",
+	mvccwire.OpCompact:     "Compact",
+	mvccwire.OpLeaseGrant:  "LeaseGrant",
+	mvccwire.OpLeaseRevoke: "LeaseRevoke",
+	mvccwire.OpAlarm:       "Alarm",
 }
 
 func (c *conn) caller() audit.Caller {
@@ -46,7 +51,14 @@ func (c *conn) caller() audit.Caller {
 // auditRefusal logs that a connection is rejected or disconnected.
 func (c *conn) auditRefusal(why error) {
 	if log := c.listener.cfg.Audit; log != nil {
-		log.Write(audit.Event{Kind: audit.Refusal, Action: "connect", Keyspace: c.rights.Keyspace, Caller: c.caller(), Outcome: audit.Refused, Error: why.Error()})
+		log.Write(audit.Event{
+			Kind:     audit.Refusal,
+			Action:   "connect",
+			Keyspace: c.rights.Keyspace,
+			Caller:   c.caller(),
+			Outcome:  audit.Refused,
+			Error:    why.Error(),
+		})
 	}
 }
 
@@ -61,6 +73,7 @@ func (c *call) audit(e audit.Event, err error) {
 	if log == nil {
 		return
 	}
+
 	user := e.User
 	if c.caller != nil {
 		user = cmp.Or(user, c.caller.User)
@@ -68,6 +81,7 @@ func (c *call) audit(e audit.Event, err error) {
 	if c.keyspace != nil {
 		e.Keyspace = cmp.Or(e.Keyspace, c.keyspace.name)
 	}
+
 	e.Keyspace, e.Caller = cmp.Or(e.Keyspace, c.requestedKeyspace, c.conn.rights.Keyspace), c.conn.caller()
 	err = statusOf(err)
 	e.User, e.Error = user, status.Convert(err).Message()
@@ -144,6 +158,7 @@ func (c *call) auditWrite(command, result []byte, err error) {
 	if e.Action == "" {
 		return
 	}
+
 	answer, err := answerOf(result, err)
 	var numbers [3]int64
 	_ = mvccwire.Decode(message, numbers[:], nil) // the line has the error
@@ -161,6 +176,7 @@ func (c *call) auditWrite(command, result []byte, err error) {
 	case mvccwire.OpCompact:
 		e.Target = fmt.Sprint("revision ", numbers[etcdfield.CompactionRequestRevision])
 	}
+
 	if len(e.Keys) > maxAuditedKeys {
 		e.Keys = e.Keys[:maxAuditedKeys]
 		e.Target = "more keys than these"
@@ -178,9 +194,12 @@ func appendTxnKeys(keys []audit.Key, txn, response []byte, answered bool) []audi
 	results := mvccwire.Fields{Rest: response}
 	for op := (mvccwire.Fields{Rest: txn}); len(keys) <= maxAuditedKeys && op.Next(); {
 		inSuccess := op.Number == etcdfield.TxnRequestSuccess
-		if op.Bytes == nil || !inSuccess && op.Number != etcdfield.TxnRequestFailure || answered && inSuccess != succeeded {
+		if op.Bytes == nil ||
+			!inSuccess && op.Number != etcdfield.TxnRequestFailure ||
+			answered && inSuccess != succeeded {
 			continue
 		}
+
 		var result []byte
 		for results.Next() {
 			if results.Number == etcdfield.TxnResponseResponses {
@@ -188,6 +207,7 @@ func appendTxnKeys(keys []audit.Key, txn, response []byte, answered bool) []audi
 				break
 			}
 		}
+
 		switch field, request := operationOf(op.Bytes); field {
 		case etcdfield.RequestOpRequestPut:
 			keys = appendKey(keys, "put", request)

@@ -19,8 +19,18 @@ import (
 
 // authAPI is etcd's Auth service.
 var authAPI = []method{
-	{name: pb.Auth_Authenticate_FullMethodName, paths: []string{"/v3/auth/authenticate"}, unary: (*call).authenticate, nodeLevel: true, secret: true},
-	{name: pb.Auth_AuthStatus_FullMethodName, paths: []string{"/v3/auth/status"}, unary: (*call).authStatus},
+	{
+		name:      pb.Auth_Authenticate_FullMethodName,
+		paths:     []string{"/v3/auth/authenticate"},
+		unary:     (*call).authenticate,
+		nodeLevel: true,
+		secret:    true,
+	},
+	{
+		name:  pb.Auth_AuthStatus_FullMethodName,
+		paths: []string{"/v3/auth/status"},
+		unary: (*call).authStatus,
+	},
 	authCommand("AuthEnable", "enable", mvccwire.AuthEnable, nil),
 	authCommand("AuthDisable", "disable", mvccwire.AuthDisable, nil),
 	authCommand("UserAdd", "user/add", mvccwire.UserAdd, (*call).hashNewUser),
@@ -73,6 +83,7 @@ func authCommand(name, path string, which mvccwire.AuthCall, hash func(*call, []
 		if err != nil {
 			return nil, err
 		}
+
 		if c.mayHaveOldNodes() {
 			return c.reply(c.firstAuthCommand(which.Message(request)))
 		}
@@ -94,11 +105,14 @@ func (c *call) firstAuthCommand(message []byte) (mvccwire.Answer, error) {
 	if err != nil {
 		return answer, err
 	}
-	if summary, err := mvccwire.ReadSummary(answer.Message); err == nil && summary.AuthRevision == 0 { // else this node's catalog lags
+
+	// else this node's catalog lags
+	if summary, err := mvccwire.ReadSummary(answer.Message); err == nil && summary.AuthRevision == 0 {
 		if changes, err := mvcc.TryFirstAuth(message); !changes {
 			return mvccwire.Answer{Revision: answer.Revision}, statusOf(err)
 		}
 	}
+
 	_, err = retry(c, c.server.cfg.requestTimeout(), func(ctx context.Context) (struct{}, error) {
 		return struct{}{}, c.server.host.Admin().RequireLevel(ctx, level.Tenants, "users and roles")
 	})
@@ -115,7 +129,8 @@ func (c *call) firstAuthCommand(message []byte) (mvccwire.Answer, error) {
 func authQuery(name, path string, which mvccwire.AuthCall, ifNone error) method {
 	m := authMethod(name, path)
 	m.unary = func(c *call, request []byte) (encoded, error) {
-		if err := decode(request, &pb.AuthUserListRequest{}); err != nil { // so that only a replica of version 0.2 finds it malformed
+		// so that only a replica of version 0.2 finds it malformed
+		if err := decode(request, &pb.AuthUserListRequest{}); err != nil {
 			return nil, err
 		}
 		mayHaveOldNodes := c.mayHaveOldNodes()
@@ -158,6 +173,7 @@ func (c *call) hashNewPassword(request []byte) (_ []byte, err error) {
 	if err := decode(request, &r); err != nil {
 		return nil, err
 	}
+
 	hashed := &pb.AuthUserChangePasswordRequest{Name: r.Name, HashedPassword: r.HashedPassword}
 	if given, err := base64.StdEncoding.DecodeString(r.HashedPassword); err == nil {
 		if cost, _ := bcrypt.Cost(given); cost > maxCost {
@@ -181,7 +197,9 @@ func (c *call) hash(password string) (string, error) {
 	}
 	defer q.leave()
 	var hash []byte
-	if err := c.compute(q, func() { hash, err = bcrypt.GenerateFromPassword([]byte(password), bcrypt.DefaultCost) }); err != nil {
+	if err := c.compute(q, func() {
+		hash, err = bcrypt.GenerateFromPassword([]byte(password), bcrypt.DefaultCost)
+	}); err != nil {
 		return "", err
 	}
 	if err != nil { // the password is too long

@@ -85,6 +85,7 @@ func TestTheHostOfADeletedKeyspaceIsRefusedUntilItIsForgotten(t *testing.T) {
 			c.wantKeyspace(all, "staging.test", "", "")
 			c.wantKeyspace(foreign, "service.etcd.test", "", "prod")
 		}
+
 		r := mustValue(httpRequest(c.Cluster, "GET /metrics", ""))
 		r.SetBasicAuth("app@staging", "any")
 		response := mustValue(c.HTTPClient(foreign.Clone()).Do(r))
@@ -124,7 +125,11 @@ func TestTrustFromBeforeBindingsLeadsWhereItDid(t *testing.T) {
 		c.wantKeyspace(ambiguous, "", "", "")
 
 		// A client that syncs its endpoints must not be given the address, which leads to a.
-		members := mustValue(pb.NewClusterClient(dialAs(c.Cluster, sole, "default.etcd.test")).MemberList(t.Context(), &pb.MemberListRequest{})).Members
+		members := mustValue(
+			pb.NewClusterClient(dialAs(
+				c.Cluster, sole, "default.etcd.test",
+			)).MemberList(t.Context(), &pb.MemberListRequest{}),
+		).Members
 		c.wantKeyspace(sole, strings.TrimPrefix(members[0].ClientURLs[0], "https://"), "", "default")
 
 		c.Distrust("default")
@@ -157,12 +162,15 @@ func TestARootAndItsIntermediateTakeNoClientsFromEachOther(t *testing.T) {
 func TestACertificateThatDialsAnotherKeyspaceIsReported(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		c := startNamed(t, "a", "a-events")
-		for _, host := range []string{"", "a.etcd.test", "service.etcd.test", "a-events.etcd.test", "a-events.etcd.test"} {
+		for _, host := range []string{
+			"", "a.etcd.test", "service.etcd.test", "a-events.etcd.test", "a-events.etcd.test",
+		} {
 			c.wantKeyspace(c.ClientTLS(tenantOf("a")), host, "", "a")
 		}
 		s := c.Node(1).Server
 		found := s.Findings()
-		if len(found) != 1 || !strings.Contains(fmt.Sprint(found), "keyspace a-events with a certificate for keyspace a,") {
+		if len(found) != 1 ||
+			!strings.Contains(fmt.Sprint(found), "keyspace a-events with a certificate for keyspace a,") {
 			t.Errorf("the findings are %v", found)
 		}
 		c.Kill(1) // an hour of a running node takes a while even on simulated time
@@ -211,7 +219,11 @@ func TestTrustTakesOverNoClientsOfADeletedKeyspace(t *testing.T) {
 // Without a leader of group 0, a node cannot tell whether a keyspace was created beyond a partition.
 func TestWithoutGroup0OnlyAConfirmedHostStandsForTheCluster(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 5, TLS: true, Host: func(c *flotilla.Config) { c.Replication = 5 }})
+		c := etcdtest.Simulate(t, etcdtest.Options{
+			Nodes: 5,
+			TLS:   true,
+			Host:  func(c *flotilla.Config) { c.Replication = 5 },
+		})
 		ca := etcdtest.NewAuthority(t, "theirs")
 		c.Trust("default", ca)
 		read := func(host string) error {
@@ -222,6 +234,7 @@ func TestWithoutGroup0OnlyAConfirmedHostStandsForTheCluster(t *testing.T) {
 		for id := range flotilla.NodeID(3) {
 			c.Kill(3 + id)
 		}
+
 		time.Sleep(10 * time.Second)
 		if read("staging.etcd.test") == nil {
 			t.Error("a client that dials staging reads default")
@@ -246,16 +259,23 @@ func TestALoadBalancersHostWorksAfterAColdStartWithoutGroup0(t *testing.T) {
 			addHostNames(t, c, survivors[0], "balancer.test", "new.test")
 			conf := c.ForeignTLS(ca, "app")
 			conf.ServerName = host
-			return tryPut(t.Context(), c.Dial(survivors[0], "default", etcdtest.WithTLS(conf), grpc.WithAuthority(host)), "k", "v")
+			return tryPut(
+				t.Context(),
+				c.Dial(survivors[0], "default", etcdtest.WithTLS(conf), grpc.WithAuthority(host)),
+				"k",
+				"v",
+			)
 		}
 		hosts := []string{"service.etcd.test", "balancer.test"}
 		for _, host := range hosts {
 			wantError(t, write(host), nil)
 		}
+
 		time.Sleep(2 * time.Second) // until the names are stored
 		for id := range flotilla.NodeID(5) {
 			c.Kill(1 + id)
 		}
+
 		for _, id := range survivors {
 			c.Restart(id)
 		}

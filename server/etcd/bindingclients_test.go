@@ -35,7 +35,8 @@ type access struct {
 
 // within reports whether r has nothing that limit lacks.
 func (r access) within(limit access) bool {
-	return r == access{} || r.keyspace == limit.keyspace && (!r.writes || limit.writes) && (!r.readsAll || limit.readsAll)
+	return r == access{} ||
+		r.keyspace == limit.keyspace && (!r.writes || limit.writes) && (!r.readsAll || limit.readsAll)
 }
 
 // clientConn is a client's connection over one protocol, with the token of its last login.
@@ -58,9 +59,12 @@ var (
 
 func grpcConn(t *testing.T, d endpoint, host string) *clientConn {
 	conn := d.dial(t, host)
-	return &clientConn{close: func() { _ = conn.Close() }, call: func(m etcd.Method, token string, request, response proto.Message) error {
-		return conn.Invoke(withToken(t.Context(), token), m.Name, request, response)
-	}}
+	return &clientConn{
+		close: func() { _ = conn.Close() },
+		call: func(m etcd.Method, token string, request, response proto.Message) error {
+			return conn.Invoke(withToken(t.Context(), token), m.Name, request, response)
+		},
+	}
 }
 
 // dialHTTP1 returns a dialer that does the TLS itself, if the endpoint has any.
@@ -74,12 +78,14 @@ func (d endpoint) dialHTTP1(host string) func(context.Context, string, string) (
 		address, _, _ := net.SplitHostPort(d.addr)
 		conf.ServerName = cmp.Or(host, address)
 		secure := tls.Client(conn, conf)
-		return secure, secure.Handshake() // later, a reader and a writer would share its mutex, which stops simulated time
+		// later, a reader and a writer would share its mutex, which stops simulated time
+		return secure, secure.Handshake()
 	}
 }
 
 func readJSON(text []byte, err error, response proto.Message) error {
-	if err == nil && protojson.Unmarshal(text, response) != nil { // an error has fields that no response has
+	// an error has fields that no response has
+	if err == nil && protojson.Unmarshal(text, response) != nil {
 		return errors.New(string(text))
 	}
 	return err
@@ -88,32 +94,43 @@ func readJSON(text []byte, err error, response proto.Message) error {
 func jsonConn(t *testing.T, d endpoint, host string) *clientConn {
 	transport := &http.Transport{DialContext: d.dialHTTP1(host)}
 	t.Cleanup(transport.CloseIdleConnections)
-	return &clientConn{close: transport.CloseIdleConnections, call: func(m etcd.Method, token string, request, response proto.Message) error {
-		r := mustValue(http.NewRequest(http.MethodPost, "http://"+cmp.Or(host, d.addr)+m.Path, bytes.NewReader(mustValue(protojson.Marshal(request)))))
-		r.Header.Set("Authorization", token)
-		answer, err := transport.RoundTrip(r)
-		if err != nil {
-			return err
-		}
-		defer answer.Body.Close()
-		text, err := io.ReadAll(answer.Body)
-		return readJSON(text, err, response)
-	}}
+	return &clientConn{
+		close: transport.CloseIdleConnections,
+		call: func(m etcd.Method, token string, request, response proto.Message) error {
+			r := mustValue(http.NewRequest(
+				http.MethodPost,
+				"http://"+cmp.Or(host, d.addr)+m.Path,
+				bytes.NewReader(mustValue(protojson.Marshal(request))),
+			))
+			r.Header.Set("Authorization", token)
+			answer, err := transport.RoundTrip(r)
+			if err != nil {
+				return err
+			}
+			defer answer.Body.Close()
+			text, err := io.ReadAll(answer.Body)
+			return readJSON(text, err, response)
+		},
+	}
 }
 
 // webSocketConn makes a new connection for each call.
 func webSocketConn(_ *testing.T, d endpoint, host string) *clientConn {
 	dialer := websocket.Dialer{NetDialContext: d.dialHTTP1(host)}
-	return &clientConn{close: func() {}, call: func(m etcd.Method, token string, request, response proto.Message) error {
-		conn, _, err := dialer.Dial("ws://"+cmp.Or(host, d.addr)+m.Path, http.Header{"Authorization": {token}})
-		if err != nil {
-			return err
-		}
-		defer conn.Close()
-		_ = conn.WriteJSON(json.RawMessage(mustValue(protojson.Marshal(request)))) // ReadMessage has the error
-		_, text, err := conn.ReadMessage()
-		return readJSON(text, err, response)
-	}}
+	return &clientConn{
+		close: func() {},
+		call: func(m etcd.Method, token string, request, response proto.Message) error {
+			conn, _, err := dialer.Dial("ws://"+cmp.Or(host, d.addr)+m.Path, http.Header{"Authorization": {token}})
+			if err != nil {
+				return err
+			}
+			defer conn.Close()
+			// ReadMessage has the error
+			_ = conn.WriteJSON(json.RawMessage(mustValue(protojson.Marshal(request))))
+			_, text, err := conn.ReadMessage()
+			return readJSON(text, err, response)
+		},
+	}
 }
 
 // logIn gets a token for a name that stands for the user app. Like etcd's clients, it continues without one if Auth is off.

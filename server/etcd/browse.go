@@ -70,12 +70,16 @@ func (s *Server) Browse(w http.ResponseWriter, r *http.Request) {
 		writeJSON(w, http.StatusOK, answer)
 		return
 	}
+
 	refusal := status.Convert(statusOf(err))
 	code := gateway.HTTPStatusFromCode(refusal.Code())
-	login := asksForLogin(err) || errors.Is(err, rpctypes.ErrGRPCAuthFailed) || errors.Is(err, rpctypes.ErrGRPCPermissionDenied)
+	login := asksForLogin(err) ||
+		errors.Is(err, rpctypes.ErrGRPCAuthFailed) ||
+		errors.Is(err, rpctypes.ErrGRPCPermissionDenied)
 	if login || code == http.StatusUnauthorized { // 401 would mean the token of the HTTP port
 		code = http.StatusForbidden
 	}
+
 	w.Header().Set("Content-Type", "application/json")
 	writeJSON(w, code, struct {
 		Message string `json:"message"`
@@ -90,6 +94,7 @@ func (s *Server) browse(r *http.Request) (_ any, err error) {
 		return nil, rpctypes.ErrGRPCStopped
 	}
 	defer s.running.Done()
+
 	ctx, cancel := context.WithTimeout(r.Context(), 2*s.cfg.requestTimeout())
 	defer cancel()
 	defer context.AfterFunc(s.ctx, cancel)()
@@ -98,22 +103,28 @@ func (s *Server) browse(r *http.Request) (_ any, err error) {
 		return nil, err
 	}
 	defer caller.conn.disconnect()
+
 	query := r.URL.Query()
 	revision, err := strconv.ParseUint(cmp.Or(query.Get("revision"), "0"), 10, 63)
 	if err != nil {
 		return nil, status.Error(codes.InvalidArgument, "flotilla: revision must be a number")
 	}
+
 	what := r.Method + " " + r.PathValue("what")
-	if what == "POST login" { // not within maxBrowsing, where a client that never sends its body would keep others out
+	// not within maxBrowsing, where a client that never sends its body would keep others out
+	if what == "POST login" {
 		return caller.login(r.Body)
 	}
-	if what == "GET diagnosis" { // not within maxBrowsing either: it is small, and may wait for a node that is down
+
+	// not within maxBrowsing either: it is small, and may wait for a node that is down
+	if what == "GET diagnosis" {
 		return caller.diagnosis()
 	}
 	if err := s.browsing.Acquire(ctx, 1); err != nil {
 		return nil, err
 	}
 	defer s.browsing.Release(1)
+
 	switch what {
 	case "GET keys":
 		return caller.keys(query, int64(revision))
@@ -130,7 +141,11 @@ func (caller *httpCaller) login(body io.Reader) (any, error) {
 		return nil, malformed(err)
 	}
 	var answer pb.AuthenticateResponse
-	err := caller.invoke(pb.Auth_Authenticate_FullMethodName, &pb.AuthenticateRequest{Name: given.Name, Password: given.Password}, &answer)
+	err := caller.invoke(
+		pb.Auth_Authenticate_FullMethodName,
+		&pb.AuthenticateRequest{Name: given.Name, Password: given.Password},
+		&answer,
+	)
 	return map[string]string{"token": answer.Token}, err
 }
 
@@ -158,16 +173,31 @@ func (caller *httpCaller) keys(query url.Values, revision int64) (browserPage, e
 	prefix := []byte(query.Get("prefix"))
 	from := []byte(max(string(prefix), query.Get("from"), "\x00"))
 	var answer pb.RangeResponse
-	err := caller.askRange(&pb.RangeRequest{Key: from, RangeEnd: prefixEnd(prefix), Limit: browsedKeys, KeysOnly: true, Revision: revision}, &answer)
-	page := browserPage{Revision: cmp.Or(revision, answer.GetHeader().GetRevision()), Count: answer.Count, Keys: []browsedKey{}}
+	err := caller.askRange(
+		&pb.RangeRequest{
+			Key:      from,
+			RangeEnd: prefixEnd(prefix),
+			Limit:    browsedKeys,
+			KeysOnly: true,
+			Revision: revision,
+		},
+		&answer,
+	)
+	page := browserPage{
+		Revision: cmp.Or(revision, answer.GetHeader().GetRevision()),
+		Count:    answer.Count,
+		Keys:     []browsedKey{},
+	}
 	for _, kv := range answer.Kvs {
 		page.Keys = append(page.Keys, browsedKeyOf(kv))
 	}
+
 	if answer.More && len(page.Keys) > 0 {
 		last := page.Keys[len(page.Keys)-1]
 		page.Next = append(slices.Clip(last.Key), 0)
 		if last.KeyBytes > len(last.Key) {
-			page.Next = prefixEnd(last.Key) // the whole key would not fit a URL, so all that begin like it are passed over
+			// the whole key would not fit a URL, so all that begin like it are passed over
+			page.Next = prefixEnd(last.Key)
 		}
 	}
 	return page, err
@@ -188,6 +218,7 @@ func (caller *httpCaller) history(key []byte, revision int64) (browserPage, erro
 		if err != nil || len(answer.Kvs) == 0 {
 			return page, err
 		}
+
 		kv := answer.Kvs[0]
 		page.Keys = append(page.Keys, browsedKeyOf(kv))
 		if kv.Version <= 1 {
@@ -201,7 +232,8 @@ func (caller *httpCaller) history(key []byte, revision int64) (browserPage, erro
 // askRange reads linearizably. A standby refuses that, as does a fenced keyspace for keys with a lease. They show what they have.
 func (caller *httpCaller) askRange(request *pb.RangeRequest, answer *pb.RangeResponse) error {
 	err := caller.invoke(pb.KV_Range_FullMethodName, request, answer)
-	request.Serializable = errors.Is(err, statusOf(mvccwire.ErrFollowing)) || errors.Is(err, statusOf(mvccwire.ErrCorrupt))
+	request.Serializable = errors.Is(err, statusOf(mvccwire.ErrFollowing)) ||
+		errors.Is(err, statusOf(mvccwire.ErrCorrupt))
 	if request.Serializable {
 		return caller.invoke(pb.KV_Range_FullMethodName, request, answer)
 	}
@@ -210,9 +242,13 @@ func (caller *httpCaller) askRange(request *pb.RangeRequest, answer *pb.RangeRes
 
 func browsedKeyOf(kv *mvccpb.KeyValue) browsedKey {
 	k := browsedKey{
-		Key: bytes.Clone(kv.Key[:min(len(kv.Key), browsedKeyBytes)]), KeyBytes: len(kv.Key),
-		Value: bytes.Clone(kv.Value[:min(len(kv.Value), browsedValueBytes)]), ValueBytes: len(kv.Value),
-		CreateRevision: kv.CreateRevision, ModRevision: kv.ModRevision, Version: kv.Version,
+		Key:            bytes.Clone(kv.Key[:min(len(kv.Key), browsedKeyBytes)]),
+		KeyBytes:       len(kv.Key),
+		Value:          bytes.Clone(kv.Value[:min(len(kv.Value), browsedValueBytes)]),
+		ValueBytes:     len(kv.Value),
+		CreateRevision: kv.CreateRevision,
+		ModRevision:    kv.ModRevision,
+		Version:        kv.Version,
 	}
 	if kv.Lease != 0 {
 		k.Lease = strconv.FormatUint(uint64(kv.Lease), 16)

@@ -40,7 +40,11 @@ type browserResponse struct {
 
 // browse asks as a local caller of the HTTP port, unless an edit changes that. A body makes the request a POST.
 func browse(s *etcd.Server, path, body string, edits ...func(*http.Request)) (response browserResponse) {
-	r := httptest.NewRequest(map[bool]string{true: "GET", false: "POST"}[body == ""], "http://localhost/"+path, strings.NewReader(body))
+	r := httptest.NewRequest(
+		map[bool]string{true: "GET", false: "POST"}[body == ""],
+		"http://localhost/"+path,
+		strings.NewReader(body),
+	)
 	r.RemoteAddr = "127.0.0.1:1"
 	for _, edit := range edits {
 		edit(r)
@@ -59,25 +63,41 @@ func TestTheBrowserShowsNoMoreThanTheEtcdPort(t *testing.T) {
 		for _, keyspace := range []string{"default", "locked"} {
 			wantError(t, tryPut(t.Context(), c.Dial(1, keyspace), "ann/k", "secret"), nil)
 		}
+
 		enableAuth(t, c, "locked", "ann")
 		serve := func(cfg etcd.Config) *etcd.Server {
 			s := mustValue(etcd.Serve(c.Listen(), c.Node(1).Keyspaces, cfg))
 			t.Cleanup(func() { _ = s.Close(t.Context()) })
 			return s
 		}
-		certs, passwords, plain, unsafe := c.Node(1).Server, serve(etcd.Config{Passwords: true}), serve(etcd.Config{Plain: true}), serve(etcd.Config{UnsafePlain: true})
+		certs, passwords, plain, unsafe := c.Node(1).Server, serve(
+			etcd.Config{Passwords: true},
+		), serve(etcd.Config{Plain: true}), serve(
+			etcd.Config{UnsafePlain: true},
+		)
 		type edit = func(*http.Request)
 		presenting := func(cert tls.Certificate) edit {
 			return func(r *http.Request) {
-				r.RemoteAddr, r.TLS = "192.0.2.1:1", &tls.ConnectionState{PeerCertificates: []*x509.Certificate{mustValue(x509.ParseCertificate(cert.Certificate[0]))}}
+				r.RemoteAddr, r.TLS = "192.0.2.1:1", &tls.ConnectionState{
+					PeerCertificates: []*x509.Certificate{mustValue(x509.ParseCertificate(cert.Certificate[0]))},
+				}
 			}
 		}
 		withRights := func(rights pki.Rights) edit { return presenting(c.ClientTLS(rights).Certificates[0]) }
 		header := func(name, value string) edit { return func(r *http.Request) { r.Header.Set(name, value) } }
 		local := func(*http.Request) {}
 		remote := func(r *http.Request) { r.RemoteAddr = "192.0.2.1:1" }
-		forged := presenting(mustValue(mustValue(mustValue(pki.CreateCA("test")).IssueClientWithRights("test", pki.AllRights(), time.Hour)).Credentials()).Certificate)
-		ann := header("Keyspace-Token", browse(passwords, "locked/login", `{"name":"ann","password":"password of ann"}`).Token)
+		forged := presenting(
+			mustValue(
+				mustValue(
+					mustValue(pki.CreateCA("test")).IssueClientWithRights("test", pki.AllRights(), time.Hour),
+				).Credentials(),
+			).Certificate,
+		)
+		ann := header(
+			"Keyspace-Token",
+			browse(passwords, "locked/login", `{"name":"ann","password":"password of ann"}`).Token,
+		)
 		for i, row := range []struct {
 			port    *etcd.Server
 			caller  edit
@@ -112,11 +132,13 @@ func TestTheBrowserShowsNoMoreThanTheEtcdPort(t *testing.T) {
 			}
 			if keyspace, listsAll := strings.CutSuffix(row.path, "/keys"); listsAll {
 				got = browse(row.port, keyspace+"/diagnosis", "", row.caller)
-				if !strings.Contains(got.Message, row.refusal) || (len(got.Space.Prefixes.Rows) == 1) != (row.refusal == "") {
+				if !strings.Contains(got.Message, row.refusal) ||
+					(len(got.Space.Prefixes.Rows) == 1) != (row.refusal == "") {
 					t.Errorf("row %d: the diagnosis is %+v, want %q", i, got, row.refusal)
 				}
 			}
 		}
+
 		got := browse(passwords, "locked/login", `{"name":"ann","password":"wrong"}`)
 		if got.Token != "" || !strings.Contains(got.Message, "authentication failed") {
 			t.Errorf("with a wrong password: %+v", got)
@@ -131,6 +153,7 @@ func TestTheBrowserPagesThroughKeysAndVersions(t *testing.T) {
 		for i := range 12 { // revisions 2 to 13
 			wantError(t, tryPut(ctx, conn, "k", fmt.Sprint(i)), nil)
 		}
+
 		for i := range 51 {
 			wantError(t, tryPut(ctx, conn, "\xff"+string([]byte{byte(i)}), ""), nil)
 		}
@@ -140,10 +163,12 @@ func TestTheBrowserPagesThroughKeysAndVersions(t *testing.T) {
 		if len(first.Keys) != 50 || len(rest.Keys) != 1 || string(rest.Keys[0].Key) != "\xff\x32" || rest.Next != nil {
 			t.Errorf("%d keys, then %+v", len(first.Keys), rest)
 		}
+
 		k := browse(s, "default/history?key=large", "").Keys[0]
 		if len(k.Value) != 32<<10 || k.ValueBytes != 1<<20 {
 			t.Errorf("%d bytes of %d", len(k.Value), k.ValueBytes)
 		}
+
 		versions := func(revision int) string {
 			page := browse(s, fmt.Sprint("default/history?key=k&revision=", revision), "")
 			text := ""
@@ -163,11 +188,16 @@ func TestTheBrowserRefusesWhoHasLostAccessAndIsAudited(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		ctx, dir := t.Context(), t.TempDir()
 		log := mustValue(audit.Open(dir, audit.Options{}))
-		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true, Server: func(c *etcd.Config) { c.Passwords, c.Audit = true, log }})
+		c := etcdtest.Simulate(t, etcdtest.Options{
+			TLS:    true,
+			Server: func(c *etcd.Config) { c.Passwords, c.Audit = true, log },
+		})
 		s, admin := c.Node(1).Server, c.Node(1).Host.Admin()
 		c.Create("a")
 		leaf := c.ClientTLS(pki.AllRights()).Certificates[0].Leaf
-		withCertificate := func(r *http.Request) { r.TLS = &tls.ConnectionState{PeerCertificates: []*x509.Certificate{leaf}} }
+		withCertificate := func(r *http.Request) {
+			r.TLS = &tls.ConnectionState{PeerCertificates: []*x509.Certificate{leaf}}
+		}
 		refused := func(got browserResponse, want string) {
 			t.Helper()
 			if !strings.Contains(got.Message, want) {
@@ -190,7 +220,8 @@ func TestTheBrowserRefusesWhoHasLostAccessAndIsAudited(t *testing.T) {
 			`"refusal","action":"connect","port":"http".*"role":"all","serial".*was revoked`,
 		}
 		text := string(mustValue(os.ReadFile(filepath.Join(dir, "access.jsonl"))))
-		if !regexp.MustCompile(`^.*`+strings.Join(want, `.*\n.*`)+`.*\n$`).MatchString(text) || strings.Contains(text, "secret") {
+		if !regexp.MustCompile(`^.*`+strings.Join(want, `.*\n.*`)+`.*\n$`).MatchString(text) ||
+			strings.Contains(text, "secret") {
 			t.Errorf("the audit log has:\n%s", text)
 		}
 	})

@@ -109,8 +109,16 @@ type call struct {
 // The caller must call its releaseResponse.
 func (c *call) withContext(ctx context.Context) *call {
 	return &call{
-		ctx: ctx, server: c.server, conn: c.conn, hostHeader: c.hostHeader, needsLeader: c.needsLeader,
-		keyspace: c.keyspace, caller: c.caller, readOnly: c.readOnly, needsSlot: c.needsSlot, memory: c.memory,
+		ctx:         ctx,
+		server:      c.server,
+		conn:        c.conn,
+		hostHeader:  c.hostHeader,
+		needsLeader: c.needsLeader,
+		keyspace:    c.keyspace,
+		caller:      c.caller,
+		readOnly:    c.readOnly,
+		needsSlot:   c.needsSlot,
+		memory:      c.memory,
 	}
 }
 
@@ -121,7 +129,8 @@ func (c *call) releaseResponse() { c.responseMemory.Swap(nil).Close() }
 // The message counts until the next call.
 func (c *call) recv() ([]byte, error) {
 	c.memory.Shrink(0)
-	if c.tokenDigest != (tokenDigest{}) { // a client that only renews its lease still uses its token
+	// a client that only renews its lease still uses its token
+	if c.tokenDigest != (tokenDigest{}) {
 		c.keyspace.tokens.use(c.tokenDigest, time.Now())
 	}
 	return c.transport.recv(func(_ int, memory int64) error { return c.awaitMemory(memory) })
@@ -158,11 +167,13 @@ func (c *call) serve(m *method) (err error) {
 	}()
 	defer func() { err = statusOf(err) }()
 	defer c.server.guard.Recover(guard.NoGroup, panicLabelRequest, &err)
+
 	c.stopwatch.Start()
 	if !m.resumes() {
 		c.conn.callsBegun.Add(1)
 		defer c.conn.callsEnded.Add(1)
 	}
+
 	c.readOnly = c.conn.rights.ReadOnly
 	if c.readOnly && m.writes && !(c.conn.isStandby() && standbyMayCall(m)) {
 		return rpctypes.ErrGRPCPermissionDenied
@@ -178,6 +189,7 @@ func (c *call) serve(m *method) (err error) {
 			return statusOf(err)
 		}
 	}
+
 	if c.keyspace != nil {
 		counted := c.count(m)
 		defer func() { counted.end(err) }()
@@ -187,7 +199,8 @@ func (c *call) serve(m *method) (err error) {
 		if c.conn.rights == (pki.Rights{}) {
 			limit := int32(maxUnassignedCalls)
 			refusal := rpctypes.ErrGRPCRequestTooManyRequests
-			if c.loginError != nil && m.isLongLived() { // refused watches must leave capacity for the login that they ask for
+			// refused watches must leave capacity for the login that they ask for
+			if c.loginError != nil && m.isLongLived() {
 				limit, refusal = limit/2, errWatchNeedsLogin
 			}
 			if !c.server.unassigned.takeFor(c.conn, limit) {
@@ -196,13 +209,15 @@ func (c *call) serve(m *method) (err error) {
 			defer c.server.unassigned.releaseFor(c.conn)
 		}
 	}
+
 	if err := c.window.open(c.keyspace.tenant.Memory); err != nil {
 		return statusOf(err)
 	}
 	c.needsSlot = m.needsSlot
 	if m.isLongLived() {
 		err = c.serveLongLived(m)
-		if guard.Aborted(err) { // clients open their streams again at once, and may meet the same bug
+		// clients open their streams again at once, and may meet the same bug
+		if guard.Aborted(err) {
 			_ = syncutil.Sleep(c.conn.ctx, c.server.cfg.ElectionTimeout/2)
 		}
 		return statusOf(err)
@@ -211,7 +226,9 @@ func (c *call) serve(m *method) (err error) {
 		return c.tooMany(activity.Requests)
 	}
 	defer c.requests().add(-1)
-	return statusOf(c.server.guard.Do(c.keyspace.id, panicLabelRequest, func() error { return c.run(m) }))
+	return statusOf(c.server.guard.Do(c.keyspace.id, panicLabelRequest, func() error {
+		return c.run(m)
+	}))
 }
 
 // run calls the handler of m.
@@ -222,15 +239,18 @@ func (c *call) run(m *method) error {
 		c.memory.Close()
 		c.releaseResponse()
 	}()
+
 	purpose, memory := m.fixedCost()
 	fixed := c.keyspace.tenant.Memory.ReservationFor(purpose)
 	defer fixed.Close()
-	if err := fixed.TryTake(memory); err != nil { // a call that waited would use this memory meanwhile
+	// a call that waited would use this memory meanwhile
+	if err := fixed.TryTake(memory); err != nil {
 		return err
 	}
 	if m.stream != nil {
 		return m.stream(c)
 	}
+
 	request, err := c.recvRequest()
 	if err != nil {
 		return err
@@ -238,6 +258,7 @@ func (c *call) run(m *method) error {
 	if err := c.awaitReaders(c.unread()); err != nil {
 		return err
 	}
+
 	response, err := m.unary(c, request)
 	if err != nil {
 		return err
@@ -266,16 +287,20 @@ func (c *call) serveLongLived(m *method) error {
 	if k.group != nil {
 		defer c.endIfDenied(k, cancel)()
 	}
+
 	if m.waitsForCommits() {
 		defer c.endIfStranded(m, cancel)()
 	}
 	if !c.streams().take(1) {
 		return c.tooMany(activity.Streams)
 	}
+
 	done := make(chan error, 1)
 	c.server.running.Go(func() {
 		defer c.streams().add(-1)
-		done <- c.server.guard.Do(c.keyspace.id, panicLabelRequest, func() error { return c.run(m) })
+		done <- c.server.guard.Do(c.keyspace.id, panicLabelRequest, func() error {
+			return c.run(m)
+		})
 	})
 	select {
 	case err := <-done:
@@ -284,6 +309,7 @@ func (c *call) serveLongLived(m *method) error {
 		}
 	case <-ctx.Done():
 	}
+
 	if m.unary != nil { // Lock or Campaign
 		return lockError(context.Cause(ctx))
 	}

@@ -57,23 +57,30 @@ func (s *Server) Findings() (found []protocol.Finding) {
 	if s.cfg.Plain {
 		return s.notices.findings(self)
 	}
+
 	warn := func(kind *findings.Kind, next, format string, args ...any) {
 		found = append(found, emit.OnNode(self, kind, fmt.Sprintf(format, args...), next))
 	}
 	advertised := s.advertised(self)
 	host := advertised.Hostname()
-	if host != "" && s.cfg.certificateFor(serverNameFor(advertised), &s.host.TLS().Current().Certificate).Leaf.VerifyHostname(host) != nil {
+	if host != "" &&
+		s.cfg.certificateFor(
+			serverNameFor(advertised), &s.host.TLS().Current().Certificate,
+		).Leaf.VerifyHostname(host) != nil {
 		warn(findings.EtcdHost, "issue one with that host (`flotilla cert node --host`) and send SIGHUP, or change --etcd-advertise",
 			"node %d tells etcd clients to dial %s, but its certificate lacks that host", self, host)
 	}
 	if s.cfg.Certificate != nil {
 		if leaf := s.cfg.Certificate.Current().Leaf; renewalOverdue(leaf) {
 			warn(findings.EtcdCertificate, "replace the files of --etcd-cert and --etcd-key, and send SIGHUP",
-				"the certificate that node %d shows to etcd clients expires on %s", self, leaf.NotAfter.UTC().Format(time.RFC3339))
+				"the certificate that node %d shows to etcd clients expires on %s", self,
+				leaf.NotAfter.UTC().Format(time.RFC3339))
 		}
 	}
+
 	for _, problem := range s.listener.keyspaceCerts.problems() {
-		warn(findings.EtcdCertificate, "correct the files in --etcd-cert-dir, and send SIGHUP", "at node %d, %s", self, problem)
+		warn(findings.EtcdCertificate, "correct the files in --etcd-cert-dir, and send SIGHUP",
+			"at node %d, %s", self, problem)
 	}
 	return slices.Concat(found, s.clientCertificateFindings(), s.notices.findings(self))
 }

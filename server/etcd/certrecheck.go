@@ -31,10 +31,12 @@ func (c *conn) scheduleRecheck() {
 	warning := c.certificate.WarningBegins()
 	window := c.certificate.Ends.Sub(warning) / recheckDivisor
 	wait := time.Until(warning.Add(-window))
-	if wait <= 0 || window <= 0 { // the handshake is recent enough, as is that of a client that comes back
+	// the handshake is recent enough, as is that of a client that comes back
+	if wait <= 0 || window <= 0 {
 		return
 	}
-	at := warning.Add(rand.N(window)/2 - window) // the connections of one client do not all end together
+	// the connections of one client do not all end together
+	at := warning.Add(rand.N(window)/2 - window)
 	timer := time.AfterFunc(time.Until(at), c.disconnectWhenIdle)
 	context.AfterFunc(c.ctx, func() { timer.Stop() })
 }

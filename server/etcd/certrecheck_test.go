@@ -21,7 +21,9 @@ func TestAClientWithRenewedFilesRaisesNoWarningAndLosesNoRequest(t *testing.T) {
 			})
 		}
 		conf := issue()
-		conf.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &issue().Certificates[0], nil }
+		conf.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+			return &issue().Certificates[0], nil
+		}
 		conn := c.Dial(1, "default", etcdtest.WithTLS(conf))
 		wantError(t, tryPut(t.Context(), conn, "k", "v"), nil)
 

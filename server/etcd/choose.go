@@ -35,12 +35,14 @@ func (c *call) choose() (*keyspace, error) {
 	if err != nil && isMismatch(err) {
 		c.refusalCause = err
 	}
+
 	switch {
 	case isMismatch(err) && (isToken || c.conn.isAnonymous()), isToken && err == nil && t.clusterID != k.clusterID:
 		return nil, c.loginNeeded()
 	case err != nil:
 		return nil, err
 	}
+
 	c.requestedKeyspace = k.name
 	verified := false
 	if t.proof != "" {
@@ -49,11 +51,13 @@ func (c *call) choose() (*keyspace, error) {
 			return nil, err
 		}
 	}
+
 	switch {
 	case verified:
 		c.conn.recordLogin(k.id)
 		c.caller = &mvccwire.Caller{User: t.user, Login: t.login, NeedsAuth: c.needsAuth(k)}
-	case !c.admittedTo(k): // not left to the keyspace, whose replicas of version 0.2 would not refuse
+	case !c.admittedTo(k):
+		// not left to the keyspace, whose replicas of version 0.2 would not refuse
 		if c.token == "" { // a client with a token logs in again, and that shows why it fails
 			c.refusalCause = errNotOpen
 		}
@@ -65,6 +69,7 @@ func (c *call) choose() (*keyspace, error) {
 	default:
 		c.caller = &mvccwire.Caller{User: c.conn.credential.commonName}
 	}
+
 	if err := c.enter(k); err != nil {
 		return nil, err
 	}
@@ -103,14 +108,19 @@ func (c *call) chooseForLogin(name string) (to loginTarget, err error) {
 	if at := strings.LastIndexByte(name, '@'); at > 0 && catalog.CheckKeyspaceName(name[at+1:]) == nil {
 		to.shortName, named = name[:at], name[at+1:]
 	}
+
 	to.keyspace, err = c.keyspaceFor(named)
 	if named != "" && (errors.Is(err, errTwoKeyspaces) || errors.Is(err, errNotTrusted)) {
 		to.keyspace, err = c.keyspaceFor("")
-		to.shortName, to.namesOtherKeyspace = "", c.hostKeyspace == "" || certauth.IsKeyspaceName(c.server.host.View(), named)
+		to.shortName, to.namesOtherKeyspace = "", c.hostKeyspace == "" ||
+			certauth.IsKeyspaceName(c.server.host.View(), named)
 	}
 	if isMismatch(err) {
 		c.refusalCause = err
-		if status.Code(err) == codes.NotFound && named != "" && c.hostKeyspace == "" && !certauth.IsKeyspaceName(c.server.host.View(), named) {
+		if status.Code(err) == codes.NotFound &&
+			named != "" &&
+			c.hostKeyspace == "" &&
+			!certauth.IsKeyspaceName(c.server.host.View(), named) {
 			c.refusalCause = errLoginMismatch
 		}
 	}
@@ -122,20 +132,29 @@ func (c *call) chooseForLogin(name string) (to loginTarget, err error) {
 
 // isMismatch reports whether an error of keyspaceFor says that the caller has no such keyspace.
 func isMismatch(err error) bool {
-	return status.Code(err) == codes.NotFound || errors.Is(err, errTwoKeyspaces) || errors.Is(err, errNotTrusted) || errors.Is(err, errNoBoundKeyspace)
+	return status.Code(err) == codes.NotFound ||
+		errors.Is(err, errTwoKeyspaces) ||
+		errors.Is(err, errNotTrusted) ||
+		errors.Is(err, errNoBoundKeyspace)
 }
 
 // keyspaceFor gathers the facts for selectKeyspace, and opens the keyspace that it selects. login comes from a token or a login,
 // and may be empty.
 func (c *call) keyspaceFor(login string) (_ *keyspace, err error) {
 	conn := c.conn
-	s := selectors{rights: conn.rights, hostCertified: conn.certifiedFor != "" || c.pathKeyspace != "", login: login, foreign: conn.credential.kind == foreignCertificate}
+	s := selectors{
+		rights:        conn.rights,
+		hostCertified: conn.certifiedFor != "" || c.pathKeyspace != "",
+		login:         login,
+		foreign:       conn.credential.kind == foreignCertificate,
+	}
 	if s.rights.Keyspace != "" {
 		if c.pathKeyspace != "" && c.pathKeyspace != s.rights.Keyspace {
 			return nil, errOtherPath
 		}
 		c.recordWrongHost()
-	} else if s.rights.Scope != pki.ScopeMetrics { // a call that is refused anyway must not cause a lookup in group 0
+	} else if s.rights.Scope != pki.ScopeMetrics {
+		// a call that is refused anyway must not cause a lookup in group 0
 		s.host, err = c.namedByHost()
 		if err == nil && s.foreign && s.host != "" && login == "" {
 			err = c.confirmHost(s.host)
@@ -144,6 +163,7 @@ func (c *call) keyspaceFor(login string) (_ *keyspace, err error) {
 			return nil, err
 		}
 	}
+
 	view := c.server.host.View()
 	if s.foreign {
 		v := conn.trustResultAt(view)
@@ -151,6 +171,7 @@ func (c *call) keyspaceFor(login string) (_ *keyspace, err error) {
 		s.boundKeyspace = v.boundKeyspace
 		s.isBound = v.isBound
 	}
+
 	chosen, err := selectKeyspace(view, s)
 	c.hostKeyspace = chosen.host
 	switch {
@@ -160,7 +181,8 @@ func (c *call) keyspaceFor(login string) (_ *keyspace, err error) {
 		return c.cachedKeyspace(chosen.name, chosen.id)
 	case conn.lostIssuer(view):
 		return nil, errNotTrusted
-	case conn.credential.issuer.CA != "": // the keyspace that has the issuer, and no later one of its name
+	case conn.credential.issuer.CA != "":
+		// the keyspace that has the issuer, and no later one of its name
 		id, _ := view.Keyspace(chosen.name)
 		return c.cachedKeyspace(chosen.name, id)
 	}
@@ -198,6 +220,7 @@ func (c *call) lookUp(name string, bestEffort bool) (*keyspace, error) {
 	if catalog.CheckKeyspaceName(name) != nil {
 		return nil, noSuchKeyspace(name)
 	}
+
 	lookups := &s.noKeyspace(c.conn.rights).lookups
 	if !lookups.take(1) {
 		return nil, statusOf(&flotilla.Error{Code: flotilla.CodeOverloaded})
@@ -208,6 +231,7 @@ func (c *call) lookUp(name string, bestEffort bool) (*keyspace, error) {
 			return nil, statusOf(err)
 		}
 	}
+
 	g, err := retry(c, s.cfg.requestTimeout(), func(ctx context.Context) (*flotilla.Group, error) {
 		if bestEffort {
 			ctx = catalogsync.BestEffort(ctx)

@@ -37,8 +37,19 @@ func TestCertificateAndNameChooseTheKeyspace(t *testing.T) {
 			c.Create(name)
 			wantError(t, tryPut(ctx, c.Dial(1, name), "name", name), nil)
 		}
-		hosts := []string{mustValue(url.Parse(c.URL(1))).Hostname(), "etcd.test", "*.etcd.test", "balancer.test", "a.test"}
-		wantError(t, c.Node(1).Host.TLS().Swap(mustValue(mustValue(c.CA.IssueNode("test", 1, hosts, time.Hour)).Credentials())), nil)
+
+		hosts := []string{
+			mustValue(url.Parse(c.URL(1))).Hostname(),
+			"etcd.test",
+			"*.etcd.test",
+			"balancer.test",
+			"a.test",
+		}
+		wantError(
+			t,
+			c.Node(1).Host.TLS().Swap(mustValue(mustValue(c.CA.IssueNode("test", 1, hosts, time.Hour)).Credentials())),
+			nil,
+		)
 		for _, x := range []struct {
 			rights     pki.Rights
 			host, want string
@@ -57,15 +68,24 @@ func TestCertificateAndNameChooseTheKeyspace(t *testing.T) {
 				if string(got) != x.want {
 					t.Errorf("%v reaches %s", x, got)
 				}
-				members := mustValue(pb.NewClusterClient(conn).MemberList(ctx, &pb.MemberListRequest{Linearizable: true})).Members
+				members := mustValue(pb.NewClusterClient(conn).MemberList(
+					ctx,
+					&pb.MemberListRequest{Linearizable: true},
+				)).Members
 				x.host = strings.TrimPrefix(members[0].ClientURLs[0], "https://")
 			}
 		}
+
 		putAs := func(config *tls.Config) error { return tryPut(ctx, dialAs(c, config, "a.etcd.test"), "k", "v") }
 		wantCode(t, tryPut(ctx, c.Dial(1, "typo"), "k", "v"), codes.NotFound, `"typo"`)
 		wantCode(t, putAs(c.ClientTLS(tenantOf("gone"))), codes.NotFound, `"gone"`)
 		wantCode(t, putAs(c.ClientTLS(pki.Rights{Scope: pki.ScopeMetrics})), codes.PermissionDenied, "metrics")
-		wantCode(t, putAs(&tls.Config{RootCAs: c.ClientTLS(all).RootCAs}), codes.Unauthenticated, "no client certificate")
+		wantCode(
+			t,
+			putAs(&tls.Config{RootCAs: c.ClientTLS(all).RootCAs}),
+			codes.Unauthenticated,
+			"no client certificate",
+		)
 	})
 }
 
@@ -73,17 +93,35 @@ func TestReadOnlyCertificateChangesNothing(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true})
 		reader := pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: "default", ReadOnly: true}
-		wantError(t, tryPut(t.Context(), dialAs(c, c.ClientTLS(reader), etcdtest.Domain), "k", "v"), rpctypes.ErrGRPCPermissionDenied)
+		wantError(
+			t,
+			tryPut(t.Context(), dialAs(c, c.ClientTLS(reader), etcdtest.Domain), "k", "v"),
+			rpctypes.ErrGRPCPermissionDenied,
+		)
 		client := c.HTTPClient(c.ClientTLS(reader))
 		for request, want := range map[string]int{
-			`kv/range {"key":"aw=="}`: 200, `kv/txn {"success":[{"request_range":{"key":"aw=="}}]}`: 200, `maintenance/alarm {}`: 200,
-			`kv/put {"key":"aw=="}`: 403, `kv/deleterange {"key":"aw=="}`: 403, `kv/compaction {"revision":1}`: 403, `lease/grant {"TTL":9}`: 403,
+			`kv/range {"key":"aw=="}`:                               200,
+			`kv/txn {"success":[{"request_range":{"key":"aw=="}}]}`: 200,
+			`maintenance/alarm {}`:                                  200,
+			`kv/put {"key":"aw=="}`:                                 403,
+			`kv/deleterange {"key":"aw=="}`:                         403,
+			`kv/compaction {"revision":1}`:                          403,
+			`lease/grant {"TTL":9}`:                                 403,
 			`kv/txn {"success":[{"request_txn":{"failure":[{"request_put":{"key":"aw=="}}]}}]}`: 403,
-			`lease/revoke {"ID":1}`: 403, `kv/lease/revoke {"ID":1}`: 403, `lease/keepalive {"ID":1}`: 403, `lease/timetolive {"ID":1}`: 200,
-			`lock/lock {"name":"aw=="}`: 403, `lock/unlock {"key":"aw=="}`: 403, `maintenance/defragment {}`: 403, `lease/leases {}`: 200,
-			`election/campaign {"name":"aw=="}`: 403, `election/proclaim {}`: 403, `election/resign {}`: 403,
-			`kv/txn {"failure":[{"request_delete_range":{"key":"aw=="}}]}`: 403, `maintenance/alarm {"action":"DEACTIVATE"}`: 403,
-			`maintenance/alarm {"action":"ACTIVATE","alarm":"NOSPACE"}`: 403,
+			`lease/revoke {"ID":1}`:                                        403,
+			`kv/lease/revoke {"ID":1}`:                                     403,
+			`lease/keepalive {"ID":1}`:                                     403,
+			`lease/timetolive {"ID":1}`:                                    200,
+			`lock/lock {"name":"aw=="}`:                                    403,
+			`lock/unlock {"key":"aw=="}`:                                   403,
+			`maintenance/defragment {}`:                                    403,
+			`lease/leases {}`:                                              200,
+			`election/campaign {"name":"aw=="}`:                            403,
+			`election/proclaim {}`:                                         403,
+			`election/resign {}`:                                           403,
+			`kv/txn {"failure":[{"request_delete_range":{"key":"aw=="}}]}`: 403,
+			`maintenance/alarm {"action":"DEACTIVATE"}`:                    403,
+			`maintenance/alarm {"action":"ACTIVATE","alarm":"NOSPACE"}`:    403,
 		} {
 			path, body, _ := strings.Cut(request, " ")
 			response := mustValue(client.Do(mustValue(httpRequest(c, "POST /v3/"+path, body))))
@@ -102,7 +140,8 @@ func TestConnectionEndsWithItsCertificate(t *testing.T) {
 		eventuallyEquals(t, nil, func() (err error) {
 			config := c.ClientTLS(pki.AllRights())
 			brief, err := mustValue(c.CA.IssueClient("test", 20*time.Second)).Credentials()
-			time.Sleep(16 * time.Second) // an earlier connection would be closed to check for a renewal
+			// an earlier connection would be closed to check for a renewal
+			time.Sleep(16 * time.Second)
 			if err == nil {
 				config.Certificates[0] = brief.Certificate
 				stream, err = idleStream(t.Context(), dialAs(c, config, etcdtest.Domain))

@@ -35,10 +35,19 @@ func (l *listener) recordCertificate(c *conn) {
 		l.certificates.Refused(serial, host)
 		return
 	}
-	use := &diagnose.Use{Name: c.leaf.Subject.CommonName, Serial: serial, Host: host, Issued: c.leaf.NotBefore, Ends: c.expires, Connected: time.Now()}
+
+	use := &diagnose.Use{
+		Name:      c.leaf.Subject.CommonName,
+		Serial:    serial,
+		Host:      host,
+		Issued:    c.leaf.NotBefore,
+		Ends:      c.expires,
+		Connected: time.Now(),
+	}
 	if use.Name == "" {
 		use.Name = c.leaf.Subject.String()
 	}
+
 	issued := use.Issued.Add(ownBackdate)
 	if c.credential.kind == ownCertificate && !issued.After(use.Connected) {
 		use.Issued = issued
@@ -103,6 +112,7 @@ func (s *Server) clientCertificateFindings() []protocol.Finding {
 	if count == 0 {
 		return nil
 	}
+
 	first, self := earliest[0], s.host.NodeID()
 	of := "the cluster"
 	verb := "expires"
@@ -115,7 +125,9 @@ func (s *Server) clientCertificateFindings() []protocol.Finding {
 	if time.Until(ends) <= 0 {
 		verb = "expired"
 	}
-	text := fmt.Sprintf("a client of %s uses node %d with a certificate that %s on %s (serial %.40s)", of, self, verb, ends.UTC().Format(time.RFC3339), first.Serial)
+
+	text := fmt.Sprintf("a client of %s uses node %d with a certificate that %s on %s (serial %.40s)",
+		of, self, verb, ends.UTC().Format(time.RFC3339), first.Serial)
 	if count > 1 {
 		var names []string
 		for _, c := range earliest {
@@ -133,7 +145,8 @@ func (s *Server) Collector() prometheus.Collector {
 		slow: prometheus.NewDesc("flotilla_slow_requests_total",
 			"Requests of etcd clients that have exceeded --etcd-slow-request-threshold or timed out.", nil, nil),
 		ending: prometheus.NewDesc("flotilla_client_certificates_ending",
-			"Client certificates in use at the etcd port that are in the last quarter of their lifetime and expire within 30 days.", nil, nil),
+			"Client certificates in use at the etcd port that are in the last quarter of their lifetime and expire within 30 days.",
+			nil, nil),
 		expiry: prometheus.NewDesc("flotilla_client_certificate_expiry_seconds",
 			"Unix time at which a keyspace's first client certificate that is due for renewal expires, for the 100 earliest keyspaces.",
 			[]string{"keyspace"}, nil),
@@ -159,6 +172,8 @@ func (c *clientCollector) Collect(ch chan<- prometheus.Metric) {
 	ch <- prometheus.MustNewConstMetric(c.slow, prometheus.CounterValue, float64(c.server.recorder.SlowRequests()))
 	ch <- prometheus.MustNewConstMetric(c.ending, prometheus.GaugeValue, float64(count))
 	for _, cert := range earliest[:min(len(earliest), labelledExpiries)] {
-		ch <- prometheus.MustNewConstMetric(c.expiry, prometheus.GaugeValue, float64(cert.EndsUnixMS/1000), cert.Keyspace)
+		ch <- prometheus.MustNewConstMetric(
+			c.expiry, prometheus.GaugeValue, float64(cert.EndsUnixMS/1000), cert.Keyspace,
+		)
 	}
 }

@@ -37,10 +37,15 @@ func (s *Server) recordClients() {
 	memory := account.Reservation()
 	context.AfterFunc(s.ctx, memory.Close)
 	s.recorder = diagnose.NewRecorder(diagnose.Config{
-		Memory: memory, MaxBytes: account.MaxReservation() / recordsMemoryDivisor, Log: s.cfg.Logger, LogNoKeys: s.cfg.LogNoKeys,
+		Memory:    memory,
+		MaxBytes:  account.MaxReservation() / recordsMemoryDivisor,
+		Log:       s.cfg.Logger,
+		LogNoKeys: s.cfg.LogNoKeys,
 	})
 	diagnose.Serve(s.host, s.reportClients)
-	s.running.Go(func() { s.guard.Keep(s.ctx, "expiring the records of clients", func() { s.recorder.Run(s.ctx) }) })
+	s.running.Go(func() {
+		s.guard.Keep(s.ctx, "expiring the records of clients", func() { s.recorder.Run(s.ctx) })
+	})
 }
 
 // reportClients returns this node's part of the report on a keyspace.
@@ -88,7 +93,8 @@ func (s *Server) peerOf(c *conn, agent string) *diagnose.Peer {
 // describe fills in who has made the call.
 func (t *countingTransport) describe(r *diagnose.Request) {
 	c := t.call
-	r.Peer = c.server.peerOf(c.conn, "flotilla status page") // the other transports have named their agent already
+	// the other transports have named their agent already
+	r.Peer = c.server.peerOf(c.conn, "flotilla status page")
 	r.Login = t.login
 }
 
@@ -121,12 +127,14 @@ func (t *countingTransport) recordEnd(timing *diagnose.Timing, err error) {
 	if t.hasRequest.Load() {
 		message = t.request
 	}
+
 	t.method.kind.classify(message, &r)
 	r.Keys, r.SentBytes, r.ReceivedBytes = c.keysRead.Load(), t.sent.Load(), int64(len(message))
 	r.TimeUS, r.ExecutionUS = took.Microseconds(), timing[diagnose.Execution].Microseconds()
 	if err != nil {
 		r.Failed = 1
 	}
+
 	c.keyspace.clients.Count(&r)
 	r.Method = path.Base(t.method.name)
 	if t.download != nil && err == nil {

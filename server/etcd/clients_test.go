@@ -42,15 +42,27 @@ func TestClientsAreGatheredFromAllNodesAndProtocols(t *testing.T) {
 			for _, p := range protocols {
 				l := p.connect(t, endpoint{c, c.Node(node).Addr, c.AnonymousTLS()}, "")
 				wantError(t, l.logIn("app"), nil)
-				wantError(t, l.call(rangeMethod, l.token, &pb.RangeRequest{Key: []byte("app/"), RangeEnd: []byte("app0")}, &pb.RangeResponse{}), nil)
+				wantError(
+					t,
+					l.call(
+						rangeMethod,
+						l.token,
+						&pb.RangeRequest{Key: []byte("app/"), RangeEnd: []byte("app0")},
+						&pb.RangeResponse{},
+					),
+					nil,
+				)
 			}
 		}
+
 		r, keys := reportOn(t, c, both...), int64(0)
 		for _, client := range r.Clients {
-			if client.User == "app" && slices.Equal(client.Nodes, both) && client.Reads[0].Range == `prefix "app/"` && client.Agent != "" {
+			if client.User == "app" && slices.Equal(client.Nodes, both) &&
+				client.Reads[0].Range == `prefix "app/"` && client.Agent != "" {
 				keys += client.Keys
 			}
 		}
+
 		text := fmt.Sprint(r)
 		if keys != 6 || r.Missing != nil || strings.Contains(text, "secret") || strings.Contains(text, "password") {
 			t.Errorf("want six lists of one key by app, and no secret: %+v", r)
@@ -58,15 +70,18 @@ func TestClientsAreGatheredFromAllNodesAndProtocols(t *testing.T) {
 		if strings.Contains(fmt.Sprint(r.Slow), "Authenticate") {
 			t.Errorf("an ordinary login counts as slow: %+v", r.Slow)
 		}
+
 		noReplica := 3 - c.Leader("default")
 		slow := reportOn(t, c, noReplica).Slow
 		if !strings.Contains(fmt.Sprint(slow), "forwarded") || strings.Contains(fmt.Sprint(slow), "quorum") {
 			t.Errorf("the node without a replica reports %+v", slow)
 		}
+
 		hidden := diagnose.Gather(t.Context(), c.Node(1).Host, both, diagnose.Query{Group: c.Create("default")})
 		if len(hidden.Slow) == 0 || strings.Contains(fmt.Sprint(hidden), "app/") {
 			t.Errorf("without keys: %+v", hidden)
 		}
+
 		c.Kill(2)
 		if r := reportOn(t, c, both...); !slices.Equal(r.Missing, both[1:]) || len(r.Clients) == 0 {
 			t.Errorf("with node 2 down: %+v", r)
@@ -91,6 +106,7 @@ func TestSlowRequestsSayWhereTheTimeWent(t *testing.T) {
 		<-blocked
 		shortDeadline, cancel := context.WithTimeout(ctx, etcd.DefaultSlowRequest/2)
 		defer cancel()
+
 		_ = tryPut(shortDeadline, client("hasty"), "b", "v") // its error is in the report
 		time.Sleep(time.Second)
 		resume()
@@ -103,15 +119,19 @@ func TestSlowRequestsSayWhereTheTimeWent(t *testing.T) {
 
 		r, got := reportOn(t, c, 1), ""
 		for _, s := range r.Slow {
-			if name := strings.Fields(s.Agent)[0]; name != "filler" { // which may have waited for the first election
+			// which may have waited for the first election
+			if name := strings.Fields(s.Agent)[0]; name != "filler" {
 				got += fmt.Sprintf("%s %s %s %s %s; ", name, s.Method, s.Range, s.Spent[0].Phase, s.Error)
 			}
 		}
+
 		want := `reader Range all keys sending ; first Put "a" apply ; hasty Put "b" admission context deadline exceeded; `
 		if got != want {
 			t.Errorf("got  %s\nwant %s", got, want)
 		}
-		if !slices.ContainsFunc(r.Clients, func(c diagnose.Client) bool { return c.Watches == 1 && c.SentBytes > 0 && c.TimeUS == 0 }) {
+		if !slices.ContainsFunc(r.Clients, func(c diagnose.Client) bool {
+			return c.Watches == 1 && c.SentBytes > 0 && c.TimeUS == 0
+		}) {
 			t.Errorf("the watcher is missing: %+v", r.Clients)
 		}
 	})
@@ -133,17 +153,22 @@ func TestAnIdleClientsExpiringCertificateIsReported(t *testing.T) {
 		wantNotice(t, c, "")
 		time.Sleep(16 * time.Second)
 		wantNotice(t, c, "a client of keyspace default uses node 1 with a certificate that expires")
-		wantError(t, tryPut(t.Context(), old, "k", "v"), nil) // it comes back with the same certificate, and is not disconnected again
+		// it comes back with the same certificate, and is not disconnected again
+		wantError(t, tryPut(t.Context(), old, "k", "v"), nil)
 		time.Sleep(time.Second)
 		got := reportOn(t, c, 1).Certificates
 		if len(got) != 1 || got[0].Name != "app" || !got[0].Overdue || got[0].Connections != 1 {
 			t.Errorf("certificates %+v", got)
 		}
+
 		registry := prometheus.NewPedanticRegistry()
 		registry.MustRegister(c.Node(1).Server.Collector())
-		if got := mustValue(registry.Gather()); len(got) != 3 || got[0].Metric[0].Label[0].GetValue() != "default" || got[1].Metric[0].Gauge.GetValue() != 1 {
+		if got := mustValue(registry.Gather()); len(got) != 3 ||
+			got[0].Metric[0].Label[0].GetValue() != "default" ||
+			got[1].Metric[0].Gauge.GetValue() != 1 {
 			t.Errorf("metrics %v", got)
 		}
+
 		wantError(t, old.Close(), nil)
 		time.Sleep(time.Second)
 		wantNotice(t, c, "client_certificate")

@@ -42,7 +42,10 @@ func (c *call) membersBeforeLogin(request *pb.MemberListRequest) (encoded, error
 	if err != nil { // with a token, choose keeps the name only if that keyspace exists
 		return nil, err
 	}
-	response := &pb.MemberListResponse{Header: &pb.ResponseHeader{MemberId: uint64(c.server.host.NodeID())}, Members: c.members()}
+	response := &pb.MemberListResponse{
+		Header:  &pb.ResponseHeader{MemberId: uint64(c.server.host.NodeID())},
+		Members: c.members(),
+	}
 	for _, m := range response.Members {
 		m.PeerURLs = nil
 	}
@@ -57,7 +60,10 @@ func (c *call) members() (members []*pb.Member) {
 		}
 		if n.State != catalog.NodeRemoved && urls != nil {
 			members = append(members, &pb.Member{
-				ID: uint64(n.ID), Name: fmt.Sprintf("node-%d", n.ID), PeerURLs: []string{"quic://" + n.Addr}, ClientURLs: urls,
+				ID:         uint64(n.ID),
+				Name:       fmt.Sprintf("node-%d", n.ID),
+				PeerURLs:   []string{"quic://" + n.Addr},
+				ClientURLs: urls,
 			})
 		}
 	}
@@ -69,15 +75,20 @@ func (c *call) members() (members []*pb.Member) {
 func (c *call) clientURLs(node flotilla.NodeID) []string {
 	s := c.server
 	u, dialled := s.advertised(node), c.dialled()
-	if u.Host == "" || (u.Scheme == "http") != s.cfg.Plain { // without TLS, a certificate would select nothing
+	// without TLS, a certificate would select nothing
+	if u.Host == "" || (u.Scheme == "http") != s.cfg.Plain {
 		return nil
 	}
+
 	own := s.advertised(s.host.NodeID())
 	switch port := (&url.URL{Host: firstAddress(c.hostHeader)}).Port(); {
 	case c.conn.certifiedFor != "": // the client can verify no other host
 		u.Host = net.JoinHostPort(dialled, cmp.Or(port, u.Port(), "443"))
-	case c.hostKeyspace == "" || c.pathKeyspace != "" || c.hostKeyspace == DefaultKeyspace && c.conn.credential.kind != foreignCertificate:
-	case dialled == c.hostKeyspace+"."+hostOf(own.Host) && !isAddress(u.Hostname()): // each node has a wildcard of its own
+	case c.hostKeyspace == "" ||
+		c.pathKeyspace != "" ||
+		c.hostKeyspace == DefaultKeyspace && c.conn.credential.kind != foreignCertificate:
+	case dialled == c.hostKeyspace+"."+hostOf(own.Host) && !isAddress(u.Hostname()):
+		// each node has a wildcard of its own
 		u.Host = c.hostKeyspace + "." + u.Host
 	case port == "" || port == own.Port():
 		u.Host = net.JoinHostPort(dialled, cmp.Or(u.Port(), "443"))

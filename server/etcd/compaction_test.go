@@ -45,6 +45,7 @@ func TestCompactionFollowsKeyspaceThenClusterThenFlags(t *testing.T) {
 		for _, name := range []string{"default", "own", "off"} {
 			makeHistory(t, c, name)
 		}
+
 		time.Sleep(10 * time.Second)
 		wantCompacted(t, c, "default", 0)
 		wantCompacted(t, c, "own", 3)
@@ -91,6 +92,7 @@ func TestNodesCompareFlagsAndHandOnTheAgesOfRevisions(t *testing.T) {
 		if !warns() {
 			t.Error("no warning of flags that differ")
 		}
+
 		wantError(t, c.Node(2).Host.Admin().Set(t.Context(), "compaction", "30s"), nil)
 		makeHistory(t, c, "default")
 		written := time.Now()
@@ -98,7 +100,9 @@ func TestNodesCompareFlagsAndHandOnTheAgesOfRevisions(t *testing.T) {
 		if warns() {
 			t.Error("a warning of flags that do not apply")
 		}
-		for id := flotilla.NodeID(1); id <= 3; id++ { // each comes back without ages, as a new replica does
+
+		// each comes back without ages, as a new replica does
+		for id := flotilla.NodeID(1); id <= 3; id++ {
 			dir := c.Node(id).Dir
 			c.Kill(id)
 			wantError(t, os.Remove(filepath.Join(dir, "history-ages")), nil)

@@ -23,11 +23,16 @@ func inflate(name string, compressed []byte, limit int, admit admitFunc) ([]byte
 	if err := admit(0, inflaterMemory); err != nil {
 		return nil, err
 	}
+
 	r, err := compressor.Decompress(bytes.NewReader(compressed))
 	var message bytes.Buffer
 	for step := minCounted; err == nil; step = min(message.Len(), limit+1-message.Len()) {
 		if message.Len() > limit {
-			return nil, status.Errorf(codes.ResourceExhausted, "grpc: received message after decompression larger than max %d", limit)
+			return nil, status.Errorf(
+				codes.ResourceExhausted,
+				"grpc: received message after decompression larger than max %d",
+				limit,
+			)
 		}
 		if err := admit(step, requestCopies*int64(step)); err != nil {
 			return nil, err

@@ -104,8 +104,16 @@ const MaxRequestBytes = keyspaces.MaxRequestBytes
 func DefaultLimits() Limits {
 	request := keyspaces.DefaultRequestLimits()
 	return Limits{
-		RequestBytes: int(request.Bytes), TxnOps: int(request.TxnOps), Connections: 32768, Calls: 1 << 18, Bytes: 1 << 30,
-		KeyspaceConnections: 2048, KeyspaceRequests: 8192, KeyspaceStreams: 8192, KeyspaceWatches: 65536, KeyspaceBytes: 256 << 20,
+		RequestBytes:        int(request.Bytes),
+		TxnOps:              int(request.TxnOps),
+		Connections:         32768,
+		Calls:               1 << 18,
+		Bytes:               1 << 30,
+		KeyspaceConnections: 2048,
+		KeyspaceRequests:    8192,
+		KeyspaceStreams:     8192,
+		KeyspaceWatches:     65536,
+		KeyspaceBytes:       256 << 20,
 	}
 }
 
@@ -113,22 +121,34 @@ func DefaultLimits() Limits {
 func (c *Config) complete() error {
 	l, d := &c.Limits, DefaultLimits()
 	for limit, standard := range map[*int]int{
-		&l.RequestBytes: d.RequestBytes, &l.TxnOps: d.TxnOps, &l.Connections: d.Connections, &l.KeyspaceConnections: d.KeyspaceConnections,
-		&l.KeyspaceRequests: d.KeyspaceRequests, &l.KeyspaceStreams: d.KeyspaceStreams, &l.KeyspaceBytes: d.KeyspaceBytes,
-		&l.KeyspaceWatches: d.KeyspaceWatches, &l.KeyspaceWrites: d.KeyspaceWrites, &l.Calls: d.Calls, &l.Bytes: d.Bytes,
+		&l.RequestBytes:        d.RequestBytes,
+		&l.TxnOps:              d.TxnOps,
+		&l.Connections:         d.Connections,
+		&l.KeyspaceConnections: d.KeyspaceConnections,
+		&l.KeyspaceRequests:    d.KeyspaceRequests,
+		&l.KeyspaceStreams:     d.KeyspaceStreams,
+		&l.KeyspaceBytes:       d.KeyspaceBytes,
+		&l.KeyspaceWatches:     d.KeyspaceWatches,
+		&l.KeyspaceWrites:      d.KeyspaceWrites,
+		&l.Calls:               d.Calls,
+		&l.Bytes:               d.Bytes,
 	} {
 		*limit = cmp.Or(*limit, standard)
 		if *limit < 0 {
 			return errors.New("etcd: a limit is negative")
 		}
 	}
+
 	if upperBound := min(MaxRequestBytes, l.KeyspaceBytes, l.Bytes/2); l.RequestBytes > upperBound {
-		return fmt.Errorf("etcd: RequestBytes is %d, but MaxRequestBytes, KeyspaceBytes and Bytes allow %d", l.RequestBytes, upperBound)
+		return fmt.Errorf("etcd: RequestBytes is %d, but MaxRequestBytes, KeyspaceBytes and Bytes allow %d",
+			l.RequestBytes, upperBound)
 	}
+
 	c.Plain = c.Plain || c.UnsafePlain
 	if c.Plain && (c.Certificate != nil || c.CertificateDir != "") {
 		return errors.New("etcd: a Certificate needs TLS")
 	}
+
 	l.fitFiles(runtimeutil.OpenFiles())
 	if c.ElectionTimeout <= 0 {
 		c.ElectionTimeout = time.Second

@@ -39,9 +39,11 @@ func TestKeepAlivesInTurnShareAGoroutine(t *testing.T) {
 			wantError(t, stream.Send(&pb.LeaseKeepAliveRequest{ID: 1}), nil)
 			mustValue(stream.Recv())
 		}
+
 		mu.Lock()
 		defer mu.Unlock()
-		if len(goroutines) > renewals*3/4 { // now and then a request comes before the server has noted its last response
+		// now and then a request comes before the server has noted its last response
+		if len(goroutines) > renewals*3/4 {
 			t.Errorf("%d keep-alives ran in %d goroutines", renewals, len(goroutines))
 		}
 	})
@@ -69,18 +71,24 @@ func TestSmallAnswersCauseFewPings(t *testing.T) {
 	cluster := etcdtest.Start(t, etcdtest.Options{Complete: true})
 	seen := &controlFrames{}
 	newLeaseClient(t, cluster, 1).grant(1, 60) // waits for the keyspace
-	kv := pb.NewKVClient(cluster.Dial(1, etcd.DefaultKeyspace, grpc.WithContextDialer(func(_ context.Context, addr string) (_ net.Conn, err error) {
-		seen.Conn, err = net.Dial("tcp", addr)
-		return seen, err
-	})))
+	kv := pb.NewKVClient(cluster.Dial(
+		1,
+		etcd.DefaultKeyspace,
+		grpc.WithContextDialer(func(_ context.Context, addr string) (_ net.Conn, err error) {
+			seen.Conn, err = net.Dial("tcp", addr)
+			return seen, err
+		}),
+	))
 	get := &pb.RangeRequest{Key: []byte("k"), Serializable: true}
 	for range reads {
 		mustValue(kv.Range(ctx, get))
 	}
+
 	// An acknowledgement that follows a response in the same write is not held, and so causes one more ping.
 	if pings := seen.pings.Load(); pings == 0 || pings > reads/4 {
 		t.Errorf("%d small answers caused %d pings", reads, pings)
 	}
+
 	mustValue(kv.Put(ctx, &pb.PutRequest{Key: get.Key, Value: make([]byte, 1<<20)}))
 	for i := 0; seen.widenings.Load() == 0; i++ {
 		mustValue(kv.Range(ctx, get))

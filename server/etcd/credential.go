@@ -56,8 +56,10 @@ var (
 // handshake runs TLS on c, and sets its credential. A client that completes the handshake but may not come in gets c.refusal.
 func (l *listener) handshake(ctx context.Context, c *conn) error {
 	secure := tls.Server(c.raw, &tls.Config{
-		MinVersion:         tls.VersionTLS12,
-		GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) { return l.configFor(hello, c) },
+		MinVersion: tls.VersionTLS12,
+		GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+			return l.configFor(hello, c)
+		},
 	})
 	if err := secure.Handshake(); err != nil {
 		e, ok := errors.AsType[tls.RecordHeaderError](err)
@@ -68,6 +70,7 @@ func (l *listener) handshake(ctx context.Context, c *conn) error {
 		}
 		return err
 	}
+
 	state := secure.ConnectionState()
 	c.Conn, c.serverName = secure, state.ServerName
 	l.authorize(ctx, c, state.PeerCertificates)
@@ -97,13 +100,16 @@ func (l *listener) configFor(hello *tls.ClientHelloInfo, c *conn) (*tls.Config, 
 	if err != nil {
 		return nil, err
 	}
+
 	c.offersHTTP1 = slices.Contains(hello.SupportedProtos, "http/1.1")
 	// Clients do not send a certificate whose issuer is not in ClientCAs, and a list of all would tell anonymous callers who the tenants are.
 	conf.ClientAuth = tls.RequestClientCert
 	conf.ClientCAs = nil
 	node := conf.Certificates[0].Leaf
 	verifyOwn := conf.VerifyConnection
-	shown, keyspace := l.keyspaceCerts.choose(hostOf(hello.ServerName), l.cfg.certificateFor(hello.ServerName, &conf.Certificates[0]))
+	shown, keyspace := l.keyspaceCerts.choose(
+		hostOf(hello.ServerName), l.cfg.certificateFor(hello.ServerName, &conf.Certificates[0]),
+	)
 	conf.Certificates = []tls.Certificate{*shown}
 	c.certifiedFor = keyspace
 	conf.VerifyConnection = func(state tls.ConnectionState) error {
@@ -119,13 +125,18 @@ func (l *listener) configFor(hello *tls.ClientHelloInfo, c *conn) (*tls.Config, 
 //
 // Only verifyOwn and the issuers of a keyspace grant rights, so a foreign certificate gains nothing by imitating our names. And a certificate that our
 // CA has issued with a flotilla name is never foreign, so trust in that CA or its parent widens no role.
-func (c *conn) identify(state tls.ConnectionState, node *x509.Certificate, verifyOwn func(tls.ConnectionState) error) error {
+func (c *conn) identify(
+	state tls.ConnectionState,
+	node *x509.Certificate,
+	verifyOwn func(tls.ConnectionState) error,
+) error {
 	chain := state.PeerCertificates
 	c.leaf = chain[0]
 	if len(chain) > maxChain {
 		c.refusal = errLongChain
 		return nil
 	}
+
 	name, rights, err := pki.RightsOf(chain[0])
 	if err == nil {
 		err = verifyOwn(state)
@@ -141,7 +152,12 @@ func (c *conn) identify(state tls.ConnectionState, node *x509.Certificate, verif
 			return nil
 		}
 	}
-	c.credential = credential{kind: foreignCertificate, commonName: chain[0].Subject.CommonName, chain: chain}
+
+	c.credential = credential{
+		kind:       foreignCertificate,
+		commonName: chain[0].Subject.CommonName,
+		chain:      chain,
+	}
 	if self, _ := pki.NameOf(node); name.Cluster == self.Cluster && len(c.trustedBy(c.listener.view())) == 0 {
 		// While the cluster's CA is rotated, other nodes may accept it. Clients go on to those only after a failed handshake.
 		c.refusal = err
@@ -155,11 +171,14 @@ func explainInvalid(leaf *x509.Certificate, err error) error {
 	if invalid, ok := errors.AsType[x509.CertificateInvalidError](err); ok && invalid.Cert != nil {
 		switch at := invalid.Cert; {
 		case invalid.Reason == x509.IncompatibleUsage:
-			return fmt.Errorf("the certificate of %.100q is not for clients: its extended key usage lacks clientAuth", leaf.Subject)
+			return fmt.Errorf("the certificate of %.100q is not for clients: its extended key usage lacks clientAuth",
+				leaf.Subject)
 		case invalid.Reason == x509.Expired && time.Now().Before(at.NotBefore):
-			return fmt.Errorf("the certificate of %.100q is not valid before %s", at.Subject, at.NotBefore.UTC().Format(time.RFC3339))
+			return fmt.Errorf("the certificate of %.100q is not valid before %s",
+				at.Subject, at.NotBefore.UTC().Format(time.RFC3339))
 		case invalid.Reason == x509.Expired:
-			return fmt.Errorf("the certificate of %.100q expired on %s", at.Subject, at.NotAfter.UTC().Format(time.RFC3339))
+			return fmt.Errorf("the certificate of %.100q expired on %s",
+				at.Subject, at.NotAfter.UTC().Format(time.RFC3339))
 		}
 	}
 	return fmt.Errorf("the certificate of %.100q is refused: %w", leaf.Subject, err)
@@ -175,7 +194,8 @@ var httpStart = regexp.MustCompile(`^(GET |HEAD |POST |PUT |DELET|OPTIO|PATCH)`)
 func refusePlainHTTP(raw net.Conn) {
 	const cause = "This port takes HTTPS, not HTTP: use https://.\n"
 	_ = raw.SetDeadline(time.Now().Add(time.Second))
-	fmt.Fprintf(raw, "HTTP/1.0 400 Bad Request\r\nContent-Type: text/plain\r\nContent-Length: %d\r\n\r\n%s", len(cause), cause)
+	fmt.Fprintf(raw, "HTTP/1.0 400 Bad Request\r\nContent-Type: text/plain\r\nContent-Length: %d\r\n\r\n%s",
+		len(cause), cause)
 	linger(raw)
 }
 

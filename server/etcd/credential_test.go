@@ -61,6 +61,7 @@ func TestRejectedClientLearnsWhy(t *testing.T) {
 		for range 8 {
 			long.Certificate = append(long.Certificate, ca.Certificate.Raw)
 		}
+
 		expired, dir := mustValue(c.CA.IssueClient("test", -time.Minute)), t.TempDir()
 		wantError(t, expired.WriteDir(dir), nil)
 		for why, conf := range map[string]*tls.Config{
@@ -68,25 +69,44 @@ func TestRejectedClientLearnsWhy(t *testing.T) {
 			"CN=etcd-ca":                      c.ForeignTLS(etcdtest.NewAuthority(t, "etcd-ca"), "app"),
 			"intermediate":                    presenting(c, bare),
 			"more than 7":                     presenting(c, long),
-			"expired on":                      c.ForeignTLS(ca, "app", func(x *x509.Certificate) { x.NotAfter = time.Now().Add(-time.Minute) }),
-			"not valid before":                c.ForeignTLS(ca, "app", func(x *x509.Certificate) { x.NotBefore = time.Now().Add(time.Hour) }),
-			"lacks clientAuth":                c.ForeignTLS(ca, "app", func(x *x509.Certificate) { x.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth} }),
-			"flotilla://test/client":          presenting(c, mustValue(tls.LoadX509KeyPair(filepath.Join(dir, "client.crt"), filepath.Join(dir, "client.key")))),
-			"another cluster":                 presenting(c, mustValue(mustValue(c.CA.IssueClient("other", time.Hour)).Credentials()).Certificate),
+			"expired on": c.ForeignTLS(ca, "app", func(x *x509.Certificate) {
+				x.NotAfter = time.Now().Add(-time.Minute)
+			}),
+			"not valid before": c.ForeignTLS(ca, "app", func(x *x509.Certificate) {
+				x.NotBefore = time.Now().Add(time.Hour)
+			}),
+			"lacks clientAuth": c.ForeignTLS(ca, "app", func(x *x509.Certificate) {
+				x.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}
+			}),
+			"flotilla://test/client": presenting(c, mustValue(
+				tls.LoadX509KeyPair(filepath.Join(dir, "client.crt"), filepath.Join(dir, "client.key")),
+			)),
+			"another cluster": presenting(
+				c,
+				mustValue(mustValue(c.CA.IssueClient("other", time.Hour)).Credentials()).Certificate,
+			),
 		} {
 			wantCode(t, tryPut(t.Context(), dialAs(c, conf, etcdtest.Domain), "k", "v"), codes.Unauthenticated, why)
 			client := c.HTTPClient(conf)
 			for _, route := range []string{"POST /v3/kv/range", "GET /version"} {
 				response := mustValue(client.Do(mustValue(httpRequest(c, route, "{}"))))
 				text := string(mustValue(io.ReadAll(response.Body)))
-				if response.Body.Close() != nil || response.StatusCode != http.StatusUnauthorized || !strings.Contains(text, why) {
+				if response.Body.Close() != nil ||
+					response.StatusCode != http.StatusUnauthorized ||
+					!strings.Contains(text, why) {
 					t.Errorf("%s: %s %s, want %q", route, response.Status, text, why)
 				}
 			}
 		}
+
 		// Another node may know this CA already, so the client must not take this one for a working connection.
 		rotated := mustValue(mustValue(mustValue(pki.CreateCA("test")).IssueClient("test", time.Hour)).Credentials())
-		wantCode(t, tryPut(t.Context(), dialAs(c, presenting(c, rotated.Certificate), etcdtest.Domain), "k", "v"), codes.Unavailable, "bad certificate")
+		wantCode(
+			t,
+			tryPut(t.Context(), dialAs(c, presenting(c, rotated.Certificate), etcdtest.Domain), "k", "v"),
+			codes.Unavailable,
+			"bad certificate",
+		)
 	})
 }
 
@@ -99,13 +119,16 @@ func TestTrustedCertificateReachesItsKeyspaceOnly(t *testing.T) {
 			c.Create(name)
 			wantError(t, tryPut(ctx, c.Dial(1, name), "name", name), nil)
 		}
+
 		between := etcdtest.NewAuthority(t, "root").Intermediate("between")
 		c.Trust("a", ca)
 		c.Trust("a", between)
 		c.Trust("b", etcdtest.NewAuthority(t, "etcd-ca"))
 		for name, conf := range map[string]*tls.Config{
-			"only a common name":   c.ForeignTLS(ca, "app"),
-			"no common name":       c.ForeignTLS(ca, "", func(x *x509.Certificate) { x.Subject.Organization = []string{"proxy"} }),
+			"only a common name": c.ForeignTLS(ca, "app"),
+			"no common name": c.ForeignTLS(ca, "", func(x *x509.Certificate) {
+				x.Subject.Organization = []string{"proxy"}
+			}),
 			"through intermediate": c.ForeignTLS(ca.Intermediate("one").Intermediate("two"), "app"),
 			"trusted intermediate": c.ForeignTLS(between, "app"),
 			"imitated role":        c.ForeignTLS(ca, "app", withURI("flotilla://test/client")),
@@ -119,6 +142,7 @@ func TestTrustedCertificateReachesItsKeyspaceOnly(t *testing.T) {
 				}
 			}
 		}
+
 		err := c.Node(1).Host.Admin().TrustAuthorities(ctx, "a", c.CA.Certificate)
 		if !strings.Contains(fmt.Sprint(err), "own CA") {
 			t.Errorf("trust in the cluster's CA: %v", err)
@@ -151,6 +175,7 @@ func TestRevokingAccessClosesItsConnections(t *testing.T) {
 			c.Trust(name, ca)
 			c.SetOpen(name, true)
 		}
+
 		trusted := stream("a", c.ForeignTLS(ca, "app"))
 		open := stream("a", c.AnonymousTLS())
 		otherOpen := stream("b", c.AnonymousTLS())
@@ -165,7 +190,8 @@ func TestRevokingAccessClosesItsConnections(t *testing.T) {
 		for _, name := range []string{"a", "gone", "default"} {
 			for _, conf := range []*tls.Config{c.AnonymousTLS(), c.ForeignTLS(ca, "app")} {
 				conn := c.Dial(1, name, etcdtest.WithTLS(conf))
-				if tryPut(ctx, conn, "k", "v") == nil && mustValue(pb.NewKVClient(c.Dial(1, name)).Range(ctx, everyKey())).Count > 0 {
+				if tryPut(ctx, conn, "k", "v") == nil &&
+					mustValue(pb.NewKVClient(c.Dial(1, name)).Range(ctx, everyKey())).Count > 0 {
 					t.Errorf("%s was written with %d certificates", name, len(conf.Certificates))
 				}
 			}
@@ -177,7 +203,9 @@ func TestOperatorsCertificateIsShownReloadedAndChoosesKeyspaces(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		ctx, ca, dir := t.Context(), etcdtest.NewAuthority(t, "public"), t.TempDir()
 		issue := func(hosts ...string) {
-			ca.WriteDir(dir, "server", ca.Intermediate("between").Issue("server", func(x *x509.Certificate) { x.DNSNames = hosts }))
+			ca.WriteDir(dir, "server", ca.Intermediate("between").Issue("server", func(x *x509.Certificate) {
+				x.DNSNames = hosts
+			}))
 		}
 		issue("balancer.example")
 		own := mustValue(pki.OpenServerCertificate(filepath.Join(dir, "server.crt"), filepath.Join(dir, "server.key")))
@@ -186,12 +214,16 @@ func TestOperatorsCertificateIsShownReloadedAndChoosesKeyspaces(t *testing.T) {
 		public.RootCAs = x509.NewCertPool()
 		public.RootCAs.AddCert(ca.Certificate)
 		wantError(t, tryPut(ctx, dialAs(c, public, "balancer.example"), "k", "v"), nil)
-		for _, host := range []string{etcdtest.Domain, c.Node(1).Addr} { // clients that know only the cluster's CA continue
+		// clients that know only the cluster's CA continue
+		for _, host := range []string{etcdtest.Domain, c.Node(1).Addr} {
 			wantError(t, tryPut(ctx, dialAs(c, c.ClientTLS(pki.AllRights()), host), "k", "v"), nil)
 		}
+
 		issue("*.new.example")
 		wantError(t, own.Reload(), nil)
-		ca.WriteDir(dir, "server", ca.Issue("ended", func(x *x509.Certificate) { x.NotAfter = time.Now().Add(-time.Minute) }))
+		ca.WriteDir(dir, "server", ca.Issue("ended", func(x *x509.Certificate) {
+			x.NotAfter = time.Now().Add(-time.Minute)
+		}))
 		wantError(t, own.Reload(), &pki.Error{Fault: pki.FaultExpired})
 		wantCode(t, tryPut(ctx, dialAs(c, public, "typo.new.example"), "k", "v"), codes.NotFound, `"typo"`)
 	})
@@ -210,6 +242,7 @@ func TestAnonymousConnectionsKeepNoTenantOut(t *testing.T) {
 	if tryPut(ctx, c.Dial(1, "a"), "k", "v") == nil {
 		t.Fatal("a caller in plain text has reached a keyspace that is not open")
 	}
+
 	c.SetOpen("a", true)
 	tenant := mustValue(idleStream(ctx, c.Dial(1, "a")))
 	expired := make(chan struct{}, 3*poolSize)
@@ -222,6 +255,7 @@ func TestAnonymousConnectionsKeepNoTenantOut(t *testing.T) {
 			expired <- struct{}{}
 		}()
 	}
+
 	for range 2 * poolSize {
 		select {
 		case <-expired:
@@ -229,6 +263,7 @@ func TestAnonymousConnectionsKeepNoTenantOut(t *testing.T) {
 			t.Fatal("more anonymous connections stay than the pool holds")
 		}
 	}
+
 	_ = tenant.Send(&pb.LeaseKeepAliveRequest{ID: 1}) // Recv has the error
 	wantError(t, errOf(tenant.Recv()), nil)
 	wantError(t, tryPut(ctx, c.Dial(1, "a"), "k", "v"), nil)

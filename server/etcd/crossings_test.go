@@ -62,7 +62,17 @@ type crossingStep struct {
 }
 
 func crossingSteps() []crossingStep {
-	return slices.Concat(keyspaceSteps, rightsSteps, settingSteps, linkSteps, siteSteps, declarationSteps, memberSteps, faultSteps, recoverySteps)
+	return slices.Concat(
+		keyspaceSteps,
+		rightsSteps,
+		settingSteps,
+		linkSteps,
+		siteSteps,
+		declarationSteps,
+		memberSteps,
+		faultSteps,
+		recoverySteps,
+	)
 }
 
 func rows(all ...*ops.Op) []*ops.Op { return all }
@@ -85,7 +95,8 @@ func TestEveryOperationIsInTheCrossings(t *testing.T) {
 	}
 	for op := range ops.All() {
 		if is := slices.Contains(drawn, op); is == (notDrawn[op] != "") {
-			t.Errorf("%q: drawn is %t, and the reason not to is %q; give it either a step in TestCrossings or a row in notDrawn", op.Name, is, notDrawn[op])
+			t.Errorf("%q: drawn is %t, and the reason not to is %q; give it either a step in TestCrossings or a row in notDrawn",
+				op.Name, is, notDrawn[op])
 		}
 	}
 }
@@ -138,11 +149,14 @@ func TestClientsKeepTheirKeyspaceAndRights(t *testing.T) {
 	eachSeed(t, 1, 5, func(t *testing.T, seed uint64) {
 		w := newCrossing(t, seed, 1, true)
 		deck := slices.Repeat([]string{
-			"create", "delete", "delete", "delete --revoke", "copy", "restore a file", "trust", "trust", "trust", "move clients", "distrust", "open",
-			"close", "suspend", "resume", "revoke one", "revoke all", "unrevoke", "auth on", "auth on", "auth off", "reboot", "inherit", "create",
+			"create", "delete", "delete", "delete --revoke", "copy", "restore a file", "trust", "trust",
+			"trust", "move clients", "distrust", "open",
+			"close", "suspend", "resume", "revoke one", "revoke all", "unrevoke", "auth on", "auth on",
+			"auth off", "reboot", "inherit", "create",
 		}, *rightsRounds)
 		w.random.Shuffle(len(deck), func(i, j int) { deck[i], deck[j] = deck[j], deck[i] })
-		for waiting := 0; waiting < len(deck); waiting++ { // a step that applies to no keyspace waits until it does
+		// a step that applies to no keyspace waits until it does
+		for waiting := 0; waiting < len(deck); waiting++ {
 			if w.takeIfApplies(deck[waiting]) {
 				deck, waiting = slices.Delete(deck, waiting, waiting+1), -1
 			}
@@ -210,7 +224,9 @@ func (w *crossing) take(step crossingStep, k *tenant) {
 
 // windDown ends the faults, so that no seed ends with a loss that nothing has looked at.
 func (w *crossing) windDown() {
-	for _, name := range []string{"the site returns", "heal", "bucket returns", "cluster recover", "reconnect the sites"} {
+	for _, name := range []string{
+		"the site returns", "heal", "bucket returns", "cluster recover", "reconnect the sites",
+	} {
 		for _, site := range w.sites {
 			if name != "cluster recover" || site.lacksQuorum() {
 				site.takeIfApplies(name)

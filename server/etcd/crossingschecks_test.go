@@ -49,12 +49,15 @@ func (w *crossing) check() {
 	}
 	atEach((*crossing).awaitCatalog)
 	if w.other != nil {
-		if slices.ContainsFunc(sites, func(w *crossing) bool { return !w.declared.IsZero() || !w.view().Standby().IsZero() }) {
+		if slices.ContainsFunc(sites, func(w *crossing) bool {
+			return !w.declared.IsZero() || !w.view().Standby().IsZero()
+		}) {
 			time.Sleep(mirrorRound) // a declaration acts on the step
 		}
 		atEach(func(w *crossing) { w.eventually(time.Second, w.checkFences) })
 		atEach((*crossing).awaitMirror)
 	}
+
 	atEach((*crossing).checkNodes)
 	atEach(func(w *crossing) { w.eventually(time.Second, w.checkStandbys) })
 	atEach((*crossing).checkAdministration)
@@ -106,6 +109,7 @@ func (w *crossing) checkService(id flotilla.NodeID) (mayPass error) {
 	if err != nil {
 		return fmt.Errorf("node %d gives no status: %w", id, err)
 	}
+
 	mayPass = w.noteLinks()
 	view, isUp := w.cluster.Node(id).Host.View(), w.nodes[id] == up
 	for _, k := range w.tenants {
@@ -114,21 +118,26 @@ func (w *crossing) checkService(id flotilla.NodeID) (mayPass error) {
 		} else if group != k.group || !k.exists() || k.forwards {
 			continue
 		}
+
 		says, state := takesWrites(&st, k.name)
 		due := isUp && w.hasQuorum(k.group) && !view.IsSuspended(k.group) && !k.follows && k.fence == unfenced
 		err := w.put(id, k)
 		if k.follows || k.fence == fenced {
 			w.checkRefuses(id, k, err)
 		}
+
 		switch {
 		case says != (err == nil):
-			mayPass = errors.Join(mayPass, fmt.Errorf("node %d calls %s %s, and a put there returns %v", id, k.name, state, err))
+			mayPass = errors.Join(mayPass, fmt.Errorf("node %d calls %s %s, and a put there returns %v",
+				id, k.name, state, err))
 		case err == nil:
 			mayPass = errors.Join(mayPass, w.checkKeys(id, k))
 		case due:
-			mayPass = errors.Join(mayPass, fmt.Errorf("%s has a quorum, and is %s at node %d: %w", k.name, state, id, err))
+			mayPass = errors.Join(mayPass, fmt.Errorf("%s has a quorum, and is %s at node %d: %w",
+				k.name, state, id, err))
 		}
 	}
+
 	if mayPass != nil {
 		return fmt.Errorf("%w\nfindings: %+v", mayPass, st.Findings)
 	}
@@ -164,19 +173,26 @@ func (w *crossing) nextKey() string {
 func (w *crossing) put(id flotilla.NodeID, k *tenant) error {
 	ctx, conn := w.within(putTimeout), w.owner(id, k)
 	if k.labelled == 0 && !k.follows {
-		_, _ = pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: writeLease, TTL: 1e6}) // a copy has it already
-		r, err := pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: []byte(nameKey), Value: []byte(k.name), Lease: writeLease})
+		// a copy has it already
+		_, _ = pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: writeLease, TTL: 1e6})
+		r, err := pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{
+			Key:   []byte(nameKey),
+			Value: []byte(k.name),
+			Lease: writeLease,
+		})
 		if err != nil {
 			return err
 		}
 		k.labelled = r.Header.Revision
 	}
+
 	key := w.nextKey()
 	r, err := pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: []byte(key), Value: []byte(key), Lease: writeLease})
 	k.writes[key] = r.GetHeader().GetRevision()
 	if err == nil {
 		if r.Header.Revision <= k.revision {
-			w.failf("a put to %s gets revision %d at node %d, and a client has seen %d", k.name, r.Header.Revision, id, k.revision)
+			w.failf("a put to %s gets revision %d at node %d, and a client has seen %d",
+				k.name, r.Header.Revision, id, k.revision)
 		}
 		k.revision = r.Header.Revision
 	}
@@ -185,10 +201,14 @@ func (w *crossing) put(id flotilla.NodeID, k *tenant) error {
 
 // checkKeys reads the keys of a keyspace that has just taken a write.
 func (w *crossing) checkKeys(id flotilla.NodeID, k *tenant) error {
-	r, err := pb.NewKVClient(w.owner(id, k)).Range(w.within(putTimeout), &pb.RangeRequest{Key: []byte(writePrefix), RangeEnd: []byte("w0")})
+	r, err := pb.NewKVClient(w.owner(id, k)).Range(w.within(putTimeout), &pb.RangeRequest{
+		Key:      []byte(writePrefix),
+		RangeEnd: []byte("w0"),
+	})
 	if err != nil {
 		return fmt.Errorf("read %s at node %d: %w", k.name, id, err)
 	}
+
 	keys := map[string]int64{}
 	for _, kv := range r.Kvs {
 		if string(kv.Key) == string(kv.Value) {
@@ -216,7 +236,8 @@ func (c *content) compare(keys map[string]int64, upTo int64) error {
 		}
 	}
 	if len(lacks)+len(surplus) > 0 {
-		return fmt.Errorf("it lacks the acknowledged writes %v, and has %v too many", slices.Sorted(slices.Values(lacks)), slices.Sorted(slices.Values(surplus)))
+		return fmt.Errorf("it lacks the acknowledged writes %v, and has %v too many",
+			slices.Sorted(slices.Values(lacks)), slices.Sorted(slices.Values(surplus)))
 	}
 	return nil
 }
@@ -287,14 +308,21 @@ func (w *crossing) ask(k *tenant, names ...string) {
 
 func (w *crossing) observe() seenCatalog {
 	view := w.view()
-	seen := seenCatalog{index: view.Applied, groups: map[string]flotilla.GroupID{}, values: map[propertyOf]string{}, states: map[flotilla.GroupID]storedState{}}
+	seen := seenCatalog{
+		index:  view.Applied,
+		groups: map[string]flotilla.GroupID{},
+		values: map[propertyOf]string{},
+		states: map[flotilla.GroupID]storedState{},
+	}
 	if len(w.catalogs) > 0 {
 		maps.Copy(seen.states, w.catalogs[len(w.catalogs)-1].states)
 	}
+
 	for name, value := range carry.ClusterValues(view) {
 		seen.values[propertyOf{"", name}] = value
 	}
-	seen.values[propertyOf{"", property.Revocations}] = fmt.Sprint(filtered(view.Revocations(), revokes)) // the clients check the rest
+	// the clients check the rest
+	seen.values[propertyOf{"", property.Revocations}] = fmt.Sprint(filtered(view.Revocations(), revokes))
 	for _, k := range filtered(w.tenants, (*tenant).exists) {
 		seen.groups[k.name] = k.group
 		if w.hasQuorum(k.group) {
@@ -322,8 +350,10 @@ func (w *crossing) checkProperties() {
 	if len(w.catalogs) > 0 {
 		was := w.catalogs[len(w.catalogs)-1]
 		for _, p := range slices.Concat(slices.Collect(maps.Keys(was.values)), slices.Collect(maps.Keys(now.values))) {
-			if was.values[p] != now.values[p] && !w.asked[p] && !w.asked[propertyOf{p.keyspace, ""}] && !w.changesByItself(p) {
-				w.failf("%s of %s has changed unasked, from %q to %q", p.name, cmp.Or(p.keyspace, "the cluster"), was.values[p], now.values[p])
+			if was.values[p] != now.values[p] && !w.asked[p] && !w.asked[propertyOf{p.keyspace, ""}] &&
+				!w.changesByItself(p) {
+				w.failf("%s of %s has changed unasked, from %q to %q",
+					p.name, cmp.Or(p.keyspace, "the cluster"), was.values[p], now.values[p])
 			}
 		}
 	}
@@ -365,15 +395,20 @@ func (w *crossing) checkBackup() (mayPass error) {
 	if w.administrable() {
 		w.backup, w.life = view.Backup(), cmp.Or(view.Backup().Life, view.Identity.ClusterID.String())
 	}
-	due := filtered(w.tenants, func(k *tenant) bool { return k.exists() && (w.hasQuorum(k.group) || k.heldIn == w.life) })
+
+	due := filtered(w.tenants, func(k *tenant) bool {
+		return k.exists() && (w.hasQuorum(k.group) || k.heldIn == w.life)
+	})
 	if !w.backupRuns() || len(due) == 0 && !w.administrable() {
 		return nil
 	}
+
 	r, err := backup.Open(w.ctx(), w.backupSource())
 	if err != nil {
 		return err
 	}
 	defer r.Close()
+
 	for _, k := range due {
 		if err := w.checkNewestMoment(r, k); err != nil {
 			mayPass = errors.Join(mayPass, fmt.Errorf("the newest moment of %s in the backup: %w", k.name, err))
@@ -382,6 +417,7 @@ func (w *crossing) checkBackup() (mayPass error) {
 	if mayPass != nil || !w.administrable() {
 		return mayPass
 	}
+
 	saved, err := r.NewestCatalog(w.ctx())
 	if err != nil {
 		return err
@@ -414,6 +450,7 @@ func (w *crossing) checkNewestMoment(r *backup.Reader, k *tenant) error {
 		return err
 	}
 	defer s.Close()
+
 	got, err := readStored(writerOf(s))
 	if err != nil || s.Group != k.group {
 		return fmt.Errorf("it is of group %d, want %d (%v)", s.Group, k.group, err)

@@ -46,10 +46,15 @@ var declarationSteps = []crossingStep{
 		}
 		return 5 + weightIf(w.declared.IsZero(), 5) + weightIf(!w.declared.IsZero() && !w.reaches(w.declared.Of), 80)
 	}, (*crossing).declare},
-	{"declare no standby", rows(ops.SetStandby.Op), onCluster(3, func(w *crossing) bool { return !w.declared.IsZero() }), func(w *crossing, _ *tenant) {
-		w.ask(nil, property.Standby)
-		w.must(errOf(ops.SetStandby.Call(w.ctx(), w.operator(), catalog.Standby{})))
-	}},
+	{
+		"declare no standby",
+		rows(ops.SetStandby.Op),
+		onCluster(3, func(w *crossing) bool { return !w.declared.IsZero() }),
+		func(w *crossing, _ *tenant) {
+			w.ask(nil, property.Standby)
+			w.must(errOf(ops.SetStandby.Call(w.ctx(), w.operator(), catalog.Standby{})))
+		},
+	},
 	{"switch --all", rows(ops.ShowStandby.Op, ops.PlanSwitch.Op, ops.Switch.Op), func(w *crossing, k *tenant) int {
 		return weightIf(k.follows && !w.lacksQuorum(), 3+weightIf(w.mustFollow(k), 20))
 	}, func(w *crossing, _ *tenant) { w.failOver(false) }},
@@ -61,10 +66,16 @@ var declarationSteps = []crossingStep{
 // declare makes the site the standby of all keyspaces of the other one, or of all but one, as `flotilla apply` does.
 func (w *crossing) declare(*tenant) {
 	w.ask(nil, property.Standby)
-	wanted := catalog.Standby{Of: w.other.urls(), Credentials: w.other.cluster.StandbyCredentials(), Except: someOf(w, oneOf(w, 0, 1), tenantNames)}
-	if !w.declared.IsZero() { // the model would have to know when the last declaration has ceased to act on a name
+	wanted := catalog.Standby{
+		Of:          w.other.urls(),
+		Credentials: w.other.cluster.StandbyCredentials(),
+		Except:      someOf(w, oneOf(w, 0, 1), tenantNames),
+	}
+	// the model would have to know when the last declaration has ceased to act on a name
+	if !w.declared.IsZero() {
 		wanted.Except = w.declared.Except
 	}
+
 	w.note("except %v", wanted.Except)
 	plan, err := ops.PlanStandby.Call(w.ctx(), w.operator(), wanted)
 	w.must(err)
@@ -81,22 +92,27 @@ func (w *crossing) failOver(sourceLost bool) {
 	if w.declared.IsZero() {
 		choice.Following = w.stored(standbys[0].group).link.Endpoints
 	}
+
 	request := ops.SwitchRequest{SourceLost: sourceLost, IgnoreWriters: sourceLost && oneOf(w, false, true)}
 	allPass := sourceLost || w.canFailOver()
 	for _, k := range standbys {
 		w.ask(k, property.Link, usersProperty)
 		e := w.expectSwitch(k, request)
 		// A link that was made by hand may name none of the URLs, and the copy of a deleted keyspace is left out.
-		e.mustPass = e.mustPass && k.bond == sameTenant && (w.covers(k.name) || slices.Equal(w.stored(k.group).link.Endpoints, choice.Following))
+		e.mustPass = e.mustPass &&
+			k.bond == sameTenant &&
+			(w.covers(k.name) || slices.Equal(w.stored(k.group).link.Endpoints, choice.Following))
 		e.mustFail = e.mustFail || !w.declared.IsZero() && !w.covers(k.name)
 		expected[k], allPass = e, allPass && (e.mustPass || sourceLost)
 	}
+
 	site, err := failover.Find(w.ctx(), w.operator(), choice)
 	if err == nil {
 		err = site.Switch(w.within(10*time.Minute), failover.Options{Request: request})
 	} else {
 		site = new(failover.Site)
 	}
+
 	for _, t := range site.Filter((*failover.Tenant).Failed) {
 		err = errors.Join(err, fmt.Errorf("%s: %v %+v", t.Name, t.Err, t.Checks))
 	}
@@ -104,7 +120,9 @@ func (w *crossing) failOver(sourceLost bool) {
 	for _, k := range standbys {
 		e := expected[k]
 		e.mustPass = e.mustPass && allPass
-		said := slices.ContainsFunc(site.Tenants, func(t *failover.Tenant) bool { return t.Name == k.name && t.Switched })
+		said := slices.ContainsFunc(site.Tenants, func(t *failover.Tenant) bool {
+			return t.Name == k.name && t.Switched
+		})
 		if w.noteSwitch(k, e, err) != said {
 			w.failf("the failover says that %s has switched: %t, and that is not so (%v)", k.name, said, err)
 		}
@@ -114,11 +132,13 @@ func (w *crossing) failOver(sourceLost bool) {
 // canFailOver reports whether only the checks of its standbys can refuse a planned failover.
 func (w *crossing) canFailOver() bool {
 	if w.declared.IsZero() {
-		return w.other.view().Level() >= level.Version05 // or else the writes of the model refuse it
+		// or else the writes of the model refuse it
+		return w.other.view().Level() >= level.Version05
 	}
-	return w.mustMirror() && w.acceptsSource() && !w.other.lacksQuorum() && !slices.ContainsFunc(w.tenants, func(k *tenant) bool {
-		return w.covers(k.name) && !k.follows && w.twin(k).exists() && !(k.exists() && w.twin(k).follows)
-	})
+	return w.mustMirror() && w.acceptsSource() && !w.other.lacksQuorum() &&
+		!slices.ContainsFunc(w.tenants, func(k *tenant) bool {
+			return w.covers(k.name) && !k.follows && w.twin(k).exists() && !(k.exists() && w.twin(k).follows)
+		})
 }
 
 // acceptsSource reports whether the declaration knows the other site as it is. A site that was restored may need an operator's consent.
@@ -167,20 +187,33 @@ func (w *crossing) checkDeclaration() error {
 	if !w.mustMirror() {
 		return mayPass
 	}
+
 	for _, k := range w.tenants {
 		twin := w.twin(k)
-		if !w.covers(k.name) || !w.other.works(twin) || twin.follows || twin.fence != unfenced || k.exists() && !w.works(k) {
+		if !w.covers(k.name) || !w.other.works(twin) || twin.follows || twin.fence != unfenced ||
+			k.exists() && !w.works(k) {
 			continue
 		}
+
 		switch {
-		case !k.exists(), k.fence == fenced && twin.bond == sameTenant && w.knowsTenants, k.follows && k.bond == sameTenant && w.stored(k.group).link.State == linkwire.Copying:
+		case !k.exists(), k.fence == fenced && twin.bond == sameTenant && w.knowsTenants,
+			k.follows && k.bond == sameTenant && w.stored(k.group).link.State == linkwire.Copying:
 			mayPass = errors.Join(mayPass, fmt.Errorf("%s is declared a standby, and has no copy", k.name))
 		case !k.follows || k.bond != sameTenant || !w.acceptsSource():
-		case k.terms != twin.terms || k.quota != twin.quota || w.view().AuditsWrites(k.group) != w.other.view().AuditsWrites(twin.group):
-			mayPass = errors.Join(mayPass, fmt.Errorf("the copy %s has %+v and the quota %d, want %+v and %d, or audits other writes",
-				k.name, k.terms, k.quota, twin.terms, twin.quota))
+		case k.terms != twin.terms ||
+			k.quota != twin.quota ||
+			w.view().AuditsWrites(k.group) != w.other.view().AuditsWrites(twin.group):
+			mayPass = errors.Join(mayPass, fmt.Errorf(
+				"the copy %s has %+v and the quota %d, want %+v and %d, or audits other writes",
+				k.name,
+				k.terms,
+				k.quota,
+				twin.terms,
+				twin.quota,
+			))
 		}
 	}
+
 	if mayPass != nil {
 		st, _ := w.operator().Survey(w.ctx())
 		return fmt.Errorf("%w\nfindings: %+v", mayPass, st.Findings)

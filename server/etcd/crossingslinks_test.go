@@ -43,8 +43,18 @@ const (
 
 // crossesLinks has the steps that are drawn more often for a keyspace that has a link or is the source of one, and how much more often.
 var crossesLinks = map[string]int{
-	"restore a file": 10, "restore from the backup": 3, "delete": 10, "create": 5, "suspend": 4, "resume": 4, "quota": 3, "trust": 3, "compact": 3,
-	"auth on": 2, "cluster restore --from the backup": 8, "cluster restore --from directories": 3,
+	"restore a file":                     10,
+	"restore from the backup":            3,
+	"delete":                             10,
+	"create":                             5,
+	"suspend":                            4,
+	"resume":                             4,
+	"quota":                              3,
+	"trust":                              3,
+	"compact":                            3,
+	"auth on":                            2,
+	"cluster restore --from the backup":  8,
+	"cluster restore --from directories": 3,
 }
 
 func (k *tenant) hasLink() bool { return k.follows || k.switched }
@@ -54,7 +64,8 @@ func (w *crossing) leads(k *tenant) bool { return w.works(k) && !k.suspended }
 
 // canFollow reports whether the twin of a name could be followed now.
 func (w *crossing) canFollow(k *tenant) bool {
-	return w.other != nil && w.administrable() && w.takesGroups() && !k.suspended && !w.wan.isCut() && w.other.serves(w.twin(k))
+	return w.other != nil && w.administrable() && w.takesGroups() && !k.suspended && !w.wan.isCut() &&
+		w.other.serves(w.twin(k))
 }
 
 // mustFollow reports whether nothing keeps a standby from being current.
@@ -85,15 +96,20 @@ var linkSteps = []crossingStep{
 		k.forwards, k.changed = !k.forwards, k.revision
 		w.must(errOf(w.callFollow(k, k.forwards)))
 	}},
-	{"compare", rows(ops.Compare.Op), func(w *crossing, k *tenant) int { return weightIf(w.mustFollow(k), 10) }, func(w *crossing, k *tenant) {
-		request := ops.CompareRequest{Keyspace: k.name, Hash: oneOf(w, false, true)}
-		w.note("%s --hash=%t", k.name, request.Hash)
-		c, err := ops.Compare.Call(w.ctx(), w.operator(), request)
-		w.must(err)
-		if !c.Equal {
-			w.failf("the standby differs from its source: %+v", c)
-		}
-	}},
+	{
+		"compare",
+		rows(ops.Compare.Op),
+		func(w *crossing, k *tenant) int { return weightIf(w.mustFollow(k), 10) },
+		func(w *crossing, k *tenant) {
+			request := ops.CompareRequest{Keyspace: k.name, Hash: oneOf(w, false, true)}
+			w.note("%s --hash=%t", k.name, request.Hash)
+			c, err := ops.Compare.Call(w.ctx(), w.operator(), request)
+			w.must(err)
+			if !c.Equal {
+				w.failf("the standby differs from its source: %+v", c)
+			}
+		},
+	},
 	{"switch", rows(ops.PlanSwitch.Op, ops.Switch.Op), func(w *crossing, k *tenant) int {
 		return weightIf(k.follows && w.leads(k), 5+weightIf(w.mustFollow(k), 30))
 	}, func(w *crossing, k *tenant) { w.switchOver(k, false) }},
@@ -103,19 +119,24 @@ var linkSteps = []crossingStep{
 		}
 		return 5 + weightIf(!w.mustFollow(k), 20) + weightIf(w.sourceIsLost(), 150)
 	}, func(w *crossing, k *tenant) { w.switchOver(k, true) }},
-	{"finish", rows(ops.Finish.Op), func(w *crossing, k *tenant) int { return weightIf(k.switched && w.leads(k), 15) }, func(w *crossing, k *tenant) {
-		w.ask(k, property.Link)
-		request := ops.FinishRequest{Keyspace: k.name, Force: oneOf(w, false, true)}
-		w.note("--force=%t", request.Force)
-		err := errOf(ops.Finish.Call(w.ctx(), w.operator(), request))
-		if request.Force {
-			w.must(err)
-		}
-		if w.unlessRefused(err, protocol.ClassPrecondition) {
-			k.switched, k.changed = false, k.revision
-			w.awaitCatalog()
-		}
-	}},
+	{
+		"finish",
+		rows(ops.Finish.Op),
+		func(w *crossing, k *tenant) int { return weightIf(k.switched && w.leads(k), 15) },
+		func(w *crossing, k *tenant) {
+			w.ask(k, property.Link)
+			request := ops.FinishRequest{Keyspace: k.name, Force: oneOf(w, false, true)}
+			w.note("--force=%t", request.Force)
+			err := errOf(ops.Finish.Call(w.ctx(), w.operator(), request))
+			if request.Force {
+				w.must(err)
+			}
+			if w.unlessRefused(err, protocol.ClassPrecondition) {
+				k.switched, k.changed = false, k.revision
+				w.awaitCatalog()
+			}
+		},
+	},
 	{"go back", rows(ops.Follow.Op), func(w *crossing, k *tenant) int {
 		return weightIf(k.fence == fenced && w.works(k) && !w.covers(k.name) && w.canFollow(k), 70)
 	}, (*crossing).goBack},
@@ -163,7 +184,11 @@ func (w *crossing) goBack(k *tenant) {
 // switchOver has a standby take over, right after a write at its source.
 func (w *crossing) switchOver(k *tenant, sourceLost bool) {
 	w.ask(k, property.Link, usersProperty)
-	request := ops.SwitchRequest{Keyspace: k.name, IgnoreWriters: !sourceLost || oneOf(w, false, true), SourceLost: sourceLost}
+	request := ops.SwitchRequest{
+		Keyspace:      k.name,
+		IgnoreWriters: !sourceLost || oneOf(w, false, true),
+		SourceLost:    sourceLost,
+	}
 	expected := w.expectSwitch(k, request)
 	if oneOf(w, false, true) {
 		plan, err := ops.PlanSwitch.Call(w.ctx(), w.operator(), request)
@@ -172,11 +197,13 @@ func (w *crossing) switchOver(k *tenant, sourceLost bool) {
 			w.failf("the dry run gives %+v (%v), want %+v", plan, err, expected)
 		}
 	}
+
 	result, err := ops.Switch.Call(w.ctx(), w.operator(), request)
 	err = errors.Join(err, result.Failure())
 	if err != nil {
 		err = fmt.Errorf("%w: %+v", err, result.Checks)
 	}
+
 	w.awaitCatalog()
 	if w.noteSwitch(k, expected, err) != (err == nil) {
 		w.failf("the switch returns %v, and %s has switched: %t", err, k.name, k.switched)
@@ -201,7 +228,8 @@ func (w *crossing) expectSwitch(k *tenant, q ops.SwitchRequest) expectedSwitch {
 		// Members that the link does not name might be running, and only the operator can rule that out.
 		ports, _ := source.CutKeyspace(link.Endpoints)
 		namesAll := len(ports) >= 3 && slices.Equal(ports, w.other.urls())
-		e.mustPass = w.sourceIsLost() && w.whole() && w.leads(k) && link.State == linkwire.Following && (namesAll || q.IgnoreWriters)
+		e.mustPass = w.sourceIsLost() && w.whole() && w.leads(k) && link.State == linkwire.Following &&
+			(namesAll || q.IgnoreWriters)
 		e.mustFail = w.mustFollow(k)
 	} else {
 		e.mustPass, e.mustFail = w.mustFollow(k) && w.other.whole(), w.sourceIsLost() || k.bond == tenantDeleted
@@ -221,6 +249,7 @@ func (w *crossing) noteSwitch(k *tenant, e expectedSwitch, refusal error) (switc
 		w.note("(%s is refused: %.200v)", k.name, refusal)
 		return false
 	}
+
 	k.follows, k.forwards, k.switched = false, false, true
 	if !e.sourceLost { // nothing may be lost, not even the lease
 		k.writes = maps.Clone(twin.writes)
@@ -229,9 +258,12 @@ func (w *crossing) noteSwitch(k *tenant, e expectedSwitch, refusal error) (switc
 		k.auth = twin.auth
 		twin.fence = fenced
 	}
-	if k.bond == sameTenant { // the tenant's clients come here with the revisions that they saw at the source
+
+	// the tenant's clients come here with the revisions that they saw at the source
+	if k.bond == sameTenant {
 		k.revision = max(k.revision, twin.revision)
 	}
+
 	k.changed = k.revision
 	if e.sourceLost && e.inherited {
 		k.bond = unknownBond
@@ -274,7 +306,8 @@ func (w *crossing) accountLink(k *tenant, was content, keepsFence, clusterRestor
 		k.fence = fencePossible
 		w.asked[propertyOf{k.name, property.Alarms}] = true
 	}
-	if clusterRestored && k.hasLink() { // the restore may be a drill, which must do nothing to the source
+	// the restore may be a drill, which must do nothing to the source
+	if clusterRestored && k.hasLink() {
 		k.forwards, k.switched = false, false
 		w.asked[propertyOf{k.name, property.Link}] = true
 	}

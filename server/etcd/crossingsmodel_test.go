@@ -117,15 +117,18 @@ func readStored(write func(io.Writer) error) (s storedState, err error) {
 	if err := write(&b); err != nil {
 		return s, err
 	}
+
 	r, err := state.NewReader(&b)
 	if err != nil {
 		return s, err
 	}
+
 	s.head, s.keys = r.Head(), map[string]int64{}
 	s.link, err = linkwire.Read([]byte(s.head.Link))
 	if err != nil {
 		return s, err
 	}
+
 	lease := func(l state.Lease) error {
 		if l.ID == writeLease {
 			s.leaseTTL = l.TTL
@@ -154,8 +157,13 @@ func readStored(write func(io.Writer) error) (s storedState, err error) {
 // content returns s as the model's content of a group.
 func (s storedState) content() *content {
 	c := &content{
-		writes: s.keys, hasUsers: s.users != "", auth: s.head.Auth.Enabled, quota: s.head.Quota,
-		follows: s.link.Follows(), forwards: s.link.Follows() && s.link.Forward, switched: s.link.State == linkwire.Switched,
+		writes:   s.keys,
+		hasUsers: s.users != "",
+		auth:     s.head.Auth.Enabled,
+		quota:    s.head.Quota,
+		follows:  s.link.Follows(),
+		forwards: s.link.Follows() && s.link.Forward,
+		switched: s.link.State == linkwire.Switched,
 	}
 	if s.head.Fenced() {
 		c.fence = fenced
@@ -256,8 +264,15 @@ func (p programContext) Context() context.Context {
 // newCrossing starts a cluster of three or five nodes with a backup. In a quarter of the seeds the upgrade is not finalized.
 // A second site has three nodes, and begins as a standby.
 func newCrossing(t *testing.T, seed uint64, sites int, rightsOnly bool) *crossing {
-	time.Sleep(27 * 365 * 24 * time.Hour) // a bubble begins in 2000, and the clock gives revisions from 2025 on
-	run := &crossingRun{t: t, seed: seed, random: rand.New(rand.NewPCG(seed, 0)), rightsOnly: rightsOnly, credentials: t.TempDir()}
+	// a bubble begins in 2000, and the clock gives revisions from 2025 on
+	time.Sleep(27 * 365 * 24 * time.Hour)
+	run := &crossingRun{
+		t:           t,
+		seed:        seed,
+		random:      rand.New(rand.NewPCG(seed, 0)),
+		rightsOnly:  rightsOnly,
+		credentials: t.TempDir(),
+	}
 	w := run.newSite("")
 	nodes := oneOf(w, 3, 3, 3, 5)
 	w.program = oneOf(w, level.Top, level.Top, level.Top, level.Tenants)
@@ -266,6 +281,7 @@ func newCrossing(t *testing.T, seed uint64, sites int, rightsOnly bool) *crossin
 	} else if sites == 2 {
 		nodes, w.program = 3, max(w.program, ops.Follow.Level)
 	}
+
 	begins := fmt.Sprintf("%d nodes of level %d", nodes, w.program)
 	w.history, w.knowsTenants = []string{begins}, w.program >= level.Version05
 	w.adopt(etcdtest.Simulate(programContext{t, w}, w.options(nodes, nil)))
@@ -281,19 +297,27 @@ func newCrossing(t *testing.T, seed uint64, sites int, rightsOnly bool) *crossin
 			site.coldStart(nil)
 		}
 	}
+
 	for _, name := range tenantNames {
 		k := &tenant{name: name}
 		w.tenants = append(w.tenants, k)
 		w.born(k, w.cluster.Create(name), &content{})
 	}
+
 	for ca := range w.cas { // the faults of interest need a shared CA, so both begin that way
 		w.cas[ca] = etcdtest.NewAuthority(t, "etcd-ca")
 		for _, i := range w.random.Perm(len(tenantNames))[:2] {
 			w.trust(w.tenants[i], ca, false)
-			w.addClient(&modelClient{credential: ofTrustedCA, ca: ca, keyspace: tenantNames[i], host: tenantNames[i] + ".etcd.test"})
+			w.addClient(&modelClient{
+				credential: ofTrustedCA,
+				ca:         ca,
+				keyspace:   tenantNames[i],
+				host:       tenantNames[i] + ".etcd.test",
+			})
 		}
 		w.addClient(&modelClient{credential: ofTrustedCA, ca: ca, keyspace: w.homes[ca], namesNone: true})
 	}
+
 	for _, site := range filtered(w.sites, func(*crossing) bool { return !rightsOnly }) {
 		site.makeKeys(oneOf(w, false, false, true))
 		site.configureBackup(nil)
@@ -310,8 +334,13 @@ func newCrossing(t *testing.T, seed uint64, sites int, rightsOnly bool) *crossin
 // newSite returns the model of a site that has no cluster yet.
 func (r *crossingRun) newSite(name string) *crossing {
 	w := &crossing{
-		crossingRun: r, name: name, bucket: filepath.Join(r.t.TempDir(), "bucket"),
-		ways: map[flotilla.NodeID]*waysToNode{}, contents: map[flotilla.GroupID]*content{}, kv: map[string]int64{}, asked: map[propertyOf]bool{},
+		crossingRun: r,
+		name:        name,
+		bucket:      filepath.Join(r.t.TempDir(), "bucket"),
+		ways:        map[flotilla.NodeID]*waysToNode{},
+		contents:    map[flotilla.GroupID]*content{},
+		kv:          map[string]int64{},
+		asked:       map[propertyOf]bool{},
 	}
 	r.sites = append(r.sites, w)
 	return w
@@ -319,7 +348,13 @@ func (r *crossingRun) newSite(name string) *crossing {
 
 // options are those of the site's next cluster, which gets the addresses of its last. edit may change a node's configuration.
 func (w *crossing) options(nodes int, edit func(*flotilla.Config)) etcdtest.Options {
-	o := etcdtest.Options{Nodes: nodes, TLS: true, Server: func(c *etcd.Config) { c.Passwords = true }, DialSource: w.wan.dial, Replaces: w.cluster}
+	o := etcdtest.Options{
+		Nodes:      nodes,
+		TLS:        true,
+		Server:     func(c *etcd.Config) { c.Passwords = true },
+		DialSource: w.wan.dial,
+		Replaces:   w.cluster,
+	}
 	o.Host = func(c *flotilla.Config) {
 		c.Heartbeat, c.ElectionTimeout = crossingHeartbeat, crossingElection
 		if w.rightsOnly {
@@ -366,7 +401,10 @@ type waysToNode struct {
 func (w *crossing) started(id flotilla.NodeID) {
 	addHostNames(w.t, w.cluster, id, "balancer.test", "default.test", "prod.test", "staging.test")
 	w.cluster.Node(id).Server.SkipDecoyHashes()
-	w.nodes[id], w.ways[id] = up, &waysToNode{owners: map[string]*grpc.ClientConn{}, plain: map[clientCredential]*etcd.Server{}}
+	w.nodes[id], w.ways[id] = up, &waysToNode{
+		owners: map[string]*grpc.ClientConn{},
+		plain:  map[clientCredential]*etcd.Server{},
+	}
 }
 
 func (w *crossing) closeWays(id flotilla.NodeID) {
@@ -414,7 +452,9 @@ func (w *crossing) importer() *client.Client {
 // owner returns a connection to a keyspace with all rights.
 func (w *crossing) owner(id flotilla.NodeID, k *tenant) *grpc.ClientConn {
 	if w.ways[id].owners[k.name] == nil {
-		w.ways[id].owners[k.name] = w.cluster.Dial(id, k.name, etcdtest.WithTLS(cheapTLS(w.cluster.ClientTLS(pki.AllRights()))))
+		w.ways[id].owners[k.name] = w.cluster.Dial(
+			id, k.name, etcdtest.WithTLS(cheapTLS(w.cluster.ClientTLS(pki.AllRights()))),
+		)
 	}
 	return w.ways[id].owners[k.name]
 }
@@ -440,7 +480,9 @@ func (w *crossing) eventually(pause time.Duration, try func() error) {
 
 // in returns the nodes in any of these states, sorted.
 func (w *crossing) in(states ...nodeState) []flotilla.NodeID {
-	return filtered(slices.Sorted(maps.Keys(w.nodes)), func(id flotilla.NodeID) bool { return slices.Contains(states, w.nodes[id]) })
+	return filtered(slices.Sorted(maps.Keys(w.nodes)), func(id flotilla.NodeID) bool {
+		return slices.Contains(states, w.nodes[id])
+	})
 }
 
 func (w *crossing) anyNode() flotilla.NodeID { return oneOf(w, w.in(up)...) }
@@ -490,7 +532,8 @@ func (w *crossing) stored(group flotilla.GroupID) storedState {
 // hasQuorum reports whether the nodes that are up have most of a group's voters.
 func (w *crossing) hasQuorum(group flotilla.GroupID) bool {
 	_, r := w.furthest(group)
-	has := func(id flotilla.NodeID) (found bool) { // a replica that is behind may count on one that has left since
+	// a replica that is behind may count on one that has left since
+	has := func(id flotilla.NodeID) (found bool) {
 		if w.nodes[id] == up {
 			_, found = w.cluster.Node(id).Host.Replica(group)
 		}

@@ -64,7 +64,10 @@ func (w *crossing) drawNode(among []flotilla.NodeID) flotilla.NodeID {
 
 var memberSteps = []crossingStep{
 	{"join", nil, func(w *crossing, _ *tenant) int {
-		return weightIf(w.administrable() && !w.partitioned() && len(w.in(up, down)) < 5, 2+weightIf(len(w.in(up, down)) < 3, 150))
+		return weightIf(
+			w.administrable() && !w.partitioned() && len(w.in(up, down)) < 5,
+			2+weightIf(len(w.in(up, down)) < 3, 150),
+		)
 	}, func(w *crossing, _ *tenant) {
 		for joined := false; !joined || len(w.in(up, down)) < 3; joined = true {
 			id := w.cluster.Join()
@@ -82,45 +85,80 @@ var memberSteps = []crossingStep{
 	{"member remove", rows(ops.RemoveNode), onCluster(2, func(w *crossing) bool {
 		return len(w.takingReplicas()) >= 3 && !w.partitioned() && !w.lacksQuorum()
 	}), (*crossing).removeGently},
-	{"member remove --unsafe-force", rows(ops.ForceRemoveNode), onCluster(5, func(w *crossing) bool { return len(w.in(down, listed)) > 0 }), func(w *crossing, _ *tenant) {
-		id := w.drawNode(w.in(down, listed))
-		w.ask(nil, "maintenance")
-		if w.unlessRefused(w.operator().ForceRemoveNode(w.ctx(), id), protocol.ClassFenced) {
-			w.nodes[id] = removed
-		}
-	}},
-	{"member drain", rows(ops.DrainNode), onCluster(2, func(w *crossing) bool { return len(w.takingReplicas()) >= 3 }), func(w *crossing, _ *tenant) {
-		w.must(w.operator().DrainNode(w.ctx(), w.drawNode(w.in(up))))
-	}},
-	{"member drain --undo", rows(ops.UndrainNode), onCluster(6, func(w *crossing) bool { return len(w.draining()) > 0 }), func(w *crossing, _ *tenant) {
-		w.must(w.operator().UndrainNode(w.ctx(), w.drawNode(w.draining())))
-	}},
+	{
+		"member remove --unsafe-force",
+		rows(ops.ForceRemoveNode),
+		onCluster(5, func(w *crossing) bool { return len(w.in(down, listed)) > 0 }),
+		func(w *crossing, _ *tenant) {
+			id := w.drawNode(w.in(down, listed))
+			w.ask(nil, "maintenance")
+			if w.unlessRefused(w.operator().ForceRemoveNode(w.ctx(), id), protocol.ClassFenced) {
+				w.nodes[id] = removed
+			}
+		},
+	},
+	{
+		"member drain",
+		rows(ops.DrainNode),
+		onCluster(2, func(w *crossing) bool { return len(w.takingReplicas()) >= 3 }),
+		func(w *crossing, _ *tenant) {
+			w.must(w.operator().DrainNode(w.ctx(), w.drawNode(w.in(up))))
+		},
+	},
+	{
+		"member drain --undo",
+		rows(ops.UndrainNode),
+		onCluster(6, func(w *crossing) bool { return len(w.draining()) > 0 }),
+		func(w *crossing, _ *tenant) {
+			w.must(w.operator().UndrainNode(w.ctx(), w.drawNode(w.draining())))
+		},
+	},
 	// A node registers its real address when it starts.
-	{"member replace-address", rows(ops.MoveNode), onCluster(2, func(w *crossing) bool { return len(w.in(down, listed)) > 0 }), func(w *crossing, _ *tenant) {
-		id := w.drawNode(w.in(down, listed))
-		w.must(w.operator().MoveNode(w.ctx(), id, unusedAddress(1000+id)))
-	}},
+	{
+		"member replace-address",
+		rows(ops.MoveNode),
+		onCluster(2, func(w *crossing) bool { return len(w.in(down, listed)) > 0 }),
+		func(w *crossing, _ *tenant) {
+			id := w.drawNode(w.in(down, listed))
+			w.must(w.operator().MoveNode(w.ctx(), id, unusedAddress(1000+id)))
+		},
+	},
 	{"group create", rows(ops.CreateGroup), onCluster(2, (*crossing).takesGroups), func(w *crossing, _ *tenant) {
 		id, err := w.operator().CreateGroup(w.ctx(), "", nil)
 		w.note("%d", id)
 		w.must(err)
 	}},
-	{"group delete", rows(ops.DeleteGroup), onCluster(3, func(w *crossing) bool { return slices.ContainsFunc(w.spareGroups(), w.hasQuorum) }), func(w *crossing, _ *tenant) {
-		w.must(w.operator().DeleteGroup(w.ctx(), oneOf(w, filtered(w.spareGroups(), w.hasQuorum)...)))
-	}},
-	{"group delete --unsafe-force", rows(ops.ForceDeleteGroup), onCluster(3, func(w *crossing) bool { return len(w.spareGroups()) > 0 }), func(w *crossing, _ *tenant) {
-		w.must(w.operator().ForceDeleteGroup(w.ctx(), oneOf(w, w.spareGroups()...)))
-	}},
+	{
+		"group delete",
+		rows(ops.DeleteGroup),
+		onCluster(3, func(w *crossing) bool { return slices.ContainsFunc(w.spareGroups(), w.hasQuorum) }),
+		func(w *crossing, _ *tenant) {
+			w.must(w.operator().DeleteGroup(w.ctx(), oneOf(w, filtered(w.spareGroups(), w.hasQuorum)...)))
+		},
+	},
+	{
+		"group delete --unsafe-force",
+		rows(ops.ForceDeleteGroup),
+		onCluster(3, func(w *crossing) bool { return len(w.spareGroups()) > 0 }),
+		func(w *crossing, _ *tenant) {
+			w.must(w.operator().ForceDeleteGroup(w.ctx(), oneOf(w, w.spareGroups()...)))
+		},
+	},
 	{"group transfer", rows(ops.Transfer), onCluster(2, always), func(w *crossing, _ *tenant) {
 		group := w.anyGroupWithQuorum()
 		_, r := w.furthest(group)
 		to := w.drawNode(filtered(r.Members.Voters, func(id flotilla.NodeID) bool { return w.nodes[id] == up }))
-		w.unlessRefused(w.operator().TransferLeader(w.ctx(), group, to), protocol.ClassPrecondition) // the voters may be moving
+		// the voters may be moving
+		w.unlessRefused(w.operator().TransferLeader(w.ctx(), group, to), protocol.ClassPrecondition)
 	}},
 	{"group snapshot", rows(ops.Snapshot), onCluster(3, always), func(w *crossing, _ *tenant) {
 		group := w.anyGroupWithQuorum()
 		at, _ := w.furthest(group)
-		w.must(errOf(w.nativeClient().Administer(w.ctx(), protocol.Admin{Op: protocol.OpSnapshot, Node: at.Host.NodeID(), Group: group})))
+		w.must(errOf(w.nativeClient().Administer(w.ctx(), protocol.Admin{
+			Op:    protocol.OpSnapshot,
+			Node:  at.Host.NodeID(),
+			Group: group,
+		})))
 	}},
 }
 
@@ -185,11 +223,16 @@ var faultSteps = []crossingStep{
 		w.endPartition()
 		w.awaitElections()
 	}},
-	{"lose most nodes", nil, when(6, func(w *crossing) bool { return len(w.in(up)) > 2 && !w.partitioned() }), func(w *crossing, _ *tenant) {
-		running := w.in(up)
-		w.lose(someOf(w, 2+w.random.IntN(len(running)-2), running))
-		w.awaitElections()
-	}},
+	{
+		"lose most nodes",
+		nil,
+		when(6, func(w *crossing) bool { return len(w.in(up)) > 2 && !w.partitioned() }),
+		func(w *crossing, _ *tenant) {
+			running := w.in(up)
+			w.lose(someOf(w, 2+w.random.IntN(len(running)-2), running))
+			w.awaitElections()
+		},
+	},
 	{"bucket fails", nil, when(3, (*crossing).backupRuns), func(w *crossing, _ *tenant) {
 		w.must(os.Rename(w.bucket, w.bucket+".away"))
 		w.bucketAway = true

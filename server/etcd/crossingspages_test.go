@@ -22,6 +22,7 @@ func (w *crossing) checkMetrics(c *modelClient, id flotilla.NodeID) {
 	if c.login != "" {
 		r.SetBasicAuth(c.login, passwordOf("app"))
 	}
+
 	transport := &http.Transport{DialContext: d.dialHTTP1(c.host), DisableKeepAlives: true, DisableCompression: true}
 	var text string
 	response, err := transport.RoundTrip(r)
@@ -29,11 +30,14 @@ func (w *crossing) checkMetrics(c *modelClient, id flotilla.NodeID) {
 		defer response.Body.Close()
 		text = string(mustValue(io.ReadAll(response.Body)))
 	}
+
 	const quota = "\netcd_server_quota_backend_bytes"
 	k := w.tenant(c.keyspace)
-	auth := k.auth && (c.credential == ofNobody || c.credential == ofPlainText) // as in etcd, the others need no login here
+	// as in etcd, the others need no login here
+	auth := k.auth && (c.credential == ofNobody || c.credential == ofPlainText)
 	admitted := c.expected(k, auth) != access{}
-	if strings.Contains(text, quota) != admitted || admitted && !strings.Contains(text, fmt.Sprintln(quota, float64(k.quota))) {
+	if strings.Contains(text, quota) != admitted ||
+		admitted && !strings.Contains(text, fmt.Sprintln(quota, float64(k.quota))) {
 		w.failf("a client of %s with %s, host %q and login %q is due its metrics: %t (%v, %.200q)",
 			c.keyspace, c.credential, c.host, c.login, admitted, err, text)
 	}
@@ -54,16 +58,26 @@ func (w *crossing) checkBrowser(c *modelClient, id flotilla.NodeID, keyspaces []
 		if name != c.keyspace { // it has a password only for its own keyspace
 			browser.keyspace, browser.login = name, ""
 		} else if c.login != "" {
-			token = browse(s, name+"/login", fmt.Sprintf(`{"name":%q,"password":%q}`, c.login, passwordOf("app")), asClient).Token
+			token = browse(
+				s,
+				name+"/login",
+				fmt.Sprintf(`{"name":%q,"password":%q}`, c.login, passwordOf("app")),
+				asClient,
+			).Token
 		}
+
 		var got, want access
 		if name == c.keyspace || !c.credential.namesKeyspace() {
 			want = browser.expected(k, k.auth)
 			want.writes = false
 		}
+
 		page := browse(s, name+"/history?key="+nameKey, "", asClient)
 		if len(page.Keys) > 0 {
-			got = access{keyspace: string(page.Keys[0].Value), readsAll: browse(s, name+"/keys", "", asClient).Message == ""}
+			got = access{
+				keyspace: string(page.Keys[0].Value),
+				readsAll: browse(s, name+"/keys", "", asClient).Message == "",
+			}
 		}
 		if got != want {
 			w.failf("a client of %s with %s and login %q browses %s: got %+v, want %+v (%s)",

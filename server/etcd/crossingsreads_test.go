@@ -99,7 +99,9 @@ var crossingReads = []crossingRead{
 	}},
 	{ops.Confirm.Op, func(w *crossing, c *client.Client, _ *tenant) (any, any, error) {
 		r, err := ops.Confirm.Call(w.ctx(), c, ops.None{})
-		return fmt.Sprint(filtered(r.Unconfirmed, func(id flotilla.NodeID) bool { return w.nodes[id] != listed })), fmt.Sprint(w.in(cutOff, down)), err
+		return fmt.Sprint(filtered(r.Unconfirmed, func(id flotilla.NodeID) bool {
+			return w.nodes[id] != listed
+		})), fmt.Sprint(w.in(cutOff, down)), err
 	}},
 	{ops.ShowAccess.Op, func(w *crossing, c *client.Client, k *tenant) (any, any, error) {
 		a, err := ops.ShowAccess.Call(w.ctx(), c, k.request())

@@ -27,7 +27,13 @@ import (
 
 var recoverySteps = []crossingStep{
 	{"cluster recover", rows(
-		ops.PlanRecovery.Op, ops.Recover.Op, ops.PlanGroups.Op, ops.RecoverGroups.Op, ops.ReviewBackup.Op, ops.SettleBackup.Op, ops.RestoreGroup.Op,
+		ops.PlanRecovery.Op,
+		ops.Recover.Op,
+		ops.PlanGroups.Op,
+		ops.RecoverGroups.Op,
+		ops.ReviewBackup.Op,
+		ops.SettleBackup.Op,
+		ops.RestoreGroup.Op,
 	), func(w *crossing, _ *tenant) int {
 		switch {
 		case w.partitioned(), len(w.in(down, listed, removed)) == 0:
@@ -41,7 +47,8 @@ var recoverySteps = []crossingStep{
 		return !w.partitioned() && !w.bucketAway && !w.hasQuorum(w.kvGroup())
 	}), (*crossing).recoverKV},
 	{"cluster restore --from the backup", nil, when(2, func(w *crossing) bool {
-		return w.backupRuns() && slices.ContainsFunc(w.catalogs, func(c seenCatalog) bool { return c.savedIn == w.life })
+		return w.backupRuns() &&
+			slices.ContainsFunc(w.catalogs, func(c seenCatalog) bool { return c.savedIn == w.life })
 	}), func(w *crossing, _ *tenant) { w.restoreCluster(false) }},
 	{"cluster restore --from directories", nil, when(2, always), func(w *crossing, _ *tenant) { w.restoreCluster(true) }},
 	{"the gone nodes start", nil, onCluster(8, func(w *crossing) bool {
@@ -63,11 +70,18 @@ type remains struct {
 
 func (w *crossing) survivors() remains {
 	view := w.view()
-	r := remains{catalog: view.Applied, applied: map[flotilla.GroupID]int64{}, readsBucket: w.backupRuns() && !view.Backup().IsZero()}
+	r := remains{
+		catalog:     view.Applied,
+		applied:     map[flotilla.GroupID]int64{},
+		readsBucket: w.backupRuns() && !view.Backup().IsZero(),
+	}
 	r.fenced = map[flotilla.GroupID]bool{}
-	for _, k := range filtered(w.tenants, func(k *tenant) bool { return k.fence == fenced && w.machine(k.group) != nil }) {
+	for _, k := range filtered(w.tenants, func(k *tenant) bool {
+		return k.fence == fenced && w.machine(k.group) != nil
+	}) {
 		r.fenced[k.group] = w.stored(k.group).head.Fenced()
 	}
+
 	for g := range view.Live() {
 		_, replica := w.furthest(g.ID)
 		r.applied[g.ID] = int64(replica.Applied)
@@ -111,6 +125,7 @@ func (w *crossing) recoverCluster(*tenant) {
 	if oneOf(w, false, false, true) {
 		w.must(errOf(run(disaster.Request{DryRun: true})))
 	}
+
 	mustRefuse := w.bucketAway && !w.view().Backup().IsZero() && slices.ContainsFunc(w.tenants, func(k *tenant) bool {
 		return left.applied[k.group] > 0 && k.exists() && !w.hasQuorum(k.group)
 	})
@@ -126,16 +141,19 @@ func (w *crossing) recoverCluster(*tenant) {
 		w.note("--without-backup")
 		result, err = run(disaster.Request{WithoutBackup: true})
 	}
+
 	if _, incomplete := errors.AsType[*disaster.IncompleteError](err); !incomplete {
 		w.must(err)
 	}
 	w.listen(&said, result, kv)
 	for _, g := range result.Groups {
-		unrouted := g.Keyspace == "" && g.Group != kv // a group from the backup has a new number, and only routes lead clients to that
+		// a group from the backup has a new number, and only routes lead clients to that
+		unrouted := g.Keyspace == "" && g.Group != kv
 		if !g.Done && (len(g.Survivors) > 0 || g.Group == kv) && !(unrouted && g.From == ops.FromBackup) {
 			w.failf("%s is not back, although the recovery has all that it needs: %s", g.Name(), g.Problem)
 		}
 	}
+
 	w.shutOut, w.witness = w.in(down), w.in(up)[0]
 	for _, id := range gone {
 		w.nodes[id] = removed
@@ -178,6 +196,7 @@ func (w *crossing) restoreCluster(fromDirectories bool) {
 	for _, id := range w.in(up) {
 		request.From = append(request.From, w.cluster.Node(id).Dir)
 	}
+
 	request.Backup.Life = ""
 	if !fromDirectories {
 		request.From = []string{w.bucket}
@@ -187,10 +206,12 @@ func (w *crossing) restoreCluster(fromDirectories bool) {
 			left.catalog = c.index
 		}
 	}
+
 	w.lose(w.in(up, cutOff))
 	if w.partitioned() {
 		w.endPartition()
 	}
+
 	w.dropNativeClient()
 	said := announcement{keyspaces: map[string]bool{}, kv: true, all: true}
 	restored := false
@@ -199,8 +220,14 @@ func (w *crossing) restoreCluster(fromDirectories bool) {
 		if restored {
 			return
 		}
+
 		restored = true
-		request.Node = catalogrestore.Config{Dir: c.Dir, NodeID: c.NodeID, Nodes: map[flotilla.NodeID]string{c.NodeID: c.Listen}, TLS: c.TLS}
+		request.Node = catalogrestore.Config{
+			Dir:    c.Dir,
+			NodeID: c.NodeID,
+			Nodes:  map[flotilla.NodeID]string{c.NodeID: c.Listen},
+			TLS:    c.TLS,
+		}
 		result, err := clusterrestore.Run(w.ctx(), request)
 		w.must(err)
 		for _, g := range result.Groups {
@@ -212,6 +239,7 @@ func (w *crossing) restoreCluster(fromDirectories bool) {
 	if said.says("the upgrade level rises") {
 		w.ask(nil, levelProperty)
 	}
+
 	if said.says("not carried over: the " + property.Backup) {
 		w.ask(nil, property.Backup)
 	}
@@ -256,13 +284,17 @@ func (w *crossing) account(left remains, kv flotilla.GroupID, said announcement)
 	for kept > 0 && w.catalogs[kept].index > left.catalog {
 		kept--
 	}
+
 	possible, last := w.catalogs[kept:], w.catalogs[len(w.catalogs)-1]
 	// A recovery also repeats the restrictions that an earlier one has lost while it could not read the backup.
 	changed := len(possible) > 1 || said.says("repeated from the backup's later catalog")
 	for _, k := range w.tenants {
 		was := *k
 		w.accountKeyspace(k, left, possible[0].groups[k.name] == k.group, said)
-		for words, name := range map[string]string{"the suspension of": property.Suspension, "the closing of": property.Open} {
+		for words, name := range map[string]string{
+			"the suspension of": property.Suspension,
+			"the closing of":    property.Open,
+		} {
 			if said.says("later catalog: " + words + " keyspace " + k.name) {
 				w.asked[propertyOf{k.name, name}] = true
 			}
@@ -270,20 +302,24 @@ func (w *crossing) account(left remains, kv flotilla.GroupID, said announcement)
 		if changed {
 			w.adoptTerms(k, was, left.readsBucket && last.savedIn == w.life)
 		}
+
 		k.saved = nil
 		if k.heldIn != w.life || !left.readsBucket || said.all {
 			k.heldIn = ""
 		}
 	}
+
 	if said.kv {
 		w.accountKV(left.applied[kv])
 	}
 	if changed {
 		w.adoptRevocations(left.readsBucket && last.savedIn == w.life)
 	}
+
 	now := w.observe().values
 	for _, p := range slices.Concat(slices.Collect(maps.Keys(now)), slices.Collect(maps.Keys(last.values))) {
-		w.asked[p] = w.asked[p] || slices.ContainsFunc(possible, func(c seenCatalog) bool { return c.values[p] == now[p] })
+		w.asked[p] = w.asked[p] ||
+			slices.ContainsFunc(possible, func(c seenCatalog) bool { return c.values[p] == now[p] })
 	}
 	last.savedIn = ""
 	w.catalogs = []seenCatalog{last}
@@ -296,11 +332,13 @@ func (w *crossing) accountKeyspace(k *tenant, left remains, known bool, said ann
 	back, named := said.keyspaces[k.name]
 	superseded := said.says("keyspace " + k.name + " goes on as the survivors have it")
 	switch {
-	case known && !named && !said.all && w.covers(k.name) && !k.follows && group > k.group: // noteDeclared judges this
+	case known && !named && !said.all && w.covers(k.name) && !k.follows && group > k.group:
+		// noteDeclared judges this
 	case known && !named && (!said.all || !k.exists()):
 		copiedAgain := k.follows && group > k.group
 		if !copiedAgain && (group != k.group || k.exists() && !w.hasQuorum(group)) {
-			w.failf("the recovery has not named %s, which was group %d, and is group %d with a quorum: %t", k.name, k.group, group, w.hasQuorum(group))
+			w.failf("the recovery has not named %s, which was group %d, and is group %d with a quorum: %t",
+				k.name, k.group, group, w.hasQuorum(group))
 		}
 	case k.exists() && floor > 0 && !superseded:
 		if !back {
@@ -308,10 +346,17 @@ func (w *crossing) accountKeyspace(k *tenant, left remains, known bool, said ann
 		}
 		w.accountWrites(k, group, floor)
 		w.accountLink(k, was, keepsFence, said.all)
-	default: // nothing is left of it, or the catalog has gone back to before it got its name or was deleted
+	default:
+		// nothing is left of it, or the catalog has gone back to before it got its name or was deleted
 		w.asked[propertyOf{k.name, ""}] = true
 		w.noteReplaced(k, false)
-		*k = (tenant{name: k.name, group: group, content: &content{writes: map[string]int64{}}, terms: k.terms, revision: k.revision})
+		*k = (tenant{
+			name:     k.name,
+			group:    group,
+			content:  &content{writes: map[string]int64{}},
+			terms:    k.terms,
+			revision: k.revision,
+		})
 		if back || k.exists() && !named {
 			w.awaitQuorum(k.name, group)
 			k.content = w.stored(group).content()
@@ -332,7 +377,9 @@ func (w *crossing) awaitQuorum(name string, group flotilla.GroupID) {
 		if group == 0 || !w.hasQuorum(group) {
 			return errors.New(name + " has no quorum after the recovery")
 		}
-		return errOf(w.cluster.Node(w.anyNode()).Host.Group(group).Query(w.within(crossingElection), mvccwire.Request(mvccwire.OpSummary, nil)))
+		return errOf(w.cluster.Node(w.anyNode()).Host.Group(group).Query(
+			w.within(crossingElection), mvccwire.Request(mvccwire.OpSummary, nil),
+		))
 	})
 	time.Sleep(applyDelay) // the model reads a replica, which need not be the one that has answered
 }
@@ -341,11 +388,13 @@ func (w *crossing) awaitQuorum(name string, group flotilla.GroupID) {
 func (w *crossing) accountWrites(k *tenant, group flotilla.GroupID, floor int64) {
 	w.awaitQuorum(k.name, group)
 	got := w.stored(group)
-	if got.link.Follows() { // it may have more from its source by now, or a new copy, so noteCopy judges its keys
+	// it may have more from its source by now, or a new copy, so noteCopy judges its keys
+	if got.link.Follows() {
 		maps.DeleteFunc(k.writes, func(_ string, revision int64) bool { return revision > floor })
 	} else if err := k.compare(got.keys, floor); err != nil {
 		w.failf("the survivors or the backup had %s up to revision %d, but after the recovery %v", k.name, floor, err)
 	}
+
 	now := *k.content
 	if floor <= k.changed {
 		now = *got.content()
@@ -353,6 +402,7 @@ func (w *crossing) accountWrites(k *tenant, group flotilla.GroupID, floor int64)
 			w.asked[propertyOf{k.name, name}] = true
 		}
 	}
+
 	now.writes = got.keys
 	if now.follows {
 		now.writes = k.writes
@@ -369,11 +419,13 @@ func (w *crossing) accountWrites(k *tenant, group flotilla.GroupID, floor int64)
 // adoptTerms takes the access to a name from a catalog that has lost changes. If the backup had those, it must let nobody in again.
 func (w *crossing) adoptTerms(k *tenant, was tenant, saved bool) {
 	k.terms, k.forgotten = w.termsOf(k.group), !certauth.IsKeyspaceName(w.view(), k.name)
-	widened := k.open && !was.open || was.suspended && !k.suspended || k.trusts[0] && !was.trusts[0] || k.trusts[1] && !was.trusts[1]
+	widened := k.open && !was.open || was.suspended && !k.suspended || k.trusts[0] && !was.trusts[0] ||
+		k.trusts[1] && !was.trusts[1]
 	if saved && was.exists() && k.exists() && widened && !(k.follows && w.covers(k.name)) {
 		w.failf("the backup had %+v for %s, and the recovery gives it %+v", was.terms, k.name, k.terms)
 	}
-	w.asked[propertyOf{k.name, property.Trust}] = true // it may have the CAs that two catalogs share
+	// it may have the CAs that two catalogs share
+	w.asked[propertyOf{k.name, property.Trust}] = true
 }
 
 // termsOf returns what the catalog has for a keyspace, or nothing for the group 0 of a free name.
@@ -397,9 +449,11 @@ func (w *crossing) adoptRevocations(saved bool) {
 		c.revoked = isRevoked(view, c.certificate())
 		c.nameRevoked = !c.revoked && certauth.CheckRevoked(view, c.certificate()) != nil
 		if saved && was && !c.revoked && !c.nameRevoked {
-			w.failf("the backup had the revocation of a client of %s with %s, and the recovery has lost it", c.keyspace, c.credential)
+			w.failf("the backup had the revocation of a client of %s with %s, and the recovery has lost it",
+				c.keyspace, c.credential)
 		}
 	}
+
 	for ca := range w.cas {
 		for _, name := range tenantNames {
 			if name != w.homes[ca] && certauth.IsHome(view, name, w.cas[ca].Certificate) {
@@ -407,7 +461,8 @@ func (w *crossing) adoptRevocations(saved bool) {
 			}
 		}
 	}
-	time.Sleep(time.Second) // a revocation that was repeated covers the certificates of its whole second
+	// a revocation that was repeated covers the certificates of its whole second
+	time.Sleep(time.Second)
 }
 
 func isRevoked(view *catalog.View, c *x509.Certificate) bool {
@@ -422,7 +477,8 @@ func (w *crossing) accountKV(floor int64) {
 	got, now := w.kvKeys(), map[string]int64{}
 	for key, index := range w.kv {
 		if slices.Contains(got, key) {
-			now[key] = math.MaxInt64 // the group may be another one, so the next write tells the index
+			// the group may be another one, so the next write tells the index
+			now[key] = math.MaxInt64
 		} else if index <= floor {
 			w.failf("the survivors had kv up to index %d, and it lacks %s of index %d", floor, key, index)
 		}

@@ -61,7 +61,8 @@ func (c *modelClient) expected(k *tenant, auth bool) access {
 	anonymous := c.credential == ofNobody || c.credential == ofPlainText
 	switch {
 	case !k.exists(), k.suspended, c.revoked, c.nameRevoked, c.credential == ofTrustedCA && !k.trusts[c.ca],
-		!auth && anonymous && !k.open, auth && c.login == "" && (anonymous || c.credential == ofLoopback || c.credential == ofProxy):
+		!auth && anonymous && !k.open,
+		auth && c.login == "" && (anonymous || c.credential == ofLoopback || c.credential == ofProxy):
 		return access{}
 	}
 	return access{keyspace: c.keyspace, writes: c.credential != ofReader, readsAll: !auth || ours && c.login == ""}
@@ -72,7 +73,11 @@ func (w *crossing) addClient(c *modelClient) {
 	case ofAdministrator:
 		c.tls = w.cluster.ClientTLS(pki.AllRights())
 	case ofTenant, ofReader:
-		c.tls = w.cluster.ClientTLS(pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: c.keyspace, ReadOnly: c.credential == ofReader})
+		c.tls = w.cluster.ClientTLS(pki.Rights{
+			Scope:    pki.ScopeKeyspace,
+			Keyspace: c.keyspace,
+			ReadOnly: c.credential == ofReader,
+		})
 	case ofProxy:
 		c.tls = w.cluster.ClientTLS(pki.Rights{Scope: pki.ScopeProxy, Keyspace: c.keyspace})
 	case ofTrustedCA:
@@ -80,6 +85,7 @@ func (w *crossing) addClient(c *modelClient) {
 	case ofNobody:
 		c.tls = w.cluster.AnonymousTLS()
 	}
+
 	if c.tls != nil {
 		cheapTLS(c.tls)
 	}
@@ -88,10 +94,15 @@ func (w *crossing) addClient(c *modelClient) {
 
 // addAnyClient makes a client with the next kind of credential, and a random way to choose its keyspace.
 func (w *crossing) addAnyClient() {
-	kinds := []clientCredential{ofAdministrator, ofTrustedCA, ofPlainText, ofReader, ofLoopback, ofTrustedCA, ofTenant, ofNobody, ofProxy}
+	kinds := []clientCredential{
+		ofAdministrator, ofTrustedCA, ofPlainText, ofReader, ofLoopback, ofTrustedCA, ofTenant, ofNobody, ofProxy,
+	}
 	c := &modelClient{
-		credential: kinds[(len(w.clients)+int(w.seed)-1)%len(kinds)], ca: oneOf(w, 0, 1), keyspace: oneOf(w, tenantNames...),
-		host: oneOf(w, "", "etcd.test", "balancer.test"), login: oneOf(w, "", "app"),
+		credential: kinds[(len(w.clients)+int(w.seed)-1)%len(kinds)],
+		ca:         oneOf(w, 0, 1),
+		keyspace:   oneOf(w, tenantNames...),
+		host:       oneOf(w, "", "etcd.test", "balancer.test"),
+		login:      oneOf(w, "", "app"),
 	}
 	switch by := oneOf(w, "host", "host", "login", "nothing"); {
 	case by == "login":
@@ -128,7 +139,10 @@ func (w *crossing) portFor(c *modelClient, id flotilla.NodeID) (*etcd.Server, en
 	}
 	s := w.ways[id].plain[c.credential]
 	if s == nil {
-		s = mustValue(etcd.Serve(w.cluster.Listen(), n.Keyspaces, etcd.Config{Plain: c.credential == ofLoopback, UnsafePlain: c.credential == ofPlainText}))
+		s = mustValue(etcd.Serve(w.cluster.Listen(), n.Keyspaces, etcd.Config{
+			Plain:       c.credential == ofLoopback,
+			UnsafePlain: c.credential == ofPlainText,
+		}))
 		s.SkipDecoyHashes()
 		w.ways[id].plain[c.credential] = s
 	}
@@ -139,12 +153,16 @@ func (w *crossing) portFor(c *modelClient, id flotilla.NodeID) (*etcd.Server, en
 func (w *crossing) checkClients() {
 	const metrics, browser, ways = len(protocols), len(protocols) + 1, len(protocols) + 2
 	judged := func(k *tenant) bool {
-		return !k.forgotten && (!k.exists() || w.hasQuorum(k.group) && (k.labelled > 0 && k.fence == unfenced || k.suspended))
+		return !k.forgotten &&
+			(!k.exists() || w.hasQuorum(k.group) && (k.labelled > 0 && k.fence == unfenced || k.suspended))
 	}
-	clients := filtered(w.clients, func(c *modelClient) bool { return c.keyspace != "" && judged(w.tenant(c.keyspace)) })
+	clients := filtered(w.clients, func(c *modelClient) bool {
+		return c.keyspace != "" && judged(w.tenant(c.keyspace))
+	})
 	if !w.rightsOnly {
 		clients = someOf(w, min(2, len(clients)), clients)
 	}
+
 	for _, c := range clients {
 		drawn := w.random.IntN(ways)
 		for way := range ways {
@@ -172,13 +190,15 @@ func (w *crossing) checkConnection(c *modelClient, id flotilla.NodeID, way int) 
 	}
 	if old := c.conns[way]; old != nil && w.nodes[old.node] == up {
 		got, err := old.probeAccess()
-		if got == want && (c.login == "" || want != access{}) { // a client with a password logs in again when it is refused
+		// a client with a password logs in again when it is refused
+		if got == want && (c.login == "" || want != access{}) {
 			old.interrupted = false
 			return
 		} else if got != want && (!got.within(want) || !old.interrupted) {
 			fail("its old", got, err)
 		}
 	}
+
 	c.disconnect(way)
 	var got access
 	_, port := w.portFor(c, id)

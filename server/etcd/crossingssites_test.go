@@ -177,8 +177,13 @@ var siteSteps = []crossingStep{
 		}
 		w.awaitElections()
 	}},
-	{"cut the sites apart", nil, when(25, func(w *crossing) bool { return w.isSource() && !w.wan.isCut() }), func(w *crossing, _ *tenant) {
-		w.wan.setCut(true)
-	}},
+	{
+		"cut the sites apart",
+		nil,
+		when(25, func(w *crossing) bool { return w.isSource() && !w.wan.isCut() }),
+		func(w *crossing, _ *tenant) {
+			w.wan.setCut(true)
+		},
+	},
 	{"reconnect the sites", nil, when(25, func(w *crossing) bool { return w.wan.isCut() }), func(w *crossing, _ *tenant) { w.wan.setCut(false) }},
 }

@@ -39,10 +39,12 @@ func (w *crossing) noteLinks() (mayPass error) {
 // changesByItself reports whether a link or the declaration may change a property without a step.
 func (w *crossing) changesByItself(p propertyOf) bool {
 	if p.keyspace == "" {
-		return p.name == property.Standby && !w.view().Standby().IsZero() // it notes which life of the source it has accepted
+		// it notes which life of the source it has accepted
+		return p.name == property.Standby && !w.view().Standby().IsZero()
 	}
 	k := w.tenant(p.keyspace)
-	return k.follows && w.covers(k.name) || p.name == usersProperty && k.follows || p.name == property.Alarms && k.fence != unfenced ||
+	return k.follows && w.covers(k.name) || p.name == usersProperty && k.follows ||
+		p.name == property.Alarms && k.fence != unfenced ||
 		p.name == property.Link && !k.follows && (k.bond == reversed || k.bond == unknownBond)
 }
 
@@ -82,15 +84,18 @@ func (w *crossing) noteCopy(k *tenant) error {
 	if !w.hasQuorum(k.group) {
 		return nil
 	}
+
 	got, twin := w.stored(k.group), w.twin(k)
 	if w.covers(k.name) {
 		k.quota = got.head.Quota
 	}
+
 	for key, revision := range k.writes {
 		if revision != 0 && got.keys[key] == 0 && (k.bond == tenantDeleted || twin.writes[key] != 0) {
 			return fmt.Errorf("the standby %s has lost %s@%d", k.name, key, revision)
 		}
 	}
+
 	k.writes = got.keys
 	k.revision = got.head.Revision
 	k.hasUsers = got.users != ""
@@ -104,7 +109,11 @@ func (w *crossing) checkFences() error {
 	for _, k := range filtered(w.tenants, w.mustFence) {
 		if w.twin(k).fence != fenced {
 			st, _ := w.operator().Survey(w.ctx())
-			mayPass = errors.Join(mayPass, fmt.Errorf("%s has switched and reaches its source, which is not fenced\nfindings: %+v", k.name, st.Findings))
+			mayPass = errors.Join(mayPass, fmt.Errorf(
+				"%s has switched and reaches its source, which is not fenced\nfindings: %+v",
+				k.name,
+				st.Findings,
+			))
 		}
 	}
 	return mayPass
@@ -134,7 +143,8 @@ func isCurrent(st *client.Status, name string) bool {
 		if k.Name != name || l == nil || l.State != "following" || !l.Measured || !l.LagConfirmed || l.LagMS > 0 {
 			return false
 		}
-		return !slices.ContainsFunc(l.Problems, func(p protocol.LinkProblem) bool { // these two concern only a later failure
+		// these two concern only a later failure
+		return !slices.ContainsFunc(l.Problems, func(p protocol.LinkProblem) bool {
 			return p.Code != findings.SourceMembers.Code && p.Code != findings.LinkVoters.Code
 		})
 	})
@@ -152,20 +162,25 @@ func (w *crossing) checkStandbys() error {
 			mayPass = errors.Join(mayPass, w.forward(k))
 		}
 	}
+
 	st, err := w.operator().Survey(w.ctx())
 	mayPass = errors.Join(mayPass, err, w.noteLinks())
 	for _, k := range w.standbys() {
 		twin, current := w.twin(k), isCurrent(&st, k.name)
 		abandoned := !twin.exists() || twin.follows || twin.fence == fenced
 		switch {
-		case current && abandoned && !w.other.partitioned(): // nodes that are cut off may not know of a deletion
-			mayPass = errors.Join(mayPass, fmt.Errorf("%s is called current, and its source is deleted, fenced or a standby", k.name))
+		case current && abandoned && !w.other.partitioned():
+			// nodes that are cut off may not know of a deletion
+			mayPass = errors.Join(mayPass, fmt.Errorf(
+				"%s is called current, and its source is deleted, fenced or a standby", k.name,
+			))
 		case !current && w.mustFollow(k):
 			mayPass = errors.Join(mayPass, fmt.Errorf("%s reaches its source, and is not current", k.name))
 		case current && w.other.hasQuorum(twin.group) && !abandoned:
 			mayPass = errors.Join(mayPass, w.compareWithSource(k))
 		}
 	}
+
 	if mayPass != nil {
 		return fmt.Errorf("%w\nfindings: %+v", mayPass, st.Findings)
 	}
@@ -192,10 +207,14 @@ func (w *crossing) compareWithSource(k *tenant) error {
 // forward writes at a standby that forwards. Both sites must have a write that is acknowledged.
 func (w *crossing) forward(k *tenant) error {
 	twin, key := w.twin(k), w.nextKey()
-	r, err := pb.NewKVClient(w.owner(w.anyNode(), k)).Put(w.within(putTimeout), &pb.PutRequest{Key: []byte(key), Value: []byte(key)})
+	r, err := pb.NewKVClient(w.owner(w.anyNode(), k)).Put(w.within(putTimeout), &pb.PutRequest{
+		Key:   []byte(key),
+		Value: []byte(key),
+	})
 	if twin.exists() {
 		twin.writes[key] = r.GetHeader().GetRevision()
 	}
+
 	switch {
 	case err != nil && w.mustFollow(k):
 		return fmt.Errorf("%s reaches its source, and does not forward a write: %w", k.name, err)
@@ -215,7 +234,9 @@ func (w *crossing) checkCurrent() {
 	}
 	st, _ := w.operator().Survey(w.ctx()) // a status that has failed calls nothing current
 	w.eventually(time.Second, w.noteLinks)
-	for _, k := range filtered(w.standbys(), func(k *tenant) bool { return isCurrent(&st, k.name) && w.twin(k).exists() && w.hasQuorum(k.group) }) {
+	for _, k := range filtered(w.standbys(), func(k *tenant) bool {
+		return isCurrent(&st, k.name) && w.twin(k).exists() && w.hasQuorum(k.group)
+	}) {
 		if err := w.twin(k).compare(k.writes, math.MaxInt64); err != nil {
 			w.failf("%s is called current %v after the last write, and %v", k.name, shipRound, err)
 		}

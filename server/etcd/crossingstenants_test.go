@@ -63,7 +63,8 @@ var keyspaceSteps = []crossingStep{
 	deletion("delete", ops.DeleteKeyspace, (*client.Client).DeleteKeyspace, (*crossing).works),
 	deletion("delete --revoke", ops.DeleteAndRevoke, (*client.Client).DeleteKeyspaceAndRevoke, (*crossing).works),
 	deletion("delete --unsafe-force", ops.ForceDeleteKeyspace, (*client.Client).ForceDeleteKeyspace, nameTaken),
-	deletion("delete --revoke --unsafe-force", ops.ForceDeleteAndRevoke, (*client.Client).ForceDeleteKeyspaceAndRevoke, nameTaken),
+	deletion("delete --revoke --unsafe-force",
+		ops.ForceDeleteAndRevoke, (*client.Client).ForceDeleteKeyspaceAndRevoke, nameTaken),
 	{"forget", rows(ops.ForgetName.Op), onTenant(2, nameFree), func(w *crossing, k *tenant) {
 		w.ask(k)
 		w.must(errOf(ops.ForgetName.Call(w.ctx(), w.operator(), ops.KeyspaceRequest{Keyspace: k.name})))
@@ -87,9 +88,14 @@ var keyspaceSteps = []crossingStep{
 	{"restore a file", rows(ops.Restore), onTenant(2, func(w *crossing, k *tenant) bool {
 		return w.takesGroups() && len(w.originals()) > 0 && (!k.follows || w.works(k))
 	}), (*crossing).restoreFile},
-	{"restore from the backup", rows(ops.Restore, ops.NoteMissing.Op, ops.SetTenant.Op, ops.SetIssuers.Op), onTenant(8, func(w *crossing, k *tenant) bool {
-		return w.takesGroups() && w.backupRuns() && !k.follows && w.lastKeyspaceOf(k).heldIn == w.life
-	}), (*crossing).restoreFromBackup},
+	{
+		"restore from the backup",
+		rows(ops.Restore, ops.NoteMissing.Op, ops.SetTenant.Op, ops.SetIssuers.Op),
+		onTenant(8, func(w *crossing, k *tenant) bool {
+			return w.takesGroups() && w.backupRuns() && !k.follows && w.lastKeyspaceOf(k).heldIn == w.life
+		}),
+		(*crossing).restoreFromBackup,
+	},
 	{"compact", rows(ops.Compact.Op), onTenant(2, (*crossing).serves), func(w *crossing, k *tenant) {
 		w.note("%s", k.name)
 		w.must(errOf(ops.Compact.Call(w.ctx(), w.operator(), ops.CompactRequest{Keyspace: k.name})))
@@ -97,7 +103,12 @@ var keyspaceSteps = []crossingStep{
 }
 
 // deletion returns the step for one of the four ways to delete a keyspace.
-func deletion(name string, op *ops.Op, call func(*client.Client, context.Context, string) error, applies func(*crossing, *tenant) bool) crossingStep {
+func deletion(
+	name string,
+	op *ops.Op,
+	call func(*client.Client, context.Context, string) error,
+	applies func(*crossing, *tenant) bool,
+) crossingStep {
 	return crossingStep{name, rows(op), onTenant(1, applies), func(w *crossing, k *tenant) {
 		saved, known := k.terms, w.backupRuns() && w.catalogs[len(w.catalogs)-1].savedIn == w.life
 		w.must(call(w.operator(), w.ctx(), k.name))
@@ -112,7 +123,8 @@ func deletion(name string, op *ops.Op, call func(*client.Client, context.Context
 
 func (w *crossing) deleted(k *tenant) {
 	w.ask(k)
-	if twin := w.twin(k); twin.bond != reversed || twin.follows { // a link that has seen its source turn around may still end by itself
+	// a link that has seen its source turn around may still end by itself
+	if twin := w.twin(k); twin.bond != reversed || twin.follows {
 		twin.bond = tenantDeleted
 	}
 	*k = tenant{name: k.name, content: &content{}, revision: k.revision, former: k.group}
@@ -175,8 +187,12 @@ func (w *crossing) restoreFile(k *tenant) {
 	} else {
 		w.must(w.machine(from.group).WriteState(file))
 	}
+
 	w.note("of %s to", from.name)
-	made, err := w.importer().RestoreKeyspace(w.ctx(), k.name, file, client.RestoreOptions{State: !exported, Replace: true})
+	made, err := w.importer().RestoreKeyspace(w.ctx(), k.name, file, client.RestoreOptions{
+		State:   !exported,
+		Replace: true,
+	})
 	if k.follows {
 		w.note("%s", k.name)
 		if w.unlessRefused(err, protocol.ClassPrecondition) {
@@ -191,7 +207,9 @@ func (w *crossing) restoreFile(k *tenant) {
 // restoreFromBackup takes a keyspace back to its newest moment or to an earlier write, as the command line does.
 func (w *crossing) restoreFromBackup(k *tenant) {
 	was, moment := w.lastKeyspaceOf(k), backup.Moment{}
-	earlier := filtered(slices.Sorted(maps.Values(was.writes)), func(r int64) bool { return was.heldFrom != 0 && was.heldFrom <= r && r <= was.held })
+	earlier := filtered(slices.Sorted(maps.Values(was.writes)), func(r int64) bool {
+		return was.heldFrom != 0 && was.heldFrom <= r && r <= was.held
+	})
 	if oneOf(w, false, true) && len(earlier) > 0 {
 		moment.Revision = oneOf(w, earlier...)
 		w.note("--revision %d", moment.Revision)
@@ -206,21 +224,30 @@ func (w *crossing) restoreMoment(k *tenant, was *content, moment backup.Moment) 
 	s, err := r.Restore(w.ctx(), k.name, moment)
 	w.must(err)
 	defer s.Close()
+
 	var file bytes.Buffer
 	got, err := readStored(func(to io.Writer) error { return errOf(s.WriteTo(io.MultiWriter(to, &file))) })
 	w.must(errors.Join(err, was.compare(got.keys, cmp.Or(moment.Revision, was.held))))
 	if moment.Revision != 0 && s.Revision != moment.Revision {
 		w.failf("the backup gives revision %d of %s, want %d", s.Revision, k.name, moment.Revision)
 	}
-	if moment.Revision != 0 && got.leaseTTL == linkwire.PlaceholderTTL { // writeLease would expire, and the model has no keys that do
+
+	// writeLease would expire, and the model has no keys that do
+	if moment.Revision != 0 && got.leaseTTL == linkwire.PlaceholderTTL {
 		w.note("(the standby did not know the TTL then, so the latest state)")
 		w.restoreMoment(k, was, backup.Moment{})
 		return
 	}
+
 	done, err := keyspacerestore.Keyspace(w.ctx(), w.importer(), keyspacerestore.Request{
-		Name: k.name, Options: client.RestoreOptions{State: true, Replace: true}, Source: keyspacerestore.FromBackup(r, k.name, s, true),
-		DataOnly: k.saved == nil, Timeout: crossingPatience, Data: func() io.Reader { return &file },
-		Confirm: func(bool) error { return nil }, ConfirmAccess: func(backup.Terms) error { return nil },
+		Name:          k.name,
+		Options:       client.RestoreOptions{State: true, Replace: true},
+		Source:        keyspacerestore.FromBackup(r, k.name, s, true),
+		DataOnly:      k.saved == nil,
+		Timeout:       crossingPatience,
+		Data:          func() io.Reader { return &file },
+		Confirm:       func(bool) error { return nil },
+		ConfirmAccess: func(backup.Terms) error { return nil },
 	})
 	w.must(err)
 	if k.saved != nil {
@@ -231,7 +258,12 @@ func (w *crossing) restoreMoment(k *tenant, was *content, moment backup.Moment) 
 
 var rightsSteps = []crossingStep{
 	{"trust", rows(ops.PlanTrust.Op, ops.Trust), onTenant(2, nameTaken), func(w *crossing, k *tenant) { w.trust(k, oneOf(w, 0, 1), false) }},
-	{"move clients", rows(ops.PlanTrust.Op, ops.MoveClients.Op), onTenant(1, nameTaken), func(w *crossing, k *tenant) { w.trust(k, oneOf(w, 0, 1), true) }},
+	{
+		"move clients",
+		rows(ops.PlanTrust.Op, ops.MoveClients.Op),
+		onTenant(1, nameTaken),
+		func(w *crossing, k *tenant) { w.trust(k, oneOf(w, 0, 1), true) },
+	},
 	{"distrust", rows(ops.Distrust), onTenant(2, nameTaken), func(w *crossing, k *tenant) {
 		ca := oneOf(w, 0, 1)
 		w.ask(k, property.Trust)
@@ -240,9 +272,19 @@ var rightsSteps = []crossingStep{
 		w.must(w.operator().DistrustAuthorities(w.ctx(), k.name, sha256.Sum256(w.cas[ca].Certificate.Raw)))
 	}},
 	{"open", rows(ops.OpenKeyspace), onTenant(2, nameTaken), func(w *crossing, k *tenant) { w.setOpen(k, true) }},
-	{"close", rows(ops.CloseKeyspace), onTenant(4, func(_ *crossing, k *tenant) bool { return k.open }), func(w *crossing, k *tenant) { w.setOpen(k, false) }},
+	{
+		"close",
+		rows(ops.CloseKeyspace),
+		onTenant(4, func(_ *crossing, k *tenant) bool { return k.open }),
+		func(w *crossing, k *tenant) { w.setOpen(k, false) },
+	},
 	{"suspend", rows(ops.Suspend), onTenant(2, nameTaken), func(w *crossing, k *tenant) { w.setSuspended(k, true) }},
-	{"resume", rows(ops.Resume), onTenant(6, func(_ *crossing, k *tenant) bool { return k.suspended }), func(w *crossing, k *tenant) { w.setSuspended(k, false) }},
+	{
+		"resume",
+		rows(ops.Resume),
+		onTenant(6, func(_ *crossing, k *tenant) bool { return k.suspended }),
+		func(w *crossing, k *tenant) { w.setSuspended(k, false) },
+	},
 	{"revoke one", rows(ops.Revoke), onCluster(1, always), func(w *crossing, _ *tenant) {
 		c := oneOf(w, filtered(w.clients, func(c *modelClient) bool { return c.certificate() != nil })...)
 		w.ask(nil, property.Revocations)
@@ -292,10 +334,14 @@ func (w *crossing) trust(k *tenant, ca int, move bool) {
 	plan, err := ops.PlanTrust.Call(w.ctx(), w.operator(), request)
 	w.must(err)
 	moves := home != k.name && (move || home == "")
-	warned := strings.Contains(strings.Join(plan.Warnings, "\n"), "were bound to "+home+", and then read and write "+k.name)
+	warned := strings.Contains(
+		strings.Join(plan.Warnings, "\n"),
+		"were bound to "+home+", and then read and write "+k.name,
+	)
 	if warned != (moves && home != "") {
 		w.failf("the clients of %q move: %t, but trust says %q", home, moves, plan.Warnings)
 	}
+
 	k.trusts[ca] = true
 	if move {
 		w.must(errOf(ops.MoveClients.Call(w.ctx(), w.operator(), request)))
@@ -314,7 +360,8 @@ func (w *crossing) setHome(ca int, name string) {
 	for _, c := range w.clients {
 		if c.namesNone && c.ca == ca {
 			c.keyspace = name
-			if c.login != "" { // a token names its keyspace, so such a client moves at its next login
+			// a token names its keyspace, so such a client moves at its next login
+			if c.login != "" {
 				c.disconnect()
 			}
 		}
@@ -354,19 +401,42 @@ var settingSteps = []crossingStep{
 		w.setQuota(k)
 	}},
 	{"keyspace set", rows(ops.SetKeyspace), onTenant(6, nameTaken), func(w *crossing, k *tenant) {
-		name, value := w.setting("audit-writes=on", "compaction=3", "compaction=default", "read-replicas=1", "replication=1", "replication=default")
+		name, value := w.setting(
+			"audit-writes=on",
+			"compaction=3",
+			"compaction=default",
+			"read-replicas=1",
+			"replication=1",
+			"replication=default",
+		)
 		w.ask(k, name)
 		w.unlessRefused(w.operator().SetKeyspace(w.ctx(), k.name, name, value), protocol.ClassPrecondition)
 	}},
 	{"cluster set", rows(ops.Set), onCluster(3, always), func(w *crossing, _ *tenant) {
-		name, value := w.setting("balance=count", "compaction=5", "replace-after=10s", "replication=2", "replication=3", "replication=5", "maintenance=1")
+		name, value := w.setting(
+			"balance=count",
+			"compaction=5",
+			"replace-after=10s",
+			"replication=2",
+			"replication=3",
+			"replication=5",
+			"maintenance=1",
+		)
 		w.ask(nil, name)
 		w.unlessRefused(w.operator().Set(w.ctx(), name, value), protocol.ClassPrecondition, protocol.ClassUsage)
 	}},
-	{"finalize", rows(ops.FinalizeUpgrade.Op), onCluster(4, func(w *crossing) bool { return w.view().Level() < level.Top }), func(w *crossing, _ *tenant) {
-		w.ask(nil, levelProperty)
-		w.unlessRefused(errOf(ops.FinalizeUpgrade.Call(w.ctx(), w.operator(), ops.None{})), protocol.ClassPrecondition)
-	}},
+	{
+		"finalize",
+		rows(ops.FinalizeUpgrade.Op),
+		onCluster(4, func(w *crossing) bool { return w.view().Level() < level.Top }),
+		func(w *crossing, _ *tenant) {
+			w.ask(nil, levelProperty)
+			w.unlessRefused(
+				errOf(ops.FinalizeUpgrade.Call(w.ctx(), w.operator(), ops.None{})),
+				protocol.ClassPrecondition,
+			)
+		},
+	},
 	{"backup configure", rows(ops.ConfigureBackup), func(w *crossing, _ *tenant) int {
 		return weightIf(w.administrable() && !w.bucketAway, 2+weightIf(w.backup.IsZero(), 40))
 	}, (*crossing).configureBackup},

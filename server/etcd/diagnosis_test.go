@@ -18,12 +18,14 @@ func TestADiagnosisNeedsNoReplicaOrQuorumAndWakesNothing(t *testing.T) {
 		for range 2 {
 			wantError(t, tryPut(t.Context(), c.Dial(1, "default"), "hot", "value"), nil)
 		}
+
 		time.Sleep(time.Minute)
 		entry, _ := c.Node(1).Host.View().FindGroup(id)
 		voters, outsider := entry.Members.Voters, flotilla.NodeID(1)
 		for slices.Contains(voters, outsider) {
 			outsider++
 		}
+
 		check := func(when string) {
 			got := browse(c.Node(outsider).Server, "default/diagnosis", "")
 			rows := got.Space.Prefixes.Rows
@@ -37,16 +39,21 @@ func TestADiagnosisNeedsNoReplicaOrQuorumAndWakesNothing(t *testing.T) {
 				t.Errorf("the replica at node %d is awake", voter)
 			}
 		}
+
 		s := c.Node(outsider).Keyspaces.Diagnose(t.Context(), diagnose.Query{Group: id}).Space
 		if s.HistoryBytes == 0 || s.Prefixes.Rows != nil {
 			t.Errorf("without the right to keys: %+v", s)
 		}
+
 		c.Kill(voters[0])
 		c.Kill(voters[1])
 		time.Sleep(10 * time.Second)
 		check("without a quorum")
 		c.Kill(voters[2])
-		if s := c.Node(outsider).Keyspaces.Diagnose(t.Context(), diagnose.Query{Group: id, Keys: true}).Space; s.Problem == "" {
+		if s := c.Node(outsider).Keyspaces.Diagnose(
+			t.Context(),
+			diagnose.Query{Group: id, Keys: true},
+		).Space; s.Problem == "" {
 			t.Errorf("without any replica: %+v", s)
 		}
 	})

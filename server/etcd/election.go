@@ -82,12 +82,14 @@ func (c *call) observe() error {
 func (c *call) observeOne(name []byte) error {
 	keyRange := oldestLockKey(name)
 	result, err := c.transact(nil, rangeOp(keyRange))
-	if err == nil && c.conn.isAnonymous() { // as for a watch, so that the stream ends if it relies on the keyspace being open
+	// as for a watch, so that the stream ends if it relies on the keyspace being open
+	if err == nil && c.conn.isAnonymous() {
 		_, err = c.permit(mvccwire.NeedRead, keyRange.Key, keyRange.RangeEnd)
 	}
 	if err != nil {
 		return err
 	}
+
 	var leader string
 	if len(result.found) > 0 {
 		leader = string(result.found[0].Key)
@@ -99,14 +101,18 @@ func (c *call) observeOne(name []byte) error {
 			return err
 		}
 	}
-	return c.watchUntil(watch.Request{Key: keyRange.Key, End: keyRange.RangeEnd, Start: result.revision + 1}, func(e watch.Event) (bool, error) {
-		switch {
-		case leader != "" && leader != string(e.Key):
-			return false, nil
-		case e.Deleted:
-			return true, nil
-		}
-		leader = string(e.Key)
-		return false, c.send(c.responseWith(e.Revision, etcdfield.LeaderResponseKv, e.KV))
-	})
+
+	return c.watchUntil(
+		watch.Request{Key: keyRange.Key, End: keyRange.RangeEnd, Start: result.revision + 1},
+		func(e watch.Event) (bool, error) {
+			switch {
+			case leader != "" && leader != string(e.Key):
+				return false, nil
+			case e.Deleted:
+				return true, nil
+			}
+			leader = string(e.Key)
+			return false, c.send(c.responseWith(e.Revision, etcdfield.LeaderResponseKv, e.KV))
+		},
+	)
 }

@@ -24,6 +24,7 @@ func statusOf(err error) error {
 	if e, ok := errors.AsType[*flotilla.Error](err); ok {
 		return statusOfHost(e)
 	}
+
 	if refusal, ok := errors.AsType[*budget.Error](err); ok {
 		if !refusal.Final() {
 			return overloadStatus(refusal)
@@ -57,7 +58,8 @@ func statusOfHost(e *flotilla.Error) error {
 	switch e.Code {
 	case flotilla.CodeUnknownOutcome, flotilla.CodeTimeout:
 		return rpctypes.ErrGRPCTimeout
-	case flotilla.CodeNoLeader, flotilla.CodeNotLeader, flotilla.CodeUnreachable, flotilla.CodeStaleEpoch, flotilla.CodeNotApplied:
+	case flotilla.CodeNoLeader, flotilla.CodeNotLeader, flotilla.CodeUnreachable, flotilla.CodeStaleEpoch,
+		flotilla.CodeNotApplied:
 		return rpctypes.ErrGRPCNoLeader
 	case flotilla.CodeStopped:
 		return rpctypes.ErrGRPCStopped
@@ -67,7 +69,8 @@ func statusOfHost(e *flotilla.Error) error {
 		return rpctypes.ErrGRPCRequestTooLarge
 	case flotilla.CodeUnknownGroup:
 		return status.Error(codes.NotFound, "flotilla: the keyspace was deleted")
-	case flotilla.CodeStorage, flotilla.CodeQuarantined: // the detail names files, which a tenant must not see
+	case flotilla.CodeStorage, flotilla.CodeQuarantined:
+		// the detail names files, which a tenant must not see
 		return rpctypes.ErrGRPCUnhealthy
 	case flotilla.CodeBadRequest:
 		code = codes.InvalidArgument
@@ -81,7 +84,11 @@ func statusOfHost(e *flotilla.Error) error {
 var errReplaced = status.Error(codes.Unavailable, "flotilla: the keyspace has just been restored: try again")
 
 func noSuchKeyspace(name string) error {
-	return status.Errorf(codes.NotFound, "flotilla: there is no keyspace %.64q: see `flotilla keyspace list` and `flotilla keyspace create`", name)
+	return status.Errorf(
+		codes.NotFound,
+		"flotilla: there is no keyspace %.64q: see `flotilla keyspace list` and `flotilla keyspace create`",
+		name,
+	)
 }
 
 // unimplemented returns a handler that always fails with this advice.

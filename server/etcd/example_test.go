@@ -31,6 +31,7 @@ func Example() {
 	dir, err := os.MkdirTemp("", "keyspaces-")
 	must(err)
 	defer os.RemoveAll(dir)
+
 	ca, err := pki.CreateCA("flotilla")
 	must(err)
 	bundle, err := ca.IssueNode("flotilla", 1, []string{"127.0.0.1"}, time.Hour)
@@ -40,7 +41,12 @@ func Example() {
 	must(err)
 
 	cfg := flotilla.Config{
-		Dir: dir, NodeID: 1, Bootstrap: true, Groups: 1, Listen: "127.0.0.1:0", EtcdAddr: "http://" + listener.Addr().String(),
+		Dir:        dir,
+		NodeID:     1,
+		Bootstrap:  true,
+		Groups:     1,
+		Listen:     "127.0.0.1:0",
+		EtcdAddr:   "http://" + listener.Addr().String(),
 		NewMachine: func(flotilla.GroupID) flotilla.StateMachine { return kv.New() },
 	}
 	node, err := keyspaces.Open(&cfg, mvcc.Options{})

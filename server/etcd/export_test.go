@@ -39,7 +39,8 @@ func (s *Server) SkipDecoyHashes() {
 // InFlight adds up the requests, streams and bytes that clients hold.
 func (s *Server) InFlight() int64 {
 	u := &s.usage
-	return u.requests.amount.Load() + u.streams.amount.Load() + u.requestBytes.amount.Load() + u.unread.amount.Load() + u.unreadLists.amount.Load()
+	return u.requests.amount.Load() + u.streams.amount.Load() + u.requestBytes.amount.Load() +
+		u.unread.amount.Load() + u.unreadLists.amount.Load()
 }
 
 // EndStranded does what a node does that stays behind the cluster's epoch.

@@ -21,9 +21,17 @@ func TestNoNodeConfirmsALeaseOfAFencedKeyspace(t *testing.T) {
 		for _, ttl := range ttls {
 			first.grant(ttl, ttl)
 		}
+
 		mustValue(first.Put(ctx, &pb.PutRequest{Key: []byte("lock"), Lease: 30}))
-		for action, want := range []error{pb.AlarmRequest_ACTIVATE: rpctypes.ErrGRPCCorrupt, pb.AlarmRequest_DEACTIVATE: nil} {
-			request := &pb.AlarmRequest{Action: pb.AlarmRequest_AlarmAction(action), MemberID: 7, Alarm: pb.AlarmType_CORRUPT}
+		for action, want := range []error{
+			pb.AlarmRequest_ACTIVATE:   rpctypes.ErrGRPCCorrupt,
+			pb.AlarmRequest_DEACTIVATE: nil,
+		} {
+			request := &pb.AlarmRequest{
+				Action:   pb.AlarmRequest_AlarmAction(action),
+				MemberID: 7,
+				Alarm:    pb.AlarmType_CORRUPT,
+			}
 			mustValue(pb.NewMaintenanceClient(cluster.Dial(1, "default")).Alarm(ctx, request))
 			for node := range flotilla.NodeID(3) {
 				c := newLeaseClient(t, cluster, node+1)

@@ -73,6 +73,7 @@ func TestEveryFieldHasEtcdsNumber(t *testing.T) {
 			t.Errorf("etcdfield.%s is not a constant", name)
 			continue
 		}
+
 		found := false
 		for _, m := range messages {
 			for _, f := range m.Field {
@@ -106,6 +107,7 @@ func TestLockMessagesHaveEtcdsFields(t *testing.T) {
 	for _, m := range etcdMessages(t) {
 		theirs[m.GetName()] = list(m)
 	}
+
 	for i := range lockMessages.Len() {
 		m := protodesc.ToDescriptorProto(lockMessages.Get(i))
 		if got, want := list(m), theirs[m.GetName()]; got != want {

@@ -39,6 +39,7 @@ func TestAServiceNameLeadsToDefaultAndOtherNamesAreRefusedWithAReason(t *testing
 		if got := mustValue(valueAt(ctx, port.dial(t, "etcd:2379"), "k")); got != "default" {
 			t.Errorf("a keyspace with the node's name has taken its clients: they read %q", got)
 		}
+
 		token := mustValue(logIn(ctx, port.dial(t, "etcd:2379"), "any@etcd", "any"))
 		if got := mustValue(valueAt(withToken(ctx, token), port.dial(t, "etcd:2379"), "k")); got != "" {
 			t.Errorf("a login for keyspace etcd reads %q", got)
@@ -50,6 +51,7 @@ func TestAServiceNameLeadsToDefaultAndOtherNamesAreRefusedWithAReason(t *testing
 		for _, host := range []string{"confstore", "closed.etcd", "gone", "confstore", "shpo.keyspace.invalid"} {
 			wantError(t, tryPut(ctx, port.dial(t, host+":2379"), "k", "v"), rpctypes.ErrGRPCUserEmpty)
 		}
+
 		wantError(t, errOf(logIn(ctx, port.dial(t, "etcd:2379"), "p@ssword", "any")), rpctypes.ErrGRPCAuthFailed)
 		logged := string(mustValue(os.ReadFile(log.Name())))
 		for text, want := range map[string]int{
@@ -97,16 +99,29 @@ func TestAnAdministratorChecksAClusterWithoutDefault(t *testing.T) {
 		if status.Leader != 1 || status.Header.MemberId != 1 {
 			t.Errorf("status %v", status)
 		}
-		members := mustValue(pb.NewClusterClient(admin).MemberList(ctx, &pb.MemberListRequest{Linearizable: true})).Members
+
+		members := mustValue(pb.NewClusterClient(admin).MemberList(ctx, &pb.MemberListRequest{
+			Linearizable: true,
+		})).Members
 		if len(members) != 1 {
 			t.Errorf("members %v", members)
 		}
 
 		wantCode(t, errOf(kv.Range(ctx, everyKey())), codes.NotFound, `"default"`)
 		wantCode(t, tryPut(ctx, admin, "health", "v"), codes.NotFound, `"default"`)
-		wantCode(t, errOf(maintenance.Alarm(ctx, &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE})), codes.NotFound, `"default"`)
+		wantCode(
+			t,
+			errOf(maintenance.Alarm(ctx, &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE})),
+			codes.NotFound,
+			`"default"`,
+		)
 		wantCode(t, errOf(pb.NewKVClient(c.Dial(1, "default")).Range(ctx, health)), codes.NotFound, `"default"`)
-		wantCode(t, errOf(pb.NewKVClient(dialAs(c, c.ClientTLS(tenantOf("default")), c.Node(1).Addr)).Range(ctx, health)), codes.NotFound, `"default"`)
+		wantCode(
+			t,
+			errOf(pb.NewKVClient(dialAs(c, c.ClientTLS(tenantOf("default")), c.Node(1).Addr)).Range(ctx, health)),
+			codes.NotFound,
+			`"default"`,
+		)
 		c.Create("default")
 		wantError(t, c.Node(1).Host.Admin().DeleteKeyspace(ctx, "default"), nil)
 		wantCode(t, errOf(kv.Range(ctx, health)), codes.NotFound, `"default"`)

@@ -40,7 +40,9 @@ func (s *Server) serveJSON(m *method, w http.ResponseWriter, r *http.Request) {
 		writeStatus(w, status.Error(codes.Unimplemented, http.StatusText(http.StatusMethodNotAllowed)))
 		return
 	}
-	flushes := m.stream != nil || r.ProtoMajor == 2 // a response must leave while its call counts; see limitUnread
+
+	// a response must leave while its call counts; see limitUnread
+	flushes := m.stream != nil || r.ProtoMajor == 2
 	t := &jsonTransport{method: m, httpReply: newHTTPReply(w, flushes), limit: s.cfg.messageBytes()}
 	t.arriving.from, t.body.R = r.Body, &t.arriving
 	if m.stream != nil {
@@ -48,6 +50,7 @@ func (s *Server) serveJSON(m *method, w http.ResponseWriter, r *http.Request) {
 		_ = t.control.SetReadDeadline(time.Time{})
 		t.decoder = json.NewDecoder(&t.body)
 	}
+
 	c := s.httpCall(r)
 	c.transport, t.call, t.declared = t, c, r.ContentLength
 	if r.ProtoMajor == 2 {
@@ -63,9 +66,14 @@ func (s *Server) httpCall(r *http.Request) *call {
 	s.peerOf(conn, r.UserAgent())
 	return &call{
 		ctx: r.Context(), server: s, conn: conn, hostHeader: r.Host,
-		token: cmp.Or(r.Header.Get(gateway.MetadataHeaderPrefix+rpctypes.TokenFieldNameGRPC), r.Header.Get("Authorization"),
-			r.Header.Get(gateway.MetadataHeaderPrefix+rpctypes.TokenFieldNameSwagger)),
-		needsLeader: r.Header.Get(gateway.MetadataHeaderPrefix+rpctypes.MetadataRequireLeaderKey) == rpctypes.MetadataHasLeader,
+		token: cmp.Or(
+			r.Header.Get(gateway.MetadataHeaderPrefix+rpctypes.TokenFieldNameGRPC),
+			r.Header.Get("Authorization"),
+			r.Header.Get(gateway.MetadataHeaderPrefix+rpctypes.TokenFieldNameSwagger),
+		),
+		needsLeader: r.Header.Get(
+			gateway.MetadataHeaderPrefix+rpctypes.MetadataRequireLeaderKey,
+		) == rpctypes.MetadataHasLeader,
 	}
 }
 
@@ -96,6 +104,7 @@ func (t *jsonTransport) recv(admit admitFunc) ([]byte, error) {
 	if t.declared >= 0 {
 		size = min(size, t.declared)
 	}
+
 	t.arriving.begin(func() error { return admit(min(int(size), t.limit), jsonCopies*size) })
 	text, err := t.read()
 	if t.arriving.ended.Load() {
@@ -104,6 +113,7 @@ func (t *jsonTransport) recv(admit admitFunc) ([]byte, error) {
 	if t.arriving.refusal != nil {
 		return nil, t.arriving.refusal
 	}
+
 	first := !t.received
 	t.received = true
 	switch {
@@ -114,6 +124,7 @@ func (t *jsonTransport) recv(admit admitFunc) ([]byte, error) {
 	case errors.Is(err, io.EOF):
 		return nil, io.EOF
 	}
+
 	if err := admit(0, int64(bytes.Count(text, []byte("{")))*partMemory); err != nil {
 		return nil, err
 	}
@@ -233,12 +244,14 @@ func (t *jsonTransport) finish(err error) {
 	if unread {
 		_ = t.control.SetReadDeadline(time.Now())
 	}
+
 	t.stopWrites()
 	t.reading.Lock()
 	defer t.reading.Unlock()
 	if unread { // ending a blocked read spoils a connection of HTTP/1
 		closeAfterReply(t.w)
 	}
+
 	switch {
 	case err == nil:
 	case t.method.stream != nil:
@@ -283,13 +296,19 @@ type streamError struct {
 func streamErrorOf(err error) streamError {
 	body := errorBodyOf(err)
 	code := gateway.HTTPStatusFromCode(body.Code)
-	return streamError{errorBody: body, GRPCCode: body.Code, HTTPCode: code, HTTPStatus: http.StatusText(code)}
+	return streamError{
+		errorBody:  body,
+		GRPCCode:   body.Code,
+		HTTPCode:   code,
+		HTTPStatus: http.StatusText(code),
+	}
 }
 
 func writeStatus(w http.ResponseWriter, err error) {
 	body := errorBodyOf(err)
 	body.Error = body.Message
-	if body.Code == codes.Unauthenticated { // HTTP demands the header with status 401, and etcd fills it with the reason
+	// HTTP demands the header with status 401, and etcd fills it with the reason
+	if body.Code == codes.Unauthenticated {
 		w.Header().Set("WWW-Authenticate", body.Message)
 	}
 	writeJSON(w, httpStatusOf(err), body)

@@ -71,6 +71,7 @@ func TestGatewayAnswersAsEtcdDoes(t *testing.T) {
 		} {
 			wantHTTP(t, c, mustValue(httpRequest(c, x.route, x.body)), x.code, x.text)
 		}
+
 		for _, origin := range []string{"http://elsewhere.test", "http://default.rebound.test", "null"} {
 			r := mustValue(httpRequest(c, "POST /v3/kv/range", `{"key":"aw=="}`))
 			r.Host = "default.rebound.test"
@@ -83,7 +84,10 @@ func TestGatewayAnswersAsEtcdDoes(t *testing.T) {
 // This runs on real sockets, because HTTP/1 and gRPC must share a real port, and TCP must tell that a client has left.
 func TestGatewayStreamsBothWaysUntilTheClientLeaves(t *testing.T) {
 	t.Parallel()
-	c := etcdtest.Start(t, etcdtest.Options{Complete: true, Server: func(c *etcd.Config) { c.Limits.KeyspaceStreams = 1 }})
+	c := etcdtest.Start(t, etcdtest.Options{
+		Complete: true,
+		Server:   func(c *etcd.Config) { c.Limits.KeyspaceStreams = 1 },
+	})
 	conn := c.Dial(1, "default")
 	later, requests := io.Pipe()
 	body := io.MultiReader(strings.NewReader(`{"create_request":{"key":"YQ=="}}`), later)
@@ -113,10 +117,14 @@ func TestAStreamKeepsItsConnectionUnlessItsBodyIsLeftUnread(t *testing.T) {
 	c := etcdtest.Start(t, etcdtest.Options{Complete: true})
 	conn := mustValue(net.Dial("tcp", c.Node(1).Addr))
 	defer conn.Close()
+
 	answers := bufio.NewReader(conn)
 	keepAlive := func(body string, missing int, want string) {
 		t.Helper()
-		mustValue(fmt.Fprintf(conn, "POST /v3/lease/keepalive HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n%s", len(body)+missing, body))
+		mustValue(
+			fmt.Fprintf(conn, "POST /v3/lease/keepalive HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n%s",
+				len(body)+missing, body),
+		)
 		response := mustValue(http.ReadResponse(answers, nil))
 		text := string(mustValue(io.ReadAll(response.Body)))
 		if !strings.Contains(text, want) || response.Close && missing == 0 {
@@ -127,5 +135,6 @@ func TestAStreamKeepsItsConnectionUnlessItsBodyIsLeftUnread(t *testing.T) {
 		keepAlive(`{"ID":7}`, 0, `"ID":"7"`)
 	}
 	keepAlive(`{"ID":7} {"ID":[]}`, 100, `"grpc_code":3,"http_code":400`)
-	wantError(t, errOf(answers.ReadByte()), io.EOF) // the rest of the body must not be taken for a request
+	// the rest of the body must not be taken for a request
+	wantError(t, errOf(answers.ReadByte()), io.EOF)
 }

@@ -43,12 +43,21 @@ const (
 func (s *Server) newGRPC() *grpc.Server {
 	limits := s.cfg.Limits
 	return grpc.NewServer(
-		grpc.UnknownServiceHandler(s.serveGRPC), grpc.ForceServerCodecV2(passThrough{}), grpc.ReadBufferSize(readBuffer),
-		grpc.StaticStreamWindowSize(streamWindow), grpc.StaticConnWindowSize(connWindow),
-		grpc.MaxRecvMsgSize(s.cfg.messageBytes()), grpc.MaxHeaderListSize(maxHeaderBytes), grpc.ConnectionTimeout(handshakeTimeout),
-		grpc.MaxConcurrentStreams(uint32(limits.KeyspaceRequests+limits.KeyspaceStreams+1)), // one more, to be refused instead of queued
+		grpc.UnknownServiceHandler(s.serveGRPC),
+		grpc.ForceServerCodecV2(passThrough{}),
+		grpc.ReadBufferSize(readBuffer),
+		grpc.StaticStreamWindowSize(streamWindow),
+		grpc.StaticConnWindowSize(connWindow),
+		grpc.MaxRecvMsgSize(s.cfg.messageBytes()),
+		grpc.MaxHeaderListSize(maxHeaderBytes),
+		grpc.ConnectionTimeout(handshakeTimeout),
+		// one more, to be refused instead of queued
+		grpc.MaxConcurrentStreams(uint32(limits.KeyspaceRequests+limits.KeyspaceStreams+1)),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: pingAfter, Timeout: pingTimeout}),
-		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: minPingInterval, PermitWithoutStream: true}),
+		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{
+			MinTime:             minPingInterval,
+			PermitWithoutStream: true,
+		}),
 	)
 }
 
@@ -64,8 +73,13 @@ func (s *Server) serveGRPC(_ any, stream grpc.ServerStream) error {
 	if !m.isLongLived() { // each request starts on a new, small stack
 		stack.Grow16KiB()
 	}
+
 	from, _ := peer.FromContext(ctx)
-	t := &grpcTransport{stream: stream, conn: from.LocalAddr.(connAddr).conn, grpcReceiver: grpcReceiver{ctx: ctx, limit: s.cfg.messageBytes(), method: m}}
+	t := &grpcTransport{
+		stream:       stream,
+		conn:         from.LocalAddr.(connAddr).conn,
+		grpcReceiver: grpcReceiver{ctx: ctx, limit: s.cfg.messageBytes(), method: m},
+	}
 	defer t.window.close()
 	if r, ok := grpc.ServerTransportStreamFromContext(ctx).(messageReader); ok && r.RecvCompress() != "" {
 		// gRPC would answer in kind, and its compressed copy would wait for the client without being counted.
@@ -74,12 +88,21 @@ func (s *Server) serveGRPC(_ any, stream grpc.ServerStream) error {
 	if t.conn.peer.Load() == nil { // reading a header allocates
 		s.peerOf(t.conn, incoming(ctx, "user-agent"))
 	}
+
 	c := &call{
-		ctx: ctx, server: s, conn: t.conn, transport: t, window: &t.window, hostHeader: incoming(ctx, ":authority"), pathKeyspace: keyspace,
-		token:       cmp.Or(incoming(ctx, rpctypes.TokenFieldNameGRPC), incoming(ctx, rpctypes.TokenFieldNameSwagger)),
-		needsLeader: incoming(ctx, rpctypes.MetadataRequireLeaderKey) == rpctypes.MetadataHasLeader,
+		ctx:          ctx,
+		server:       s,
+		conn:         t.conn,
+		transport:    t,
+		window:       &t.window,
+		hostHeader:   incoming(ctx, ":authority"),
+		pathKeyspace: keyspace,
+		token:        cmp.Or(incoming(ctx, rpctypes.TokenFieldNameGRPC), incoming(ctx, rpctypes.TokenFieldNameSwagger)),
+		needsLeader:  incoming(ctx, rpctypes.MetadataRequireLeaderKey) == rpctypes.MetadataHasLeader,
 	}
-	return statusOf(s.guard.Do(guard.NoGroup, panicLabelRequest, func() error { return c.serve(m) }))
+	return statusOf(s.guard.Do(guard.NoGroup, panicLabelRequest, func() error {
+		return c.serve(m)
+	}))
 }
 
 func unknownMethod(name string) error {
@@ -135,8 +158,10 @@ func (t *grpcReceiver) recvFrom(r messageReader, admit admitFunc) ([]byte, error
 	}
 	size := int64(binary.BigEndian.Uint32(t.header[1:]))
 	if size > int64(t.limit) {
-		return nil, status.Errorf(codes.ResourceExhausted, "grpc: received message larger than max (%d vs. %d)", size, t.limit)
+		return nil, status.Errorf(codes.ResourceExhausted, "grpc: received message larger than max (%d vs. %d)",
+			size, t.limit)
 	}
+
 	if err := admit(int(size), requestCopies*size); err != nil {
 		return nil, err
 	}
@@ -145,6 +170,7 @@ func (t *grpcReceiver) recvFrom(r messageReader, admit admitFunc) ([]byte, error
 		err = io.ErrUnexpectedEOF
 	}
 	defer data.Free()
+
 	compressed := t.header[0] != 0
 	switch {
 	case err != nil || t.method.clientStreams:

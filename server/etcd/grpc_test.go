@@ -18,7 +18,9 @@ func TestAUnaryCallIsAnsweredBeforeTheClientEndsItsStream(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{})
 		ctx := testenv.Context(t, 30*time.Second)
-		stream := mustValue(c.Dial(1, "default").NewStream(ctx, &grpc.StreamDesc{ClientStreams: true}, pb.KV_Range_FullMethodName))
+		stream := mustValue(c.Dial(1, "default").NewStream(
+			ctx, &grpc.StreamDesc{ClientStreams: true}, pb.KV_Range_FullMethodName,
+		))
 		wantError(t, stream.SendMsg(everyKey()), nil)
 		wantError(t, stream.RecvMsg(new(pb.RangeResponse)), nil)
 	})
@@ -33,6 +35,7 @@ func TestCompressedRequestsCountByTheirWholeSize(t *testing.T) {
 		if got := mustValue(pb.NewKVClient(conn).Range(ctx, everyKey())); string(got.Kvs[0].Value) != value {
 			t.Errorf("read %d bytes", len(got.Kvs[0].Value))
 		}
+
 		mustValue(idleStream(ctx, conn))
 		wantCode(t, tryPut(ctx, conn, "k", strings.Repeat(value, 3)), codes.ResourceExhausted, "after decompression")
 

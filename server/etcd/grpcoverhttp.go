@@ -23,7 +23,9 @@ import (
 const grpcContentType = "application/grpc"
 
 func isGRPC(r *http.Request) bool {
-	return r.ProtoMajor == 2 && r.Method == http.MethodPost && strings.HasPrefix(r.Header.Get("Content-Type"), grpcContentType)
+	return r.ProtoMajor == 2 &&
+		r.Method == http.MethodPost &&
+		strings.HasPrefix(r.Header.Get("Content-Type"), grpcContentType)
 }
 
 // serveGRPCOverHTTP serves a gRPC call on a connection that may also carry JSON; see conn.onlyGRPC. It does not use
@@ -34,6 +36,7 @@ func (s *Server) serveGRPCOverHTTP(w http.ResponseWriter, r *http.Request) {
 		refuseRequest(w, r, unknownMethod(r.URL.Path))
 		return
 	}
+
 	c := s.httpCall(r)
 	c.token = cmp.Or(r.Header.Get(rpctypes.TokenFieldNameGRPC), r.Header.Get(rpctypes.TokenFieldNameSwagger))
 	c.needsLeader = r.Header.Get(rpctypes.MetadataRequireLeaderKey) == rpctypes.MetadataHasLeader
@@ -45,11 +48,14 @@ func (s *Server) serveGRPCOverHTTP(w http.ResponseWriter, r *http.Request) {
 		defer cancel()
 		c.ctx = ctx
 	}
+
 	t := &grpcOverHTTP{
-		httpReply: newHTTPReply(w, true), grpcReceiver: grpcReceiver{ctx: c.ctx, limit: s.cfg.messageBytes(), method: m},
-		body: grpcBody{r.Body, r.Header.Get("Grpc-Encoding")},
+		httpReply:    newHTTPReply(w, true),
+		grpcReceiver: grpcReceiver{ctx: c.ctx, limit: s.cfg.messageBytes(), method: m},
+		body:         grpcBody{r.Body, r.Header.Get("Grpc-Encoding")},
 	}
 	defer t.window.close()
+
 	c.transport, c.window = t, &t.window
 	w.Header().Set("Content-Type", grpcContentType)
 	if m.isLongLived() {
@@ -68,7 +74,12 @@ func (s *Server) serveGRPCOverHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 var grpcTimeUnits = map[string]time.Duration{
-	"H": time.Hour, "M": time.Minute, "S": time.Second, "m": time.Millisecond, "u": time.Microsecond, "n": time.Nanosecond,
+	"H": time.Hour,
+	"M": time.Minute,
+	"S": time.Second,
+	"m": time.Millisecond,
+	"u": time.Microsecond,
+	"n": time.Nanosecond,
 }
 
 // parseGRPCTimeout reads a timeout like "250m". One that is malformed or too long for a Duration counts as none.
@@ -102,7 +113,8 @@ func (t *grpcOverHTTP) send(message encoded, released func()) error {
 	if released != nil {
 		defer released()
 	}
-	header := binary.BigEndian.AppendUint32([]byte{0}, uint32(message.size())) // the zero means not compressed
+	// the zero means not compressed
+	header := binary.BigEndian.AppendUint32([]byte{0}, uint32(message.size()))
 	return t.write(append(encoded{header}, message...)...)
 }
 

@@ -16,7 +16,10 @@ import (
 
 func (c *call) header(revision int64) *pb.ResponseHeader {
 	return &pb.ResponseHeader{
-		ClusterId: c.keyspace.clusterID, MemberId: uint64(c.server.host.NodeID()), Revision: revision, RaftTerm: uint64(c.keyspace.group.Term()),
+		ClusterId: c.keyspace.clusterID,
+		MemberId:  uint64(c.server.host.NodeID()),
+		Revision:  revision,
+		RaftTerm:  uint64(c.keyspace.group.Term()),
 	}
 }
 

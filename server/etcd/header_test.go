@@ -35,7 +35,9 @@ func TestEveryHeaderHasTheRealTerm(t *testing.T) {
 				call func() *pb.ResponseHeader
 			}{
 				{"new watch", func() *pb.ResponseHeader {
-					create := &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("other")}}
+					create := &pb.WatchRequest_CreateRequest{
+						CreateRequest: &pb.WatchCreateRequest{Key: []byte("other")},
+					}
 					wantError(t, watch.Send(&pb.WatchRequest{RequestUnion: create}), nil)
 					return mustValue(watch.Recv()).Header
 				}},
@@ -63,11 +65,17 @@ func TestAClientSeesItsOwnWriteAtTheSameNode(t *testing.T) {
 			key := fmt.Append(nil, "key", i)
 			written := mustValue(pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: key})).Header.Revision
 			if i%2 == 0 {
-				got, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: key, Revision: written, Serializable: true})
+				got, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{
+					Key:          key,
+					Revision:     written,
+					Serializable: true,
+				})
 				if got.GetCount() != 1 {
 					t.Fatalf("a read at revision %d: %v, %v", written, got, err)
 				}
-			} else if got := mustValue(pb.NewMaintenanceClient(conn).Status(ctx, &pb.StatusRequest{})).Header.Revision; got < written {
+			} else if got := mustValue(
+				pb.NewMaintenanceClient(conn).Status(ctx, &pb.StatusRequest{}),
+			).Header.Revision; got < written {
 				t.Fatalf("Status names revision %d after a put at %d", got, written)
 			}
 		}
@@ -77,27 +85,40 @@ func TestAClientSeesItsOwnWriteAtTheSameNode(t *testing.T) {
 func TestEveryMemberHasAClientURL(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 2, Host: func(c *flotilla.Config) { c.EtcdAddr = "" }})
-		wantHTTP(t, c, mustValue(httpRequest(c, "POST /v3/cluster/member/list", "")), 200, `"clientURLs":["`+c.URL(1)+`"]}]}`)
+		wantHTTP(
+			t,
+			c,
+			mustValue(httpRequest(c, "POST /v3/cluster/member/list", "")),
+			200,
+			`"clientURLs":["`+c.URL(1)+`"]}]}`,
+		)
 	})
 }
 
 func TestANodeThatLagsNeverHidesAWriteFromItsWriter(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		ctx := t.Context()
-		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 3, Server: func(c *etcd.Config) { c.ElectionTimeout = 50 * time.Millisecond }})
+		c := etcdtest.Simulate(t, etcdtest.Options{
+			Nodes:  3,
+			Server: func(c *etcd.Config) { c.ElectionTimeout = 50 * time.Millisecond },
+		})
 		id, leader := c.Create("default"), c.Leader("default")
 		follower := leader%3 + 1
-		if entry, _ := c.Node(leader).Host.View().FindGroup(id); entry.Leader == follower { // it would take over
+		// it would take over
+		if entry, _ := c.Node(leader).Host.View().FindGroup(id); entry.Leader == follower {
 			follower = follower%3 + 1
 		}
+
 		writer := c.Dial(follower, "default")
 		read := &pb.RangeRequest{Key: []byte("k"), Serializable: true}
 		eventuallyEquals(t, nil, func() error { return errOf(pb.NewKVClient(writer).Range(ctx, everyKey())) })
 		blocked, resume := blockMachine(c.Node(follower), id)
 		defer resume()
+
 		wantError(t, tryPut(ctx, writer, "other", ""), nil)
 		<-blocked
-		written := mustValue(pb.NewKVClient(writer).Put(ctx, &pb.PutRequest{Key: read.Key})).Header.Revision // does not wait for the follower
+		// does not wait for the follower
+		written := mustValue(pb.NewKVClient(writer).Put(ctx, &pb.PutRequest{Key: read.Key})).Header.Revision
 		if got := mustValue(pb.NewKVClient(writer).Range(ctx, read)); got.Count != 1 {
 			t.Errorf("a read after the put at %d: %v", written, got)
 		}
@@ -111,12 +132,20 @@ func TestANodeThatLagsNeverHidesAWriteFromItsWriter(t *testing.T) {
 		if got := mustValue(pb.NewKVClient(c.Dial(follower, "default")).Range(ctx, read)); got.Count != 0 {
 			t.Errorf("another connection reads %v", got)
 		}
+
 		mustValue(pb.NewMaintenanceClient(writer).Status(ctx, &pb.StatusRequest{}))
 		watch := mustValue(pb.NewWatchClient(writer).Watch(ctx))
-		wantError(t, watch.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: read.Key}}}), nil)
+		wantError(
+			t,
+			watch.Send(&pb.WatchRequest{
+				RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: read.Key}},
+			}),
+			nil,
+		)
 		if got := mustValue(watch.Recv()).Header.Revision; got != written {
 			t.Errorf("a new watch begins after revision %d, want %d", got, written)
 		}
+
 		short, cancel := context.WithTimeout(ctx, 300*time.Millisecond)
 		defer cancel()
 		if got, err := pb.NewKVClient(writer).Range(short, read); err == nil {

@@ -43,7 +43,9 @@ func (c *call) checkHealth(message []byte) (encoded, error) {
 }
 
 func (c *call) listHealth([]byte) (encoded, error) {
-	return encode(&healthpb.HealthListResponse{Statuses: map[string]*healthpb.HealthCheckResponse{"": c.server.healthOf("")}})
+	return encode(&healthpb.HealthListResponse{
+		Statuses: map[string]*healthpb.HealthCheckResponse{"": c.server.healthOf("")},
+	})
 }
 
 func (c *call) watchHealth() error {
@@ -52,7 +54,10 @@ func (c *call) watchHealth() error {
 	if err == nil {
 		err = decode(message, &request)
 	}
-	for lastSent := healthpb.HealthCheckResponse_UNKNOWN; err == nil; err = ticks.Sleep(c.ctx, c.server.cfg.ElectionTimeout) {
+
+	for lastSent := healthpb.HealthCheckResponse_UNKNOWN; err == nil; err = ticks.Sleep(
+		c.ctx, c.server.cfg.ElectionTimeout,
+	) {
 		if now := c.server.healthOf(request.Service).Status; now != lastSent {
 			lastSent = now
 			response, err := encode(&healthpb.HealthCheckResponse{Status: now})
@@ -100,6 +105,7 @@ func (s *Server) probe(r *http.Request, stale bool) (alarms []string, err error)
 		}
 		return alarms, err
 	}
+
 	scope, unknown := c.conn.rights.Scope, c.conn.isAnonymous() && asksForLogin(err)
 	noDefault := errors.Is(err, noSuchKeyspace(DefaultKeyspace)) || errors.Is(err, errSuspended(DefaultKeyspace))
 	if unknown || scope == pki.ScopeMetrics || scope == pki.ScopeCluster && noDefault {
@@ -136,7 +142,9 @@ func (s *Server) health(w http.ResponseWriter, r *http.Request) {
 	query := r.URL.Query()
 	code, reason := http.StatusServiceUnavailable, ""
 	alarms, err := s.probe(r, query.Get("serializable") == "true")
-	alarms = slices.DeleteFunc(alarms, func(name string) bool { return slices.Contains(query["exclude"], name) })
+	alarms = slices.DeleteFunc(alarms, func(name string) bool {
+		return slices.Contains(query["exclude"], name)
+	})
 	switch {
 	case errors.Is(err, rpctypes.ErrGRPCNoLeader):
 		reason = "RAFT NO LEADER"

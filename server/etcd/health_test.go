@@ -13,7 +13,11 @@ import (
 // A load balancer has no login, and still must learn that a node has lost the majority.
 func TestHealthWithoutALoginNeedsAMajority(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 2, TLS: true, Server: func(c *etcd.Config) { c.Passwords = true }})
+		c := etcdtest.Simulate(t, etcdtest.Options{
+			Nodes:  2,
+			TLS:    true,
+			Server: func(c *etcd.Config) { c.Passwords = true },
+		})
 		balancer := c.HTTPClient(c.AnonymousTLS())
 		code := func(path string) int {
 			answer := mustValue(balancer.Get(c.URL(1) + path))
@@ -27,7 +31,10 @@ func TestHealthWithoutALoginNeedsAMajority(t *testing.T) {
 			return nil
 		})
 		c.Kill(2)
-		for path, want := range map[string]int{"/health": http.StatusServiceUnavailable, "/health?serializable=true": http.StatusOK} {
+		for path, want := range map[string]int{
+			"/health":                   http.StatusServiceUnavailable,
+			"/health?serializable=true": http.StatusOK,
+		} {
 			if got := code(path); got != want {
 				t.Errorf("%s without a majority: %d, want %d", path, got, want)
 			}

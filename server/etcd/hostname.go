@@ -26,6 +26,7 @@ func (c *call) namedByHost() (string, error) {
 	if last := c.conn.lastHost.Load(); last != nil && last.hostHeader == c.hostHeader {
 		return last.keyspace, nil
 	}
+
 	name, ifItExists := c.server.keyspaceIn(c.dialled())
 	if ifItExists {
 		if err := c.catchUpOnHost(name); err != nil {
@@ -74,12 +75,17 @@ func (c *call) dialled() string {
 // keyspaceIn returns the keyspace that a host name selects, or "". A name that is spelled out in the node's certificate may be that
 // of a load balancer, so it counts only if there is or was such a keyspace. Any other name always counts, because it may be mistyped.
 func (s *Server) keyspaceIn(host string) (name string, ifItExists bool) {
-	if !hostName.MatchString(host) || isAddress(host) || host == "localhost" || host == hostOf(s.advertised(s.host.NodeID()).Host) {
+	if !hostName.MatchString(host) ||
+		isAddress(host) ||
+		host == "localhost" ||
+		host == hostOf(s.advertised(s.host.NodeID()).Host) {
 		return "", false
 	}
 	name, _, _ = strings.Cut(host, ".")
 	listed := func(name string) bool {
-		return slices.ContainsFunc(s.certifiedNames(), func(n string) bool { return strings.EqualFold(n, name) })
+		return slices.ContainsFunc(s.certifiedNames(), func(n string) bool {
+			return strings.EqualFold(n, name)
+		})
 	}
 	if listed(host) && listed("*."+host) { // the keyspaces are below this name
 		return "", false

@@ -44,11 +44,13 @@ func (s *Server) newHTTP() *http.Server {
 			mux.HandleFunc(strings.Replace(path, "/v3/", "/v3beta/", 1), serve)
 		}
 	}
+
 	for _, prefix := range []string{"/v3/", "/v3beta/"} {
 		mux.HandleFunc(prefix, func(w http.ResponseWriter, _ *http.Request) {
 			writeStatus(w, status.Error(codes.NotFound, http.StatusText(http.StatusNotFound)))
 		})
 	}
+
 	mux.HandleFunc("GET /health", s.health)
 	mux.HandleFunc("GET /metrics", s.metrics)
 	mux.HandleFunc("GET /livez", s.livez)
@@ -70,9 +72,14 @@ func (s *Server) newHTTP() *http.Server {
 		mux.ServeHTTP(w, r)
 	}
 	return &http.Server{
-		Protocols: bothHTTPVersions(), HTTP2: http2Limits(), Handler: s.limitUnread(s.filterRequests(route)),
-		MaxHeaderBytes: maxHeaderBytes, ReadTimeout: bodyTimeout, WriteTimeout: writeTimeout, IdleTimeout: idleTimeout,
-		ErrorLog: slog.NewLogLogger(s.cfg.Logger.Handler(), slog.LevelWarn),
+		Protocols:      bothHTTPVersions(),
+		HTTP2:          http2Limits(),
+		Handler:        s.limitUnread(s.filterRequests(route)),
+		MaxHeaderBytes: maxHeaderBytes,
+		ReadTimeout:    bodyTimeout,
+		WriteTimeout:   writeTimeout,
+		IdleTimeout:    idleTimeout,
+		ErrorLog:       slog.NewLogLogger(s.cfg.Logger.Handler(), slog.LevelWarn),
 	}
 }
 
@@ -86,13 +93,15 @@ func (s *Server) filterRequests(next http.HandlerFunc) http.HandlerFunc {
 			refuseRequest(w, r, status.Error(codes.PermissionDenied, "flotilla: web pages may not use etcd's API"))
 		case s.enter():
 			defer s.running.Done()
-			if r.Method != http.MethodOptions { // etcd answers that with 200 for any path, and it is HAProxy's default check
+			// etcd answers that with 200 for any path, and it is HAProxy's default check
+			if r.Method != http.MethodOptions {
 				err := s.guard.Do(guard.NoGroup, panicLabelRequest, func() error {
 					next.ServeHTTP(w, r)
 					return nil
 				})
 				if err != nil {
-					panic(http.ErrAbortHandler) // a part of the response may be written, so net/http must cut it off
+					// a part of the response may be written, so net/http must cut it off
+					panic(http.ErrAbortHandler)
 				}
 			}
 		default:

@@ -15,11 +15,15 @@ const (
 
 func http2Limits() *http.HTTP2Config {
 	return &http.HTTP2Config{
-		MaxConcurrentStreams: maxHTTP2Streams, MaxReadFrameSize: 16 << 10,
-		SendPingTimeout: pingAfter, PingTimeout: pingTimeout,
+		MaxConcurrentStreams: maxHTTP2Streams,
+		MaxReadFrameSize:     16 << 10,
+		SendPingTimeout:      pingAfter,
+		PingTimeout:          pingTimeout,
 		// A stream's deadline does not end a write to the socket.
-		WriteByteTimeout:          writeTimeout,
-		MaxReceiveBufferPerStream: streamWindow, MaxReceiveBufferPerConnection: maxHTTP2Streams * streamWindow, // no request blocks another
+		WriteByteTimeout: writeTimeout,
+		// no request blocks another
+		MaxReceiveBufferPerStream:     streamWindow,
+		MaxReceiveBufferPerConnection: maxHTTP2Streams * streamWindow,
 	}
 }
 
@@ -33,14 +37,17 @@ func (s *Server) limitUnread(next http.HandlerFunc) http.HandlerFunc {
 			return
 		}
 		if r.Method != http.MethodPost {
-			_ = r.Body.Close() // nothing reads or counts such a body, so net/http must not buffer it
+			// nothing reads or counts such a body, so net/http must not buffer it
+			_ = r.Body.Close()
 		}
+
 		reply := &bufferedReply{ResponseWriter: w}
 		next(reply, r)
 		_ = r.Body.Close()
 		if !reply.pending {
 			return
 		}
+
 		c := r.Context().Value(http.LocalAddrContextKey).(connAddr).conn
 		defer c.unreadReplies.Add(-1)
 		if c.unreadReplies.Add(1) > freeReplies {

@@ -44,7 +44,11 @@ func TestALargeAnswerReachesASlowReaderOverHTTP2(t *testing.T) {
 		c := simulateWithPasswords(t)
 		wantError(t, tryPut(t.Context(), c.Dial(1, "default"), "k", strings.Repeat("v", 1<<20)), nil)
 		web := withWindow(c.HTTPClient(c.ClientTLS(pki.AllRights())), 64<<10)
-		r := mustValue(web.Post(c.URL(1)+pb.KV_Range_FullMethodName, "application/grpc", strings.NewReader("\x00\x00\x00\x00\x03\x0a\x01k")))
+		r := mustValue(web.Post(
+			c.URL(1)+pb.KV_Range_FullMethodName,
+			"application/grpc",
+			strings.NewReader("\x00\x00\x00\x00\x03\x0a\x01k"),
+		))
 		defer r.Body.Close()
 		for range 16 {
 			time.Sleep(6 * time.Second)

@@ -114,11 +114,19 @@ func (caller *httpCaller) invoke(name string, request, response proto.Message) e
 	if err != nil {
 		return err
 	}
+
 	m := caller.server.methods[name]
-	c := &call{ctx: caller.ctx, server: caller.server, conn: caller.conn, token: caller.token, transport: &memoryTransport{request: message, response: response}}
+	c := &call{
+		ctx:       caller.ctx,
+		server:    caller.server,
+		conn:      caller.conn,
+		token:     caller.token,
+		transport: &memoryTransport{request: message, response: response},
+	}
 	err = c.serve(m)
 	id, _ := caller.server.host.View().Keyspace(caller.keyspace)
-	if err == nil && !m.nodeLevel && c.keyspace.id != id { // a certificate or a token has led elsewhere
+	// a certificate or a token has led elsewhere
+	if err == nil && !m.nodeLevel && c.keyspace.id != id {
 		proto.Reset(response)
 		return errTwoKeyspaces
 	}

@@ -43,6 +43,7 @@ func (r *httpReply) write(parts ...[]byte) error {
 	if r.finished.Load() {
 		return context.Canceled
 	}
+
 	r.sent = true
 	_ = r.control.SetWriteDeadline(time.Now().Add(writeTimeout))
 	defer func() { _ = r.control.SetWriteDeadline(time.Time{}) }()

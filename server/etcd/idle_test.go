@@ -82,36 +82,50 @@ func TestIdleNodesWakeOnlyOnSharedTicks(t *testing.T) {
 	const nodes, sharedTicks = 3, 20
 	defer runtime.SetBlockProfileRate(0)
 	testenv.Bubble(t, func(t *testing.T) {
-		time.Sleep(ticks.Interval / 2) // a plain timer that starts with the node falls between the shared ticks
+		// a plain timer that starts with the node falls between the shared ticks
+		time.Sleep(ticks.Interval / 2)
 		var sent atomic.Int64
-		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: nodes, Host: func(cfg *flotilla.Config) { cfg.Conn = datagramCounter{cfg.Conn, &sent} }})
-		ctx := metadata.AppendToOutgoingContext(t.Context(), rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader)
+		c := etcdtest.Simulate(t, etcdtest.Options{
+			Nodes: nodes,
+			Host:  func(cfg *flotilla.Config) { cfg.Conn = datagramCounter{cfg.Conn, &sent} },
+		})
+		ctx := metadata.AppendToOutgoingContext(
+			t.Context(), rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader,
+		)
 		for i := range flotilla.NodeID(2 * nodes) {
 			name := fmt.Sprint("tenant-", i)
 			c.Create(name)
 			watch, err := pb.NewWatchClient(c.Dial(i%nodes+1, name)).Watch(ctx)
 			if err == nil {
-				_ = watch.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("k")}}})
+				_ = watch.Send(&pb.WatchRequest{
+					RequestUnion: &pb.WatchRequest_CreateRequest{
+						CreateRequest: &pb.WatchCreateRequest{Key: []byte("k")},
+					},
+				})
 				_, err = watch.Recv() // it fails if Send has
 			}
 			must(t, err)
 		}
+
 		time.Sleep(15 * time.Second) // the groups fall asleep
 		runtime.SetBlockProfileRate(1)
 		// Waits that began before the profile must end first. The count then starts just before a shared tick.
 		time.Sleep(time.Until(time.Now().Add(3*time.Second).Truncate(ticks.Interval)) - time.Microsecond)
 
-		const replyDelay = 10 * time.Millisecond // by then the responses to a shared tick's messages have come
+		// by then the responses to a shared tick's messages have come
+		const replyDelay = 10 * time.Millisecond
 		on, off := wakeUps{}, wakeUps{}
 		sent.Store(0)
 		for range sharedTicks {
 			on.during(replyDelay)
 			off.during(ticks.Interval - replyDelay)
 		}
+
 		t.Logf("%d datagrams; %d wake-ups on the ticks: %v; between them: %v", sent.Load(), on.total(), on, off)
 		if off.total() > nodes { // work that is done once a minute needs no shared tick
 			t.Errorf("%d wake-ups between the ticks: use package ticks", off.total())
 		}
+
 		workers := int64(min(runtime.GOMAXPROCS(0), 8))
 		if got, limit := on.total()/(nodes*sharedTicks), 11+workers; got > limit || got == 0 {
 			t.Errorf("%d wake-ups per node and tick, want 1 to %d", got, limit)

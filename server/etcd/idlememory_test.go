@@ -57,12 +57,14 @@ func TestIdleWatchersStopNoPutAndAreReported(t *testing.T) {
 				t.Errorf("the finding %s is %q, want the largest holder", code, got)
 			}
 		}
+
 		c.Create("quiet")
 		for _, name := range []string{"quiet", "w0"} {
 			conn := c.Dial(1, name)
 			wantError(t, tryPut(ctx, conn, "k", strings.Repeat("v", 256<<10)), nil)
 			wantError(t, errOf(idleStream(ctx, conn)), nil)
 		}
+
 		registry, values := prometheus.NewPedanticRegistry(), map[string]float64{}
 		registry.MustRegister(c.Node(1).Keyspaces.Collector())
 		for _, family := range mustValue(registry.Gather()) {
@@ -90,6 +92,7 @@ func TestLeasesBeyondTheirMemoryAreKeptAndExpire(t *testing.T) {
 		for id := range int64(leases) {
 			c.grant(id+1, ttl)
 		}
+
 		mustValue(c.Put(t.Context(), &pb.PutRequest{Key: []byte("k"), Lease: leases}))
 		wantError(t, cluster.Node(1).Keyspaces.Store().Lookup(cluster.Create("default")).Flush(), nil)
 		cluster.Kill(1)
@@ -100,6 +103,7 @@ func TestLeasesBeyondTheirMemoryAreKeptAndExpire(t *testing.T) {
 		if left := c.awaitTTL(leases, ttl-5); left < 5 || count() != leases {
 			t.Fatalf("there are %d leases, and the last has %d s left", count(), left)
 		}
+
 		if got := findingText(cluster.Node(1), "leases_overflow"); !strings.HasSuffix(got, " of default") {
 			t.Errorf("the finding is %q", got)
 		}

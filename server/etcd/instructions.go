@@ -39,20 +39,32 @@ type route struct {
 }
 
 // serveInstructions serves ops.ConnectService. It wakes no sleeping keyspace.
-func (s *Server) serveInstructions(ctx context.Context, _ flotilla.NodeID, q ops.ConnectRequest) (ops.Instructions, error) {
+func (s *Server) serveInstructions(
+	ctx context.Context,
+	_ flotilla.NodeID,
+	q ops.ConnectRequest,
+) (ops.Instructions, error) {
 	g, err := s.host.Keyspace(ctx, q.Keyspace)
 	if err != nil {
 		return ops.Instructions{}, err
 	}
+
 	entry, _ := s.host.View().FindGroup(g.ID())
 	r := route{
-		keyspace: q.Keyspace, endpoints: s.listedEndpoints(), tls: !s.cfg.Plain, anonymous: s.cfg.Passwords || s.cfg.UnsafePlain,
-		open: entry.Access.Open, trustsCAs: len(entry.Access.Authorities) > 0, suspended: entry.Access.Suspended, isNew: q.New,
+		keyspace:  q.Keyspace,
+		endpoints: s.listedEndpoints(),
+		tls:       !s.cfg.Plain,
+		anonymous: s.cfg.Passwords || s.cfg.UnsafePlain,
+		open:      entry.Access.Open,
+		trustsCAs: len(entry.Access.Authorities) > 0,
+		suspended: entry.Access.Suspended,
+		isNew:     q.New,
 	}
 	if r.tls {
 		node := &s.host.TLS().Current().Certificate
 		r.otherCA = s.cfg.certificateFor(serverNameFor(r.endpoints[0]), node) != node
 	}
+
 	if !q.New && (!r.tls || r.anonymous) {
 		ctx, cancel := context.WithTimeout(ctx, s.cfg.ElectionTimeout/2)
 		defer cancel()
@@ -72,9 +84,13 @@ func (s *Server) listedEndpoints() (urls []url.URL) {
 	if s.cfg.Plain {
 		scheme = "http"
 	}
+
 	for _, n := range s.host.View().Topology.Nodes {
 		u := s.advertised(n.ID)
-		if n.State != catalog.NodeRemoved && u.Scheme == scheme && !slices.Contains(urls, u) && len(urls) < maxListedEndpoints {
+		if n.State != catalog.NodeRemoved &&
+			u.Scheme == scheme &&
+			!slices.Contains(urls, u) &&
+			len(urls) < maxListedEndpoints {
 			urls = append(urls, u)
 		}
 	}
@@ -86,7 +102,10 @@ func (s *Server) listedEndpoints() (urls []url.URL) {
 
 func (r route) snippets() (all []ops.Snippet) {
 	if r.suspended {
-		all = append(all, ops.Snippet{Title: "First, resume the keyspace", Text: "flotilla keyspace resume " + r.keyspace})
+		all = append(all, ops.Snippet{
+			Title: "First, resume the keyspace",
+			Text:  "flotilla keyspace resume " + r.keyspace,
+		})
 	}
 	if r.tls {
 		return append(all, r.withCertificate()...)
@@ -106,6 +125,7 @@ func (r route) withCertificate() []ops.Snippet {
 	if dir == "ca" { // the tenant gets this directory, so it must not be the one with the CA's key
 		dir = "ca-client"
 	}
+
 	ca := dir + "/ca.crt"
 	cert := dir + "/client.crt"
 	key := dir + "/client.key"
@@ -120,16 +140,29 @@ func (r route) withCertificate() []ops.Snippet {
 	if r.anonymous && (r.auth || r.open) {
 		notes = append(notes, "A client without a certificate can log in as USER@"+r.keyspace+".")
 	}
+
 	return []ops.Snippet{
 		{
-			Title: "First, issue a certificate", Text: fmt.Sprintf("flotilla cert client --ca ca --keyspace %s --out %s", r.keyspace, dir),
-			Note: strings.Join(notes, " "),
+			Title: "First, issue a certificate",
+			Text:  fmt.Sprintf("flotilla cert client --ca ca --keyspace %s --out %s", r.keyspace, dir),
+			Note:  strings.Join(notes, " "),
 		},
 		r.etcdctl(fmt.Sprintf(" --cacert %s --cert %s --key %s", ca, cert, key), ""),
-		{Title: "Go, with go.etcd.io/etcd/client/v3 and go.etcd.io/etcd/client/pkg/v3/transport", Text: fmt.Sprintf(
-			"tlsConfig, err := transport.TLSInfo{TrustedCAFile: %q, CertFile: %q, KeyFile: %q}.ClientConfig()\nif err != nil {\n    log.Fatal(err)\n}\n", ca, cert, key) +
-			r.goClient(", TLS: tlsConfig")},
-		{Title: "kube-apiserver", Text: fmt.Sprintf("--etcd-servers=%s --etcd-cafile=%s --etcd-certfile=%s --etcd-keyfile=%s", shellList(r.endpoints), ca, cert, key)},
+		{
+			Title: "Go, with go.etcd.io/etcd/client/v3 and go.etcd.io/etcd/client/pkg/v3/transport",
+			Text: fmt.Sprintf(
+				"tlsConfig, err := transport.TLSInfo{TrustedCAFile: %q, CertFile: %q, KeyFile: %q}.ClientConfig()\nif err != nil {\n    log.Fatal(err)\n}\n",
+				ca,
+				cert,
+				key,
+			) +
+				r.goClient(", TLS: tlsConfig"),
+		},
+		{
+			Title: "kube-apiserver",
+			Text: fmt.Sprintf("--etcd-servers=%s --etcd-cafile=%s --etcd-certfile=%s --etcd-keyfile=%s",
+				shellList(r.endpoints), ca, cert, key),
+		},
 	}
 }
 
@@ -138,16 +171,24 @@ func (r route) inPlainText() []ops.Snippet {
 	var flags, fields, note string
 	switch user := "any@" + r.keyspace; {
 	case r.auth:
-		flags, fields = " --user USER@"+r.keyspace, fmt.Sprintf(`, Username: "USER@%s", Password: "PASSWORD"`, r.keyspace)
+		flags, fields = " --user USER@"+r.keyspace, fmt.Sprintf(`, Username: "USER@%s", Password: "PASSWORD"`,
+			r.keyspace)
 		note = "The keyspace has Auth on, so put one of its users in place of USER."
 	case r.keyspace != DefaultKeyspace:
 		flags, fields = " --user "+user+":any", fmt.Sprintf(`, Username: %q, Password: "any"`, user)
 		note = "The login only chooses the keyspace. Without it, a client reaches the keyspace default."
 	}
 	if r.authUnknown {
-		note = strings.TrimSpace(note + " The keyspace has not answered. If it has Auth on, log in as USER@" + r.keyspace + ".")
+		note = strings.TrimSpace(
+			note + " The keyspace has not answered. If it has Auth on, log in as USER@" + r.keyspace + ".",
+		)
 	}
-	return []ops.Snippet{r.etcdctl(flags, note), {Title: "Go, with go.etcd.io/etcd/client/v3", Text: r.goClient(fields)}, r.kubernetesInPlainText()}
+
+	return []ops.Snippet{
+		r.etcdctl(flags, note),
+		{Title: "Go, with go.etcd.io/etcd/client/v3", Text: r.goClient(fields)},
+		r.kubernetesInPlainText(),
+	}
 }
 
 // kubernetesInPlainText uses a host name, because kube-apiserver cannot log in.
@@ -171,7 +212,8 @@ func (r route) kubernetesInPlainText() ops.Snippet {
 		for i, u := range urls {
 			urls[i].Host = net.JoinHostPort(host, cmp.Or(u.Port(), "80"))
 		}
-		snippet.Note = fmt.Sprintf("Here the host name chooses the keyspace. Make sure that %s resolves to %s, in DNS or /etc/hosts.", host, first)
+		snippet.Note = fmt.Sprintf("Here the host name chooses the keyspace. Make sure that %s resolves to %s, in DNS or /etc/hosts.",
+			host, first)
 	}
 	snippet.Text = "--etcd-servers=" + shellList(urls)
 	return snippet
@@ -183,7 +225,11 @@ func (r route) etcdctl(flags, note string) ops.Snippet {
 	if r.isNew {
 		action = "put greeting hello"
 	}
-	return ops.Snippet{Title: "etcdctl", Text: "etcdctl --endpoints " + shellList(r.endpoints) + flags + " " + action, Note: note}
+	return ops.Snippet{
+		Title: "etcdctl",
+		Text:  "etcdctl --endpoints " + shellList(r.endpoints) + flags + " " + action,
+		Note:  note,
+	}
 }
 
 func (r route) goClient(fields string) string {
@@ -191,7 +237,8 @@ func (r route) goClient(fields string) string {
 	for _, u := range r.endpoints {
 		quoted = append(quoted, strconv.Quote(u.String()))
 	}
-	return "cli, err := clientv3.New(clientv3.Config{Endpoints: []string{" + strings.Join(quoted, ", ") + "}" + fields + "})"
+	return "cli, err := clientv3.New(clientv3.Config{Endpoints: []string{" + strings.Join(quoted, ", ") +
+		"}" + fields + "})"
 }
 
 // plainWord matches what no shell expands. The brackets of an IPv6 address are a pattern.

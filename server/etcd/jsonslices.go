@@ -78,11 +78,13 @@ func (o *jsonObject) field(rest *encoded) {
 		}
 		return
 	}
+
 	whole := rest.cut(tagBytes + valueBytes)
 	content := encoded(nil)
 	if wireType == protowire.BytesType {
 		content = rest.cut(int(value))
 	}
+
 	switch f := o.kind.Descriptor().Fields().ByNumber(number); {
 	case f == nil:
 	case f.Kind() == protoreflect.MessageKind:

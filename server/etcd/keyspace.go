@@ -60,12 +60,21 @@ func (s *Server) keyspaceOf(name string, id flotilla.GroupID) (*keyspace, error)
 	} else if now != id {
 		return nil, errReplaced
 	}
+
 	s.endIfRenamed(id, view)
 	k := s.keyspaces[id]
 	if k == nil {
-		k = &keyspace{name: name, id: id, group: s.host.Group(id).Monotonic(), clusterID: link.ClusterID(view, id), usage: s.keyspaceUsage()}
+		k = &keyspace{
+			name:      name,
+			id:        id,
+			group:     s.host.Group(id).Monotonic(),
+			clusterID: link.ClusterID(view, id),
+			usage:     s.keyspaceUsage(),
+		}
 		k.tenant, k.tokenLookup.gate = s.node.Tenant(id), fair.NewGate(1)
-		k.tokens.verifiedQuota, k.tokens.learnedQuota = s.tokens.part(maxTokensInUse), s.learnedTokens.part(maxTokensInUse)
+		k.tokens.verifiedQuota, k.tokens.learnedQuota = s.tokens.part(maxTokensInUse), s.learnedTokens.part(
+			maxTokensInUse,
+		)
 		k.clients = s.recorder.NewTable(name)
 		k.ctx, k.end = context.WithCancelCause(s.ctx)
 		s.keyspaces[id] = k
@@ -82,7 +91,11 @@ func (s *Server) noKeyspace(role pki.Rights) *keyspace {
 		if role == (pki.Rights{}) {
 			account = anonymousGroup
 		}
-		s.roles[role] = &keyspace{ctx: s.ctx, tenant: s.node.Tenant(account), usage: s.keyspaceUsage()}
+		s.roles[role] = &keyspace{
+			ctx:    s.ctx,
+			tenant: s.node.Tenant(account),
+			usage:  s.keyspaceUsage(),
+		}
 	}
 	return s.roles[role]
 }

@@ -49,10 +49,12 @@ func (k *keyspaceCertificates) reload(dir string) error {
 	}
 	k.reloading.Lock()
 	defer k.reloading.Unlock()
+
 	files, err := os.ReadDir(dir)
 	if err != nil {
 		return fmt.Errorf("read the server certificates of keyspaces: %w", err)
 	}
+
 	old := k.current.Load()
 	set := &certificateSet{byKeyspace: map[string]*tls.Certificate{}, keyspacesByHost: map[string][]string{}}
 	for _, file := range files {
@@ -60,6 +62,7 @@ func (k *keyspaceCertificates) reload(dir string) error {
 		if !isCertificate || strings.HasPrefix(keyspace, ".") {
 			continue
 		}
+
 		cert, err := readKeyspaceCertificate(dir, keyspace)
 		if err != nil && file.Name() == pki.CAFile { // many tools put the CA beside a certificate
 			continue
@@ -71,6 +74,7 @@ func (k *keyspaceCertificates) reload(dir string) error {
 			}
 			cert = old.byKeyspace[keyspace]
 		}
+
 		set.byKeyspace[keyspace] = cert
 		for _, name := range cert.Leaf.DNSNames {
 			name = strings.ToLower(name)
@@ -103,11 +107,13 @@ func (k *keyspaceCertificates) choose(host string, shared *tls.Certificate) (_ *
 	if set == nil || host == "" || host == "localhost" {
 		return shared, ""
 	}
+
 	label, domain, _ := strings.Cut(host, ".")
 	name := host
 	if set.keyspacesByHost[name] == nil {
 		name = "*." + domain
 	}
+
 	switch keyspacesByHost := set.keyspacesByHost[name]; {
 	case shared.Leaf.VerifyHostname(host) == nil:
 		if slices.Contains(keyspacesByHost, label) {
@@ -128,13 +134,21 @@ func (k *keyspaceCertificates) problems() (texts []string) {
 		return nil
 	}
 	if len(set.loadErrors) > 0 {
-		texts = append(texts, fmt.Sprintf("server certificates of keyspaces were refused (%d), first %v", len(set.loadErrors), set.loadErrors[0]))
+		texts = append(texts, fmt.Sprintf("server certificates of keyspaces were refused (%d), first %v",
+			len(set.loadErrors), set.loadErrors[0]))
 	}
+
 	if name := set.ambiguousHost.Load(); name != nil {
-		texts = append(texts, fmt.Sprintf("clients dial %q, which is in the server certificates of %s, so they get none of these",
-			*name, survey.Names("keyspace", slices.Clone(set.keyspacesByHost[*name]))))
+		texts = append(texts, fmt.Sprintf(
+			"clients dial %q, which is in the server certificates of %s, so they get none of these",
+			*name,
+			survey.Names("keyspace", slices.Clone(set.keyspacesByHost[*name])),
+		))
 	}
-	due := slices.DeleteFunc(slices.Sorted(maps.Keys(set.byKeyspace)), func(name string) bool { return !renewalOverdue(set.byKeyspace[name].Leaf) })
+
+	due := slices.DeleteFunc(slices.Sorted(maps.Keys(set.byKeyspace)), func(name string) bool {
+		return !renewalOverdue(set.byKeyspace[name].Leaf)
+	})
 	if len(due) > 0 {
 		texts = append(texts, "the server certificate expires soon, or has expired, for "+survey.Names("keyspace", due))
 	}

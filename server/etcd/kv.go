@@ -12,7 +12,9 @@ import (
 func (c *call) kvPut(request []byte) (encoded, error) { return c.serveOp(mvccwire.OpPut, request) }
 
 // kvRange serves etcd's Range.
-func (c *call) kvRange(request []byte) (encoded, error) { return c.serveOp(mvccwire.OpRange, request) }
+func (c *call) kvRange(request []byte) (encoded, error) {
+	return c.serveOp(mvccwire.OpRange, request)
+}
 
 // kvDeleteRange serves etcd's DeleteRange.
 func (c *call) kvDeleteRange(request []byte) (encoded, error) {
@@ -37,6 +39,7 @@ func (c *call) serveOp(op mvccwire.Op, message []byte) (encoded, error) {
 			return nil, err
 		}
 	}
+
 	request := mvccwire.Request(op, message)
 	traits, err := mvcc.Check(request, c.server.cfg.Limits.TxnOps)
 	switch {
@@ -46,6 +49,7 @@ func (c *call) serveOp(op mvccwire.Op, message []byte) (encoded, error) {
 		return c.reply(answerOf(c.write(request)))
 	}
 	defer c.countRead(time.Now())
+
 	var answer mvccwire.Answer
 	if op == mvccwire.OpTxn || op == mvccwire.OpRange && hasRangeEnd(message) {
 		answer, err = answerOf(c.scan(request, traits.Serializable))
@@ -76,10 +80,12 @@ func (c *call) rangeStream() error {
 	if err != nil {
 		return err
 	}
+
 	traits, err := mvcc.Check(mvccwire.Request(mvccwire.OpRange, message), c.server.cfg.Limits.TxnOps)
 	if err != nil {
 		return err
 	}
+
 	ask := func(query []byte) ([]byte, error) {
 		defer c.countRead(time.Now())
 		return c.scan(query, traits.Serializable)
@@ -90,7 +96,10 @@ func (c *call) rangeStream() error {
 		if last {
 			header = c.appendHeader(nil, chunk.Revision)
 		}
-		head := append(mvccwire.AppendLength(nil, etcdfield.RangeStreamResponseRangeResponse, len(header)+len(chunk.Message)), header...)
+		head := append(
+			mvccwire.AppendLength(nil, etcdfield.RangeStreamResponseRangeResponse, len(header)+len(chunk.Message)),
+			header...,
+		)
 		return c.sendResponse(encoded{head, chunk.Message}, c.unreadLists())
 	})
 }

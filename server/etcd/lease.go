@@ -47,7 +47,11 @@ func (c *call) leaseGrant(request []byte) (encoded, error) {
 
 func (c *call) grant(id, ttl int64) (mvccwire.Answer, error) {
 	ttl = max(ttl, c.server.cfg.minTTL())
-	request := mvccwire.AppendInt(mvccwire.AppendInt(nil, etcdfield.LeaseGrantRequestTTL, ttl), etcdfield.LeaseGrantRequestID, id)
+	request := mvccwire.AppendInt(
+		mvccwire.AppendInt(nil, etcdfield.LeaseGrantRequestTTL, ttl),
+		etcdfield.LeaseGrantRequestID,
+		id,
+	)
 	return c.propose(mvccwire.OpLeaseGrant, request)
 }
 
@@ -64,6 +68,7 @@ func (c *call) leaseTimeToLive(request []byte) (encoded, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var r pb.LeaseTimeToLiveResponse
 	if err := decode(answer.Message, &r); err != nil {
 		return nil, err
@@ -107,8 +112,13 @@ type keepAlives struct {
 
 // leaseKeepAlive answers in the order of the requests, but renews many leases at once, so that they share the round trip to the leader.
 func (c *call) leaseKeepAlive() error {
-	k := &keepAlives{call: c, renewals: make(chan *renewal, keepAliveWindow), queued: c.keyspace.tenant.Memory.Reservation()}
+	k := &keepAlives{
+		call:     c,
+		renewals: make(chan *renewal, keepAliveWindow),
+		queued:   c.keyspace.tenant.Memory.Reservation(),
+	}
 	defer k.queued.Close()
+
 	var ended error
 	c.server.running.Go(func() {
 		defer close(k.renewals)
@@ -131,6 +141,7 @@ func (c *call) leaseKeepAlive() error {
 			k.queued.Split(renewalMemory).Close()
 		}
 	}
+
 	if errors.Is(ended, io.EOF) {
 		return nil
 	}
@@ -147,15 +158,18 @@ func (k *keepAlives) beginNext() error {
 	if err != nil {
 		return err
 	}
+
 	r := &renewal{lease: request.ID}
 	if k.queued.TryTake(renewalMemory) != nil {
 		r.answered = make(chan struct{})
 	}
+
 	// If the answering goroutine is idle, it renews the lease itself. A new one would first have to grow its stack.
 	if k.unanswered.Add(1) == 1 && k.countAsRequest(r) {
 		k.renewals <- r // it is empty
 		return nil
 	}
+
 	r.done = make(chan struct{})
 	select {
 	case k.renewals <- r:
@@ -174,6 +188,7 @@ func (k *keepAlives) beginNext() error {
 		})
 		return nil
 	}
+
 	// Without free memory the stream slows down, because a refusal could cost the lease.
 	k.execute(r)
 	if r.answered != nil {
@@ -190,7 +205,10 @@ func (k *keepAlives) beginNext() error {
 // keep-alive be read meanwhile. Keep-alives come in bursts. They leave half of the limit to requests that would be refused.
 func (k *keepAlives) countAsRequest(r *renewal) bool {
 	all, memory := &k.keyspace.requests, k.keyspace.tenant.Memory.Reservation()
-	if r.answered != nil || int(all.amount.Load()) >= all.limit/2 || memory.TryTake(renewingMemory) != nil || !all.take(1) {
+	if r.answered != nil ||
+		int(all.amount.Load()) >= all.limit/2 ||
+		memory.TryTake(renewingMemory) != nil ||
+		!all.take(1) {
 		memory.Close()
 		return false
 	}
@@ -233,13 +251,18 @@ func (c *call) renew(id int64) (mvccwire.Answer, error) {
 	for began, timeout := time.Now(), cfg.ElectionTimeout; ; timeout *= 2 {
 		ctx, cancel := context.WithTimeout(c.ctx, timeout)
 		try.ctx = ctx
-		answer, err := try.propose(mvccwire.OpLeaseRenew, mvccwire.AppendInt(nil, etcdfield.LeaseKeepAliveRequestID, id))
+		answer, err := try.propose(
+			mvccwire.OpLeaseRenew, mvccwire.AppendInt(nil, etcdfield.LeaseKeepAliveRequestID, id),
+		)
 		cancel()
 		limit := cfg.requestTimeout() - cfg.ElectionTimeout
 		if c.needsLeader && errors.Is(err, rpctypes.ErrGRPCNoLeader) {
 			limit = cfg.leaderWait() - cfg.ElectionTimeout
 		}
-		if !isTransient(err) || time.Since(began) > limit || c.server.ctx.Err() != nil || syncutil.Sleep(c.ctx, maxRetryBackoff) != nil {
+		if !isTransient(err) ||
+			time.Since(began) > limit ||
+			c.server.ctx.Err() != nil ||
+			syncutil.Sleep(c.ctx, maxRetryBackoff) != nil {
 			return answer, err
 		}
 	}

@@ -93,9 +93,13 @@ func TestLeaseBoundsAndRevoke(t *testing.T) {
 		if r, err := c.LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: -5}); err != nil || r.TTL != 2 || r.ID <= 0 {
 			t.Errorf("a grant below the least TTL: %v, %v", r, err)
 		}
-		if _, err := c.LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: longest + 1}); !errors.Is(err, rpctypes.ErrGRPCLeaseTTLTooLarge) {
+		if _, err := c.LeaseGrant(
+			ctx,
+			&pb.LeaseGrantRequest{TTL: longest + 1},
+		); !errors.Is(err, rpctypes.ErrGRPCLeaseTTLTooLarge) {
 			t.Errorf("a grant above the longest TTL: %v", err)
 		}
+
 		c.grant(-7, longest)
 		_, err := c.Put(ctx, &pb.PutRequest{Key: []byte("k"), Lease: -7})
 		must(t, err)
@@ -103,6 +107,7 @@ func TestLeaseBoundsAndRevoke(t *testing.T) {
 		if err != nil || r.GrantedTTL != longest || r.TTL < longest-3600 || len(r.Keys) != 1 || r.Header.Revision != 2 {
 			t.Errorf("time to live: %v, %v", r, err)
 		}
+
 		for _, want := range []error{nil, rpctypes.ErrGRPCLeaseNotFound} {
 			if _, err := c.LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: -7}); !errors.Is(err, want) {
 				t.Errorf("revoke: %v, want %v", err, want)
@@ -122,6 +127,7 @@ func TestKeepAlivesAreAnsweredInOrder(t *testing.T) {
 		for id, ttl := range ttls {
 			c.grant(id, ttl)
 		}
+
 		stream, err := c.LeaseKeepAlive(t.Context())
 		must(t, err)
 		go func() {
@@ -153,6 +159,7 @@ func TestManyLeasesExpireAfterARestart(t *testing.T) {
 				return err
 			})
 		}
+
 		must(t, grants.Wait())
 		// After a snapshot no grant is applied again, so the leases must come from the file.
 		_, err := cluster.Node(1).Host.Group(cluster.Create(etcd.DefaultKeyspace)).Snapshot(t.Context())
@@ -181,6 +188,7 @@ func TestLeasesGoOnUnderANewLeader(t *testing.T) {
 		if time.Since(grantedAt) < 2*time.Second {
 			t.Errorf("a lease of 2s is gone after %v", time.Since(grantedAt))
 		}
+
 		for _, c := range survivors {
 			if left := c.awaitTTL(long, 3598); left < 3000 {
 				t.Errorf("a lease of an hour has %d s left", left)
@@ -198,10 +206,18 @@ func TestImportedLeasesTakeTheirKeysAlong(t *testing.T) {
 		for id := int64(1); id <= n; id++ {
 			errs = append(errs, w.Lease(state.Lease{ID: id, TTL: 1, Stamp: 1}))
 		}
+
 		for id := range int64(n) { // the first key has no lease
-			kv := mvccwire.KeyValue{Key: fmt.Append(nil, id), CreateRevision: id + 2, ModRevision: id + 2, Version: 1, Lease: id}
+			kv := mvccwire.KeyValue{
+				Key:            fmt.Append(nil, id),
+				CreateRevision: id + 2,
+				ModRevision:    id + 2,
+				Version:        1,
+				Lease:          id,
+			}
 			errs = append(errs, w.Record(state.Record{Revision: kv.ModRevision, KV: kv.Append(nil)}))
 		}
+
 		errs = append(errs, w.Close())
 		cluster := etcdtest.Simulate(t, etcdtest.Options{})
 		_, err := cluster.Node(1).Host.Admin().ImportKeyspaceState(t.Context(), "moved", &stream)
@@ -214,7 +230,10 @@ func TestImportedLeasesTakeTheirKeysAlong(t *testing.T) {
 func BenchmarkKeepAlivesOnOneStream(b *testing.B) {
 	c := etcdtest.Start(b, etcdtest.Options{Nodes: 3})
 	leases := pb.NewLeaseClient(c.Dial(c.Leader("default")%3+1, "default"))
-	id, stream := mustValue(leases.LeaseGrant(b.Context(), &pb.LeaseGrantRequest{TTL: 3600})).ID, mustValue(leases.LeaseKeepAlive(b.Context()))
+	id, stream := mustValue(leases.LeaseGrant(
+		b.Context(),
+		&pb.LeaseGrantRequest{TTL: 3600},
+	)).ID, mustValue(leases.LeaseKeepAlive(b.Context()))
 	go func() {
 		for stream.Send(&pb.LeaseKeepAliveRequest{ID: id}) == nil {
 		}
@@ -229,8 +248,18 @@ func TestImportedLeasesWaitForVoters(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		var stream bytes.Buffer
 		w := state.NewWriter(&stream, state.Head{Revision: 2, Compacted: -1, Stamp: 1})
-		kv := mvccwire.KeyValue{Key: []byte("k"), Value: make([]byte, 6<<20), CreateRevision: 2, ModRevision: 2, Version: 1}
-		must(t, errors.Join(w.Lease(state.Lease{ID: 1, TTL: 1000, Stamp: 1}), w.Record(state.Record{Revision: 2, KV: kv.Append(nil)}), w.Close()))
+		kv := mvccwire.KeyValue{
+			Key:            []byte("k"),
+			Value:          make([]byte, 6<<20),
+			CreateRevision: 2,
+			ModRevision:    2,
+			Version:        1,
+		}
+		must(t, errors.Join(
+			w.Lease(state.Lease{ID: 1, TTL: 1000, Stamp: 1}),
+			w.Record(state.Record{Revision: 2, KV: kv.Append(nil)}),
+			w.Close(),
+		))
 		stalled := true
 		cluster := etcdtest.Simulate(t, etcdtest.Options{Nodes: 2, Host: func(cfg *flotilla.Config) {
 			if stalled && cfg.NodeID == 2 {
@@ -242,6 +271,7 @@ func TestImportedLeasesWaitForVoters(t *testing.T) {
 		var importing errgroup.Group
 		defer importing.Wait()
 		defer cancel()
+
 		importing.Go(func() error {
 			for id := flotilla.GroupID(0); id == 0 && syncutil.Sleep(ctx, 20*time.Millisecond) == nil; {
 				id, _ = host.Admin().ImportKeyspaceState(ctx, "moved", bytes.NewReader(stream.Bytes()))
@@ -262,6 +292,7 @@ func TestImportedLeasesWaitForVoters(t *testing.T) {
 		if ttl := left(); ttl < 999 {
 			t.Errorf("%d s are left before a renewal is possible", ttl)
 		}
+
 		stalled = false
 		cluster.Kill(2)
 		cluster.Restart(2)
@@ -277,7 +308,9 @@ func TestImportedLeasesWaitForVoters(t *testing.T) {
 // A leader that was deposed leaves its proposals unanswered.
 func TestKeepAliveDoesNotWaitForASilentLeader(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		cluster := etcdtest.Simulate(t, etcdtest.Options{Server: func(c *etcd.Config) { c.ElectionTimeout = 200 * time.Millisecond }})
+		cluster := etcdtest.Simulate(t, etcdtest.Options{
+			Server: func(c *etcd.Config) { c.ElectionTimeout = 200 * time.Millisecond },
+		})
 		c, node := newLeaseClient(t, cluster, 1), cluster.Node(1)
 		var replaced atomic.Bool
 		node.Server.SetProposer(func(ctx context.Context, g *flotilla.Group, command []byte) (flotilla.Result, error) {
@@ -301,11 +334,20 @@ func TestKeepAliveDoesNotWaitForASilentLeader(t *testing.T) {
 
 func TestRefusedExpiryIsTriedAgain(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		cluster := etcdtest.Simulate(t, etcdtest.Options{Server: func(c *etcd.Config) { c.ElectionTimeout = 500 * time.Millisecond }})
+		cluster := etcdtest.Simulate(t, etcdtest.Options{
+			Server: func(c *etcd.Config) { c.ElectionTimeout = 500 * time.Millisecond },
+		})
 		c, ctx, host := newLeaseClient(t, cluster, 1), t.Context(), cluster.Node(1).Host
-		applied := func() flotilla.Index { return mustValue(host.Group(cluster.Create("default")).Position(ctx)).Applied }
+		applied := func() flotilla.Index {
+			return mustValue(host.Group(cluster.Create("default")).Position(ctx)).Applied
+		}
 		alarm := func(action pb.AlarmRequest_AlarmAction) {
-			mustValue(pb.NewMaintenanceClient(cluster.Dial(1, "default")).Alarm(ctx, &pb.AlarmRequest{Action: action, MemberID: 1, Alarm: pb.AlarmType_CORRUPT}))
+			mustValue(
+				pb.NewMaintenanceClient(cluster.Dial(1, "default")).Alarm(
+					ctx,
+					&pb.AlarmRequest{Action: action, MemberID: 1, Alarm: pb.AlarmType_CORRUPT},
+				),
+			)
 		}
 		leases := func() int { return len(mustValue(c.LeaseLeases(ctx, &pb.LeaseLeasesRequest{})).Leases) }
 		c.grant(7, 1)
@@ -320,7 +362,9 @@ func TestRefusedExpiryIsTriedAgain(t *testing.T) {
 
 func (c leaseClient) expectUnhealthy(reason string) {
 	c.t.Helper()
-	response := mustValue(c.web.Do(mustValue(http.NewRequestWithContext(c.t.Context(), http.MethodGet, c.url+"/health", nil))))
+	response := mustValue(c.web.Do(mustValue(http.NewRequestWithContext(
+		c.t.Context(), http.MethodGet, c.url+"/health", nil,
+	))))
 	defer response.Body.Close()
 	if body := mustValue(io.ReadAll(response.Body)); !bytes.Contains(body, []byte(reason)) {
 		c.t.Errorf("/health says %s, want %s", body, reason)
@@ -350,19 +394,24 @@ func TestShortLeaseIsRenewedWithoutTheLog(t *testing.T) {
 		// writes reports how many entries a keep-alive at a node adds. One that a change of leader has sent to the log is tried again.
 		writes := func(node flotilla.NodeID, lease, ttl int64, want flotilla.Index) {
 			t.Helper()
-			c.until(fmt.Sprintf("a keep-alive of lease %d at node %d with %d entries", lease, node, want), func() (bool, error) {
-				leader := cluster.Node(cluster.Leader(etcd.DefaultKeyspace)).Host
-				before, _ := leader.Replica(g)
-				got, err := newLeaseClient(t, cluster, node).keepAlive(t.Context(), lease)
-				after, _ := leader.Replica(g)
-				return got == ttl && after.Commit == before.Commit+want, err
-			})
+			c.until(
+				fmt.Sprintf("a keep-alive of lease %d at node %d with %d entries", lease, node, want),
+				func() (bool, error) {
+					leader := cluster.Node(cluster.Leader(etcd.DefaultKeyspace)).Host
+					before, _ := leader.Replica(g)
+					got, err := newLeaseClient(t, cluster, node).keepAlive(t.Context(), lease)
+					after, _ := leader.Replica(g)
+					return got == ttl && after.Commit == before.Commit+want, err
+				},
+			)
 		}
-		for node := flotilla.NodeID(1); node <= 4; node++ { // the leader, followers, and a node without a replica
+		// the leader, followers, and a node without a replica
+		for node := flotilla.NodeID(1); node <= 4; node++ {
 			writes(node, 1, 60, 0)
 			writes(node, 2, 61, 1)
 			writes(node, 3, 0, 0)
 		}
+
 		c.until("the lease to have its time again", func() (bool, error) {
 			_, err := c.keepAlive(t.Context(), 1)
 			return err == nil && c.awaitTTL(1, 60) >= 59, err

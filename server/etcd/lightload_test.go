@@ -21,13 +21,21 @@ func TestCostOfLonePuts(t *testing.T) {
 	defer runtime.SetBlockProfileRate(0)
 	testenv.Bubble(t, func(t *testing.T) {
 		var datagrams atomic.Int64
-		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 3, Host: func(cfg *flotilla.Config) { cfg.Conn = datagramCounter{cfg.Conn, &datagrams} }})
+		c := etcdtest.Simulate(t, etcdtest.Options{
+			Nodes: 3,
+			Host:  func(cfg *flotilla.Config) { cfg.Conn = datagramCounter{cfg.Conn, &datagrams} },
+		})
 		var clients []*watchClient
 		for i := range keyspaces {
 			name := fmt.Sprint("tenant-", i)
 			c.Create(name)
-			clients = append(clients, &watchClient{T: t, ctx: t.Context(), kv: pb.NewKVClient(c.Dial(c.Leader(name), name))})
+			clients = append(clients, &watchClient{
+				T:   t,
+				ctx: t.Context(),
+				kv:  pb.NewKVClient(c.Dial(c.Leader(name), name)),
+			})
 		}
+
 		value := string(make([]byte, 512))
 		write := func(n int, pause time.Duration) {
 			for i := range n {
@@ -53,6 +61,7 @@ func TestCostOfLonePuts(t *testing.T) {
 		if got := float64(woken.total()) / puts; got == 0 || got > maxWakeUps {
 			t.Errorf("%.1f wake-ups by timers and channels per put, want at most %d: %v", got, maxWakeUps, woken)
 		}
+
 		d, a, s := count()
 		// Two appends, two acknowledgements and two commit notices do the work. The other datagrams are heartbeats and QUIC's own acknowledgements.
 		t.Logf("per put: %.1f datagrams, %.1f append frames, %.1f syncs", d-sent, a-appends, s-syncs)

@@ -53,7 +53,10 @@ func (c *call) forwarder() *link.Forwarder {
 }
 
 // localOrForwarded returns the result of local, or that of linked while the keyspace follows a source.
-func (c *call) localOrForwarded(local func() ([]byte, error), linked func(*link.Forwarder) ([]byte, error)) ([]byte, error) {
+func (c *call) localOrForwarded(
+	local func() ([]byte, error),
+	linked func(*link.Forwarder) ([]byte, error),
+) ([]byte, error) {
 	f := c.keyspace.following.forwarder.Load()
 	if f == nil {
 		answer, err := local()
@@ -65,6 +68,7 @@ func (c *call) localOrForwarded(local func() ([]byte, error), linked func(*link.
 			return answer, nil
 		}
 	}
+
 	c.stopwatch.Enter(diagnose.Quorum)
 	answer, err := linked(f)
 	if !errors.Is(err, link.ErrSwitched) {
@@ -97,30 +101,40 @@ func (c *call) writeOrForward(ctx context.Context, command []byte, propose func(
 
 // readBehindSource calls ask for a linearizable query. While the keyspace follows a source, a read of keys first waits until the copy
 // has all that the source has, and the source itself answers about leases.
-func (c *call) readBehindSource(ctx context.Context, query []byte, ask func(query []byte) ([]byte, error)) ([]byte, error) {
-	return c.localOrForwarded(func() ([]byte, error) { return c.readDespiteFence(query, ask) }, func(f *link.Forwarder) ([]byte, error) {
-		ctx, cancel := context.WithTimeout(ctx, c.server.cfg.requestTimeout()) // a scan's extra time is not for the source
-		defer cancel()
-		switch mvccwire.Op(query[0]) {
-		case mvccwire.OpRange, mvccwire.OpRangeChunk, mvccwire.OpTxn:
-			if c.isLink() {
-				break
+func (c *call) readBehindSource(
+	ctx context.Context,
+	query []byte,
+	ask func(query []byte) ([]byte, error),
+) ([]byte, error) {
+	return c.localOrForwarded(
+		func() ([]byte, error) { return c.readDespiteFence(query, ask) },
+		func(f *link.Forwarder) ([]byte, error) {
+			// a scan's extra time is not for the source
+			ctx, cancel := context.WithTimeout(ctx, c.server.cfg.requestTimeout())
+			defer cancel()
+			switch mvccwire.Op(query[0]) {
+			case mvccwire.OpRange, mvccwire.OpRangeChunk, mvccwire.OpTxn:
+				if c.isLink() {
+					break
+				}
+				revision, err := f.Barrier(ctx)
+				// the machine refuses too, but first tells a client to log in again
+				if errors.Is(err, mvccwire.ErrFollowing) {
+					break
+				} else if err != nil {
+					return nil, err
+				}
+				return ask(linkwire.AfterBarrier(query, revision))
+			case mvccwire.OpLeaseInfo, mvccwire.OpLeases:
+				// a standby answers from its copy
+				if answer, err := f.Send(ctx, query); !errors.Is(err, mvccwire.ErrFollowing) {
+					c.answeredBySource = err == nil
+					return answer, err
+				}
 			}
-			revision, err := f.Barrier(ctx)
-			if errors.Is(err, mvccwire.ErrFollowing) { // the machine refuses too, but first tells a client to log in again
-				break
-			} else if err != nil {
-				return nil, err
-			}
-			return ask(linkwire.AfterBarrier(query, revision))
-		case mvccwire.OpLeaseInfo, mvccwire.OpLeases:
-			if answer, err := f.Send(ctx, query); !errors.Is(err, mvccwire.ErrFollowing) { // a standby answers from its copy
-				c.answeredBySource = err == nil
-				return answer, err
-			}
-		}
-		return ask(query)
-	})
+			return ask(query)
+		},
+	)
 }
 
 // knownLink returns the keyspace's link as some replica has it, or none if no replica answers. It is for what no machine would refuse:
@@ -130,6 +144,7 @@ func (c *call) knownLink() linkwire.Link {
 	if k.following.neverFollows.Load() || c.server.host.View().Level() < level.Numbered {
 		return linkwire.Link{}
 	}
+
 	l, local := c.server.node.LocalLink(k.id)
 	if local && (l.Follows() || k.group.Condition().Serves()) {
 		if l.State == linkwire.Switched {
@@ -137,6 +152,7 @@ func (c *call) knownLink() linkwire.Link {
 		}
 		return l
 	}
+
 	ctx, cancel := context.WithTimeout(c.ctx, c.server.cfg.ElectionTimeout)
 	defer cancel()
 	answer, err := answerOf(c.server.host.Group(k.id).QuerySerializable(ctx, linkwire.InfoQuery()))
@@ -164,12 +180,16 @@ func (c *call) watchWhileCopyServes() error {
 		return nil
 	}
 	if err := copyRefusal(l); err != nil {
-		_ = syncutil.Sleep(c.ctx, c.server.cfg.ElectionTimeout/2) // clients open their streams again at once
+		// clients open their streams again at once
+		_ = syncutil.Sleep(c.ctx, c.server.cfg.ElectionTimeout/2)
 		return err
 	}
+
 	c.server.running.Go(func() {
 		err := c.server.guard.Do(c.keyspace.id, panicLabelRequest, func() (err error) {
-			for err == nil && !c.keyspace.following.neverFollows.Load() && syncutil.Sleep(c.ctx, copyCheckInterval) == nil {
+			for err == nil &&
+				!c.keyspace.following.neverFollows.Load() &&
+				syncutil.Sleep(c.ctx, copyCheckInterval) == nil {
 				err = copyRefusal(c.knownLink())
 			}
 			return err

@@ -43,10 +43,12 @@ func (c *linkPings) Write(p []byte) (int, error) {
 	if between && !c.holding && bytes.HasPrefix(p, linkPingAck) && time.Since(c.wroteAt) < longLink {
 		c.holding, c.since, kept = true, 0, len(linkPingAck)
 	}
+
 	p = p[kept:]
 	if len(p) == 0 {
 		return kept, nil
 	}
+
 	c.since += len(p)
 	if between && c.holding && c.since > ackAfterBytes {
 		c.holding = false
@@ -54,6 +56,7 @@ func (c *linkPings) Write(p []byte) (int, error) {
 			return 0, err
 		}
 	}
+
 	c.written.advance(p)
 	c.wroteAt = time.Now()
 	n, err := c.Conn.Write(p)
@@ -86,7 +89,8 @@ func (f *framePosition) advance(p []byte) {
 		kind, flags := http2.FrameType(h[3]), http2.Flags(h[4])
 		f.headerBytes = 0
 		f.payloadLeft = int(h[0])<<16 | int(h[1])<<8 | int(h[2])
-		f.inHeaders = (kind == http2.FrameHeaders || kind == http2.FrameContinuation) && !flags.Has(http2.FlagHeadersEndHeaders)
+		f.inHeaders = (kind == http2.FrameHeaders || kind == http2.FrameContinuation) &&
+			!flags.Has(http2.FlagHeadersEndHeaders)
 	}
 	f.payloadLeft -= len(p)
 }

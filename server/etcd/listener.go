@@ -78,11 +78,19 @@ type listener struct {
 func newListener(ctx context.Context, socket net.Listener, cfg *Config, source *pki.Source) *listener {
 	addr, files := socket.Addr(), runtimeutil.OpenFiles()
 	return &listener{
-		ctx: ctx, socket: socket, cfg: cfg, grpc: newConnQueue(addr), http: newConnQueue(addr), refused: newConnQueue(addr),
-		tls:      source.EtcdConfig(),
-		admitted: map[*conn]limitScope{}, restricted: map[string]int{},
-		maxHandshakes: min(maxHandshakes, max(files/8, 1)), maxAnonymous: min(maxAnonymous, max(files/16, 1)),
-		view: func() *catalog.View { return &catalog.View{} }, catchUps: rate.NewLimiter(20, 100),
+		ctx:           ctx,
+		socket:        socket,
+		cfg:           cfg,
+		grpc:          newConnQueue(addr),
+		http:          newConnQueue(addr),
+		refused:       newConnQueue(addr),
+		tls:           source.EtcdConfig(),
+		admitted:      map[*conn]limitScope{},
+		restricted:    map[string]int{},
+		maxHandshakes: min(maxHandshakes, max(files/8, 1)),
+		maxAnonymous:  min(maxAnonymous, max(files/16, 1)),
+		view:          func() *catalog.View { return &catalog.View{} },
+		catchUps:      rate.NewLimiter(20, 100),
 	}
 }
 
@@ -100,6 +108,7 @@ func (l *listener) run() {
 			_ = syncutil.Sleep(l.ctx, 50*time.Millisecond)
 			continue
 		}
+
 		raw = tcpsock.Wrap(raw)
 		l.mu.Lock()
 		l.handshaking = append(l.handshaking, raw)
@@ -116,30 +125,42 @@ func (l *listener) warn(addr net.Addr, err error) {
 	if failed, ok := errors.AsType[*net.OpError](err); ok && failed.Addr != nil {
 		err = failed.Err // without the client's port, which would make each connection a new reason
 	}
-	if !errors.Is(err, io.EOF) && l.ctx.Err() == nil { // a load balancer's check connects and leaves
+	// a load balancer's check connects and leaves
+	if !errors.Is(err, io.EOF) && l.ctx.Err() == nil {
 		l.logRefusal("etcd connection refused", addr, err.Error(), "")
 	}
 }
 
 // route queues a new connection, or closes it.
 func (l *listener) route(raw net.Conn) {
-	c := &conn{Conn: raw, raw: raw, listener: l, peeked: make([]byte, len(http2Start)), usage: connUsage(l.cfg)}
+	c := &conn{
+		Conn:     raw,
+		raw:      raw,
+		listener: l,
+		peeked:   make([]byte, len(http2Start)),
+		usage:    connUsage(l.cfg),
+	}
 	c.ctx, c.disconnect = context.WithCancel(context.Background())
 	err := l.authenticateConn(c)
 	if err == nil && c.isAnonymous() && c.onlyGRPC() {
 		_ = syncutil.Sleep(l.ctx, l.evictionDelay(originOf(raw))) // admit checks l.ctx
 	}
+
 	l.mu.Lock()
-	l.handshaking = slices.DeleteFunc(l.handshaking, func(other net.Conn) bool { return other == raw })
+	l.handshaking = slices.DeleteFunc(l.handshaking, func(other net.Conn) bool {
+		return other == raw
+	})
 	if err == nil {
 		err = l.admit(c)
 	}
+
 	l.mu.Unlock()
 	if c.refusal != nil {
 		c.auditRefusal(c.refusal)
 	} else if err == nil {
 		c.disconnectIfRevoked() // followAccess may have passed between the handshake and admit
 	}
+
 	switch {
 	case err != nil:
 		l.warn(raw.RemoteAddr(), err)
@@ -170,6 +191,7 @@ func (l *listener) authenticateConn(c *conn) error {
 			return err
 		}
 	}
+
 	_, err := io.ReadFull(c.Conn, c.peeked)
 	if c.refusal != nil {
 		l.warn(c.raw.RemoteAddr(), cmp.Or(err, c.refusal))

@@ -27,7 +27,8 @@ func (s *Server) livez(w http.ResponseWriter, r *http.Request) {
 		return nil
 	}
 	name := "node"
-	if r.PathValue("check") == "serializable_read" { // etcd's only check of liveness, which probes may name
+	// etcd's only check of liveness, which probes may name
+	if r.PathValue("check") == "serializable_read" {
 		name = "serializable_read"
 	}
 	serveChecks(w, r, check{name, alive})
@@ -66,14 +67,20 @@ func serveChecks(w http.ResponseWriter, r *http.Request, checks ...check) {
 		http.NotFound(w, r)
 		return
 	}
+
 	var passed strings.Builder
 	for _, c := range checks {
 		if err := c.run(); err != nil {
-			http.Error(w, fmt.Sprintf("%s[-]%s failed: %s", &passed, c.name, status.Convert(err).Message()), http.StatusServiceUnavailable)
+			http.Error(
+				w,
+				fmt.Sprintf("%s[-]%s failed: %s", &passed, c.name, status.Convert(err).Message()),
+				http.StatusServiceUnavailable,
+			)
 			return
 		}
 		fmt.Fprintf(&passed, "[+]%s ok\n", c.name)
 	}
+
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	if query.Has("verbose") {
 		fmt.Fprint(w, &passed)

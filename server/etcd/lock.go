@@ -34,7 +34,11 @@ type lockKey struct {
 
 // stillExists returns the condition that the key has not been deleted.
 func (lock lockKey) stillExists() []*pb.Compare {
-	return []*pb.Compare{{Key: lock.key, Target: pb.Compare_CREATE, TargetUnion: &pb.Compare_CreateRevision{CreateRevision: lock.created}}}
+	return []*pb.Compare{{
+		Key:         lock.key,
+		Target:      pb.Compare_CREATE,
+		TargetUnion: &pb.Compare_CreateRevision{CreateRevision: lock.created},
+	}}
 }
 
 // oldestLockKey returns the request for the key that holds the lock of this name.
@@ -79,12 +83,20 @@ func (c *call) acquire(r campaignRequest) (lock lockKey, revision int64, err err
 	if err != nil {
 		return lock, 0, err
 	}
+
 	lock.name, lock.key, lock.request = r.name, fmt.Appendf(nil, "%s/%x", r.name, lock.lease), rand.Uint64()
 	detached, release := c.detach()
 	defer release()
-	result, err := detached.transactTagged(mvccwire.ClaimMark{Request: lock.request, Key: lock.key}.Append(nil), &pb.TxnRequest{
-		Success: []*pb.RequestOp{putOp(lock.key, r.value, lock.lease), rangeOp(&pb.RangeRequest{Key: lock.key}), rangeOp(oldestLockKey(r.name))},
-	})
+	result, err := detached.transactTagged(
+		mvccwire.ClaimMark{Request: lock.request, Key: lock.key}.Append(nil),
+		&pb.TxnRequest{
+			Success: []*pb.RequestOp{
+				putOp(lock.key, r.value, lock.lease),
+				rangeOp(&pb.RangeRequest{Key: lock.key}),
+				rangeOp(oldestLockKey(r.name)),
+			},
+		},
+	)
 	if mayHaveCommitted(err) {
 		c.abort(err) // the client need not wait for the withdrawal
 		detached.withdrawUnknown(lock)
@@ -92,6 +104,7 @@ func (c *call) acquire(r campaignRequest) (lock lockKey, revision int64, err err
 	if err != nil {
 		return lock, 0, err
 	}
+
 	own, holder := result.found[0], result.found[1]
 	lock.created, revision, err = own.CreateRevision, result.revision, context.Cause(c.ctx)
 	if err == nil && holder.CreateRevision != lock.created {

@@ -30,13 +30,19 @@ func (c leaseClient) postAsync(ctx context.Context, path, format string, args ..
 	replies := make(chan lockReply, 16)
 	go func() {
 		defer close(replies)
-		request, _ := http.NewRequestWithContext(ctx, http.MethodPost, c.url+"/v3/"+path, strings.NewReader(fmt.Sprintf(format, args...)))
+		request, _ := http.NewRequestWithContext(
+			ctx,
+			http.MethodPost,
+			c.url+"/v3/"+path,
+			strings.NewReader(fmt.Sprintf(format, args...)),
+		)
 		response, err := c.web.Do(request)
 		if err != nil {
 			replies <- lockReply{Message: err.Error()}
 			return
 		}
 		defer response.Body.Close()
+
 		for d := json.NewDecoder(response.Body); ; {
 			var r lockReply
 			if d.Decode(&r) != nil {
@@ -79,19 +85,22 @@ func TestLockPassesInOrder(t *testing.T) {
 		if r := c.expect("", c.lock(ctx, 0xff, 2)); string(r.Key) != "a/ff" {
 			t.Fatalf("the lock's key is %q", r.Key)
 		}
+
 		abandoned, cancel := context.WithCancel(ctx)
 		c.lock(abandoned, 5, 3)
 		lost := c.lock(ctx, 4, 4)
 		c.lock(abandoned, 3, 5)
 		last := c.lock(ctx, 2, 6)
-		repeated := c.lock(ctx, 3, 7) // it keeps its position in the queue although the first request is withdrawn
-		c.lock(abandoned, 5, 8)       // it is withdrawn, because both requests are cancelled
+		// it keeps its position in the queue although the first request is withdrawn
+		repeated := c.lock(ctx, 3, 7)
+		c.lock(abandoned, 5, 8) // it is withdrawn, because both requests are cancelled
 		cancel()
 		c.expect("", c.postAsync(ctx, "lease/revoke", `{"ID": 4}`))
 		c.awaitKeys(3)
 		if len(repeated)+len(last) > 0 {
 			t.Fatal("a waiter was answered while the lock is held")
 		}
+
 		c.expect("", c.postAsync(ctx, "lock/unlock", `{"key": "YS9mZg=="}`))
 		c.expect("mutex: session is expired", lost)
 		c.expect("", repeated)
@@ -120,10 +129,13 @@ func TestElectionIsObserved(t *testing.T) {
 		c.expect("election: no leader", c.postAsync(ctx, "election/leader", `{"name": "YQ=="}`))
 		c.expect(`"leader" field must be provided`, c.postAsync(ctx, "election/resign", `{}`))
 		c.grant(1, 3600)
-		first := c.expect("", c.postAsync(ctx, "election/campaign", `{"name": "YQ==", "lease": "1", "value": "MQ=="}`)).Leader
+		first := c.expect("", c.postAsync(
+			ctx, "election/campaign", `{"name": "YQ==", "lease": "1", "value": "MQ=="}`,
+		)).Leader
 		if want := `{"name":"YQ==","key":"YS8x","rev":"2","lease":"1"}`; string(first) != want {
 			t.Fatalf("leader key %s, want %s", first, want)
 		}
+
 		wantLeader("1")
 		second := c.postAsync(ctx, "election/campaign", `{"name": "YQ==", "value": "Mw=="}`)
 		c.awaitKeys(2)
@@ -150,10 +162,12 @@ func TestLateRequestLeavesAHeldLockAlone(t *testing.T) {
 	mustValue(c.Put(ctx, &pb.PutRequest{Key: []byte("a/3"), Lease: 3})) // the next try
 	cancelled, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	c.lock(cancelled, 3, 4)
 	c.until("the late request to wait", func() (bool, error) { return node.Watches(g) == 1, nil })
 	feed := mustValue(node.Feed(ctx, g))
 	defer feed.Release()
+
 	feed.Do(func(*watch.Hub) { // the late request sees the cancellation first
 		c.expect("", c.postAsync(ctx, "lock/unlock", `{"key": "YS9mZg=="}`))
 		cancel()

@@ -25,7 +25,9 @@ func TestALargeCampaignReleasesItsMemory(t *testing.T) {
 			request := new(emptypb.Empty) // a CampaignRequest: name, lease and value
 			head := mvccwire.AppendBytes(nil, etcdfield.CampaignRequestName, []byte{byte(node)})
 			head = mvccwire.AppendInt(head, etcdfield.CampaignRequestLease, lease)
-			request.ProtoReflect().SetUnknown(mvccwire.AppendBytes(head, etcdfield.CampaignRequestValue, bytes.Repeat([]byte("v"), 100<<10)))
+			request.ProtoReflect().SetUnknown(mvccwire.AppendBytes(
+				head, etcdfield.CampaignRequestValue, bytes.Repeat([]byte("v"), 100<<10),
+			))
 			wantError(t, conn.Invoke(t.Context(), "/v3electionpb.Election/Campaign", request, new(emptypb.Empty)), nil)
 			eventuallyEquals(t, nil, func() error { return equal(c.Node(node).Keyspaces.Tenant(id).Memory.Used(), 0) })
 		}

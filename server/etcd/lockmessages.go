@@ -40,6 +40,7 @@ func describeMessages(messages map[string][]string) protoreflect.MessageDescript
 	for _, imported := range []proto.Message{&pb.ResponseHeader{}, &mvccpb.KeyValue{}} {
 		file.Dependency = append(file.Dependency, imported.ProtoReflect().Descriptor().ParentFile().Path())
 	}
+
 	for name, fields := range messages {
 		message := &descriptorpb.DescriptorProto{Name: &name}
 		for i, field := range fields {
@@ -58,6 +59,7 @@ func describeMessages(messages map[string][]string) protoreflect.MessageDescript
 		}
 		file.MessageType = append(file.MessageType, message)
 	}
+
 	described, err := protodesc.NewFile(file, protoregistry.GlobalFiles)
 	if err != nil {
 		panic(err) // the table is wrong
@@ -108,12 +110,22 @@ func readProclaim(message []byte) (leader lockKey, value []byte, err error) {
 
 // leaderKey encodes lock as a LeaderKey.
 func (lock lockKey) leaderKey() []byte {
-	b := mvccwire.AppendBytes(mvccwire.AppendBytes(nil, etcdfield.LeaderKeyName, lock.name), etcdfield.LeaderKeyKey, lock.key)
-	return mvccwire.AppendInt(mvccwire.AppendInt(b, etcdfield.LeaderKeyRev, lock.created), etcdfield.LeaderKeyLease, lock.lease)
+	b := mvccwire.AppendBytes(
+		mvccwire.AppendBytes(nil, etcdfield.LeaderKeyName, lock.name),
+		etcdfield.LeaderKeyKey,
+		lock.key,
+	)
+	return mvccwire.AppendInt(
+		mvccwire.AppendInt(b, etcdfield.LeaderKeyRev, lock.created),
+		etcdfield.LeaderKeyLease,
+		lock.lease,
+	)
 }
 
 // bareResponse encodes a response that has only a header.
-func (c *call) bareResponse(revision int64) encoded { return encoded{c.appendHeader(nil, revision)} }
+func (c *call) bareResponse(revision int64) encoded {
+	return encoded{c.appendHeader(nil, revision)}
+}
 
 // responseWith encodes a response that has one field after its header. A nil value is left out.
 func (c *call) responseWith(revision int64, field int, value []byte) encoded {

@@ -21,11 +21,15 @@ import (
 const lockQueueBytes = 16 << 10
 
 func putOp(key, value []byte, lease int64) *pb.RequestOp {
-	return &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: key, Value: value, Lease: lease}}}
+	return &pb.RequestOp{
+		Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: key, Value: value, Lease: lease}},
+	}
 }
 
 func deleteOp(key []byte) *pb.RequestOp {
-	return &pb.RequestOp{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: key}}}
+	return &pb.RequestOp{
+		Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: key}},
+	}
 }
 
 func rangeOp(r *pb.RangeRequest) *pb.RequestOp {
@@ -73,10 +77,12 @@ func (c *call) watchUntil(r watch.Request, handle func(watch.Event) (done bool, 
 		return err
 	}
 	defer feed.Release()
+
 	woken, done := make(chan struct{}, 1), false
 	queue := c.openQueue(feed, lockQueueBytes, func() { syncutil.Notify(woken) })
 	defer queue.reservation.Close()
 	defer context.AfterFunc(feed.Life(), func() { syncutil.Notify(woken) })()
+
 	feed.Do(func(*watch.Hub) { queue.stream.Create(r, watch.Position{Revision: r.Start - 1}) })
 	defer feed.Do(func(*watch.Hub) { queue.stream.Close() })
 	handleAll := func(responses []watch.Response) (err error) {
@@ -100,7 +106,8 @@ func (c *call) watchUntil(r watch.Request, handle func(watch.Event) (done bool, 
 			return err
 		}
 		if behind {
-			if err := feed.CatchUp(c.ctx, queue.stream, from); guard.Aborted(err) { // any other is that of c.ctx
+			// any other is that of c.ctx
+			if err := feed.CatchUp(c.ctx, queue.stream, from); guard.Aborted(err) {
 				return err
 			}
 			continue

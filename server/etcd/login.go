@@ -31,7 +31,11 @@ const (
 	decoyHash = "$2a$10$....................................................."
 )
 
-var errCostlyHash = status.Errorf(codes.InvalidArgument, "flotilla: the password's hash has a bcrypt cost above %d: set the password again", maxCost)
+var errCostlyHash = status.Errorf(
+	codes.InvalidArgument,
+	"flotilla: the password's hash has a bcrypt cost above %d: set the password again",
+	maxCost,
+)
 
 // authenticate serves etcd's Authenticate: it checks the password and answers with a token. The keyspace may be named in the
 // message itself, so the call begins without one, and c.keyspace only holds the limits of such calls.
@@ -40,26 +44,31 @@ func (c *call) authenticate(message []byte) (_ encoded, err error) {
 	if err := decode(message, &r); err != nil {
 		return nil, err
 	}
+
 	to, err := c.chooseForLogin(r.Name)
 	if err != nil {
 		return nil, err
 	}
+
 	k := to.keyspace
 	q, err := c.server.passwords.join(queueName{k.id, c.conn.isAnonymous()})
 	if err != nil {
 		return nil, err
 	}
 	defer q.leave()
+
 	owner := c.asOwner(k)
 	defer owner.releaseResponse()
 	owner.stopwatch.Start()
 	counted := owner.count(c.server.methods[pb.Auth_Authenticate_FullMethodName])
 	defer func() { counted.end(statusOf(err)) }()
+
 	user, state, err := owner.findUser(r.Name, to.shortName, false)
 	defer func() { c.auditLogin("Authenticate", k, user, state, err) }()
 	if err != nil {
 		return nil, err
 	}
+
 	owner.stopwatch.Enter(diagnose.Execution)
 	c.recordLockout(k, state)
 	t := token{keyspace: k.name, clusterID: k.clusterID}
@@ -67,7 +76,8 @@ func (c *call) authenticate(message []byte) (_ encoded, err error) {
 		switch {
 		case to.namesOtherKeyspace:
 			return nil, errTwoKeyspaces
-		case state.HasUsers && to.shortName == "": // the client continues without a token, and needs none to find its keyspace
+		case state.HasUsers && to.shortName == "":
+			// the client continues without a token, and needs none to find its keyspace
 			return nil, rpctypes.ErrGRPCAuthNotEnabled
 		}
 	} else {
@@ -81,6 +91,7 @@ func (c *call) authenticate(message []byte) (_ encoded, err error) {
 			return nil, err
 		}
 	}
+
 	if err := c.enter(k); err != nil {
 		return nil, err
 	}
@@ -91,7 +102,13 @@ func (c *call) authenticate(message []byte) (_ encoded, err error) {
 func (s *Server) issue(k *keyspace, user string, login uint64) (token, error) {
 	t, found := k.issued.find(user, login)
 	if !found {
-		t = token{keyspace: k.name, clusterID: k.clusterID, user: user, login: login, issued: time.Now()}
+		t = token{
+			keyspace:  k.name,
+			clusterID: k.clusterID,
+			user:      user,
+			login:     login,
+			issued:    time.Now(),
+		}
 		if err := t.sign(s.host.TLS().Current(), s.host.View().Identity.ClusterID, k.id); err != nil {
 			return token{}, err
 		}
@@ -111,16 +128,19 @@ func (c *call) chooseByPassword(name, password string) (*keyspace, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	// A trusted certificate that asks for a keyspace which it cannot reach must not get the metrics of another.
 	wrongKeyspace := to.namesOtherKeyspace && c.conn.credential.kind == foreignCertificate
 	if !c.conn.isAnonymous() && !wrongKeyspace {
 		return k, c.server.accessDenied(k)
 	}
+
 	q, err := c.server.passwords.join(queueName{k.id, true})
 	if err != nil {
 		return nil, err
 	}
 	defer q.leave()
+
 	owner := c.asOwner(k)
 	defer owner.releaseResponse()
 	user, state, err := owner.findUser(name, to.shortName, true)
@@ -133,6 +153,7 @@ func (c *call) chooseByPassword(name, password string) (*keyspace, error) {
 		}
 		return k, c.enter(k)
 	}
+
 	err = c.checkPassword(k, name, state.Credentials, password)
 	series := digestOf("scrape " + string(state.Hash)) // no token begins so
 	if err != nil || !k.tokens.use(series, time.Now()) {
@@ -177,6 +198,7 @@ func (c *call) checkPassword(k *keyspace, name string, user mvccwire.Credentials
 	default:
 		hash = []byte(decoyHash)
 	}
+
 	ctx, cancel := context.WithTimeout(c.ctx, loginTimeout)
 	defer cancel()
 	digest := sha256.Sum256([]byte(name))
@@ -208,6 +230,7 @@ func (c *call) checkToken(k *keyspace, t token, digest tokenDigest) (verified bo
 		}
 		return true, nil
 	}
+
 	q, err := s.signatures.join(queueName{k.id, c.conn.isAnonymous()})
 	if err != nil {
 		return false, err
@@ -216,6 +239,7 @@ func (c *call) checkToken(k *keyspace, t token, digest tokenDigest) (verified bo
 	if err := c.window.open(c.conn.account.Load()); err != nil {
 		return false, statusOf(err)
 	}
+
 	err = c.compute(q, func() {
 		verified = k.tokens.use(digest, time.Now()) || t.verify(s.host.TLS().Current(), s.host.View(), k.id)
 	})

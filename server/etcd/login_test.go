@@ -40,8 +40,13 @@ func setHash(ctx context.Context, conn *grpc.ClientConn, user string, hash []byt
 // second under the race detector.
 func addUser(t testing.TB, n *etcdtest.Node, keyspace flotilla.GroupID, user string) {
 	hash := mustValue(bcrypt.GenerateFromPassword([]byte(passwordOf(user)), bcrypt.MinCost))
-	request := mustValue(proto.Marshal(&pb.AuthUserAddRequest{Name: user, HashedPassword: base64.StdEncoding.EncodeToString(hash)}))
-	result := mustValue(n.Host.Group(keyspace).ProposeWait(t.Context(), mvccwire.Request(mvccwire.OpAuth, mvccwire.UserAdd.Message(request))))
+	request := mustValue(proto.Marshal(&pb.AuthUserAddRequest{
+		Name:           user,
+		HashedPassword: base64.StdEncoding.EncodeToString(hash),
+	}))
+	result := mustValue(n.Host.Group(keyspace).ProposeWait(
+		t.Context(), mvccwire.Request(mvccwire.OpAuth, mvccwire.UserAdd.Message(request)),
+	))
 	mustValue(mvccwire.ReadAnswer(result.Value))
 }
 
@@ -60,7 +65,12 @@ func enableAuthAt(t testing.TB, n *etcdtest.Node, keyspace flotilla.GroupID, con
 		mustValue(auth.RoleAdd(ctx, &pb.AuthRoleAddRequest{Name: user}))
 		addUser(t, n, keyspace, user)
 		mustValue(auth.RoleGrantPermission(ctx, &pb.AuthRoleGrantPermissionRequest{
-			Name: user, Perm: &authpb.Permission{PermType: authpb.Permission_READWRITE, Key: []byte(user + "/"), RangeEnd: []byte(user + "0")},
+			Name: user,
+			Perm: &authpb.Permission{
+				PermType: authpb.Permission_READWRITE,
+				Key:      []byte(user + "/"),
+				RangeEnd: []byte(user + "0"),
+			},
 		}))
 		mustValue(auth.UserGrantRole(ctx, &pb.AuthUserGrantRoleRequest{User: user, Role: user}))
 	}
@@ -88,6 +98,7 @@ func TestATokenOpensOneKeyspaceAtEveryNode(t *testing.T) {
 			c.Create(name)
 			enableAuth(t, c, name)
 		}
+
 		byAddress := func(node flotilla.NodeID) *grpc.ClientConn {
 			return anotherPort(t, c, c.Node(node), etcd.Config{UnsafePlain: true}).dial(t, "")
 		}
@@ -95,16 +106,22 @@ func TestATokenOpensOneKeyspaceAtEveryNode(t *testing.T) {
 		token := mustValue(logIn(ctx, first, "root@a", passwordOf("root")))
 		as := withToken(ctx, token)
 		wantError(t, tryPut(as, second, "k", "in a"), nil)
-		got := mustValue(valueAt(metadata.AppendToOutgoingContext(ctx, "authorization", "Bearer "+token), c.Dial(1, "a"), "k"))
+		got := mustValue(valueAt(
+			metadata.AppendToOutgoingContext(ctx, "authorization", "Bearer "+token),
+			c.Dial(1, "a"),
+			"k",
+		))
 		if got != "in a" {
 			t.Errorf("keyspace a has %q", got)
 		}
+
 		for _, list := range []context.Context{as, ctx} { // Patroni asks before it logs in too
 			members := mustValue(pb.NewClusterClient(first).MemberList(list, &pb.MemberListRequest{})).Members
 			if len(members) != 2 || members[1].ClientURLs[0] != c.URL(2) {
 				t.Errorf("the members are %v", members)
 			}
 		}
+
 		wantError(t, tryPut(as, c.Dial(2, "default"), "k", "v"), rpctypes.ErrGRPCInvalidAuthToken)
 
 		wantError(t, c.Node(1).Host.Admin().DeleteKeyspace(ctx, "a"), nil)
@@ -134,13 +151,19 @@ func TestATokenEndsWithItsPasswordAndWithAuth(t *testing.T) {
 		wantError(t, tryPut(old, anonymous, "app/k", "v"), rpctypes.ErrGRPCInvalidAuthToken)
 		wantError(t, errOf(logIn(ctx, anonymous, "app", passwordOf("app"))), rpctypes.ErrGRPCAuthFailed)
 		mustValue(logIn(ctx, anonymous, "app", "new"))
-		wantError(t, setHash(ctx, owner, "app", mustValue(bcrypt.GenerateFromPassword([]byte("own"), bcrypt.MinCost))), nil)
+		wantError(
+			t,
+			setHash(ctx, owner, "app", mustValue(bcrypt.GenerateFromPassword([]byte("own"), bcrypt.MinCost))),
+			nil,
+		)
 		app := withToken(ctx, mustValue(logIn(ctx, anonymous, "app", "own")))
 		wantError(t, tryPut(app, anonymous, "app/k", "v"), nil)
 		c.Node(1).Server.AgeTokens()
 		for token, want := range map[context.Context]bool{old: false, app: true} {
 			// The keyspace does not check this call, but names itself only to those who are let in.
-			got := mustValue(pb.NewClusterClient(anonymous).MemberList(token, &pb.MemberListRequest{})).Header.ClusterId != 0
+			got := mustValue(pb.NewClusterClient(anonymous).MemberList(
+				token, &pb.MemberListRequest{},
+			)).Header.ClusterId != 0
 			if got != want {
 				t.Errorf("after a recheck, let in is %v", got)
 			}
@@ -171,8 +194,12 @@ func TestAReplicaThatIsOlderThanAuthServesNoAnonymousCaller(t *testing.T) {
 		eventuallyEquals(t, nil, func() error { return read(ctx, c.Dial(3, "default")) })
 		link.dropAll.Store(true)
 		enableAuth(t, c, "default", "app")
-		app, cancel := context.WithTimeout(withToken(ctx, mustValue(logIn(ctx, owner, "app", passwordOf("app")))), 500*time.Millisecond)
+		app, cancel := context.WithTimeout(
+			withToken(ctx, mustValue(logIn(ctx, owner, "app", passwordOf("app")))),
+			500*time.Millisecond,
+		)
 		defer cancel()
+
 		err := read(app, anotherPort(t, c, c.Node(3), etcd.Config{UnsafePlain: true}).dial(t, ""))
 		if code := status.Code(err); code != codes.Unavailable && code != codes.DeadlineExceeded {
 			t.Errorf("got %v, want the client to try another node with the same token", err)
@@ -190,11 +217,19 @@ func TestALoginChoosesItsKeyspace(t *testing.T) {
 			eventuallyEquals(t, nil, func() error { return tryPut(ctx, c.Dial(1, name), "u@b/name", name) })
 			wantError(t, tryPut(ctx, c.Dial(1, name), "u/name", name), nil)
 		}
+
 		c.Trust("a", ca)
 		c.Trust("b", ca)
 		enableAuth(t, c, "a", "u", "u@b")
-		mustValue(pb.NewAuthClient(c.Dial(1, "a")).UserAdd(ctx, &pb.AuthUserAddRequest{Name: "bare", Options: &authpb.UserAddOptions{NoPassword: true}}))
-		anonymous, foreign, inC := endpoint{c, addr, c.AnonymousTLS()}, endpoint{c, addr, c.ForeignTLS(ca, "u")}, endpoint{c, addr, c.ClientTLS(tenantOf("c"))}
+		mustValue(pb.NewAuthClient(c.Dial(1, "a")).UserAdd(ctx, &pb.AuthUserAddRequest{
+			Name:    "bare",
+			Options: &authpb.UserAddOptions{NoPassword: true},
+		}))
+		anonymous, foreign, inC := endpoint{c, addr, c.AnonymousTLS()}, endpoint{
+			c, addr, c.ForeignTLS(ca, "u"),
+		}, endpoint{
+			c, addr, c.ClientTLS(tenantOf("c")),
+		}
 		const failed = "authentication failed, invalid user ID or password"
 		for _, x := range []struct {
 			endpoint                endpoint
@@ -241,10 +276,16 @@ func TestKeyspaceIsFoundInAHostHeaderThatIsAURLOrAList(t *testing.T) {
 			c.Create(name)
 			eventuallyEquals(t, nil, func() error { return tryPut(t.Context(), c.Dial(1, name), "name", name) })
 		}
+
 		for host, want := range map[string]string{
-			"http://127.0.0.1:1": "default", "127.0.0.1:1,127.0.0.1:2": "default", "127.0.0.1:1%2C127.0.0.1:2": "default", "[::1]:1": "default",
-			"#initially=[127.0.0.1:1;127.0.0.1:2]": "default", "/run/etcd.sock": "default",
-			"http://a.localhost:1": "a", "#initially=[http://a.localhost:1;http://a.localhost:2]": "a",
+			"http://127.0.0.1:1":                   "default",
+			"127.0.0.1:1,127.0.0.1:2":              "default",
+			"127.0.0.1:1%2C127.0.0.1:2":            "default",
+			"[::1]:1":                              "default",
+			"#initially=[127.0.0.1:1;127.0.0.1:2]": "default",
+			"/run/etcd.sock":                       "default",
+			"http://a.localhost:1":                 "a",
+			"#initially=[http://a.localhost:1;http://a.localhost:2]": "a",
 		} {
 			got, err := valueAt(t.Context(), c.Dial(1, "", grpc.WithAuthority(host)), "name")
 			if got != want {
@@ -257,20 +298,41 @@ func TestKeyspaceIsFoundInAHostHeaderThatIsAURLOrAList(t *testing.T) {
 func TestPasswordsAreNeitherProposedNorQuoted(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{})
-		c.Node(1).Server.SetProposer(func(ctx context.Context, g *flotilla.Group, command []byte) (flotilla.Result, error) {
-			if strings.Contains(string(command), "password of") {
-				t.Errorf("proposed %q", command)
-			}
-			return c.Node(1).Keyspaces.Propose(ctx, g, command)
-		})
+		c.Node(1).Server.SetProposer(
+			func(ctx context.Context, g *flotilla.Group, command []byte) (flotilla.Result, error) {
+				if strings.Contains(string(command), "password of") {
+					t.Errorf("proposed %q", command)
+				}
+				return c.Node(1).Keyspaces.Propose(ctx, g, command)
+			},
+		)
 		conn := c.Dial(1, "default")
 		auth := pb.NewAuthClient(conn)
 		mustValue(auth.UserAdd(ctx, &pb.AuthUserAddRequest{Name: "a", Password: passwordOf("a")}))
-		mustValue(auth.UserAdd(ctx, &pb.AuthUserAddRequest{Name: "b", Password: passwordOf("b"), Options: &authpb.UserAddOptions{NoPassword: true}}))
-		mustValue(auth.UserChangePassword(ctx, &pb.AuthUserChangePasswordRequest{Name: "a", Password: passwordOf("a"), HashedPassword: "aGFzaA=="}))
-		wantCode(t, setHash(ctx, conn, "a", []byte("$2a$31$"+strings.Repeat(".", 53))), codes.InvalidArgument, "cost above")
+		mustValue(auth.UserAdd(ctx, &pb.AuthUserAddRequest{
+			Name:     "b",
+			Password: passwordOf("b"),
+			Options:  &authpb.UserAddOptions{NoPassword: true},
+		}))
+		mustValue(auth.UserChangePassword(ctx, &pb.AuthUserChangePasswordRequest{
+			Name:           "a",
+			Password:       passwordOf("a"),
+			HashedPassword: "aGFzaA==",
+		}))
+		wantCode(
+			t,
+			setHash(ctx, conn, "a", []byte("$2a$31$"+strings.Repeat(".", 53))),
+			codes.InvalidArgument,
+			"cost above",
+		)
 		for _, path := range []string{"authenticate", "user/add", "user/changepw"} {
-			wantHTTP(t, c, mustValue(httpRequest(c, "POST /v3/auth/"+path, `{"name":"a","password":1234}`)), 400, `"message":"flotilla: the body is not the JSON of this request"`)
+			wantHTTP(
+				t,
+				c,
+				mustValue(httpRequest(c, "POST /v3/auth/"+path, `{"name":"a","password":1234}`)),
+				400,
+				`"message":"flotilla: the body is not the JSON of this request"`,
+			)
 		}
 	})
 }
@@ -288,6 +350,7 @@ func TestAFloodOfWrongPasswordsDelaysNoOtherTenant(t *testing.T) {
 	var flooders sync.WaitGroup
 	defer flooders.Wait()
 	defer stop()
+
 	var checked atomic.Int64
 	const connections, each = 8, 50
 	for range connections {
@@ -303,6 +366,7 @@ func TestAFloodOfWrongPasswordsDelaysNoOtherTenant(t *testing.T) {
 			})
 		}
 	}
+
 	eventuallyEquals(t, nil, func() error {
 		if checked.Load() < 2 {
 			return errors.New("the flood has not begun")

@@ -21,6 +21,7 @@ func BenchmarkAuth(b *testing.B) {
 			conn = c.Dial(leader, auth, etcdtest.WithTLS(c.AnonymousTLS()))
 			ctx = withToken(ctx, mustValue(logIn(ctx, conn, "app", passwordOf("app"))))
 		}
+
 		for _, op := range []string{"put", "range"} {
 			b.Run(op+"/"+auth, func(b *testing.B) {
 				b.SetParallelism(50)

@@ -85,8 +85,10 @@ func roundTrips(t *testing.T, wrap func(net.Conn) net.Conn, sizes [][]int64) (to
 	defer time.Sleep(time.Second) // for the writes that are in progress
 	defer client.Close()
 	defer server.GracefulStop()
+
 	for _, burst := range sizes {
-		time.Sleep(time.Minute) // of fake time; the client would count it as round trip if its ping were held
+		// of fake time; the client would count it as round trip if its ping were held
+		time.Sleep(time.Minute)
 		began := time.Now()
 		for _, size := range burst {
 			_, err := pb.NewKVClient(client).Range(t.Context(), &pb.RangeRequest{Limit: size})

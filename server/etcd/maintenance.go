@@ -29,14 +29,17 @@ func (c *call) status([]byte) (encoded, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	alarms, err := c.raisedAlarms(true)
 	if err != nil {
 		return nil, err
 	}
+
 	position, err := retry(c, c.server.cfg.requestTimeout(), c.keyspace.group.Position)
 	if err != nil {
 		return nil, err
 	}
+
 	response := newStatus(c.header(summary.Revision), summary.Size, position)
 	response.DbSizeQuota = summary.Quota
 	for _, a := range alarms {
@@ -45,6 +48,7 @@ func (c *call) status([]byte) (encoded, error) {
 	if condition := c.keyspace.group.Condition(); condition != multiraft.Absent && !condition.Serves() {
 		response.Errors = append(response.Errors, "flotilla: the replica on this node is "+condition.String())
 	}
+
 	if l := c.knownLink(); l.Follows() && link.Refusal(l) != nil {
 		response.Errors = append(response.Errors, link.Refusal(l).Error())
 	}
@@ -63,9 +67,16 @@ func (c *call) status([]byte) (encoded, error) {
 func newStatus(header *pb.ResponseHeader, size int64, position flotilla.Position) *pb.StatusResponse {
 	size = max(size, 1) // etcdctl divides by it
 	response := &pb.StatusResponse{
-		Header: header, Version: serverVersion, StorageVersion: clusterVersion, DowngradeInfo: &pb.DowngradeInfo{},
-		DbSize: size, DbSizeInUse: size, Leader: uint64(position.Leader), RaftTerm: uint64(position.Term),
-		RaftIndex: uint64(position.Commit), RaftAppliedIndex: uint64(position.Applied),
+		Header:           header,
+		Version:          serverVersion,
+		StorageVersion:   clusterVersion,
+		DowngradeInfo:    &pb.DowngradeInfo{},
+		DbSize:           size,
+		DbSizeInUse:      size,
+		Leader:           uint64(position.Leader),
+		RaftTerm:         uint64(position.Term),
+		RaftIndex:        uint64(position.Commit),
+		RaftAppliedIndex: uint64(position.Applied),
 	}
 	if position.Leader == wire.NoNode {
 		response.Errors = append(response.Errors, rpctypes.ErrNoLeader.Error())

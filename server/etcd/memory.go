@@ -73,7 +73,9 @@ func (c *call) admitRequest(size int, memory int64) error {
 // countParts returns the number of comparisons and operations in a TxnRequest, at any depth that is allowed.
 func countParts(txn []byte, depth int) (n int64) {
 	for f := (mvccwire.Fields{Rest: txn}); f.Next(); n++ {
-		for op := (mvccwire.Fields{Rest: f.Bytes}); f.Number != etcdfield.TxnRequestCompare && depth < maxDepth && op.Next(); {
+		for op := (mvccwire.Fields{Rest: f.Bytes}); f.Number != etcdfield.TxnRequestCompare &&
+			depth < maxDepth &&
+			op.Next(); {
 			if op.Number == etcdfield.RequestOpRequestTxn {
 				n += countParts(op.Bytes, depth+1)
 			}
@@ -107,7 +109,8 @@ func (c *call) sendResponse(message encoded, unread gaugePair) error {
 		reservation = c.keyspace.tenant.Memory.Reservation()
 	}
 	reservation.Count(max(int64(size)-reservation.Size(), 0)) // the response to a write
-	counted := min(size, unread.conn.limit/2)                 // so that one long download stops nothing else
+	// so that one long download stops nothing else
+	counted := min(size, unread.conn.limit/2)
 	unread.add(counted)
 	return c.sendReserved(message, reservation, func() { unread.add(-counted) })
 }

@@ -22,7 +22,9 @@ import (
 const smallNode = 128 << 20
 
 func lists(n int) *pb.TxnRequest {
-	return &pb.TxnRequest{Success: slices.Repeat([]*pb.RequestOp{{Request: &pb.RequestOp_RequestRange{RequestRange: everyKey()}}}, n)}
+	return &pb.TxnRequest{
+		Success: slices.Repeat([]*pb.RequestOp{{Request: &pb.RequestOp_RequestRange{RequestRange: everyKey()}}}, n),
+	}
 }
 
 func wantOverBudget(t *testing.T, err error) {
@@ -36,7 +38,11 @@ func wantOverBudget(t *testing.T, err error) {
 func TestAnswersStayWithinTheBudgetAtEveryNode(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		ctx := t.Context()
-		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 2, Memory: smallNode, Host: func(c *flotilla.Config) { c.Replication = 1 }})
+		c := etcdtest.Simulate(t, etcdtest.Options{
+			Nodes:  2,
+			Memory: smallNode,
+			Host:   func(c *flotilla.Config) { c.Replication = 1 },
+		})
 		id := c.Create("default")
 		fillMiB(t, c.Dial(1, "default"), 2)
 		for node := flotilla.NodeID(1); node <= 2; node++ { // one has the replica
@@ -66,6 +72,7 @@ func TestAListWaitsForMemoryWhilePutsGoOn(t *testing.T) {
 		for range 20 {
 			wantError(t, tryPut(ctx, conn, "k", "v"), nil)
 		}
+
 		select {
 		case err := <-listed:
 			t.Fatalf("the list has not waited for memory: %v", err)
@@ -82,10 +89,15 @@ func TestWatchesCountInTheBudget(t *testing.T) {
 		memory := c.Node(1).Keyspaces.Tenant(c.Create("default")).Memory
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
+
 		stream := mustValue(pb.NewWatchClient(c.Dial(1, "default")).Watch(ctx))
 		create := &pb.WatchCreateRequest{Key: make([]byte, 1<<20)}
 		for n := 0; ; n++ {
-			wantError(t, stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}}), nil)
+			wantError(
+				t,
+				stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}}),
+				nil,
+			)
 			r, err := stream.Recv()
 			if n > 21 {
 				t.Fatalf("%d watches of 1 MiB were created", n)

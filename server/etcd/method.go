@@ -54,44 +54,168 @@ const clusterOnly = "members belong to the whole cluster: "
 
 // api and authAPI have every method that is served.
 var api = []method{
-	{name: pb.KV_Range_FullMethodName, paths: []string{"/v3/kv/range"}, unary: (*call).kvRange, ofNode: (*call).rangeOfNode},
-	{name: pb.KV_RangeStream_FullMethodName, stream: (*call).rangeStream},
-	{name: pb.KV_Put_FullMethodName, paths: []string{"/v3/kv/put"}, unary: (*call).kvPut, writes: true, needsSlot: true},
-	{name: pb.KV_DeleteRange_FullMethodName, paths: []string{"/v3/kv/deleterange"}, unary: (*call).kvDeleteRange, writes: true, needsSlot: true},
-	{name: pb.KV_Txn_FullMethodName, paths: []string{"/v3/kv/txn"}, unary: (*call).kvTxn, needsSlot: true},
-	{name: pb.KV_Compact_FullMethodName, paths: []string{"/v3/kv/compaction"}, unary: (*call).kvCompact, writes: true, messages: "Compaction"},
-
-	{name: pb.Watch_Watch_FullMethodName, paths: []string{"/v3/watch"}, stream: (*call).watch, clientStreams: true, beforeLogin: true},
-
-	{name: pb.Lease_LeaseGrant_FullMethodName, paths: []string{"/v3/lease/grant"}, unary: (*call).leaseGrant, writes: true},
-	{name: pb.Lease_LeaseRevoke_FullMethodName, paths: []string{"/v3/lease/revoke", "/v3/kv/lease/revoke"}, unary: (*call).leaseRevoke, writes: true},
-	{name: pb.Lease_LeaseKeepAlive_FullMethodName, paths: []string{"/v3/lease/keepalive"}, stream: (*call).leaseKeepAlive, clientStreams: true, writes: true},
-	{name: pb.Lease_LeaseTimeToLive_FullMethodName, paths: []string{"/v3/lease/timetolive", "/v3/kv/lease/timetolive"}, unary: (*call).leaseTimeToLive},
-	{name: pb.Lease_LeaseLeases_FullMethodName, paths: []string{"/v3/lease/leases", "/v3/kv/lease/leases"}, unary: (*call).leaseLeases},
-
-	{name: "/v3lockpb.Lock/Lock", paths: []string{"/v3/lock/lock"}, unary: (*call).lock, writes: true, waits: true},
-	{name: "/v3lockpb.Lock/Unlock", paths: []string{"/v3/lock/unlock"}, unary: (*call).unlock, writes: true},
-
-	{name: "/v3electionpb.Election/Campaign", paths: []string{"/v3/election/campaign"}, unary: (*call).campaign, writes: true, waits: true},
-	{name: "/v3electionpb.Election/Proclaim", paths: []string{"/v3/election/proclaim"}, unary: (*call).proclaim, writes: true},
-	{name: "/v3electionpb.Election/Resign", paths: []string{"/v3/election/resign"}, unary: (*call).resign, writes: true},
-	{name: "/v3electionpb.Election/Leader", paths: []string{"/v3/election/leader"}, unary: (*call).elected},
-	{name: "/v3electionpb.Election/Observe", paths: []string{"/v3/election/observe"}, stream: (*call).observe, messages: "Leader"},
-
-	{name: pb.Maintenance_Status_FullMethodName, paths: []string{"/v3/maintenance/status"}, unary: (*call).status, ofNode: (*call).statusOfNode},
-	{name: pb.Maintenance_Alarm_FullMethodName, paths: []string{"/v3/maintenance/alarm"}, unary: (*call).alarm, ofNode: (*call).alarmsOfNode},
-	{name: pb.Maintenance_Hash_FullMethodName, paths: []string{"/v3/maintenance/hash"}, unary: hashHandler(mvccwire.OpHash)},
-	{name: pb.Maintenance_HashKV_FullMethodName, paths: []string{"/v3/maintenance/hashkv"}, unary: hashHandler(mvccwire.OpHashKV)},
-	{name: pb.Maintenance_Defragment_FullMethodName, paths: []string{"/v3/maintenance/defragment"}, unary: forAdmins(succeed), writes: true},
 	{
-		name: pb.Maintenance_MoveLeader_FullMethodName, paths: []string{"/v3/maintenance/transfer-leadership"},
+		name:   pb.KV_Range_FullMethodName,
+		paths:  []string{"/v3/kv/range"},
+		unary:  (*call).kvRange,
+		ofNode: (*call).rangeOfNode,
+	},
+	{name: pb.KV_RangeStream_FullMethodName, stream: (*call).rangeStream},
+	{
+		name:      pb.KV_Put_FullMethodName,
+		paths:     []string{"/v3/kv/put"},
+		unary:     (*call).kvPut,
+		writes:    true,
+		needsSlot: true,
+	},
+	{
+		name:      pb.KV_DeleteRange_FullMethodName,
+		paths:     []string{"/v3/kv/deleterange"},
+		unary:     (*call).kvDeleteRange,
+		writes:    true,
+		needsSlot: true,
+	},
+	{
+		name:      pb.KV_Txn_FullMethodName,
+		paths:     []string{"/v3/kv/txn"},
+		unary:     (*call).kvTxn,
+		needsSlot: true,
+	},
+	{
+		name:     pb.KV_Compact_FullMethodName,
+		paths:    []string{"/v3/kv/compaction"},
+		unary:    (*call).kvCompact,
+		writes:   true,
+		messages: "Compaction",
+	},
+
+	{
+		name:          pb.Watch_Watch_FullMethodName,
+		paths:         []string{"/v3/watch"},
+		stream:        (*call).watch,
+		clientStreams: true,
+		beforeLogin:   true,
+	},
+
+	{
+		name:   pb.Lease_LeaseGrant_FullMethodName,
+		paths:  []string{"/v3/lease/grant"},
+		unary:  (*call).leaseGrant,
+		writes: true,
+	},
+	{
+		name:   pb.Lease_LeaseRevoke_FullMethodName,
+		paths:  []string{"/v3/lease/revoke", "/v3/kv/lease/revoke"},
+		unary:  (*call).leaseRevoke,
+		writes: true,
+	},
+	{
+		name:          pb.Lease_LeaseKeepAlive_FullMethodName,
+		paths:         []string{"/v3/lease/keepalive"},
+		stream:        (*call).leaseKeepAlive,
+		clientStreams: true,
+		writes:        true,
+	},
+	{
+		name:  pb.Lease_LeaseTimeToLive_FullMethodName,
+		paths: []string{"/v3/lease/timetolive", "/v3/kv/lease/timetolive"},
+		unary: (*call).leaseTimeToLive,
+	},
+	{
+		name:  pb.Lease_LeaseLeases_FullMethodName,
+		paths: []string{"/v3/lease/leases", "/v3/kv/lease/leases"},
+		unary: (*call).leaseLeases,
+	},
+
+	{
+		name:   "/v3lockpb.Lock/Lock",
+		paths:  []string{"/v3/lock/lock"},
+		unary:  (*call).lock,
+		writes: true,
+		waits:  true,
+	},
+	{
+		name:   "/v3lockpb.Lock/Unlock",
+		paths:  []string{"/v3/lock/unlock"},
+		unary:  (*call).unlock,
+		writes: true,
+	},
+
+	{
+		name:   "/v3electionpb.Election/Campaign",
+		paths:  []string{"/v3/election/campaign"},
+		unary:  (*call).campaign,
+		writes: true,
+		waits:  true,
+	},
+	{
+		name:   "/v3electionpb.Election/Proclaim",
+		paths:  []string{"/v3/election/proclaim"},
+		unary:  (*call).proclaim,
+		writes: true,
+	},
+	{
+		name:   "/v3electionpb.Election/Resign",
+		paths:  []string{"/v3/election/resign"},
+		unary:  (*call).resign,
+		writes: true,
+	},
+	{
+		name:  "/v3electionpb.Election/Leader",
+		paths: []string{"/v3/election/leader"},
+		unary: (*call).elected,
+	},
+	{
+		name:     "/v3electionpb.Election/Observe",
+		paths:    []string{"/v3/election/observe"},
+		stream:   (*call).observe,
+		messages: "Leader",
+	},
+
+	{
+		name:   pb.Maintenance_Status_FullMethodName,
+		paths:  []string{"/v3/maintenance/status"},
+		unary:  (*call).status,
+		ofNode: (*call).statusOfNode,
+	},
+	{
+		name:   pb.Maintenance_Alarm_FullMethodName,
+		paths:  []string{"/v3/maintenance/alarm"},
+		unary:  (*call).alarm,
+		ofNode: (*call).alarmsOfNode,
+	},
+	{
+		name:  pb.Maintenance_Hash_FullMethodName,
+		paths: []string{"/v3/maintenance/hash"},
+		unary: hashHandler(mvccwire.OpHash),
+	},
+	{
+		name:  pb.Maintenance_HashKV_FullMethodName,
+		paths: []string{"/v3/maintenance/hashkv"},
+		unary: hashHandler(mvccwire.OpHashKV),
+	},
+	{
+		name:   pb.Maintenance_Defragment_FullMethodName,
+		paths:  []string{"/v3/maintenance/defragment"},
+		unary:  forAdmins(succeed),
+		writes: true,
+	},
+	{
+		name:  pb.Maintenance_MoveLeader_FullMethodName,
+		paths: []string{"/v3/maintenance/transfer-leadership"},
 		unary: forAdmins(unimplemented("the cluster places the leaders: use `flotilla group transfer`")),
 	},
 	{
 		name: pb.Maintenance_Downgrade_FullMethodName, paths: []string{"/v3/maintenance/downgrade"},
-		unary: forAdmins(unimplemented("a keyspace has no version of its own: to move it to an etcd, use `flotilla keyspace export`")),
+		unary: forAdmins(
+			unimplemented("a keyspace has no version of its own: to move it to an etcd, use `flotilla keyspace export`"),
+		),
 	},
-	{name: pb.Maintenance_Snapshot_FullMethodName, paths: []string{"/v3/maintenance/snapshot"}, stream: (*call).snapshot},
+	{
+		name:   pb.Maintenance_Snapshot_FullMethodName,
+		paths:  []string{"/v3/maintenance/snapshot"},
+		stream: (*call).snapshot,
+	},
 
 	{
 		name: pb.Cluster_MemberList_FullMethodName, paths: []string{"/v3/cluster/member/list"},
@@ -110,8 +234,11 @@ var api = []method{
 		unary: forAdmins(unimplemented(clusterOnly + "use `flotilla serve --advertise`")),
 	},
 	{
-		name: pb.Cluster_MemberPromote_FullMethodName, paths: []string{"/v3/cluster/member/promote"},
-		unary: forAdmins(unimplemented(clusterOnly + "learners are promoted by themselves, see `flotilla member list`")),
+		name:  pb.Cluster_MemberPromote_FullMethodName,
+		paths: []string{"/v3/cluster/member/promote"},
+		unary: forAdmins(unimplemented(
+			clusterOnly + "learners are promoted by themselves, see `flotilla member list`",
+		)),
 	},
 
 	{name: ops.SiteMethod, nodeLevel: true, unary: (*call).describeSite},

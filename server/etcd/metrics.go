@@ -47,6 +47,7 @@ func (c *call) serveMetrics(w http.ResponseWriter, r *http.Request) (err error) 
 		return rpctypes.ErrGRPCRequestTooManyRequests
 	}
 	defer c.requests().add(-1)
+
 	c.memory = c.keyspace.tenant.Memory.Reservation()
 	defer c.memory.Close()
 	defer c.releaseResponse()
@@ -55,17 +56,21 @@ func (c *call) serveMetrics(w http.ResponseWriter, r *http.Request) (err error) 
 			return err
 		}
 	}
+
 	c.caller = nil
 	var all series
 	c.addReplica(&all)
 	if err := c.awaitMemory(scrapeMemory); err != nil {
 		return err
 	}
-	lane := &c.keyspace.tenant.Share.Lists // a tenant that scrapes in a loop gets no more of the processors than one that lists
+
+	// a tenant that scrapes in a loop gets no more of the processors than one that lists
+	lane := &c.keyspace.tenant.Share.Lists
 	if err := lane.Enter(c.ctx, 1); err != nil {
 		return err
 	}
 	defer lane.Leave(1)
+
 	c.addNode(&all)
 	c.addTraffic(&all)
 	registry := prometheus.NewRegistry()
@@ -80,63 +85,92 @@ func (c *call) addReplica(all *series) {
 	ctx, cancel := context.WithTimeout(c.ctx, c.server.cfg.leaderWait())
 	defer cancel()
 	position, err := c.keyspace.group.Position(ctx)
-	all.gauge("etcd_server_has_leader", "Whether this node knows a leader of the keyspace.", oneIf(position.Leader != wire.NoNode))
-	all.gauge("etcd_server_is_leader", "Whether this node leads the keyspace.", oneIf(position.Leader == c.server.host.NodeID()))
+	all.gauge("etcd_server_has_leader", "Whether this node knows a leader of the keyspace.",
+		oneIf(position.Leader != wire.NoNode))
+	all.gauge("etcd_server_is_leader", "Whether this node leads the keyspace.",
+		oneIf(position.Leader == c.server.host.NodeID()))
 	if err != nil {
 		return
 	}
-	all.counter("etcd_server_leader_changes_seen_total", "The keyspace's term, which rises with each election.", float64(position.Term))
-	all.gauge("etcd_server_proposals_committed_total", "The last committed index of the keyspace's log.", float64(position.Commit))
-	all.gauge("etcd_server_proposals_applied_total", "The last applied index of the keyspace's log.", float64(position.Applied))
+
+	all.counter("etcd_server_leader_changes_seen_total", "The keyspace's term, which rises with each election.",
+		float64(position.Term))
+	all.gauge("etcd_server_proposals_committed_total", "The last committed index of the keyspace's log.",
+		float64(position.Commit))
+	all.gauge("etcd_server_proposals_applied_total", "The last applied index of the keyspace's log.",
+		float64(position.Applied))
 	ask := c.withContext(ctx)
 	ask.isDiagnostic = true
 	defer ask.releaseResponse()
+
 	summary, err := ask.summary(true)
 	if err != nil {
 		return
 	}
-	all.gauge("etcd_mvcc_db_total_size_in_bytes", "The size of the keyspace, as its quota counts it.", float64(summary.Size))
-	all.gauge("etcd_mvcc_db_total_size_in_use_in_bytes", "The same: a keyspace needs no defragmentation.", float64(summary.Size))
+
+	all.gauge("etcd_mvcc_db_total_size_in_bytes", "The size of the keyspace, as its quota counts it.",
+		float64(summary.Size))
+	all.gauge("etcd_mvcc_db_total_size_in_use_in_bytes", "The same: a keyspace needs no defragmentation.",
+		float64(summary.Size))
 	all.gauge("etcd_server_quota_backend_bytes", "The keyspace's quota.", float64(summary.Quota))
 	all.gauge("etcd_debugging_mvcc_keys_total", "Keys that exist.", float64(summary.Keys))
 	all.gauge("etcd_debugging_mvcc_current_revision", "The keyspace's revision.", float64(summary.Revision))
-	all.gauge("etcd_debugging_mvcc_compact_revision", "The revision of the last compaction.", float64(summary.Compacted))
+	all.gauge("etcd_debugging_mvcc_compact_revision", "The revision of the last compaction.",
+		float64(summary.Compacted))
 }
 
 // addNode adds what the keyspace has at this node.
 func (c *call) addNode(all *series) {
 	s, k := c.server, c.keyspace
-	all.gauge("etcd_server_id", "This node's id, in hexadecimal.", 1, "server_id", strconv.FormatUint(uint64(s.host.NodeID()), 16))
+	all.gauge("etcd_server_id", "This node's id, in hexadecimal.",
+		1, "server_id", strconv.FormatUint(uint64(s.host.NodeID()), 16))
 	all.gauge("etcd_server_version", "The release of etcd whose API is served.", 1, "server_version", serverVersion)
-	all.gauge("etcd_cluster_version", "The release of etcd whose API is served.", 1, "cluster_version", strings.TrimSuffix(clusterVersion, ".0"))
+	all.gauge("etcd_cluster_version", "The release of etcd whose API is served.",
+		1, "cluster_version", strings.TrimSuffix(clusterVersion, ".0"))
 	all.gauge("etcd_server_is_learner", "Always 0, because every node takes every request.", 0)
-	all.gauge("etcd_debugging_mvcc_watcher_total", "The keyspace's watches at this node.", float64(s.node.Watches(k.id)))
-	all.gauge("process_resident_memory_bytes", "What the keyspace's connections, requests and watches hold at this node.", float64(k.tenant.Memory.Used()))
-	all.histogram("etcd_disk_wal_fsync_duration_seconds", "Time per durable write of this node's log, which all its keyspaces share.", s.host.Stats().Engine.CommitTimes)
+	all.gauge("etcd_debugging_mvcc_watcher_total", "The keyspace's watches at this node.",
+		float64(s.node.Watches(k.id)))
+	all.gauge(
+		"process_resident_memory_bytes",
+		"What the keyspace's connections, requests and watches hold at this node.",
+		float64(k.tenant.Memory.Used()),
+	)
+	all.histogram(
+		"etcd_disk_wal_fsync_duration_seconds",
+		"Time per durable write of this node's log, which all its keyspaces share.",
+		s.host.Stats().Engine.CommitTimes,
+	)
 }
 
 // addTraffic adds the calls of the keyspace's clients at this node. A method has all its codes from its first call on, because
 // rate() misses the first error of a series that begins with it.
 func (c *call) addTraffic(all *series) {
 	t, total := &c.keyspace.traffic, c.keyspace.tenant.Meter.Total()
-	all.counter("etcd_network_client_grpc_received_bytes_total", "Bytes of messages from clients.", float64(total.ReceivedBytes))
+	all.counter("etcd_network_client_grpc_received_bytes_total", "Bytes of messages from clients.",
+		float64(total.ReceivedBytes))
 	all.counter("etcd_network_client_grpc_sent_bytes_total", "Bytes of messages to clients.", float64(total.SentBytes))
 	all.gauge("etcd_server_proposals_pending", "Writes of clients that are under way.", float64(t.proposing.Load()))
-	all.counter("etcd_server_proposals_failed_total", "Writes of clients that the keyspace has not answered.", float64(t.failed.Load()))
+	all.counter("etcd_server_proposals_failed_total", "Writes of clients that the keyspace has not answered.",
+		float64(t.failed.Load()))
 	for _, m := range c.server.methods {
 		known, called := t.methods.Load(m)
-		if !called && !m.clientStreams { // the dashboard shows the number of watch and lease streams, also if it is 0
+		// the dashboard shows the number of watch and lease streams, also if it is 0
+		if !called && !m.clientStreams {
 			continue
 		} else if !called {
 			known = new(methodCounts)
 		}
+
 		counts := known.(*methodCounts)
 		service, name, _ := strings.Cut(m.name[1:], "/")
 		labels := []string{"grpc_service", service, "grpc_method", name, "grpc_type", m.grpcType()}
-		for code := range counts.handled { // before started, so that their difference is never negative
+		// before started, so that their difference is never negative
+		for code := range counts.handled {
 			withCode := append(slices.Clip(labels), "grpc_code", codes.Code(code).String())
-			all.counter("grpc_server_handled_total", "Calls that have ended.", float64(counts.handled[code].Load()), withCode...)
+			all.counter("grpc_server_handled_total", "Calls that have ended.",
+				float64(counts.handled[code].Load()), withCode...)
 		}
+
 		all.counter("grpc_server_started_total", "Calls that have begun.", float64(counts.started.Load()), labels...)
 		if !m.isLongLived() { // the wait for a lock does not count as slow
 			all.histogram("grpc_server_handling_seconds", "Time per call.", counts.took.Counts(), labels...)

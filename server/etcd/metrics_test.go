@@ -45,7 +45,8 @@ func awaitMetrics(t *testing.T, c *etcdtest.Cluster, node flotilla.NodeID, keysp
 		got := scrape(t, c, node, keyspace)
 		for name, value := range want {
 			if have, found := got[name]; !found || have != value {
-				return fmt.Errorf("%s at node %d: %s is %v (there: %t), want %v", keyspace, node, name, have, found, value)
+				return fmt.Errorf("%s at node %d: %s is %v (there: %t), want %v",
+					keyspace, node, name, have, found, value)
 			}
 		}
 		return nil
@@ -61,9 +62,16 @@ func TestMetricsAreThoseOfOneKeyspace(t *testing.T) {
 		for _, key := range []string{"a", "b", "c"} {
 			wantError(t, tryPut(t.Context(), conn, key, "value"), nil)
 		}
+
 		wantError(t, tryPut(t.Context(), conn, "", "value"), rpctypes.ErrGRPCEmptyKey)
 		watch := mustValue(pb.NewWatchClient(conn).Watch(t.Context()))
-		wantError(t, watch.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("a")}}}), nil)
+		wantError(
+			t,
+			watch.Send(&pb.WatchRequest{
+				RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("a")}},
+			}),
+			nil,
+		)
 		status := mustValue(pb.NewMaintenanceClient(conn).Status(t.Context(), &pb.StatusRequest{}))
 
 		const (
@@ -71,9 +79,15 @@ func TestMetricsAreThoseOfOneKeyspace(t *testing.T) {
 			streams = `grpc_server_started_total{grpc_method="Watch",grpc_service="etcdserverpb.Watch",grpc_type="bidi_stream"}`
 		)
 		awaitMetrics(t, c, 1, "busy", map[string]float64{
-			"etcd_server_has_leader": 1, "etcd_server_is_leader": 1, "etcd_debugging_mvcc_keys_total": 3, "etcd_debugging_mvcc_watcher_total": 1,
-			"etcd_mvcc_db_total_size_in_bytes": float64(status.DbSize), "etcd_server_quota_backend_bytes": float64(status.DbSizeQuota),
-			"etcd_server_proposals_pending": 0, "etcd_server_proposals_failed_total": 0, streams: 1,
+			"etcd_server_has_leader":                                       1,
+			"etcd_server_is_leader":                                        1,
+			"etcd_debugging_mvcc_keys_total":                               3,
+			"etcd_debugging_mvcc_watcher_total":                            1,
+			"etcd_mvcc_db_total_size_in_bytes":                             float64(status.DbSize),
+			"etcd_server_quota_backend_bytes":                              float64(status.DbSizeQuota),
+			"etcd_server_proposals_pending":                                0,
+			"etcd_server_proposals_failed_total":                           0,
+			streams:                                                        1,
 			"etcd_network_client_grpc_received_bytes_total":                3*10 + 7 + 5,
 			"grpc_server_started_total{" + put:                             4,
 			"grpc_server_handling_seconds_count{" + put:                    4,
@@ -82,8 +96,12 @@ func TestMetricsAreThoseOfOneKeyspace(t *testing.T) {
 			`grpc_server_handled_total{grpc_code="Unavailable",` + put:     0,
 		})
 		awaitMetrics(t, c, 1, "quiet", map[string]float64{
-			"etcd_server_has_leader": 1, "etcd_debugging_mvcc_keys_total": 0, "etcd_debugging_mvcc_watcher_total": 0, streams: 0,
-			"etcd_network_client_grpc_received_bytes_total": 0, "etcd_network_client_grpc_sent_bytes_total": 0,
+			"etcd_server_has_leader":                        1,
+			"etcd_debugging_mvcc_keys_total":                0,
+			"etcd_debugging_mvcc_watcher_total":             0,
+			streams:                                         0,
+			"etcd_network_client_grpc_received_bytes_total": 0,
+			"etcd_network_client_grpc_sent_bytes_total":     0,
 		})
 	})
 }
@@ -97,7 +115,10 @@ func TestMetricsShowALostLeader(t *testing.T) {
 		awaitMetrics(t, c, follower, "default", map[string]float64{"etcd_server_has_leader": 1})
 		c.Kill(leader)
 		c.Kill(other)
-		awaitMetrics(t, c, follower, "default", map[string]float64{"etcd_server_has_leader": 0, "etcd_server_is_leader": 0})
+		awaitMetrics(t, c, follower, "default", map[string]float64{
+			"etcd_server_has_leader": 0,
+			"etcd_server_is_leader":  0,
+		})
 		const changes = "etcd_server_leader_changes_seen_total"
 		before := scrape(t, c, follower, "default")[changes]
 		c.Restart(other)
@@ -114,7 +135,8 @@ func TestAnAnonymousCallerScrapesWithAPassword(t *testing.T) {
 		c.Create("locked")
 		owner := c.Dial(1, "locked")
 		enableAuth(t, c, "locked", "prometheus")
-		awaitMetrics(t, c, 1, "locked", map[string]float64{"etcd_debugging_mvcc_keys_total": 0}) // no login on a plain loopback port
+		// no login on a plain loopback port
+		awaitMetrics(t, c, 1, "locked", map[string]float64{"etcd_debugging_mvcc_keys_total": 0})
 
 		url := "http://" + anotherPort(t, c, c.Node(1), etcd.Config{UnsafePlain: true}).addr + "/metrics"
 		want := func(name, password string, code int, text string) {
@@ -132,11 +154,17 @@ func TestAnAnonymousCallerScrapesWithAPassword(t *testing.T) {
 			want("prometheus@locked", password, http.StatusOK, "etcd_server_quota_backend_bytes")
 			want("prometheus@locked", "wrong", http.StatusBadRequest, failed)
 		}
+
 		for _, name := range []string{"root@locked", "prometheus", "prometheus@missing"} {
 			want(name, password, http.StatusBadRequest, failed)
 		}
-		root := metadata.AppendToOutgoingContext(t.Context(), "token", mustValue(logIn(t.Context(), owner, "root", passwordOf("root"))))
-		mustValue(pb.NewAuthClient(owner).UserChangePassword(root, &pb.AuthUserChangePasswordRequest{Name: "prometheus", Password: "new"}))
+		root := metadata.AppendToOutgoingContext(
+			t.Context(), "token", mustValue(logIn(t.Context(), owner, "root", passwordOf("root"))),
+		)
+		mustValue(pb.NewAuthClient(owner).UserChangePassword(
+			root,
+			&pb.AuthUserChangePasswordRequest{Name: "prometheus", Password: "new"},
+		))
 		want("prometheus@locked", password, http.StatusBadRequest, failed)
 	})
 }

@@ -20,8 +20,12 @@ const healthKey = "health"
 // asksAboutNode reports whether err, from choose, is that of such an administrator. It follows a linearizable read in group 0, so
 // the node reaches a quorum. The monitoring of a deleted default must fail, and a link must not take the node for its source.
 func (c *call) asksAboutNode(err error) bool {
-	return c.conn.rights.Scope == pki.ScopeCluster && c.hostKeyspace == "" && c.token == "" && !c.isLink() &&
-		errors.Is(err, noSuchKeyspace(DefaultKeyspace)) && !certauth.IsKeyspaceName(c.server.host.View(), DefaultKeyspace)
+	return c.conn.rights.Scope == pki.ScopeCluster &&
+		c.hostKeyspace == "" &&
+		c.token == "" &&
+		!c.isLink() &&
+		errors.Is(err, noSuchKeyspace(DefaultKeyspace)) &&
+		!certauth.IsKeyspaceName(c.server.host.View(), DefaultKeyspace)
 }
 
 // nodeHeader has no cluster id and no revision, which only a keyspace has.

@@ -56,6 +56,7 @@ func (c *call) recordWrongHost() {
 		host = &hostChoice{c.hostHeader, name}
 		c.conn.lastHost.Store(host)
 	}
+
 	if certified := c.conn.rights.Keyspace; host.keyspace != certified {
 		if _, exists := c.server.host.View().Keyspace(host.keyspace); exists {
 			c.server.recordNotice(notice{findings.KeyspaceMismatch, certified, host.keyspace})
@@ -78,7 +79,8 @@ func (c *call) recordLockout(k *keyspace, state authState) {
 func (c *call) warnOfLockout() {
 	s, k := c.server, c.keyspace
 	if (s.cfg.Passwords || s.cfg.UnsafePlain) && !s.host.View().IsOpen(k.id) {
-		s.cfg.Logger.Warn("auth disable locks out the clients that have only a password", "keyspace", k.name, "next", lockoutAdvice(k.name))
+		s.cfg.Logger.Warn("auth disable locks out the clients that have only a password",
+			"keyspace", k.name, "next", lockoutAdvice(k.name))
 	}
 }
 
@@ -122,6 +124,7 @@ func (m *notices) add(n notice) (isNew bool) {
 			ofKeyspace++
 		}
 	}
+
 	isNew = ofCode < maxNotices && ofKeyspace < maxNoticesPerKeyspace
 	if isNew {
 		m.list = append(m.list, recentNotice{n, time.Now()})
@@ -137,7 +140,9 @@ func (m *notices) forget(n notice) {
 
 // expire drops the old entries. The caller holds m.mu.
 func (m *notices) expire() {
-	m.list = slices.DeleteFunc(m.list, func(n recentNotice) bool { return time.Since(n.last) > noticeTTL })
+	m.list = slices.DeleteFunc(m.list, func(n recentNotice) bool {
+		return time.Since(n.last) > noticeTTL
+	})
 }
 
 func (m *notices) findings(node flotilla.NodeID) (found []protocol.Finding) {
@@ -159,13 +164,22 @@ func (n notice) finding(node flotilla.NodeID) protocol.Finding {
 		f.Next = fmt.Sprintf("have it dial the host name of %s, or copy its keys and give it a certificate of `flotilla cert client --keyspace %s`",
 			n.keyspace, n.detail)
 	case findings.PasswordsLockedOut:
-		f.Text = fmt.Sprintf("node %d has refused a client with only a password, because keyspace %s had Auth off and was not open", node, n.keyspace)
+		f.Text = fmt.Sprintf("node %d has refused a client with only a password, because keyspace %s had Auth off and was not open",
+			node, n.keyspace)
 		f.Next = lockoutAdvice(n.keyspace)
 	case findings.UnsafeForProxy:
-		f.Text = fmt.Sprintf("users of keyspace %s log in at node %d over the certificate of serial %s: if it is a proxy's, "+
-			"callers who do not log in have all its rights", n.keyspace, node, n.detail)
-		f.Next = fmt.Sprintf("give a proxy a certificate of `flotilla cert client --role proxy --keyspace %s` and revoke this one; "+
-			"for any other client, renew it", n.keyspace)
+		f.Text = fmt.Sprintf(
+			"users of keyspace %s log in at node %d over the certificate of serial %s: if it is a proxy's, "+
+				"callers who do not log in have all its rights",
+			n.keyspace,
+			node,
+			n.detail,
+		)
+		f.Next = fmt.Sprintf(
+			"give a proxy a certificate of `flotilla cert client --role proxy --keyspace %s` and revoke this one; "+
+				"for any other client, renew it",
+			n.keyspace,
+		)
 	}
 	return f
 }

@@ -44,6 +44,7 @@ func TestLockedOutPasswordsAreReported(t *testing.T) {
 		for range 2 {
 			wantError(t, errOf(logIn(ctx, tenant, "root", passwordOf("root"))), rpctypes.ErrGRPCAuthFailed)
 		}
+
 		wantNotice(t, c, "keyspace default had Auth off")
 		logged := string(mustValue(os.ReadFile(log.Name())))
 		if strings.Count(logged, "etcdctl auth enable") != 2 {
@@ -73,9 +74,12 @@ func TestAProxyWithAnOldCertificateIsReported(t *testing.T) {
 		ca := mustValue(tls.LoadX509KeyPair(filepath.Join(dir, pki.CAFile), filepath.Join(dir, pki.CAKeyFile)))
 		leaf := old.Certificates[0].Leaf
 		leaf.RawSubject = proxy.Certificates[0].Leaf.RawSubject
-		old.Certificates[0].Certificate[0] = mustValue(x509.CreateCertificate(rand.Reader, leaf, c.CA.Certificate, leaf.PublicKey, ca.PrivateKey))
+		old.Certificates[0].Certificate[0] = mustValue(
+			x509.CreateCertificate(rand.Reader, leaf, c.CA.Certificate, leaf.PublicKey, ca.PrivateKey),
+		)
 		logInOver(old)
 		wantNotice(t, c, "serial "+leaf.SerialNumber.Text(16))
-		wantError(t, tryPut(t.Context(), c.Dial(1, "default", etcdtest.WithTLS(old)), "k", "v"), nil) // it keeps its rights
+		// it keeps its rights
+		wantError(t, tryPut(t.Context(), c.Dial(1, "default", etcdtest.WithTLS(old)), "k", "v"), nil)
 	})
 }

@@ -43,6 +43,7 @@ func (c *conn) admitIfOpen(id flotilla.GroupID, done <-chan struct{}) bool {
 	if !c.listener.view().IsOpen(id) {
 		return false
 	}
+
 	u := c.useOf(id)
 	if u == nil {
 		u = &openUse{keyspace: id}

@@ -29,7 +29,11 @@ func TestCloseDisconnectsOnlyThoseWhoNeededTheKeyspaceOpen(t *testing.T) {
 		c, dial := passwordCluster(t)
 		ctx, owner := t.Context(), c.Dial(1, "default")
 		addWatch := func(w pb.Watch_WatchClient) bool {
-			_ = w.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("app/k")}}})
+			_ = w.Send(&pb.WatchRequest{
+				RequestUnion: &pb.WatchRequest_CreateRequest{
+					CreateRequest: &pb.WatchCreateRequest{Key: []byte("app/k")},
+				},
+			})
 			r, err := w.Recv()
 			return err == nil && !r.Canceled
 		}
@@ -57,6 +61,7 @@ func TestCloseDisconnectsOnlyThoseWhoNeededTheKeyspaceOpen(t *testing.T) {
 		for _, w := range loggedIn {
 			wantError(t, errOf(w.Recv()), nil)
 		}
+
 		if errOf(anonymous.Recv()) == nil {
 			t.Error("a watch without a login goes on, because its connection has logged in since")
 		}
@@ -65,6 +70,7 @@ func TestCloseDisconnectsOnlyThoseWhoNeededTheKeyspaceOpen(t *testing.T) {
 		if addWatch(loggedIn[0]) {
 			t.Error("a stream from before the close still takes the keyspace for open")
 		}
+
 		c.SetOpen("default", true)
 		ended := watch(app, dial())
 		closeAndWrite()

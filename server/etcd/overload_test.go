@@ -48,6 +48,7 @@ func TestNodesShareTheHashesOfConcurrentLogins(t *testing.T) {
 				link.dropAll.Store(failing.Load())
 			})
 		}
+
 		enableAuth(t, c, "default")
 		logInAll := func(prefix string, nodes ...flotilla.NodeID) {
 			for i := range users {
@@ -75,7 +76,8 @@ func TestNodesShareTheHashesOfConcurrentLogins(t *testing.T) {
 func TestATokenInUseWorksAtTheNextNode(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{Nodes: 3, Host: func(cfg *flotilla.Config) {
-			cfg.Heartbeat, cfg.ElectionTimeout = 500*time.Millisecond, 2500*time.Millisecond // fewer beacons to simulate
+			// fewer beacons to simulate
+			cfg.Heartbeat, cfg.ElectionTimeout = 500*time.Millisecond, 2500*time.Millisecond
 		}})
 		enableAuth(t, c, "default", "app")
 		first := c.Dial(1, "default")
@@ -87,6 +89,7 @@ func TestATokenInUseWorksAtTheNextNode(t *testing.T) {
 			wantError(t, renewals.Send(&pb.LeaseKeepAliveRequest{ID: 1}), nil)
 			mustValue(renewals.Recv())
 		}
+
 		readAt := func(as context.Context, node flotilla.NodeID) (err error) {
 			conn := c.Dial(node, "default")
 			for range 30 {
@@ -130,7 +133,13 @@ func TestAnOverloadedNodeCancelsNoWatch(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{Server: func(c *etcd.Config) { c.Limits.Calls = 2 }})
 		stream := mustValue(pb.NewWatchClient(c.Dial(1, "default")).Watch(t.Context()))
 		for {
-			wantError(t, stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{}}}), nil)
+			wantError(
+				t,
+				stream.Send(&pb.WatchRequest{
+					RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{}},
+				}),
+				nil,
+			)
 			if response, err := stream.Recv(); err != nil || response.Canceled {
 				wantRetried(t, err)
 				return

@@ -25,7 +25,8 @@ func (c *call) recordWrite(reply []byte) {
 // readSerializable is a read that needs no majority.
 func (c *call) readSerializable(ctx context.Context, query []byte) ([]byte, error) {
 	k := c.keyspace
-	permit := mvccwire.Op(query[0]) == mvccwire.OpPermit // shows no data, and a watch must be able to wait for a leader
+	// shows no data, and a watch must be able to wait for a leader
+	permit := mvccwire.Op(query[0]) == mvccwire.OpPermit
 	if permit || c.isDiagnostic || !c.conn.wrote.Load() {
 		r, _ := c.server.host.Replica(k.id)
 		if r.Condition.HasState() && (r.Leader == wire.NoNode || c.stranded()) {

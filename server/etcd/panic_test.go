@@ -29,7 +29,9 @@ import (
 func wantKeyspaceFinding(t *testing.T, n *etcdtest.Node, code, text string) {
 	t.Helper()
 	all := n.Keyspaces.Findings()
-	if !slices.ContainsFunc(all, func(f protocol.Finding) bool { return f.Code == code && strings.Contains(f.Text, text) }) {
+	if !slices.ContainsFunc(all, func(f protocol.Finding) bool {
+		return f.Code == code && strings.Contains(f.Text, text)
+	}) {
 		t.Errorf("no finding %s with %q in %v", code, text, all)
 	}
 }
@@ -51,12 +53,17 @@ func TestAPanicFailsOnlyItsRequestOrFeed(t *testing.T) {
 		watchFrom := func(revision int64) pb.Watch_WatchClient {
 			stream := mustValue(pb.NewWatchClient(conn).Watch(ctx))
 			create := &pb.WatchCreateRequest{Key: []byte("k"), StartRevision: revision}
-			wantError(t, stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}}), nil)
+			wantError(
+				t,
+				stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}}),
+				nil,
+			)
 			wantError(t, errOf(stream.Recv()), nil)
 			return stream
 		}
 		stream, feed := watchFrom(3), mustValue(n.Keyspaces.Feed(ctx, id))
 		defer feed.Release() // so the failed feed still has a user when the next one begins
+
 		fault := guard.Catch(func() error {
 			feed.Do(func(*watch.Hub) { panic("planted") })
 			return nil
@@ -65,11 +72,13 @@ func TestAPanicFailsOnlyItsRequestOrFeed(t *testing.T) {
 		if held := n.Server.InFlight(); held != 0 {
 			t.Errorf("the failed calls still hold %d", held)
 		}
+
 		stream = watchFrom(3)
 		wantError(t, tryPut(ctx, conn, "k", "w"), nil)
 		if events := mustValue(stream.Recv()).Events; len(events) != 1 || events[0].Kv.ModRevision != 3 {
 			t.Errorf("the resumed watch got %v", events)
 		}
+
 		wantKeyspaceFinding(t, n, "panic", "keyspace default: the watch feed")
 
 		n.Host.ReportDamage(id, fault) // as after a panic in a flush
@@ -104,9 +113,11 @@ func TestAKeyspaceIsLeftClosed(t *testing.T) {
 		serves("default")
 		wantCode(t, tryPut(ctx, c.Dial(1, "a"), "k", "w"), codes.Unavailable, "keyspace a is left closed")
 		wantKeyspaceFinding(t, c.Node(1), "left_closed", "keyspace a")
-		for range 100 * mvcc.TicksPerSecond { // the store removes files without a machine after a minute
+		// the store removes files without a machine after a minute
+		for range 100 * mvcc.TicksPerSecond {
 			c.Node(1).Keyspaces.Store().Tick()
 		}
+
 		_ = syncutil.Sleep(ctx, 3*time.Second)
 		if !bytes.Equal(mustValue(os.ReadFile(path)), before) {
 			t.Error("the file has changed")

@@ -128,6 +128,7 @@ func (p *passwordChecks) join(user checkedUser, mac []byte, plan checkPlan) (*pa
 	if err := p.ctx.Err(); err != nil {
 		return nil, err
 	}
+
 	latest := p.latest[user]
 	for _, check := range latest {
 		if check.open && hmac.Equal(check.mac, mac) && (check.expiry != nil || !check.remote || !plan.forPeer) {
@@ -142,8 +143,16 @@ func (p *passwordChecks) join(user checkedUser, mac []byte, plan checkPlan) (*pa
 		p.closeCheck(user, latest[0])
 		latest = slices.Delete(latest, 0, 1)
 	}
+
 	ctx, cancel := context.WithCancel(p.ctx)
-	check := &passwordCheck{mac: mac, remote: plan.remote, cancel: cancel, done: make(chan struct{}), open: true, waiters: 1}
+	check := &passwordCheck{
+		mac:     mac,
+		remote:  plan.remote,
+		cancel:  cancel,
+		done:    make(chan struct{}),
+		open:    true,
+		waiters: 1,
+	}
 	p.latest[user] = append(latest, check)
 	p.underWay++
 	p.running.Go(func() {

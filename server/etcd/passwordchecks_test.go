@@ -39,7 +39,8 @@ func TestAPasswordIsHashedOnce(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		c := countedChecks{passwordChecks: newPasswordChecks(t.Context())}
 		var logins sync.WaitGroup
-		logins.Go(func() { c.try(1, "right", "right", time.Second/2) }) // the login that begins the check leaves early
+		// the login that begins the check leaves early
+		logins.Go(func() { c.try(1, "right", "right", time.Second/2) })
 		time.Sleep(time.Millisecond)
 		for i := range 100 {
 			logins.Go(func() {
@@ -49,6 +50,7 @@ func TestAPasswordIsHashedOnce(t *testing.T) {
 				}
 			})
 		}
+
 		logins.Wait()
 		for range 3 {
 			time.Sleep(verifiedTTL - time.Second)
@@ -95,6 +97,7 @@ func TestRememberedPasswordsAreBounded(t *testing.T) {
 			c.try(3, fmt.Sprint(i), "abandoned", time.Millisecond)
 			go c.try(1, fmt.Sprint(i), fmt.Sprint(i), time.Hour)
 		}
+
 		time.Sleep(time.Minute)
 		c.try(2, "other", "other", time.Hour)
 		wantUsers(maxVerified + 1)
@@ -105,8 +108,24 @@ func TestRememberedPasswordsAreBounded(t *testing.T) {
 
 func TestTheCallsForLoginsKeepTheirBytes(t *testing.T) {
 	uses := tokenUses{[]tokenUse{{7, []byte{1}, 9}}}
-	peerrpctest.Golden(t, passwordService, "etcd.password", passwordRequest{7, true, []byte{1}, []byte{2}, []byte{3}}, "9507c3c40101c40102c40103", true, "c3")
+	peerrpctest.Golden(
+		t,
+		passwordService,
+		"etcd.password",
+		passwordRequest{7, true, []byte{1}, []byte{2}, []byte{3}},
+		"9507c3c40101c40102c40103",
+		true,
+		"c3",
+	)
 	peerrpctest.Golden(t, tokenAnnounceService, "etcd.tokens.used", uses, "91919307c4010109", peerrpc.None{}, "")
 	peerrpctest.Golden(t, tokenListService, "etcd.tokens", 7, "07", uses, "91919307c4010109")
-	peerrpctest.Golden(t, tokenGroupsService, "etcd.tokens.groups", peerrpc.None{}, "", tokenGroups{[]flotilla.GroupID{7}}, "919107")
+	peerrpctest.Golden(
+		t,
+		tokenGroupsService,
+		"etcd.tokens.groups",
+		peerrpc.None{},
+		"",
+		tokenGroups{[]flotilla.GroupID{7}},
+		"919107",
+	)
 }

@@ -30,7 +30,11 @@ const (
 var (
 	callCodec record.Codec
 	// passwordService answers whether the password is right. A request without a hash only asks for a liveness reply.
-	passwordService = peerrpc.NewService("etcd.password", peerrpc.Record[passwordRequest](&callCodec), peerrpc.Record[bool](&callCodec))
+	passwordService = peerrpc.NewService(
+		"etcd.password",
+		peerrpc.Record[passwordRequest](&callCodec),
+		peerrpc.Record[bool](&callCodec),
+	)
 )
 
 // verify reports whether the password of a login at this node is right.
@@ -50,7 +54,9 @@ func (q passwordRequest) checker(nodes []flotilla.NodeID) flotilla.NodeID {
 		sum := sha256.Sum256(fmt.Appendf(nil, "%d %d %x", node, q.Group, q.Name))
 		return sum[:]
 	}
-	return slices.MaxFunc(nodes, func(a, b flotilla.NodeID) int { return bytes.Compare(rank(a), rank(b)) })
+	return slices.MaxFunc(nodes, func(a, b flotilla.NodeID) int {
+		return bytes.Compare(rank(a), rank(b))
+	})
 }
 
 func (s *Server) compareHere(q passwordRequest) comparer {

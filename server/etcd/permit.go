@@ -15,7 +15,8 @@ func (c *call) withCaller(request []byte) []byte {
 		return request
 	}
 	caller := *c.caller
-	caller.NeedsAuth = caller.NeedsAuth || c.needsAuth(c.keyspace) // the keyspace may have been closed since a stream began
+	// the keyspace may have been closed since a stream began
+	caller.NeedsAuth = caller.NeedsAuth || c.needsAuth(c.keyspace)
 	return mvccwire.RequestAs(mvccwire.Op(request[0]), caller, request[1:])
 }
 

@@ -36,13 +36,17 @@ func (c *call) query(lane *fair.Lane, withoutCaller []byte, stale bool, extra ti
 		}
 		c.stopwatch.Enter(diagnose.Admission)
 	}
+
 	answer, err := retry(c, c.server.cfg.requestTimeout()+extra, func(ctx context.Context) ([]byte, error) {
 		if stale {
 			return c.queryInLane(ctx, lane, query, c.readSerializable)
 		}
-		return c.readBehindSource(ctx, query, func(query []byte) ([]byte, error) { return c.queryInLane(ctx, lane, query, c.readLatest) })
+		return c.readBehindSource(ctx, query, func(query []byte) ([]byte, error) {
+			return c.queryInLane(ctx, lane, query, c.readLatest)
+		})
 	})
-	if stale && err == nil && c.loginIsUnknown(answer) { // the replica may be older than the login, so the leader decides
+	// the replica may be older than the login, so the leader decides
+	if stale && err == nil && c.loginIsUnknown(answer) {
 		if lane == &c.keyspace.tenant.Share.StaleReads {
 			return c.read(withoutCaller, false, extra)
 		}
@@ -52,13 +56,20 @@ func (c *call) query(lane *fair.Lane, withoutCaller []byte, stale bool, extra ti
 }
 
 // queryInLane calls run once the lane has admitted the query.
-func (c *call) queryInLane(ctx context.Context, lane *fair.Lane, query []byte, run func(context.Context, []byte) ([]byte, error)) ([]byte, error) {
+func (c *call) queryInLane(
+	ctx context.Context,
+	lane *fair.Lane,
+	query []byte,
+	run func(context.Context, []byte) ([]byte, error),
+) ([]byte, error) {
 	weight := fair.Weight(len(query))
 	if lane.Enter(ctx, weight) != nil {
 		return nil, c.waitedTooLong()
 	}
 	defer lane.Leave(weight)
-	return c.withResponseMemory(diagnose.WithStopwatch(ctx, &c.stopwatch), func(ctx context.Context) ([]byte, error) { return run(ctx, query) })
+	return c.withResponseMemory(diagnose.WithStopwatch(ctx, &c.stopwatch), func(ctx context.Context) ([]byte, error) {
+		return run(ctx, query)
+	})
 }
 
 // scan is read for a query that may visit many keys. Its response counts as a list, so a slow download delays only further lists.

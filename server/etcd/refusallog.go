@@ -29,8 +29,9 @@ const (
 
 // Causes of a refusal that only the log shows.
 var (
-	errNotOpen       = errors.New("the keyspace is not open")
-	errLoginMismatch = errors.New("the login names a keyspace that does not exist") // without the name, which may be part of a password
+	errNotOpen = errors.New("the keyspace is not open")
+	// without the name, which may be part of a password
+	errLoginMismatch = errors.New("the login names a keyspace that does not exist")
 )
 
 // refusalLog decides which refusals are logged. The zero value is ready, and safe for concurrent use.
@@ -53,6 +54,7 @@ func (l *refusalLog) admit(from netip.Prefix, reason string) (admitted bool, omi
 		l.reasons = map[netip.Prefix][]string{}
 		l.lines = 0
 	}
+
 	switch logged := l.reasons[from]; {
 	case slices.Contains(logged, reason):
 		return false, 0
@@ -60,6 +62,7 @@ func (l *refusalLog) admit(from netip.Prefix, reason string) (admitted bool, omi
 		l.omitted++
 		return false, 0
 	}
+
 	l.reasons[from] = append(l.reasons[from], reason)
 	l.lines++
 	omitted, l.omitted = l.omitted, 0
@@ -85,7 +88,8 @@ func (l *listener) logRefusal(message string, from net.Addr, reason, next string
 
 // logRefusal logs why a call that has ended with err was not let into a keyspace, if that is what err says.
 func (c *call) logRefusal(err error) {
-	if _, isPage := c.conn.raw.(remoteConn); err == nil || isPage { // the page shows the reason, and asks again and again
+	// the page shows the reason, and asks again and again
+	if _, isPage := c.conn.raw.(remoteConn); err == nil || isPage {
 		return
 	}
 	if reason, next := c.explainRefusal(statusOf(err)); reason != "" {
@@ -102,27 +106,39 @@ func (c *call) explainRefusal(err error) (reason, next string) {
 	if madeUp {
 		asks = "the client asks for"
 	}
+
 	switch cause := c.refusalCause; {
 	case errors.Is(cause, errNotOpen):
 		return fmt.Sprintf("keyspace %s is not open, and the client has no certificate and no valid login", name),
-			fmt.Sprintf("give it a certificate, or a password while Auth is on; or let anybody in with `flotilla keyspace open %s`", name)
+			fmt.Sprintf("give it a certificate, or a password while Auth is on; or let anybody in with `flotilla keyspace open %s`",
+				name)
 	case status.Code(cause) == codes.NotFound && c.hostKeyspace != "":
 		if certauth.IsKeyspaceName(c.server.host.View(), c.hostKeyspace) {
-			return fmt.Sprintf("%s the deleted keyspace %.64s", asks, c.hostKeyspace), "restore the keyspace, or stop the client"
+			return fmt.Sprintf("%s the deleted keyspace %.64s",
+				asks, c.hostKeyspace), "restore the keyspace, or stop the client"
 		}
 		next = "correct the name, or create the keyspace"
 		if !madeUp {
-			next = fmt.Sprintf("if that is the node's own name, start it with --etcd-advertise %.100s:PORT (dev: --etcd-unsafe-host), "+
-				"and such clients reach the keyspace %s; otherwise %s", dialled, DefaultKeyspace, next)
+			next = fmt.Sprintf(
+				"if that is the node's own name, start it with --etcd-advertise %.100s:PORT (dev: --etcd-unsafe-host), "+
+					"and such clients reach the keyspace %s; otherwise %s",
+				dialled,
+				DefaultKeyspace,
+				next,
+			)
 		}
 		return fmt.Sprintf("%s the keyspace %.64s, and there is no such keyspace", asks, c.hostKeyspace), next
 	case cause != nil:
 		err = cause
-	case errors.Is(err, rpctypes.ErrGRPCInvalidAuthToken), errors.Is(err, rpctypes.ErrGRPCPermissionDenied), !isRefusal(err):
-		return "", "" // tokens end in the ordinary course of things, and a user who lacks a right has been let in
+	case errors.Is(err, rpctypes.ErrGRPCInvalidAuthToken), errors.Is(err, rpctypes.ErrGRPCPermissionDenied),
+		!isRefusal(err):
+		// tokens end in the ordinary course of things, and a user who lacks a right has been let in
+		return "", ""
 	case errors.Is(err, rpctypes.ErrGRPCUserEmpty) && name != "":
-		return fmt.Sprintf("keyspace %s has Auth on, and the client has not logged in", name), "give it a user and a password"
+		return fmt.Sprintf("keyspace %s has Auth on, and the client has not logged in",
+			name), "give it a user and a password"
 	}
+
 	reason = strings.TrimPrefix(status.Convert(err).Message(), "flotilla: ")
 	if name != "" {
 		reason = "keyspace " + name + ": " + reason

@@ -31,14 +31,17 @@ func TestAFloodOfRefusalsIsBoundedAndHidesNoOtherMachine(t *testing.T) {
 		if n != maxRefusalLinesOfOrigin {
 			t.Errorf("one machine got %d lines", n)
 		}
+
 		admitted, omitted := log.admit(machine(1), "closed")
 		if !admitted || omitted != 1000-maxRefusalLinesOfOrigin {
 			t.Errorf("another machine: logged %v, after %d that were not", admitted, omitted)
 		}
+
 		time.Sleep(refusalWindow)
 		if n := lines(func(int) (netip.Prefix, string) { return machine(1), "closed" }); n != 1 {
 			t.Errorf("one reason got %d lines in the next window", n)
 		}
+
 		lines(func(i int) (netip.Prefix, string) { return machine(i), "closed" })
 		if len(log.reasons) != maxRefusalLines {
 			t.Errorf("%d machines are remembered", len(log.reasons))

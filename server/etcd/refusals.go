@@ -32,14 +32,19 @@ func (c *call) refusingLimit(err error) activity.Limit {
 		return activity.Bytes
 	case is(mvccwire.ErrNoSpace):
 		return activity.Space
-	case (is(mvccwire.ErrTooManyOps) || s.Code() == codes.ResourceExhausted && strings.HasPrefix(s.Message(), "grpc: ")) && c.isLink():
+	case (is(mvccwire.ErrTooManyOps) ||
+		s.Code() == codes.ResourceExhausted && strings.HasPrefix(s.Message(), "grpc: ")) &&
+		c.isLink():
 		// This is how a link finds out the limits.
-	case errors.Is(err, rpctypes.ErrGRPCRequestTooLarge), is(mvccwire.ErrTooManyOps), is(mvccwire.ErrAnswerTooLarge), is(mvccwire.ErrTooMuchWork):
+	case errors.Is(err, rpctypes.ErrGRPCRequestTooLarge), is(mvccwire.ErrTooManyOps),
+		is(mvccwire.ErrAnswerTooLarge), is(mvccwire.ErrTooMuchWork):
 		return activity.Size
 	case s.Code() != codes.ResourceExhausted:
-	case strings.HasPrefix(s.Message(), "grpc: "): // a message that is too large to be read, in gRPC's own words
+	case strings.HasPrefix(s.Message(), "grpc: "):
+		// a message that is too large to be read, in gRPC's own words
 		return activity.Size
-	case strings.Contains(s.Message(), "memory"): // the refusal may come from another node, and is only text by now
+	case strings.Contains(s.Message(), "memory"):
+		// the refusal may come from another node, and is only text by now
 		return activity.Memory
 	}
 	return ""

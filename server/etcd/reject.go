@@ -18,9 +18,15 @@ const refusalTimeout = 10 * time.Second
 // real ones needs to know of such connections.
 func newRejectionServer() *http.Server {
 	return &http.Server{
-		Handler: http.HandlerFunc(writeRefusal), Protocols: bothHTTPVersions(), MaxHeaderBytes: 16 << 10, ReadHeaderTimeout: refusalTimeout,
+		Handler:           http.HandlerFunc(writeRefusal),
+		Protocols:         bothHTTPVersions(),
+		MaxHeaderBytes:    16 << 10,
+		ReadHeaderTimeout: refusalTimeout,
 		HTTP2: &http.HTTP2Config{
-			MaxConcurrentStreams: 4, MaxReadFrameSize: 16 << 10, MaxReceiveBufferPerConnection: 64 << 10, MaxReceiveBufferPerStream: 64 << 10,
+			MaxConcurrentStreams:          4,
+			MaxReadFrameSize:              16 << 10,
+			MaxReceiveBufferPerConnection: 64 << 10,
+			MaxReceiveBufferPerStream:     64 << 10,
 		},
 		ErrorLog: slog.NewLogLogger(slog.DiscardHandler, slog.LevelWarn),
 	}
@@ -29,7 +35,8 @@ func newRejectionServer() *http.Server {
 func writeRefusal(w http.ResponseWriter, r *http.Request) {
 	addr, _ := r.Context().Value(http.LocalAddrContextKey).(connAddr)
 	why, header := "flotilla: "+addr.conn.refusal.Error(), w.Header()
-	header.Set("Connection", "close")      // the next call makes a new handshake, which may have a better outcome
+	// the next call makes a new handshake, which may have a better outcome
+	header.Set("Connection", "close")
 	if r.ContentLength > 0 && !isGRPC(r) { // a client that is still sending may not read
 		_, _ = io.CopyN(io.Discard, r.Body, MaxRequestBytes)
 	}

@@ -49,8 +49,12 @@ func TestRevisionsStayShortAndLongOnesComeDown(t *testing.T) {
 			wantValue(t, conn, "b", "b")
 			all := mustValue(kv.Range(ctx, &pb.RangeRequest{Key: []byte("a"), RangeEnd: []byte("z")}))
 			k := all.Kvs
-			order := []int64{above, k[1].CreateRevision, k[2].CreateRevision, k[1].ModRevision, k[3].ModRevision, all.Header.Revision}
-			if len(k) != 4 || k[0].ModRevision != 2 || k[1].Version != 2 || k[3].Lease != lease || !slices.IsSorted(order) || len(slices.Compact(order)) != 6 {
+			order := []int64{
+				above, k[1].CreateRevision, k[2].CreateRevision, k[1].ModRevision, k[3].ModRevision,
+				all.Header.Revision,
+			}
+			if len(k) != 4 || k[0].ModRevision != 2 || k[1].Version != 2 || k[3].Lease != lease ||
+				!slices.IsSorted(order) || len(slices.Compact(order)) != 6 {
 				t.Errorf("above %d: %v", above, all)
 			}
 			mustValue(pb.NewAuthClient(conn).RoleGet(ctx, &pb.AuthRoleGetRequest{Role: "kept"}))
@@ -64,7 +68,11 @@ func TestRevisionsStayShortAndLongOnesComeDown(t *testing.T) {
 		wantError(t, admin.SetKeyspaceSuspended(ctx, "a", false), nil)
 		wantRenumbered(short)
 
-		wantError(t, errOf(admin.RestoreKeyspace(ctx, "a", bytes.NewReader(old[:len(old)-1]), replaceOptions)), flotilla.ErrBadFile)
+		wantError(
+			t,
+			errOf(admin.RestoreKeyspace(ctx, "a", bytes.NewReader(old[:len(old)-1]), replaceOptions)),
+			flotilla.ErrBadFile,
+		)
 		restore(old, replaceOptions, false)
 		wantRenumbered(lowered)
 	})
@@ -81,9 +89,12 @@ func TestARevisionFallsOnlyOnRequestAndWithANote(t *testing.T) {
 		wantError(t, tryPut(t.Context(), c.Dial(1, "fresh"), "k", "v"), nil)
 		short := savedState(t, node, id)
 		lost := restore("lost", short, flotilla.RestoreOptions{State: true, Bump: 1e15})
-		if restored := restore("fresh", savedState(t, node, lost.Group), replaceOptions); restored.Revision <= lost.Revision {
+		if restored := restore(
+			"fresh", savedState(t, node, lost.Group), replaceOptions,
+		); restored.Revision <= lost.Revision {
 			t.Errorf("a restore over a new keyspace falls from %d to %d", lost.Revision, restored.Revision)
 		}
+
 		restored := restore("lost", short, flotilla.RestoreOptions{State: true, Replace: true, Renumber: true})
 		if revisions.Long(restored.Revision) || !strings.Contains(strings.Join(restored.Notes, " "), "restart") {
 			t.Errorf("a short state over a long one gives %+v", restored)

@@ -23,8 +23,12 @@ const (
 // kindOfMethod is by gRPC's name, and kindOfOperation by the field of a RequestOp.
 var (
 	kindOfMethod = map[string]requestKind{
-		pb.KV_Range_FullMethodName: rangeKind, pb.KV_RangeStream_FullMethodName: rangeKind, pb.KV_Put_FullMethodName: putKind,
-		pb.KV_DeleteRange_FullMethodName: deleteKind, pb.KV_Txn_FullMethodName: txnKind, pb.Watch_Watch_FullMethodName: watchKind,
+		pb.KV_Range_FullMethodName:       rangeKind,
+		pb.KV_RangeStream_FullMethodName: rangeKind,
+		pb.KV_Put_FullMethodName:         putKind,
+		pb.KV_DeleteRange_FullMethodName: deleteKind,
+		pb.KV_Txn_FullMethodName:         txnKind,
+		pb.Watch_Watch_FullMethodName:    watchKind,
 	}
 	kindOfOperation = [...]requestKind{
 		etcdfield.RequestOpRequestRange: rangeKind, etcdfield.RequestOpRequestPut: putKind,
@@ -112,6 +116,7 @@ func keysIn(op mvccwire.Op, response []byte) (keys int64) {
 			}
 		}
 	}
+
 	if keys == 0 {
 		return counted
 	}

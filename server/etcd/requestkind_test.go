@@ -44,7 +44,10 @@ func TestARequestIsClassifiedByItsKeysAndNeverItsValues(t *testing.T) {
 // putRecording returns all that the records of clients add to a put. The clients take turns.
 func putRecording(clients int) func() {
 	s := &Server{cfg: Config{SlowRequest: time.Hour}}
-	s.recorder = diagnose.NewRecorder(diagnose.Config{Memory: budget.New(1 << 30).Account().Reservation(), MaxBytes: 1 << 20})
+	s.recorder = diagnose.NewRecorder(diagnose.Config{
+		Memory:   budget.New(1 << 30).Account().Reservation(),
+		MaxBytes: 1 << 20,
+	})
 	c := &call{server: s, keyspace: &keyspace{clients: s.recorder.NewTable("a")}}
 	t := &countingTransport{call: c, method: methodsByName()[pb.KV_Put_FullMethodName], login: "app"}
 	t.request, _ = proto.Marshal(&pb.PutRequest{Key: []byte("/registry/pods/a"), Value: make([]byte, 256)})
@@ -52,6 +55,7 @@ func putRecording(clients int) func() {
 	for i := range clients {
 		conns = append(conns, &conn{raw: remoteConn{peer: &net.TCPAddr{IP: net.IPv4(10, 0, byte(i>>8), byte(i))}}})
 	}
+
 	var replica diagnose.ApplyClock
 	turn := 0
 	record := func() {

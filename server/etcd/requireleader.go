@@ -30,7 +30,9 @@ func (s *Server) leaderContext(k *keyspace) context.Context {
 		l.ctx, l.end = ctx, end
 		s.running.Go(func() {
 			for ticks.Sleep(ctx, s.cfg.ElectionTimeout) == nil {
-				err := s.guard.Do(k.id, panicLabelRequest, func() error { return s.checkLeader(ctx, k) })
+				err := s.guard.Do(k.id, panicLabelRequest, func() error {
+					return s.checkLeader(ctx, k)
+				})
 				if err != nil {
 					end(err)
 				}

@@ -41,7 +41,8 @@ func wantValue(t *testing.T, conn *grpc.ClientConn, key, want string) {
 func watchFrom(ctx context.Context, conn *grpc.ClientConn, revision int64) pb.Watch_WatchClient {
 	stream := mustValue(pb.NewWatchClient(conn).Watch(ctx))
 	create := &pb.WatchCreateRequest{Key: []byte("k"), StartRevision: revision}
-	_ = stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}}) // Recv has the error
+	// Recv has the error
+	_ = stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}})
 	mustValue(stream.Recv())
 	return stream
 }
@@ -59,10 +60,17 @@ func TestARestoreMovesClientsAndHasWatchersListAgain(t *testing.T) {
 		lease := mustValue(pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 1000})).ID
 		mustValue(pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: []byte("k"), Value: []byte("saved"), Lease: lease}))
 		saved := savedState(t, node, old)
-		last := mustValue(pb.NewKVClient(foreign).Put(ctx, &pb.PutRequest{Key: []byte("k"), Value: []byte("later")})).Header.Revision
+		last := mustValue(pb.NewKVClient(foreign).Put(ctx, &pb.PutRequest{
+			Key:   []byte("k"),
+			Value: []byte("later"),
+		})).Header.Revision
 		watch := watchFrom(ctx, conn, last+1)
 
-		wantError(t, errOf(admin.RestoreKeyspace(ctx, name, bytes.NewReader(saved[:len(saved)-1]), replaceOptions)), flotilla.ErrBadFile)
+		wantError(
+			t,
+			errOf(admin.RestoreKeyspace(ctx, name, bytes.NewReader(saved[:len(saved)-1]), replaceOptions)),
+			flotilla.ErrBadFile,
+		)
 		wantValue(t, conn, "k", "later")
 		restored := mustValue(admin.RestoreKeyspace(ctx, name, bytes.NewReader(saved), replaceOptions))
 		wantCode(t, errOf(watch.Recv()), codes.Unavailable, "restored")
@@ -108,15 +116,22 @@ func TestPasswordsDoNotOpenAReplacedKeyspace(t *testing.T) {
 		anonymous := c.Dial(1, "any", etcdtest.WithTLS(c.AnonymousTLS()))
 		enableAuth(t, c, "a")
 		before := mustValue(logIn(ctx, anonymous, "root@a", passwordOf("root")))
-		mustValue(node.Host.Admin().RestoreKeyspace(ctx, "a", bytes.NewReader(savedState(t, node, old)), replaceOptions))
+		mustValue(node.Host.Admin().RestoreKeyspace(
+			ctx, "a", bytes.NewReader(savedState(t, node, old)), replaceOptions,
+		))
 		kept := fmt.Sprint("a-replaced-", old)
 		token, err := logIn(ctx, anonymous, "root@"+kept, passwordOf("root"))
 		if err == nil {
 			err = tryPut(withToken(ctx, token), anonymous, "k", "v")
 		}
+
 		wantCode(t, err, codes.PermissionDenied, "suspended")
 		wantError(t, tryPut(withToken(ctx, before), anonymous, "k", "v"), rpctypes.ErrGRPCInvalidAuthToken)
-		wantError(t, tryPut(withToken(ctx, mustValue(logIn(ctx, anonymous, "root@a", passwordOf("root")))), anonymous, "k", "v"), nil)
+		wantError(
+			t,
+			tryPut(withToken(ctx, mustValue(logIn(ctx, anonymous, "root@a", passwordOf("root")))), anonymous, "k", "v"),
+			nil,
+		)
 	})
 }
 
@@ -127,10 +142,16 @@ func TestAConnectionFollowsAGroupToItsNewName(t *testing.T) {
 		node, old, conn := c.Node(1), c.Create("a"), c.Dial(1, "any")
 		enableAuth(t, c, "a")
 		mustValue(logIn(ctx, conn, "root@a", passwordOf("root")))
-		mustValue(node.Host.Admin().RestoreKeyspace(ctx, "a", bytes.NewReader(savedState(t, node, old)), replaceOptions))
+		mustValue(node.Host.Admin().RestoreKeyspace(
+			ctx, "a", bytes.NewReader(savedState(t, node, old)), replaceOptions,
+		))
 		kept := node.Host.View().NameOf(old)
 		wantError(t, node.Host.Admin().SetKeyspaceSuspended(ctx, kept, false), nil)
-		wantError(t, tryPut(withToken(ctx, mustValue(logIn(ctx, conn, "root@"+kept, passwordOf("root")))), conn, "k", "v"), nil)
+		wantError(
+			t,
+			tryPut(withToken(ctx, mustValue(logIn(ctx, conn, "root@"+kept, passwordOf("root")))), conn, "k", "v"),
+			nil,
+		)
 	})
 }
 
@@ -154,15 +175,20 @@ func TestAKeyspaceWithoutAMajorityIsExportedAndRestored(t *testing.T) {
 		var file bytes.Buffer
 		mustValue(admin.ExportRemains(ctx, "a", &file))
 		eventuallyEquals(t, nil, func() error { return errOf(admin.Keyspaces(ctx)) })
-		time.Sleep(100 * time.Millisecond) // a new leader of group 0 raises the epoch, and a node refuses administration until it has applied that
+		// a new leader of group 0 raises the epoch, and a node refuses administration until it has applied that
+		time.Sleep(100 * time.Millisecond)
 		restored := mustValue(admin.RestoreKeyspace(ctx, "a", &file, flotilla.RestoreOptions{Replace: true}))
 		if notes := strings.Join(restored.Notes, "\n"); !strings.Contains(notes, "may acknowledge writes") {
 			t.Errorf("the notes: %s", notes)
 		}
+
 		conn = c.Dial(survivor, "a")
 		wantValue(t, conn, "k", "v")
 		eventuallyEquals(t, nil, func() error { return tryPut(ctx, conn, "k", "w") })
-		mustValue(admin.RestoreKeyspace(ctx, "default", bytes.NewReader(savedState(t, c.Node(survivor), id)), replaceOptions)) // one of its three voters is down
+		// one of its three voters is down
+		mustValue(admin.RestoreKeyspace(
+			ctx, "default", bytes.NewReader(savedState(t, c.Node(survivor), id)), replaceOptions,
+		))
 		wantValue(t, c.Dial(survivor, "default"), "k", "v")
 	})
 }
@@ -172,7 +198,11 @@ func TestACopyAtARevisionBringsEndedLeasesBack(t *testing.T) {
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{})
 		admin, conn := c.Node(1).Host.Admin(), c.Dial(1, "default")
 		lease := mustValue(pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 1000})).ID
-		then := mustValue(pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: []byte("k"), Value: []byte("v"), Lease: lease})).Header.Revision
+		then := mustValue(pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{
+			Key:   []byte("k"),
+			Value: []byte("v"),
+			Lease: lease,
+		})).Header.Revision
 		mustValue(pb.NewLeaseClient(conn).LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: lease}))
 		wantError(t, equal(mustValue(admin.CopyKeyspace(ctx, "default", "now", 0)).Revision, then+1), nil)
 		wantError(t, equal(mustValue(admin.CopyKeyspace(ctx, "default", "then", then)).Revision, then), nil)
@@ -183,7 +213,14 @@ func TestACopyAtARevisionBringsEndedLeasesBack(t *testing.T) {
 
 		mustValue(pb.NewKVClient(conn).Compact(ctx, &pb.CompactionRequest{Revision: then + 1}))
 		for _, revision := range []int64{then, then + 2} {
-			wantError(t, equal(flotilla.CodeOf(errOf(admin.CopyKeyspace(ctx, "default", "never", revision))), flotilla.CodeConflict), nil)
+			wantError(
+				t,
+				equal(
+					flotilla.CodeOf(errOf(admin.CopyKeyspace(ctx, "default", "never", revision))),
+					flotilla.CodeConflict,
+				),
+				nil,
+			)
 		}
 		wantError(t, errOf(admin.CopyKeyspace(ctx, "default", "now", 0)), flotilla.ErrKeyspaceExists)
 	})

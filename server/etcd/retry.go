@@ -23,16 +23,22 @@ func retry[T any](c *call, timeout time.Duration, attempt func(context.Context) 
 		ctx, cancel = context.WithDeadline(ctx, began.Add(timeout))
 		defer cancel()
 	}
-	retryWindow := min(timeout, c.server.cfg.requestTimeout()) * 9 / 10 // a refusal after the deadline is an unknown outcome to the client
+
+	// a refusal after the deadline is an unknown outcome to the client
+	retryWindow := min(timeout, c.server.cfg.requestTimeout()) * 9 / 10
 	if c.needsLeader {
 		retryWindow = min(retryWindow, c.server.cfg.leaderWait())
 	}
+
 	for delay := time.Millisecond; ; delay = min(2*delay, maxRetryBackoff) {
 		out, err := attempt(ctx)
 		if e, ok := errors.AsType[*flotilla.Error](err); !ok || e.Ambiguous() || !e.Retryable() {
 			return out, err
 		}
-		if time.Since(began)+delay > retryWindow || c.server.ctx.Err() != nil || c.stranded() || syncutil.Sleep(ctx, delay) != nil {
+		if time.Since(began)+delay > retryWindow ||
+			c.server.ctx.Err() != nil ||
+			c.stranded() ||
+			syncutil.Sleep(ctx, delay) != nil {
 			return out, err
 		}
 	}

@@ -27,12 +27,17 @@ func TestOnlyDefiniteFailuresAreRepeated(t *testing.T) {
 		testenv.Bubble(t, func(t *testing.T) {
 			ctx := testenv.Context(t, time.Second)
 			calls := 0
-			_, err := retry(&call{ctx: ctx, server: &Server{ctx: t.Context()}}, time.Minute, func(context.Context) (int, error) {
-				calls++
-				return 0, &flotilla.Error{Code: code}
-			})
+			_, err := retry(
+				&call{ctx: ctx, server: &Server{ctx: t.Context()}},
+				time.Minute,
+				func(context.Context) (int, error) {
+					calls++
+					return 0, &flotilla.Error{Code: code}
+				},
+			)
 			if calls > 1 != want.repeated || !errors.Is(statusOf(err), want.err) || ctx.Err() != nil {
-				t.Errorf("%v: %d calls, %v, context %v; want %v before the deadline", code, calls, statusOf(err), ctx.Err(), want)
+				t.Errorf("%v: %d calls, %v, context %v; want %v before the deadline",
+					code, calls, statusOf(err), ctx.Err(), want)
 			}
 		})
 	}

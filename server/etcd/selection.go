@@ -18,8 +18,11 @@ var (
 		"flotilla: this keyspace does not trust the CA of your certificate: check the host name and the login, or see `flotilla keyspace trust`")
 	errTrustedBySeveral = status.Error(codes.InvalidArgument,
 		"flotilla: several keyspaces trust the CA of your certificate: name one in the host name, or log in as USER@KEYSPACE")
-	errNoBoundKeyspace = status.Error(codes.PermissionDenied, "flotilla: the keyspace that the CA of your certificate is bound to is gone or "+
-		"does not trust it: name a keyspace in the host name, log in as USER@KEYSPACE, or see `flotilla keyspace trust --move-clients`")
+	errNoBoundKeyspace = status.Error(
+		codes.PermissionDenied,
+		"flotilla: the keyspace that the CA of your certificate is bound to is gone or "+
+			"does not trust it: name a keyspace in the host name, log in as USER@KEYSPACE, or see `flotilla keyspace trust --move-clients`",
+	)
 	errOtherPath    = status.Error(codes.PermissionDenied, "flotilla: the URL and the certificate name different keyspaces")
 	errTwoKeyspaces = status.Error(codes.PermissionDenied, "flotilla: the login and the certificate name different keyspaces")
 )
@@ -61,6 +64,7 @@ func selectKeyspace(view *catalog.View, s selectors) (selection, error) {
 	if s.hostCounts(view) {
 		chosen.host = s.host
 	}
+
 	name := cmp.Or(s.rights.Keyspace, chosen.host, s.login)
 	if s.login != "" && s.login != name {
 		return chosen, errTwoKeyspaces
@@ -69,6 +73,7 @@ func selectKeyspace(view *catalog.View, s selectors) (selection, error) {
 		chosen.name = cmp.Or(name, DefaultKeyspace)
 		return chosen, nil
 	}
+
 	// A client that names no keyspace reaches the one that its CA is bound to, and never another in its place.
 	name = cmp.Or(name, s.boundKeyspace)
 	switch id, found := view.Keyspace(name); {
@@ -77,7 +82,8 @@ func selectKeyspace(view *catalog.View, s selectors) (selection, error) {
 		return chosen, nil
 	case name != "" || len(s.trustedBy) == 0:
 		return chosen, errNotTrusted
-	case len(s.trustedBy) > 1 && !s.isBound: // a client whose own keyspace is missing must not be sent to its shards
+	case len(s.trustedBy) > 1 && !s.isBound:
+		// a client whose own keyspace is missing must not be sent to its shards
 		return chosen, errTrustedBySeveral
 	}
 	return chosen, errNoBoundKeyspace

@@ -96,12 +96,23 @@ func Serve(l net.Listener, node *keyspaces.Node, cfg Config) (*Server, error) {
 		_ = l.Close() // nothing was accepted
 		return nil, err
 	}
+
 	s := &Server{
-		cfg: cfg, host: node.Host(), node: node, guard: node.Guard(), propose: node.Propose, methods: methodsByName(), usage: nodeUsage(cfg.Limits),
-		keyspaces: map[flotilla.GroupID]*keyspace{}, roles: map[pki.Rights]*keyspace{}, administrable: node.Host().Administrable,
+		cfg:           cfg,
+		host:          node.Host(),
+		node:          node,
+		guard:         node.Guard(),
+		propose:       node.Propose,
+		methods:       methodsByName(),
+		usage:         nodeUsage(cfg.Limits),
+		keyspaces:     map[flotilla.GroupID]*keyspace{},
+		roles:         map[pki.Rights]*keyspace{},
+		administrable: node.Host().Administrable,
 	}
 	processors := runtime.GOMAXPROCS(0)
-	s.passwords, s.signatures = newSlowWork(passwordShare, processors, waitingPasswords), newSlowWork(signatureShare, processors, waitingSignatures)
+	s.passwords, s.signatures = newSlowWork(passwordShare, processors, waitingPasswords), newSlowWork(
+		signatureShare, processors, waitingSignatures,
+	)
 	s.ctx, s.stop = context.WithCancelCause(context.Background())
 	s.listener = newListener(s.ctx, l, &s.cfg, s.host.TLS())
 	if err := s.ReloadCertificateDir(); err != nil {
@@ -109,6 +120,7 @@ func Serve(l net.Listener, node *keyspaces.Node, cfg Config) (*Server, error) {
 		_ = l.Close()
 		return nil, err
 	}
+
 	s.listener.memory = func(id flotilla.GroupID) *budget.Account { return node.Tenant(id).Memory }
 	s.listener.meter = func(id flotilla.GroupID) *activity.Meter { return node.Tenant(id).Meter }
 	s.browsing = fair.NewGate(maxBrowsing)
@@ -116,11 +128,20 @@ func Serve(l net.Listener, node *keyspaces.Node, cfg Config) (*Server, error) {
 	s.listener.maxAnonymous = min(s.listener.maxAnonymous, connections)
 	s.unassigned.all.limit, s.unassigned.of = calls, map[netip.Prefix]*gauge{}
 	s.listener.view = s.host.View
-	s.listener.catchUp = func(ctx context.Context) { _, _ = s.host.Admin().FindKeyspace(ctx, DefaultKeyspace) } // only the wait matters
-	s.contact = &certauth.Contact{Limit: cfg.CutOffAfter, View: s.host.View, OnLoss: s.endDenied, Relax: catalogsync.BestEffort, CatchUp: func(ctx context.Context) error {
-		_, err := s.host.Admin().Settings(ctx) // unlike Group.Query, no other node answers this
-		return err
-	}}
+	// only the wait matters
+	s.listener.catchUp = func(ctx context.Context) {
+		_, _ = s.host.Admin().FindKeyspace(ctx, DefaultKeyspace)
+	}
+	s.contact = &certauth.Contact{
+		Limit:  cfg.CutOffAfter,
+		View:   s.host.View,
+		OnLoss: s.endDenied,
+		Relax:  catalogsync.BestEffort,
+		CatchUp: func(ctx context.Context) error {
+			_, err := s.host.Admin().Settings(ctx) // unlike Group.Query, no other node answers this
+			return err
+		},
+	}
 	s.recordClients()
 	s.contact.Provisional = s.host.Provisional
 	s.running.Go(func() { s.contact.Run(s.ctx) })
@@ -134,7 +155,10 @@ func Serve(l net.Listener, node *keyspaces.Node, cfg Config) (*Server, error) {
 	s.running.Go(func() { s.guard.Keep(s.ctx, "following the epoch", s.followEpoch) })
 	s.shareLogins()
 	ops.ConnectService.Serve(s.host, s.serveInstructions)
-	node.SetRequestLimits(keyspaces.RequestLimits{Bytes: int64(cfg.Limits.RequestBytes), TxnOps: int64(cfg.Limits.TxnOps)})
+	node.SetRequestLimits(keyspaces.RequestLimits{
+		Bytes:  int64(cfg.Limits.RequestBytes),
+		TxnOps: int64(cfg.Limits.TxnOps),
+	})
 	s.running.Go(s.listener.run)
 	s.running.Go(func() { _ = s.grpc.Serve(s.listener.grpc) }) // a queue fails only by being closed
 	s.running.Go(func() { _ = s.http.Serve(s.listener.http) })
@@ -151,7 +175,9 @@ func (s *Server) shareLogins() {
 	tokenListService.Serve(s.host, s.serveTokenList)
 	tokenGroupsService.Serve(s.host, s.serveTokenGroups)
 	s.running.Go(func() { s.guard.Keep(s.ctx, "fetching the tokens in use", s.fetchTokenUses) })
-	s.running.Go(func() { s.guard.Keep(s.ctx, "telling of the tokens in use", s.announceTokenUses) })
+	s.running.Go(func() {
+		s.guard.Keep(s.ctx, "telling of the tokens in use", s.announceTokenUses)
+	})
 }
 
 // Addr is the address that the server listens on.

@@ -72,7 +72,9 @@ func everyKey() *pb.RangeRequest { return &pb.RangeRequest{Key: []byte{0}, Range
 func fillMiB(t *testing.T, conn *grpc.ClientConn, n int) {
 	t.Helper()
 	for i := range n {
-		eventuallyEquals(t, nil, func() error { return tryPut(t.Context(), conn, fmt.Sprint(i), strings.Repeat("v", 1<<20)) })
+		eventuallyEquals(t, nil, func() error {
+			return tryPut(t.Context(), conn, fmt.Sprint(i), strings.Repeat("v", 1<<20))
+		})
 	}
 }
 
@@ -89,7 +91,9 @@ func idleStream(ctx context.Context, conn *grpc.ClientConn) (pb.Lease_LeaseKeepA
 func TestRequestsAreCheckedAndRefusalsAdvise(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		ctx := t.Context()
-		conn := etcdtest.Simulate(t, etcdtest.Options{Server: func(c *etcd.Config) { c.Limits.TxnOps = 2 }}).Dial(1, "default")
+		conn := etcdtest.Simulate(t, etcdtest.Options{
+			Server: func(c *etcd.Config) { c.Limits.TxnOps = 2 },
+		}).Dial(1, "default")
 		kv := pb.NewKVClient(conn)
 		op := &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte("k")}}}
 		wantError(t, tryPut(ctx, conn, "", "v"), rpctypes.ErrGRPCEmptyKey)
@@ -97,16 +101,32 @@ func TestRequestsAreCheckedAndRefusalsAdvise(t *testing.T) {
 		wantCode(t, tryPut(ctx, conn, "k", strings.Repeat("v", 2<<20)), codes.ResourceExhausted, "larger than max")
 		wantError(t, tryPut(ctx, conn, "k", strings.Repeat("v", 1535<<10)), nil)
 		wantError(t, errOf(kv.Txn(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{op, op}})), rpctypes.ErrGRPCDuplicateKey)
-		wantError(t, errOf(kv.Txn(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{op, op, op}})), rpctypes.ErrGRPCTooManyOps)
+		wantError(
+			t,
+			errOf(kv.Txn(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{op, op, op}})),
+			rpctypes.ErrGRPCTooManyOps,
+		)
 		wantError(t, errOf(kv.Compact(ctx, &pb.CompactionRequest{Revision: 3})), rpctypes.ErrGRPCFutureRev)
-		wantCode(t, errOf(pb.NewClusterClient(conn).MemberRemove(ctx, &pb.MemberRemoveRequest{})), codes.Unimplemented, "flotilla member remove")
+		wantCode(
+			t,
+			errOf(pb.NewClusterClient(conn).MemberRemove(ctx, &pb.MemberRemoveRequest{})),
+			codes.Unimplemented,
+			"flotilla member remove",
+		)
 		for _, service := range []grpc.ServiceDesc{
-			pb.KV_ServiceDesc, pb.Auth_ServiceDesc, pb.Cluster_ServiceDesc, pb.Maintenance_ServiceDesc, healthpb.Health_ServiceDesc,
+			pb.KV_ServiceDesc, pb.Auth_ServiceDesc, pb.Cluster_ServiceDesc, pb.Maintenance_ServiceDesc,
+			healthpb.Health_ServiceDesc,
 		} {
 			for _, m := range service.Methods {
-				err := conn.Invoke(ctx, "/"+service.ServiceName+"/"+m.MethodName, &pb.StatusRequest{}, &pb.StatusRequest{})
+				err := conn.Invoke(
+					ctx,
+					"/"+service.ServiceName+"/"+m.MethodName,
+					&pb.StatusRequest{},
+					&pb.StatusRequest{},
+				)
 				code := status.Code(err)
-				if code == codes.Internal || code == codes.Unimplemented && !strings.Contains(err.Error(), "`flotilla ") {
+				if code == codes.Internal ||
+					code == codes.Unimplemented && !strings.Contains(err.Error(), "`flotilla ") {
 					t.Errorf("%s: %v", m.MethodName, err)
 				}
 			}
@@ -129,10 +149,13 @@ func TestEveryNodeServesAKeyspaceAlike(t *testing.T) {
 				proto.Merge(got, mustValue(chunk, err).RangeResponse)
 				chunks++
 			}
+
 			want.Header.MemberId = uint64(id)
 			if chunks < 2 || got.Count != 3 || !proto.Equal(got, want) {
-				t.Errorf("node %d: %d chunks, %d keys, header %v; want %v", id, chunks, len(got.Kvs), got.Header, want.Header)
+				t.Errorf("node %d: %d chunks, %d keys, header %v; want %v",
+					id, chunks, len(got.Kvs), got.Header, want.Header)
 			}
+
 			s := mustValue(pb.NewMaintenanceClient(conn).Status(ctx, &pb.StatusRequest{}))
 			if s.RaftTerm == 0 || s.DbSize < 3<<20 || !proto.Equal(s.Header, want.Header) {
 				t.Errorf("node %d: status %v", id, s)
@@ -143,7 +166,10 @@ func TestEveryNodeServesAKeyspaceAlike(t *testing.T) {
 
 func TestLeaderlessNodeTellsThoseWhoAsk(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 3, Server: func(c *etcd.Config) { c.ElectionTimeout = 50 * time.Millisecond }})
+		c := etcdtest.Simulate(t, etcdtest.Options{
+			Nodes:  3,
+			Server: func(c *etcd.Config) { c.ElectionTimeout = 50 * time.Millisecond },
+		})
 		conn := c.Dial(1, "default")
 		ctx := metadata.AppendToOutgoingContext(t.Context(), "hasleader", "true")
 		eventuallyEquals(t, nil, func() error { return tryPut(ctx, conn, "k", "v") })
@@ -158,9 +184,27 @@ func TestLeaderlessNodeTellsThoseWhoAsk(t *testing.T) {
 		wantError(t, errOf(stream.Recv()), rpctypes.ErrGRPCNoLeader)
 		eventuallyEquals(t, rpctypes.ErrGRPCNoLeader, func() error { return tryPut(ctx, conn, "k", "w") })
 		wantError(t, errOf(pb.NewKVClient(conn).Range(ctx, everyKey())), rpctypes.ErrGRPCNoLeader)
-		wantHTTP(t, c, mustValue(httpRequest(c, "GET /health", "")), 503, `{"health":"false","reason":"RAFT NO LEADER"}`)
-		wantHTTP(t, c, mustValue(httpRequest(c, "POST /v3/kv/range", `{"key":"aw==","serializable":true}`)), 200, `"count":"1"`)
-		wantHTTP(t, c, mustValue(httpRequest(c, "POST /v3/maintenance/status", "")), 200, `"errors":["etcdserver: no leader"]`)
+		wantHTTP(
+			t,
+			c,
+			mustValue(httpRequest(c, "GET /health", "")),
+			503,
+			`{"health":"false","reason":"RAFT NO LEADER"}`,
+		)
+		wantHTTP(
+			t,
+			c,
+			mustValue(httpRequest(c, "POST /v3/kv/range", `{"key":"aw==","serializable":true}`)),
+			200,
+			`"count":"1"`,
+		)
+		wantHTTP(
+			t,
+			c,
+			mustValue(httpRequest(c, "POST /v3/maintenance/status", "")),
+			200,
+			`"errors":["etcdserver: no leader"]`,
+		)
 		c.Restart(2)
 		eventuallyEquals(t, nil, func() error { return errOf(idleStream(ctx, conn)) })
 	})
@@ -205,14 +249,19 @@ func TestCloseEndsStreamsAndLeavesNothing(t *testing.T) {
 	ctx, c := t.Context(), etcdtest.Start(t, etcdtest.Options{Complete: true})
 	silent := mustValue(net.Dial("tcp", c.Node(1).Addr))
 	defer silent.Close()
+
 	conn := c.Dial(1, "default")
 	stream := mustValue(idleStream(ctx, conn))
 	health := mustValue(healthpb.NewHealthClient(conn).Watch(ctx, &healthpb.HealthCheckRequest{}))
 	if got := mustValue(health.Recv()); got.Status != healthpb.HealthCheckResponse_SERVING {
 		t.Errorf("health is %v", got)
 	}
-	watch := mustValue(c.HTTPClient(nil).Do(mustValue(httpRequest(c, "POST /v3/watch", `{"create_request":{"key":"aw=="}}`))))
+
+	watch := mustValue(c.HTTPClient(nil).Do(mustValue(httpRequest(
+		c, "POST /v3/watch", `{"create_request":{"key":"aw=="}}`,
+	))))
 	defer watch.Body.Close()
+
 	wantError(t, c.Node(1).Server.Close(ctx), nil)
 	wantError(t, errOf(stream.Recv()), rpctypes.ErrGRPCStopped)
 	body := string(mustValue(io.ReadAll(watch.Body)))

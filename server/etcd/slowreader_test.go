@@ -37,14 +37,20 @@ func TestSlowReaderIsDisconnectedOnlyIfItStarvesOthers(t *testing.T) {
 			all, began, client := budget.New(4*size), time.Now(), new(unreadTransport)
 			ctx, disconnect := context.WithTimeout(t.Context(), time.Hour)
 			defer disconnect()
-			call := &call{conn: &conn{ctx: ctx, disconnect: disconnect}, transport: client, keyspace: &keyspace{tenant: &keyspaces.Tenant{Memory: all.Account()}}}
-			call.keyspace.tenant.Memory.Reservation().Count(size) // so that it holds more than the other in any case
+			call := &call{
+				conn:      &conn{ctx: ctx, disconnect: disconnect},
+				transport: client,
+				keyspace:  &keyspace{tenant: &keyspaces.Tenant{Memory: all.Account()}},
+			}
+			// so that it holds more than the other in any case
+			call.keyspace.tenant.Memory.Reservation().Count(size)
 			response := call.keyspace.tenant.Memory.Reservation()
 			response.Count(size)
 			must(t, call.sendReserved(encoded{make([]byte, size)}, response, func() {}))
 			if c.read {
 				client.released()
 			}
+
 			time.Sleep(c.otherWaits)
 			other := all.Account()
 			if other.Reservation().Take(ctx, other.MaxReservation()) == nil || time.Since(began) != c.disconnectAt {

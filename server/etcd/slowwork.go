@@ -56,8 +56,12 @@ func newSlowWork(share float64, processors, maxQueued int) *slowWork {
 	allowed := share * float64(processors)
 	slots := max(2, math.Floor(allowed))
 	return &slowWork{
-		slots: fair.NewGate(int64(slots)), half: int64(slots) / 2, computing: fair.NewGate(int64(max(processors-1, 1))),
-		cooldown: max(slots/allowed-1, 0), maxQueued: maxQueued, queues: map[queueName]*workQueue{},
+		slots:     fair.NewGate(int64(slots)),
+		half:      int64(slots) / 2,
+		computing: fair.NewGate(int64(max(processors-1, 1))),
+		cooldown:  max(slots/allowed-1, 0),
+		maxQueued: maxQueued,
+		queues:    map[queueName]*workQueue{},
 	}
 }
 
@@ -98,6 +102,7 @@ func (q *workQueue) run(ctx context.Context, compute func()) bool {
 		q.permits.Release(1)
 		return false
 	}
+
 	release := func() {
 		w.slots.Release(1)
 		q.permits.Release(1)

@@ -42,6 +42,7 @@ func TestSlowWorkKeepsToItsShareAndServesEveryQueue(t *testing.T) {
 					}
 				})
 			}
+
 			time.Sleep(period/2 + hash/2)
 			q, _ := w.join(queueName{keyspace: 1, anonymous: true})
 			began := time.Now()
@@ -52,9 +53,11 @@ func TestSlowWorkKeepsToItsShareAndServesEveryQueue(t *testing.T) {
 			time.Sleep(time.Second) // the last cooldown
 			w.mu.Lock()
 			defer w.mu.Unlock()
+
 			used := float64(busy.Load()) / float64(period)
 			if used > 1.01*x.want || used < 0.9*x.want || waited > x.wait || len(w.queues) > 0 {
-				t.Errorf("%+v: used %.2f processors, another queue waited %v, %d queues are left", x, used, waited, len(w.queues))
+				t.Errorf("%+v: used %.2f processors, another queue waited %v, %d queues are left",
+					x, used, waited, len(w.queues))
 			}
 		})
 	}
@@ -70,7 +73,8 @@ func TestSlowWorkLeavesAProcessorFree(t *testing.T) {
 		}
 		both.Wait()
 		if time.Since(began) != 2*time.Second {
-			t.Errorf("two computations of a second took %v on two processors, want one after the other", time.Since(began))
+			t.Errorf("two computations of a second took %v on two processors, want one after the other",
+				time.Since(began))
 		}
 	})
 }

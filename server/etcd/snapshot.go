@@ -14,15 +14,22 @@ func (c *call) snapshot() error {
 	if err := c.permitLatest(mvccwire.NeedAdmin); err != nil {
 		return err
 	}
+
 	file, err := c.server.node.Snapshot(c.ctx, c.keyspace.id)
 	if err != nil {
 		return err
 	}
+
 	c.learnTerm()
 	left := file.Size
 	return file.Send(c.ctx, func(chunk []byte) error {
 		left = max(left-int64(len(chunk)), 0)
-		message, err := encode(&pb.SnapshotResponse{Header: c.header(file.Revision), RemainingBytes: uint64(left), Blob: chunk, Version: clusterVersion})
+		message, err := encode(&pb.SnapshotResponse{
+			Header:         c.header(file.Revision),
+			RemainingBytes: uint64(left),
+			Blob:           chunk,
+			Version:        clusterVersion,
+		})
 		if err != nil {
 			return err
 		}

@@ -24,7 +24,9 @@ var errStranded = status.Error(codes.Unavailable, "flotilla: this node has falle
 
 // waitsForCommits reports whether a long-lived method depends on what its keyspace commits later. A download does not.
 func (m *method) waitsForCommits() bool {
-	return !m.nodeLevel && m.name != pb.Maintenance_Snapshot_FullMethodName && m.name != pb.KV_RangeStream_FullMethodName
+	return !m.nodeLevel &&
+		m.name != pb.Maintenance_Snapshot_FullMethodName &&
+		m.name != pb.KV_RangeStream_FullMethodName
 }
 
 // endIfStranded has cancel called if the node turns out to be stranded for c's keyspace. The caller must call stop.

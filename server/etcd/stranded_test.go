@@ -24,11 +24,27 @@ func TestStrandedNodeEndsTheWatchesThatItCannotFeed(t *testing.T) {
 		conn, n := c.Dial(1, "default"), c.Node(1)
 		eventuallyEquals(t, nil, func() error { return tryPut(ctx, conn, "k", "v") })
 		stream := mustValue(pb.NewWatchClient(conn).Watch(ctx))
-		wantError(t, stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("k")}}}), nil)
+		wantError(
+			t,
+			stream.Send(&pb.WatchRequest{
+				RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("k")}},
+			}),
+			nil,
+		)
 		wantError(t, errOf(stream.Recv()), nil)
-		requiring := metadata.AppendToOutgoingContext(ctx, rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader)
+		requiring := metadata.AppendToOutgoingContext(
+			ctx, rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader,
+		)
 		requireLeaderStream := mustValue(pb.NewWatchClient(conn).Watch(requiring))
-		wantError(t, requireLeaderStream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("other")}}}), nil)
+		wantError(
+			t,
+			requireLeaderStream.Send(&pb.WatchRequest{
+				RequestUnion: &pb.WatchRequest_CreateRequest{
+					CreateRequest: &pb.WatchCreateRequest{Key: []byte("other")},
+				},
+			}),
+			nil,
+		)
 		wantError(t, errOf(requireLeaderStream.Recv()), nil)
 
 		n.Server.EndStranded() // a replica that serves needs no other node
@@ -39,7 +55,8 @@ func TestStrandedNodeEndsTheWatchesThatItCannotFeed(t *testing.T) {
 		n.Host.ReportDamage(id, errors.New("a bad read"))
 		n.Server.EndStranded()
 		wantCode(t, errOf(stream.Recv()), codes.Unavailable, "fallen behind")
-		wantError(t, errOf(requireLeaderStream.Recv()), rpctypes.ErrGRPCNoLeader) // after any other, clientv3 would silently resume at this node
+		// after any other, clientv3 would silently resume at this node
+		wantError(t, errOf(requireLeaderStream.Recv()), rpctypes.ErrGRPCNoLeader)
 	})
 }
 
@@ -56,13 +73,21 @@ func TestNodeThatStaysBehindFailsItsCalls(t *testing.T) {
 		conn := c.Dial(3-replicaNode, "default")
 		eventuallyEquals(t, nil, func() error { return tryPut(ctx, conn, "k", "v") })
 		stream := mustValue(pb.NewWatchClient(conn).Watch(ctx))
-		wantError(t, stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("k")}}}), nil)
+		wantError(
+			t,
+			stream.Send(&pb.WatchRequest{
+				RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("k")}},
+			}),
+			nil,
+		)
 		wantError(t, errOf(stream.Recv()), nil)
 
 		// A node that is behind at every check, but makes progress, is not stranded.
 		var checks atomic.Uint64
 		server := c.Node(3 - replicaNode).Server
-		server.SetEpochCheck(func() error { return &epoch.BehindError{Applied: epoch.Epoch(checks.Add(1)), Observed: 1 << 19} })
+		server.SetEpochCheck(func() error {
+			return &epoch.BehindError{Applied: epoch.Epoch(checks.Add(1)), Observed: 1 << 19}
+		})
 		eventuallyEquals(t, nil, func() error { return equal(min(checks.Load(), 3), 3) })
 		wantError(t, tryPut(ctx, conn, "k", "w"), nil)
 		wantError(t, errOf(stream.Recv()), nil)
@@ -70,6 +95,11 @@ func TestNodeThatStaysBehindFailsItsCalls(t *testing.T) {
 		server.SetEpochCheck(func() error { return &epoch.BehindError{Applied: 8, Observed: 9} })
 		wantCode(t, errOf(stream.Recv()), codes.Unavailable, "fallen behind")
 		c.Kill(replicaNode)
-		wantCode(t, errOf(pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte("k")})), codes.Unavailable, "fallen behind")
+		wantCode(
+			t,
+			errOf(pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte("k")})),
+			codes.Unavailable,
+			"fallen behind",
+		)
 	})
 }

@@ -14,17 +14,23 @@ import (
 
 // errSuspended must keep its code and its words up to "is suspended", by which the link of another cluster recognizes it.
 func errSuspended(name string) error {
-	return status.Errorf(codes.PermissionDenied, "flotilla: keyspace %s is suspended: its operator can run `flotilla keyspace resume`", name)
+	return status.Errorf(
+		codes.PermissionDenied,
+		"flotilla: keyspace %s is suspended: its operator can run `flotilla keyspace resume`",
+		name,
+	)
 }
 
 // accessDenied returns why this node serves no client of k now, or nil. The error is a gRPC status. It tells that k exists, so ask only
 // for a caller who may know that.
 func (s *Server) accessDenied(k *keyspace) error {
 	if s.guard.LeftClosed(k.id) {
-		return status.Errorf(codes.Unavailable, "flotilla: keyspace %s is left closed at node %d (--leave-closed)", k.name, s.host.NodeID())
+		return status.Errorf(codes.Unavailable, "flotilla: keyspace %s is left closed at node %d (--leave-closed)",
+			k.name, s.host.NodeID())
 	}
 	if view := s.host.View(); view.IsSuspended(k.id) {
-		if view.NameOf(k.id) != k.name { // a restore suspends what it replaces, but its clients are to come back
+		// a restore suspends what it replaces, but its clients are to come back
+		if view.NameOf(k.id) != k.name {
 			return errReplaced
 		}
 		return errSuspended(k.name)

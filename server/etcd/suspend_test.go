@@ -43,7 +43,10 @@ func eventually(t *testing.T, condition func() bool) {
 func awaitExpiry(t *testing.T, conn *grpc.ClientConn, lease int64) {
 	t.Helper()
 	eventually(t, func() bool {
-		return mustValue(pb.NewLeaseClient(conn).LeaseTimeToLive(t.Context(), &pb.LeaseTimeToLiveRequest{ID: lease})).TTL < 0
+		return mustValue(pb.NewLeaseClient(conn).LeaseTimeToLive(
+			t.Context(),
+			&pb.LeaseTimeToLiveRequest{ID: lease},
+		)).TTL < 0
 	})
 }
 
@@ -62,14 +65,25 @@ func TestRevokedCertificatesLoseTheirConnections(t *testing.T) {
 			stream := mustValue(idleStream(ctx, c.Dial(1, "a", etcdtest.WithTLS(conf))))
 			wantError(t, admin.RevokeCertificate(ctx, conf.Certificates[0].Leaf), nil)
 			eventually(t, func() bool { return sendKeepAlive(stream) != nil })
-			wantCode(t, tryPut(ctx, c.Dial(1, "a", etcdtest.WithTLS(conf)), "k", "v"), codes.Unauthenticated, "was revoked")
+			wantCode(
+				t,
+				tryPut(ctx, c.Dial(1, "a", etcdtest.WithTLS(conf)), "k", "v"),
+				codes.Unauthenticated,
+				"was revoked",
+			)
 		}
+
 		wantError(t, sendKeepAlive(unaffected), nil)
 
 		wantError(t, admin.DeleteKeyspaceAndRevoke(ctx, "a", flotilla.Gently), nil)
 		next := c.ClientTLS(tenant)
 		c.Create("a")
-		wantCode(t, tryPut(ctx, c.Dial(1, "a", etcdtest.WithTLS(kept)), "k", "v"), codes.Unauthenticated, "were revoked")
+		wantCode(
+			t,
+			tryPut(ctx, c.Dial(1, "a", etcdtest.WithTLS(kept)), "k", "v"),
+			codes.Unauthenticated,
+			"were revoked",
+		)
 		wantError(t, tryPut(ctx, c.Dial(1, "a", etcdtest.WithTLS(next)), "k", "v"), nil)
 	})
 }
@@ -89,7 +103,12 @@ func TestASuspendedKeyspaceServesNobodyAndKeepsItsLeases(t *testing.T) {
 		wantError(t, node.Host.Admin().SetKeyspaceSuspended(ctx, "a", true), nil)
 		wantCode(t, errOf(stream.Recv()), codes.PermissionDenied, "suspended")
 		wantCode(t, tryPut(ctx, conn, "k", "v"), codes.PermissionDenied, "suspended")
-		wantError(t, tryPut(ctx, c.Dial(1, "a", etcdtest.WithTLS(c.AnonymousTLS())), "k", "v"), rpctypes.ErrGRPCUserEmpty) // an anonymous caller learns nothing
+		// an anonymous caller learns nothing
+		wantError(
+			t,
+			tryPut(ctx, c.Dial(1, "a", etcdtest.WithTLS(c.AnonymousTLS())), "k", "v"),
+			rpctypes.ErrGRPCUserEmpty,
+		)
 		wantError(t, sendKeepAlive(unaffected), nil)
 
 		// A lease of another keyspace, which began later and is longer, tells when the short one would have expired.
@@ -98,6 +117,7 @@ func TestASuspendedKeyspaceServesNobodyAndKeepsItsLeases(t *testing.T) {
 		if n := node.Keyspaces.Store().Lookup(id).Summary().Leases; n != 2 {
 			t.Errorf("%d leases are left of 2", n)
 		}
+
 		resumed := time.Now()
 		wantError(t, node.Host.Admin().SetKeyspaceSuspended(ctx, "a", false), nil)
 		wantError(t, errors.Join(tryPut(ctx, conn, "k", "v"), sendKeepAlive(mustValue(idleStream(ctx, conn)))), nil)
@@ -112,10 +132,14 @@ func TestASuspendedKeyspaceServesNobodyAndKeepsItsLeases(t *testing.T) {
 func TestANodeThatIsCutOffStopsServing(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		ctx := t.Context()
-		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 2, Server: func(c *etcd.Config) { c.CutOffAfter = 4 * time.Second }})
+		c := etcdtest.Simulate(t, etcdtest.Options{
+			Nodes:  2,
+			Server: func(c *etcd.Config) { c.CutOffAfter = 4 * time.Second },
+		})
 		conn := c.Dial(1, "default")
 		var stream pb.Lease_LeaseKeepAliveClient
-		eventuallyEquals(t, nil, func() (err error) { // with split votes, founding the cluster may have taken longer than the limit
+		// with split votes, founding the cluster may have taken longer than the limit
+		eventuallyEquals(t, nil, func() (err error) {
 			stream, err = idleStream(ctx, conn)
 			return err
 		})
@@ -134,7 +158,10 @@ func TestTheAuditLogSaysWhoDidWhatAndKeepsNoSecret(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		ctx, dir := t.Context(), t.TempDir()
 		log := mustValue(audit.Open(dir, audit.Options{}))
-		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true, Server: func(c *etcd.Config) { c.Passwords, c.Audit = true, log }})
+		c := etcdtest.Simulate(t, etcdtest.Options{
+			TLS:    true,
+			Server: func(c *etcd.Config) { c.Passwords, c.Audit = true, log },
+		})
 		owner := c.Dial(1, "default")
 		anonymous := c.Dial(1, "default", etcdtest.WithTLS(c.AnonymousTLS()))
 		auth, login := pb.NewAuthClient(owner), pb.NewAuthClient(anonymous)
@@ -143,36 +170,56 @@ func TestTheAuditLogSaysWhoDidWhatAndKeepsNoSecret(t *testing.T) {
 		mustValue(auth.UserAdd(ctx, &pb.AuthUserAddRequest{Name: "root", Password: "secret"}))
 		mustValue(auth.UserGrantRole(ctx, &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"}))
 		mustValue(auth.AuthEnable(ctx, &pb.AuthEnableRequest{}))
-		wantError(t, errOf(login.Authenticate(ctx, &pb.AuthenticateRequest{Name: "secret", Password: "root"})), rpctypes.ErrGRPCAuthFailed)
+		wantError(
+			t,
+			errOf(login.Authenticate(ctx, &pb.AuthenticateRequest{Name: "secret", Password: "root"})),
+			rpctypes.ErrGRPCAuthFailed,
+		)
 		token := mustValue(login.Authenticate(ctx, &pb.AuthenticateRequest{Name: "root", Password: "secret"})).Token
 		asRoot := metadata.AppendToOutgoingContext(ctx, rpctypes.TokenFieldNameGRPC, token)
 		put := func(key string) []*pb.RequestOp {
-			return []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte(key), Value: []byte("secret")}}}}
+			return []*pb.RequestOp{{
+				Request: &pb.RequestOp_RequestPut{
+					RequestPut: &pb.PutRequest{Key: []byte(key), Value: []byte("secret")},
+				},
+			}}
 		}
 		fails := &pb.TxnRequest{
 			Compare: []*pb.Compare{{Key: []byte("none"), Result: pb.Compare_GREATER}}, Success: put("unlogged"),
 			Failure: nested(&pb.TxnRequest{Success: put("k\xff"), Failure: put("unlogged too")}),
 		}
-		mustValue(pb.NewKVClient(anonymous).Txn(asRoot, &pb.TxnRequest{Success: append(nested(&pb.TxnRequest{}), nested(fails)...), Failure: put("unlogged")}))
-		mustValue(pb.NewKVClient(owner).DeleteRange(ctx, &pb.DeleteRangeRequest{Key: []byte("a"), RangeEnd: []byte("z")}))
+		mustValue(pb.NewKVClient(anonymous).Txn(asRoot, &pb.TxnRequest{
+			Success: append(nested(&pb.TxnRequest{}), nested(fails)...),
+			Failure: put("unlogged"),
+		}))
+		mustValue(pb.NewKVClient(owner).DeleteRange(ctx, &pb.DeleteRangeRequest{
+			Key:      []byte("a"),
+			RangeEnd: []byte("z"),
+		}))
 		if err := tryPut(ctx, anonymous, "unlogged", "secret"); status.Code(err) == codes.OK {
 			t.Error("an anonymous caller has written")
 		}
+
 		wantError(t, log.Close(), nil)
 		const all, none = `"port":"etcd","from":"127[^"]+","role":"all","serial":"[0-9a-f]+"`, `"port":"etcd","from":"127[^"]+","role":"none"`
 		for file, want := range map[string][]string{
 			"access.jsonl": {
-				`"users","action":"UserAdd","keyspace":"default","target":"root",` + all + `,"outcome":"ok"`, `"target":"root role root"`, `"AuthEnable"`,
-				`"login","action":"Authenticate","keyspace":"default",` + none + `,"outcome":"refused"`, none + `,"user":"root","outcome":"ok"`,
+				`"users","action":"UserAdd","keyspace":"default","target":"root",` + all + `,"outcome":"ok"`,
+				`"target":"root role root"`,
+				`"AuthEnable"`,
+				`"login","action":"Authenticate","keyspace":"default",` + none + `,"outcome":"refused"`,
+				none + `,"user":"root","outcome":"ok"`,
 				`"refusal","action":"Put","keyspace":"default",` + none + `,"outcome":"refused"`,
 			},
 			"writes.jsonl": {
-				`"Txn","keyspace":"default","keys":\[{"op":"put","key":"k\\\\xff"}\],"revision":3,` + none + `,"user":"root","outcome":"ok"`,
+				`"Txn","keyspace":"default","keys":\[{"op":"put","key":"k\\\\xff"}\],"revision":3,` + none +
+					`,"user":"root","outcome":"ok"`,
 				`"keys":\[{"op":"delete","key":"a","end":"z"}\],"revision":4,` + all,
 			},
 		} {
 			text := string(mustValue(os.ReadFile(filepath.Join(dir, file))))
-			if !regexp.MustCompile(`^.*`+strings.Join(want, `.*\n.*`)+`.*\n$`).MatchString(text) || regexp.MustCompile("secret|unlogged|flotilla1").MatchString(text) {
+			if !regexp.MustCompile(`^.*`+strings.Join(want, `.*\n.*`)+`.*\n$`).MatchString(text) ||
+				regexp.MustCompile("secret|unlogged|flotilla1").MatchString(text) {
 				t.Errorf("%s has:\n%s", file, text)
 			}
 		}

@@ -89,6 +89,7 @@ func parseToken(text string) (_ token, ok bool) {
 	if !ok {
 		return token{}, false
 	}
+
 	text, proof, _ := strings.Cut(text, ".")
 	claims, err := base64.RawURLEncoding.DecodeString(text)
 	var ints [tokenIssued + 1]int64
@@ -96,15 +97,25 @@ func parseToken(text string) (_ token, ok bool) {
 	if err != nil || mvccwire.Decode(claims, ints[:], blobs[:]) != nil || len(blobs[tokenKeyspace]) == 0 {
 		return token{}, false
 	}
+
 	return token{
-		keyspace: string(blobs[tokenKeyspace]), user: string(blobs[tokenUser]), clusterID: uint64(ints[tokenClusterID]),
-		login: uint64(ints[tokenLogin]), issued: time.Unix(0, ints[tokenIssued]), proof: proof,
+		keyspace:  string(blobs[tokenKeyspace]),
+		user:      string(blobs[tokenUser]),
+		clusterID: uint64(ints[tokenClusterID]),
+		login:     uint64(ints[tokenLogin]),
+		issued:    time.Unix(0, ints[tokenIssued]),
+		proof:     proof,
 	}, true
 }
 
 // signed returns the bytes that the signature covers.
 func (t token) signed(cluster wire.ClusterID, group flotilla.GroupID) []byte {
-	return slices.Concat([]byte(signedPrefix), cluster[:], binary.BigEndian.AppendUint64(nil, uint64(group)), t.claims())
+	return slices.Concat(
+		[]byte(signedPrefix),
+		cluster[:],
+		binary.BigEndian.AppendUint64(nil, uint64(group)),
+		t.claims(),
+	)
 }
 
 // sign gives t the proof that a node has issued it for this group of this cluster.
@@ -113,6 +124,7 @@ func (t *token) sign(node *pki.Credentials, cluster wire.ClusterID, group flotil
 	if !ok {
 		return fmt.Errorf("a key of type %T cannot sign a token", node.Certificate.PrivateKey)
 	}
+
 	var options crypto.SignerOpts = crypto.SHA256
 	switch key.Public().(type) {
 	case ed25519.PublicKey:
@@ -120,10 +132,12 @@ func (t *token) sign(node *pki.Credentials, cluster wire.ClusterID, group flotil
 	case *rsa.PublicKey:
 		options = &rsa.PSSOptions{SaltLength: rsa.PSSSaltLengthEqualsHash, Hash: crypto.SHA256}
 	}
+
 	signature, err := crypto.SignMessage(key, rand.Reader, t.signed(cluster, group), options)
 	if err != nil {
 		return fmt.Errorf("sign a token: %w", err)
 	}
+
 	proof := mvccwire.AppendBytes(nil, proofSignature, signature)
 	proof = mvccwire.AppendBytes(proof, proofCertificates, slices.Concat(node.Certificate.Certificate...))
 	t.proof = base64.RawURLEncoding.EncodeToString(proof)
@@ -137,10 +151,12 @@ func (t token) verify(own *pki.Credentials, view *catalog.View, group flotilla.G
 	if err != nil || mvccwire.Decode(proof, nil, fields[:]) != nil {
 		return false
 	}
+
 	chain, err := x509.ParseCertificates(fields[proofCertificates])
 	if err != nil || len(chain) == 0 || len(chain) > maxTokenChain || !isNodeOf(own, view, chain, t.issued) {
 		return false
 	}
+
 	algorithm := x509.PureEd25519
 	switch chain[0].PublicKey.(type) {
 	case *ecdsa.PublicKey:
@@ -161,10 +177,16 @@ func isNodeOf(own *pki.Credentials, view *catalog.View, chain []*x509.Certificat
 	if n, known := view.Topology.Find(name.Node); known && n.State == catalog.NodeRemoved {
 		return false
 	}
-	options := x509.VerifyOptions{Roots: x509.NewCertPool(), Intermediates: x509.NewCertPool(), KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}}
+
+	options := x509.VerifyOptions{
+		Roots:         x509.NewCertPool(),
+		Intermediates: x509.NewCertPool(),
+		KeyUsages:     []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
+	}
 	for _, ca := range own.CAs {
 		options.Roots.AddCert(ca)
 	}
+
 	for _, between := range chain[1:] {
 		options.Intermediates.AddCert(between)
 	}

@@ -44,9 +44,11 @@ func TestOnlyANodeOfTheClusterCanSignAToken(t *testing.T) {
 	if !good.verify(own, view, 7) || good.verify(own, view, 8) || good.verify(own, &catalog.View{}, 7) {
 		t.Error("a token must hold for its own cluster and group, and for no other")
 	}
+
 	_, edwards, _ := ed25519.GenerateKey(nil)
 	long, _ := rsa.GenerateKey(rand.Reader, 2048)
-	for _, key := range []crypto.Signer{edwards, long} { // as an operator's own tools may issue them
+	// as an operator's own tools may issue them
+	for _, key := range []crypto.Signer{edwards, long} {
 		template := *peer.Certificate.Leaf
 		template.SignatureAlgorithm, template.PublicKey = 0, nil
 		root := *ca.Certificate
@@ -54,19 +56,26 @@ func TestOnlyANodeOfTheClusterCanSignAToken(t *testing.T) {
 		rootDER, _ := x509.CreateCertificate(rand.Reader, &root, &root, key.Public(), key)
 		der, _ := x509.CreateCertificate(rand.Reader, &template, &root, key.Public(), key)
 		cas, _ := x509.ParseCertificates(rootDER)
-		node := &pki.Credentials{Name: peer.Name, CAs: cas, Certificate: tls.Certificate{PrivateKey: key, Certificate: [][]byte{der}}}
+		node := &pki.Credentials{
+			Name:        peer.Name,
+			CAs:         cas,
+			Certificate: tls.Certificate{PrivateKey: key, Certificate: [][]byte{der}},
+		}
 		if !signedBy(node).verify(node, view, 7) {
 			t.Errorf("the token of a %T does not hold", key)
 		}
 	}
+
 	edited := func(edit func(*token)) token {
 		copied := good
 		edit(&copied)
 		return copied
 	}
 	for name, bad := range map[string]token{
-		"a client":        signedBy(load(ca.IssueClient("test", time.Hour))),
-		"a tenant":        signedBy(load(ca.IssueClientWithRights("test", pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: "a"}, time.Hour))),
+		"a client": signedBy(load(ca.IssueClient("test", time.Hour))),
+		"a tenant": signedBy(load(ca.IssueClientWithRights(
+			"test", pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: "a"}, time.Hour,
+		))),
 		"a removed node":  signedBy(load(ca.IssueNode("test", 3, nil, time.Hour))),
 		"another cluster": signedBy(load(ca.IssueNode("other", 2, nil, time.Hour))),
 		"another CA":      signedBy(load(another.IssueNode("test", 2, nil, time.Hour))),
@@ -93,12 +102,14 @@ func TestATokenLastsWhileItIsUsed(t *testing.T) {
 		if !u.isLive(learned) || u.use(learned, time.Now()) {
 			t.Error("a use at another node must prolong a token, and must not prove it")
 		}
+
 		for i := range 2 * maxTokensInUse {
 			u.add(tokenDigest{byte(i), byte(i >> 8)}, time.Now())
 		}
 		if len(u.times) > maxTokensInUse+1 {
 			t.Errorf("%d tokens are kept", len(u.times))
 		}
+
 		for range 5 {
 			time.Sleep(tokenTTL - time.Second)
 			if !u.use(used, time.Now()) {
@@ -108,6 +119,7 @@ func TestATokenLastsWhileItIsUsed(t *testing.T) {
 		if u.use(idle, time.Now()) {
 			t.Error("an unused token lasts")
 		}
+
 		time.Sleep(2 * tokenTTL)
 		u.mu.Lock()
 		defer u.mu.Unlock()
@@ -132,18 +144,21 @@ func TestLearnedTokensLeaveCapacityForLocalOnes(t *testing.T) {
 			d := tokenDigest{i}
 			u.learn(tokenUse{Digest: d[:]})
 		}
+
 		for _, d := range []tokenDigest{digestOf("local"), {0}} {
 			u.add(d, time.Now())
 			if !u.use(d, time.Now()) {
 				t.Errorf("token %x did not fit", d)
 			}
 		}
+
 		time.Sleep(tokenTTL - time.Second)
 		u.add(tokenDigest{1}, time.Now())
 		time.Sleep(time.Minute)
 		if !u.isLive(tokenDigest{1}) {
 			t.Error("a use at a full node has not prolonged a learned token")
 		}
+
 		time.Sleep(2 * tokenTTL)
 		local, learned := u.verifiedQuota.amount.Load(), u.learnedQuota.amount.Load()
 		if local != 0 || learned != 0 {
@@ -159,7 +174,13 @@ func TestASecondTimeoutRefusesNoToken(t *testing.T) {
 			node              wire.NodeID
 			answered, settles bool
 		}{
-			{1, false, false}, {1, false, false}, {2, false, false}, {1, true, true}, {1, false, false}, {1, false, false}, {1, false, true},
+			{1, false, false},
+			{1, false, false},
+			{2, false, false},
+			{1, true, true},
+			{1, false, false},
+			{1, false, false},
+			{1, false, true},
 		} {
 			time.Sleep(time.Minute)
 			if q.recordReply(step.node, step.answered) != step.settles {

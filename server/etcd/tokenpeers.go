@@ -46,7 +46,9 @@ type tokenUses struct{ Uses []tokenUse }
 type tokenGroups struct{ Groups []flotilla.GroupID }
 
 var (
-	tokenGroupsService   = peerrpc.NewService("etcd.tokens.groups", peerrpc.Empty, peerrpc.Record[tokenGroups](&callCodec))
+	tokenGroupsService = peerrpc.NewService(
+		"etcd.tokens.groups", peerrpc.Empty, peerrpc.Record[tokenGroups](&callCodec),
+	)
 	tokenAnnounceService = peerrpc.NewService("etcd.tokens.used", peerrpc.Record[tokenUses](&callCodec), peerrpc.Empty)
 	tokenListService     = peerrpc.NewService("etcd.tokens", peerrpc.GroupID, peerrpc.Record[tokenUses](&callCodec))
 
@@ -55,7 +57,9 @@ var (
 
 // peers returns the other nodes that are connected.
 func (s *Server) peers() []flotilla.NodeID {
-	return slices.DeleteFunc(s.host.Reached(), func(id flotilla.NodeID) bool { return id == s.host.NodeID() })
+	return slices.DeleteFunc(s.host.Reached(), func(id flotilla.NodeID) bool {
+		return id == s.host.NodeID()
+	})
 }
 
 // announceTokenUses sends the announcements until the server closes.
@@ -79,11 +83,16 @@ func (s *Server) takeTokenAnnouncements() (uses []tokenUse) {
 	return uses
 }
 
-func (s *Server) serveTokenAnnouncement(_ context.Context, _ flotilla.NodeID, announcement tokenUses) (peerrpc.None, error) {
+func (s *Server) serveTokenAnnouncement(
+	_ context.Context,
+	_ flotilla.NodeID,
+	announcement tokenUses,
+) (peerrpc.None, error) {
 	var k *keyspace
 	for _, use := range announcement.Uses {
 		if k == nil || k.id != use.Group {
-			k, _ = s.keyspaceOf(s.host.View().NameOf(use.Group), use.Group) // nil if it is deleted, or not known here yet
+			// nil if it is deleted, or not known here yet
+			k, _ = s.keyspaceOf(s.host.View().NameOf(use.Group), use.Group)
 		}
 		if k != nil {
 			k.tokens.learn(use)
@@ -118,7 +127,8 @@ func (s *Server) serveTokenGroups(context.Context, flotilla.NodeID, peerrpc.None
 func (s *Server) fetchTokenUses() {
 	fetching, stop := context.WithTimeout(s.ctx, tokenTTL)
 	defer stop()
-	left := map[flotilla.NodeID][]flotilla.GroupID{} // has an entry for each node that has named its keyspaces
+	// has an entry for each node that has named its keyspaces
+	left := map[flotilla.NodeID][]flotilla.GroupID{}
 	for ticks.Sleep(fetching, fetchInterval) == nil {
 		nodes := slices.DeleteFunc(s.peers(), func(id flotilla.NodeID) bool {
 			_, named := left[id]
@@ -201,6 +211,7 @@ func (c *call) usedElsewhere(k *keyspace, d tokenDigest) (bool, error) {
 	if time.Since(q.began) > askAgainAfter {
 		q.finished, q.began = nil, time.Now()
 	}
+
 	complete := k.tokens.isLive(d) || s.askForTokens(k)
 	g, _ := s.host.View().FindGroup(k.id)
 	switch {
@@ -215,9 +226,13 @@ func (c *call) usedElsewhere(k *keyspace, d tokenDigest) (bool, error) {
 // askForTokens asks the nodes that are not finished, and reports whether all are now. The caller holds the lookup's gate.
 func (s *Server) askForTokens(k *keyspace) (complete bool) {
 	q := &k.tokenLookup
-	nodes := slices.DeleteFunc(s.peers(), func(id flotilla.NodeID) bool { return slices.Contains(q.finished, id) })
-	ctx, cancel := context.WithTimeout(s.ctx, s.cfg.ElectionTimeout) // the responses also serve the calls that wait behind this one
+	nodes := slices.DeleteFunc(s.peers(), func(id flotilla.NodeID) bool {
+		return slices.Contains(q.finished, id)
+	})
+	// the responses also serve the calls that wait behind this one
+	ctx, cancel := context.WithTimeout(s.ctx, s.cfg.ElectionTimeout)
 	defer cancel()
+
 	complete = true
 	for answer := range tokenListService.Each(ctx, s.host, nodes, k.id) {
 		for _, use := range answer.Reply.Uses {

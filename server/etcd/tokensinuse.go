@@ -25,7 +25,8 @@ func (i *issuedTokens) find(user string, login uint64) (_ token, found bool) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	t, found := i.of[user]
-	return t, found && t.login == login && time.Since(t.issued.Round(0)).Abs() < reissueFor // others check it against the wall clock
+	// others check it against the wall clock
+	return t, found && t.login == login && time.Since(t.issued.Round(0)).Abs() < reissueFor
 }
 
 func (i *issuedTokens) keep(t token) {
@@ -71,7 +72,11 @@ func (u *tokensInUse) use(d tokenDigest, now time.Time) bool {
 	if !found || last.unverified || now.Sub(last.used) > tokenTTL {
 		return false
 	}
-	u.times[d], u.unannounced[d] = tokenTimes{used: now, checked: last.checked, announced: last.announced}, struct{}{}
+	u.times[d], u.unannounced[d] = tokenTimes{
+		used:      now,
+		checked:   last.checked,
+		announced: last.announced,
+	}, struct{}{}
 	return true
 }
 
@@ -133,6 +138,7 @@ func (u *tokensInUse) set(d tokenDigest, times tokenTimes) bool {
 		u.unannounced = map[tokenDigest]struct{}{}
 		time.AfterFunc(tokenTTL/5, u.sweep)
 	}
+
 	switch last, known := u.times[d]; {
 	case !known:
 		if !u.quotaFor(times).take(1) {
@@ -142,7 +148,8 @@ func (u *tokensInUse) set(d tokenDigest, times tokenTimes) bool {
 		if u.verifiedQuota.take(1) {
 			u.learnedQuota.add(-1)
 		} else {
-			times.unverified = true // it stays in the quota of learned tokens, and is checked with each request
+			// it stays in the quota of learned tokens, and is checked with each request
+			times.unverified = true
 		}
 	}
 	u.times[d] = times

@@ -57,10 +57,18 @@ func (c *call) count(m *method) *countingTransport {
 	if !found {
 		counts, _ = all.methods.LoadOrStore(m, new(methodCounts))
 	}
-	t := &countingTransport{transport: c.transport, call: c, method: m, meter: c.keyspace.tenant.Meter, counts: counts.(*methodCounts)}
+
+	t := &countingTransport{
+		transport: c.transport,
+		call:      c,
+		method:    m,
+		meter:     c.keyspace.tenant.Meter,
+		counts:    counts.(*methodCounts),
+	}
 	if c.caller != nil && c.caller.Login != 0 {
 		t.login = c.caller.User
 	}
+
 	t.counts.started.Add(1)
 	c.transport = t
 	c.conn.countIn(t.meter)
@@ -73,6 +81,7 @@ func (t *countingTransport) end(err error) {
 	if int(code) >= len(t.counts.handled) {
 		code = codes.Unknown
 	}
+
 	t.counts.handled[code].Add(1)
 	timing := t.call.stopwatch.Timing(&t.meter.Applying)
 	t.counts.took.Observe(timing.Total())

@@ -63,12 +63,14 @@ func (t *trust) at(view *catalog.View) *trustState {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	was := t.state.Load()
 	if was == nil {
 		was = &trustState{&catalog.View{}, &trustIndex{view: view}}
 	} else if was.view.Topology.Version >= view.Topology.Version {
 		return was
 	}
+
 	now := &trustState{view, was.index}
 	for g := range view.ChangedSince(was.view) {
 		if old, _ := was.view.FindGroup(g.ID); !old.Access.Equal(g.Access) {
@@ -93,7 +95,8 @@ func (x *trustIndex) next(view *catalog.View) *trustIndex {
 				a = x.byDER[der]
 				if a == nil {
 					cert, err := x509.ParseCertificate([]byte(der))
-					if err != nil { // a node of another version could read it; here it lets nobody in
+					// a node of another version could read it; here it lets nobody in
+					if err != nil {
 						continue
 					}
 					n.serial++
@@ -132,16 +135,20 @@ func (t *trust) check(x *trustIndex, chain []*x509.Certificate, was *trustResult
 			v.signers = append(v.signers, a)
 		}
 	}
+
 	candidates := x.candidates(chain, was.index.serial)
-	if len(candidates) > manyCandidates { // tenants can share a name such as etcd-ca; anonymous callers get one processor for that
+	// tenants can share a name such as etcd-ca; anonymous callers get one processor for that
+	if len(candidates) > manyCandidates {
 		t.searching.Lock()
 		defer t.searching.Unlock()
 	}
+
 	for _, c := range candidates {
 		if !slices.Contains(v.signers, c.signer) {
 			v.try(c, chain)
 		}
 	}
+
 	for _, a := range v.signers {
 		v.groups = append(v.groups, x.groups[a]...)
 	}
@@ -149,7 +156,9 @@ func (t *trust) check(x *trustIndex, chain []*x509.Certificate, was *trustResult
 	v.groups = slices.Compact(v.groups)
 	bound := x.bindingOf(chain, v.signers)
 	v.isBound = bound.HasHome()
-	i := slices.IndexFunc(v.groups, func(id flotilla.GroupID) bool { return bound.LeadsTo(x.view.NameOf(id)) })
+	i := slices.IndexFunc(v.groups, func(id flotilla.GroupID) bool {
+		return bound.LeadsTo(x.view.NameOf(id))
+	})
 	if i >= 0 {
 		v.boundKeyspace = x.view.NameOf(v.groups[i])
 	}
@@ -171,6 +180,7 @@ func (x *trustIndex) bindingOf(chain []*x509.Certificate, signers []*trustedCA) 
 		}
 		bound = bound.Merge(b)
 	}
+
 	for _, cert := range chain {
 		own, _ := certauth.Find(x.view, certauth.IDOf(cert))
 		issuer, _ := certauth.Find(x.view, certauth.IssuerOf(cert))
@@ -188,7 +198,8 @@ type candidate struct {
 // candidates returns those for a chain whose serial is above after.
 func (x *trustIndex) candidates(chain []*x509.Certificate, after uint64) (found []candidate) {
 	for i, cert := range chain {
-		if i > 0 && selfSigned(cert) { // a root that the client sends along: it is also the issuer of another
+		// a root that the client sends along: it is also the issuer of another
+		if i > 0 && selfSigned(cert) {
 			continue
 		}
 		for _, a := range x.bySubject[string(cert.RawIssuer)] {
@@ -209,18 +220,23 @@ func (v *trustResult) try(c candidate, chain []*x509.Certificate) {
 		}
 		return
 	}
+
 	options := x509.VerifyOptions{
-		Roots: x509.NewCertPool(), Intermediates: x509.NewCertPool(), KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
+		Roots:         x509.NewCertPool(),
+		Intermediates: x509.NewCertPool(),
+		KeyUsages:     []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
 	}
 	options.Roots.AddCert(c.signer.cert)
 	for _, cert := range chain[1:] {
 		options.Intermediates.AddCert(cert)
 	}
+
 	paths, err := chain[0].Verify(options)
 	if err != nil {
 		v.chainErr = err
 		return
 	}
+
 	v.signers = append(v.signers, c.signer)
 	for _, cert := range paths[0] {
 		if v.expires.IsZero() || cert.NotAfter.Before(v.expires) {
@@ -245,17 +261,20 @@ func (c *conn) trustResultAt(view *catalog.View) *trustResult {
 	if v := c.trustResult.Load(); v != nil && v.index == t.at(view).index {
 		return v
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	now, was := t.at(view), c.trustResult.Load()
 	if was == nil {
 		was = &trustResult{index: &trustIndex{}}
 	}
+
 	v := t.check(now.index, c.credential.chain, was)
 	c.trustResult.Store(v)
 	if v.expires.Before(was.expires) { // a further keyspace trusts it, by a CA that ends sooner
 		c.disconnectAt(v.expires)
 	}
+
 	for _, id := range was.groups {
 		// The streams of a deleted keyspace end with it, so other keyspaces that trust the same CA keep their clients.
 		_, still := slices.BinarySearch(v.groups, id)
@@ -284,7 +303,8 @@ func (l *listener) awaitTrust(ctx context.Context, c *conn) (expires time.Time, 
 		return expires, explainInvalid(leaf, v.chainErr)
 	default:
 		return expires, fmt.Errorf("no keyspace trusts %.100q, the issuer of the client's certificate: "+
-			"send its intermediate certificates too, or have the operator run `flotilla keyspace trust NAME ca.crt`", leaf.Issuer)
+			"send its intermediate certificates too, or have the operator run `flotilla keyspace trust NAME ca.crt`",
+			leaf.Issuer)
 	}
 }
 

@@ -25,7 +25,9 @@ type unassignedCalls struct {
 // nothing.
 func anonymousCapacity(memory *budget.Account) (connections, calls int) {
 	limit := memory.MaxReservation()
-	return int(min(max(limit/4/connMemory, 1), maxAnonymous)), int(min(max(limit/2/(streamWindow+streamMemory), 2), maxUnassigned))
+	return int(min(max(limit/4/connMemory, 1), maxAnonymous)), int(min(
+		max(limit/2/(streamWindow+streamMemory), 2), maxUnassigned,
+	))
 }
 
 // takeFor counts a call of c if c has fewer than limit, and its machine is within its share. The caller must then call releaseFor.

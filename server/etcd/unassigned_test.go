@@ -29,11 +29,15 @@ func TestLoginsThatNeverArriveKeepNoOtherMachineOut(t *testing.T) {
 	enableAuth(t, c, "default")
 	port := anotherPort(t, c, c.Node(1), etcd.Config{UnsafePlain: true})
 	otherMachine := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 2)}}
-	conn := mustValue(grpc.NewClient("passthrough:///"+port.addr, grpc.WithTransportCredentials(insecure.NewCredentials()),
+	conn := mustValue(grpc.NewClient(
+		"passthrough:///"+port.addr,
+		grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(func(ctx context.Context, addr string) (net.Conn, error) {
 			return otherMachine.DialContext(ctx, "tcp", addr)
-		})))
+		}),
+	))
 	defer conn.Close()
+
 	check := func(conn *grpc.ClientConn) error {
 		return errOf(healthpb.NewHealthClient(conn).Check(ctx, &healthpb.HealthCheckRequest{}))
 	}
@@ -44,7 +48,9 @@ func TestLoginsThatNeverArriveKeepNoOtherMachineOut(t *testing.T) {
 		flood[i] = port.dial(t, "")
 		wantError(t, check(flood[i]), nil)
 	}
-	eventuallyEquals(t, nil, func() error { // until the flood's machine is refused on a connection that has no call
+
+	// until the flood's machine is refused on a connection that has no call
+	eventuallyEquals(t, nil, func() error {
 		for _, conn := range flood[1:] {
 			for range 64 {
 				_, _ = conn.NewStream(ctx, &grpc.StreamDesc{ClientStreams: true}, pb.Auth_Authenticate_FullMethodName)
@@ -65,7 +71,10 @@ func TestLookupsOfMissingKeyspacesLeaveCapacityForLogins(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		const limit = 4
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{Nodes: 3})
-		port := anotherPort(t, c, c.Node(1), etcd.Config{UnsafePlain: true, Limits: etcd.Limits{KeyspaceRequests: limit}})
+		port := anotherPort(t, c, c.Node(1), etcd.Config{
+			UnsafePlain: true,
+			Limits:      etcd.Limits{KeyspaceRequests: limit},
+		})
 		c.Kill(2)
 		c.Kill(3)
 		guesser := port.dial(t, "missing.example.com")
@@ -73,6 +82,7 @@ func TestLookupsOfMissingKeyspacesLeaveCapacityForLogins(t *testing.T) {
 		for range limit + 1 {
 			go func() { outcomes <- tryPut(ctx, guesser, "k", "v") }()
 		}
+
 		if err := <-outcomes; status.Code(err) != codes.ResourceExhausted {
 			t.Fatalf("a lookup beyond the limit ended with %v", err)
 		}
@@ -86,9 +96,14 @@ func TestMemberListHidesKeyspacesFromAnonymousCallers(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{})
 		c.Create("real")
 		port := anotherPort(t, c, c.Node(1), etcd.Config{UnsafePlain: true})
-		madeUp := withToken(t.Context(), "flotilla1."+base64.RawURLEncoding.EncodeToString(mvccwire.AppendBytes(nil, 1, []byte("any")))+".")
+		madeUp := withToken(
+			t.Context(),
+			"flotilla1."+base64.RawURLEncoding.EncodeToString(mvccwire.AppendBytes(nil, 1, []byte("any")))+".",
+		)
 		urlUnder := func(name string) string {
-			members := mustValue(pb.NewClusterClient(port.dial(t, name+".localhost")).MemberList(madeUp, &pb.MemberListRequest{})).Members
+			members := mustValue(
+				pb.NewClusterClient(port.dial(t, name+".localhost")).MemberList(madeUp, &pb.MemberListRequest{}),
+			).Members
 			return strings.ReplaceAll(members[0].ClientURLs[0], name, "NAME")
 		}
 		if there, missing := urlUnder("real"), urlUnder("missing"); there != missing {

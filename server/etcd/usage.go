@@ -35,9 +35,13 @@ type usage struct {
 
 func nodeUsage(l Limits) usage {
 	return usage{
-		requests: gauge{limit: l.Calls}, streams: gauge{limit: l.Calls}, watches: gauge{limit: watchesPerCall * l.Calls},
-		requestBytes: gauge{limit: l.Bytes}, unread: gauge{limit: l.Bytes}, stalled: gauge{limit: l.Bytes},
-		unreadLists: gauge{limit: l.Bytes},
+		requests:     gauge{limit: l.Calls},
+		streams:      gauge{limit: l.Calls},
+		watches:      gauge{limit: watchesPerCall * l.Calls},
+		requestBytes: gauge{limit: l.Bytes},
+		unread:       gauge{limit: l.Bytes},
+		stalled:      gauge{limit: l.Bytes},
+		unreadLists:  gauge{limit: l.Bytes},
 	}
 }
 
@@ -47,11 +51,18 @@ func (s *Server) keyspaceUsage() usage {
 	if l.KeyspaceWrites > 0 {
 		writes = fair.NewGate(int64(l.KeyspaceWrites))
 	}
+
 	return usage{
-		requests: all.requests.part(l.KeyspaceRequests), streams: all.streams.part(l.KeyspaceStreams), watches: all.watches.part(l.KeyspaceWatches),
-		requestBytes: all.requestBytes.part(l.KeyspaceBytes), unread: all.unread.part(l.KeyspaceBytes), stalled: all.stalled.part(l.KeyspaceBytes),
-		unreadLists: all.unreadLists.part(l.KeyspaceBytes), lookups: all.requests.part(l.KeyspaceRequests),
-		scans: fair.NewGate(maxScans), writes: writes,
+		requests:     all.requests.part(l.KeyspaceRequests),
+		streams:      all.streams.part(l.KeyspaceStreams),
+		watches:      all.watches.part(l.KeyspaceWatches),
+		requestBytes: all.requestBytes.part(l.KeyspaceBytes),
+		unread:       all.unread.part(l.KeyspaceBytes),
+		stalled:      all.stalled.part(l.KeyspaceBytes),
+		unreadLists:  all.unreadLists.part(l.KeyspaceBytes),
+		lookups:      all.requests.part(l.KeyspaceRequests),
+		scans:        fair.NewGate(maxScans),
+		writes:       writes,
 	}
 }
 
@@ -60,9 +71,11 @@ func connUsage(cfg *Config) usage {
 	l := cfg.Limits
 	half := func(n int) int { return n - n/2 }
 	return usage{
-		requests: gauge{limit: half(l.KeyspaceRequests)}, streams: gauge{limit: half(l.KeyspaceStreams)},
-		requestBytes: gauge{limit: max(half(l.KeyspaceBytes), cfg.messageBytes())}, unread: gauge{limit: half(l.KeyspaceBytes)},
-		unreadLists: gauge{limit: half(l.KeyspaceBytes)},
+		requests:     gauge{limit: half(l.KeyspaceRequests)},
+		streams:      gauge{limit: half(l.KeyspaceStreams)},
+		requestBytes: gauge{limit: max(half(l.KeyspaceBytes), cfg.messageBytes())},
+		unread:       gauge{limit: half(l.KeyspaceBytes)},
+		unreadLists:  gauge{limit: half(l.KeyspaceBytes)},
 	}
 }
 
@@ -92,7 +105,8 @@ func (g *gauge) allows(amount int64, n int) bool {
 	if amount > int64(g.limit) {
 		return false
 	}
-	if g.sum == nil || amount == 0 { // answers can overfill the node, which must not stop a keyspace that has none
+	// answers can overfill the node, which must not stop a keyspace that has none
+	if g.sum == nil || amount == 0 {
 		return true
 	}
 	capacity := g.sum.limit
@@ -117,8 +131,10 @@ func (g *gauge) take(n int) bool {
 // gaugePair has the two gauges in which a call counts one thing.
 type gaugePair struct{ conn, keyspace *gauge }
 
-func (c *call) requests() gaugePair { return gaugePair{&c.conn.usage.requests, &c.keyspace.requests} }
-func (c *call) streams() gaugePair  { return gaugePair{&c.conn.usage.streams, &c.keyspace.streams} }
+func (c *call) requests() gaugePair {
+	return gaugePair{&c.conn.usage.requests, &c.keyspace.requests}
+}
+func (c *call) streams() gaugePair { return gaugePair{&c.conn.usage.streams, &c.keyspace.streams} }
 func (c *call) requestBytes() gaugePair {
 	return gaugePair{&c.conn.usage.requestBytes, &c.keyspace.requestBytes}
 }

@@ -37,6 +37,7 @@ func TestStreamsAndConnectionsAreLimitedPerKeyspace(t *testing.T) {
 			request := mustValue(greedy.NewStream(ctx, &grpc.StreamDesc{}, pb.KV_Put_FullMethodName))
 			go func() { refusals <- request.RecvMsg(&pb.PutResponse{}) }()
 		}
+
 		wantError(t, <-refusals, rpctypes.ErrGRPCRequestTooManyRequests)
 		second := dial("default")
 		wantCode(t, tryPut(ctx, second, "k", "v"), codes.Unavailable, "")
@@ -64,7 +65,9 @@ func TestUnreadAnswersStopOnlyTheirKeyspace(t *testing.T) {
 		for _, release := range []string{"read", "cancel", "close"} {
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
-			list := func(conn *grpc.ClientConn) error { return errOf(pb.NewKVClient(conn).Range(t.Context(), everyKey())) }
+			list := func(conn *grpc.ClientConn) error {
+				return errOf(pb.NewKVClient(conn).Range(t.Context(), everyKey()))
+			}
 			var requests []grpc.ClientStream
 			var slow []*grpc.ClientConn
 			for i := range 5 { // each counts as a quarter of the keyspace's limit at most
@@ -74,10 +77,15 @@ func TestUnreadAnswersStopOnlyTheirKeyspace(t *testing.T) {
 				slow = append(slow, c.Dial(1, "default", grpc.WithStaticStreamWindowSize(64<<10)))
 				requests = append(requests, unreadList(ctx, slow[i]))
 			}
+
 			switch release {
 			case "read":
 				wantError(t, list(conn), errBusy)
-				wantError(t, errors.Join(tryPut(ctx, conn, "k", "v"), tryPut(ctx, slow[0], "k", "v"), list(c.Dial(1, "other"))), nil)
+				wantError(
+					t,
+					errors.Join(tryPut(ctx, conn, "k", "v"), tryPut(ctx, slow[0], "k", "v"), list(c.Dial(1, "other"))),
+					nil,
+				)
 				for _, request := range requests {
 					wantError(t, request.RecvMsg(&pb.RangeResponse{}), nil)
 				}
@@ -125,7 +133,9 @@ func TestAHangingClientLeavesCapacityInItsKeyspace(t *testing.T) {
 
 func TestAFullNodeServesLightlyUsedKeyspaces(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		c := etcdtest.Simulate(t, etcdtest.Options{Server: func(c *etcd.Config) { c.Limits = etcd.Limits{Calls: 4, KeyspaceStreams: 64} }})
+		c := etcdtest.Simulate(t, etcdtest.Options{
+			Server: func(c *etcd.Config) { c.Limits = etcd.Limits{Calls: 4, KeyspaceStreams: 64} },
+		})
 		open := func(name string) error {
 			c.Create(name)
 			return errOf(idleStream(t.Context(), c.Dial(1, name)))
@@ -176,6 +186,7 @@ func TestWritesOfAKeyspaceWaitForASlot(t *testing.T) {
 		wantError(t, tryPut(ctx, conn, "warm", "v"), nil)
 		blocked, resume := blockMachine(c.Node(1), id)
 		defer resume()
+
 		first, leave := context.WithCancel(ctx)
 		defer leave()
 		go func() { done <- tryPut(first, conn, "first", "v") }()
@@ -184,6 +195,7 @@ func TestWritesOfAKeyspaceWaitForASlot(t *testing.T) {
 		case err := <-done:
 			t.Fatalf("the first write ended early: %v", err)
 		}
+
 		leave() // its write continues, and keeps the slot
 		wantCode(t, <-done, codes.Canceled, "")
 
@@ -197,12 +209,18 @@ func TestWritesOfAKeyspaceWaitForASlot(t *testing.T) {
 		if err := tryPut(short, conn, "impatient", "v"); err == nil || commit() != before {
 			t.Fatalf("a write without a slot took the log from %d to %d: %v", before, commit(), err)
 		}
+
 		wantError(t, tryPut(ctx, other, "k", "v"), nil)
 		for i, unqueued := range []func() error{
 			func() error { return errOf(pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 60})) },
 			func() error { return errOf(pb.NewKVClient(conn).Compact(ctx, &pb.CompactionRequest{Revision: 2})) },
 			func() error { // these messages have the fields of Unlock's
-				return conn.Invoke(ctx, "/v3lockpb.Lock/Unlock", &pb.DeleteRangeRequest{Key: []byte("lock")}, &pb.DeleteRangeResponse{})
+				return conn.Invoke(
+					ctx,
+					"/v3lockpb.Lock/Unlock",
+					&pb.DeleteRangeRequest{Key: []byte("lock")},
+					&pb.DeleteRangeResponse{},
+				)
 			},
 		} {
 			go func() { done <- unqueued() }()
@@ -229,10 +247,13 @@ func TestWriteHoldsNoSlotWhileItWaitsForALeader(t *testing.T) {
 			r, _ := c.Node(1).Host.Replica(id)
 			return equal(r.Leader, 0)
 		})
-		ctx := metadata.AppendToOutgoingContext(t.Context(), rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader)
+		ctx := metadata.AppendToOutgoingContext(
+			t.Context(), rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader,
+		)
 		// A late message of the dead nodes can still make a leader known. A put has an unknown outcome then, which is right too.
 		eventuallyEquals(t, rpctypes.ErrGRPCNoLeader, func() error { return tryPut(ctx, conn, "k", "v") })
-		done := make(chan error, 20) // one after the other, their waits would outlast a request's timeout
+		// one after the other, their waits would outlast a request's timeout
+		done := make(chan error, 20)
 		for range cap(done) {
 			go func() { done <- tryPut(ctx, conn, "k", "v") }()
 		}

@@ -66,21 +66,36 @@ func (c *call) watch() error {
 	if err := c.watchWhileCopyServes(); err != nil {
 		return err
 	}
+
 	feed, err := c.server.node.Feed(c.ctx, c.keyspace.id)
 	if err != nil {
 		return status.Errorf(codes.Unavailable, "flotilla: cannot watch at this node: %v", err)
 	}
 	defer feed.Release()
-	w := &watchCall{call: c, requests: make(chan func()), woken: make(chan struct{}, 1), stalled: make(chan int, 1)}
-	w.encoder = watch.Encoder{AppendHeader: w.appendHeader, FragmentBytes: c.server.cfg.messageBytes(), Send: w.sendTimed}
-	w.meteredQueue, w.watches = c.openQueue(feed, watchQueueBytes, w.wake), c.keyspace.tenant.Memory.ReservationFor(budget.Waiting)
+
+	w := &watchCall{
+		call:     c,
+		requests: make(chan func()),
+		woken:    make(chan struct{}, 1),
+		stalled:  make(chan int, 1),
+	}
+	w.encoder = watch.Encoder{
+		AppendHeader:  w.appendHeader,
+		FragmentBytes: c.server.cfg.messageBytes(),
+		Send:          w.sendTimed,
+	}
+	w.meteredQueue, w.watches = c.openQueue(feed, watchQueueBytes, w.wake), c.keyspace.tenant.Memory.ReservationFor(
+		budget.Waiting,
+	)
 	defer w.watches.Close()
 	defer w.reservation.Close()
 	defer func() { c.keyspace.watches.add(-w.weight) }() // some is left only after a panic
 	defer w.change(w.stream.Close)
 	defer context.AfterFunc(feed.Life(), w.wake)()
+
 	c.server.running.Go(func() {
-		if err := c.server.guard.Do(c.keyspace.id, panicLabelRequest, w.receive); !errors.Is(err, io.EOF) { // watches outlive the client's last request
+		// watches outlive the client's last request
+		if err := c.server.guard.Do(c.keyspace.id, panicLabelRequest, w.receive); !errors.Is(err, io.EOF) {
 			c.abort(err)
 		}
 	})
@@ -192,7 +207,10 @@ func (w *watchCall) positionFor(r watch.Request) watch.Position {
 		w.lastPositionAt = time.Now()
 	}
 	here := w.feed.LocalPosition()
-	return w.afterOwnWrites(watch.Position{Revision: max(here.Revision, w.lastPosition.Revision), Compacted: max(here.Compacted, w.lastPosition.Compacted)})
+	return w.afterOwnWrites(watch.Position{
+		Revision:  max(here.Revision, w.lastPosition.Revision),
+		Compacted: max(here.Compacted, w.lastPosition.Compacted),
+	})
 }
 
 // afterOwnWrites moves p past the writes that this node has answered. A new leader, or a node without one, may have yet to apply them.
@@ -204,7 +222,8 @@ func (w *watchCall) afterOwnWrites(p watch.Position) watch.Position {
 // mayWatch fails unless the caller may read the keys of r. As in etcd, a watch is checked only when it is created. While Auth is
 // off, watches that are resumed share one check, as they share their position.
 func (w *watchCall) mayWatch(r watch.Request) error {
-	if r.Start < 0 || r.Start > 0 && time.Since(w.authOffAt) < positionTTL { // Stream.Create refuses a negative start
+	// Stream.Create refuses a negative start
+	if r.Start < 0 || r.Start > 0 && time.Since(w.authOffAt) < positionTTL {
 		return nil
 	}
 	if len(r.Key) == 0 {
@@ -219,16 +238,26 @@ func (w *watchCall) mayWatch(r watch.Request) error {
 }
 
 func watchRequest(r *pb.WatchCreateRequest) watch.Request {
-	return watch.Request{ID: r.WatchId, Key: r.Key, End: r.RangeEnd, Start: r.StartRevision, Options: watch.Options{
-		NoPut: slices.Contains(r.Filters, pb.WatchCreateRequest_NOPUT), NoDelete: slices.Contains(r.Filters, pb.WatchCreateRequest_NODELETE),
-		PrevKV: r.PrevKv, Fragment: r.Fragment, ProgressNotify: r.ProgressNotify,
-	}}
+	return watch.Request{
+		ID:    r.WatchId,
+		Key:   r.Key,
+		End:   r.RangeEnd,
+		Start: r.StartRevision,
+		Options: watch.Options{
+			NoPut:          slices.Contains(r.Filters, pb.WatchCreateRequest_NOPUT),
+			NoDelete:       slices.Contains(r.Filters, pb.WatchCreateRequest_NODELETE),
+			PrevKV:         r.PrevKv,
+			Fragment:       r.Fragment,
+			ProgressNotify: r.ProgressNotify,
+		},
+	}
 }
 
 func (w *watchCall) create(r watch.Request, now watch.Position) {
 	if all := &w.keyspace.watches; !all.fits(r.Weight()) {
 		w.server.cfg.refused(w.keyspace.tenant.Meter, activity.Watches)
-		why := fmt.Sprintf("flotilla: too many watches: a keyspace may have %d at one node, and fewer at a crowded one", all.limit)
+		why := fmt.Sprintf("flotilla: too many watches: a keyspace may have %d at one node, and fewer at a crowded one",
+			all.limit)
 		if int(all.amount.Load())+r.Weight() > all.limit {
 			w.stream.Refuse(why, now)
 		} else {
@@ -236,6 +265,7 @@ func (w *watchCall) create(r watch.Request, now watch.Position) {
 		}
 		return
 	}
+
 	if err := w.watches.TryTake(r.Memory()); err != nil {
 		w.server.cfg.refused(w.keyspace.tenant.Meter, activity.Memory)
 		w.postpone(r, "flotilla: too many watches: "+err.Error(), now)
@@ -257,8 +287,10 @@ func (w *watchCall) postpone(r watch.Request, why string, now watch.Position) {
 
 func (w *watchCall) run() error {
 	interval := w.server.cfg.ProgressInterval
-	progress := time.NewTicker(interval + rand.N(interval/10+1)) // streams that began together drift apart
+	// streams that began together drift apart
+	progress := time.NewTicker(interval + rand.N(interval/10+1))
 	defer progress.Stop()
+
 	for {
 		select {
 		case <-w.woken:
@@ -266,7 +298,8 @@ func (w *watchCall) run() error {
 				return err
 			}
 		case request := <-w.requests:
-			if err := w.ctx.Err(); err != nil { // after a request that got no answer, the client would take the next response for it
+			// after a request that got no answer, the client would take the next response for it
+			if err := w.ctx.Err(); err != nil {
 				return err
 			}
 			w.change(request)

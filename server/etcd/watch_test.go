@@ -101,11 +101,15 @@ func (w *watchClient) create(r *pb.WatchCreateRequest) *pb.WatchResponse {
 }
 
 func (w *watchClient) cancel(id int64) {
-	w.check(w.stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CancelRequest{CancelRequest: &pb.WatchCancelRequest{WatchId: id}}}))
+	w.check(w.stream.Send(&pb.WatchRequest{
+		RequestUnion: &pb.WatchRequest_CancelRequest{CancelRequest: &pb.WatchCancelRequest{WatchId: id}},
+	}))
 }
 
 func (w *watchClient) requestProgress() {
-	w.check(w.stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}}}))
+	w.check(w.stream.Send(&pb.WatchRequest{
+		RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}},
+	}))
 }
 
 func (w *watchClient) next() *pb.WatchResponse {
@@ -134,7 +138,8 @@ func (w *watchClient) expectRun(seen, through int64) int64 {
 		}
 		for _, e := range r.Events {
 			if e.Kv.ModRevision != seen+1 || e.PrevKv.GetModRevision() != seen {
-				w.Fatalf("after revision %d came %d with previous %d", seen, e.Kv.ModRevision, e.PrevKv.GetModRevision())
+				w.Fatalf("after revision %d came %d with previous %d",
+					seen, e.Kv.ModRevision, e.PrevKv.GetModRevision())
 			}
 			seen++
 		}
@@ -158,11 +163,23 @@ func TestWatchResponses(t *testing.T) {
 		w := newWatchClient(t, etcdtest.Simulate(t, etcdtest.Options{}), 1)
 		key := []byte("k")
 		w.put("k", "a")
-		w.create(&pb.WatchCreateRequest{Key: key, WatchId: 7, PrevKv: true, Filters: []pb.WatchCreateRequest_FilterType{pb.WatchCreateRequest_NOPUT}})
+		w.create(&pb.WatchCreateRequest{
+			Key:     key,
+			WatchId: 7,
+			PrevKv:  true,
+			Filters: []pb.WatchCreateRequest_FilterType{pb.WatchCreateRequest_NOPUT},
+		})
 		w.put("k", "b")
 		w.deleteAll()
 		b := &mvccpb.KeyValue{Key: key, Value: []byte("b"), CreateRevision: 2, ModRevision: 3, Version: 2}
-		w.expect(4, &pb.WatchResponse{WatchId: 7, Events: []*mvccpb.Event{{Type: mvccpb.Event_DELETE, Kv: &mvccpb.KeyValue{Key: key, ModRevision: 4}, PrevKv: b}}})
+		w.expect(4, &pb.WatchResponse{
+			WatchId: 7,
+			Events: []*mvccpb.Event{{
+				Type:   mvccpb.Event_DELETE,
+				Kv:     &mvccpb.KeyValue{Key: key, ModRevision: 4},
+				PrevKv: b,
+			}},
+		})
 		w.check(w.stream.Send(&pb.WatchRequest{}))
 		w.requestProgress()
 		w.expect(4, &pb.WatchResponse{WatchId: -1})
@@ -172,11 +189,19 @@ func TestWatchResponses(t *testing.T) {
 		w.compact(3)
 		w.create(&pb.WatchCreateRequest{Key: key, StartRevision: 2})
 		w.expect(0, &pb.WatchResponse{Canceled: true, CompactRevision: 3})
-		w.create(&pb.WatchCreateRequest{Key: key, StartRevision: 3, PrevKv: true, Filters: []pb.WatchCreateRequest_FilterType{pb.WatchCreateRequest_NODELETE}})
+		w.create(&pb.WatchCreateRequest{
+			Key:           key,
+			StartRevision: 3,
+			PrevKv:        true,
+			Filters:       []pb.WatchCreateRequest_FilterType{pb.WatchCreateRequest_NODELETE},
+		})
 		w.expect(4, &pb.WatchResponse{WatchId: 1, Events: []*mvccpb.Event{{Kv: b}}})
 
 		w.check(w.stream.CloseSend())
-		w.expect(w.put("k", ""), &pb.WatchResponse{WatchId: 1, Events: []*mvccpb.Event{{Kv: &mvccpb.KeyValue{Key: key, CreateRevision: 5, ModRevision: 5, Version: 1}}}})
+		w.expect(w.put("k", ""), &pb.WatchResponse{
+			WatchId: 1,
+			Events:  []*mvccpb.Event{{Kv: &mvccpb.KeyValue{Key: key, CreateRevision: 5, ModRevision: 5, Version: 1}}},
+		})
 	})
 }
 
@@ -187,6 +212,7 @@ func TestWatchSplitsARevisionOnlyIntoFragments(t *testing.T) {
 		for i := range 5 {
 			w.put(fmt.Sprint(i), value)
 		}
+
 		w.create(&pb.WatchCreateRequest{RangeEnd: []byte{0}, PrevKv: true})
 		w.create(&pb.WatchCreateRequest{RangeEnd: []byte{0}, PrevKv: true, Fragment: true})
 		w.deleteAll()
@@ -235,12 +261,14 @@ func TestSlowWatchCatchesUpOrIsTold(t *testing.T) {
 		for range 20 {
 			last = slow.put("k", strings.Repeat("v", 300<<10))
 		}
+
 		slow.requestProgress()
 		slow.expect(slow.expectRun(seen, last), &pb.WatchResponse{WatchId: -1})
 		slow.compact(last)
 		for range 100 { // a watch survives until the history is removed
 			c.Node(1).Keyspaces.Store().Tick()
 		}
+
 		for r := slower.next(); !r.Canceled || r.CompactRevision != last; r = slower.next() {
 			seen += int64(len(r.Events))
 			if r.Header.Revision != seen || seen == last {
@@ -253,7 +281,8 @@ func TestSlowWatchCatchesUpOrIsTold(t *testing.T) {
 func TestUnreadWatchStreamsAreEnded(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{Server: func(cfg *etcd.Config) {
-			cfg.Limits.KeyspaceBytes, cfg.ElectionTimeout = 4<<20, 20*time.Millisecond // enough for one
+			// enough for one
+			cfg.Limits.KeyspaceBytes, cfg.ElectionTimeout = 4<<20, 20*time.Millisecond
 		}})
 		var w *watchClient
 		for range 2 {

@@ -22,6 +22,7 @@ func TestLargeRevisionReachesEachWatchOnce(t *testing.T) {
 			for i := range 6 {
 				w.put(fmt.Sprint(i), value)
 			}
+
 			w.put("6", strings.Repeat("v", 1200<<10)) // larger than a slice
 			w.create(&pb.WatchCreateRequest{RangeEnd: []byte{0}, PrevKv: true})
 			w.create(&pb.WatchCreateRequest{RangeEnd: []byte{0}, PrevKv: true, Fragment: true})

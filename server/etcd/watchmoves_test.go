@@ -26,7 +26,10 @@ func (w *watchClient) moveReplicas(c *etcdtest.Cluster, voters ...flotilla.NodeI
 	g := c.Create(etcd.DefaultKeyspace)
 	w.retry(func() error {
 		if entry, _ := c.Node(1).Host.View().FindGroup(g); !slices.Equal(entry.Voters, voters) {
-			return errors.Join(errors.New("other voters are wanted"), c.Node(1).Host.Admin().PlaceGroup(w.ctx, g, voters, nil, 0))
+			return errors.Join(
+				errors.New("other voters are wanted"),
+				c.Node(1).Host.Admin().PlaceGroup(w.ctx, g, voters, nil, 0),
+			)
 		}
 		for id := flotilla.NodeID(1); id <= 4; id++ {
 			r, here := c.Node(id).Host.Replica(g)
@@ -88,11 +91,13 @@ func TestCompactionRightBehindAWriteKeepsWatches(t *testing.T) {
 		for id := range flotilla.NodeID(3) {
 			all = append(all, newWatchClient(t, c, id+1))
 		}
+
 		writer := all[c.Leader(etcd.DefaultKeyspace)-1]
 		seen := writer.put("k", "")
 		for _, w := range all {
 			w.create(&pb.WatchCreateRequest{Key: []byte("k"), PrevKv: true, StartRevision: seen + 1})
 		}
+
 		for range 20 {
 			writer.put("k", "")
 			last := writer.put("k", "")
@@ -140,17 +145,21 @@ func TestWatchAtANodeThatIsCutOff(t *testing.T) {
 		overtaken, unaffected := newWatchClient(t, c, 3), newWatchClient(t, c, 3)
 		overtaken.create(&pb.WatchCreateRequest{Key: []byte("k")})
 		unaffected.create(&pb.WatchCreateRequest{Key: []byte("k"), PrevKv: true, StartRevision: seen + 6})
-		requireLeaderStream, err := pb.NewWatchClient(c.Dial(3, etcd.DefaultKeyspace)).Watch(metadata.AppendToOutgoingContext(writer.ctx, "hasleader", "true"))
+		requireLeaderStream, err := pb.NewWatchClient(c.Dial(3, etcd.DefaultKeyspace)).Watch(
+			metadata.AppendToOutgoingContext(writer.ctx, "hasleader", "true"),
+		)
 		writer.check(err)
 
 		link.dropAll.Store(true)
 		if _, err := requireLeaderStream.Recv(); !errors.Is(err, rpctypes.ErrGRPCNoLeader) {
 			t.Fatalf("a stream that requires a leader got %v", err)
 		}
+
 		var last int64
 		for range 20 { // the log is compacted, so node 3 will need a snapshot
 			last = writer.put("k", strings.Repeat("v", 64<<10))
 		}
+
 		writer.compact(seen + 5)
 		for id := range flotilla.NodeID(2) {
 			newWatchClient(t, c, id+1).retry(func() error {
@@ -158,6 +167,7 @@ func TestWatchAtANodeThatIsCutOff(t *testing.T) {
 				return err
 			})
 		}
+
 		overtaken.requestProgress()
 		overtaken.expect(seen, &pb.WatchResponse{WatchId: -1})
 
@@ -175,7 +185,10 @@ func TestWatchAtANodeThatIsCutOff(t *testing.T) {
 
 func TestIdleWatchesLetTheirGroupSleep(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 4, Server: func(cfg *etcd.Config) { cfg.ProgressInterval = 100 * time.Millisecond }})
+		c := etcdtest.Simulate(t, etcdtest.Options{
+			Nodes:  4,
+			Server: func(cfg *etcd.Config) { cfg.ProgressInterval = 100 * time.Millisecond },
+		})
 		var w *watchClient
 		for id := range flotilla.NodeID(4) {
 			w = newWatchClient(t, c, id+1)

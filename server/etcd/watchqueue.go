@@ -51,6 +51,7 @@ func (q *meteredQueue) drain(use func([]watch.Response) error) (from int64, behi
 	if feedCtx := q.feed.Life(); feedCtx.Err() != nil {
 		return 0, false, context.Cause(feedCtx)
 	}
+
 	err = use(responses)
 	if taken > 0 {
 		q.reservation.Split(taken).Close()

@@ -23,10 +23,12 @@ func (s *Server) serveWebSocket(m *method, w http.ResponseWriter, r *http.Reques
 	if err != nil { // Upgrade has told the client
 		return
 	}
+
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel()
 	socket := &webSocket{conn: conn, clientStreams: m.clientStreams, cancel: cancel}
 	defer socket.end()
+
 	post := r.Clone(ctx)
 	post.Method, post.Body, post.ContentLength = http.MethodPost, io.NopCloser(socket), -1
 	protocol, token, _ := strings.Cut(r.Header.Get("Sec-WebSocket-Protocol"), ",")
@@ -64,6 +66,7 @@ func (s *webSocket) Read(p []byte) (n int, err error) {
 				break
 			}
 		}
+
 		n, err = s.in.Read(p)
 		if err == io.EOF {
 			s.in, err = nil, nil
@@ -114,7 +117,11 @@ func (s *webSocket) end() {
 	if s.out != nil {
 		_ = s.out.Close()
 	}
-	_ = s.conn.WriteControl(websocket.CloseMessage, websocket.FormatCloseMessage(websocket.CloseNormalClosure, ""), time.Now().Add(lastWriteTimeout))
+	_ = s.conn.WriteControl(
+		websocket.CloseMessage,
+		websocket.FormatCloseMessage(websocket.CloseNormalClosure, ""),
+		time.Now().Add(lastWriteTimeout),
+	)
 	_ = s.conn.Close()
 }
 
@@ -123,7 +130,9 @@ func (*webSocket) Header() http.Header { return http.Header{} }
 func (*webSocket) WriteHeader(int)     {}
 func (*webSocket) Flush()              {}
 
-func (s *webSocket) SetReadDeadline(t time.Time) error { return s.conn.NetConn().SetReadDeadline(t) }
+func (s *webSocket) SetReadDeadline(t time.Time) error {
+	return s.conn.NetConn().SetReadDeadline(t)
+}
 
 func (s *webSocket) SetWriteDeadline(t time.Time) error {
 	s.writeDeadline.Store(&t)

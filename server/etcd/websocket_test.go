@@ -44,6 +44,7 @@ func TestGatewayServesWebSockets(t *testing.T) {
 	if _, _, err := put.ReadMessage(); !websocket.IsCloseError(err, websocket.CloseNormalClosure) {
 		t.Errorf("after the answer: %v", err)
 	}
+
 	expect(watch, value)
 	expect(begin("/v3/kv/range", `{"key":"aw=="}`), value)
 	expect(begin("/v3/kv/put", `{}`), "key is not provided")
@@ -69,8 +70,15 @@ func TestAWebSocketNeedsATokenAsAnyCallDoes(t *testing.T) {
 		mustValue(auth.AuthEnable(ctx, &pb.AuthEnableRequest{}))
 		token := mustValue(auth.Authenticate(ctx, &pb.AuthenticateRequest{Name: "root", Password: "secret"})).Token
 		dial := func(_, addr string) (net.Conn, error) { return c.DialTCP(ctx, addr) }
-		for want, protocols := range map[string][]string{`"revision":"2"`: {"Bearer", token}, "invalid auth token": {"Bearer", "x.1"}, "user name is empty": nil} {
-			conn, _, err := (&websocket.Dialer{Subprotocols: protocols, NetDial: dial}).Dial("ws://"+c.Node(1).Addr+"/v3/kv/put", nil)
+		for want, protocols := range map[string][]string{
+			`"revision":"2"`:     {"Bearer", token},
+			"invalid auth token": {"Bearer", "x.1"},
+			"user name is empty": nil,
+		} {
+			conn, _, err := (&websocket.Dialer{
+				Subprotocols: protocols,
+				NetDial:      dial,
+			}).Dial("ws://"+c.Node(1).Addr+"/v3/kv/put", nil)
 			wantError(t, err, nil)
 			wantError(t, conn.WriteMessage(websocket.TextMessage, []byte(`{"key":"aw=="}`)), nil)
 			if _, text, err := conn.ReadMessage(); !strings.Contains(string(text), want) {

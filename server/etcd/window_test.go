@@ -62,7 +62,9 @@ func TestAStreamOfOneRequestTakesNoSecond(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{})
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		stream := mustValue(c.Dial(1, "default").NewStream(ctx, &grpc.StreamDesc{ClientStreams: true}, pb.KV_RangeStream_FullMethodName))
+		stream := mustValue(c.Dial(1, "default").NewStream(
+			ctx, &grpc.StreamDesc{ClientStreams: true}, pb.KV_RangeStream_FullMethodName,
+		))
 		for range 2 {
 			_ = stream.SendMsg(everyKey()) // RecvMsg has the error
 		}
@@ -110,7 +112,9 @@ func TestQueueOfAnObserverCountsInTheBudget(t *testing.T) {
 		writer := newWatchClient(t, c, 1)
 		conn := c.Dial(1, "default", grpc.WithStaticStreamWindowSize(64<<10))
 		writer.put("a/1", "")
-		stream := mustValue(conn.NewStream(t.Context(), &grpc.StreamDesc{ServerStreams: true}, "/v3electionpb.Election/Observe"))
+		stream := mustValue(conn.NewStream(
+			t.Context(), &grpc.StreamDesc{ServerStreams: true}, "/v3electionpb.Election/Observe",
+		))
 		request := new(emptypb.Empty) // a LeaderRequest
 		request.ProtoReflect().SetUnknown(mvccwire.AppendBytes(nil, etcdfield.LeaderRequestName, []byte("a")))
 		wantError(t, stream.SendMsg(request), nil)
@@ -118,6 +122,7 @@ func TestQueueOfAnObserverCountsInTheBudget(t *testing.T) {
 		for range 2 { // the client reads no more, so one stays in gRPC, and the other waits for it
 			writer.put("a/1", strings.Repeat("v", value))
 		}
+
 		eventuallyEquals(t, nil, func() error {
 			used := memory.Used()
 			return equal(used, min(max(used, 3*value), 3*value+200<<10))

@@ -23,7 +23,11 @@ func mayHaveCommitted(err error) bool {
 
 // unchangedSince returns the condition that key was last written at revision.
 func unchangedSince(key []byte, revision int64) []*pb.Compare {
-	return []*pb.Compare{{Key: key, Target: pb.Compare_MOD, TargetUnion: &pb.Compare_ModRevision{ModRevision: revision}}}
+	return []*pb.Compare{{
+		Key:         key,
+		Target:      pb.Compare_MOD,
+		TargetUnion: &pb.Compare_ModRevision{ModRevision: revision},
+	}}
 }
 
 // withdraw deletes the lock key that a failed request is known to have written. It must keep the key in two cases: a later request
@@ -34,10 +38,17 @@ func (c *call) withdraw(lock lockKey, written *mvccpb.KeyValue) {
 	if written.Version > 1 {
 		all := oldestLockKey(lock.name)
 		oldest := &pb.Compare{
-			Key: all.Key, RangeEnd: all.RangeEnd, Target: pb.Compare_CREATE, Result: pb.Compare_GREATER,
+			Key:         all.Key,
+			RangeEnd:    all.RangeEnd,
+			Target:      pb.Compare_CREATE,
+			Result:      pb.Compare_GREATER,
 			TargetUnion: &pb.Compare_CreateRevision{CreateRevision: lock.created - 1},
 		}
-		op = &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: &pb.TxnRequest{Compare: []*pb.Compare{oldest}, Failure: []*pb.RequestOp{op}}}}
+		op = &pb.RequestOp{
+			Request: &pb.RequestOp_RequestTxn{
+				RequestTxn: &pb.TxnRequest{Compare: []*pb.Compare{oldest}, Failure: []*pb.RequestOp{op}},
+			},
+		}
 	}
 	_ = c.cancelLockRequest(lock, written.ModRevision, op) // there is no caller left to report to
 }
@@ -47,9 +58,12 @@ func (c *call) withdraw(lock lockKey, written *mvccpb.KeyValue) {
 // Once the log says that the request is cancelled, no leader admits its write. One that was admitted just before may still follow
 // in the log, so the key is checked again for as long as a request may take.
 func (c *call) withdrawUnknown(lock lockKey) {
-	const never = -1 // no key has this revision; the delete only makes the transaction go through the log
+	// no key has this revision; the delete only makes the transaction go through the log
+	const never = -1
 	for delay, waited := maxRetryBackoff, time.Duration(0); ; delay *= 2 {
-		if c.cancelLockRequest(lock, never, deleteOp(lock.key)) != nil || waited > c.server.cfg.requestTimeout()/2 || syncutil.Sleep(c.keyspace.ctx, delay) != nil {
+		if c.cancelLockRequest(lock, never, deleteOp(lock.key)) != nil ||
+			waited > c.server.cfg.requestTimeout()/2 ||
+			syncutil.Sleep(c.keyspace.ctx, delay) != nil {
 			return
 		}
 		waited += delay
@@ -61,17 +75,28 @@ func (c *call) withdrawUnknown(lock lockKey) {
 func (c *call) cancelLockRequest(lock lockKey, revision int64, op *pb.RequestOp) error {
 	readKey := rangeOp(&pb.RangeRequest{Key: lock.key, KeysOnly: true})
 	left, err := c.retryUntilAnswered(mvccwire.ClaimMark{Request: lock.request}.Append(nil), &pb.TxnRequest{
-		Compare: unchangedSince(lock.key, revision), Success: []*pb.RequestOp{op, readKey}, Failure: []*pb.RequestOp{readKey},
+		Compare: unchangedSince(lock.key, revision),
+		Success: []*pb.RequestOp{op, readKey},
+		Failure: []*pb.RequestOp{readKey},
 	})
 	if err != nil || len(left.found) == 0 {
 		return err
 	}
+
 	kv := left.found[0]
 	ctx, cancel := context.WithTimeout(c.ctx, c.server.cfg.ElectionTimeout)
 	defer cancel()
-	seen := mvccwire.KeyValue{Key: kv.Key, CreateRevision: kv.CreateRevision, ModRevision: kv.ModRevision, Version: kv.Version}
+	seen := mvccwire.KeyValue{
+		Key:            kv.Key,
+		CreateRevision: kv.CreateRevision,
+		ModRevision:    kv.ModRevision,
+		Version:        kv.Version,
+	}
 	if c.server.node.ClaimAbandoned(ctx, c.keyspace.id, seen) {
-		_, err = c.retryUntilAnswered(nil, &pb.TxnRequest{Compare: unchangedSince(lock.key, kv.ModRevision), Success: []*pb.RequestOp{deleteOp(lock.key)}})
+		_, err = c.retryUntilAnswered(nil, &pb.TxnRequest{
+			Compare: unchangedSince(lock.key, kv.ModRevision),
+			Success: []*pb.RequestOp{deleteOp(lock.key)},
+		})
 	}
 	return err
 }

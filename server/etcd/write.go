@@ -28,7 +28,8 @@ func (c *call) write(command []byte) ([]byte, error) {
 	timeout := c.server.cfg.requestTimeout()
 	c.keyspace.traffic.proposing.Add(1)
 	answer, err := retry(c, timeout, func(ctx context.Context) (_ []byte, err error) {
-		defer c.server.guard.Recover(c.keyspace.id, panicLabelRequest, &err) // the write may have committed, so it is still counted and audited
+		// the write may have committed, so it is still counted and audited
+		defer c.server.guard.Recover(c.keyspace.id, panicLabelRequest, &err)
 		return c.writeOrForward(ctx, command, func() ([]byte, error) {
 			if c.needsSlot {
 				return c.proposeInSlot(ctx, command, began.Add(timeout))

@@ -25,12 +25,20 @@ var (
 	// encode it while it holds the memory for it, and decodeHistory needs the request to check it.
 	historyService = peerrpc.NewService("keyspace.history", historyRequestCodec, peerrpc.Bytes)
 	// spaceService says what the size of a replica consists of. It needs no quorum.
-	spaceService = peerrpc.NewService("keyspace.space", recordOf[spaceRequest](), peerrpc.Record[spaceReply](&record.Codec{SkipUnknown: true}))
+	spaceService = peerrpc.NewService(
+		"keyspace.space",
+		recordOf[spaceRequest](),
+		peerrpc.Record[spaceReply](&record.Codec{SkipUnknown: true}),
+	)
 	// permitService has a replica say from its own state whether a caller has a right.
 	permitService = peerrpc.NewService("keyspace.permit", recordOf[permitRequest](), peerrpc.Bytes)
 
 	// agesService answers with the timelines that a node has of some keyspaces. Versions before 0.4 lack this service and the next.
-	agesService = peerrpc.NewService("keyspace.ages", peerrpc.Record[agesRequest](&agesCodec), peerrpc.Record[[]keyspaceAges](&agesCodec))
+	agesService = peerrpc.NewService(
+		"keyspace.ages",
+		peerrpc.Record[agesRequest](&agesCodec),
+		peerrpc.Record[[]keyspaceAges](&agesCodec),
+	)
 	// flagsService answers with the retention in a node's flags.
 	flagsService = peerrpc.NewService("keyspace.retention", peerrpc.Empty, recordOf[retention.Policy]())
 	// limitsService answers with the limits of a node's etcd port, or with nil if it has none. Versions before 0.5 lack it.
@@ -39,7 +47,9 @@ var (
 	// renewService carries out keep-alives at the keyspace's leader.
 	renewService = peerrpc.NewService("keyspace.renew", recordOf[renewRequest](), recordOf[renewReply]())
 	// timeToLiveService answers with the nanoseconds that a lease has left, or with nil if its time has not begun.
-	timeToLiveService = peerrpc.NewService("keyspace.ttl", recordOf[leaseRequest](), peerrpc.Optional(recordOf[uint64]()))
+	timeToLiveService = peerrpc.NewService(
+		"keyspace.ttl", recordOf[leaseRequest](), peerrpc.Optional(recordOf[uint64]()),
+	)
 	// lockAbandonedService takes a KeyValue whose lease field holds a group's id. It answers whether every write of that key was cancelled.
 	lockAbandonedService = peerrpc.NewService("keyspace.claim", keyValueCodec, flagCodec)
 
@@ -88,7 +98,13 @@ func recordOf[T any]() peerrpc.Codec[T] { return peerrpc.Record[T](&callCodec) }
 
 // callReplica calls a service at this node. It goes on to the other members if this node has no replica of the group or cannot read
 // it, which also happens when the replica moves away during the call.
-func callReplica[Q, R any](ctx context.Context, host *flotilla.Host, id flotilla.GroupID, service peerrpc.Service[Q, R], request Q) (R, error) {
+func callReplica[Q, R any](
+	ctx context.Context,
+	host *flotilla.Host,
+	id flotilla.GroupID,
+	service peerrpc.Service[Q, R],
+	request Q,
+) (R, error) {
 	reply, err := service.Call(ctx, host, host.NodeID(), request)
 	switch flotilla.CodeOf(err) {
 	case flotilla.CodeUnknownGroup:

@@ -53,6 +53,7 @@ func (n *Node) signalOutages() {
 	case <-n.ctx.Done():
 		return
 	}
+
 	replicas := n.Host().Follow()
 	defer replicas.Close()
 	terms := map[flotilla.GroupID]flotilla.Term{}

@@ -27,6 +27,7 @@ func TestTheCommandsOfAKeyspaceAreReadInChunksAndWithinBounds(t *testing.T) {
 			index, _ := n.Keyspaces.Store().Lookup(id).Latest()
 			indexes = append(indexes, index)
 		}
+
 		for _, q := range []struct {
 			through         flotilla.Index
 			maxBytes, count int
@@ -41,6 +42,7 @@ func TestTheCommandsOfAKeyspaceAreReadInChunksAndWithinBounds(t *testing.T) {
 				}
 			}
 		}
+
 		_, _, err := n.Host.Group(99).Commands(0, 1, 1)
 		if flotilla.CodeOf(err) != flotilla.CodeUnknownGroup {
 			t.Errorf("without a replica: %v", err)

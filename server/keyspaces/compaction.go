@@ -92,7 +92,11 @@ type compaction struct {
 }
 
 func newCompactor(n *Node, dataDir string) *compactor {
-	c := &compactor{node: n, timelines: map[flotilla.GroupID]*timeline{}, file: timelineFile{dir: dataDir}}
+	c := &compactor{
+		node:      n,
+		timelines: map[flotilla.GroupID]*timeline{},
+		file:      timelineFile{dir: dataDir},
+	}
 	c.flags.Store(new(retention.Policy))
 	return c
 }
@@ -153,6 +157,7 @@ func (c *compactor) observeAll() map[flotilla.GroupID]compaction {
 			return nil
 		})
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.timelines = kept
@@ -166,18 +171,22 @@ func (c *compactor) observe(g flotilla.GroupID) (*timeline, compaction) {
 	if machine == nil {
 		return nil, compaction{}
 	}
+
 	s := machine.Summary()
 	if line == nil && s.Size == s.SizeInUse {
 		return nil, compaction{}
 	}
+
 	p, _ := n.retentionOf(g)
 	if p.IsOff() || !inService(n.host.View(), g) {
 		return nil, compaction{}
 	}
+
 	replica, _ := n.host.Replica(g)
 	leads, suspended := replica.Leader == n.host.NodeID(), n.guard.Suspended(g)
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	switch {
 	case line == nil:
 		line = new(timeline)
@@ -186,9 +195,11 @@ func (c *compactor) observe(g flotilla.GroupID) (*timeline, compaction) {
 	case s.Size == s.SizeInUse:
 		return nil, compaction{}
 	}
+
 	now := time.Now() // after Summary, so that the revision is at least this old
 	line.record(p, s.Revision, now)
-	if !leads || suspended || machine.Link().Follows() { // a follower takes the compactions of its source
+	// a follower takes the compactions of its source
+	if !leads || suspended || machine.Link().Follows() {
 		return line, compaction{}
 	}
 	return line, compaction{line.due(s, now), p}
@@ -211,7 +222,9 @@ func (c *compactor) compactAll(due map[flotilla.GroupID]compaction) {
 			break
 		}
 		proposals.Go(func() error {
-			return n.guard.Attempt(g, panicLabelCompaction, func() error { return c.compact(g, next) })
+			return n.guard.Attempt(g, panicLabelCompaction, func() error {
+				return c.compact(g, next)
+			})
 		})
 	}
 	if err := proposals.Wait(); err != nil && n.ctx.Err() == nil {
@@ -222,7 +235,8 @@ func (c *compactor) compactAll(due map[flotilla.GroupID]compaction) {
 // compact ignores the keyspace's response, because a client may have compacted further in the meantime.
 func (c *compactor) compact(g flotilla.GroupID, next compaction) error {
 	n := c.node
-	if p, _ := n.retentionOf(g); p != next.policy { // it was changed while the proposal waited for a slot
+	// it was changed while the proposal waited for a slot
+	if p, _ := n.retentionOf(g); p != next.policy {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(n.ctx, compactTimeout)

@@ -45,7 +45,9 @@ func TestAutoCompactionKeepsItsRetention(t *testing.T) {
 }
 
 func TestAKeyspaceIsNotCompactedBeforeItHasItsName(t *testing.T) {
-	v := &catalog.View{Groups: []catalog.Group{{ID: 0}, {ID: 1, Name: "live"}, {ID: 2}, {ID: 3, Name: "successor", Until: 1}}}
+	v := &catalog.View{
+		Groups: []catalog.Group{{ID: 0}, {ID: 1, Name: "live"}, {ID: 2}, {ID: 3, Name: "successor", Until: 1}},
+	}
 	for id := range flotilla.GroupID(5) {
 		if got := inService(v, id); got != (id == 1) {
 			t.Errorf("group %d is in service: %v", id, got)
@@ -76,16 +78,20 @@ func TestNoRevisionIsCompactedEarlyOrMuchTooLate(t *testing.T) {
 			case n == 35:
 				p.Age = longest >> rng.IntN(4)
 			}
+
 			tl.record(p, s.Revision, now)
 			if revision := tl.due(s, now); revision > 0 {
 				s.Compacted = revision
 				if now.Sub(createdAt[revision]) < p.Age {
-					t.Fatalf("seed %d: history of %v is compacted under a retention of %v", seed, now.Sub(createdAt[revision]), p.Age)
+					t.Fatalf("seed %d: history of %v is compacted under a retention of %v",
+						seed, now.Sub(createdAt[revision]), p.Age)
 				}
 			}
+
 			next := max(s.Compacted, 1) + 1
 			if next <= s.Revision && now.Sub(createdAt[next]) > p.Age+longest/10+time.Second {
-				t.Fatalf("seed %d: history of %v is left under a retention of %v", seed, now.Sub(createdAt[next]), p.Age)
+				t.Fatalf("seed %d: history of %v is left under a retention of %v",
+					seed, now.Sub(createdAt[next]), p.Age)
 			}
 		}
 	}

@@ -23,30 +23,51 @@ func (n *Node) CompactNow(ctx context.Context, g *flotilla.Group, revision int64
 	if err != nil {
 		return ops.Compaction{}, err
 	}
+
 	revision = cmp.Or(revision, before.Revision)
 	if revision > before.Revision {
 		return ops.Compaction{}, &flotilla.Error{
-			Code: flotilla.CodeBadRequest, Detail: fmt.Sprintf("revision %d is in the future: the keyspace is at revision %d", revision, before.Revision),
+			Code: flotilla.CodeBadRequest,
+			Detail: fmt.Sprintf("revision %d is in the future: the keyspace is at revision %d",
+				revision, before.Revision),
 		}
 	}
+
 	after := before
 	if revision > before.Compacted {
-		result, err := n.Propose(ctx, g, mvccwire.Request(mvccwire.OpCompact, mvccwire.AppendInt(nil, etcdfield.CompactionRequestRevision, revision)))
+		result, err := n.Propose(ctx, g, mvccwire.Request(
+			mvccwire.OpCompact,
+			mvccwire.AppendInt(nil, etcdfield.CompactionRequestRevision, revision),
+		))
 		if err == nil {
 			_, err = mvccwire.ReadAnswer(result.Value)
 		}
-		if err == nil || errors.Is(err, mvccwire.ErrCompacted) { // a client may have compacted in the meantime
+		// a client may have compacted in the meantime
+		if err == nil || errors.Is(err, mvccwire.ErrCompacted) {
 			after, err = dryrun.Summary(ctx, g)
 		} else if errors.Is(err, mvccwire.ErrFollowing) {
-			err = &flotilla.Error{Code: flotilla.CodeConflict, Group: g.ID(), Detail: "it repeats the compactions of the source that it follows: compact there"}
+			err = &flotilla.Error{
+				Code:   flotilla.CodeConflict,
+				Group:  g.ID(),
+				Detail: "it repeats the compactions of the source that it follows: compact there",
+			}
 		} else if refusal, refused := errors.AsType[mvccwire.Refusal](err); refused {
-			err = &flotilla.Error{Code: flotilla.CodeConflict, Group: g.ID(), Detail: refusal.Error()}
+			err = &flotilla.Error{
+				Code:   flotilla.CodeConflict,
+				Group:  g.ID(),
+				Detail: refusal.Error(),
+			}
 		}
 		if err != nil {
 			return ops.Compaction{}, err
 		}
 	}
+
 	return ops.Compaction{
-		Compacted: after.Compacted, FreedBytes: max(before.Size-after.Size, 0), SizeBytes: after.Size, QuotaBytes: after.Quota, NoSpace: after.NoSpace,
+		Compacted:  after.Compacted,
+		FreedBytes: max(before.Size-after.Size, 0),
+		SizeBytes:  after.Size,
+		QuotaBytes: after.Quota,
+		NoSpace:    after.NoSpace,
 	}, nil
 }

@@ -85,10 +85,15 @@ func (n *Node) bestReplica(ctx context.Context, g flotilla.GroupID) (ops.Space, 
 			serving = append(serving, a.Reply.Space)
 		}
 	}
+
 	for _, candidates := range [][]ops.Space{serving, stalled} {
 		if len(candidates) > 0 {
 			return slices.MaxFunc(candidates, func(a, b ops.Space) int {
-				return cmp.Or(cmp.Compare(a.Revision, b.Revision), cmp.Compare(a.Compacted, b.Compacted), cmp.Compare(a.Node, b.Node))
+				return cmp.Or(
+					cmp.Compare(a.Revision, b.Revision),
+					cmp.Compare(a.Compacted, b.Compacted),
+					cmp.Compare(a.Node, b.Node),
+				)
 			}), nil
 		}
 	}
@@ -100,6 +105,7 @@ func (n *Node) serveSpace(ctx context.Context, _ flotilla.NodeID, q spaceRequest
 	if m == nil {
 		return spaceReply{}, notServing(q.Group)
 	}
+
 	replica, _ := n.host.Replica(q.Group)
 	space := ops.Space{Node: n.host.NodeID()}
 	if q.Prefixes {
@@ -109,6 +115,7 @@ func (n *Node) serveSpace(ctx context.Context, _ flotilla.NodeID, q spaceRequest
 			space.Problem = "the prefixes were not counted: " + err.Error()
 		}
 	}
+
 	s := m.Summary()
 	space.Revision = s.Revision
 	space.Keys = s.Keys
@@ -116,7 +123,11 @@ func (n *Node) serveSpace(ctx context.Context, _ flotilla.NodeID, q spaceRequest
 	space.LiveBytes = s.SizeInUse
 	space.HistoryBytes = s.Size - s.SizeInUse
 	policy, source := n.retentionOf(q.Group)
-	space.Retention = ops.Retention{Value: policy.String(), Source: string(source), Keeps: policy.Kept()}
+	space.Retention = ops.Retention{
+		Value:  policy.String(),
+		Source: string(source),
+		Keeps:  policy.Kept(),
+	}
 	return spaceReply{space, replica.Condition.Serves(), replica.Leader == space.Node}, nil
 }
 

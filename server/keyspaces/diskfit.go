@@ -49,9 +49,15 @@ type fitReply struct {
 }
 
 var (
-	errLogsFull     = &flotilla.Error{Code: flotilla.CodeStorage, Detail: "the logs of the keyspace's voters are full: delete a keyspace, or enlarge the disks"}
-	errDeleteTooBig = &flotilla.Error{Code: flotilla.CodeConflict, Detail: "the disks have too little space to delete so many keys " +
-		"at once: delete a smaller range and compact, and repeat that"}
+	errLogsFull = &flotilla.Error{
+		Code:   flotilla.CodeStorage,
+		Detail: "the logs of the keyspace's voters are full: delete a keyspace, or enlarge the disks",
+	}
+	errDeleteTooBig = &flotilla.Error{
+		Code: flotilla.CodeConflict,
+		Detail: "the disks have too little space to delete so many keys " +
+			"at once: delete a smaller range and compact, and repeat that",
+	}
 )
 
 // AdmitEntry fails if the logs of the voters of keyspace g have no space for a command. The host calls it before it sets a quota.
@@ -67,7 +73,10 @@ func (n *Node) AdmitEntry(ctx context.Context, g flotilla.GroupID) error {
 		}
 		reports = r.reports
 	})
-	if !r.logLow.Load() && quorumHasSpace(reports, newKeyspace, ids, func(headroom int64) bool { return headroom > entryHeadroom-logMargin }) {
+	if !r.logLow.Load() &&
+		quorumHasSpace(reports, newKeyspace, ids, func(headroom int64) bool {
+			return headroom > entryHeadroom-logMargin
+		}) {
 		return nil
 	}
 	return r.askVoters(ctx, g, [][]byte{nil})[0]
@@ -84,7 +93,8 @@ func (r *diskSpace) admitDeletes(ctx context.Context, g flotilla.GroupID, comman
 // fitsAnyDelete reports whether g is tiny, or a recent survey has found ample space. It does not wait.
 func (r *diskSpace) fitsAnyDelete(g flotilla.GroupID) bool {
 	if m := r.node.store.Lookup(g); m != nil && maxDeleteFactor*m.Summary().Size < logMargin {
-		if _, revision := m.Latest(); revision > 1 { // an empty replica may be waiting for its state
+		// an empty replica may be waiting for its state
+		if _, revision := m.Latest(); revision > 1 {
 			return true
 		}
 	}
@@ -112,17 +122,28 @@ func (r *diskSpace) askVoters(ctx context.Context, g flotilla.GroupID, commands 
 		}).SureOfQuorum()
 		return sure, uncertain
 	}
-	askUntil(ctx, r.node.host, fitService, ids, fitRequest{g, commands}, fitTimeout, func(id flotilla.NodeID, reply fitReply) bool {
-		replies[id] = reply
-		sure, _ := tally(func(f fitReply) bool { return f.LogFull || len(f.TooLarge) > 0 })
-		return sure
-	})
+	askUntil(
+		ctx,
+		r.node.host,
+		fitService,
+		ids,
+		fitRequest{g, commands},
+		fitTimeout,
+		func(id flotilla.NodeID, reply fitReply) bool {
+			replies[id] = reply
+			sure, _ := tally(func(f fitReply) bool { return f.LogFull || len(f.TooLarge) > 0 })
+			return sure
+		},
+	)
 	if sure, uncertain := tally(func(f fitReply) bool { return f.LogFull }); uncertain && !sure {
 		return slices.Repeat([]error{errLogsFull}, len(commands))
 	}
+
 	refusals := make([]error, len(commands))
 	for i := range commands {
-		sure, uncertain := tally(func(f fitReply) bool { return f.LogFull || slices.Contains(f.TooLarge, int64(i)) })
+		sure, uncertain := tally(func(f fitReply) bool {
+			return f.LogFull || slices.Contains(f.TooLarge, int64(i))
+		})
 		if uncertain && !sure {
 			refusals[i] = errDeleteTooBig
 		}
@@ -131,8 +152,14 @@ func (r *diskSpace) askVoters(ctx context.Context, g flotilla.GroupID, commands 
 }
 
 // askUntil passes the replies of nodes to done until that returns true. It ends after timeout even if this node's own call hangs on its disk.
-func askUntil[Q, R any](ctx context.Context, via peerrpc.Caller, service peerrpc.Service[Q, R], nodes []flotilla.NodeID, request Q,
-	timeout time.Duration, done func(flotilla.NodeID, R) bool,
+func askUntil[Q, R any](
+	ctx context.Context,
+	via peerrpc.Caller,
+	service peerrpc.Service[Q, R],
+	nodes []flotilla.NodeID,
+	request Q,
+	timeout time.Duration,
+	done func(flotilla.NodeID, R) bool,
 ) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -162,18 +189,25 @@ func (r *diskSpace) serveFit(ctx context.Context, _ flotilla.NodeID, q fitReques
 	if volumes[0].free < logReserve+entryHeadroom {
 		return fitReply{LogFull: true}, nil
 	}
+
 	m, err := r.node.localMachine(ctx, q.Group)
 	if err != nil {
 		return reply, err
 	}
-	available := volumes[slices.IndexFunc(volumes, func(v volume) bool { return v.files })].free - logReserve - entryHeadroom
+
+	available := volumes[slices.IndexFunc(volumes, func(v volume) bool {
+		return v.files
+	})].free - logReserve - entryHeadroom
 	if !slices.ContainsFunc(q.Commands, func(command []byte) bool { return len(command) > 0 }) {
 		return reply, nil // only the log's space was uncertain
 	}
+
 	f := m.Footprint()
-	if available > maxDeleteFactor*f.Size && r.deleteReservations.reserve(f.Delete, available/2) { // the other half is for exact costs
+	// the other half is for exact costs
+	if available > maxDeleteFactor*f.Size && r.deleteReservations.reserve(f.Delete, available/2) {
 		return reply, nil
 	}
+
 	// A missing response would let the command pass, so the response must come in time.
 	ctx, cancel := context.WithTimeout(ctx, fitTimeout*2/3)
 	defer cancel()
@@ -212,14 +246,21 @@ func (d *deleteReservations) reserve(cost, available int64) bool {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	now := time.Now()
-	d.reserved = slices.DeleteFunc(d.reserved, func(p reservedBytes) bool { return now.After(p.until) })
+	d.reserved = slices.DeleteFunc(d.reserved, func(p reservedBytes) bool {
+		return now.After(p.until)
+	})
 	for _, p := range d.reserved {
 		available -= p.bytes
 	}
 	if cost > available {
 		return false
 	}
-	d.reserved = append(d.reserved, reservedBytes{cost, now.Add(deleteReservationTTL + time.Duration(cost/minDeleteRate)*time.Second)})
+
+	d.reserved = append(d.reserved, reservedBytes{
+		cost,
+		now.Add(deleteReservationTTL + time.Duration(cost/minDeleteRate)*time.Second),
+	})
 	return true
 }

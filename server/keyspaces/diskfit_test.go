@@ -38,6 +38,7 @@ func TestWhatWouldStopAKeyspaceStaysOutOfItsLog(t *testing.T) {
 		for id := range int64(2) {
 			succeeds(leases.LeaseGrant(t.Context(), &pb.LeaseGrantRequest{ID: 1 + id, TTL: 5}))
 		}
+
 		for n := range 40 {
 			succeeds(kv.Put(t.Context(), &pb.PutRequest{Key: fmt.Appendf(nil, "%02d%30000s", n, ""), Lease: 1}))
 		}
@@ -45,7 +46,9 @@ func TestWhatWouldStopAKeyspaceStaysOutOfItsLog(t *testing.T) {
 		if err := c.Node(1).Host.Admin().SetKeyspaceQuota(t.Context(), "a", 1<<30); err == nil {
 			t.Error("a quota went to a full log")
 		}
-		wantLeasesAfter(68<<20, 2*time.Second, 1) // the file has none for that of the lease with the keys
+
+		// the file has none for that of the lease with the keys
+		wantLeasesAfter(68<<20, 2*time.Second, 1)
 		_, err := kv.DeleteRange(t.Context(), &pb.DeleteRangeRequest{Key: []byte{0}, RangeEnd: []byte{0}})
 		if err == nil || !strings.Contains(err.Error(), "delete a smaller range") {
 			t.Errorf("deleting all keys: %v", err)

@@ -47,13 +47,16 @@ type diskReservation struct {
 func (a *incomingSnapshots) admit(dir string, volumes []volume, g flotilla.GroupID, f diskReservation) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	maps.DeleteFunc(a.reserved, func(id flotilla.GroupID, p diskReservation) bool { return id == g || time.Now().After(p.until) })
+	maps.DeleteFunc(a.reserved, func(id flotilla.GroupID, p diskReservation) bool {
+		return id == g || time.Now().After(p.until)
+	})
 	all := f.Footprint
 	for _, p := range a.reserved {
 		all.Size = all.Size + p.Size
 		all.File = all.File + p.File
 		all.Index = all.Index + p.Index
 	}
+
 	for _, v := range volumes {
 		if need := v.needForReplica(all); v.free < need {
 			a.refused = time.Now()
@@ -87,7 +90,9 @@ func (n *Node) AdmitReplica(size int64) error {
 	if err != nil {
 		return err
 	}
-	return new(incomingSnapshots).admit(n.tempFiles.dir, volumes, newKeyspace, diskReservation{Footprint: mvcc.Footprint{Size: size, File: size}})
+	return new(incomingSnapshots).admit(n.tempFiles.dir, volumes, newKeyspace, diskReservation{
+		Footprint: mvcc.Footprint{Size: size, File: size},
+	})
 }
 
 // AdmitSnapshot fails unless this node can store a snapshot of keyspace g at that index, which has size bytes, and the file that is built
@@ -107,10 +112,16 @@ func (n *Node) AdmitSnapshot(g flotilla.GroupID, at flotilla.Index, size int64) 
 	if err != nil {
 		return err
 	}
+
 	f := mvcc.Footprint{Size: size, File: size}
-	if n.hasHost.Load() && slices.ContainsFunc(volumes, func(v volume) bool { return v.files && v.free < snapshotReserve+size+maxBuildFactor*size }) {
+	if n.hasHost.Load() &&
+		slices.ContainsFunc(volumes, func(v volume) bool {
+			return v.files && v.free < snapshotReserve+size+maxBuildFactor*size
+		}) {
 		// The length of a snapshot does not tell how much of it is keys, but any other replica does.
-		peers := slices.DeleteFunc(n.membersOf(g), func(id flotilla.NodeID) bool { return id == n.host.NodeID() })
+		peers := slices.DeleteFunc(n.membersOf(g), func(id flotilla.NodeID) bool {
+			return id == n.host.NodeID()
+		})
 		askUntil(n.ctx, n.host, indexService, peers, g, 2*surveyTimeout, func(_ flotilla.NodeID, index uint64) bool {
 			f.Index = int64(min(index, uint64(maxBuildFactor/2*size)))
 			f.File += f.Index
@@ -167,7 +178,12 @@ func (r *diskSpace) admitImport(ctx context.Context, f mvcc.Footprint) error {
 		}
 		if o, answered := reports[id]; answered && o.headroom < need {
 			return &flotilla.Error{Code: flotilla.CodeConflict, Detail: fmt.Sprintf(
-				"node %d has room for %d MiB, and this keyspace needs %d MiB there: %s", id, max(o.headroom, 0)>>20, need>>20+1, freeSpaceAdvice)}
+				"node %d has room for %d MiB, and this keyspace needs %d MiB there: %s",
+				id,
+				max(o.headroom, 0)>>20,
+				need>>20+1,
+				freeSpaceAdvice,
+			)}
 		}
 	}
 	return nil

@@ -85,6 +85,7 @@ func parseDiskReport(b []byte) (o diskReport, ok bool) {
 	if n <= 0 {
 		return diskReport{}, false
 	}
+
 	o = diskReport{headroom: headroom, sizes: map[flotilla.GroupID]int64{}}
 	for b = b[n:]; len(b) > 0; {
 		g, idLength := binary.Uvarint(b)

@@ -27,8 +27,14 @@ const (
 
 // Findings returns what is wrong with the keyspaces at this node. It does not block.
 func (n *Node) Findings() []protocol.Finding {
-	return slices.Concat(n.shortageFindings(), n.guardFindings(), n.memoryFindings(), n.replacedFindings(), n.compactor.findings(),
-		headroom.Findings(n.userLimit()))
+	return slices.Concat(
+		n.shortageFindings(),
+		n.guardFindings(),
+		n.memoryFindings(),
+		n.replacedFindings(),
+		n.compactor.findings(),
+		headroom.Findings(n.userLimit()),
+	)
 }
 
 // refusedGrowth returns the names of the keyspaces that may not grow for lack of space on the disks, and the reports of their voters
@@ -38,13 +44,16 @@ func (n *Node) refusedGrowth() (refused map[flotilla.GroupID]string, short map[f
 	r.mu.Lock()
 	reports, at := r.reports, r.surveyedAt
 	r.mu.Unlock()
-	if time.Since(at) > shortageAge || !slices.ContainsFunc(slices.Collect(maps.Values(reports)), diskReport.lacksSpace) {
+	if time.Since(at) > shortageAge ||
+		!slices.ContainsFunc(slices.Collect(maps.Values(reports)), diskReport.lacksSpace) {
 		return nil, nil
 	}
+
 	view := n.host.View()
 	if last := r.lastShortage.Load(); last != nil && last.view == view && last.surveyedAt.Equal(at) {
 		return last.refused, last.short
 	}
+
 	upgraded := view.AfterVersion02()
 	refused = map[flotilla.GroupID]string{}
 	short = map[flotilla.NodeID]diskReport{}
@@ -83,10 +92,12 @@ func (n *Node) shortageFindings() []protocol.Finding {
 	if len(refused) == 0 {
 		return nil
 	}
+
 	names := map[flotilla.GroupID]string{}
 	for _, k := range n.host.View().Keyspaces() {
 		names[k.Group] = k.Name
 	}
+
 	sizes := map[flotilla.GroupID]int64{}
 	for _, report := range short {
 		for g, size := range report.sizes {
@@ -95,10 +106,12 @@ func (n *Node) shortageFindings() []protocol.Finding {
 			}
 		}
 	}
+
 	var largestNames []string
 	for _, g := range largest(sizes, namedLargest) {
 		largestNames = append(largestNames, names[g])
 	}
+
 	// The text has no figures, so that all nodes say the same and status shows it once. The list that may be cut off comes last.
 	text := "disks are nearly full on " + survey.Names("node", slices.Collect(maps.Keys(short)))
 	if largestNames != nil {

@@ -30,12 +30,16 @@ func (l *shortageLog) Write(line []byte) (int, error) {
 func TestAShortageLeavesTheNeighbourWritableAndIsReported(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		var logged shortageLog
-		c := etcdtest.Simulate(t, etcdtest.Options{Host: func(cfg *flotilla.Config) { cfg.Logger = slog.New(slog.NewTextHandler(&logged, nil)) }})
+		c := etcdtest.Simulate(t, etcdtest.Options{
+			Host: func(cfg *flotilla.Config) { cfg.Logger = slog.New(slog.NewTextHandler(&logged, nil)) },
+		})
 		a, _, node := c.Create("a"), c.Create("b"), c.Node(1)
 		var headroom atomic.Int64
 		headroom.Store(10 << 20)
 		node.Host.Handle("flotilla.room", func(context.Context, flotilla.NodeID, []byte) ([]byte, error) {
-			return binary.AppendVarint(binary.AppendUvarint(binary.AppendVarint(nil, headroom.Load()), uint64(a)), 50<<20), nil
+			return binary.AppendVarint(
+				binary.AppendUvarint(binary.AppendVarint(nil, headroom.Load()), uint64(a)), 50<<20,
+			), nil
 		})
 		kv := map[string]pb.KVClient{"a": pb.NewKVClient(c.Dial(1, "a")), "b": pb.NewKVClient(c.Dial(1, "b"))}
 		put := func(keyspace string) error {
@@ -60,6 +64,7 @@ func TestAShortageLeavesTheNeighbourWritableAndIsReported(t *testing.T) {
 		if f := found[0]; f.Level != protocol.LevelFault || f.Text != text || f.Next == "" {
 			t.Errorf("%+v", f)
 		}
+
 		if list := node.Keyspaces.Figures(); list[0].State != protocol.GroupDisksFull || list[1].State != "" {
 			t.Errorf("a is %q, and b is %q", list[0].State, list[1].State)
 		}
@@ -79,25 +84,33 @@ func TestANodeThatIsFencedOffReportsNoShortage(t *testing.T) {
 		c.Create("a")
 		var asked atomic.Int32
 		for id := flotilla.NodeID(2); id <= 3; id++ {
-			c.Node(id).Host.Handle("flotilla.room", func(_ context.Context, from flotilla.NodeID, _ []byte) ([]byte, error) {
-				if from == 1 {
-					asked.Add(1)
-				}
-				return nil, &flotilla.Error{Code: flotilla.CodeStaleEpoch}
-			})
+			c.Node(id).Host.Handle(
+				"flotilla.room",
+				func(_ context.Context, from flotilla.NodeID, _ []byte) ([]byte, error) {
+					if from == 1 {
+						asked.Add(1)
+					}
+					return nil, &flotilla.Error{Code: flotilla.CodeStaleEpoch}
+				},
+			)
 		}
+
 		node := c.Node(1)
-		for deadline := time.Now().Add(time.Minute); !node.Host.View().AfterVersion02(); time.Sleep(50 * time.Millisecond) {
+		for deadline := time.Now().Add(
+			time.Minute,
+		); !node.Host.View().AfterVersion02(); time.Sleep(50 * time.Millisecond) {
 			if time.Now().After(deadline) {
 				t.Fatal("the cluster counts as one of 0.2")
 			}
 		}
+
 		node.Host.Handle("flotilla.room", func(context.Context, flotilla.NodeID, []byte) ([]byte, error) {
 			return binary.AppendVarint(nil, 0), nil
 		})
 		kv := pb.NewKVClient(c.Dial(1, "a"))
 		for deadline := time.Now().Add(time.Minute); asked.Load() < 6; time.Sleep(50 * time.Millisecond) {
-			_, _ = kv.Put(t.Context(), &pb.PutRequest{Key: []byte("k")}) // starts a survey if the last is old
+			// starts a survey if the last is old
+			_, _ = kv.Put(t.Context(), &pb.PutRequest{Key: []byte("k")})
 			if found := node.Keyspaces.Findings(); found != nil || time.Now().After(deadline) {
 				t.Fatalf("after %d calls: %+v", asked.Load(), found)
 			}

@@ -65,10 +65,11 @@ type diskSpace struct {
 	deleteReservations deleteReservations
 	lastShortage       atomic.Pointer[shortage]
 
-	mu         sync.Mutex
-	reports    map[flotilla.NodeID]diskReport // of the last survey; the map is replaced, never changed
-	nodeCount  int64                          // the nodes that share each report
-	spent      int64                          // since the survey began
+	mu sync.Mutex
+	// of the last survey; the map is replaced, never changed
+	reports    map[flotilla.NodeID]diskReport
+	nodeCount  int64 // the nodes that share each report
+	spent      int64 // since the survey began
 	surveyedAt time.Time
 	running    chan struct{} // closed when the survey in progress ends; nil without one
 }
@@ -76,7 +77,12 @@ type diskSpace struct {
 // quorumHasSpace reports whether keyspace g may grow on the voters ids, where has says whether one voter's space suffices. That is so if a
 // majority has space, or if no voter is known to lack it. A voter without a report is down or of an earlier version. It blocks no write,
 // but does not count towards the majority.
-func quorumHasSpace(reports map[flotilla.NodeID]diskReport, g flotilla.GroupID, ids []flotilla.NodeID, has func(headroom int64) bool) bool {
+func quorumHasSpace(
+	reports map[flotilla.NodeID]diskReport,
+	g flotilla.GroupID,
+	ids []flotilla.NodeID,
+	has func(headroom int64) bool,
+) bool {
 	anyFull := false
 	tally := voters.Count(ids, func(id flotilla.NodeID) voters.Facts {
 		o, known := reports[id]
@@ -94,9 +100,14 @@ func (r *diskSpace) admit(ctx context.Context, g flotilla.GroupID, nodes []floti
 	share := func(headroom int64) int64 { return headroom / diskAmplification / r.nodeCount }
 	for waited := false; ; waited = true {
 		// The first command after a survey may exceed a share, so that large and small commands are refused from the same point on.
-		short := !quorumHasSpace(r.reports, g, nodes, func(headroom int64) bool { return headroom > 0 && size <= share(headroom)+MaxCommand })
+		short := !quorumHasSpace(r.reports, g, nodes, func(headroom int64) bool {
+			return headroom > 0 && size <= share(headroom)+MaxCommand
+		})
 		fits := r.reports != nil && !short &&
-			(r.spent == 0 || quorumHasSpace(r.reports, g, nodes, func(headroom int64) bool { return r.spent+size <= share(headroom) }))
+			(r.spent == 0 ||
+				quorumHasSpace(r.reports, g, nodes, func(headroom int64) bool {
+					return r.spent+size <= share(headroom)
+				}))
 		// A keyspace that is refused starts no survey early, however often it tries while its neighbours spend.
 		if time.Since(r.surveyedAt) > surveyTTL || !fits && !short && r.spent > 0 {
 			r.beginSurvey()
@@ -105,15 +116,18 @@ func (r *diskSpace) admit(ctx context.Context, g flotilla.GroupID, nodes []floti
 			r.spent += size
 			return true
 		}
+
 		running := r.running
 		if running == nil || short && waited {
 			return r.reports == nil
 		}
+
 		r.mu.Unlock()
 		select {
 		case <-running:
 		case <-ctx.Done():
 		}
+
 		r.mu.Lock()
 		if ctx.Err() != nil {
 			return true // the proposal reports the timeout
@@ -135,7 +149,8 @@ func (r *diskSpace) beginSurvey() {
 	if r.running == nil && r.node.ctx.Err() == nil {
 		r.running = make(chan struct{})
 		before, spent := r.reports, r.spent
-		go r.node.guard.Try(guard.NoGroup, panicLabelDiskSpace, func() { r.survey(before, spent) }) // it ends within twice surveyTimeout
+		// it ends within twice surveyTimeout
+		go r.node.guard.Try(guard.NoGroup, panicLabelDiskSpace, func() { r.survey(before, spent) })
 	}
 }
 
@@ -155,6 +170,7 @@ func (r *diskSpace) survey(before map[flotilla.NodeID]diskReport, spent int64) {
 		r.surveyedAt = time.Now()
 		r.running = nil
 	}()
+
 	// If this node's own disk hangs, its call outlasts ctx, and so does the loop over the responses. The survey must end all the same.
 	replies := make(chan peerrpc.Answer[diskReport], len(nodes))
 	go func() {
@@ -165,12 +181,15 @@ func (r *diskSpace) survey(before map[flotilla.NodeID]diskReport, spent int64) {
 	}()
 	late, stop := context.WithTimeout(context.Background(), 2*surveyTimeout)
 	defer stop()
+
 	for range nodes {
 		select {
 		case a := <-replies:
 			if a.Err == nil {
 				reports[a.Node] = a.Reply
-			} else if o, known := before[a.Node]; known && o.lacksSpace() && flotilla.CodeOf(a.Err) == flotilla.CodeUnknownOutcome {
+			} else if o, known := before[a.Node]; known &&
+				o.lacksSpace() &&
+				flotilla.CodeOf(a.Err) == flotilla.CodeUnknownOutcome {
 				reports[a.Node] = o // it is slow, and no less short than it was
 			}
 		case <-late.Done():
@@ -190,6 +209,7 @@ func (r *diskSpace) measure() (smallest int64, sizes map[flotilla.GroupID]int64,
 	if err != nil {
 		return 0, nil, err
 	}
+
 	groups := r.node.store.Groups()
 	keyspaces := make([]mvcc.Footprint, 0, len(groups))
 	var largest int64
@@ -204,6 +224,7 @@ func (r *diskSpace) measure() (smallest int64, sizes map[flotilla.GroupID]int64,
 			keyspaces, sizes[g], largest = append(keyspaces, f), f.Size, max(largest, f.Size)
 		}
 	}
+
 	smallest = math.MaxInt64
 	for _, v := range volumes {
 		left := v.headroomLeft(keyspaces, flotilla.DiskUsage{})
@@ -212,6 +233,7 @@ func (r *diskSpace) measure() (smallest int64, sizes map[flotilla.GroupID]int64,
 		}
 		smallest = min(smallest, left)
 	}
+
 	refusedRecently := r.incomingSnapshots.refusedRecently()
 	r.low.Store(refusedRecently || smallest <= lowHeadroom+largest)
 	r.node.store.Squeeze(refusedRecently || diskReport{smallest, sizes}.lacksSpace())
@@ -286,6 +308,7 @@ func volumesOf(dir string, freeSpace func(string) (int64, error)) (volumes []vol
 		if err != nil {
 			return nil, err
 		}
+
 		i := slices.IndexFunc(volumes, func(v volume) bool { return v.identity == stat.Dev })
 		if i < 0 {
 			free, err := freeSpace(path)

@@ -21,7 +21,10 @@ func valueFootprints(n int, size int64) []mvcc.Footprint {
 func TestSpaceIsKeptForTheFileAndNotForTheQuota(t *testing.T) {
 	const gib = 1 << 30
 	keys := mvcc.Footprint{Size: gib, File: 4 * gib, Index: 3 * gib, Delete: 4 * gib}
-	reserved := -(volume{files: true}).headroomLeft(append(valueFootprints(1, 2*gib), keys), flotilla.DiskUsage{Keyspaces: 6 * gib})
+	reserved := -(volume{files: true}).headroomLeft(
+		append(valueFootprints(1, 2*gib), keys),
+		flotilla.DiskUsage{Keyspaces: 6 * gib},
+	)
 	if reserved < 8*gib {
 		t.Errorf("%d MiB are kept free", reserved>>20)
 	}
@@ -30,12 +33,18 @@ func TestSpaceIsKeptForTheFileAndNotForTheQuota(t *testing.T) {
 func TestIncomingSnapshotsShareTheFreeSpace(t *testing.T) {
 	var a incomingSnapshots
 	admit := func(g flotilla.GroupID) error {
-		return a.admit("", []volume{{free: 3 << 30, files: true, snapshots: true}}, g, diskReservation{Footprint: valueFootprints(1, 1<<30)[0]})
+		return a.admit(
+			"",
+			[]volume{{free: 3 << 30, files: true, snapshots: true}},
+			g,
+			diskReservation{Footprint: valueFootprints(1, 1<<30)[0]},
+		)
 	}
 	first, again, second := admit(1), admit(1), admit(2)
 	if first != nil || again != nil || !fileutil.IsDiskFull(second) || !a.refusedRecently() {
 		t.Errorf("the first: %v; once more: %v; the second: %v", first, again, second)
 	}
+
 	a.releaseBuilt(func(g flotilla.GroupID, _ diskReservation) bool { return g == 1 })
 	if err := admit(2); err != nil {
 		t.Errorf("after the first: %v", err)
@@ -43,9 +52,26 @@ func TestIncomingSnapshotsShareTheFreeSpace(t *testing.T) {
 }
 
 func TestGrowthNeedsAMajorityWithSpace(t *testing.T) {
-	reports := map[flotilla.NodeID]diskReport{1: {headroom: 1 << 30}, 2: {headroom: 1 << 30}, 3: {headroom: -1}, 4: {headroom: -1}} // nodes 5 and 6 have not answered
-	for voters, want := range map[[3]flotilla.NodeID]bool{{1, 2, 3}: true, {1, 3, 4}: false, {1, 3, 5}: false, {1, 2, 5}: true, {1, 5, 6}: true} {
-		r := diskSpace{node: &Node{ctx: context.Background()}, reports: reports, nodeCount: 6, surveyedAt: time.Now().Add(time.Hour)}
+	// nodes 5 and 6 have not answered
+	reports := map[flotilla.NodeID]diskReport{
+		1: {headroom: 1 << 30},
+		2: {headroom: 1 << 30},
+		3: {headroom: -1},
+		4: {headroom: -1},
+	}
+	for voters, want := range map[[3]flotilla.NodeID]bool{
+		{1, 2, 3}: true,
+		{1, 3, 4}: false,
+		{1, 3, 5}: false,
+		{1, 2, 5}: true,
+		{1, 5, 6}: true,
+	} {
+		r := diskSpace{
+			node:       &Node{ctx: context.Background()},
+			reports:    reports,
+			nodeCount:  6,
+			surveyedAt: time.Now().Add(time.Hour),
+		}
 		if got := r.admit(t.Context(), 1, voters[:], 1<<20); got != want {
 			t.Errorf("voters %v: admitted %v, want %v", voters, got, want)
 		}
@@ -77,7 +103,8 @@ func TestAVoterThatRefusesGrowthCanStillReceiveASnapshot(t *testing.T) {
 		for _, v := range []volume{{files: true, snapshots: true}, {files: true}, {snapshots: true}} {
 			reserved := -v.headroomLeft(valueFootprints(1, size), flotilla.DiskUsage{Keyspaces: size})
 			if need := v.needForReplica(valueFootprints(1, size)[0]); reserved < need+logMargin {
-				t.Errorf("%+v keeps %d MiB free, but a replica of %d MiB needs %d MiB", v, reserved>>20, size>>20, need>>20)
+				t.Errorf("%+v keeps %d MiB free, but a replica of %d MiB needs %d MiB",
+					v, reserved>>20, size>>20, need>>20)
 			}
 		}
 	}
@@ -107,8 +134,10 @@ func TestSpaceIsCheckedForEachVolume(t *testing.T) {
 	if err != nil || len(all) != 1 || !all[0].files || !all[0].snapshots {
 		t.Errorf("a plain directory has the volumes %+v: %v", all, err)
 	}
-	must(t, os.Symlink("/dev", filepath.Join(dir, flotilla.KeyspaceDir))) // another file system, which is only measured
-	if all, err := volumesOf(dir, fileutil.FreeSpace); err != nil || len(all) != 2 || all[0].files || !all[0].snapshots || !all[1].files {
+	// another file system, which is only measured
+	must(t, os.Symlink("/dev", filepath.Join(dir, flotilla.KeyspaceDir)))
+	if all, err := volumesOf(dir, fileutil.FreeSpace); err != nil || len(all) != 2 || all[0].files ||
+		!all[0].snapshots || !all[1].files {
 		t.Errorf("with the keyspaces elsewhere, the volumes are %+v: %v", all, err)
 	}
 }

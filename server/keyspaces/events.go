@@ -38,10 +38,16 @@ type events struct {
 
 // record adds an event. A compaction replaces the one before, because a client may compact so often that nothing else would stay.
 func (e *events) record(name, code, format string, args ...any) {
-	event := protocol.KeyspaceEvent{UnixMS: time.Now().UnixMilli(), Code: code, Text: fmt.Sprintf(format, args...)}
+	event := protocol.KeyspaceEvent{
+		UnixMS: time.Now().UnixMilli(),
+		Code:   code,
+		Text:   fmt.Sprintf(format, args...),
+	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	list := slices.DeleteFunc(e.byName[name], func(old protocol.KeyspaceEvent) bool { return code == "compacted" && old.Code == code })
+	list := slices.DeleteFunc(e.byName[name], func(old protocol.KeyspaceEvent) bool {
+		return code == "compacted" && old.Code == code
+	})
 	if e.byName == nil {
 		e.byName = map[string][]protocol.KeyspaceEvent{}
 	}
@@ -99,6 +105,7 @@ func (n *Node) followCatalog() {
 	case <-n.ctx.Done():
 		return
 	}
+
 	was := n.host.View()
 	for now := range n.host.Topology(n.ctx) {
 		deleted := now.Spent != was.Spent
@@ -131,6 +138,7 @@ func (e *events) recordGroupChange(g *catalog.Group, was, now *catalog.View) {
 	if g.Name == "" {
 		return
 	}
+
 	switch before, existed := was.Keyspace(g.Name); {
 	case existed && before != g.ID:
 		text := fmt.Sprintf("replaced: the name now stands for group %d, and no longer for group %d", g.ID, before)
@@ -166,7 +174,8 @@ func (e *events) noLongerKept(name string) {
 // recordSettingsChange records how a keyspace that has kept its group differs from old.
 func (e *events) recordSettingsChange(g, old *catalog.Group) {
 	if !slices.Equal(g.Members.Voters, old.Members.Voters) {
-		e.record(g.Name, "voters", "the voters are now on nodes %s, and were on %s", idList(g.Members.Voters), idList(old.Members.Voters))
+		e.record(g.Name, "voters", "the voters are now on nodes %s, and were on %s",
+			idList(g.Members.Voters), idList(old.Members.Voters))
 	}
 	if g.Access.Open != old.Access.Open {
 		e.record(g.Name, "access", "%s to callers without a certificate", ifElse(g.Access.Open, "opened", "closed"))
@@ -174,6 +183,7 @@ func (e *events) recordSettingsChange(g, old *catalog.Group) {
 	if !reflect.DeepEqual(g.Access.Authorities, old.Access.Authorities) {
 		e.record(g.Name, "access", "the trusted CAs have changed, and are now %d", len(g.Access.Authorities))
 	}
+
 	w := g.Wishes
 	if w.HistorySeconds != old.Wishes.HistorySeconds || w.HistoryRevisions != old.Wishes.HistoryRevisions {
 		p, set := retention.Stored(w)
@@ -183,7 +193,8 @@ func (e *events) recordSettingsChange(g, old *catalog.Group) {
 	}
 	if !w.Equal(old.Wishes) {
 		e.record(g.Name, "settings", "settings changed: replication %s, leader-zones %s, read-replicas %d",
-			ifElse(w.Replication > 0, fmt.Sprint(w.Replication), "default"), cmp.Or(strings.Join(w.LeaderZones, ","), "default"), w.ReadReplicas)
+			ifElse(w.Replication > 0, fmt.Sprint(w.Replication), "default"),
+			cmp.Or(strings.Join(w.LeaderZones, ","), "default"), w.ReadReplicas)
 	}
 }
 
@@ -215,9 +226,13 @@ func (n *Node) leadership(g flotilla.GroupID) (string, flotilla.Term) {
 // recordApplied records what a batch of commands has changed besides keys and leases. Only the leader does, because another replica may
 // apply the batch much later.
 func (n *Node) recordApplied(g flotilla.GroupID, was, now mvccwire.Summary) {
-	if was.Quota == now.Quota && was.NoSpace == now.NoSpace && was.Compacted == now.Compacted && was.AuthEnabled == now.AuthEnabled {
+	if was.Quota == now.Quota &&
+		was.NoSpace == now.NoSpace &&
+		was.Compacted == now.Compacted &&
+		was.AuthEnabled == now.AuthEnabled {
 		return
 	}
+
 	name, _ := n.leadership(g)
 	if name == "" {
 		return
@@ -238,7 +253,11 @@ func (n *Node) recordApplied(g flotilla.GroupID, was, now mvccwire.Summary) {
 
 func sizeText(bytes int64) string {
 	power := min(max(bits.Len64(uint64(bytes))-1, 0)/10, 4)
-	return fmt.Sprintf("%.4g %s", float64(bytes)/float64(int64(1)<<(10*power)), []string{"B", "KiB", "MiB", "GiB", "TiB"}[power])
+	return fmt.Sprintf(
+		"%.4g %s",
+		float64(bytes)/float64(int64(1)<<(10*power)),
+		[]string{"B", "KiB", "MiB", "GiB", "TiB"}[power],
+	)
 }
 
 func idList(ids []flotilla.NodeID) string {

@@ -40,10 +40,13 @@ func TestEventsFollowANameToItsNewGroup(t *testing.T) {
 		}
 		was = now
 	}
+
 	for name, want := range map[string][]string{
 		"a": {
-			"created as group 1", "opened to callers without a certificate",
-			"replaced: the name now stands for group 2, and no longer for group 1, which is kept as a-old", "deleted, with its group 2",
+			"created as group 1",
+			"opened to callers without a certificate",
+			"replaced: the name now stands for group 2, and no longer for group 1, which is kept as a-old",
+			"deleted, with its group 2",
 		},
 		"a-old": {"group 1 has got this name; it was keyspace a"},
 		"next":  {"created as group 2", "its group 2 is now keyspace a"},
@@ -57,7 +60,10 @@ func TestEventsFollowANameToItsNewGroup(t *testing.T) {
 // A first "keyspace follow" deletes the empty keyspace that its copy replaces. After a restore, the replaced one expires.
 func TestNoEventSaysThatADeletedKeyspaceIsKept(t *testing.T) {
 	var e events
-	first := &catalog.View{Groups: []catalog.Group{{ID: 1, Name: "a"}}, Names: []catalog.Keyspace{{Name: "a", Group: 1}}}
+	first := &catalog.View{
+		Groups: []catalog.Group{{ID: 1, Name: "a"}},
+		Names:  []catalog.Keyspace{{Name: "a", Group: 1}},
+	}
 	swapped := &catalog.View{Groups: []catalog.Group{{ID: 1, Name: "a-replaced-1"}, {ID: 2, Name: "a"}}}
 	e.recordGroupChange(&swapped.Groups[1], first, swapped)
 	e.recordGroupChange(&catalog.Group{ID: 1, Deleted: true}, swapped, &catalog.View{})
@@ -76,7 +82,8 @@ func TestEventsAreBounded(t *testing.T) {
 		e.recordNameFreed(fmt.Sprint(i), &catalog.View{})
 	}
 	got := textsOf(e.of("a"))
-	if len(e.byName) != deletedNamesKept+1 || len(got) != eventsKept || got[0] != "term 497" || got[eventsKept-1] != "revision 511" {
+	if len(e.byName) != deletedNamesKept+1 || len(got) != eventsKept || got[0] != "term 497" ||
+		got[eventsKept-1] != "revision 511" {
 		t.Errorf("%d names, and %q", len(e.byName), got)
 	}
 }

@@ -47,7 +47,13 @@ func (s *Snapshot) writeTo(ctx context.Context, w io.Writer) error {
 }
 
 func (n *Node) snapshotOf(handle exportHandle) *Snapshot {
-	return &Snapshot{Size: handle.Size, Revision: handle.Revision, host: n.host, holder: handle.Holder, ticket: handle.Ticket}
+	return &Snapshot{
+		Size:     handle.Size,
+		Revision: handle.Revision,
+		host:     n.host,
+		holder:   handle.Holder,
+		ticket:   handle.Ticket,
+	}
 }
 
 // Snapshot has a file made with every write that was acknowledged before the call. While the node that would hold it is busy
@@ -75,7 +81,10 @@ func (n *Node) Snapshot(ctx context.Context, id flotilla.GroupID) (*Snapshot, er
 // isRetryableExportError reports whether a request for an export that has failed with err may succeed a moment later.
 func isRetryableExportError(err error) bool {
 	e, ok := errors.AsType[*wire.Error](err)
-	return ok && (e.Retryable() || e.Code == wire.CodeUnknownGroup) && e.Code != wire.CodeStorage && e.Code != wire.CodeStopped
+	return ok &&
+		(e.Retryable() || e.Code == wire.CodeUnknownGroup) &&
+		e.Code != wire.CodeStorage &&
+		e.Code != wire.CodeStopped
 }
 
 // Send passes the file to send, which may keep the chunks, and frees it. The last chunk is the checksum. If send takes longer
@@ -106,7 +115,11 @@ func (s *Snapshot) read(ctx context.Context, offset int64) ([]byte, error) {
 	for since := time.Now(); ; {
 		chunk, err := exportChunkService.Call(ctx, s.host, s.holder, chunkRequest{s.ticket, offset})
 		e, failed := errors.AsType[*wire.Error](err)
-		if !failed || !e.Retryable() || e.Code == wire.CodeStorage || time.Since(since) > exportTimeout || syncutil.Sleep(ctx, exportRetryDelay) != nil {
+		if !failed ||
+			!e.Retryable() ||
+			e.Code == wire.CodeStorage ||
+			time.Since(since) > exportTimeout ||
+			syncutil.Sleep(ctx, exportRetryDelay) != nil {
 			return chunk, err
 		}
 	}

@@ -46,7 +46,11 @@ func (n *Node) ServeWholeRevisions() {
 
 // ReadAfter returns the events of a revision that follow its first skip changes.
 func (n *Node) ReadAfter(ctx context.Context, g flotilla.GroupID, revision, skip int64) ([]watch.Event, error) {
-	h, err := (&historySource{node: n, group: g}).read(ctx, historyRequest{from: revision, skip: skip, maxBytes: historyBytes})
+	h, err := (&historySource{node: n, group: g}).read(ctx, historyRequest{
+		from:     revision,
+		skip:     skip,
+		maxBytes: historyBytes,
+	})
 	return h.Events, err
 }
 

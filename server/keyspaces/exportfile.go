@@ -43,9 +43,10 @@ type chunkRequest struct {
 
 // tempFiles has the temporary files of a node's imports and exports.
 type tempFiles struct {
-	dir        string
-	imports    *fair.Gate
-	converting *fair.Gate // exports are made one at a time, which bounds their share of processor and disk
+	dir     string
+	imports *fair.Gate
+	// exports are made one at a time, which bounds their share of processor and disk
+	converting *fair.Gate
 	mu         sync.Mutex
 	exports    map[uint64]*export // by ticket; nil after close
 }
@@ -57,10 +58,18 @@ type export struct {
 	idle  *time.Timer
 }
 
-var errExportExpired = &wire.Error{Code: wire.CodeStorage, Detail: "the export was given up: it was not read for a minute, or its node has stopped"}
+var errExportExpired = &wire.Error{
+	Code:   wire.CodeStorage,
+	Detail: "the export was given up: it was not read for a minute, or its node has stopped",
+}
 
 func newTempFiles(dir string) *tempFiles {
-	return &tempFiles{dir: dir, imports: fair.NewGate(maxImports), converting: fair.NewGate(1), exports: map[uint64]*export{}}
+	return &tempFiles{
+		dir:        dir,
+		imports:    fair.NewGate(maxImports),
+		converting: fair.NewGate(1),
+		exports:    map[uint64]*export{},
+	}
 }
 
 // reserve returns the ticket for an export of a group. Tickets are random, so that none outlives a restart.
@@ -73,11 +82,16 @@ func (f *tempFiles) reserve(id flotilla.GroupID) (uint64, error) {
 			same++
 		}
 	}
+
 	switch {
 	case f.exports == nil:
 		return 0, errExportExpired
 	case len(f.exports) >= maxExports || same >= maxExportsEach:
-		return 0, &wire.Error{Code: wire.CodeOverloaded, Group: id, Detail: "this node is busy with other exports"}
+		return 0, &wire.Error{
+			Code:   wire.CodeOverloaded,
+			Group:  id,
+			Detail: "this node is busy with other exports",
+		}
 	}
 	ticket := rand.Uint64()
 	f.exports[ticket] = &export{group: id}
@@ -167,11 +181,17 @@ func (n *Node) serveStaleExport(ctx context.Context, _ flotilla.NodeID, id floti
 	return n.makeExport(ctx, id, n.localMachine, n.writeWithTail)
 }
 
-func (n *Node) makeExport(ctx context.Context, id flotilla.GroupID, find machineFinder, write stateWriter) (exportHandle, error) {
+func (n *Node) makeExport(
+	ctx context.Context,
+	id flotilla.GroupID,
+	find machineFinder,
+	write stateWriter,
+) (exportHandle, error) {
 	ticket, err := n.tempFiles.reserve(id)
 	if err != nil {
 		return exportHandle{}, err
 	}
+
 	var db *etcdfile.Database
 	err = n.guard.Do(id, "an export", func() (err error) {
 		db, err = n.makeFile(ctx, id, find, write)
@@ -190,18 +210,25 @@ func (n *Node) makeExport(ctx context.Context, id flotilla.GroupID, find machine
 // caughtUp returns this node's machine once it has all that was acknowledged before the call. CodeUnknownGroup sends the caller
 // to another member. A query would prove nothing, because the leader answers it for a replica that is stuck.
 func (n *Node) caughtUp(ctx context.Context, id flotilla.GroupID) (*mvcc.Machine, error) {
-	absent := &wire.Error{Code: wire.CodeUnknownGroup, Group: id, Detail: "no replica here is up to date"}
+	absent := &wire.Error{
+		Code:   wire.CodeUnknownGroup,
+		Group:  id,
+		Detail: "no replica here is up to date",
+	}
 	machine := n.Store().Lookup(id)
 	if machine == nil {
 		return nil, absent
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout)
 	defer cancel()
 	if err := n.AdmitEntry(ctx, id); err != nil {
 		return nil, err
 	}
+
 	group := n.Host().Group(id)
-	barrier, err := group.Propose(ctx, mvccwire.Request(mvccwire.OpLeaseRenew, nil)) // renews no lease
+	// renews no lease
+	barrier, err := group.Propose(ctx, mvccwire.Request(mvccwire.OpLeaseRenew, nil))
 	if flotilla.CodeOf(err) == wire.CodeNoLeader {
 		return nil, err
 	} else if err != nil {
@@ -211,13 +238,22 @@ func (n *Node) caughtUp(ctx context.Context, id flotilla.GroupID) (*mvcc.Machine
 		return nil, absent
 	}
 	if machine.Link().State == linkwire.Copying { // an empty snapshot would pass for a backup
-		return nil, &wire.Error{Code: wire.CodeConflict, Group: id, Detail: "the keyspace is still being copied from its source"}
+		return nil, &wire.Error{
+			Code:   wire.CodeConflict,
+			Group:  id,
+			Detail: "the keyspace is still being copied from its source",
+		}
 	}
 	return machine, nil
 }
 
 // makeFile converts this node's replica.
-func (n *Node) makeFile(ctx context.Context, id flotilla.GroupID, find machineFinder, write stateWriter) (*etcdfile.Database, error) {
+func (n *Node) makeFile(
+	ctx context.Context,
+	id flotilla.GroupID,
+	find machineFinder,
+	write stateWriter,
+) (*etcdfile.Database, error) {
 	machine, err := find(ctx, id)
 	if err != nil {
 		return nil, err
@@ -226,16 +262,24 @@ func (n *Node) makeFile(ctx context.Context, id flotilla.GroupID, find machineFi
 		return nil, err
 	}
 	defer n.tempFiles.converting.Release(1)
+
 	from, to := io.Pipe()
 	var writing sync.WaitGroup
 	defer writing.Wait()
 	defer from.Close()
+
 	writing.Go(func() {
-		to.CloseWithError(n.guard.Do(id, "an export", func() error { return write(ctx, id, machine, to) }))
+		to.CloseWithError(n.guard.Do(id, "an export", func() error {
+			return write(ctx, id, machine, to)
+		}))
 	})
 	db, err := etcdfile.FromState(ctx, from, n.tempFiles.dir)
 	if err != nil {
-		return nil, &wire.Error{Code: wire.CodeStorage, Group: id, Detail: "make the export: " + err.Error()}
+		return nil, &wire.Error{
+			Code:   wire.CodeStorage,
+			Group:  id,
+			Detail: "make the export: " + err.Error(),
+		}
 	}
 	return db, nil
 }

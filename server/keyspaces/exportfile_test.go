@@ -31,6 +31,7 @@ func TestExportsAreBoundedAndUnreadOnesEnd(t *testing.T) {
 		for id := range flotilla.GroupID(maxExports) {
 			others += len(fill(id))
 		}
+
 		if len(first) != maxExportsEach || len(first)+others != maxExports {
 			t.Fatalf("%d exports of one keyspace, %d of others", len(first), others)
 		}

@@ -83,15 +83,26 @@ func (n *Node) Feed(ctx context.Context, g flotilla.GroupID) (*Feed, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	n.feeds.mu.Lock()
 	defer n.feeds.mu.Unlock()
 	f := n.feeds.byGroup[g]
 	if f == nil || f.ctx.Err() != nil {
 		ctx, stop := context.WithCancelCause(context.Background())
-		f = &Feed{historySource: s, ctx: ctx, stop: stop, catchUps: semaphore.NewWeighted(maxCatchUps), hub: watch.NewHub(now.Revision)}
-		f.memory, f.shared.byKey, f.sharedPosition.reading = n.Tenant(g).Memory, map[batchKey]*sharedBatch{}, semaphore.NewWeighted(1)
+		f = &Feed{
+			historySource: s,
+			ctx:           ctx,
+			stop:          stop,
+			catchUps:      semaphore.NewWeighted(maxCatchUps),
+			hub:           watch.NewHub(now.Revision),
+		}
+		f.memory, f.shared.byKey, f.sharedPosition.reading = n.Tenant(g).Memory, map[batchKey]*sharedBatch{}, semaphore.NewWeighted(
+			1,
+		)
 		f.replicas = n.Host().Group(g).Monotonic()
-		f.running.Go(func() { stop(n.guard.Do(g, panicLabelFeed, func() error { return f.follow(ctx, now.Revision) })) })
+		f.running.Go(func() {
+			stop(n.guard.Do(g, panicLabelFeed, func() error { return f.follow(ctx, now.Revision) }))
+		})
 		n.feeds.byGroup[g] = f
 	}
 	f.users++
@@ -149,7 +160,8 @@ func (f *Feed) Do(use func(*watch.Hub)) {
 func (f *Feed) follow(ctx context.Context, revision int64) (err error) {
 	reservation := f.memory.ReservationFor(budget.Waiting)
 	defer reservation.Close()
-	reservation.Count(feedMemory) // never refused: the first stream has just been granted more than this
+	// never refused: the first stream has just been granted more than this
+	reservation.Count(feedMemory)
 	read := func(ctx context.Context, q historyRequest, _ *budget.Reservation) (history, error) {
 		return f.read(ctx, q)
 	}
@@ -192,6 +204,7 @@ func (f *Feed) CatchUpSending(ctx context.Context, s *watch.Stream, from int64, 
 	if plan != nil {
 		return f.leap(ctx, s, plan)
 	}
+
 	large := false
 	err := f.withBatch(ctx, historyRequest{from: from}, true, f.readShared, func(b history) {
 		f.Do(func(*watch.Hub) {
@@ -228,6 +241,7 @@ func (f *Feed) withBatch(ctx context.Context, q historyRequest, backlog bool, re
 		if backlog && reservation.TryTakeOptional(batchCopies*historyBytes) {
 			q.maxBytes = historyBytes
 		}
+
 		for {
 			h, err := read(ctx, q, reservation)
 			if err != nil || h.Empty() {
@@ -257,7 +271,8 @@ func (f *Feed) retry(ctx context.Context, revision int64, try func() (again bool
 		case err != nil:
 			failures++
 			if failures == warnAfter {
-				f.node.log.Warn("watches are stalled: no replica serves the keyspace's history", "group", f.group, "revision", revision, "error", err)
+				f.node.log.Warn("watches are stalled: no replica serves the keyspace's history",
+					"group", f.group, "revision", revision, "error", err)
 			}
 			_ = syncutil.Sleep(ctx, delay)
 			delay = min(2*delay, maxBackoff)

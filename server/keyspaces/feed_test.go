@@ -71,7 +71,8 @@ func (w watchCluster) watch(node flotilla.NodeID) (stream pb.Watch_WatchClient, 
 		stream, err = client.Watch(w.ctx)
 		if err == nil {
 			create := &pb.WatchCreateRequest{Key: []byte("k"), StartRevision: next, ProgressNotify: true}
-			_ = stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}}) // Recv has the error
+			// Recv has the error
+			_ = stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}})
 			_, err = stream.Recv()
 		}
 		return err == nil
@@ -144,7 +145,9 @@ func TestWatchThatFindsDamageHasItRepaired(t *testing.T) {
 func TestIdleWatchLeavesTheFileClosed(t *testing.T) {
 	testenv.Require(t, runtime.GOOS == "linux", "/proc")
 	testenv.Bubble(t, func(t *testing.T) {
-		w := startWatchCluster(t, etcdtest.Options{Server: func(c *etcd.Config) { c.ProgressInterval = 100 * time.Millisecond }})
+		w := startWatchCluster(t, etcdtest.Options{
+			Server: func(c *etcd.Config) { c.ProgressInterval = 100 * time.Millisecond },
+		})
 		revision := w.put()
 		file, err := os.Stat(w.flush(revision))
 		w.check(err)
@@ -161,7 +164,9 @@ func TestIdleWatchLeavesTheFileClosed(t *testing.T) {
 			w.advanceTicks()
 			return !open()
 		})
-		w.check(stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}}}))
+		w.check(stream.Send(&pb.WatchRequest{
+			RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}},
+		}))
 		for range 3 {
 			if r, err := stream.Recv(); err != nil || open() {
 				t.Fatalf("after %v, %v the file is open: %v", r, err, open())

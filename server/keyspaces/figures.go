@@ -39,13 +39,17 @@ func (n *Node) addFigures(k *protocol.KeyspaceStatus) {
 	if meter := n.tenants.meter(k.Group); meter != nil {
 		k.Usage = meter.Usage()
 	}
+
 	machine := n.store.Lookup(k.Group)
 	if machine == nil {
 		return
 	}
-	if replica, _ := n.host.Replica(k.Group); errors.Is(replica.Err, multiraft.ErrNoState) { // its machine is empty
+
+	// its machine is empty
+	if replica, _ := n.host.Replica(k.Group); errors.Is(replica.Err, multiraft.ErrNoState) {
 		return
 	}
+
 	s := machine.Summary()
 	k.Measured = true
 	k.SizeBytes = s.Size
@@ -57,8 +61,10 @@ func (n *Node) addFigures(k *protocol.KeyspaceStatus) {
 	if s.NoSpace && s.Quota-s.Size < MaxCommand {
 		k.Alarm = protocol.AlarmNoSpace
 	}
+
 	switch {
-	case n.host.View().IsSuspended(k.Group): // the way back sets a fenced keyspace aside, and suspends it
+	case n.host.View().IsSuspended(k.Group):
+		// the way back sets a fenced keyspace aside, and suspends it
 	case machine.Fenced():
 		k.State = protocol.GroupFenced
 	case machine.Corrupt(), s.NoSpace && k.Alarm == "":

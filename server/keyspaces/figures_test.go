@@ -33,16 +33,21 @@ func TestFiguresFollowAKeyspace(t *testing.T) {
 		}
 		stream, err := pb.NewWatchClient(conn).Watch(t.Context())
 		if err == nil {
-			err = stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("w")}}})
+			err = stream.Send(&pb.WatchRequest{
+				RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("w")}},
+			})
 		}
+
 		must(t, err)
 		await("in use", func(k protocol.KeyspaceStatus) bool {
 			put()
-			return k.Keys == 1 && k.Revision > 1 && k.SizeBytes > 100<<10 && k.WritesPerSecond > 0 && k.Watches == 1 && k.Alarm == ""
+			return k.Keys == 1 && k.Revision > 1 && k.SizeBytes > 100<<10 && k.WritesPerSecond > 0 &&
+				k.Watches == 1 && k.Alarm == ""
 		})
 		await("full", func(k protocol.KeyspaceStatus) bool {
 			put()
-			return c.Node(1).Host.Admin().SetKeyspaceQuota(t.Context(), "a", 1<<20) == nil && k.Alarm == protocol.AlarmNoSpace
+			return c.Node(1).Host.Admin().SetKeyspaceQuota(t.Context(), "a", 1<<20) == nil &&
+				k.Alarm == protocol.AlarmNoSpace
 		})
 		c.Kill(1)
 		c.Restart(1)

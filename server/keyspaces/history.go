@@ -32,7 +32,11 @@ func (n *Node) servingMachine(g flotilla.GroupID) (m *mvcc.Machine, hasLeader bo
 }
 
 func notServing(g flotilla.GroupID) error {
-	return &flotilla.Error{Code: flotilla.CodeUnreachable, Group: g, Detail: "no replica serves the keyspace's history"}
+	return &flotilla.Error{
+		Code:   flotilla.CodeUnreachable,
+		Group:  g,
+		Detail: "no replica serves the keyspace's history",
+	}
 }
 
 // readHistory answers q from the local replica. It does not wake the group, and opens no file while there is nothing new.
@@ -54,14 +58,20 @@ func (n *Node) staleMachine(g flotilla.GroupID) *mvcc.Machine {
 
 func (n *Node) readMachine(ctx context.Context, m *mvcc.Machine, q historyRequest) (history, error) {
 	now := m.Summary()
-	h := history{skip: q.skip, Batch: watch.Batch{From: q.from, Compacted: now.Compacted}, revision: now.Revision}
+	h := history{
+		skip:     q.skip,
+		Batch:    watch.Batch{From: q.from, Compacted: now.Compacted},
+		revision: now.Revision,
+	}
 	if now.Revision < q.from {
 		return h, nil
 	}
+
 	ranges, err := decodeRanges(q.ranges)
 	if err != nil {
 		return h, err
 	}
+
 	h.NoPrev = q.noPrev
 	changes, err := n.readOrAbandon(ctx, q.group, m, q.maxBytes, func() (mvcc.Slice, error) {
 		if q.skip > 0 && !q.noPrev || q.from < now.Revision-liveLag {
@@ -72,7 +82,13 @@ func (n *Node) readMachine(ctx context.Context, m *mvcc.Machine, q historyReques
 			defer slot.End(ctx)
 		}
 		wants := func([]byte, bool) (event, prev bool) { return true, !q.noPrev }
-		return n.slice(m, mvcc.SliceQuery{From: q.from, Skip: q.skip, MaxBytes: q.maxBytes, Wants: wants, Ranges: ranges})
+		return n.slice(m, mvcc.SliceQuery{
+			From:     q.from,
+			Skip:     q.skip,
+			MaxBytes: q.maxBytes,
+			Wants:    wants,
+			Ranges:   ranges,
+		})
 	})
 	h.rest = changes.Rest
 	h.need = changes.Need
@@ -81,7 +97,9 @@ func (n *Node) readMachine(ctx context.Context, m *mvcc.Machine, q historyReques
 		h.Compacted = changes.Compacted
 		return h, err
 	}
-	h.Compacted = m.Summary().Compacted // read again, because a sliceWalk must learn of a compaction that ran during the read
+
+	// read again, because a sliceWalk must learn of a compaction that ran during the read
+	h.Compacted = m.Summary().Compacted
 	h.Through = changes.Through
 	h.revision = changes.Revision
 	h.Events = make([]watch.Event, len(changes.Events))
@@ -113,16 +131,21 @@ func (n *Node) serveHistory(ctx context.Context, _ flotilla.NodeID, q historyReq
 
 // readForPeer is readHistory with a reservation for the events and their encoding. It begins with the smallest batch, so that a read that finds
 // little waits for no memory. A node of version 0.2 names no size and needs its revision whole, which it gets if there is enough memory.
-func (n *Node) readForPeer(ctx context.Context, q historyRequest) (h history, reservation *budget.Reservation, err error) {
+func (n *Node) readForPeer(
+	ctx context.Context,
+	q historyRequest,
+) (h history, reservation *budget.Reservation, err error) {
 	maxBytes, memory := q.maxBytes, n.Tenant(q.group).Memory
 	if maxBytes == 0 {
 		maxBytes = maxResponse
 	}
+
 	reservation = memory.Reservation()
 	q.maxBytes = min(maxBytes, historyBytes)
 	if q.maxBytes > minBatch && !reservation.TryTakeOptional(batchCopies*int64(q.maxBytes)) {
 		q.maxBytes = minBatch
 	}
+
 	waitCtx, cancel := context.WithTimeout(ctx, replyTimeout)
 	defer cancel()
 	for {

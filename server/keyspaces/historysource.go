@@ -133,8 +133,13 @@ func (s *historySource) ask(ctx context.Context, member flotilla.NodeID, q histo
 		if ctx.Err() == context.DeadlineExceeded {
 			s.doublings.Store(min(doublings+1, maxDoublings))
 		}
-		return history{}, &flotilla.Error{Code: flotilla.CodeUnreachable, Group: s.group, Cause: err}
+		return history{}, &flotilla.Error{
+			Code:  flotilla.CodeUnreachable,
+			Group: s.group,
+			Cause: err,
+		}
 	}
+
 	s.doublings.Store(0)
 	h, err := decodeHistory(q.from, reply)
 	syncutil.StoreMax(&s.term, uint64(h.term))
@@ -142,6 +147,7 @@ func (s *historySource) ask(ctx context.Context, member flotilla.NodeID, q histo
 	if err != nil || h.skip == q.skip || h.Through < q.from {
 		return h, err
 	}
+
 	// Version 0.2 cannot continue within a revision, and sends all of it. Counting finds the offset, unless a compaction has left gaps.
 	events := h.firstRevision()
 	if h.Compacted >= q.from || int64(len(events)) < q.skip {

@@ -46,12 +46,22 @@ func decodeHistoryRequest(b []byte) (historyRequest, error) {
 	var n [requestSkip + 1]int64
 	var blobs [requestRanges + 1][]byte
 	err := mvccwire.Decode(b, n[:], blobs[:])
-	if err != nil || n[requestFrom] < 1 || n[requestMaxBytes] < 0 || n[requestMaxBytes] > maxResponse || n[requestSkip] < 0 {
+	if err != nil ||
+		n[requestFrom] < 1 ||
+		n[requestMaxBytes] < 0 ||
+		n[requestMaxBytes] > maxResponse ||
+		n[requestSkip] < 0 {
 		return historyRequest{}, mvccwire.ErrMalformed
 	}
+
 	return historyRequest{
-		group: flotilla.GroupID(n[requestGroup]), from: n[requestFrom], wait: n[requestWait] != 0, noPrev: n[requestNoPrev] != 0,
-		maxBytes: int(n[requestMaxBytes]), skip: n[requestSkip], ranges: string(blobs[requestRanges]),
+		group:    flotilla.GroupID(n[requestGroup]),
+		from:     n[requestFrom],
+		wait:     n[requestWait] != 0,
+		noPrev:   n[requestNoPrev] != 0,
+		maxBytes: int(n[requestMaxBytes]),
+		skip:     n[requestSkip],
+		ranges:   string(blobs[requestRanges]),
 	}, nil
 }
 
@@ -160,7 +170,15 @@ func decodeHistory(from int64, b []byte) (history, error) {
 	if err := mvccwire.Decode(b, n[:], nil); err != nil {
 		return history{}, err
 	}
-	h := history{Batch: watch.Batch{From: from, Through: n[historyThrough], Compacted: n[historyCompacted]}, revision: n[historyRevision]}
+
+	h := history{
+		Batch: watch.Batch{
+			From:      from,
+			Through:   n[historyThrough],
+			Compacted: n[historyCompacted],
+		},
+		revision: n[historyRevision],
+	}
 	h.skip = n[historySkip]
 	h.rest = n[historyRest]
 	h.need = int(n[historyNeed])
@@ -170,6 +188,7 @@ func decodeHistory(from int64, b []byte) (history, error) {
 	if h.rest > 0 {
 		last = from
 	}
+
 	for f := (mvccwire.Fields{Rest: b}); f.Next(); {
 		switch f.Number {
 		case historyPut, historyDelete:
@@ -178,7 +197,12 @@ func decodeHistory(from int64, b []byte) (history, error) {
 				return history{}, mvccwire.ErrMalformed
 			}
 			from = kv.ModRevision
-			h.Events = append(h.Events, watch.Event{Key: kv.Key, Revision: from, Deleted: f.Number == historyDelete, KV: f.Bytes})
+			h.Events = append(h.Events, watch.Event{
+				Key:      kv.Key,
+				Revision: from,
+				Deleted:  f.Number == historyDelete,
+				KV:       f.Bytes,
+			})
 		case historyPrev:
 			if len(h.Events) == 0 {
 				return history{}, mvccwire.ErrMalformed

@@ -8,12 +8,14 @@ import (
 	"flotilla/mvcc/watch"
 )
 
-const storedHistory = "\x08\x05\x10\x02\x18\x09" + "\x22\x05\x0a\x01k\x18\x04" + "\x2a\x05\x0a\x01k\x18\x05" + "\x32\x05\x0a\x01k\x18\x04"
+const storedHistory = "\x08\x05\x10\x02\x18\x09" + "\x22\x05\x0a\x01k\x18\x04" + "\x2a\x05\x0a\x01k\x18\x05" +
+	"\x32\x05\x0a\x01k\x18\x04"
 
 func TestStoredHistoryMessagesAreRead(t *testing.T) {
 	put, key := []byte("\x0a\x01k\x18\x04"), []byte("k")
 	want := history{revision: 9, Batch: watch.Batch{From: 4, Through: 5, Compacted: 2, Events: []watch.Event{
-		{Key: key, Revision: 4, KV: put}, {Key: key, Revision: 5, Deleted: true, KV: []byte("\x0a\x01k\x18\x05"), Prev: put},
+		{Key: key, Revision: 4, KV: put},
+		{Key: key, Revision: 5, Deleted: true, KV: []byte("\x0a\x01k\x18\x05"), Prev: put},
 	}}}
 	got, err := decodeHistory(4, []byte(storedHistory))
 	if err != nil || !reflect.DeepEqual(got, want) || string(got.encode()) != storedHistory {
@@ -22,7 +24,8 @@ func TestStoredHistoryMessagesAreRead(t *testing.T) {
 	if _, err := decodeHistory(5, []byte(storedHistory)); err == nil {
 		t.Error("an event before the batch is accepted")
 	}
-	if got, err := decodeHistoryRequest([]byte("\x08\x07\x10\x04\x18\x01\x20\x01")); err != nil || !reflect.DeepEqual(got, historyRequest{group: 7, from: 4, wait: true, noPrev: true}) {
+	if got, err := decodeHistoryRequest([]byte("\x08\x07\x10\x04\x18\x01\x20\x01")); err != nil ||
+		!reflect.DeepEqual(got, historyRequest{group: 7, from: 4, wait: true, noPrev: true}) {
 		t.Errorf("got %+v, %v", got, err)
 	}
 }
@@ -41,6 +44,7 @@ func FuzzHistory(f *testing.F) {
 				t.Errorf("%+v became %+v, %v", ranges, again, err)
 			}
 		}
+
 		if q, err := decodeHistoryRequest(b); err == nil {
 			if again, err := decodeHistoryRequest(q.encode()); err != nil || !reflect.DeepEqual(again, q) {
 				t.Errorf("%+v became %+v, %v", q, again, err)

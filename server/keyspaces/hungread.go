@@ -39,7 +39,13 @@ func (r *hungReads) add(m *mvcc.Machine, change int) int {
 // Nothing interrupts a read of a disk that hangs, so read runs in a goroutine of its own. readOrAbandon stops waiting for it if ctx
 // ends, or if it takes long while m does not serve. The memory of such a read counts until it returns. A replica that does not
 // serve gets no further read until then, so that hanging reads do not pile up.
-func (n *Node) readOrAbandon(ctx context.Context, g flotilla.GroupID, m *mvcc.Machine, bytes int, read func() (mvcc.Slice, error)) (mvcc.Slice, error) {
+func (n *Node) readOrAbandon(
+	ctx context.Context,
+	g flotilla.GroupID,
+	m *mvcc.Machine,
+	bytes int,
+	read func() (mvcc.Slice, error),
+) (mvcc.Slice, error) {
 	if n.hung.add(m, 0) > 0 {
 		return mvcc.Slice{}, notServing(g)
 	}

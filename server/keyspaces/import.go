@@ -86,6 +86,7 @@ func (n *Node) createWith(ctx context.Context, name string, share *fair.Share, p
 	}
 	release := sync.OnceFunc(func() { n.tempFiles.imports.Release(1) })
 	defer release()
+
 	ctx, cancel := context.WithCancel(ctx)
 	var (
 		producing  sync.WaitGroup
@@ -95,6 +96,7 @@ func (n *Node) createWith(ctx context.Context, name string, share *fair.Share, p
 	from, to := io.Pipe()
 	defer from.Close() // these two release the producer if install panics
 	defer cancel()
+
 	producing.Go(func() {
 		defer n.guard.Recover(guard.NoGroup, "an import", nil)
 		buffered := bufio.NewWriterSize(share.Writer(ctx, to), pipeBufferBytes)
@@ -128,6 +130,7 @@ func (n *Node) createWith(ctx context.Context, name string, share *fair.Share, p
 	case err != nil:
 		return flotilla.Imported{}, err
 	}
+
 	imported.Revision = summary.Revision
 	imported.Notes = append(imported.Notes, summary.Notes...)
 	if revisions.Long(imported.Revision) {
@@ -137,7 +140,12 @@ func (n *Node) createWith(ctx context.Context, name string, share *fair.Share, p
 }
 
 // install makes a keyspace of a state.
-func (n *Node) install(ctx context.Context, name string, replace bool, r io.Reader) (imported flotilla.Imported, err error) {
+func (n *Node) install(
+	ctx context.Context,
+	name string,
+	replace bool,
+	r io.Reader,
+) (imported flotilla.Imported, err error) {
 	if replace {
 		return n.replace(ctx, name, r)
 	}
@@ -146,7 +154,9 @@ func (n *Node) install(ctx context.Context, name string, replace bool, r io.Read
 		return imported, err
 	}
 	if err != nil {
-		imported.Notes = []string{"not all replicas have the data yet, and writes need a majority of them: keep the file until flotilla status is healthy"}
+		imported.Notes = []string{
+			"not all replicas have the data yet, and writes need a majority of them: keep the file until flotilla status is healthy",
+		}
 	}
 	return imported, nil
 }
@@ -160,8 +170,11 @@ func (n *Node) awaitStall(ctx context.Context, name string, size int64) {
 		view, up := n.Host().View(), n.Host().Reached()
 		if id, named := view.Keyspace(name); named && id != before {
 			g, _ := view.FindGroup(id)
-			missing := slices.DeleteFunc(slices.Clone(g.Voters), func(id flotilla.NodeID) bool { return slices.Contains(g.Members.Voters, id) })
-			if len(missing) > 0 && !slices.ContainsFunc(missing, func(id flotilla.NodeID) bool { return slices.Contains(up, id) }) {
+			missing := slices.DeleteFunc(slices.Clone(g.Voters), func(id flotilla.NodeID) bool {
+				return slices.Contains(g.Members.Voters, id)
+			})
+			if len(missing) > 0 &&
+				!slices.ContainsFunc(missing, func(id flotilla.NodeID) bool { return slices.Contains(up, id) }) {
 				return
 			}
 		}
@@ -171,11 +184,20 @@ func (n *Node) awaitStall(ctx context.Context, name string, size int64) {
 // fileError gives an error of package etcdfile its code.
 func fileError(err error) error {
 	if produceErr, ok := errors.AsType[etcdfile.Fault](err); ok {
-		return &wire.Error{Code: wire.CodeBadRequest, Detail: produceErr.Error(), Cause: flotilla.ErrBadFile}
+		return &wire.Error{
+			Code:   wire.CodeBadRequest,
+			Detail: produceErr.Error(),
+			Cause:  flotilla.ErrBadFile,
+		}
 	}
 	if errors.Is(err, state.ErrInvalid) {
-		return &wire.Error{Code: wire.CodeBadRequest, Detail: err.Error(), Cause: flotilla.ErrBadFile}
+		return &wire.Error{
+			Code:   wire.CodeBadRequest,
+			Detail: err.Error(),
+			Cause:  flotilla.ErrBadFile,
+		}
 	}
+
 	if quota, ok := errors.AsType[*etcdfile.QuotaError](err); ok {
 		return &wire.Error{Code: wire.CodeTooLarge, Detail: quota.Error()}
 	}

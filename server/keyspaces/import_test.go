@@ -23,11 +23,13 @@ func TestAnImportWithUsersPassesTheUpgradeGateFirst(t *testing.T) {
 		db, err := etcdfile.FromState(t.Context(), &stream, t.TempDir())
 		must(t, err)
 		defer db.Close()
+
 		c := etcdtest.Simulate(withTopLevel{t, level.Keyspaces}, etcdtest.Options{Nodes: 1})
 		_, err = c.Node(1).Host.Admin().ImportKeyspace(t.Context(), "users", db, 0)
 		if e, _ := errors.AsType[*flotilla.Error](err); e == nil || e.Code != flotilla.CodeConflict {
 			t.Fatalf("before the gate: %v", err)
 		}
+
 		_, _ = db.Seek(0, 0)
 		n := etcdtest.Simulate(withTopLevel{t, level.Tenants}, etcdtest.Options{Nodes: 1}).Node(1)
 		imported, err := n.Host.Admin().ImportKeyspace(t.Context(), "users", db, 0)

@@ -49,7 +49,12 @@ func (f *Feed) sift(ctx context.Context, sieve *watch.Sieve, revision int64) err
 	f.Do(func(*watch.Hub) { ranges = sieve.Ranges() })
 	if ranges != nil {
 		// feedMemory covers a batch of this size.
-		h, err := f.read(ctx, historyRequest{from: revision, noPrev: true, maxBytes: minBatch, ranges: encodeRanges(ranges, revision)})
+		h, err := f.read(ctx, historyRequest{
+			from:     revision,
+			noPrev:   true,
+			maxBytes: minBatch,
+			ranges:   encodeRanges(ranges, revision),
+		})
 		if guard.Aborted(err) {
 			return err
 		}
@@ -58,6 +63,7 @@ func (f *Feed) sift(ctx context.Context, sieve *watch.Sieve, revision int64) err
 			return nil
 		}
 	}
+
 	walk := sliceWalk{feed: f, revision: revision, sliceBytes: historyBytes}
 	return walk.each(ctx, func(events []watch.Event, _ bool, _ *budget.Reservation) (err error) {
 		f.Do(func(*watch.Hub) {
@@ -80,6 +86,7 @@ func (f *Feed) deliverLarge(ctx context.Context, s *watch.Stream, revision int64
 	f.Do(func(*watch.Hub) { selection = s.Select(revision) })
 	kept := f.memory.Reservation()
 	defer kept.Close()
+
 	err := f.walk(selection).each(ctx, func(some []watch.Event, _ bool, _ *budget.Reservation) error {
 		n := memoryOf(some)
 		size += n
@@ -98,6 +105,7 @@ func (f *Feed) deliverLarge(ctx context.Context, s *watch.Stream, revision int64
 	if !errors.Is(err, errTooMany) || send == nil {
 		return f.advanceOrCancel(ctx, s, selection, events, err)
 	}
+
 	events = nil
 	kept.Close()
 	for _, one := range selection.Each() {
@@ -109,7 +117,8 @@ func (f *Feed) deliverLarge(ctx context.Context, s *watch.Stream, revision int64
 		if err := f.advanceOrCancel(ctx, s, one, nil, err); err != nil {
 			return err
 		}
-		if err != nil { // the client must learn of the cancellation before another watch's events: it may hold fragments
+		// the client must learn of the cancellation before another watch's events: it may hold fragments
+		if err != nil {
 			break
 		}
 	}
@@ -117,7 +126,13 @@ func (f *Feed) deliverLarge(ctx context.Context, s *watch.Stream, revision int64
 }
 
 // advanceOrCancel advances the watches of selection, or cancels them if err is about their revision. It returns any other error.
-func (f *Feed) advanceOrCancel(ctx context.Context, s *watch.Stream, selection *watch.Selection, events []watch.Event, err error) error {
+func (f *Feed) advanceOrCancel(
+	ctx context.Context,
+	s *watch.Stream,
+	selection *watch.Selection,
+	events []watch.Event,
+	err error,
+) error {
 	compacted, gone := errors.AsType[compactedAt](err)
 	_, refused := errors.AsType[*budget.Error](err)
 	switch {
@@ -140,8 +155,13 @@ func tooLarge(revision int64, err error) string {
 	const mib = 1 << 20
 	why := err.Error()
 	if e, ok := errors.AsType[*budget.Error](err); ok && e.Final() {
-		why = fmt.Sprintf("it needs at least %d MiB of memory, and the node's memory budget (--memory) allows one response %d MiB: "+
-			"watch with fragments, without previous values, or from revision %d on", (e.Needed+mib-1)/mib, e.Max/mib, revision+1)
+		why = fmt.Sprintf(
+			"it needs at least %d MiB of memory, and the node's memory budget (--memory) allows one response %d MiB: "+
+				"watch with fragments, without previous values, or from revision %d on",
+			(e.Needed+mib-1)/mib,
+			e.Max/mib,
+			revision+1,
+		)
 	}
 	return fmt.Sprintf("flotilla: revision %d is too large for a watch without fragments: %s", revision, why)
 }
@@ -175,6 +195,7 @@ func (f *Feed) sendWhole(ctx context.Context, selection *watch.Selection, send S
 	if err != nil || size == 0 {
 		return err
 	}
+
 	reservation := f.memory.Reservation()
 	defer reservation.Close()
 	waitCtx, cancel := context.WithTimeout(ctx, memoryWait)
@@ -182,6 +203,7 @@ func (f *Feed) sendWhole(ctx context.Context, selection *watch.Selection, send S
 	if err := reservation.Take(waitCtx, size+measuring.stepBytes()); err != nil {
 		return err
 	}
+
 	body := make([]byte, 0, size)
 	building := f.walk(selection)
 	building.reserved = true

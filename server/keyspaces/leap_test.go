@@ -33,11 +33,16 @@ func TestResumingWatchesReadLittle(t *testing.T) {
 			_, err := kv.Put(w.ctx, &pb.PutRequest{Key: numbered(i)})
 			w.check(err)
 		}
+
 		// resume has stream i watch from the revision of key i on. It expects the keys from first(i) to the last.
 		resume := func(what string, node flotilla.NodeID, maxEvents int64, first func(i int) int) {
 			read.Store(0)
 			for i := range streams {
-				stream := w.open(node, &pb.WatchCreateRequest{Key: numbered(first(i)), RangeEnd: []byte{0}, StartRevision: int64(i + 2)})
+				stream := w.open(node, &pb.WatchCreateRequest{
+					Key:           numbered(first(i)),
+					RangeEnd:      []byte{0},
+					StartRevision: int64(i + 2),
+				})
 				w.check(expectKeys(stream, first(i), keys, 0))
 			}
 			if n := read.Load(); n > maxEvents {
@@ -56,7 +61,8 @@ func TestResumingWatchesReadLittle(t *testing.T) {
 
 func TestStreamsDoNotRepeatASearchThatHasFailed(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		const revisions, keysEach, streams = 80, 20, 6 // no revision fits in the answer to a failed search
+		// no revision fits in the answer to a failed search
+		const revisions, keysEach, streams = 80, 20, 6
 		w, replica, _ := startWithOneReplica(t)
 		var searches atomic.Int64
 		w.Node(replica).Keyspaces.BeforeSlices(func(q mvcc.SliceQuery) {
@@ -67,6 +73,7 @@ func TestStreamsDoNotRepeatASearchThatHasFailed(t *testing.T) {
 		for range revisions {
 			w.fill(keysEach, 1)
 		}
+
 		for i := range streams {
 			start := int64(2 + streams - i)
 			r, err := w.open(replica, &pb.WatchCreateRequest{RangeEnd: []byte{0}, StartRevision: start}).Recv()
@@ -98,9 +105,16 @@ func TestLargeRevisionIsReadAtMostOnceForWatchesOfOtherKeys(t *testing.T) {
 			w.fill(keys, 1)
 			var others []pb.Watch_WatchClient
 			for i := range streams {
-				others = append(others, w.open(flotilla.NodeID(1+i%2), &pb.WatchCreateRequest{Key: []byte("k"), RangeEnd: fmt.Append(nil, "l", i)}))
+				others = append(others, w.open(flotilla.NodeID(1+i%2), &pb.WatchCreateRequest{
+					Key:      []byte("k"),
+					RangeEnd: fmt.Append(nil, "l", i),
+				}))
 			}
-			touched := w.open(3-replica, &pb.WatchCreateRequest{Key: numbered(keys - c.wanted), RangeEnd: numbered(keys)})
+
+			touched := w.open(3-replica, &pb.WatchCreateRequest{
+				Key:      numbered(keys - c.wanted),
+				RangeEnd: numbered(keys),
+			})
 			w.deleteAll()
 			revision := w.put()
 			w.check(expectKeys(touched, keys-c.wanted, keys, 0))
@@ -111,8 +125,10 @@ func TestLargeRevisionIsReadAtMostOnceForWatchesOfOtherKeys(t *testing.T) {
 					t.Fatalf("got %v, want the put at revision %d", r, revision)
 				}
 			}
+
 			if leaps.Load() != int64(c.leaps) || events.Load() > int64(c.maxEvents) {
-				t.Errorf("%+v: the feeds and watches have leapt %d times, and read %d events", c, leaps.Load(), events.Load())
+				t.Errorf("%+v: the feeds and watches have leapt %d times, and read %d events",
+					c, leaps.Load(), events.Load())
 			}
 		})
 	}

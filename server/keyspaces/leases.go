@@ -59,13 +59,23 @@ type leaseCursor struct {
 }
 
 func newLeases(n *Node, memory int64) *leases {
-	l := &leases{node: n, began: time.Now(), queue: expiry.NewWithin(memory / leaseMemoryDivisor), unloaded: map[flotilla.GroupID]*leaseCursor{}}
+	l := &leases{
+		node:     n,
+		began:    time.Now(),
+		queue:    expiry.NewWithin(memory / leaseMemoryDivisor),
+		unloaded: map[flotilla.GroupID]*leaseCursor{},
+	}
 	l.diskSpace.node = n
 	l.renewals.waiting = map[flotilla.GroupID][]renewal{}
 	l.following = map[flotilla.GroupID]bool{}
 	l.switched = map[flotilla.GroupID]bool{}
 	l.postponed.Interval = time.Minute
-	n.store.Observe(mvcc.Observer{Leased: l.leased, LeaseEnded: l.ended, Replaced: l.replaced, Ended: l.replaced})
+	n.store.Observe(mvcc.Observer{
+		Leased:     l.leased,
+		LeaseEnded: l.ended,
+		Replaced:   l.replaced,
+		Ended:      l.replaced,
+	})
 	return l
 }
 
@@ -146,7 +156,8 @@ func (l *leases) loadAll() {
 				return err
 			})
 			if err != nil {
-				l.node.log.Warn("cannot read a keyspace's leases: they do not expire while this node leads", "group", g, "error", err)
+				l.node.log.Warn("cannot read a keyspace's leases: they do not expire while this node leads",
+					"group", g, "error", err)
 				r.notBefore = l.now() + rereadDelay
 			}
 		}
@@ -229,7 +240,8 @@ func (l *leases) updateLeader(g flotilla.GroupID) (flotilla.NodeID, flotilla.Ter
 	defer l.node.guard.Recover(g, panicLabelLeases, nil)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	s, _ := l.node.host.Replica(g) // under the lock, so that an older status never follows a newer one
+	// under the lock, so that an older status never follows a newer one
+	s, _ := l.node.host.Replica(g)
 	if s.Err != nil {
 		s.Leader = 0
 	}
@@ -301,6 +313,7 @@ func (l *leases) expireDue() {
 		if !due {
 			return
 		}
+
 		l.expiring++
 		l.node.tasks.Go(func() {
 			defer l.node.guard.Recover(b.Group, panicLabelLeases, nil)
@@ -341,12 +354,14 @@ func (l *leases) expire(b *expiry.Batch) flotilla.Term {
 			l.node.log.Warn("cannot search a keyspace for leases that are due", "group", b.Group, "error", err)
 		})
 	}
+
 	ctx, cancel := context.WithTimeout(l.node.ctx, expireTimeout)
 	defer cancel()
 	commands := make([][]byte, len(b.Leases))
 	for i, lease := range b.Leases {
 		commands[i] = b.Command(lease)
 	}
+
 	var proposals []*flotilla.Proposal
 	for i, refusal := range l.diskSpace.admitDeletes(ctx, b.Group, commands) {
 		if refusal != nil {
@@ -358,6 +373,7 @@ func (l *leases) expire(b *expiry.Batch) flotilla.Term {
 		}
 		proposals = append(proposals, l.node.host.Group(b.Group).ProposeAsync(ctx, commands[i]))
 	}
+
 	for _, p := range proposals {
 		if result, err := p.Result(); err != nil || result.Term != b.Term || !expired(result.Value) {
 			appliedIn = 0

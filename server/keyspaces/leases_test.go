@@ -21,6 +21,7 @@ func TestAPanicInTheLeaseQueueFailsOnlyItsKeyspace(t *testing.T) {
 		l.queue.Lead(g, 1, 0)
 		l.leased(g, lease)
 	}
+
 	// No input makes the queue panic, so the test sets the state of the keyspace that is due first to nil.
 	groups := reflect.ValueOf(l.queue).Elem().FieldByName("groups")
 	groups = reflect.NewAt(groups.Type(), groups.Addr().UnsafePointer()).Elem()
@@ -42,6 +43,7 @@ func TestAPanicInTheLeaseQueueFailsOnlyItsKeyspace(t *testing.T) {
 	if cursor == nil {
 		t.Fatal("the leases are not read again")
 	}
+
 	l.addPage(broken, cursor, []mvcc.Lease{lease})
 	if l.queue.Extend(broken, lease.ID, 1, l.now()) {
 		t.Error("a lease whose expiry may be proposed was renewed in memory")

@@ -27,8 +27,10 @@ func (n *Node) dropLeftovers() {
 				continue
 			}
 		}
+
 		if err := n.store.DropLeftovers(id, replacement); err == nil {
-			n.log.Info("the files that were set aside for a keyspace are no longer needed, and are removed", "group", id)
+			n.log.Info("the files that were set aside for a keyspace are no longer needed, and are removed",
+				"group", id)
 		} else if !errors.Is(err, mvcc.ErrClosed) && !errors.Is(err, flotilla.ErrNoSpace) {
 			n.log.Warn("the files that were set aside for a keyspace cannot be removed", "group", id, "error", err)
 		}
@@ -47,5 +49,7 @@ func (m machine) Close() error {
 func (n *Node) expectsReplica(id flotilla.GroupID) bool {
 	g, found := n.host.View().FindGroup(id)
 	self := n.host.NodeID()
-	return found && !g.Deleted && (g.Members.Contains(self) || slices.Contains(g.Voters, self) || slices.Contains(g.Learners, self))
+	return found &&
+		!g.Deleted &&
+		(g.Members.Contains(self) || slices.Contains(g.Voters, self) || slices.Contains(g.Learners, self))
 }

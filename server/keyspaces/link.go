@@ -13,7 +13,10 @@ import (
 
 // The methods that deal with links are exported for flotilla's own packages. A program has no use for them.
 
-var errNoSpaceToReplay = &flotilla.Error{Code: flotilla.CodeStorage, Detail: "the disks of the keyspace's voters are nearly full: " + freeSpaceAdvice}
+var errNoSpaceToReplay = &flotilla.Error{
+	Code:   flotilla.CodeStorage,
+	Detail: "the disks of the keyspace's voters are nearly full: " + freeSpaceAdvice,
+}
 
 // LocalLink returns the link that the local replica has applied, from memory, and whether there is such a replica.
 func (n *Node) LocalLink(g flotilla.GroupID) (_ linkwire.Link, here bool) {
@@ -35,7 +38,8 @@ func (n *Node) LinkChanged(g flotilla.GroupID) <-chan struct{} { return n.links.
 // ReadLink is a linearizable read of a keyspace's link and revision, at any node.
 func (n *Node) ReadLink(ctx context.Context, g flotilla.GroupID) (_ linkwire.Link, revision int64, _ error) {
 	l, revision, err := linkIn(n.host.Group(g).Query(ctx, linkwire.InfoQuery()))
-	if errors.Is(err, mvccwire.ErrMalformed) { // a replica of version 0.3 has answered, so the cluster has no links
+	// a replica of version 0.3 has answered, so the cluster has no links
+	if errors.Is(err, mvccwire.ErrMalformed) {
 		err = nil
 	}
 	return l, revision, err
@@ -54,8 +58,16 @@ func linkIn(encoded []byte, err error) (l linkwire.Link, revision int64, _ error
 
 // ChangeLink commits a transition, and returns the link and the revision after it. Unless term is 0, it counts only in that term.
 // The error may be a mvccwire.Refusal.
-func (n *Node) ChangeLink(ctx context.Context, g flotilla.GroupID, term flotilla.Term, c linkwire.Change) (_ linkwire.Link, revision int64, _ error) {
-	if c.Step == linkwire.Begin || c.Step == linkwire.Promote || c.Step == linkwire.Configure || c.Step == linkwire.Seal {
+func (n *Node) ChangeLink(
+	ctx context.Context,
+	g flotilla.GroupID,
+	term flotilla.Term,
+	c linkwire.Change,
+) (_ linkwire.Link, revision int64, _ error) {
+	if c.Step == linkwire.Begin ||
+		c.Step == linkwire.Promote ||
+		c.Step == linkwire.Configure ||
+		c.Step == linkwire.Seal {
 		if err := n.unseal(ctx, g); err != nil {
 			return linkwire.Link{}, 0, err
 		}
@@ -66,7 +78,12 @@ func (n *Node) ChangeLink(ctx context.Context, g flotilla.GroupID, term flotilla
 
 // Replay commits replay commands one after the other, and returns the keyspace's revision after the last. It stops at the first
 // error, which may be a mvccwire.Refusal. If the disks have too little space, that has flotilla.CodeStorage.
-func (n *Node) Replay(ctx context.Context, g flotilla.GroupID, term flotilla.Term, commands ...[]byte) (revision int64, _ error) {
+func (n *Node) Replay(
+	ctx context.Context,
+	g flotilla.GroupID,
+	term flotilla.Term,
+	commands ...[]byte,
+) (revision int64, _ error) {
 	for _, command := range commands {
 		size := linkwire.Growth(command)
 		if size > 0 && !n.leases.diskSpace.admit(ctx, g, n.votersOf(g), size) {
@@ -80,11 +97,13 @@ func (n *Node) Replay(ctx context.Context, g flotilla.GroupID, term flotilla.Ter
 				return revision, err
 			}
 		}
+
 		command = mvccwire.AppendInt(slices.Clip(command), linkwire.ItemTime, time.Now().UnixMilli())
 		encoded, err := n.proposeInTerm(ctx, g, term, command)
 		if err != nil {
 			return revision, err
 		}
+
 		answer, err := mvccwire.ReadAnswer(encoded)
 		revision = answer.Revision
 		if err != nil {
@@ -94,7 +113,12 @@ func (n *Node) Replay(ctx context.Context, g flotilla.GroupID, term flotilla.Ter
 	return revision, nil
 }
 
-func (n *Node) proposeInTerm(ctx context.Context, g flotilla.GroupID, term flotilla.Term, command []byte) ([]byte, error) {
+func (n *Node) proposeInTerm(
+	ctx context.Context,
+	g flotilla.GroupID,
+	term flotilla.Term,
+	command []byte,
+) ([]byte, error) {
 	if err := n.requireLevel(command); err != nil {
 		return nil, err
 	}
@@ -110,12 +134,14 @@ func (n *Node) AwaitRevision(ctx context.Context, g flotilla.GroupID, revision i
 		if m == nil {
 			return notServing(g)
 		}
+
 		replays := m.Link().Replays()
 		if m.Summary().Revision >= revision {
 			return nil
 		} else if !replays {
 			return mvccwire.ErrLinkChanged
 		}
+
 		select {
 		case <-advanced:
 		case <-changed:

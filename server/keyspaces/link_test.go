@@ -30,7 +30,10 @@ func TestLifecycleOfALinkedKeyspace(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		var free atomic.Int64
 		free.Store(1 << 40)
-		node := etcdtest.Simulate(t, etcdtest.Options{Nodes: 1, FreeSpace: func(string) (int64, error) { return free.Load(), nil }}).Node(1)
+		node := etcdtest.Simulate(t, etcdtest.Options{
+			Nodes:     1,
+			FreeSpace: func(string) (int64, error) { return free.Load(), nil },
+		}).Node(1)
 		n, admin, ctx := node.Keyspaces, node.Host.Admin(), t.Context()
 		check := func(_ any, err error) {
 			t.Helper()
@@ -53,6 +56,7 @@ func TestLifecycleOfALinkedKeyspace(t *testing.T) {
 		if flotilla.CodeOf(err) != flotilla.CodeConflict {
 			t.Errorf("an export before the first copy: %v", err)
 		}
+
 		imported, err := n.CopyAgain(first, empty.Group, snapshot(), 7)
 		check(nil, err)
 		g, second := imported.Group, <-runs
@@ -63,13 +67,15 @@ func TestLifecycleOfALinkedKeyspace(t *testing.T) {
 		}
 		users, err := n.UsersOf(ctx, g, snapshot(), 5)
 		check(nil, err)
-		check(n.Replay(ctx, g, 0, append(users, linkwire.Leases([]linkwire.Lease{{ID: 1, TTL: 100}}, nil)...)...)) // longer than the grace after an election
+		// longer than the grace after an election
+		check(n.Replay(ctx, g, 0, append(users, linkwire.Leases([]linkwire.Lease{{ID: 1, TTL: 100}}, nil)...)...))
 		free.Store(1 << 20)
 		time.Sleep(15 * time.Second)
 		_, err = n.Replay(ctx, g, 0, linkwire.Leases([]linkwire.Lease{{ID: 2, TTL: 20}}, nil)...)
 		if flotilla.CodeOf(err) != flotilla.CodeStorage {
 			t.Errorf("a replay on a full disk: %v", err)
 		}
+
 		free.Store(1 << 40)
 		time.Sleep(15 * time.Second)
 
@@ -77,25 +83,31 @@ func TestLifecycleOfALinkedKeyspace(t *testing.T) {
 		if l, _ := n.LocalLink(copied.Group); err != nil || l.State != linkwire.None {
 			t.Errorf("a copy has the link %+v: %v", l, err)
 		}
+
 		_, err = admin.RestoreKeyspace(ctx, "copy", snapshot(), flotilla.RestoreOptions{Replace: true})
 		if flotilla.CodeOf(err) != flotilla.CodeConflict {
 			t.Errorf("a restore over a follower: %v", err)
 		}
-		change(linkwire.Change{Step: linkwire.Seal, Successor: 999}) // as a leader leaves it that dies while it copies
+
+		// as a leader leaves it that dies while it copies
+		change(linkwire.Change{Step: linkwire.Seal, Successor: 999})
 		promote := atEOF(func() { change(linkwire.Change{Step: linkwire.Promote, Attempt: 1, Bump: 10}) })
 		_, err = n.CopyAgain(ctx, g, io.MultiReader(snapshot(), promote), 7)
 		if !errors.Is(err, mvccwire.ErrLinkChanged) {
 			t.Errorf("a copy that a promotion overtakes: %v", err)
 		}
+
 		view := node.Host.View()
 		if view.NameOf(g) != "copy" || len(view.Keyspaces()) != 3 || first.Err() == nil || second.Err() != nil {
 			t.Fatalf("keyspaces %v; the runs: %v, %v", view.Keyspaces(), first.Err(), second.Err())
 		}
+
 		change(linkwire.Change{Step: linkwire.Finish, Attempt: 1})
 		for _, want := range []int64{1, 0} {
 			time.Sleep(80 * time.Second)
 			if n.Store().Lookup(g).Summary().Leases != want || second.Err() == nil {
-				t.Errorf("want %d leases, and the run ended: %+v, %v", want, n.Store().Lookup(g).Summary(), second.Err())
+				t.Errorf("want %d leases, and the run ended: %+v, %v",
+					want, n.Store().Lookup(g).Summary(), second.Err())
 			}
 		}
 	})

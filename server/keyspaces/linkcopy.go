@@ -23,7 +23,14 @@ const sealTimeout = 30 * time.Second
 
 // ImportLinked makes a keyspace that follows a source, from a snapshot of it. The link is part of the keyspace's first state.
 // Without a snapshot the keyspace is empty, and in the state linkwire.Copying until CopyAgain replaces it.
-func (n *Node) ImportLinked(ctx context.Context, name string, snapshot io.Reader, quota int64, source linkwire.Source, clusterID uint64) (flotilla.Imported, error) {
+func (n *Node) ImportLinked(
+	ctx context.Context,
+	name string,
+	snapshot io.Reader,
+	quota int64,
+	source linkwire.Source,
+	clusterID uint64,
+) (flotilla.Imported, error) {
 	if err := source.Check(); err != nil {
 		return flotilla.Imported{}, &flotilla.Error{Code: flotilla.CodeBadRequest, Detail: err.Error()}
 	}
@@ -40,7 +47,11 @@ func (n *Node) ImportLinked(ctx context.Context, name string, snapshot io.Reader
 
 func emptyState(quota int64) producer {
 	return func(_ context.Context, w io.Writer) (etcdfile.Summary, error) {
-		return etcdfile.Summary{}, state.NewWriter(w, state.Head{Revision: 1, Compacted: -1, Quota: quota}).Close()
+		return etcdfile.Summary{}, state.NewWriter(w, state.Head{
+			Revision:  1,
+			Compacted: -1,
+			Quota:     quota,
+		}).Close()
 	}
 }
 
@@ -49,7 +60,10 @@ func withLink(produce producer, l linkwire.Link, minRevision int64) producer {
 	return edited(produce, func(h *state.Head) error {
 		if h.Revision < minRevision {
 			return &flotilla.Error{Code: flotilla.CodeConflict, Detail: fmt.Sprintf(
-				"the source's snapshot has revision %d, and the copy has %d already: the source may have been restored", h.Revision, minRevision)}
+				"the source's snapshot has revision %d, and the copy has %d already: the source may have been restored",
+				h.Revision,
+				minRevision,
+			)}
 		}
 		l.AuthRevision, l.Since = max(h.Auth.Revision, 1), time.Now().UnixMilli()
 		h.Link = string(l.Append(nil))
@@ -61,7 +75,12 @@ func withLink(produce producer, l linkwire.Link, minRevision int64) producer {
 //
 // The name moves in group 0, and a switch is committed in g. If both happened, the writes after the switch would be lost. So g is
 // sealed through its own log just before the name moves, and is unsealed only after group 0 has deleted the new group.
-func (n *Node) CopyAgain(ctx context.Context, g flotilla.GroupID, snapshot io.Reader, clusterID uint64) (flotilla.Imported, error) {
+func (n *Node) CopyAgain(
+	ctx context.Context,
+	g flotilla.GroupID,
+	snapshot io.Reader,
+	clusterID uint64,
+) (flotilla.Imported, error) {
 	return n.CopyAgainIf(ctx, g, snapshot, clusterID, nil)
 }
 
@@ -79,11 +98,22 @@ func (n *Node) CopyAgainIf(ctx context.Context, g flotilla.GroupID, snapshot io.
 
 // CopyAnew is CopyAgain for a source that need not continue the history of g. The snapshot must have the revision minRevision, and edit
 // gives the new group its link. Without a snapshot that group is empty, and waits for its first copy.
-func (n *Node) CopyAnew(ctx context.Context, g flotilla.GroupID, snapshot io.Reader, minRevision int64, edit func(*linkwire.Link)) (flotilla.Imported, error) {
+func (n *Node) CopyAnew(
+	ctx context.Context,
+	g flotilla.GroupID,
+	snapshot io.Reader,
+	minRevision int64,
+	edit func(*linkwire.Link),
+) (flotilla.Imported, error) {
 	return n.replaceCopy(ctx, g, snapshot, minRevision, edit, nil)
 }
 
-func (n *Node) replaceCopy(ctx context.Context, g flotilla.GroupID, snapshot io.Reader, minRevision int64, edit func(*linkwire.Link),
+func (n *Node) replaceCopy(
+	ctx context.Context,
+	g flotilla.GroupID,
+	snapshot io.Reader,
+	minRevision int64,
+	edit func(*linkwire.Link),
 	check func(*flotilla.Group, mvccwire.Summary) error,
 ) (flotilla.Imported, error) {
 	old, _, err := n.ReadLink(ctx, g)
@@ -92,13 +122,21 @@ func (n *Node) replaceCopy(ctx context.Context, g flotilla.GroupID, snapshot io.
 	} else if !old.Follows() || old.State == linkwire.Switching {
 		return flotilla.Imported{}, mvccwire.ErrLinkChanged
 	}
+
 	summary, err := dryrun.Summary(ctx, n.host.Group(g))
 	if err != nil {
 		return flotilla.Imported{}, err
 	}
+
 	kept := func(l linkwire.Link) linkwire.Link {
-		next := linkwire.Link{Source: l.Source, State: linkwire.Following, ClusterID: l.ClusterID, Unlifted: l.Unlifted}
-		if l.Cause == linkwire.CauseInherited && l.State != linkwire.Diverged { // no operator has asked for this copy
+		next := linkwire.Link{
+			Source:    l.Source,
+			State:     linkwire.Following,
+			ClusterID: l.ClusterID,
+			Unlifted:  l.Unlifted,
+		}
+		// no operator has asked for this copy
+		if l.Cause == linkwire.CauseInherited && l.State != linkwire.Diverged {
 			next.Cause = l.Cause
 		}
 		return next
@@ -113,7 +151,9 @@ func (n *Node) replaceCopy(ctx context.Context, g flotilla.GroupID, snapshot io.
 				return err
 			}
 		}
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), sealTimeout) // a long check has used up the time of ctx
+
+		// a long check has used up the time of ctx
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), sealTimeout)
 		defer cancel()
 		now, _, err := n.ChangeLink(ctx, g, 0, linkwire.Change{Step: linkwire.Seal, Successor: uint64(successor)})
 		if err == nil && !bytes.Equal(kept(now).Append(nil), kept(old).Append(nil)) {
@@ -128,13 +168,20 @@ func (n *Node) replaceCopy(ctx context.Context, g flotilla.GroupID, snapshot io.
 	if snapshot == nil {
 		next.State, produce = linkwire.Copying, emptyState(summary.Quota)
 	}
-	return n.createWith(ctx, name, share, withLink(produce, next, minRevision), func(ctx context.Context, r io.Reader) (imported flotilla.Imported, err error) {
-		imported.Group, err = n.host.Admin().SucceedKeyspace(ctx, name, g, r, seal)
-		if err == nil {
-			n.retireCopy(g, old.State)
-		}
-		return imported, err
-	})
+
+	return n.createWith(
+		ctx,
+		name,
+		share,
+		withLink(produce, next, minRevision),
+		func(ctx context.Context, r io.Reader) (imported flotilla.Imported, err error) {
+			imported.Group, err = n.host.Admin().SucceedKeyspace(ctx, name, g, r, seal)
+			if err == nil {
+				n.retireCopy(g, old.State)
+			}
+			return imported, err
+		},
+	)
 }
 
 // retireCopy lets a copy that a newer one has replaced expire, as after a restore. Until then it may have the only trace of keys that
@@ -171,8 +218,15 @@ func (n *Node) unseal(ctx context.Context, g flotilla.GroupID) error {
 
 // UsersOf returns the replay commands that give keyspace g the users and roles in a snapshot of its source. revision is the Auth
 // revision that the source had before the snapshot, or 0. It counts if the snapshot has no users and no roles, and so has no such revision.
-func (n *Node) UsersOf(ctx context.Context, g flotilla.GroupID, snapshot io.Reader, revision uint64) (commands [][]byte, err error) {
-	return n.ReadSnapshot(ctx, g, snapshot, revision, func(state.Head, state.Record) error { return io.EOF })
+func (n *Node) UsersOf(
+	ctx context.Context,
+	g flotilla.GroupID,
+	snapshot io.Reader,
+	revision uint64,
+) (commands [][]byte, err error) {
+	return n.ReadSnapshot(ctx, g, snapshot, revision, func(state.Head, state.Record) error {
+		return io.EOF
+	})
 }
 
 // ReadSnapshot is UsersOf, and also passes the snapshot's records to use, by rising revision, until that returns an error. io.EOF
@@ -180,32 +234,39 @@ func (n *Node) UsersOf(ctx context.Context, g flotilla.GroupID, snapshot io.Read
 func (n *Node) ReadSnapshot(ctx context.Context, g flotilla.GroupID, snapshot io.Reader, revision uint64,
 	use func(state.Head, state.Record) error,
 ) (users [][]byte, err error) {
-	if err := n.tempFiles.imports.Acquire(ctx, 1); err != nil { // the temporary file is as large as that of an import
+	// the temporary file is as large as that of an import
+	if err := n.tempFiles.imports.Acquire(ctx, 1); err != nil {
 		return nil, err
 	}
 	defer n.tempFiles.imports.Release(1)
-	err = scanState(ctx, n.etcdSnapshotProducer(n.Tenant(g).Share, snapshot, math.MaxInt64), func(saved *state.Reader) error {
-		var listed, roles [][]byte
-		err := saved.Visit(state.Visitor{
-			User: func(u state.User) error {
-				listed = append(listed, u.Append(nil))
-				return nil
-			},
-			Role: func(r state.Role) error {
-				roles = append(roles, r.Append(nil))
-				return nil
-			},
-			Record: func(r state.Record) error { return use(saved.Head(), r) },
-		})
-		if err != nil && err != io.EOF {
-			return err
-		}
-		auth := saved.Head().Auth
-		if auth.Revision != 0 {
-			revision = auth.Revision
-		}
-		users = linkwire.Users(revision, auth.Enabled, listed, roles)
-		return nil
-	})
+
+	err = scanState(
+		ctx,
+		n.etcdSnapshotProducer(n.Tenant(g).Share, snapshot, math.MaxInt64),
+		func(saved *state.Reader) error {
+			var listed, roles [][]byte
+			err := saved.Visit(state.Visitor{
+				User: func(u state.User) error {
+					listed = append(listed, u.Append(nil))
+					return nil
+				},
+				Role: func(r state.Role) error {
+					roles = append(roles, r.Append(nil))
+					return nil
+				},
+				Record: func(r state.Record) error { return use(saved.Head(), r) },
+			})
+			if err != nil && err != io.EOF {
+				return err
+			}
+
+			auth := saved.Head().Auth
+			if auth.Revision != 0 {
+				revision = auth.Revision
+			}
+			users = linkwire.Users(revision, auth.Enabled, listed, roles)
+			return nil
+		},
+	)
 	return users, fileError(err)
 }

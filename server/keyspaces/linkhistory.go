@@ -14,20 +14,34 @@ import (
 
 // SameHistory compares the records of the local replica of g with those in a snapshot of its source, up to the revision last. It returns
 // the compact revision after which both have them. The error is mvccwire.ErrCompacted if there are none.
-func (n *Node) SameHistory(ctx context.Context, g flotilla.GroupID, snapshot io.Reader, last int64) (same bool, after int64, _ error) {
+func (n *Node) SameHistory(
+	ctx context.Context,
+	g flotilla.GroupID,
+	snapshot io.Reader,
+	last int64,
+) (same bool, after int64, _ error) {
 	machine := n.store.Lookup(g)
 	if machine == nil {
 		return false, 0, notServing(g)
 	}
-	if err := n.tempFiles.imports.Acquire(ctx, 1); err != nil { // the temporary file is as large as that of an import
+
+	// the temporary file is as large as that of an import
+	if err := n.tempFiles.imports.Acquire(ctx, 1); err != nil {
 		return false, 0, err
 	}
 	defer n.tempFiles.imports.Release(1)
+
 	share := n.Tenant(g).Share
-	theirs, after, err := hashRecords(ctx, n.etcdSnapshotProducer(share, snapshot, math.MaxInt64), machine.Summary().Compacted, last)
+	theirs, after, err := hashRecords(
+		ctx,
+		n.etcdSnapshotProducer(share, snapshot, math.MaxInt64),
+		machine.Summary().Compacted,
+		last,
+	)
 	if err != nil {
 		return false, 0, fileError(err)
 	}
+
 	ours, ourAfter, err := hashRecords(ctx, replicaProducer(share, machine), after, last)
 	if err == nil && (ourAfter != after || after >= last) {
 		err = mvccwire.ErrCompacted

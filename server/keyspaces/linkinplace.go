@@ -27,26 +27,40 @@ func (n *Node) FollowInPlace(ctx context.Context, g flotilla.GroupID, quota int6
 	}
 	name := n.nameOf(g)
 	l.State = linkwire.Copying
-	return n.createWith(ctx, name, n.Tenant(g).Share, withLink(emptyState(quota), l, 0), func(ctx context.Context, r io.Reader) (flotilla.Imported, error) {
-		id, err := n.host.Admin().SucceedKeyspace(ctx, name, g, r, func(ctx context.Context, _ flotilla.GroupID) error { return confirm(ctx) })
-		if err != nil {
-			return flotilla.Imported{}, err
-		}
-		ctx, cancel := context.WithTimeout(n.ctx, swapTimeout)
-		defer cancel()
-		catalogsync.Unconfirmed(ctx, n.host, n.host.View())
-		ctx, cancel = context.WithTimeout(n.ctx, decideTimeout)
-		if expires(ctx) {
-			n.retire(ctx, g)
-		}
-		cancel()
-		return flotilla.Imported{Group: id}, nil
-	})
+	return n.createWith(
+		ctx,
+		name,
+		n.Tenant(g).Share,
+		withLink(emptyState(quota), l, 0),
+		func(ctx context.Context, r io.Reader) (flotilla.Imported, error) {
+			id, err := n.host.Admin().SucceedKeyspace(
+				ctx,
+				name,
+				g,
+				r,
+				func(ctx context.Context, _ flotilla.GroupID) error { return confirm(ctx) },
+			)
+			if err != nil {
+				return flotilla.Imported{}, err
+			}
+
+			ctx, cancel := context.WithTimeout(n.ctx, swapTimeout)
+			defer cancel()
+			catalogsync.Unconfirmed(ctx, n.host, n.host.View())
+			ctx, cancel = context.WithTimeout(n.ctx, decideTimeout)
+			if expires(ctx) {
+				n.retire(ctx, g)
+			}
+			cancel()
+			return flotilla.Imported{Group: id}, nil
+		},
+	)
 }
 
 // ReadHead returns the head of keyspace g with every command that was committed before the call.
 func (n *Node) ReadHead(ctx context.Context, g flotilla.GroupID) (state.Head, error) {
-	barrier, err := n.host.Group(g).ProposeWait(ctx, mvccwire.Request(mvccwire.OpLeaseRenew, nil)) // renews no lease
+	// renews no lease
+	barrier, err := n.host.Group(g).ProposeWait(ctx, mvccwire.Request(mvccwire.OpLeaseRenew, nil))
 	if err != nil {
 		return state.Head{}, err
 	}
@@ -55,6 +69,10 @@ func (n *Node) ReadHead(ctx context.Context, g flotilla.GroupID) (state.Head, er
 			return state.ReadHead(a.Reply.Head)
 		}
 	}
-	return state.Head{}, &flotilla.Error{Code: flotilla.CodeConflict, Group: g, Detail: "the keyspace exists, and its leader does not say " +
-		"whether it is fenced: try again, or finish the upgrade of the nodes"}
+	return state.Head{}, &flotilla.Error{
+		Code:  flotilla.CodeConflict,
+		Group: g,
+		Detail: "the keyspace exists, and its leader does not say " +
+			"whether it is fenced: try again, or finish the upgrade of the nodes",
+	}
 }

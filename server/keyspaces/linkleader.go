@@ -54,7 +54,9 @@ func (m machine) updateLinkAfter(batch []flotilla.Command, before linkwire.Link)
 	if before.State == linkwire.None {
 		return
 	}
-	isChange := func(c flotilla.Command) bool { return len(c.Data) > 0 && mvccwire.Op(c.Data[0]) == mvccwire.OpLink }
+	isChange := func(c flotilla.Command) bool {
+		return len(c.Data) > 0 && mvccwire.Op(c.Data[0]) == mvccwire.OpLink
+	}
 	now := m.Link()
 	if now.State != before.State || now.AuthRevision != before.AuthRevision || slices.ContainsFunc(batch, isChange) {
 		m.node.updateLink(m.group)
@@ -110,7 +112,11 @@ func (n *Node) linksLed() map[flotilla.GroupID]flotilla.Term {
 	return terms
 }
 
-func (n *Node) startLink(g flotilla.GroupID, term flotilla.Term, run func(context.Context, flotilla.GroupID, flotilla.Term)) linkRun {
+func (n *Node) startLink(
+	g flotilla.GroupID,
+	term flotilla.Term,
+	run func(context.Context, flotilla.GroupID, flotilla.Term),
+) linkRun {
 	ctx, cancel := context.WithCancel(n.ctx)
 	r := linkRun{term, cancel, make(chan struct{})}
 	n.tasks.Go(func() {

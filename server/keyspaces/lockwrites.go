@@ -69,18 +69,28 @@ func (t *lockWriteTracker) recordBatch(m machine, batch []flotilla.Command, resu
 		if !tagged {
 			continue
 		}
+
 		known, found := t.writeLogs.Load(m.group)
 		if !found {
-			known = &writeLog{capacity: unmeteredBytes, reservation: m.tenant.Memory.ReservationFor(budget.Waiting), rejectedReservation: m.tenant.Memory.ReservationFor(budget.Waiting)}
+			known = &writeLog{
+				capacity:            unmeteredBytes,
+				reservation:         m.tenant.Memory.ReservationFor(budget.Waiting),
+				rejectedReservation: m.tenant.Memory.ReservationFor(budget.Waiting),
+			}
 			t.writeLogs.Store(m.group, known)
 		}
+
 		l := known.(*writeLog)
 		if len(tag.Key) == 0 {
 			if !l.cancel(tag.Request) {
 				l.reject(tag.Request)
 			}
 		} else if answer, err := mvccwire.ReadAnswer(result); err == nil || err == mvccwire.ErrAnswerDropped {
-			l.add(m.Machine, lockWrite{request: tag.Request, key: bytes.Clone(tag.Key), revision: answer.Revision})
+			l.add(m.Machine, lockWrite{
+				request:  tag.Request,
+				key:      bytes.Clone(tag.Key),
+				revision: answer.Revision,
+			})
 		}
 	}
 }
@@ -104,7 +114,8 @@ func (m machine) Vet(command []byte) error {
 		return err
 	}
 	if err := m.node.requireLevel(command); err != nil {
-		return multiraft.NotYet(err.Error()) // the proposer may know of a rise before this node does
+		// the proposer may know of a rise before this node does
+		return multiraft.NotYet(err.Error())
 	}
 	return nil
 }
@@ -153,16 +164,21 @@ func (l *writeLog) add(m *mvcc.Machine, w lockWrite) {
 	if l.bytes <= l.capacity {
 		return
 	}
-	kept := slices.DeleteFunc(slices.Clone(l.writes), func(w lockWrite) bool { return !keyExists(m, w) })
+
+	kept := slices.DeleteFunc(slices.Clone(l.writes), func(w lockWrite) bool {
+		return !keyExists(m, w)
+	})
 	l.bytes = 0
 	for _, w := range kept {
 		l.bytes += w.size()
 	}
+
 	l.reservation.Shrink(0)
 	l.capacity = min(2*l.bytes, maxWriteLogBytes)
 	if l.capacity <= unmeteredBytes || l.reservation.TryTake(l.capacity-unmeteredBytes) != nil {
 		l.capacity = unmeteredBytes
 	}
+
 	for ; l.bytes > l.capacity/2; kept = kept[1:] {
 		l.bytes -= kept[0].size()
 	}
@@ -181,7 +197,9 @@ func keyExists(m *mvcc.Machine, w lockWrite) bool {
 	}
 	var fields [etcdfield.RangeResponseKvs + 1][]byte
 	answer, err := mvccwire.ReadAnswer(b)
-	return err != nil || mvccwire.Decode(answer.Message, nil, fields[:]) != nil || fields[etcdfield.RangeResponseKvs] != nil
+	return err != nil ||
+		mvccwire.Decode(answer.Message, nil, fields[:]) != nil ||
+		fields[etcdfield.RangeResponseKvs] != nil
 }
 
 // abandoned reports whether all writes that have made kv were cancelled.
@@ -190,7 +208,10 @@ func (l *writeLog) abandoned(kv mvccwire.KeyValue) bool {
 	defer l.mu.Unlock()
 	revisions := map[int64]bool{} // a replica that is rebuilt applies commands again
 	for _, w := range l.writes {
-		if w.cancelled && w.revision >= kv.CreateRevision && w.revision <= kv.ModRevision && bytes.Equal(w.key, kv.Key) {
+		if w.cancelled &&
+			w.revision >= kv.CreateRevision &&
+			w.revision <= kv.ModRevision &&
+			bytes.Equal(w.key, kv.Key) {
 			revisions[w.revision] = true
 		}
 	}

@@ -25,12 +25,14 @@ func TestKeyspacesDoNotEvictEachOthersRejectedRequests(t *testing.T) {
 	for i := range uint64(maxRejected + 1) {
 		cancel(busy, 100+i)
 	}
+
 	if !isRejected(quiet, 1) {
 		t.Error("another keyspace has evicted the request")
 	}
 	if isRejected(busy, 100) || !isRejected(busy, 101) || !isRejected(busy, 100+maxRejected) {
 		t.Errorf("the busy keyspace does not keep just its last %d requests", maxRejected)
 	}
+
 	counted := busy.tenant.Memory.Used()
 	n.lockWrites.forget(2)
 	if left := busy.tenant.Memory.Used(); counted == 0 || left != 0 {

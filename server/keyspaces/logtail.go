@@ -50,6 +50,7 @@ func (n *Node) writeWithTail(ctx context.Context, id flotilla.GroupID, live *mvc
 	if err != nil {
 		return err
 	}
+
 	hasAppliedAll := func() bool {
 		s, _ := n.host.Replica(id)
 		return s.Applied >= last
@@ -57,13 +58,19 @@ func (n *Node) writeWithTail(ctx context.Context, id flotilla.GroupID, live *mvc
 	if hasAppliedAll() {
 		return live.WriteState(w)
 	}
+
 	n.tempFiles.removeScratch()
 	defer n.tempFiles.removeScratch()
-	scratch, err := mvcc.Open(filepath.Join(n.tempFiles.dir, scratchDir), mvcc.Options{NoSync: true, Memory: scratchMemory, FreeSpace: n.freeSpace})
+	scratch, err := mvcc.Open(filepath.Join(n.tempFiles.dir, scratchDir), mvcc.Options{
+		NoSync:    true,
+		Memory:    scratchMemory,
+		FreeSpace: n.freeSpace,
+	})
 	if err != nil {
 		return err
 	}
 	defer scratch.Abandon()
+
 	if _, err := scratch.Machine(id); err != nil {
 		return err
 	}
@@ -79,16 +86,19 @@ func (n *Node) writeWithTail(ctx context.Context, id flotilla.GroupID, live *mvc
 
 // replayTail gives copied the state of live, and applies the rest of the log to it.
 func (n *Node) replayTail(ctx context.Context, id flotilla.GroupID, live, copied *mvcc.Machine) error {
-	status, _ := n.host.Replica(id) // before the capture, which then has every command up to status.Applied
+	// before the capture, which then has every command up to status.Applied
+	status, _ := n.host.Replica(id)
 	capture, err := live.Capture()
 	if err != nil {
 		return err
 	}
 	defer capture.Close()
+
 	from, to := io.Pipe()
 	var writing sync.WaitGroup
 	defer writing.Wait()
 	defer from.Close()
+
 	writing.Go(func() {
 		to.CloseWithError(n.guard.Do(id, "an export", func() error {
 			_, err := capture.WriteTo(n.Tenant(id).Share.Writer(ctx, to))
@@ -98,6 +108,7 @@ func (n *Node) replayTail(ctx context.Context, id flotilla.GroupID, live, copied
 	if err := copied.Restore(capture.Index, from); err != nil {
 		return err
 	}
+
 	return n.host.Group(id).ReadLogTail(max(capture.Index, status.Applied), func(batch []flotilla.Command) error {
 		_, err := copied.Apply(batch)
 		return errors.Join(err, ctx.Err())

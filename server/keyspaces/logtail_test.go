@@ -35,6 +35,7 @@ func TestStaleExportHasTheTailOfTheLog(t *testing.T) {
 				_, err := c.Node(survivor).Host.Group(id).Snapshot(t.Context())
 				must(t, err)
 			}
+
 			c.Kill(6 - leader - survivor)
 			put("last-key")
 			c.Kill(survivor)
@@ -44,7 +45,8 @@ func TestStaleExportHasTheTailOfTheLog(t *testing.T) {
 			for range 2 {
 				var file bytes.Buffer
 				revision, err := c.Node(survivor).Host.Admin().ExportRemains(t.Context(), "a", &file)
-				if err != nil || revision != 3 || !strings.Contains(file.String(), "first-key") || !strings.Contains(file.String(), "last-key") {
+				if err != nil || revision != 3 || !strings.Contains(file.String(), "first-key") ||
+					!strings.Contains(file.String(), "last-key") {
 					t.Fatalf("the export lacks a write: revision %d, %v", revision, err)
 				}
 			}

@@ -51,20 +51,24 @@ func (n *Node) openMachine(id flotilla.GroupID) (flotilla.StateMachine, error) {
 func (m machine) Apply(batch []flotilla.Command) ([][]byte, error) {
 	// The pause comes before the meter starts, because it is no load.
 	m.Pace()
-	meter := &memoryMeter{account: m.tenant.Memory, guaranteed: guaranteedAnswerBytes, copies: 2} // the engine copies results
+	// the engine copies results
+	meter := &memoryMeter{account: m.tenant.Memory, guaranteed: guaranteedAnswerBytes, copies: 2}
 	defer func() {
 		meter.reservation.Close()
 		meter.changes.Close() // those that stay in memory are the store's now
 	}()
+
 	m.tenant.Meter.Applying.Start()
 	defer m.tenant.Meter.Applying.Stop()
 	before, link := m.Summary(), m.Link()
 	results, err := m.ApplyMetered(batch, meter)
 	after := m.Summary()
 	m.node.recordApplied(m.group, before, after)
-	if after.Compacted > before.Revision && slices.ContainsFunc(batch, mayBump) { // a bump is no burst of writes
+	// a bump is no burst of writes
+	if after.Compacted > before.Revision && slices.ContainsFunc(batch, mayBump) {
 		m.node.meters.begin(m.group, after.Revision)
 	}
+
 	m.updateLinkAfter(batch, link)
 	m.node.lockWrites.recordBatch(m, batch, results)
 	m.notifyShipper(batch)
@@ -74,7 +78,8 @@ func (m machine) Apply(batch []flotilla.Command) ([][]byte, error) {
 
 // mayBump reports whether a command may raise the revision without a write, as a recovery and a promotion do.
 func mayBump(c flotilla.Command) bool {
-	return len(c.Data) > 0 && (mvccwire.Op(c.Data[0]) == mvccwire.OpRecover || mvccwire.Op(c.Data[0]) == mvccwire.OpLink)
+	return len(c.Data) > 0 &&
+		(mvccwire.Op(c.Data[0]) == mvccwire.OpRecover || mvccwire.Op(c.Data[0]) == mvccwire.OpLink)
 }
 
 // Restore yields between its reads while keyspaces compete for the processors, because an import makes every replica restore.
@@ -110,13 +115,18 @@ func (f fairFrozen) WriteTo(w io.Writer) (int64, error) {
 func (m machine) QueryContext(ctx context.Context, request []byte) ([]byte, error) {
 	stack.Grow8KiB() // a query has a new goroutine as a rule
 	meter := &memoryMeter{
-		ctx: ctx, account: m.tenant.Memory, reservation: budget.From(ctx), slot: m.tenant.Share.Slot(), copies: budget.Copies(ctx),
-		stopwatch: diagnose.StopwatchOf(ctx),
+		ctx:         ctx,
+		account:     m.tenant.Memory,
+		reservation: budget.From(ctx),
+		slot:        m.tenant.Share.Slot(),
+		copies:      budget.Copies(ctx),
+		stopwatch:   diagnose.StopwatchOf(ctx),
 	}
 	if meter.reservation == nil {
 		defer func() { meter.reservation.Close() }()
 	}
 	defer meter.slot.End(ctx) // in case the query panics
+
 	for {
 		meter.stopwatch.Enter(diagnose.Execution)
 		answer, err := m.QueryMetered(request, meter)

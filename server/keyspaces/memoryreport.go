@@ -40,6 +40,7 @@ func (n *Node) memoryReport() memoryReport {
 		if n.nameOf(g) == "" {
 			g = 0
 		}
+
 		r.leaseBytes += bytes
 		if overflow > 0 {
 			r.overflow[g] += overflow
@@ -47,6 +48,7 @@ func (n *Node) memoryReport() memoryReport {
 		if used := account.Used(); used > 0 {
 			r.used[g] += used
 		}
+
 		switch account.Shortage() {
 		case budget.NodeFull:
 			r.nodeFull = true
@@ -85,15 +87,28 @@ func (n *Node) memoryFindings() (list []protocol.Finding) {
 	}
 	const remedy = "have them close watches and connections, or use other nodes; or raise --memory"
 	if r.nodeFull {
-		report(findings.MemoryFull, fmt.Sprintf("the memory budget of node %d (%d MiB) is full; the largest holders are %s",
-			self, n.tenants.budget.Limit()>>20, n.nameLargest(r.used, "%s with %.1f MiB", 1<<20)), remedy)
+		report(
+			findings.MemoryFull,
+			fmt.Sprintf("the memory budget of node %d (%d MiB) is full; the largest holders are %s",
+				self, n.tenants.budget.Limit()>>20, n.nameLargest(r.used, "%s with %.1f MiB", 1<<20)),
+			remedy,
+		)
 	} else if r.atShare != nil {
-		report(findings.MemoryShare, fmt.Sprintf("the clients of %s have used up their share of the memory budget of node %d",
-			survey.Names("keyspace", r.atShare), self), remedy)
+		report(
+			findings.MemoryShare,
+			fmt.Sprintf("the clients of %s have used up their share of the memory budget of node %d",
+				survey.Names("keyspace", r.atShare), self),
+			remedy,
+		)
 	}
+
 	if len(r.overflow) > 0 {
-		report(findings.LeasesOverflow, fmt.Sprintf("node %d has more leases than it can time in memory, so these may expire late: %s",
-			self, n.nameLargest(r.overflow, "%.0[2]f of %[1]s", 1)), "look for a client that leaks leases, and revoke them; or raise --memory")
+		report(
+			findings.LeasesOverflow,
+			fmt.Sprintf("node %d has more leases than it can time in memory, so these may expire late: %s",
+				self, n.nameLargest(r.overflow, "%.0[2]f of %[1]s", 1)),
+			"look for a client that leaks leases, and revoke them; or raise --memory",
+		)
 	}
 	return list
 }
@@ -127,6 +142,7 @@ func (c memoryCollector) each(r memoryReport, send func(prometheus.Metric)) {
 	if r.nodeFull {
 		full = 1
 	}
+
 	for _, leases := range r.overflow {
 		overflow += leases
 	}
@@ -138,9 +154,11 @@ func (c memoryCollector) each(r memoryReport, send func(prometheus.Metric)) {
 	gauge("leases_memory_bytes", "The memory of the deadlines of leases.", r.leaseBytes)
 	gauge("leases_overflow", "Leases whose deadlines do not fit in memory, and that may expire late.", overflow)
 	paused := prometheus.NewDesc("flotilla_write_pause_seconds_total",
-		"Time for which keyspaces have held writes back because their files did not keep up. The log names them and the cause.", nil, nil)
+		"Time for which keyspaces have held writes back because their files did not keep up. The log names them and the cause.",
+		nil, nil)
 	send(prometheus.MustNewConstMetric(paused, prometheus.CounterValue, c.node.store.Paused().Seconds()))
 	for _, g := range largest(r.used, labelledHolders) {
-		gauge("keyspace_memory_bytes", "What one of the ten largest holders has of the memory budget. '(no keyspace)' is operators' connections and logins.", r.used[g], c.node.holderName(g))
+		gauge("keyspace_memory_bytes", "What one of the ten largest holders has of the memory budget. '(no keyspace)' is operators' connections and logins.",
+			r.used[g], c.node.holderName(g))
 	}
 }

@@ -22,6 +22,7 @@ func TestMetersAverageTenSeconds(t *testing.T) {
 			ms.advance(1, 1000+30*i)
 			after(time.Second, float64(3*min(i, 10)))
 		}
+
 		after(5*time.Second, 15)
 		after(time.Hour, 0)
 		ms.begin(1, 1e9)

@@ -100,10 +100,12 @@ func Open(cfg *flotilla.Config, o mvcc.Options) (*Node, error) {
 	if err != nil {
 		return nil, fmt.Errorf("keyspaces: %w", err)
 	}
+
 	o.Logger = cmp.Or(o.Logger, cfg.Logger, slog.New(slog.DiscardHandler))
 	if o.Memory == 0 {
 		o.Memory, _ = runtimeutil.Memory()
 	}
+
 	n := &Node{firstReplica: make(chan struct{}), feeds: feeds{byGroup: map[flotilla.GroupID]*Feed{}}}
 	o.Logger = eventlog.Naming(o.Logger, n.nameOf)
 	n.log = o.Logger
@@ -113,6 +115,7 @@ func Open(cfg *flotilla.Config, o mvcc.Options) (*Node, error) {
 	if n.freeSpace == nil {
 		n.freeSpace = fileutil.FreeSpace
 	}
+
 	n.slice = (*mvcc.Machine).Slice
 	n.prefixCounts, n.requestLimits.gate = newPrefixCounts(), fair.NewGate(1)
 	var unstarted context.Context
@@ -122,10 +125,12 @@ func Open(cfg *flotilla.Config, o mvcc.Options) (*Node, error) {
 			context.AfterFunc(unstarted, func() { n.host.ReportDamage(g, cause) })
 		}
 	}
+
 	n.store, err = mvcc.Open(dir, o)
 	if err != nil {
 		return nil, fmt.Errorf("keyspaces: %w", err)
 	}
+
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	n.leases = newLeases(n, o.Memory)
 	n.tenants = newTenants(o.Memory)
@@ -152,7 +157,8 @@ func (n *Node) nameOf(g flotilla.GroupID) string {
 
 // register adds the kind to a copy of cfg.Kinds, which the caller may share among hosts.
 func (n *Node) register(cfg *flotilla.Config) {
-	kinds := map[string]flotilla.Kind{mvccwire.Kind: {}} // each machine validates its own commands, in Vet
+	// each machine validates its own commands, in Vet
+	kinds := map[string]flotilla.Kind{mvccwire.Kind: {}}
 	cfg.Keyspaces = true
 	maps.Copy(kinds, cfg.Kinds)
 	cfg.Kinds = kinds

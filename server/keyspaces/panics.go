@@ -42,6 +42,7 @@ func (n *Node) guardFindings() (list []protocol.Finding) {
 			fmt.Sprintf("node %d: %v (%d so far)", self, r.Fault, r.Count),
 			`this is a bug: report it with the stack in that node's log`))
 	}
+
 	var closed []string
 	for _, g := range n.guard.AllLeftClosed() {
 		if name := n.nameOf(g); name != "" {

@@ -32,7 +32,10 @@ type sharedPosition struct {
 }
 
 // get returns the result of a call of read that began after get did, and whether there is one.
-func (p *sharedPosition) get(ctx context.Context, read func(context.Context) (watch.Position, error)) (_ watch.Position, ok bool) {
+func (p *sharedPosition) get(
+	ctx context.Context,
+	read func(context.Context) (watch.Position, error),
+) (_ watch.Position, ok bool) {
 	tooOld := p.begun.Load()
 	if p.reading.Acquire(ctx, 1) != nil {
 		return watch.Position{}, false
@@ -44,6 +47,7 @@ func (p *sharedPosition) get(ctx context.Context, read func(context.Context) (wa
 	if time.Since(p.noQuorum) < positionBackoff {
 		return watch.Position{}, false
 	}
+
 	limited, cancel := context.WithTimeout(ctx, positionTimeout)
 	defer cancel()
 	number := p.begun.Add(1)
@@ -63,7 +67,9 @@ func (f *Feed) Position(ctx context.Context) watch.Position {
 	if replica, _ := host.Replica(f.group); group.Condition().Serves() && replica.Leader == host.NodeID() {
 		return f.LocalPosition()
 	}
-	now, ok := f.sharedPosition.get(ctx, func(ctx context.Context) (watch.Position, error) { return queryPosition(ctx, group) })
+	now, ok := f.sharedPosition.get(ctx, func(ctx context.Context) (watch.Position, error) {
+		return queryPosition(ctx, group)
+	})
 	if ok {
 		return now
 	}

@@ -103,7 +103,11 @@ func (cs *prefixCounts) evict() bool {
 }
 
 // largestPrefixes returns the prefixes of the replica m. If counting them takes long, it returns the previous ones and pending.
-func (n *Node) largestPrefixes(ctx context.Context, g flotilla.GroupID, m *mvcc.Machine) (_ diagnose.PrefixListing, pending bool, _ error) {
+func (n *Node) largestPrefixes(
+	ctx context.Context,
+	g flotilla.GroupID,
+	m *mvcc.Machine,
+) (_ diagnose.PrefixListing, pending bool, _ error) {
 	c, isNew, err := n.prefixCounts.find(g, m.Summary())
 	if err != nil {
 		return diagnose.PrefixListing{}, false, err
@@ -115,6 +119,7 @@ func (n *Node) largestPrefixes(ctx context.Context, g flotilla.GroupID, m *mvcc.
 			c.err = n.countPrefixes(c, n.Tenant(g), m)
 		}()
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, countWaitTimeout)
 	defer cancel()
 	select {
@@ -133,9 +138,17 @@ func (n *Node) countPrefixes(c *prefixCount, t *Tenant, m *mvcc.Machine) error {
 		return errTooManyCounts
 	}
 	defer n.prefixCounts.running.Release(1)
-	meter := &memoryMeter{ctx: ctx, account: t.Memory, reservation: t.Memory.Reservation(), slot: t.Share.Slot(), copies: 1}
+
+	meter := &memoryMeter{
+		ctx:         ctx,
+		account:     t.Memory,
+		reservation: t.Memory.Reservation(),
+		slot:        t.Share.Slot(),
+		copies:      1,
+	}
 	defer meter.reservation.Close()
 	defer meter.slot.End(ctx)
+
 	for {
 		began, state := time.Now(), m.Summary()
 		listing, err := m.LargestPrefixes(meter)

@@ -31,10 +31,12 @@ func (n *Node) Propose(ctx context.Context, g *flotilla.Group, command []byte) (
 			return flotilla.Result{Value: answer}, nil
 		}
 	}
+
 	demand := mvcc.DemandOf(command)
 	size, kept := demand.Size, demand.Kept
 	if m := n.store.Lookup(g.ID()); m != nil && len(kept) > 0 {
-		if _, err := g.Query(ctx, mvccwire.Request(mvccwire.OpSummary, nil)); err != nil { // brings m up to date
+		// brings m up to date
+		if _, err := g.Query(ctx, mvccwire.Request(mvccwire.OpSummary, nil)); err != nil {
 			return flotilla.Result{}, err
 		}
 		values, err := m.Weigh(kept)
@@ -44,6 +46,7 @@ func (n *Node) Propose(ctx context.Context, g *flotilla.Group, command []byte) (
 		}
 		size += values
 	}
+
 	if size > 0 && !n.leases.diskSpace.admit(ctx, g.ID(), n.votersOf(g.ID()), size) {
 		return flotilla.Result{}, mvccwire.ErrNoSpace
 	}
@@ -58,6 +61,7 @@ func (n *Node) Propose(ctx context.Context, g *flotilla.Group, command []byte) (
 			return flotilla.Result{}, err
 		}
 	}
+
 	if len(kept) > 0 && n.host.View().Level() >= level.Tenants {
 		command = mvccwire.Exact(command)
 	}
@@ -77,7 +81,8 @@ func (n *Node) requireLevel(command []byte) error {
 	}
 	needed, _ := level.OfKeyspaceOp(command[0])
 	switch {
-	case needed <= level.LastAutomatic, mvcc.Vet(command) != nil: // a malformed command gets the leader's refusal
+	case needed <= level.LastAutomatic, mvcc.Vet(command) != nil:
+		// a malformed command gets the leader's refusal
 		return nil
 	case !n.hasHost.Load(): // a forwarded command can come between flotilla.Open and Start
 		return &flotilla.Error{Code: flotilla.CodeNotApplied, Detail: "the node is starting"}

@@ -16,7 +16,11 @@ func TestFillingIsLoggedWithoutAFlood(t *testing.T) {
 		wantLog := func(size int64, alarm bool, want string) {
 			t.Helper()
 			var out strings.Builder
-			f.update(slog.New(slog.NewTextHandler(&out, nil)), 7, mvccwire.Summary{Size: size << 20, Quota: 100 << 20, NoSpace: alarm})
+			f.update(slog.New(slog.NewTextHandler(&out, nil)), 7, mvccwire.Summary{
+				Size:    size << 20,
+				Quota:   100 << 20,
+				NoSpace: alarm,
+			})
 			if !strings.Contains(out.String(), want) || want == "" && out.Len() > 0 {
 				t.Errorf("at %d MiB: got %q, want %q", size, out.String(), want)
 			}

@@ -28,7 +28,8 @@ func (n *Node) Recent(ctx context.Context, name string) protocol.KeyspaceHistory
 	nodes := n.host.Reached()
 	replies := recentService.Gather(ctx, n.host, nodes, []byte(name))
 	parts := make([]protocol.KeyspaceHistory, len(nodes))
-	for i, node := range nodes { // in a fixed order, because the first node to name an event gives it its time
+	// in a fixed order, because the first node to name an event gives it its time
+	for i, node := range nodes {
 		parts[i] = replies[node]
 	}
 	return mergeRecent(parts)
@@ -46,6 +47,7 @@ func (n *Node) recentHere(name string) protocol.KeyspaceHistory {
 	if !found || meter == nil {
 		return h
 	}
+
 	h.Steps = meter.History()
 	refused := meter.Usage().Refused
 	for limit, count := range refused.ByLimit() {
@@ -69,7 +71,8 @@ func mergeRecent(parts []protocol.KeyspaceHistory) protocol.KeyspaceHistory {
 		unmatched := slices.Clone(all.Events)
 		for _, e := range part.Events {
 			i := slices.IndexFunc(unmatched, func(other protocol.KeyspaceEvent) bool {
-				return other.Text == e.Text && max(other.UnixMS-e.UnixMS, e.UnixMS-other.UnixMS) < sameEventWithin.Milliseconds()
+				return other.Text == e.Text &&
+					max(other.UnixMS-e.UnixMS, e.UnixMS-other.UnixMS) < sameEventWithin.Milliseconds()
 			})
 			if i >= 0 {
 				unmatched = slices.Delete(unmatched, i, i+1)
@@ -78,7 +81,10 @@ func mergeRecent(parts []protocol.KeyspaceHistory) protocol.KeyspaceHistory {
 			}
 		}
 	}
-	slices.SortStableFunc(all.Events, func(a, b protocol.KeyspaceEvent) int { return cmp.Compare(a.UnixMS, b.UnixMS) })
+
+	slices.SortStableFunc(all.Events, func(a, b protocol.KeyspaceEvent) int {
+		return cmp.Compare(a.UnixMS, b.UnixMS)
+	})
 	slices.Reverse(all.Events)
 	all.Events = all.Events[:min(len(all.Events), eventsShown)]
 	return all

@@ -59,7 +59,9 @@ func (l *leases) renewInMemory(ctx context.Context, g *flotilla.Group, command [
 	if !expiry.InMemory(ttl) || len(command) > maxRenewalBytes || g.Term() == 0 {
 		return nil
 	}
-	r := renewal{slices.Clone(command), make(chan []byte, 1), time.Now()} // the caller may leave first
+
+	// the caller may leave first
+	r := renewal{slices.Clone(command), make(chan []byte, 1), time.Now()}
 	delay, sending := l.renewals.add(g.ID(), r)
 	sendGuarded := func() {
 		if l.node.guard.Do(g.ID(), "renewing leases", func() error {
@@ -74,6 +76,7 @@ func (l *leases) renewInMemory(ctx context.Context, g *flotilla.Group, command [
 	} else if !sending {
 		time.AfterFunc(delay, sendGuarded)
 	}
+
 	select {
 	case answer := <-r.answer:
 		return answer
@@ -141,6 +144,7 @@ func (l *leases) sendRenewals(g *flotilla.Group) {
 		for i, r := range batch {
 			commands[i] = r.command
 		}
+
 		var answers [][]byte
 		err := l.node.guard.Do(g.ID(), "renewing leases", func() (err error) {
 			answers, err = l.askLeader(g, commands)
@@ -148,7 +152,8 @@ func (l *leases) sendRenewals(g *flotilla.Group) {
 		})
 		if err != nil || len(answers) != len(batch) {
 			answers = make([][]byte, len(batch))
-			l.renewals.dropWaiting(g.ID()) // or a long queue would wait for one failure after the other
+			// or a long queue would wait for one failure after the other
+			l.renewals.dropWaiting(g.ID())
 		}
 		for i, r := range batch {
 			r.answer <- answers[i]
@@ -164,6 +169,7 @@ func (l *leases) askLeader(g *flotilla.Group, commands [][]byte) (_ [][]byte, er
 	if replica.Leader == host.NodeID() {
 		return l.extend(ctx, g.ID(), commands)
 	}
+
 	request := renewRequest{g.ID(), commands}
 	reply := renewReply{}
 	switch {
@@ -182,7 +188,10 @@ func (l *leases) serveRenew(ctx context.Context, _ flotilla.NodeID, q renewReque
 		return len(command) == 0 || mvccwire.Op(command[0]) != mvccwire.OpLeaseRenew
 	}
 	if len(q.Commands) == 0 || len(q.Commands) > maxRenewals || slices.ContainsFunc(q.Commands, notRenewal) {
-		return renewReply{}, &flotilla.Error{Code: flotilla.CodeBadRequest, Detail: "these are no keep-alives, or too many"}
+		return renewReply{}, &flotilla.Error{
+			Code:   flotilla.CodeBadRequest,
+			Detail: "these are no keep-alives, or too many",
+		}
 	}
 	answers, err := l.extend(ctx, q.Group, q.Commands)
 	return renewReply{answers}, err
@@ -194,11 +203,13 @@ func (l *leases) extend(ctx context.Context, g flotilla.GroupID, commands [][]by
 	if leader != l.node.host.NodeID() {
 		return nil, &flotilla.Error{Code: flotilla.CodeNotLeader, Group: g, Leader: leader}
 	}
+
 	answers = make([][]byte, len(commands))
 	stored := l.node.store.Lookup(g)
 	if term == 0 || stored == nil {
 		return answers, nil
 	}
+
 	// A tenant can make the check of its rights as costly as it likes. So that counts in its share, and ends when the caller gives up.
 	ctx, cancel := context.WithTimeout(ctx, renewTimeout)
 	defer cancel()
@@ -217,11 +228,13 @@ func (l *leases) extend(ctx context.Context, g flotilla.GroupID, commands [][]by
 			return nil, err
 		}
 	}
+
 	if _, still := l.updateLeader(g); still != term {
 		return make([][]byte, len(commands)), nil
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	for i, command := range commands {
 		ttl, refusal := readRenewal(answers[i])
 		l.changeLocked(g, func() {

@@ -43,13 +43,19 @@ func TestCostlyKeepAlivesEndWithTheirCall(t *testing.T) {
 	for i := range roles {
 		give("u", fmt.Sprint("empty", i))
 	}
+
 	give("u", "last")
 	do(mvccwire.OpLeaseGrant, mvccwire.AppendInt(nil, 1, 1000), mvccwire.AppendInt(nil, 2, 7))
 	for i := range keys {
 		key := fmt.Sprint("k", i)
-		auth(mvccwire.RoleGrantPermission, text(1, "last"), mvccwire.AppendBytes(nil, 2, append(mvccwire.AppendInt(nil, 1, 1), text(2, key)...)))
+		auth(
+			mvccwire.RoleGrantPermission,
+			text(1, "last"),
+			mvccwire.AppendBytes(nil, 2, append(mvccwire.AppendInt(nil, 1, 1), text(2, key)...)),
+		)
 		do(mvccwire.OpPut, text(1, key), mvccwire.AppendInt(nil, 3, 7))
 	}
+
 	auth(mvccwire.AuthEnable)
 	costly := mvccwire.RequestAs(mvccwire.OpLeaseRenew, mvccwire.Caller{User: "u"}, mvccwire.AppendInt(nil, 1, 7))
 	commands := append([][]byte{mvccwire.Request(mvccwire.OpLeaseRenew, nil)}, slices.Repeat([][]byte{costly}, 255)...)

@@ -22,6 +22,7 @@ func (n *Node) copyRestored(ctx context.Context, w io.Writer, r io.Reader, p *re
 	if err != nil {
 		return etcdfile.Summary{}, err
 	}
+
 	// Once a restore has given the name short revisions, an old backup must not bring long ones back. A keyspace that was merely
 	// created again is different: the clients of the lost one may still remember long revisions. A recovery sets nothing back.
 	liveRevision := p.liveRevision
@@ -30,6 +31,7 @@ func (n *Node) copyRestored(ctx context.Context, w io.Writer, r io.Reader, p *re
 	if revisionDrops {
 		liveRevision = 0
 	}
+
 	raise := func(h *state.Head) error {
 		switch {
 		case renumbers:
@@ -42,7 +44,9 @@ func (n *Node) copyRestored(ctx context.Context, w io.Writer, r io.Reader, p *re
 		return nil
 	}
 	rewrite := func(ctx context.Context, w io.Writer, r io.Reader) (etcdfile.Summary, error) {
-		return copyState(w, r, func(h *state.Head) ([]string, error) { return n.carryHead(ctx, p, h, raise) })
+		return copyState(w, r, func(h *state.Head) ([]string, error) {
+			return n.carryHead(ctx, p, h, raise)
+		})
 	}
 	if !renumbers {
 		summary, err := rewrite(ctx, w, r)
@@ -51,6 +55,7 @@ func (n *Node) copyRestored(ctx context.Context, w io.Writer, r io.Reader, p *re
 		}
 		return summary, err
 	}
+
 	return rewritten(func(_ context.Context, w io.Writer) (etcdfile.Summary, error) {
 		const add = "keys whose revisions had more than 14 digits have got shorter ones, in the same order: restart any client that has seen the long ones"
 		return etcdfile.Summary{Notes: []string{add}}, renumber(w, r, n.tempFiles.dir, liveRevision)
@@ -64,10 +69,13 @@ func renumber(w io.Writer, r io.Reader, dir string, liveRevision int64) error {
 	if err != nil {
 		return err
 	}
-	if os.Remove(file.Name()) != nil { // where an open file can be removed, not even a crash leaves it behind
+
+	// where an open file can be removed, not even a crash leaves it behind
+	if os.Remove(file.Name()) != nil {
 		defer os.Remove(file.Name())
 	}
 	defer file.Close()
+
 	m, err := planRenumbering(io.TeeReader(r, file), liveRevision)
 	if err != nil {
 		return err
@@ -94,6 +102,7 @@ func planRenumbering(r io.Reader, highestShort int64) (renumbering, error) {
 	if err != nil {
 		return renumbering{}, err
 	}
+
 	blocks := map[int64]bool{}
 	add := func(revision int64) {
 		if revisions.Long(revision) {
@@ -111,7 +120,10 @@ func planRenumbering(r io.Reader, highestShort int64) (renumbering, error) {
 	})
 	m := renumbering{slices.Sorted(maps.Keys(blocks)), revisions.Fresh(highestShort, time.Now())}
 	if err == nil && revisions.Long(m.of(saved.Head().Revision)) {
-		err = &wire.Error{Code: wire.CodeConflict, Detail: "the keyspace has used up the revisions of 14 digits, so it cannot be renumbered"}
+		err = &wire.Error{
+			Code:   wire.CodeConflict,
+			Detail: "the keyspace has used up the revisions of 14 digits, so it cannot be renumbered",
+		}
 	}
 	return m, err
 }
@@ -130,6 +142,7 @@ func (m renumbering) copy(w io.Writer, r io.Reader) error {
 	if err != nil {
 		return err
 	}
+
 	head := saved.Head()
 	head.Revision = m.of(head.Revision)
 	head.Compacted = head.Revision
@@ -144,7 +157,12 @@ func (m renumbering) copy(w io.Writer, r io.Reader) error {
 		}
 		return out.Record(c)
 	}
-	err = saved.Visit(state.Visitor{User: out.User, Role: out.Role, Lease: out.Lease, Record: record})
+	err = saved.Visit(state.Visitor{
+		User:   out.User,
+		Role:   out.Role,
+		Lease:  out.Lease,
+		Record: record,
+	})
 	if err != nil {
 		return err
 	}

@@ -56,7 +56,9 @@ func (n *Node) LowestRequestLimits(ctx context.Context) (RequestLimits, error) {
 	if time.Since(r.asked) < reuseLimitsFor {
 		return r.lowest, nil
 	}
-	ctx, cancel := context.WithTimeout(n.ctx, peerTimeout) // other callers share the result, so it must not end with this one
+
+	// other callers share the result, so it must not end with this one
+	ctx, cancel := context.WithTimeout(n.ctx, peerTimeout)
 	defer cancel()
 	var lowest *RequestLimits
 	for _, l := range limitsService.Gather(ctx, n.host, n.host.Reached(), peerrpc.None{}) {
@@ -75,7 +77,11 @@ func (n *Node) LowestRequestLimits(ctx context.Context) (RequestLimits, error) {
 func (n *Node) LargestWrites(ctx context.Context, g flotilla.GroupID) (largest etcdfile.Largest, _ error) {
 	m := n.store.Lookup(g)
 	if m == nil {
-		return largest, &flotilla.Error{Code: flotilla.CodeNotApplied, Group: g, Detail: "the replica has left this node"}
+		return largest, &flotilla.Error{
+			Code:   flotilla.CodeNotApplied,
+			Group:  g,
+			Detail: "the replica has left this node",
+		}
 	}
 	err := scanState(ctx, replicaProducer(n.Tenant(g).Share, m), func(saved *state.Reader) error {
 		return saved.Visit(state.Visitor{Record: func(r state.Record) error {
@@ -91,19 +97,23 @@ func (n *Node) LargestWrites(ctx context.Context, g flotilla.GroupID) (largest e
 func (l RequestLimits) Excess(largest etcdfile.Largest) (sentences []string) {
 	switch {
 	case largest.PairBytes > l.Bytes:
-		sentences = append(sentences, fmt.Sprintf("the data has a value of %d bytes with its key, %s", largest.PairBytes, l.BytesAdvice(largest.RevisionBytes)))
+		sentences = append(sentences, fmt.Sprintf("the data has a value of %d bytes with its key, %s",
+			largest.PairBytes, l.BytesAdvice(largest.RevisionBytes)))
 	case largest.RevisionBytes > l.Bytes:
-		sentences = append(sentences, fmt.Sprintf("one transaction has put %d bytes, %s", largest.RevisionBytes, l.BytesAdvice(largest.RevisionBytes)))
+		sentences = append(sentences, fmt.Sprintf("one transaction has put %d bytes, %s",
+			largest.RevisionBytes, l.BytesAdvice(largest.RevisionBytes)))
 	}
 	if largest.RevisionPuts > l.TxnOps {
-		sentences = append(sentences, fmt.Sprintf("one transaction has put %d keys, %s", largest.RevisionPuts, l.TxnOpsAdvice()))
+		sentences = append(sentences, fmt.Sprintf("one transaction has put %d keys, %s",
+			largest.RevisionPuts, l.TxnOpsAdvice()))
 	}
 	return sentences
 }
 
 // BytesAdvice ends a sentence about requests of a size above the limit.
 func (l RequestLimits) BytesAdvice(needed int64) string {
-	text := fmt.Sprintf("and this cluster refuses requests over %s: raise --etcd-max-request-bytes at every node", textutil.FormatSize(l.Bytes))
+	text := fmt.Sprintf("and this cluster refuses requests over %s: raise --etcd-max-request-bytes at every node",
+		textutil.FormatSize(l.Bytes))
 	if needed > MaxRequestBytes {
 		text += fmt.Sprintf(", which takes at most %s", textutil.FormatSize(MaxRequestBytes))
 	}
@@ -112,5 +122,6 @@ func (l RequestLimits) BytesAdvice(needed int64) string {
 
 // TxnOpsAdvice ends a sentence about transactions with more operations than the limit.
 func (l RequestLimits) TxnOpsAdvice() string {
-	return fmt.Sprintf("and this cluster refuses transactions of over %d operations: raise --etcd-max-txn-ops at every node", l.TxnOps)
+	return fmt.Sprintf("and this cluster refuses transactions of over %d operations: raise --etcd-max-txn-ops at every node",
+		l.TxnOps)
 }

@@ -36,21 +36,30 @@ const (
 var _ steward.Restorer = (*Node)(nil)
 
 // RestoreKeyspace implements steward.Restorer, as do the next methods. Programs call those of Admin.
-func (n *Node) RestoreKeyspace(ctx context.Context, name string, r io.Reader, o flotilla.RestoreOptions) (flotilla.Imported, error) {
+func (n *Node) RestoreKeyspace(
+	ctx context.Context,
+	name string,
+	r io.Reader,
+	o flotilla.RestoreOptions,
+) (flotilla.Imported, error) {
 	plan, err := n.planRestore(ctx, name, o)
 	if err != nil {
 		return flotilla.Imported{}, err
 	}
+
 	rewrite := func(ctx context.Context, w io.Writer, r io.Reader) (etcdfile.Summary, error) {
 		return n.copyRestored(ctx, w, r, plan)
 	}
 	produce := n.withLimitNotes(n.etcdSnapshotProducer(n.tenants.scheduler.Share(), r, plan.Quota))
 	switch {
 	case o.State:
-		produce = func(ctx context.Context, w io.Writer) (etcdfile.Summary, error) { return rewrite(ctx, w, r) }
+		produce = func(ctx context.Context, w io.Writer) (etcdfile.Summary, error) {
+			return rewrite(ctx, w, r)
+		}
 	case o.Replace || o.Bump > 0 || o.Renumber:
 		produce = rewritten(produce, rewrite)
 	}
+
 	var imported flotilla.Imported
 	if o.Recover {
 		imported, err = n.succeedLost(ctx, name, produce)
@@ -58,13 +67,19 @@ func (n *Node) RestoreKeyspace(ctx context.Context, name string, r io.Reader, o 
 		imported, err = n.create(ctx, name, o.Replace, produce)
 	}
 	if err != nil && plan.notedLink && flotilla.CodeOf(err) != flotilla.CodeUnknownOutcome {
-		_ = n.host.Admin().SettleMissing(ctx, name, property.Link) // at worst, status reports a link that is not missing
+		// at worst, status reports a link that is not missing
+		_ = n.host.Admin().SettleMissing(ctx, name, property.Link)
 	}
 	return imported, err
 }
 
 // copyState copies a state with another head, and describes the result. edit returns notes for the operator.
-func copyState(w io.Writer, r io.Reader, edit func(*state.Head) ([]string, error), added ...state.Lease) (s etcdfile.Summary, err error) {
+func copyState(
+	w io.Writer,
+	r io.Reader,
+	edit func(*state.Head) ([]string, error),
+	added ...state.Lease,
+) (s etcdfile.Summary, err error) {
 	counted := &byteio.CountingWriter{To: w}
 	err = state.Copy(counted, r, func(h *state.Head) (err error) {
 		s.Notes, err = edit(h)
@@ -86,7 +101,10 @@ func edited(produce producer, edit func(*state.Head) error, added ...state.Lease
 }
 
 // rewritten returns a producer of what rewrite makes of the state that produce writes.
-func rewritten(produce producer, rewrite func(context.Context, io.Writer, io.Reader) (etcdfile.Summary, error)) producer {
+func rewritten(
+	produce producer,
+	rewrite func(context.Context, io.Writer, io.Reader) (etcdfile.Summary, error),
+) producer {
 	return func(ctx context.Context, w io.Writer) (s etcdfile.Summary, _ error) {
 		first, err := piped(ctx, produce, func(r io.Reader) (err error) {
 			s, err = rewrite(ctx, w, r)
@@ -130,6 +148,7 @@ func (n *Node) replace(ctx context.Context, name string, r io.Reader) (imported 
 	if err != nil {
 		return imported, err
 	}
+
 	n.log.Info("a keyspace was restored", "keyspace", name, "group", imported.Group, "replaced", oldName)
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), swapTimeout)
 	defer cancel()
@@ -138,11 +157,16 @@ func (n *Node) replace(ctx context.Context, name string, r io.Reader) (imported 
 		catalogsync.Unconfirmed(ctx, n.host, n.host.View())
 		return imported, nil
 	}
-	if g, _ := n.host.View().FindGroup(old); 2*n.host.View().LostVoters(&g) >= max(len(g.Members.Voters), 1) { // no quorum is left
+
+	// no quorum is left
+	if g, _ := n.host.View().FindGroup(old); 2*n.host.View().LostVoters(&g) >= max(len(g.Members.Voters), 1) {
 		catalogsync.Unconfirmed(ctx, n.host, n.host.View())
-		imported.Notes = append(imported.Notes, fmt.Sprintf("the replaced data is kept until you delete it, suspended, as the keyspace %s", oldName))
+		imported.Notes = append(imported.Notes, fmt.Sprintf(
+			"the replaced data is kept until you delete it, suspended, as the keyspace %s", oldName,
+		))
 		return imported, nil
 	}
+
 	retired := make(chan bool, 1)
 	go func() {
 		defer close(retired)
@@ -154,7 +178,9 @@ func (n *Node) replace(ctx context.Context, name string, r io.Reader) (imported 
 	if isRetired {
 		kept = "for a day"
 	}
-	imported.Notes = append(imported.Notes, fmt.Sprintf("the replaced data is kept %s, suspended, as the keyspace %s", kept, oldName))
+
+	imported.Notes = append(imported.Notes, fmt.Sprintf("the replaced data is kept %s, suspended, as the keyspace %s",
+		kept, oldName))
 	if len(unconfirmed) > 0 {
 		imported.Notes = append(imported.Notes, unconfirmedNote(unconfirmed, isRetired))
 	}
@@ -168,39 +194,60 @@ func (n *Node) succeedLost(ctx context.Context, name string, produce producer) (
 	checkLost := func(context.Context, flotilla.GroupID) error {
 		view := n.host.View()
 		if g, _ := view.FindGroup(old); exists && view.LostVoters(&g) == 0 {
-			return &wire.Error{Code: wire.CodeConflict, Group: old, Detail: "the keyspace has all its voters, so a recovery does not replace it"}
+			return &wire.Error{
+				Code:   wire.CodeConflict,
+				Group:  old,
+				Detail: "the keyspace has all its voters, so a recovery does not replace it",
+			}
 		}
 		return nil
 	}
 	if err := checkLost(ctx, 0); err != nil {
 		return flotilla.Imported{}, err
 	}
-	return n.createWith(ctx, name, n.tenants.scheduler.Share(), produce, func(ctx context.Context, r io.Reader) (imported flotilla.Imported, err error) {
-		imported.Group, err = n.host.Admin().SucceedKeyspace(ctx, name, old, r, checkLost)
-		if err != nil {
-			return imported, err
-		}
-		crashpoint.Here(crashpoint.RescueSucceeded)
-		n.log.Info("a keyspace was recovered from the backup", "keyspace", name, "group", imported.Group)
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), swapTimeout)
-		defer cancel()
-		if exists {
-			if err := n.host.Admin().DiscardKeyspace(ctx, old); err != nil {
-				return imported, &wire.Error{Code: wire.CodeUnknownOutcome, Group: old, Cause: err, Detail: "it is restored, but the old group may be left"}
+
+	return n.createWith(
+		ctx,
+		name,
+		n.tenants.scheduler.Share(),
+		produce,
+		func(ctx context.Context, r io.Reader) (imported flotilla.Imported, err error) {
+			imported.Group, err = n.host.Admin().SucceedKeyspace(ctx, name, old, r, checkLost)
+			if err != nil {
+				return imported, err
 			}
-		}
-		catalogsync.Unconfirmed(ctx, n.host, n.host.View())
-		return imported, nil
-	})
+
+			crashpoint.Here(crashpoint.RescueSucceeded)
+			n.log.Info("a keyspace was recovered from the backup", "keyspace", name, "group", imported.Group)
+			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), swapTimeout)
+			defer cancel()
+			if exists {
+				if err := n.host.Admin().DiscardKeyspace(ctx, old); err != nil {
+					return imported, &wire.Error{
+						Code:   wire.CodeUnknownOutcome,
+						Group:  old,
+						Cause:  err,
+						Detail: "it is restored, but the old group may be left",
+					}
+				}
+			}
+			catalogsync.Unconfirmed(ctx, n.host, n.host.View())
+			return imported, nil
+		},
+	)
 }
 
 func unconfirmedNote(unconfirmed []flotilla.NodeID, retired bool) string {
 	const until = "until it hears of the restore"
 	who := "no answer from " + survey.Names("node", unconfirmed)
 	if retired {
-		return who + ": the old keyspace takes no more writes, but a node that runs and is cut off may answer reads from it " + until
+		return who +
+			": the old keyspace takes no more writes, but a node that runs and is cut off may answer reads from it " +
+			until
 	}
-	return who + ", nor from a majority of the old keyspace: a node that runs and is cut off may acknowledge writes " + until +
+	return who +
+		", nor from a majority of the old keyspace: a node that runs and is cut off may acknowledge writes " +
+		until +
 		", however long that takes, and those are in the kept keyspace only: stop such nodes now"
 }
 
@@ -212,13 +259,20 @@ type copyRequest struct {
 }
 
 // CopyKeyspace has a node with a replica do the work, so the data travels only to the voters of the copy.
-func (n *Node) CopyKeyspace(ctx context.Context, from flotilla.GroupID, name string, revision int64) (imported flotilla.Imported, err error) {
+func (n *Node) CopyKeyspace(
+	ctx context.Context,
+	from flotilla.GroupID,
+	name string,
+	revision int64,
+) (imported flotilla.Imported, err error) {
 	if revision < 0 {
 		return imported, &wire.Error{Code: wire.CodeBadRequest, Detail: fmt.Sprintf("revision %d", revision)}
 	}
 	for since := time.Now(); ; {
 		imported, err = callReplica(ctx, n.host, from, copyService, copyRequest{from, name, revision})
-		if flotilla.CodeOf(err) != wire.CodeNoLeader || time.Since(since) > exportTimeout || syncutil.Sleep(ctx, exportRetryDelay) != nil {
+		if flotilla.CodeOf(err) != wire.CodeNoLeader ||
+			time.Since(since) > exportTimeout ||
+			syncutil.Sleep(ctx, exportRetryDelay) != nil {
 			return imported, err
 		}
 	}
@@ -238,12 +292,18 @@ func (n *Node) serveCopy(ctx context.Context, _ flotilla.NodeID, q copyRequest) 
 }
 
 // writeCopy writes the state of machine as of a revision, or with 0 as it is.
-func writeCopy(ctx context.Context, w io.Writer, machine *mvcc.Machine, revision int64) (s etcdfile.Summary, err error) {
+func writeCopy(
+	ctx context.Context,
+	w io.Writer,
+	machine *mvcc.Machine,
+	revision int64,
+) (s etcdfile.Summary, err error) {
 	capture, err := machine.Capture()
 	if err != nil {
 		return s, &wire.Error{Code: wire.CodeStorage, Cause: err}
 	}
 	defer capture.Close()
+
 	write := func(_ context.Context, w io.Writer) (etcdfile.Summary, error) {
 		_, err := capture.WriteTo(w)
 		return etcdfile.Summary{}, err
@@ -251,6 +311,7 @@ func writeCopy(ctx context.Context, w io.Writer, machine *mvcc.Machine, revision
 	if machine.Fenced() {
 		write = unfenced(write)
 	}
+
 	revision = cmp.Or(revision, capture.Revision)
 	var lost []state.Lease
 	if revision < capture.Revision {
@@ -262,17 +323,25 @@ func writeCopy(ctx context.Context, w io.Writer, machine *mvcc.Machine, revision
 			return s, err
 		}
 	}
+
 	s, err = edited(write, func(h *state.Head) error {
 		if revision > h.Revision || revision < h.Compacted {
 			return &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf(
-				"the keyspace has the revisions %d to %d; one before those can be restored from the backup", max(h.Compacted, 1), h.Revision)}
+				"the keyspace has the revisions %d to %d; one before those can be restored from the backup",
+				max(h.Compacted, 1),
+				h.Revision,
+			)}
 		}
 		h.Revision = revision
 		return nil
 	}, lost...)(ctx, w)
 	if len(lost) > 0 {
-		s.Notes = append(s.Notes, fmt.Sprintf("leases that had keys then and have expired or were revoked since are granted again for %d "+
-			"s: %d in all", regrantedTTL, len(lost)))
+		s.Notes = append(s.Notes, fmt.Sprintf(
+			"leases that had keys then and have expired or were revoked since are granted again for %d "+
+				"s: %d in all",
+			regrantedTTL,
+			len(lost),
+		))
 	}
 	return s, err
 }
@@ -296,13 +365,19 @@ func (n *Node) HashKeyspace(ctx context.Context, id flotilla.GroupID) (h flotill
 func (n *Node) serveHash(ctx context.Context, _ flotilla.NodeID, id flotilla.GroupID) (flotilla.StateHash, error) {
 	machine, _ := n.servingMachine(id)
 	if machine == nil {
-		return flotilla.StateHash{}, &wire.Error{Code: wire.CodeUnknownGroup, Group: id, Detail: "no replica serves here"}
+		return flotilla.StateHash{}, &wire.Error{
+			Code:   wire.CodeUnknownGroup,
+			Group:  id,
+			Detail: "no replica serves here",
+		}
 	}
+
 	capture, err := machine.Capture()
 	if err != nil {
 		return flotilla.StateHash{}, &wire.Error{Code: wire.CodeStorage, Group: id, Cause: err}
 	}
 	defer capture.Close()
+
 	sum := sha256.New()
 	if _, err := capture.WriteTo(n.Tenant(id).Share.Writer(ctx, sum)); err != nil {
 		return flotilla.StateHash{}, &wire.Error{Code: wire.CodeStorage, Group: id, Cause: err}

@@ -42,6 +42,7 @@ func (n *Node) planRestore(ctx context.Context, name string, o flotilla.RestoreO
 	if !o.Replace || !exists {
 		return p, nil
 	}
+
 	progress, head := n.askReplicas(ctx, id)
 	p.liveRevision = progress.Revision
 	if !o.State {
@@ -50,15 +51,25 @@ func (n *Node) planRestore(ctx context.Context, name string, o flotilla.RestoreO
 	if o.Recover { // the replicas that are left are older than the saved state
 		return p, nil
 	}
+
 	p.live = head
 	follows, err := n.followsAsKnown(ctx, id, head)
 	if err != nil && progress.Index > 0 {
-		return nil, &flotilla.Error{Code: flotilla.CodeConflict, Group: id, Cause: err, Detail: "the keyspace may follow a source, and its replicas " +
-			"do not say: upgrade their nodes, or restore under another name"}
+		return nil, &flotilla.Error{
+			Code:  flotilla.CodeConflict,
+			Group: id,
+			Cause: err,
+			Detail: "the keyspace may follow a source, and its replicas " +
+				"do not say: upgrade their nodes, or restore under another name",
+		}
 	} else if follows {
-		return nil, &flotilla.Error{Code: flotilla.CodeConflict, Group: id, Detail: "the keyspace follows a source, and after a restore both would take writes: " +
-			"restore under another name, or first run `flotilla keyspace switch` or `flotilla keyspace delete`; " +
-			"if it has lost its quorum, `flotilla cluster recover` brings it back with its link"}
+		return nil, &flotilla.Error{
+			Code:  flotilla.CodeConflict,
+			Group: id,
+			Detail: "the keyspace follows a source, and after a restore both would take writes: " +
+				"restore under another name, or first run `flotilla keyspace switch` or `flotilla keyspace delete`; " +
+				"if it has lost its quorum, `flotilla cluster recover` brings it back with its link",
+		}
 	}
 	return p, nil
 }
@@ -120,7 +131,12 @@ func (n *Node) followsAsKnown(ctx context.Context, id flotilla.GroupID, head *st
 
 // carryHead gives a saved head what the restore's path carries over. If the tenant loses its link by that, status says so before
 // the keyspace can take a write.
-func (n *Node) carryHead(ctx context.Context, p *restorePlan, h *state.Head, raise func(*state.Head) error) ([]string, error) {
+func (n *Node) carryHead(
+	ctx context.Context,
+	p *restorePlan,
+	h *state.Head,
+	raise func(*state.Head) error,
+) ([]string, error) {
 	h.Quota = cmp.Or(p.Quota, h.Quota)
 	if p.live != nil && p.Quota != 0 {
 		p.live.Quota = p.Quota // a change that was asked for needs no note
@@ -130,7 +146,10 @@ func (n *Node) carryHead(ctx context.Context, p *restorePlan, h *state.Head, rai
 		carried.Notes = append(carried.Notes, "no replica of the replaced keyspace has said whether it had a link or a fence; if it had, they are gone")
 	}
 	if err == nil && carried.LostSource != "" && n.host.View().Level() >= level.Version05 {
-		err = n.host.Admin().NoteMissing(ctx, p.name, []catalog.Missing{{Name: property.Link, Value: carried.LostSource}})
+		err = n.host.Admin().NoteMissing(ctx, p.name, []catalog.Missing{{
+			Name:  property.Link,
+			Value: carried.LostSource,
+		}})
 		p.notedLink = true
 	}
 	return carried.Notes, err

@@ -42,7 +42,9 @@ func (n *Node) serveRetire(ctx context.Context, _ flotilla.NodeID, id flotilla.G
 		if err == nil {
 			_, err = mvccwire.ReadAnswer(result.Value)
 		}
-		if err == nil || flotilla.CodeOf(err) != wire.CodeUnknownOutcome || syncutil.Sleep(ctx, exportRetryDelay) != nil {
+		if err == nil ||
+			flotilla.CodeOf(err) != wire.CodeUnknownOutcome ||
+			syncutil.Sleep(ctx, exportRetryDelay) != nil {
 			return peerrpc.None{}, err
 		}
 	}
@@ -53,7 +55,8 @@ func (n *Node) serveRetire(ctx context.Context, _ flotilla.NodeID, id flotilla.G
 func (n *Node) Retired(ctx context.Context, id flotilla.GroupID) bool {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
-	answer, err := n.host.Group(id).Query(ctx, mvccwire.Request(mvccwire.OpMayRenew, nil)) // the one query that retirement refuses
+	// the one query that retirement refuses
+	answer, err := n.host.Group(id).Query(ctx, mvccwire.Request(mvccwire.OpMayRenew, nil))
 	if err == nil {
 		_, err = mvccwire.ReadAnswer(answer)
 	}
@@ -74,7 +77,9 @@ func (n *Node) watchReplaced() {
 				continue
 			}
 			if retired, asked := n.retired.Load(g.ID); !asked || !retired.(bool) {
-				n.guard.Try(g.ID, "the check of a replaced keyspace", func() { n.retired.Store(g.ID, n.Retired(n.ctx, g.ID)) })
+				n.guard.Try(g.ID, "the check of a replaced keyspace", func() {
+					n.retired.Store(g.ID, n.Retired(n.ctx, g.ID))
+				})
 			}
 		}
 	}
@@ -127,7 +132,8 @@ func (n *Node) isResumed(id flotilla.GroupID) bool {
 func (n *Node) hasItsName(ctx context.Context, id flotilla.GroupID) bool {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
-	if _, err := n.host.Admin().Settings(ctx); err != nil { // this brings the local catalog up to date
+	// this brings the local catalog up to date
+	if _, err := n.host.Admin().Settings(ctx); err != nil {
 		return false
 	}
 	entry, _ := n.host.View().FindGroup(id)

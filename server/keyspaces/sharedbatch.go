@@ -63,10 +63,12 @@ func (f *Feed) readShared(ctx context.Context, q historyRequest, reservation *bu
 		b = &sharedBatch{key: key, read: make(chan struct{})}
 		all.byKey[key] = b
 	}
+
 	all.mu.Unlock()
 	if !found {
 		f.fill(ctx, b, reservation)
 	}
+
 	select {
 	case <-b.read:
 		return b.history, b.err
@@ -81,6 +83,7 @@ func (f *Feed) fill(ctx context.Context, b *sharedBatch, reservation *budget.Res
 	defer close(b.read)
 	defer func() { f.keepBatch(b, kept) }()
 	defer f.node.guard.Recover(f.group, "reading the history", &b.err)
+
 	b.err = f.catchUps.Acquire(ctx, 1)
 	if b.err == nil {
 		defer f.catchUps.Release(1)
@@ -115,7 +118,9 @@ func (all *sharedBatches) tailFor(key batchKey) history {
 			h = b.history
 		}
 	}
-	first, _ := slices.BinarySearchFunc(h.Events, key.from, func(e watch.Event, from int64) int { return cmp.Compare(e.Revision, from) })
+	first, _ := slices.BinarySearchFunc(h.Events, key.from, func(e watch.Event, from int64) int {
+		return cmp.Compare(e.Revision, from)
+	})
 	h.From, h.Events = key.from, h.Events[first:]
 	return h
 }
@@ -172,6 +177,7 @@ func (f *Feed) keepBatch(b *sharedBatch, reservation *budget.Reservation) {
 		delete(all.byKey, b.key)
 		return
 	}
+
 	b.reservation, all.kept, all.bytes = reservation, append(all.kept, b), all.bytes+reservation.Size()
 	b.expiry = time.AfterFunc(sharedBatchTTL, func() {
 		defer f.node.guard.Recover(f.group, panicLabelFeed, nil)

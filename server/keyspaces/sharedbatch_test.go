@@ -39,13 +39,21 @@ func (w watchCluster) fill(keys, valueBytes int) (revision int64) {
 func numbered(i int) []byte { return fmt.Appendf(nil, "%0200d", i) }
 
 func (w watchCluster) deleteAll() {
-	_, err := pb.NewKVClient(w.Dial(1, etcd.DefaultKeyspace)).DeleteRange(w.ctx, &pb.DeleteRangeRequest{Key: []byte{0}, RangeEnd: []byte{0}})
+	_, err := pb.NewKVClient(w.Dial(1, etcd.DefaultKeyspace)).DeleteRange(
+		w.ctx,
+		&pb.DeleteRangeRequest{Key: []byte{0}, RangeEnd: []byte{0}},
+	)
 	w.check(err)
 }
 
 // open returns a stream with one watch. Little is sent to it before it is read.
 func (w watchCluster) open(node flotilla.NodeID, r *pb.WatchCreateRequest) pb.Watch_WatchClient {
-	conn := w.Dial(node, etcd.DefaultKeyspace, grpc.WithStaticStreamWindowSize(64<<10), grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(1<<30)))
+	conn := w.Dial(
+		node,
+		etcd.DefaultKeyspace,
+		grpc.WithStaticStreamWindowSize(64<<10),
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(1<<30)),
+	)
 	stream, err := pb.NewWatchClient(conn).Watch(w.ctx)
 	w.check(err)
 	w.check(stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: r}}))
@@ -63,7 +71,8 @@ func expectKeys(stream pb.Watch_WatchClient, first, end, prevBytes int) error {
 		}
 		for _, e := range r.Events {
 			if !bytes.Equal(e.Kv.Key, numbered(first)) || len(e.PrevKv.GetValue()) != prevBytes {
-				return fmt.Errorf("got key %s after %d bytes, want key %d after %d", e.Kv.Key, len(e.PrevKv.GetValue()), first, prevBytes)
+				return fmt.Errorf("got key %s after %d bytes, want key %d after %d",
+					e.Kv.Key, len(e.PrevKv.GetValue()), first, prevBytes)
 			}
 			first++
 		}
@@ -79,7 +88,8 @@ func (w watchCluster) countSlices() *atomic.Int64 {
 
 func TestStreamsShareTheSlicesOfALargeRevision(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		const keys, valueBytes, streams = 7000, 100, 40 // three slices without previous values, five with them
+		// three slices without previous values, five with them
+		const keys, valueBytes, streams = 7000, 100, 40
 		w := startWatchCluster(t, etcdtest.Options{})
 		reads := w.countSlices()
 		w.fill(keys, valueBytes)
@@ -99,13 +109,17 @@ func TestStreamsShareTheSlicesOfALargeRevision(t *testing.T) {
 				}
 			})
 		}
+
 		w.deleteAll()
 		fast.Wait()
 		if n := reads.Load(); n > 2*streams { // on an idle machine, about 12
 			t.Errorf("%d streams have read %d slices", streams, n)
 		}
+
 		memory := w.Node(1).Keyspaces.Tenant(w.group).Memory
-		w.await("the slow stream to keep only its fragment", func() bool { return memory.Used() < streams*50<<10+3<<19 })
+		w.await("the slow stream to keep only its fragment", func() bool {
+			return memory.Used() < streams*50<<10+3<<19
+		})
 		w.check(expectKeys(slow, 0, keys, valueBytes))
 	})
 }
@@ -120,7 +134,12 @@ func TestLargeRevisionHasPreviousValuesWhereTheyAreWanted(t *testing.T) {
 		w.deleteAll()
 		for node := range flotilla.NodeID(2) {
 			for _, part := range [][2]int{{0, 1}, {1500, 5500}, {keys - 1, keys}} {
-				r := &pb.WatchCreateRequest{Key: numbered(part[0]), RangeEnd: numbered(part[1]), PrevKv: true, StartRevision: revision + 1}
+				r := &pb.WatchCreateRequest{
+					Key:           numbered(part[0]),
+					RangeEnd:      numbered(part[1]),
+					PrevKv:        true,
+					StartRevision: revision + 1,
+				}
 				w.check(expectKeys(w.open(node+1, r), part[0], part[1], valueBytes))
 			}
 		}
@@ -151,7 +170,8 @@ func TestWatchGoesOnWhenIdleStreamsHoldTheWholeShare(t *testing.T) {
 		memory := w.Node(1).Keyspaces.Tenant(w.group).Memory
 		w.await("the put's memory to come back", func() bool { return memory.Used() < 80<<10 })
 		forTheWatch := memory.Reservation()
-		forTheWatch.Count(96 << 10) // the stream may still be reserving memory for its window of 64 KiB when the watch is made
+		// the stream may still be reserving memory for its window of 64 KiB when the watch is made
+		forTheWatch.Count(96 << 10)
 		for memory.Reservation().TryTake(1<<10) == nil {
 		}
 		forTheWatch.Close()
@@ -204,7 +224,9 @@ func TestSliceReportsACompactionJustBeforeIt(t *testing.T) {
 		w := startWatchCluster(t, etcdtest.Options{})
 		revision, node := w.fill(10, 1), w.Node(1).Keyspaces
 		node.BeforeSlices(func(mvcc.SliceQuery) {
-			_, err := pb.NewKVClient(w.Dial(1, etcd.DefaultKeyspace)).Compact(w.ctx, &pb.CompactionRequest{Revision: revision})
+			_, err := pb.NewKVClient(
+				w.Dial(1, etcd.DefaultKeyspace),
+			).Compact(w.ctx, &pb.CompactionRequest{Revision: revision})
 			if err != nil {
 				t.Error(err)
 			}

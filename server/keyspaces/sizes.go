@@ -17,10 +17,21 @@ func (n *Node) serveSizes(_ context.Context, _ flotilla.NodeID, ids []flotilla.G
 		if here && machine != nil && replica.Err == nil && replica.Condition.HasState() {
 			applied, _ := machine.Latest()
 			s := machine.Summary()
-			size := dryrun.Size{Group: id, Applied: applied, Quota: s.Quota, Bytes: s.Size, Leads: replica.Leader == n.host.NodeID()}
+			size := dryrun.Size{
+				Group:   id,
+				Applied: applied,
+				Quota:   s.Quota,
+				Bytes:   s.Size,
+				Leads:   replica.Leader == n.host.NodeID(),
+			}
 			if n.host.View().Level() >= level.Version05 {
 				empty := s.Revision <= 1 && s.Leases == 0 && s.AuthRevision == 0
-				size.Tenant = ops.Tenant{Known: true, Link: machine.Link().Append(nil), Fenced: machine.Fenced(), Empty: empty}
+				size.Tenant = ops.Tenant{
+					Known:  true,
+					Link:   machine.Link().Append(nil),
+					Fenced: machine.Fenced(),
+					Empty:  empty,
+				}
 			}
 			sizes = append(sizes, size)
 		}

@@ -36,7 +36,12 @@ type sliceWalk struct {
 }
 
 func (f *Feed) walk(selection *watch.Selection) *sliceWalk {
-	return &sliceWalk{feed: f, revision: selection.Revision(), wants: selection.Wants, sliceBytes: historyBytes}
+	return &sliceWalk{
+		feed:       f,
+		revision:   selection.Revision(),
+		wants:      selection.Wants,
+		sliceBytes: historyBytes,
+	}
 }
 
 // stepBytes returns the memory that a step needs.
@@ -44,7 +49,10 @@ func (w *sliceWalk) stepBytes() int64 { return batchCopies * int64(w.sliceBytes)
 
 // each yields the events that the watches want, slice by slice, with the reservation that covers them and one copy. If the caller has
 // reserved the memory, yield gets no reservation.
-func (w *sliceWalk) each(ctx context.Context, yield func(events []watch.Event, more bool, reservation *budget.Reservation) error) (err error) {
+func (w *sliceWalk) each(
+	ctx context.Context,
+	yield func(events []watch.Event, more bool, reservation *budget.Reservation) error,
+) (err error) {
 	step := func() (again bool, failed error) {
 		var reservation *budget.Reservation
 		if !w.reserved {
@@ -55,6 +63,7 @@ func (w *sliceWalk) each(ctx context.Context, yield func(events []watch.Event, m
 				return false, nil
 			}
 		}
+
 		events, ok, failed := w.next(ctx, reservation)
 		if gone, is := failed.(compactedAt); is {
 			err = gone
@@ -74,7 +83,10 @@ func (w *sliceWalk) each(ctx context.Context, yield func(events []watch.Event, m
 }
 
 // next moves on, and returns the events that it has passed. Unless ok, it has only found out what to read next.
-func (w *sliceWalk) next(ctx context.Context, reservation *budget.Reservation) (events []watch.Event, ok bool, err error) {
+func (w *sliceWalk) next(
+	ctx context.Context,
+	reservation *budget.Reservation,
+) (events []watch.Event, ok bool, err error) {
 	bare, ok, err := w.read(ctx, w.bare, true, reservation)
 	// A compaction at this very revision may remove some of its changes, and then the events do not reveal their positions.
 	countable := bare.Compacted < bare.From
@@ -88,6 +100,7 @@ func (w *sliceWalk) next(ctx context.Context, reservation *budget.Reservation) (
 		w.bare = bare.rest
 		return nil, false, nil
 	}
+
 	events = bare.Events[min(w.at-w.bare, int64(len(bare.Events))):]
 	switch n := slices.IndexFunc(events, w.needsPrev); {
 	case n < 0:
@@ -99,6 +112,7 @@ func (w *sliceWalk) next(ctx context.Context, reservation *budget.Reservation) (
 		w.at += int64(n)
 		return events[:n], true, nil
 	}
+
 	full, ok, err := w.read(ctx, w.at, false, reservation)
 	if ok {
 		w.at, w.done = full.rest, full.rest == 0
@@ -107,13 +121,19 @@ func (w *sliceWalk) next(ctx context.Context, reservation *budget.Reservation) (
 }
 
 // read returns the slice after skip changes, without the events of later revisions. Unless ok, the step must begin again.
-func (w *sliceWalk) read(ctx context.Context, skip int64, noPrev bool, reservation *budget.Reservation) (h history, ok bool, err error) {
+func (w *sliceWalk) read(
+	ctx context.Context,
+	skip int64,
+	noPrev bool,
+	reservation *budget.Reservation,
+) (h history, ok bool, err error) {
 	q := historyRequest{from: w.revision, skip: skip, noPrev: noPrev, maxBytes: historyBytes}
 	h, err = w.feed.readShared(ctx, q, reservation)
 	if err == nil && h.need > 0 && h.need <= w.sliceBytes {
 		q.maxBytes = h.need
 		h, err = w.feed.readShared(ctx, q, reservation)
 	}
+
 	switch {
 	case err != nil || h.Empty():
 		return h, false, err

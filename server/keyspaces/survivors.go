@@ -40,7 +40,11 @@ func (n *Node) serveProgress(ctx context.Context, _ flotilla.NodeID, id flotilla
 func (n *Node) localMachine(_ context.Context, id flotilla.GroupID) (*mvcc.Machine, error) {
 	machine := n.store.Lookup(id)
 	if s, here := n.host.Replica(id); machine == nil || !here || s.Err != nil {
-		return nil, &wire.Error{Code: wire.CodeUnknownGroup, Group: id, Detail: "no replica is in service here"}
+		return nil, &wire.Error{
+			Code:   wire.CodeUnknownGroup,
+			Group:  id,
+			Detail: "no replica is in service here",
+		}
 	}
 	return machine, nil
 }
@@ -53,7 +57,8 @@ func (n *Node) ExportRemains(ctx context.Context, id flotilla.GroupID, w io.Writ
 	if err != nil {
 		return 0, err
 	}
-	n.log.Info("a keyspace is exported without a quorum", "group", id, "from", handle.Holder, "revision", handle.Revision)
+	n.log.Info("a keyspace is exported without a quorum",
+		"group", id, "from", handle.Holder, "revision", handle.Revision)
 	return handle.Revision, n.snapshotOf(handle).writeTo(ctx, w)
 }
 
@@ -74,13 +79,29 @@ type survivorSearch struct {
 }
 
 // exportFurthest has the most advanced replica among nodes make an export.
-func exportFurthest(ctx context.Context, via peerrpc.Caller, nodes []flotilla.NodeID, id flotilla.GroupID) (exportHandle, error) {
-	r := survivorSearch{via, id, map[flotilla.NodeID]replicaProgress{}, map[flotilla.NodeID]logEnd{}, map[flotilla.NodeID]error{}}
+func exportFurthest(
+	ctx context.Context,
+	via peerrpc.Caller,
+	nodes []flotilla.NodeID,
+	id flotilla.GroupID,
+) (exportHandle, error) {
+	r := survivorSearch{
+		via,
+		id,
+		map[flotilla.NodeID]replicaProgress{},
+		map[flotilla.NodeID]logEnd{},
+		map[flotilla.NodeID]error{},
+	}
 	for since := time.Now(); ; {
 		r.survey(ctx, nodes)
 		if ctx.Err() != nil {
-			return exportHandle{}, &wire.Error{Code: wire.CodeTimeout, Group: id, Cause: context.Cause(ctx)}
+			return exportHandle{}, &wire.Error{
+				Code:  wire.CodeTimeout,
+				Group: id,
+				Cause: context.Cause(ctx),
+			}
 		}
+
 		best := r.best()
 		if len(best) == 0 {
 			return exportHandle{}, &wire.Error{
@@ -88,22 +109,29 @@ func exportFurthest(ctx context.Context, via peerrpc.Caller, nodes []flotilla.No
 				Detail: "no replica is in service at a reachable node: flotilla status names the cause, and the command that brings the keyspace back",
 			}
 		}
+
 		candidates := slices.DeleteFunc(slices.Clone(best), func(node flotilla.NodeID) bool {
 			err := r.failures[node]
 			return err != nil && (!isRetryableExportError(err) || time.Since(since) > exportTimeout)
 		})
 		if len(candidates) == 0 {
-			return exportHandle{}, &wire.Error{Code: wire.CodeConflict, Group: id, Detail: fmt.Sprintf(
-				"node %d has the newest state, revision %d, and cannot export it; fix that, or stop the node and try again for an older state: %v",
-				best[0], r.progress[best[0]].Revision, r.failures[best[0]])}
+			return exportHandle{}, &wire.Error{
+				Code:  wire.CodeConflict,
+				Group: id,
+				Detail: fmt.Sprintf(
+					"node %d has the newest state, revision %d, and cannot export it; fix that, or stop the node and try again for an older state: %v",
+					best[0], r.progress[best[0]].Revision, r.failures[best[0]]),
+			}
 		}
+
 		for _, node := range candidates {
 			handle, err := r.exportAt(ctx, node)
 			if err == nil {
 				return handle, nil
 			}
 			r.failures[node] = err
-			if flotilla.CodeOf(err) == wire.CodeOverloaded { // as in Snapshot, a busy node is waited for
+			// as in Snapshot, a busy node is waited for
+			if flotilla.CodeOf(err) == wire.CodeOverloaded {
 				since = time.Now()
 			}
 		}
@@ -132,6 +160,7 @@ func (r *survivorSearch) survey(ctx context.Context, nodes []flotilla.NodeID) {
 				again = append(again, a.Node)
 			}
 		}
+
 		cancel()
 		nodes = again
 		if len(nodes) == 0 || time.Since(since) > 2*queryTimeout || syncutil.Sleep(ctx, exportRetryDelay) != nil {
@@ -147,8 +176,13 @@ func (r *survivorSearch) exportAt(ctx context.Context, node flotilla.NodeID) (ex
 	if err != nil || handle.Revision >= r.progress[node].Revision {
 		return handle, err
 	}
-	_, _ = exportChunkService.Call(ctx, r.via, node, chunkRequest{handle.Ticket, handle.Size}) // frees the file, as the holder would later
-	return exportHandle{}, &wire.Error{Code: wire.CodeUnknownGroup, Group: r.group, Detail: "its replica was replaced"}
+	// frees the file, as the holder would later
+	_, _ = exportChunkService.Call(ctx, r.via, node, chunkRequest{handle.Ticket, handle.Size})
+	return exportHandle{}, &wire.Error{
+		Code:   wire.CodeUnknownGroup,
+		Group:  r.group,
+		Detail: "its replica was replaced",
+	}
 }
 
 // best returns the nodes with the newest log, sorted. A node that has not reported the end of its log, as one before 0.4, exports only
@@ -175,5 +209,7 @@ func furthest(progress map[flotilla.NodeID]replicaProgress) []flotilla.NodeID {
 	for _, s := range progress {
 		maxIndex = max(maxIndex, s.Index)
 	}
-	return slices.DeleteFunc(slices.Sorted(maps.Keys(progress)), func(node flotilla.NodeID) bool { return progress[node].Index < maxIndex })
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(progress)), func(node flotilla.NodeID) bool {
+		return progress[node].Index < maxIndex
+	})
 }

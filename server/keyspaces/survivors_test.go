@@ -18,20 +18,28 @@ type scriptedReplica struct{ progress, exports []any }
 type scriptedNodes []scriptedReplica
 
 func (s scriptedNodes) Call(_ context.Context, to flotilla.NodeID, service string, _ []byte) ([]byte, error) {
-	script := map[string]*[]any{progressService.Name: &s[to-1].progress, staleExportService.Name: &s[to-1].exports}[service]
+	script := map[string]*[]any{
+		progressService.Name:    &s[to-1].progress,
+		staleExportService.Name: &s[to-1].exports,
+	}[service]
 	if script == nil {
 		return nil, nil
 	}
+
 	reply := (*script)[0]
 	if len(*script) > 1 {
 		*script = (*script)[1:]
 	}
+
 	revision, ok := reply.(int)
 	switch {
 	case !ok:
 		return nil, &wire.Error{Code: reply.(wire.Code)}
 	case service == progressService.Name:
-		return progressService.Reply.Encode(replicaProgress{Index: flotilla.Index(revision), Revision: int64(revision)}), nil
+		return progressService.Reply.Encode(replicaProgress{
+			Index:    flotilla.Index(revision),
+			Revision: int64(revision),
+		}), nil
 	}
 	return staleExportService.Reply.Encode(exportHandle{Holder: to, Revision: int64(revision)}), nil
 }

@@ -48,7 +48,11 @@ func newTenants(memory int64) *tenants {
 func (ts *tenants) of(id flotilla.GroupID) *Tenant {
 	t, found := ts.byGroup.Load(id)
 	if !found {
-		t, _ = ts.byGroup.LoadOrStore(id, &Tenant{Memory: ts.budget.Account(), Share: ts.scheduler.Share(), Meter: ts.sampler.NewMeter()})
+		t, _ = ts.byGroup.LoadOrStore(id, &Tenant{
+			Memory: ts.budget.Account(),
+			Share:  ts.scheduler.Share(),
+			Meter:  ts.sampler.NewMeter(),
+		})
 	}
 	return t.(*Tenant)
 }

@@ -12,12 +12,23 @@ import (
 
 func TestDeletedTenantsAreForgotten(t *testing.T) {
 	const swept, live, deleted, busy = 1, 2, 3, 4
-	view := &catalog.View{Spent: 2, Groups: []catalog.Group{{}, {ID: live}, {ID: deleted, Deleted: true}, {ID: busy, Deleted: true}}}
-	stays := map[flotilla.GroupID]bool{0: true, swept: false, live: true, deleted: false, busy: true, wire.MaxNumber: true}
+	view := &catalog.View{
+		Spent:  2,
+		Groups: []catalog.Group{{}, {ID: live}, {ID: deleted, Deleted: true}, {ID: busy, Deleted: true}},
+	}
+	stays := map[flotilla.GroupID]bool{
+		0:              true,
+		swept:          false,
+		live:           true,
+		deleted:        false,
+		busy:           true,
+		wire.MaxNumber: true,
+	}
 	ts := newTenants(1 << 30)
 	for id := range stays {
 		ts.of(id)
 	}
+
 	testenv.Must(t, ts.of(busy).Memory.Reservation().TryTake(1))
 	ts.forgetDeleted(view)
 	for id, want := range stays {

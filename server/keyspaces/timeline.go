@@ -56,7 +56,8 @@ func (t *timeline) record(p retention.Policy, revision int64, now time.Time) {
 	if p != t.policy {
 		t.policy, t.since, t.proposed = p, now, revisionSample{}
 	}
-	for t.newest().revision > revision { // if a disaster has lost these revisions, new writes get their numbers
+	// if a disaster has lost these revisions, new writes get their numbers
+	for t.newest().revision > revision {
 		t.samples = t.samples[:len(t.samples)-1]
 	}
 	last := t.newest()

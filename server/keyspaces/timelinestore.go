@@ -61,7 +61,9 @@ type timelineFile struct {
 }
 
 func (f *timelineFile) isDue(step time.Duration) bool {
-	return time.Since(f.savedAt) >= max(min(step, saveAgesInterval), time.Duration(f.bytes/agesBytesPerSecond)*time.Second)
+	return time.Since(f.savedAt) >= max(
+		min(step, saveAgesInterval), time.Duration(f.bytes/agesBytesPerSecond)*time.Second,
+	)
 }
 
 // read returns nothing if the file is missing or of another cluster.
@@ -93,7 +95,8 @@ func (f *timelineFile) write(all []keyspaceAges) error {
 func (c *compactor) load() {
 	all, err := c.file.read()
 	if err != nil {
-		c.node.log.Warn("the file with the ages of revisions is not used, so automatic compaction may come late", "file", agesFile, "error", err)
+		c.node.log.Warn("the file with the ages of revisions is not used, so automatic compaction may come late",
+			"file", agesFile, "error", err)
 	}
 	for _, k := range all {
 		c.timelines[k.Group] = new(timeline)
@@ -112,7 +115,8 @@ func (c *compactor) save() {
 	}
 	err := c.file.write(c.agesOf(slices.Sorted(maps.Keys(c.timelines))))
 	if err != nil && !c.file.failing {
-		c.node.log.Warn("the ages of revisions cannot be stored, so automatic compaction may come late after a restart", "error", err)
+		c.node.log.Warn("the ages of revisions cannot be stored, so automatic compaction may come late after a restart",
+			"error", err)
 	}
 	c.file.failing = err != nil
 }
@@ -148,12 +152,14 @@ func (c *compactor) inheritAges() {
 	if len(q.Groups) == 0 {
 		return
 	}
+
 	delete(peers, n.host.NodeID())
 	ctx, cancel := context.WithTimeout(n.ctx, peerTimeout)
 	defer cancel()
 	replies := agesService.Gather(ctx, n.host, slices.Collect(maps.Keys(peers)), q)
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	for _, g := range q.Groups {
 		c.timelines[g].inherited = len(replies) > 0 || len(peers) == 0
 	}

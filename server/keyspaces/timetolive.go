@@ -19,7 +19,12 @@ type leaseRequest struct {
 
 // TimeToLive returns what a lease that was granted for ttl has left by the clock of its keyspace's leader.
 // It is 0 for a lease that is due or gone. Errors are *flotilla.Error.
-func (n *Node) TimeToLive(ctx context.Context, g flotilla.GroupID, lease int64, ttl time.Duration) (time.Duration, error) {
+func (n *Node) TimeToLive(
+	ctx context.Context,
+	g flotilla.GroupID,
+	lease int64,
+	ttl time.Duration,
+) (time.Duration, error) {
 	request := leaseRequest{g, lease}
 	left, err := n.leases.serveTimeToLive(ctx, 0, request)
 	if flotilla.CodeOf(err) == flotilla.CodeNotLeader {
@@ -39,6 +44,7 @@ func (l *leases) serveTimeToLive(ctx context.Context, _ flotilla.NodeID, q lease
 	if l.node.follows(g) { // the time runs at the source
 		return nil, nil
 	}
+
 	var left time.Duration
 	var known bool
 	guard.Locked(&l.mu, func() {
@@ -47,12 +53,15 @@ func (l *leases) serveTimeToLive(ctx context.Context, _ flotilla.NodeID, q lease
 	if known && !l.importing(g) {
 		return new(uint64(left)), nil
 	}
+
 	// The lease has just ended, its time does not run yet, or the queue is full or has not been notified of it yet.
 	query := mvccwire.Request(mvccwire.OpLeaseInfo, mvccwire.AppendInt(nil, etcdfield.LeaseTimeToLiveRequestID, lease))
-	reply, err := l.node.host.Group(g).Query(ctx, linkwire.Inspect(query)) // under a fence, only a link gets this far
+	// under a fence, only a link gets this far
+	reply, err := l.node.host.Group(g).Query(ctx, linkwire.Inspect(query))
 	if err != nil {
 		return nil, err
 	}
+
 	answer, err := mvccwire.ReadAnswer(reply)
 	var fields [etcdfield.LeaseTimeToLiveResponseTTL + 1]int64
 	if err == nil {

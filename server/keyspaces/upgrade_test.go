@@ -47,11 +47,17 @@ type nearlyFull struct {
 }
 
 func startNearlyFull(t *testing.T, top level.Level) nearlyFull {
-	c := etcdtest.Simulate(withTopLevel{t, top}, etcdtest.Options{Nodes: 2, Host: func(c *flotilla.Config) { c.Replication = 1 }})
+	c := etcdtest.Simulate(withTopLevel{t, top}, etcdtest.Options{
+		Nodes: 2,
+		Host:  func(c *flotilla.Config) { c.Replication = 1 },
+	})
 	k := nearlyFull{c, c.Create("default"), c.Leader("default"), 3 - c.Leader("default")}
 	_, err := c.Node(k.replica).Host.Group(k.group).Propose(t.Context(), mvccwire.SetQuota(tightQuota))
 	if err == nil {
-		_, err = k.client(k.noReplica).Put(t.Context(), &pb.PutRequest{Key: []byte("k"), Value: bytes.Repeat([]byte("v"), keptValue)})
+		_, err = k.client(k.noReplica).Put(t.Context(), &pb.PutRequest{
+			Key:   []byte("k"),
+			Value: bytes.Repeat([]byte("v"), keptValue),
+		})
 	}
 	must(t, err)
 	return k
@@ -107,7 +113,9 @@ func TestNoPutIsExactWhileANodeMayBeOld(t *testing.T) {
 func TestOnlyAChangeOfUsersRaisesTheLevel(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		k := startNearlyFull(t, level.Tenants)
-		ctx, host, auth := t.Context(), k.cluster.Node(k.noReplica).Host, pb.NewAuthClient(k.cluster.Dial(k.noReplica, "default"))
+		ctx, host, auth := t.Context(), k.cluster.Node(k.noReplica).Host, pb.NewAuthClient(
+			k.cluster.Dial(k.noReplica, "default"),
+		)
 		refused := func(want error) func(any, error) {
 			return func(_ any, err error) {
 				t.Helper()

@@ -49,7 +49,8 @@ type scrape struct {
 // Describe implements prometheus.Collector. A registry knows a collector by its set of metrics, so the set includes those that a
 // scrape leaves out.
 func (c *Collector) Describe(ch chan<- *prometheus.Desc) {
-	example := scrape{expiry: pki.Expiry{Authority: true}, limits: headroom.OfCluster(&catalog.View{}, time.Time{})} // has every metric
+	// has every metric
+	example := scrape{expiry: pki.Expiry{Authority: true}, limits: headroom.OfCluster(&catalog.View{}, time.Time{})}
 	example.Engine.Errors = map[wire.Code]uint64{}
 	prometheus.CollectorFunc(example.collect).Describe(ch)
 }
@@ -61,9 +62,16 @@ func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 	credentials := c.host.TLS().Current()
 	awake := c.host.AwakeReplicas()
 	r := scrape{
-		Stats: c.host.Stats(), expires: credentials.Expires(), expiry: credentials.Expiry(), disk: c.host.DiskUsage(), transfers: c.host.Transfers(),
-		short:  c.short.count(view, reached) + shortByFaults(view, reached, c.host.NodeID(), awake),
-		health: c.host.Health(), level: view.Level(), behind: countBehind(c.host.NodeID(), awake), limits: headroom.OfCluster(view, time.Now()),
+		Stats:     c.host.Stats(),
+		expires:   credentials.Expires(),
+		expiry:    credentials.Expiry(),
+		disk:      c.host.DiskUsage(),
+		transfers: c.host.Transfers(),
+		short:     c.short.count(view, reached) + shortByFaults(view, reached, c.host.NodeID(), awake),
+		health:    c.host.Health(),
+		level:     view.Level(),
+		behind:    countBehind(c.host.NodeID(), awake),
+		limits:    headroom.OfCluster(view, time.Now()),
 	}
 	r.collect(ch)
 }
@@ -95,15 +103,28 @@ func (r *scrape) collect(ch chan<- prometheus.Metric) {
 	gauge("upgrade_top_level", "The highest upgrade level that this node knows.", float64(level.Top))
 	gauge("certificate_expiry_seconds", "Unix time at which the node's certificate expires.", float64(r.expires.Unix()))
 	if r.expiry.Authority {
-		gauge("authority_expiry_seconds", "Unix time at which the CA expires, if that is before the node's certificate.", float64(r.expiry.At.Unix()))
+		gauge(
+			"authority_expiry_seconds",
+			"Unix time at which the CA expires, if that is before the node's certificate.",
+			float64(r.expiry.At.Unix()),
+		)
 	}
-	gauge("short_groups", "Under-replicated groups of the cluster. Take the maximum over the nodes: only its own node and its leader know that a replica is out of service.", float64(r.short))
-	gauge("behind_replicas", "Replicas on this node that await a snapshot, or lack what their leader applied a while ago.", float64(r.behind))
+
+	gauge("short_groups", "Under-replicated groups of the cluster. Take the maximum over the nodes: only its own node and its leader know that a replica is out of service.",
+		float64(r.short))
+	gauge("behind_replicas", "Replicas on this node that await a snapshot, or lack what their leader applied a while ago.",
+		float64(r.behind))
 	for kind, n := range map[string]int64{
-		"log": r.disk.Log, "snapshots": r.disk.Snapshots, "catalog": r.disk.Catalog, "keyspaces": r.disk.Keyspaces, "evidence": r.disk.Evidence,
+		"log":       r.disk.Log,
+		"snapshots": r.disk.Snapshots,
+		"catalog":   r.disk.Catalog,
+		"keyspaces": r.disk.Keyspaces,
+		"evidence":  r.disk.Evidence,
 	} {
-		gauge("disk_used_bytes", "Size of the node's files: log, snapshots, catalog, keyspaces, evidence. With many files, it is measured once a minute.", float64(n), "kind", kind)
+		gauge("disk_used_bytes", "Size of the node's files: log, snapshots, catalog, keyspaces, evidence. With many files, it is measured once a minute.",
+			float64(n), "kind", kind)
 	}
+
 	if r.disk.Free >= 0 {
 		gauge("disk_free_bytes", "Free space on the file system of the data directory.", float64(r.disk.Free))
 	}
@@ -114,21 +135,34 @@ func (r *scrape) collect(ch chan<- prometheus.Metric) {
 	count("snapshot_resumed_total", "Snapshot transfers that resumed an interrupted one.", float64(r.Snapshots.Resumed))
 	count("log_fdatasyncs_total", "Calls of fdatasync by the log.", float64(r.Log.Fdatasyncs))
 	count("log_commits_total", "Disk commits of the log.", float64(r.Log.Commits))
-	for outcome, n := range map[string]uint64{"applied": r.Proposals.Applied, "not_applied": r.Proposals.NotApplied, "unknown": r.Proposals.Unknown} {
-		count("proposals_total", "Proposals made at this node, by outcome: applied, not_applied, unknown. They include its own, which it repeats until group 0 has a leader.", float64(n), "outcome", outcome)
+	for outcome, n := range map[string]uint64{
+		"applied":     r.Proposals.Applied,
+		"not_applied": r.Proposals.NotApplied,
+		"unknown":     r.Proposals.Unknown,
+	} {
+		count("proposals_total", "Proposals made at this node, by outcome: applied, not_applied, unknown. They include its own, which it repeats until group 0 has a leader.",
+			float64(n), "outcome", outcome)
 	}
+
 	count("scrub_passes_total", "Completed passes of the scrub over all files.", float64(r.Scrub.Passes))
 	count("scrub_bytes_total", "Bytes of records and states read by the scrub.", float64(r.Scrub.Bytes))
 	count("scrub_failed_total", "Passes of the scrub that ended early.", float64(r.Scrub.Failed))
 	for part, n := range map[string]uint64{
-		"log": r.Scrub.DamagedLogs, "snapshots": r.Scrub.DamagedSnapshots, "keyspaces": r.Scrub.DamagedKeyspaces, "catalog": r.Scrub.DamagedCatalogs,
+		"log":       r.Scrub.DamagedLogs,
+		"snapshots": r.Scrub.DamagedSnapshots,
+		"keyspaces": r.Scrub.DamagedKeyspaces,
+		"catalog":   r.Scrub.DamagedCatalogs,
 	} {
-		count("scrub_damaged_total", "Replicas and files found damaged by the scrub: log, snapshots, keyspaces, catalog.", float64(n), "part", part)
+		count("scrub_damaged_total", "Replicas and files found damaged by the scrub: log, snapshots, keyspaces, catalog.",
+			float64(n), "part", part)
 	}
-	gauge("scrub_last_pass_seconds", "Unix time at which the scrub last completed a pass, 0 before.", float64(max(r.Scrub.Last.Unix(), 0)))
+
+	gauge("scrub_last_pass_seconds", "Unix time at which the scrub last completed a pass, 0 before.",
+		float64(max(r.Scrub.Last.Unix(), 0)))
 	for _, l := range r.limits {
 		ch <- l.Metric()
 	}
+
 	r.checks(gauge, count)
 	transfers(r.transfers, gauge)
 	engine(&r.Engine, ch, gauge, count)
@@ -137,13 +171,23 @@ func (r *scrape) collect(ch chan<- prometheus.Metric) {
 
 func (r *scrape) checks(gauge, count sendFunc) {
 	s := &r.Checks
-	for outcome, n := range map[string]uint64{"agreed": s.Agreed, "outvoted": s.Outvoted, "disputed": s.Disputed, "inconclusive": s.Inconclusive} {
-		count("checks_total", "Comparisons of a replica here with the others of its group, by outcome: agreed, outvoted, disputed, inconclusive.", float64(n), "outcome", outcome)
+	for outcome, n := range map[string]uint64{
+		"agreed":       s.Agreed,
+		"outvoted":     s.Outvoted,
+		"disputed":     s.Disputed,
+		"inconclusive": s.Inconclusive,
+	} {
+		count("checks_total", "Comparisons of a replica here with the others of its group, by outcome: agreed, outvoted, disputed, inconclusive.",
+			float64(n), "outcome", outcome)
 	}
+
 	count("check_bytes_total", "Bytes of state hashed to compare replicas.", float64(s.Bytes))
-	gauge("diverged_replicas", "Replicas here that have differed from a majority, until their evidence is removed.", float64(len(r.health.Diverged)))
-	gauge("outvoted_replicas", "Replicas here that differ from a majority and still serve.", float64(len(r.health.Spared)))
-	gauge("disputed_groups", "Groups with a replica here whose replicas differ without a majority.", float64(len(r.health.Disputed)))
+	gauge("diverged_replicas", "Replicas here that have differed from a majority, until their evidence is removed.",
+		float64(len(r.health.Diverged)))
+	gauge("outvoted_replicas", "Replicas here that differ from a majority and still serve.",
+		float64(len(r.health.Spared)))
+	gauge("disputed_groups", "Groups with a replica here whose replicas differ without a majority.",
+		float64(len(r.health.Disputed)))
 }
 
 func histogram(name, help string, c *latency.Counts) prometheus.Metric {
@@ -160,7 +204,8 @@ func transfers(moving []flotilla.Transfer, gauge sendFunc) {
 	}
 	for _, d := range []courier.Direction{courier.In, courier.Out} {
 		gauge("snapshot_transfers", "Snapshot transfers in progress.", float64(number[d]), "direction", string(d))
-		gauge("snapshot_transfers_left_bytes", "Bytes left to send in snapshot transfers.", float64(left[d]), "direction", string(d))
+		gauge("snapshot_transfers_left_bytes", "Bytes left to send in snapshot transfers.",
+			float64(left[d]), "direction", string(d))
 	}
 }
 
@@ -172,9 +217,17 @@ func engine(s *multiraft.Stats, ch chan<- prometheus.Metric, gauge, count sendFu
 		sum += s.TurnTimes[i]
 		buckets[bound.Seconds()] = sum
 	}
-	ch <- prometheus.MustNewConstHistogram(describe("turn_seconds", "Time per pass of a Raft worker."), s.Turns, s.TurnTime.Seconds(), buckets)
-	count("metadata_acquisitions_total", "Elections of group 0 won; each raises the epoch by one.", float64(s.Acquisitions))
-	count("work_total", "Commands appended here as the leader, and linearizable reads answered here; large ones count as several. It rises every ten seconds.", float64(s.Work))
+
+	ch <- prometheus.MustNewConstHistogram(
+		describe("turn_seconds", "Time per pass of a Raft worker."),
+		s.Turns,
+		s.TurnTime.Seconds(),
+		buckets,
+	)
+	count("metadata_acquisitions_total", "Elections of group 0 won; each raises the epoch by one.",
+		float64(s.Acquisitions))
+	count("work_total", "Commands appended here as the leader, and linearizable reads answered here; large ones count as several. It rises every ten seconds.",
+		float64(s.Work))
 	count("applied_commands_total", "Commands applied by the replicas here.", float64(s.CommandsApplied))
 	count("snapshot_made_total", "Snapshots made here.", float64(s.SnapshotsMade))
 	count("snapshot_failed_total", "Snapshots that could not be made here.", float64(s.SnapshotsFailed))
@@ -195,19 +248,38 @@ func engine(s *multiraft.Stats, ch chan<- prometheus.Metric, gauge, count sendFu
 }
 
 func transport(s *quictransport.Stats, gauge, count sendFunc) {
-	count("fence_refused_frames_total", "Frames refused because their epoch was stale.", float64(s.FenceRefused+s.AuthorityRefused))
-	count("fence_implausible_frames_total", "Frames refused because their epoch was implausibly far ahead.", float64(s.FenceImplausible))
+	count("fence_refused_frames_total", "Frames refused because their epoch was stale.",
+		float64(s.FenceRefused+s.AuthorityRefused))
+	count("fence_implausible_frames_total", "Frames refused because their epoch was implausibly far ahead.",
+		float64(s.FenceImplausible))
 	gauge("transport_peers", "Peers connected now.", float64(s.Peers))
-	for name, lane := range map[string]quictransport.LaneStats{"control": s.Control, "append": s.Append, "forward": s.Forward, "snapshot": s.Snapshot} {
+	for name, lane := range map[string]quictransport.LaneStats{
+		"control":  s.Control,
+		"append":   s.Append,
+		"forward":  s.Forward,
+		"snapshot": s.Snapshot,
+	} {
 		traffic := func(direction string, frames, bytes uint64) {
-			count("transport_frames_total", "Frames between nodes.", float64(frames), "direction", direction, "lane", name)
-			count("transport_bytes_total", "Bytes of frames between nodes.", float64(bytes), "direction", direction, "lane", name)
+			count(
+				"transport_frames_total",
+				"Frames between nodes.",
+				float64(frames),
+				"direction",
+				direction,
+				"lane",
+				name,
+			)
+			count("transport_bytes_total", "Bytes of frames between nodes.",
+				float64(bytes), "direction", direction, "lane", name)
 		}
 		traffic("out", lane.SentFrames, lane.SentBytes)
 		traffic("in", lane.ReceivedFrames, lane.ReceivedBytes)
-		count("transport_dropped_messages_total", "Messages dropped because a send queue was full.", float64(lane.Dropped), "lane", name)
+		count("transport_dropped_messages_total", "Messages dropped because a send queue was full.",
+			float64(lane.Dropped), "lane", name)
 	}
+
 	for _, reason := range quictransport.Reasons() {
-		count("transport_closed_total", "Closed peer connections.", float64(s.Closed[reason]), "reason", reason.String())
+		count("transport_closed_total", "Closed peer connections.",
+			float64(s.Closed[reason]), "reason", reason.String())
 	}
 }

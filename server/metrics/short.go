@@ -36,7 +36,12 @@ func (s *shortGroups) count(view *catalog.View, reached []flotilla.NodeID) int {
 
 // shortByFaults counts the groups that have enough voters in reach, but not in service. Node self knows that of its own replicas,
 // and of the followers in the groups that it leads.
-func shortByFaults(view *catalog.View, reached []flotilla.NodeID, self flotilla.NodeID, replicas []flotilla.GroupStatus) (n int) {
+func shortByFaults(
+	view *catalog.View,
+	reached []flotilla.NodeID,
+	self flotilla.NodeID,
+	replicas []flotilla.GroupStatus,
+) (n int) {
 	due := view.VotersDue()
 	for _, r := range replicas {
 		out := r.Refusing

@@ -12,7 +12,9 @@ func TestShortGroups(t *testing.T) {
 	view := func(third catalog.NodeState, voters ...wire.NodeID) *catalog.View {
 		v := &catalog.View{}
 		v.Settings.Replication = 3
-		v.Topology.Nodes = []catalog.Node{{ID: 1, State: catalog.NodeActive}, {ID: 2, State: catalog.NodeActive}, {ID: 3, State: third}}
+		v.Topology.Nodes = []catalog.Node{
+			{ID: 1, State: catalog.NodeActive}, {ID: 2, State: catalog.NodeActive}, {ID: 3, State: third},
+		}
 		v.Groups = []catalog.Group{catalog.Group{ID: 1, Voters: voters}.Founded()}
 		return v
 	}
@@ -34,8 +36,13 @@ func TestShortGroups(t *testing.T) {
 			t.Errorf("node 3 is %s: %d short, want %d", c.name, got, c.want)
 		}
 	}
+
 	refused := []flotilla.GroupStatus{{ID: 1, Leader: 1, Refusing: []wire.NodeID{2}}}
-	got := [3]int{shortByFaults(whole, all, 1, refused), shortByFaults(whole, all, 3, refused), shortByFaults(whole, all[:2], 1, refused)}
+	got := [3]int{
+		shortByFaults(whole, all, 1, refused),
+		shortByFaults(whole, all, 3, refused),
+		shortByFaults(whole, all[:2], 1, refused),
+	}
 	if got != [3]int{1, 0, 0} {
 		t.Errorf("a refusal at the leader, at a former leader, and in a group that is short already: %v", got)
 	}

@@ -16,7 +16,8 @@ func TestTransfers(t *testing.T) {
 		{Direction: courier.Out, Done: 5, Total: 5},
 		{Direction: courier.In}, // nothing is known of it yet
 	}, func(name, _ string, v float64, labels ...string) {
-		got[map[string]string{"snapshot_transfers": "number", "snapshot_transfers_left_bytes": "left"}[name]+" "+labels[1]] = v
+		got[map[string]string{"snapshot_transfers": "number", "snapshot_transfers_left_bytes": "left"}[name]+
+			" "+labels[1]] = v
 	})
 	want := (map[string]float64{"number in": 1, "left in": 0, "number out": 2, "left out": 7})
 	if !maps.Equal(got, want) {

@@ -65,6 +65,7 @@ func (m *merger) evaluate() {
 			m.add(f)
 		}
 	}
+
 	m.checkNodes()
 	m.checkReplicas()
 	nameOf := m.view.Names()
@@ -79,6 +80,7 @@ func (m *merger) evaluate() {
 			byState[g.State] = append(byState[g.State], g.ID)
 		}
 	}
+
 	for _, f := range groupFindings {
 		if ids := byState[strings.TrimPrefix(f.Code, "group_")]; len(ids) > 0 {
 			if f.Code == findings.GroupLeaderless.Code {
@@ -88,11 +90,14 @@ func (m *merger) evaluate() {
 			m.add(f)
 		}
 	}
+
 	for i := range m.view.Findings {
 		m.view.Findings[i].Text = NameGroups(m.view.Findings[i].Text, nameOf)
 	}
 	all := m.view.Findings
-	slices.SortStableFunc(all, func(a, b protocol.Finding) int { return slices.Index(levels, a.Level) - slices.Index(levels, b.Level) })
+	slices.SortStableFunc(all, func(a, b protocol.Finding) int {
+		return slices.Index(levels, a.Level) - slices.Index(levels, b.Level)
+	})
 	m.view.Findings, m.view.Verdict = all[:min(len(all), protocol.MaxFindings)], Verdict(all)
 }
 
@@ -116,7 +121,9 @@ func (m *merger) addFinding(kind *findings.Kind, text, next string) {
 
 // has reports whether the view has a finding with the text of f. Nodes of other versions may word its next step differently.
 func (m *merger) has(f protocol.Finding) bool {
-	return slices.ContainsFunc(m.view.Findings, func(old protocol.Finding) bool { return old.Text == f.Text })
+	return slices.ContainsFunc(m.view.Findings, func(old protocol.Finding) bool {
+		return old.Text == f.Text
+	})
 }
 
 // add adds f, unless the view has it.
@@ -148,7 +155,11 @@ func (m *merger) checkNodes() {
 			m.addFinding(findings.NodeSilent, fmt.Sprintf("node %d did not report in time", n.ID),
 				"if this lasts, check whether it is paused or overloaded, and that its firewall lets in UDP from any port")
 		case m.failures[n.ID] != nil:
-			m.addFinding(findings.NoReport, fmt.Sprintf("node %d is up but gave no report: %v", n.ID, m.failures[n.ID]), "ask that node itself, or see its log")
+			m.addFinding(
+				findings.NoReport,
+				fmt.Sprintf("node %d is up but gave no report: %v", n.ID, m.failures[n.ID]),
+				"ask that node itself, or see its log",
+			)
 		case m.reports[n.ID] != nil:
 			m.checkLinks(m.reports[n.ID])
 		}
@@ -156,6 +167,7 @@ func (m *merger) checkNodes() {
 			versions[n.Version] = append(versions[n.Version], n.ID)
 		}
 	}
+
 	if len(down) > 0 {
 		next := startOrRemove
 		if 2*m.view.Summary.NodesUp <= m.view.Summary.Nodes {
@@ -164,14 +176,23 @@ func (m *merger) checkNodes() {
 		m.addFinding(findings.NodeDown, "no contact with "+Names("node", down), next)
 	}
 	if len(listed) > 0 {
-		m.addFinding(findings.NodeListed, "added, but not started yet: "+Names("node", listed), "start it with --join, or remove it with `flotilla member remove`")
+		m.addFinding(
+			findings.NodeListed,
+			"added, but not started yet: "+Names("node", listed),
+			"start it with --join, or remove it with `flotilla member remove`",
+		)
 	}
+
 	if len(versions) > 1 {
 		var parts []string
 		for _, v := range slices.Sorted(maps.Keys(versions)) {
 			parts = append(parts, v+" on "+Names("node", versions[v]))
 		}
-		m.addFinding(findings.Versions, "versions differ: "+strings.Join(parts, "; "), "finish the upgrade, one node at a time")
+		m.addFinding(
+			findings.Versions,
+			"versions differ: "+strings.Join(parts, "; "),
+			"finish the upgrade, one node at a time",
+		)
 	}
 }
 
@@ -180,7 +201,8 @@ func LinkOf(f protocol.Finding) (a, b wire.NodeID, ok bool) {
 	if f.Code != findings.LinkDown.Code || f.From != wire.NoNode {
 		return f.From, f.To, f.Code == findings.LinkDown.Code
 	}
-	_, err := fmt.Sscanf(f.Text, "no connection between nodes %d and %d", &a, &b) // version 0.2 has them only in these words
+	// version 0.2 has them only in these words
+	_, err := fmt.Sscanf(f.Text, "no connection between nodes %d and %d", &a, &b)
 	return a, b, err == nil
 }
 
@@ -189,7 +211,11 @@ func (m *merger) checkLinks(r *protocol.Status) {
 	for _, n := range r.Nodes {
 		if n.State == "down" && m.up[n.ID] {
 			a, b := min(r.Node, n.ID), max(r.Node, n.ID)
-			f := emit.Finding(findings.LinkDown, fmt.Sprintf("no connection between nodes %d and %d", a, b), "check the network between them")
+			f := emit.Finding(
+				findings.LinkDown,
+				fmt.Sprintf("no connection between nodes %d and %d", a, b),
+				"check the network between them",
+			)
 			f.From, f.To = a, b
 			m.add(f)
 		}
@@ -218,6 +244,7 @@ func (m *merger) checkReplicas() {
 			}
 		}
 	}
+
 	for _, k := range order {
 		f := replicaFindings[k.state]
 		text := fmt.Sprintf("node %d is %s in %s", k.node, f.text, Names("group", groups[k]))
@@ -234,7 +261,9 @@ func (m *merger) checkReplicas() {
 // isCatchingUp reports whether r lags because it is new, as after a join or during a drain. It gets its vote once it has caught up.
 // If that takes too long, its node and its leader report it themselves.
 func isCatchingUp(g *protocol.GroupStatus, r protocol.ReplicaStatus) bool {
-	return r.State == protocol.ReplicaLagging && !slices.Contains(g.Voters, r.Node) && slices.Contains(g.WantedVoters, r.Node)
+	return r.State == protocol.ReplicaLagging &&
+		!slices.Contains(g.Voters, r.Node) &&
+		slices.Contains(g.WantedVoters, r.Node)
 }
 
 // checkMajorities finds the groups that have too few replicas in service to elect a leader, which alone can replace a replica.
@@ -256,18 +285,27 @@ func (m *merger) checkMajorities(nameOf func(wire.GroupID) string) {
 		}
 		lost, names = append(lost, g.ID), append(names, nameOf(g.ID))
 		onlyKeyspaces = onlyKeyspaces && g.Kind == catalog.KeyspaceKind
-		someDown = someDown || slices.ContainsFunc(g.Replicas, func(r protocol.ReplicaStatus) bool { return r.State == protocol.ReplicaDown })
+		someDown = someDown ||
+			slices.ContainsFunc(g.Replicas, func(r protocol.ReplicaStatus) bool {
+				return r.State == protocol.ReplicaDown
+			})
 	}
+
 	if len(repairing) > 0 {
-		m.addFinding(findings.MajorityOutOfService, "most replicas of "+Names("group", repairing)+" are out of service, and are being repaired",
-			"wait for the repair, and keep the other nodes running, because one may have the only intact replica")
+		m.addFinding(
+			findings.MajorityOutOfService,
+			"most replicas of "+Names("group", repairing)+" are out of service, and are being repaired",
+			"wait for the repair, and keep the other nodes running, because one may have the only intact replica",
+		)
 	}
+
 	var next string
 	switch {
 	case len(lost) == 0:
 		return
 	case len(replaced) == len(lost):
-		next = "a restore has replaced it; when you no longer need its files, use `flotilla keyspace delete " + replaced[0] + "`"
+		next = "a restore has replaced it; when you no longer need its files, use `flotilla keyspace delete " +
+			replaced[0] + "`"
 	case onlyKeyspaces: // the other tenants need not be stopped
 		next = withName("fix what their nodes log, and restart them: one intact replica repairs the others; "+
 			"if none is intact, run `flotilla keyspace restore NAME`, which needs a backup or a saved file", names)
@@ -278,14 +316,21 @@ func (m *merger) checkMajorities(nameOf func(wire.GroupID) string) {
 		next = "if this lasts, fix the cause that their nodes log and restart them; if their data is damaged, waiting does not help: " +
 			"stop all nodes, and give their data directories to `flotilla cluster restore`"
 	}
-	m.addFinding(findings.MajorityOutOfService, "most replicas of "+Names("group", lost)+" are out of service, so no quorum is left", next)
+
+	m.addFinding(
+		findings.MajorityOutOfService,
+		"most replicas of "+Names("group", lost)+" are out of service, so no quorum is left",
+		next,
+	)
 }
 
 // votersOutOfService returns the voters of g that are out of service on a node that works. notFetching are those of them that are not getting
 // the state of a peer.
 func (m *merger) votersOutOfService(g *protocol.GroupStatus) (out, notFetching []wire.NodeID) {
 	for _, r := range g.Replicas {
-		if r.State == protocol.ReplicaOutOfService && slices.Contains(g.Voters, r.Node) && !hasFailed(m.reports[r.Node]) {
+		if r.State == protocol.ReplicaOutOfService &&
+			slices.Contains(g.Voters, r.Node) &&
+			!hasFailed(m.reports[r.Node]) {
 			out = append(out, r.Node)
 			if r.Reason != protocol.ReasonBorrowing {
 				notFetching = append(notFetching, r.Node)
@@ -313,6 +358,7 @@ func Names[ID ~uint64 | ~string](noun string, ids []ID) string {
 		}
 		names = append(names, name)
 	}
+
 	list := strings.Join(names, ", ")
 	if more := len(ids) - len(names); more > 0 {
 		list += fmt.Sprintf(" and %d more", more)

@@ -26,7 +26,9 @@ func TestOnlyAKeyspaceThatWillHaveAMajorityIsToldToWait(t *testing.T) {
 			}
 		}
 		f := w.mergeAt(4).Findings[0]
-		if f.Code != "majority_out_of_service" || strings.Contains(f.Text, "being repaired") != c.wait || strings.Contains(f.Next, "restore") == c.wait {
+		if f.Code != "majority_out_of_service" ||
+			strings.Contains(f.Text, "being repaired") != c.wait ||
+			strings.Contains(f.Next, "restore") == c.wait {
 			t.Errorf("%d are out of service and %d fetch state: the first finding is %+v", c.out, c.fetching, f)
 		}
 	}

@@ -40,6 +40,7 @@ func (m *merger) collectReports(id wire.GroupID) (t replicaReports) {
 		}
 		t.commit = max(t.commit, g.Commit)
 	}
+
 	if self := groupIn(m.reports[t.leader], id); self.Term == t.term && self.Leader != t.leader {
 		t.leader = wire.NoNode // it has stepped down, and its followers do not know yet
 	}
@@ -55,19 +56,23 @@ func (m *merger) mergeGroup(g *protocol.GroupStatus) {
 		g.Learners = t.furthest.Learners
 		g.Applied = t.furthest.Applied
 	}
+
 	members := slices.Concat(g.Voters, g.Learners)
 	if slices.Contains(members, m.own.Node) || slices.Contains(g.WantedVoters, m.own.Node) {
 		g.Commit, g.Applied = own.Commit, own.Applied
 	}
+
 	g.Leader = wire.NoNode
 	g.Replicas = make([]protocol.ReplicaStatus, len(members))
 	for i, node := range members {
 		g.Replicas[i] = m.replica(g.ID, node, &t)
 	}
+
 	about := func(node wire.NodeID) voters.Facts { return reported.Replica(g, node) }
 	if slices.Contains(members, t.leader) && about(t.leader).Works() {
 		g.Leader = t.leader
 	}
+
 	tally := voters.Count(g.Voters, about)
 	g.VotersDue = max(cmp.Or(g.VotersDue, own.VotersDue), len(g.WantedVoters))
 	g.Short = max(g.VotersDue-tally.Working, 0)
@@ -92,7 +97,9 @@ func stateOf(g *protocol.GroupStatus, t *replicaReports) string {
 		return protocol.GroupStuck
 	case g.Short > 0:
 		return protocol.GroupShort
-	case slices.ContainsFunc(g.Replicas, func(r protocol.ReplicaStatus) bool { return replicaFindings[r.State].kind != nil }):
+	case slices.ContainsFunc(g.Replicas, func(r protocol.ReplicaStatus) bool {
+		return replicaFindings[r.State].kind != nil
+	}):
 		return protocol.GroupLagging
 	}
 	return protocol.GroupOK
@@ -103,11 +110,13 @@ func (m *merger) replica(id wire.GroupID, node wire.NodeID, t *replicaReports) p
 	g := groupIn(report, id)
 	r := problemIn(g, node)
 	if report == nil || report.Verdict == "" {
-		r = problemIn(groupIn(m.reports[t.leader], id), node) // the leader knows who refuses its messages
+		// the leader knows who refuses its messages
+		r = problemIn(groupIn(m.reports[t.leader], id), node)
 	}
 	if g.Term != 0 {
 		r.Applied, r.Lag = g.Applied, uint64(t.commit-min(g.Applied, t.commit))
 	}
+
 	switch {
 	case !m.up[node]:
 		r.State, r.Reason = protocol.ReplicaDown, ""
@@ -118,7 +127,8 @@ func (m *merger) replica(id wire.GroupID, node wire.NodeID, t *replicaReports) p
 		r.State = protocol.ReplicaUnknown
 	case g.Term == 0:
 		r.State = protocol.ReplicaEmpty
-	case r.Lag > maxLag, r.Lag > 0 && problemIn(groupIn(m.reports[t.leader], id), node).State == protocol.ReplicaLagging:
+	case r.Lag > maxLag,
+		r.Lag > 0 && problemIn(groupIn(m.reports[t.leader], id), node).State == protocol.ReplicaLagging:
 		r.State = protocol.ReplicaLagging
 	default:
 		r.State = protocol.ReplicaOK
@@ -128,7 +138,10 @@ func (m *merger) replica(id wire.GroupID, node wire.NodeID, t *replicaReports) p
 
 // hasFailed reports whether a node says that it has failed. report may be nil.
 func hasFailed(report *protocol.Status) bool {
-	return report != nil && slices.ContainsFunc(report.Findings, func(f protocol.Finding) bool { return f.Code == NodeFailed })
+	return report != nil &&
+		slices.ContainsFunc(report.Findings, func(f protocol.Finding) bool {
+			return f.Code == NodeFailed
+		})
 }
 
 // problemIn returns what g says of the replica on node. A report lists only replicas with a problem, so others have no state.
@@ -145,7 +158,8 @@ func problemIn(g *protocol.GroupStatus, node wire.NodeID) protocol.ReplicaStatus
 func WorstFirst(groups []protocol.GroupStatus, n int) []protocol.GroupStatus {
 	worst := []protocol.GroupStatus{}
 	for _, state := range []string{
-		protocol.GroupLeaderless, protocol.GroupStuck, protocol.GroupElecting, protocol.GroupShort, protocol.GroupUnknown,
+		protocol.GroupLeaderless, protocol.GroupStuck, protocol.GroupElecting, protocol.GroupShort,
+		protocol.GroupUnknown,
 		protocol.GroupLagging, protocol.GroupOK, "",
 	} {
 		for i := 0; i < len(groups) && len(worst) < n; i++ {

@@ -20,21 +20,28 @@ func (m *merger) mergeKeyspaces() {
 	var newest *protocol.Status
 	for _, id := range m.reporters {
 		r := m.reports[id]
-		if len(r.Keyspaces) > 0 && groupIn(r, wire.MetadataGroup).Applied >= groupIn(newest, wire.MetadataGroup).Applied {
+		if len(r.Keyspaces) > 0 &&
+			groupIn(r, wire.MetadataGroup).Applied >= groupIn(newest, wire.MetadataGroup).Applied {
 			newest = r
 		}
 	}
 	if newest == nil {
 		return
 	}
+
 	var list []protocol.KeyspaceStatus
 	position := make(map[wire.GroupID]int, len(newest.Keyspaces))
 	for _, k := range newest.Keyspaces {
 		if g := groupIn(m.view, k.Group); g != &unlisted {
 			position[k.Group] = len(list)
-			list = append(list, protocol.KeyspaceStatus{Name: k.Name, Group: k.Group, State: g.State})
+			list = append(list, protocol.KeyspaceStatus{
+				Name:  k.Name,
+				Group: k.Group,
+				State: g.State,
+			})
 		}
 	}
+
 	led := make([]bool, len(list))
 	disksFull := make([]bool, len(list))
 	reported := make([]string, len(list))
@@ -44,15 +51,19 @@ func (m *merger) mergeKeyspaces() {
 			if !listed {
 				continue
 			}
+
 			sum := &list[i]
-			disksFull[i] = disksFull[i] || k.State == protocol.GroupDisksFull // in an idle cluster, only the nodes that lack space know
+			// in an idle cluster, only the nodes that lack space know
+			disksFull[i] = disksFull[i] || k.State == protocol.GroupDisksFull
 			sum.Watches += k.Watches
 			sum.Usage.Connections += k.Usage.Connections
 			sum.Usage.Recent.Add(k.Usage.Recent)
 			sum.Usage.Refused.Add(k.Usage.Refused)
-			if k.Backup != nil && (sum.Backup == nil || groupIn(m.view, k.Group).Leader == id) { // a deposed leader may report one too
+			// a deposed leader may report one too
+			if k.Backup != nil && (sum.Backup == nil || groupIn(m.view, k.Group).Leader == id) {
 				sum.Backup = k.Backup
 			}
+
 			// The leader's figures come first, because a replica that catches up counts old writes as new.
 			leads := groupIn(m.view, k.Group).Leader == id
 			if k.Measured && !led[i] && (leads || k.Revision > list[i].Revision) {
@@ -65,6 +76,7 @@ func (m *merger) mergeKeyspaces() {
 			}
 		}
 	}
+
 	for i := range list {
 		if reported[i] == "" && disksFull[i] {
 			reported[i] = protocol.GroupDisksFull
@@ -72,7 +84,8 @@ func (m *merger) mergeKeyspaces() {
 		m.noteRefusal(&list[i], reported[i])
 	}
 	m.view.Keyspaces, m.view.KeyspaceTotals = list, Totals(list)
-	m.view.KeyspaceTotals.Count += max(newest.KeyspaceTotals.Count-int64(len(newest.Keyspaces)), 0) // those that did not fit the report
+	// those that did not fit the report
+	m.view.KeyspaceTotals.Count += max(newest.KeyspaceTotals.Count-int64(len(newest.Keyspaces)), 0)
 }
 
 // noteRefusal gives k the state in which its nodes refuse writes, if any. If its group has no leader, that state stays, and then only
@@ -97,10 +110,19 @@ func (m *merger) checkKeyspaces() {
 		}
 	}
 	if len(full) > 0 {
-		m.addFinding(findings.KeyspaceFull, "the quota is used up, so puts are refused in "+Names("keyspace", full), withName(serving.Full.Next, full))
+		m.addFinding(
+			findings.KeyspaceFull,
+			"the quota is used up, so puts are refused in "+Names("keyspace", full),
+			withName(serving.Full.Next, full),
+		)
 	}
+
 	if len(filling) > 0 {
-		m.addFinding(findings.KeyspaceFilling, "80% of the quota or more is used in "+Names("keyspace", filling), withName(serving.FreeQuota, filling))
+		m.addFinding(
+			findings.KeyspaceFilling,
+			"80% of the quota or more is used in "+Names("keyspace", filling),
+			withName(serving.FreeQuota, filling),
+		)
 	}
 	if len(m.fenced) > 0 {
 		m.addFinding(findings.KeyspaceFenced, "fenced by a switch, and refusing writes: "+Names("keyspace", m.fenced),
@@ -152,7 +174,8 @@ func problem(k protocol.KeyspaceStatus) int {
 	switch obstacle := serving.Check(k); {
 	case obstacle == serving.NoQuorum, obstacle == serving.Stuck:
 		return 4
-	case serving.IsFull(k), obstacle == serving.Alarmed, obstacle == serving.DisksFull, k.Link != nil && len(k.Link.Problems) > 0:
+	case serving.IsFull(k), obstacle == serving.Alarmed, obstacle == serving.DisksFull,
+		k.Link != nil && len(k.Link.Problems) > 0:
 		return 3
 	case QuotaUsed(k) >= nearlyFull, k.Usage.Recent.Refusals > 0, k.Backup != nil && k.Backup.Error != "":
 		return 2

@@ -11,7 +11,9 @@ import (
 // operator looking for another cause.
 func (m *merger) reportedLeftClosed(r protocol.ReplicaStatus) bool {
 	return r.Reason == protocol.ReasonLeftClosed &&
-		slices.ContainsFunc(m.view.Findings, func(f protocol.Finding) bool { return f.Code == findings.LeftClosed.Code && f.Node == r.Node })
+		slices.ContainsFunc(m.view.Findings, func(f protocol.Finding) bool {
+			return f.Code == findings.LeftClosed.Code && f.Node == r.Node
+		})
 }
 
 // votersLeftClosed counts the voters of g for which reportedLeftClosed holds.

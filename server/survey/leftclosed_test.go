@@ -14,7 +14,12 @@ func TestAReplicaThatIsLeftClosedIsOneFault(t *testing.T) {
 	leaveClosed := func(at wire.NodeID) {
 		w.setUnhealthy(at, at, protocol.ReplicaOutOfService)
 		w.group(at).Replicas[0].Reason = protocol.ReasonLeftClosed
-		w[at].Findings = []protocol.Finding{{Level: protocol.LevelFault, Code: "left_closed", Node: at, Text: fmt.Sprint("node ", at)}}
+		w[at].Findings = []protocol.Finding{{
+			Level: protocol.LevelFault,
+			Code:  "left_closed",
+			Node:  at,
+			Text:  fmt.Sprint("node ", at),
+		}}
 	}
 	wantCodes := func(want string) {
 		t.Helper()

@@ -30,7 +30,9 @@ func TestFindingsAndGroupsOfASurveyNameKeyspaces(t *testing.T) {
 		Node: 1, Verdict: protocol.Healthy, Groups: []protocol.GroupStatus{{ID: 7, Voters: []wire.NodeID{2}}},
 		Keyspaces: []protocol.KeyspaceStatus{{Name: "a", Group: 7}},
 	}, nil, nil)
-	if len(view.Findings) == 0 || view.Findings[0].Text != "no leader in group 7 (a)" || view.Groups[0].Keyspace != "a" {
+	if len(view.Findings) == 0 ||
+		view.Findings[0].Text != "no leader in group 7 (a)" ||
+		view.Groups[0].Keyspace != "a" {
 		t.Errorf("findings %v, groups %+v", view.Findings, view.Groups)
 	}
 }

@@ -12,17 +12,21 @@ import (
 
 // orders has the figure behind each order of Sorted. Keyspaces with the same figure are sorted by name.
 var orders = map[string]func(*protocol.KeyspaceStatus) float64{
-	"name":        func(*protocol.KeyspaceStatus) float64 { return 0 },
-	"load":        work,
-	"state":       func(k *protocol.KeyspaceStatus) float64 { return float64(problem(*k)) },
-	"size":        func(k *protocol.KeyspaceStatus) float64 { return float64(k.SizeBytes) },
-	"keys":        func(k *protocol.KeyspaceStatus) float64 { return float64(k.Keys) },
-	"reads":       func(k *protocol.KeyspaceStatus) float64 { return float64(k.Usage.Recent.Reads) },
+	"name":  func(*protocol.KeyspaceStatus) float64 { return 0 },
+	"load":  work,
+	"state": func(k *protocol.KeyspaceStatus) float64 { return float64(problem(*k)) },
+	"size":  func(k *protocol.KeyspaceStatus) float64 { return float64(k.SizeBytes) },
+	"keys":  func(k *protocol.KeyspaceStatus) float64 { return float64(k.Keys) },
+	"reads": func(k *protocol.KeyspaceStatus) float64 {
+		return float64(k.Usage.Recent.Reads)
+	},
 	"writes":      func(k *protocol.KeyspaceStatus) float64 { return k.WritesPerSecond },
 	"watches":     func(k *protocol.KeyspaceStatus) float64 { return float64(k.Watches) },
 	"leases":      func(k *protocol.KeyspaceStatus) float64 { return float64(k.Leases) },
 	"connections": func(k *protocol.KeyspaceStatus) float64 { return float64(k.Usage.Connections) },
-	"refused":     func(k *protocol.KeyspaceStatus) float64 { return float64(k.Usage.Refused.Sum()) },
+	"refused": func(k *protocol.KeyspaceStatus) float64 {
+		return float64(k.Usage.Refused.Sum())
+	},
 	"bytes": func(k *protocol.KeyspaceStatus) float64 {
 		return float64(k.Usage.Recent.ReceivedBytes + k.Usage.Recent.SentBytes)
 	},
@@ -48,7 +52,8 @@ var orders = map[string]func(*protocol.KeyspaceStatus) float64{
 // more: a replica applies writes that came through other nodes, and the renewal of a lease makes no revision.
 func work(k *protocol.KeyspaceStatus) float64 {
 	l := &k.Usage.Recent
-	return float64(l.Reads+l.Refusals)/protocol.LoadSeconds + max(k.WritesPerSecond, float64(l.Writes)/protocol.LoadSeconds)
+	return float64(l.Reads+l.Refusals)/protocol.LoadSeconds +
+		max(k.WritesPerSecond, float64(l.Writes)/protocol.LoadSeconds)
 }
 
 // Sorted returns a copy of list with the highest of a figure first, such as "reads". The order "name" is alphabetical. A "-" before
@@ -57,8 +62,10 @@ func Sorted(list []protocol.KeyspaceStatus, order string) ([]protocol.KeyspaceSt
 	name, reversed := strings.CutPrefix(order, "-")
 	figure := orders[name]
 	if figure == nil {
-		return nil, fmt.Errorf("keyspaces sort by %s, not by %.40q", strings.Join(slices.Sorted(maps.Keys(orders)), ", "), order)
+		return nil, fmt.Errorf("keyspaces sort by %s, not by %.40q",
+			strings.Join(slices.Sorted(maps.Keys(orders)), ", "), order)
 	}
+
 	type row struct {
 		figure float64
 		*protocol.KeyspaceStatus
@@ -67,10 +74,14 @@ func Sorted(list []protocol.KeyspaceStatus, order string) ([]protocol.KeyspaceSt
 	for i := range list {
 		rows[i] = row{figure(&list[i]), &list[i]}
 	}
-	slices.SortFunc(rows, func(a, b row) int { return cmp.Or(cmp.Compare(b.figure, a.figure), cmp.Compare(a.Name, b.Name)) })
+
+	slices.SortFunc(rows, func(a, b row) int {
+		return cmp.Or(cmp.Compare(b.figure, a.figure), cmp.Compare(a.Name, b.Name))
+	})
 	if reversed {
 		slices.Reverse(rows)
 	}
+
 	sorted := slices.Clone(list)
 	for i, r := range rows {
 		sorted[i] = *r.KeyspaceStatus

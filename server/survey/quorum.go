@@ -51,14 +51,17 @@ func (m *merger) recoverCommand() string {
 }
 
 func (m *merger) startOrRecover() string {
-	return "start the nodes that are down, which loses nothing; if they are gone for good, make sure that they are off, and run " + m.recoverCommand()
+	return "start the nodes that are down, which loses nothing; if they are gone for good, make sure that they are off, and run " +
+		m.recoverCommand()
 }
 
 // needsRecovery reports whether absent nodes have the quorum of a group that is still in use.
 func (m *merger) needsRecovery(nameOf func(wire.GroupID) string) bool {
 	absent := m.absent()
 	return slices.ContainsFunc(m.view.Groups, func(g protocol.GroupStatus) bool {
-		return g.State == protocol.GroupLeaderless && !quorumWithout(&g, absent) && !catalog.IsReplaced(nameOf(g.ID), g.ID)
+		return g.State == protocol.GroupLeaderless &&
+			!quorumWithout(&g, absent) &&
+			!catalog.IsReplaced(nameOf(g.ID), g.ID)
 	})
 }
 
@@ -101,6 +104,7 @@ func (m *merger) leaderlessAdvice(nameOf func(wire.GroupID) string) string {
 			down = true
 		}
 	}
+
 	switch {
 	case down:
 		return m.startOrRecover()
@@ -114,7 +118,9 @@ func (m *merger) leaderlessAdvice(nameOf func(wire.GroupID) string) string {
 
 func (m *merger) recoverRemoved() string {
 	advice := "waiting does not help: make sure that the removed nodes are off, and run " + m.recoverCommand()
-	if slices.ContainsFunc(m.view.Nodes, func(n protocol.NodeStatus) bool { return !n.Reached && n.State != "removed" && n.State != "listed" }) {
+	if slices.ContainsFunc(m.view.Nodes, func(n protocol.NodeStatus) bool {
+		return !n.Reached && n.State != "removed" && n.State != "listed"
+	}) {
 		advice += "; first start the other nodes that are down if you can, and leave those out"
 	}
 	return advice
@@ -144,6 +150,7 @@ func (m *merger) checkRemovals(nameOf func(wire.GroupID) string) {
 			inUse = append(inUse, g.ID)
 		}
 	}
+
 	const text = "removed nodes held the quorum of "
 	if len(inUse) > 0 {
 		m.addFinding(findings.MajorityRemoved, text+Names("group", inUse), m.recoverRemoved())
@@ -166,5 +173,7 @@ func MajorityRemoved(st *protocol.Status, g *protocol.GroupStatus) bool {
 
 // quorumWithout reports whether g would have a quorum if only the voters in out did not work.
 func quorumWithout(g *protocol.GroupStatus, out []wire.NodeID) bool {
-	return voters.Count(g.Voters, func(id wire.NodeID) voters.Facts { return voters.Facts{OutOfService: slices.Contains(out, id)} }).HasQuorum()
+	return voters.Count(g.Voters, func(id wire.NodeID) voters.Facts {
+		return voters.Facts{OutOfService: slices.Contains(out, id)}
+	}).HasQuorum()
 }

@@ -24,28 +24,38 @@ func (s situation) findings() []protocol.Finding {
 	w := healthy(1)
 	for at, r := range w {
 		if s.keyspace != "" {
-			w.group(at).Kind, r.Keyspaces = catalog.KeyspaceKind, []protocol.KeyspaceStatus{{Name: s.keyspace, Group: 1}}
+			w.group(at).Kind, r.Keyspaces = catalog.KeyspaceKind, []protocol.KeyspaceStatus{{
+				Name:  s.keyspace,
+				Group: 1,
+			}}
 		}
 		if len(s.down) > 1 {
-			r.Findings = append(r.Findings, emit.Finding(findings.ReplacementHeld, "down together with others", "use `flotilla member remove`"))
+			r.Findings = append(r.Findings, emit.Finding(findings.ReplacementHeld, "down together with others",
+				"use `flotilla member remove`"))
 		}
 		for _, id := range s.listed {
 			r.Nodes = append(r.Nodes, protocol.NodeStatus{ID: id, State: "listed"})
 		}
 	}
+
 	for _, id := range s.damaged {
 		w.setUnhealthy(id, id, protocol.ReplicaOutOfService)
 	}
 	for _, id := range slices.Concat(s.down, s.removed) {
 		w.stop(id)
 	}
+
 	for _, r := range w {
 		for _, id := range s.removed {
 			r.Nodes[id-1].State = "removed"
-			r.Groups[0].Voters = slices.DeleteFunc(slices.Clone(r.Groups[0].Voters), func(n wire.NodeID) bool { return n == id })
+			r.Groups[0].Voters = slices.DeleteFunc(slices.Clone(r.Groups[0].Voters), func(n wire.NodeID) bool {
+				return n == id
+			})
 		}
 	}
-	return slices.DeleteFunc(w.mergeAt(4).Findings, func(f protocol.Finding) bool { return f.Code == findings.NodeListed.Code })
+	return slices.DeleteFunc(w.mergeAt(4).Findings, func(f protocol.Finding) bool {
+		return f.Code == findings.NodeListed.Code
+	})
 }
 
 func TestStatusNamesOneCommand(t *testing.T) {
@@ -81,7 +91,9 @@ func TestStatusNamesOneCommand(t *testing.T) {
 			}
 		}
 		advised = slices.Compact(advised)
-		if !slices.Equal(advised, []string{c.want}) || found[0].Code != c.code || !strings.Contains(found[0].Next, c.want) {
+		if !slices.Equal(advised, []string{c.want}) ||
+			found[0].Code != c.code ||
+			!strings.Contains(found[0].Next, c.want) {
 			t.Errorf("%s: status advises %q in %+v", name, advised, found)
 		}
 	}
@@ -89,7 +101,9 @@ func TestStatusNamesOneCommand(t *testing.T) {
 
 func TestReplacedKeyspaceNeedsNoRecovery(t *testing.T) {
 	found := situation{keyspace: "a-replaced-1", down: []wire.NodeID{2, 3}}.findings()
-	advisesRecovery := slices.ContainsFunc(found, func(f protocol.Finding) bool { return strings.Contains(f.Next, "cluster recover") })
+	advisesRecovery := slices.ContainsFunc(found, func(f protocol.Finding) bool {
+		return strings.Contains(f.Next, "cluster recover")
+	})
 	if advisesRecovery || !strings.Contains(found[0].Next, "keyspace delete a-replaced-1") {
 		t.Errorf("the findings are %+v", found)
 	}

@@ -31,8 +31,17 @@ type merger struct {
 // none. Groups in reports must be sorted by id. The reports are not changed.
 func Merge(own *protocol.Status, others []*protocol.Status, failures map[wire.NodeID]error) *protocol.Status {
 	m := merger{
-		own: own, reports: map[wire.NodeID]*protocol.Status{own.Node: own}, failures: failures, up: map[wire.NodeID]bool{},
-		view: &protocol.Status{Cluster: own.Cluster, ClusterID: own.ClusterID, Epoch: own.Epoch, Node: own.Node, Transfers: own.Transfers},
+		own:      own,
+		reports:  map[wire.NodeID]*protocol.Status{own.Node: own},
+		failures: failures,
+		up:       map[wire.NodeID]bool{},
+		view: &protocol.Status{
+			Cluster:   own.Cluster,
+			ClusterID: own.ClusterID,
+			Epoch:     own.Epoch,
+			Node:      own.Node,
+			Transfers: own.Transfers,
+		},
 	}
 	newest := own // the report with the newest catalog
 	for _, r := range others {
@@ -41,23 +50,28 @@ func Merge(own *protocol.Status, others []*protocol.Status, failures map[wire.No
 			newest = r
 		}
 	}
+
 	m.reporters = slices.Sorted(maps.Keys(m.reports))
 	for _, id := range m.reporters {
 		m.addReport(m.reports[id])
 	}
+
 	for _, n := range newest.Nodes {
 		if n.State == "removed" { // it may still run, but its votes are refused
 			delete(m.up, n.ID)
 		}
 	}
+
 	m.view.Groups = slices.Clone(newest.Groups)
 	for i := range m.view.Groups {
 		m.mergeGroup(&m.view.Groups[i])
 	}
+
 	m.view.Nodes = slices.Clone(newest.Nodes)
 	for i := range m.view.Nodes {
 		m.mergeNode(&m.view.Nodes[i])
 	}
+
 	m.mergeKeyspaces()
 	m.count()
 	m.evaluate()
@@ -71,11 +85,13 @@ func (m *merger) addReport(r *protocol.Status) {
 	for _, n := range r.Nodes {
 		m.up[n.ID] = m.up[n.ID] || n.Reached || n.State == "up"
 	}
+
 	for _, x := range r.Transfers {
 		if x.Direction == "in" || !m.receives(x.Peer, r.Node, x.Group) {
 			m.view.AllTransfers = append(m.view.AllTransfers, protocol.NodeTransfer{Node: r.Node, TransferStatus: x})
 		}
 	}
+
 	for i, s := range r.Traffic {
 		if i == len(m.view.Traffic) {
 			m.view.Traffic = append(m.view.Traffic, protocol.Second{})
@@ -117,6 +133,7 @@ func (m *merger) count() {
 		}
 		sum.GroupsShort += min(g.Short, 1)
 	}
+
 	sum.Groups, sum.GroupsLed = len(m.view.Groups), len(m.view.Groups)-leads[wire.NoNode]
 	for i := range m.view.Nodes {
 		n := &m.view.Nodes[i]
@@ -136,7 +153,9 @@ var unlisted protocol.GroupStatus
 // groupIn returns group id of r, which may be nil.
 func groupIn(r *protocol.Status, id wire.GroupID) *protocol.GroupStatus {
 	if r != nil {
-		i, found := sort.Find(len(r.Groups), func(i int) int { return cmp.Compare(id, r.Groups[i].ID) })
+		i, found := sort.Find(len(r.Groups), func(i int) int {
+			return cmp.Compare(id, r.Groups[i].ID)
+		})
 		if found {
 			return &r.Groups[i]
 		}

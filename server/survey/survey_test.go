@@ -24,6 +24,7 @@ func healthy(groups wire.GroupID) testCluster {
 		for _, n := range all {
 			r.Nodes = append(r.Nodes, protocol.NodeStatus{ID: n, State: "up", Reached: true, Version: "v2"})
 		}
+
 		r.Nodes = append(r.Nodes, protocol.NodeStatus{ID: 6, State: "removed", Version: "v0"})
 		for gid := range groups + 1 {
 			g := protocol.GroupStatus{ID: gid, Voters: all[:3], VotersDue: 3}
@@ -94,7 +95,10 @@ func TestMerge(t *testing.T) {
 		}, "unavailable leaderless 0 2 group_leaderless node_down group_short"},
 		"the leader stepped down": {func(w testCluster) { w.group(1).Leader = 0 }, "degraded electing 0 0 group_electing"},
 		"a newer term has won":    {func(w testCluster) { w.group(2).Leader, w.group(2).Term = 2, 3 }, "healthy ok 2 0"},
-		"elections never end":     {func(w testCluster) { w.group(1).Leader, w.group(1).State = 0, "leaderless" }, "unavailable leaderless 0 0 group_leaderless"},
+		"elections never end": {
+			func(w testCluster) { w.group(1).Leader, w.group(1).State = 0, "leaderless" },
+			"unavailable leaderless 0 0 group_leaderless",
+		},
 		"a replica is far behind": {func(w testCluster) { w.group(3).Applied = 1 }, "degraded lagging 1 0 replica_lagging"},
 		"a replica says it lags":  {func(w testCluster) { w.setUnhealthy(3, 3, "lagging") }, "degraded lagging 1 0 replica_lagging"},
 		"its leader says it lags": {func(w testCluster) {
@@ -104,7 +108,10 @@ func TestMerge(t *testing.T) {
 		"a new replica catches up": {func(w testCluster) { w.addLearner(4, []wire.NodeID{1, 2, 4}) }, "healthy lagging 1 0"},
 		"a read replica lags":      {func(w testCluster) { w.addLearner(4, []wire.NodeID{1, 2, 3}) }, "healthy lagging 1 0 replica_lagging"},
 		"a replica was lost":       {func(w testCluster) { w.group(3).Term = 0 }, "degraded short 1 1 group_short"},
-		"a replica is broken":      {func(w testCluster) { w.setUnhealthy(3, 3, "out_of_service") }, "degraded short 1 1 replica_out_of_service group_short"},
+		"a replica is broken": {
+			func(w testCluster) { w.setUnhealthy(3, 3, "out_of_service") },
+			"degraded short 1 1 replica_out_of_service group_short",
+		},
 		"an older node refuses": {func(w testCluster) {
 			w[3].Verdict = ""
 			w.setUnhealthy(1, 3, "out_of_service")
@@ -121,10 +128,13 @@ func TestMerge(t *testing.T) {
 			w[4].Groups[0].Applied--
 			w[4].Groups = w[4].Groups[:1]
 		}, "healthy ok 1 0"},
-		"two voters have failed": {func(w testCluster) {
-			w[2].Findings = []protocol.Finding{{Level: protocol.LevelFault, Code: "node_failed"}}
-			w[3].Findings = w[2].Findings
-		}, "unavailable leaderless 0 2 group_leaderless node_failed replica_out_of_service replica_out_of_service group_short"},
+		"two voters have failed": {
+			func(w testCluster) {
+				w[2].Findings = []protocol.Finding{{Level: protocol.LevelFault, Code: "node_failed"}}
+				w[3].Findings = w[2].Findings
+			},
+			"unavailable leaderless 0 2 group_leaderless node_failed replica_out_of_service replica_out_of_service group_short",
+		},
 		"absent nodes run": {func(w testCluster) {
 			w.stop(3)
 			w.stop(5)
@@ -156,11 +166,17 @@ func TestMerge(t *testing.T) {
 				t.Errorf("%s: %s has no next step", name, f.Code)
 			}
 		}
+
 		if strings.Join(got, " ") != c.want {
 			t.Errorf("%s: got %s, want %s", name, got, c.want)
 		}
 		for id := range w {
-			diff := cmp.Diff(view, w.mergeAt(id), cmpopts.IgnoreFields(*view, "Node"), cmpopts.IgnoreFields(g, "Commit", "Applied"))
+			diff := cmp.Diff(
+				view,
+				w.mergeAt(id),
+				cmpopts.IgnoreFields(*view, "Node"),
+				cmpopts.IgnoreFields(g, "Commit", "Applied"),
+			)
 			if diff != "" {
 				t.Errorf("%s: nodes 4 and %d differ:\n%s", name, id, diff)
 			}
@@ -179,11 +195,20 @@ func TestAppliedStaysTheNodesOwn(t *testing.T) {
 
 func TestTransfersAndTrafficOfAllNodes(t *testing.T) {
 	w := healthy(1)
-	w[1].Transfers = []protocol.TransferStatus{{Group: 1, Peer: 2, Direction: "out"}, {Group: 1, Peer: 3, Direction: "out"}}
+	w[1].Transfers = []protocol.TransferStatus{
+		{Group: 1, Peer: 2, Direction: "out"},
+		{Group: 1, Peer: 3, Direction: "out"},
+	}
 	w[2].Transfers = []protocol.TransferStatus{{Group: 1, Peer: 1, Direction: "in"}}
-	w[1].Traffic, w[2].Traffic = []protocol.Second{{Writes: 1, SumUS: 7, SlowestUS: 7}}, []protocol.Second{{Writes: 2, SumUS: 8, SlowestUS: 5}}
+	w[1].Traffic, w[2].Traffic = []protocol.Second{{
+		Writes:    1,
+		SumUS:     7,
+		SlowestUS: 7,
+	}}, []protocol.Second{{Writes: 2, SumUS: 8, SlowestUS: 5}}
 	v := w.mergeAt(5)
-	if len(v.AllTransfers) != 2 || len(v.Transfers) != 0 || v.Traffic[0] != (protocol.Second{Writes: 3, SumUS: 15, SlowestUS: 7}) {
+	if len(v.AllTransfers) != 2 ||
+		len(v.Transfers) != 0 ||
+		v.Traffic[0] != (protocol.Second{Writes: 3, SumUS: 15, SlowestUS: 7}) {
 		t.Errorf("transfers %v, own %v, traffic %v", v.AllTransfers, v.Transfers, v.Traffic)
 	}
 }

@@ -24,7 +24,13 @@ import (
 var members = wire.Membership{Voters: []wire.NodeID{1, 2, 3}}
 
 func manifest() Manifest {
-	return Manifest{ClusterID: wire.ClusterID{7}, Cluster: "test", Epoch: 9, Saved: time.Unix(1_800_000_000, 0).UTC(), Program: "v1"}
+	return Manifest{
+		ClusterID: wire.ClusterID{7},
+		Cluster:   "test",
+		Epoch:     9,
+		Saved:     time.Unix(1_800_000_000, 0).UTC(),
+		Program:   "v1",
+	}
 }
 
 // stateOf returns s as a snapshot of group 0 holds it.
@@ -39,12 +45,21 @@ func stateOf(t testing.TB, s *catalog.View) []byte {
 // cluster is group 0's state with groups 1, 2 and 4; 3 was deleted.
 func cluster() *catalog.View {
 	s := &catalog.View{
-		Settings: catalog.Settings{Groups: 3, Replication: 3}, Topology: catalog.Topology{Version: 4}, Routing: catalog.Routing{Version: 2},
-		Epoch: 9, EpochTerm: 5,
+		Settings:  catalog.Settings{Groups: 3, Replication: 3},
+		Topology:  catalog.Topology{Version: 4},
+		Routing:   catalog.Routing{Version: 2},
+		Epoch:     9,
+		EpochTerm: 5,
 	}
 	for id := wire.NodeID(1); id <= 3; id++ {
-		s.Topology.Nodes = append(s.Topology.Nodes, catalog.Node{ID: id, Addr: fmt.Sprintf("n%d:1", id), State: catalog.NodeActive, Generation: 1})
+		s.Topology.Nodes = append(s.Topology.Nodes, catalog.Node{
+			ID:         id,
+			Addr:       fmt.Sprintf("n%d:1", id),
+			State:      catalog.NodeActive,
+			Generation: 1,
+		})
 	}
+
 	for id := range wire.GroupID(5) {
 		g := catalog.Group{ID: id, Deleted: id == 3}
 		if !g.Deleted {
@@ -56,6 +71,7 @@ func cluster() *catalog.View {
 		}
 		s.Groups = append(s.Groups, g)
 	}
+
 	for i := range s.Routing.Shards {
 		s.Routing.Shards[i] = wire.GroupID(1 + i%2)
 	}
@@ -65,7 +81,11 @@ func cluster() *catalog.View {
 // snapshotOf is a whole snapshot of body, as a node sends it.
 func snapshotOf(t testing.TB, id wire.GroupID, at wire.Index, body []byte) []byte {
 	t.Helper()
-	h, err := snapshotstream.HeaderOf(snapshotstream.State{Group: id, Index: at, Term: 5, Membership: members, Epoch: 9}, bytes.NewReader(body), snapshotstream.MinChunk)
+	h, err := snapshotstream.HeaderOf(
+		snapshotstream.State{Group: id, Index: at, Term: 5, Membership: members, Epoch: 9},
+		bytes.NewReader(body),
+		snapshotstream.MinChunk,
+	)
 	must(t, err)
 	var b bytes.Buffer
 	e, err := snapshotstream.NewEncoder(&b, h)
@@ -122,9 +142,12 @@ func TestRoundTrip(t *testing.T) {
 	if diff := cmp.Diff(manifest(), r.Manifest()); diff != "" {
 		t.Error(diff)
 	}
-	if !bytes.Equal(stateOf(t, r.Catalog()), stateOf(t, cluster())) || r.Meta().Index != 20 || r.Catalog().Applied != 20 {
+	if !bytes.Equal(stateOf(t, r.Catalog()), stateOf(t, cluster())) ||
+		r.Meta().Index != 20 ||
+		r.Catalog().Applied != 20 {
 		t.Errorf("catalog %+v", r.Catalog())
 	}
+
 	for i, id := range []wire.GroupID{1, 2, 4} {
 		g, err := r.Next()
 		if err != nil || g.Group != id || g.Index != wire.Index(100*id) || (g.Kind == "queue") != (id == 4) {
@@ -137,11 +160,13 @@ func TestRoundTrip(t *testing.T) {
 			t.Errorf("group %d: %d bytes, %v", id, len(state), err)
 		}
 	}
+
 	for range 2 {
 		if _, err := r.Next(); err != io.EOF {
 			t.Fatal(err)
 		}
 	}
+
 	s, err := Inspect(bytes.NewReader(b))
 	if err != nil || len(s.Groups) != 4 || s.Sum != r.Sum() || s.Sum == ([32]byte{}) || s.Bytes != uint64(len(b)) {
 		t.Errorf("%+v, %v", s, err)
@@ -155,10 +180,12 @@ func TestDamage(t *testing.T) {
 	if !errors.Is(err, snapshotstream.ErrCorrupt) {
 		t.Errorf("one byte more: %v", err)
 	}
+
 	step := 1
 	if testenv.Quick() {
 		step = 17
 	}
+
 	for n := 0; n < len(b); n += step {
 		if _, err := Inspect(bytes.NewReader(b[:n])); !errors.Is(err, snapshotstream.ErrCorrupt) {
 			t.Fatalf("cut at %d: %v", n, err)
@@ -169,6 +196,7 @@ func TestDamage(t *testing.T) {
 			t.Fatalf("bit of byte %d: %v", n, err)
 		}
 	}
+
 	later := bytes.Clone(b)
 	later[7] = 2
 	reseal(later)
@@ -177,6 +205,7 @@ func TestDamage(t *testing.T) {
 	if !errors.As(err, &version) || errors.Is(err, snapshotstream.ErrCorrupt) {
 		t.Errorf("version 2: %v", err)
 	}
+
 	broken := errors.New("disk")
 	_, err = Inspect(io.MultiReader(bytes.NewReader(b[:900]), iotest.ErrReader(broken)))
 	if !errors.Is(err, broken) || errors.Is(err, snapshotstream.ErrCorrupt) {
@@ -193,9 +222,12 @@ func TestWrongSnapshots(t *testing.T) {
 		stream []byte
 		want   error
 	}{
-		"another group": {all[1], ErrGroup}, "flipped": {flipped, snapshotstream.ErrCorrupt}, "cut": {all[0][:len(all[0])-1], snapshotstream.ErrCorrupt},
-		"more": {append(bytes.Clone(all[0]), 0), snapshotstream.ErrCorrupt}, "no catalog": {snapshotOf(t, 0, 20, []byte("x")), ErrGroup},
-		"huge": {snapshotOf(t, 0, 20, make([]byte, catalog.MaxState+1)), ErrGroup},
+		"another group": {all[1], ErrGroup},
+		"flipped":       {flipped, snapshotstream.ErrCorrupt},
+		"cut":           {all[0][:len(all[0])-1], snapshotstream.ErrCorrupt},
+		"more":          {append(bytes.Clone(all[0]), 0), snapshotstream.ErrCorrupt},
+		"no catalog":    {snapshotOf(t, 0, 20, []byte("x")), ErrGroup},
+		"huge":          {snapshotOf(t, 0, 20, make([]byte, catalog.MaxState+1)), ErrGroup},
 	} {
 		w, err := NewWriter(io.Discard, manifest())
 		must(t, err)
@@ -208,6 +240,7 @@ func TestWrongSnapshots(t *testing.T) {
 			}
 		}
 	}
+
 	full := errors.New("no space")
 	w, err := NewWriter(&limitedWriter{capacity: 700, err: full}, manifest())
 	must(t, err)
@@ -215,9 +248,13 @@ func TestWrongSnapshots(t *testing.T) {
 	if !errors.Is(err, full) || errors.Is(err, snapshotstream.ErrCorrupt) {
 		t.Errorf("a writer that fails: %v", err)
 	}
+
 	for name, change := range map[string]func(*Manifest){
-		"id": func(m *Manifest) { m.ClusterID = wire.ClusterID{} }, "name": func(m *Manifest) { m.Cluster = "" },
-		"time": func(m *Manifest) { m.Saved = m.Saved.Add(1) }, "program": func(m *Manifest) { m.Program = "a b" }, "epoch": func(m *Manifest) { m.Epoch = 1 << 63 },
+		"id":      func(m *Manifest) { m.ClusterID = wire.ClusterID{} },
+		"name":    func(m *Manifest) { m.Cluster = "" },
+		"time":    func(m *Manifest) { m.Saved = m.Saved.Add(1) },
+		"program": func(m *Manifest) { m.Program = "a b" },
+		"epoch":   func(m *Manifest) { m.Epoch = 1 << 63 },
 	} {
 		m := manifest()
 		change(&m)
@@ -262,6 +299,7 @@ func TestFile(t *testing.T) {
 	if err := f.Commit(); !errors.Is(err, ErrGroup) {
 		t.Errorf("half of it: %v", err)
 	}
+
 	absent()
 	f = create(Fresh)
 	fill(t, f.Writer)
@@ -271,6 +309,7 @@ func TestFile(t *testing.T) {
 	if info, _ := os.Stat(path); err != nil || !bytes.Equal(raw, wholeArchive(t)) || info.Mode() != 0o600 {
 		t.Fatalf("%d bytes, %v", len(raw), err)
 	}
+
 	if _, err := Create(path, manifest(), Fresh); !errors.Is(err, fs.ErrExist) {
 		t.Errorf("again: %v", err)
 	}
@@ -284,11 +323,13 @@ func TestFile(t *testing.T) {
 	if err := first.Commit(); err == nil {
 		t.Error("the other one's file was published")
 	}
+
 	absent()
 	must(t, os.WriteFile(path, []byte("somebody's"), 0o600))
 	if err := second.Commit(); !errors.Is(err, fs.ErrExist) {
 		t.Errorf("over one that came meanwhile: %v", err)
 	}
+
 	f = create(Replace)
 	fill(t, f.Writer)
 	must(t, f.Commit())
@@ -303,7 +344,11 @@ func TestOnlyFilesAreReplaced(t *testing.T) {
 	pipe := filepath.Join(dir, "pipe")
 	link := filepath.Join(dir, "link")
 	target := filepath.Join(dir, "target")
-	err := errors.Join(syscall.Mkfifo(pipe, 0o600), os.WriteFile(target, []byte("somebody's"), 0o600), os.Symlink(target, link))
+	err := errors.Join(
+		syscall.Mkfifo(pipe, 0o600),
+		os.WriteFile(target, []byte("somebody's"), 0o600),
+		os.Symlink(target, link),
+	)
 	must(t, err)
 	for _, path := range []string{pipe, dir} {
 		f, err := Create(path, manifest(), Replace)
@@ -314,6 +359,7 @@ func TestOnlyFilesAreReplaced(t *testing.T) {
 			t.Errorf("left behind: %v", names)
 		}
 	}
+
 	f, err := Create(link, manifest(), Replace)
 	must(t, err)
 	fill(t, f.Writer)

@@ -14,6 +14,7 @@ func BenchmarkArchive(b *testing.B) {
 	for _, id := range []wire.GroupID{1, 2, 4} {
 		all[id] = snapshotOf(b, id, 100, make([]byte, 16<<20))
 	}
+
 	var out bytes.Buffer
 	write := func(to io.Writer) {
 		w, err := NewWriter(to, manifest())

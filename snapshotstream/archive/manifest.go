@@ -103,6 +103,7 @@ func readHeader(r io.Reader) (Manifest, error) {
 	if err := readFull(r, b, "lead", 0); err != nil {
 		return Manifest{}, err
 	}
+
 	n := binary.BigEndian.Uint32(b[8:])
 	switch {
 	case binary.BigEndian.Uint32(b) != headerMagic:
@@ -110,16 +111,19 @@ func readHeader(r io.Reader) (Manifest, error) {
 	case n < headerFixed+4 || n > maxHeader:
 		return Manifest{}, corrupt("lead", 8, snapshotstream.ErrLength)
 	}
+
 	b = append(b, make([]byte, n-headerFixed)...)
 	if err := readFull(r, b[headerFixed:], "lead", headerFixed); err != nil {
 		return Manifest{}, err
 	}
+
 	switch {
 	case !snapshotstream.Intact(b):
 		return Manifest{}, corrupt("lead", 0, snapshotstream.ErrChecksum)
 	case binary.BigEndian.Uint32(b[4:]) != formatVersion:
 		return Manifest{}, &snapshotstream.VersionError{What: "archive", Version: binary.BigEndian.Uint32(b[4:])}
 	}
+
 	m, err := parseManifest(b[headerFixed : n-4])
 	switch {
 	case err != nil:

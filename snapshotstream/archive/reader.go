@@ -49,10 +49,12 @@ func NewReader(r io.Reader) (*Reader, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	g, err := x.begin(wire.MetadataGroup)
 	if err != nil {
 		return nil, err
 	}
+
 	at := x.seen.n
 	x.meta = g.Header
 	x.catalog, err = catalogOf(g.body)
@@ -116,15 +118,18 @@ func (x *Reader) begin(id wire.GroupID) (*Group, error) {
 	if err := readFull(x.in, prefix, "group", at); err != nil {
 		return nil, err
 	}
+
 	length, err := parseGroup(prefix, at)
 	if err != nil {
 		return nil, err
 	}
+
 	g := &Group{}
 	g.body, err = snapshotstream.NewDecoder(io.LimitReader(x.in, int64(length)))
 	if err != nil {
 		return nil, fmt.Errorf("group %d: %w", id, err)
 	}
+
 	g.Header = g.body.Header()
 	if g.Group != id || uint64(g.FileSize()) != length {
 		return nil, corrupt("group", at, snapshotstream.ErrPlace)
@@ -146,6 +151,7 @@ func (x *Reader) end() error {
 		}
 		return corrupt("trailer", at, why)
 	}
+
 	switch n, err := io.ReadFull(x.in, b[:1]); {
 	case n > 0:
 		return corrupt("end", at+trailerSize, snapshotstream.ErrTrailing)
@@ -173,7 +179,12 @@ func Inspect(r io.Reader) (Summary, error) {
 	if err != nil {
 		return Summary{}, err
 	}
-	s := Summary{Manifest: x.Manifest(), Catalog: x.Catalog(), Groups: []snapshotstream.Header{x.Meta()}}
+
+	s := Summary{
+		Manifest: x.Manifest(),
+		Catalog:  x.Catalog(),
+		Groups:   []snapshotstream.Header{x.Meta()},
+	}
 	for {
 		g, err := x.Next()
 		if errors.Is(err, io.EOF) {

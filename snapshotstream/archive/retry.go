@@ -23,6 +23,7 @@ func (f *File) Add(r io.Reader) (snapshotstream.Header, error) {
 		f.err = fmt.Errorf("save to %s: %w", f.path, err)
 		return snapshotstream.Header{}, f.err
 	}
+
 	length := f.out.n
 	h, err := f.Writer.Add(r)
 	if err != nil && f.out.err == nil {

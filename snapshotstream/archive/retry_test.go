@@ -33,12 +33,16 @@ func TestAddAgain(t *testing.T) {
 				t.Fatalf("group %d with a flipped bit at %d is taken", id, cut)
 			}
 		}
-		if _, err := f.Add(iotest.TimeoutReader(iotest.HalfReader(bytes.NewReader(good)))); !errors.Is(err, iotest.ErrTimeout) {
+
+		if _, err := f.Add(iotest.TimeoutReader(
+			iotest.HalfReader(bytes.NewReader(good)),
+		)); !errors.Is(err, iotest.ErrTimeout) {
 			t.Fatal(err)
 		}
 		if _, err := f.Add(iotest.ErrReader(torn)); !errors.Is(err, torn) {
 			t.Fatal(err)
 		}
+
 		if _, err := f.Add(bytes.NewReader(all[(id+1)%3])); !errors.Is(err, ErrGroup) {
 			t.Fatalf("another group's: %v", err)
 		}
@@ -48,6 +52,7 @@ func TestAddAgain(t *testing.T) {
 		_, err := f.Add(bytes.NewReader(good))
 		must(t, err)
 	}
+
 	must(t, f.Commit())
 	s, err := Inspect(bytes.NewReader(wholeArchive(t)))
 	if err != nil || s.Sum != f.Sum() || s.Bytes != f.Bytes() {

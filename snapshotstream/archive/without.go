@@ -22,25 +22,32 @@ func Without(r io.Reader, ids []wire.GroupID) (io.Reader, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	v, err := catalogOf(d)
 	if err != nil {
 		return nil, err
 	}
+
 	gone := func(id wire.GroupID) bool { return slices.Contains(ids, id) }
-	successor := slices.IndexFunc(v.Routing.Shards[:], func(id wire.GroupID) bool { return !gone(id) })
+	successor := slices.IndexFunc(v.Routing.Shards[:], func(id wire.GroupID) bool {
+		return !gone(id)
+	})
 	if successor < 0 {
 		return nil, errors.New("no group is left that the keys of kv are routed to")
 	}
+
 	for shard, id := range v.Routing.Shards {
 		if gone(id) {
 			v.Routing.Shards[shard] = v.Routing.Shards[successor]
 		}
 	}
+
 	for i, g := range v.Groups {
 		if g.ID != wire.MetadataGroup && gone(g.ID) {
 			v.Groups[i] = catalog.Group{ID: g.ID, Deleted: true}
 		}
 	}
+
 	var state, out bytes.Buffer
 	if _, err := v.WriteState(&state); err != nil {
 		return nil, err

@@ -17,11 +17,13 @@ func TestAnArchiveWithoutSomeGroups(t *testing.T) {
 	if err == nil {
 		_, err = w.Add(first)
 	}
+
 	must(t, err)
 	next, _ := w.Next()
 	if next != 2 || slices.ContainsFunc(w.Catalog().Routing.Shards[:], func(id wire.GroupID) bool { return id != 2 }) {
 		t.Fatalf("group %d comes next, and the routes are %v", next, w.Catalog().Routing.Shards)
 	}
+
 	_, err = w.Add(bytes.NewReader(all[2]))
 	must(t, err)
 	if next, more := w.Next(); more {

@@ -84,14 +84,17 @@ func (x *Writer) Add(r io.Reader) (snapshotstream.Header, error) {
 	if x.err != nil {
 		return snapshotstream.Header{}, x.err
 	}
+
 	h, err := x.add(r)
 	if x.out.err != nil {
-		err = fmt.Errorf("write archive at byte %d: %w", x.out.n, x.out.err) // whatever the decoder made of it
+		// whatever the decoder made of it
+		err = fmt.Errorf("write archive at byte %d: %w", x.out.n, x.out.err)
 	}
 	if err != nil {
 		x.err = fmt.Errorf("save group %d: %w", x.left[0], err)
 		return snapshotstream.Header{}, x.err
 	}
+
 	x.left, x.groups = x.left[1:], x.groups+1
 	if h.Group == wire.MetadataGroup {
 		x.left = dataGroups(x.catalog)
@@ -101,11 +104,13 @@ func (x *Writer) Add(r io.Reader) (snapshotstream.Header, error) {
 
 func (x *Writer) add(r io.Reader) (snapshotstream.Header, error) {
 	var header bytes.Buffer
-	copied := &struct{ io.Writer }{&header} // the header waits here, because the record before it needs the snapshot's length
+	// the header waits here, because the record before it needs the snapshot's length
+	copied := &struct{ io.Writer }{&header}
 	d, err := snapshotstream.NewDecoder(io.TeeReader(r, copied))
 	if err != nil {
 		return snapshotstream.Header{}, err
 	}
+
 	h := d.Header()
 	if h.Group != x.left[0] {
 		return h, fmt.Errorf("%w: it is one of group %d", ErrGroup, h.Group)
@@ -113,6 +118,7 @@ func (x *Writer) add(r io.Reader) (snapshotstream.Header, error) {
 	if _, err := x.out.Write(append(appendGroup(nil, uint64(h.FileSize())), header.Bytes()...)); err != nil {
 		return h, err
 	}
+
 	copied.Writer = x.out
 	if h.Group != wire.MetadataGroup {
 		_, err = io.Copy(io.Discard, d)

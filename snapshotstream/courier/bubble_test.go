@@ -36,14 +36,18 @@ func TestTransfer(t *testing.T) {
 			if err := <-x.ended; err != nil || x.moved == 0 {
 				t.Fatalf("%v, moved %d times", err, x.moved)
 			}
+
 			b.check(20, size)
 			got := b.installs()
-			if !slices.Equal(got, []wire.Index{20}) || b.installed[0].Term != 3 || len(b.installed[0].Membership.Voters) != 2 {
+			if !slices.Equal(got, []wire.Index{20}) ||
+				b.installed[0].Term != 3 ||
+				len(b.installed[0].Membership.Voters) != 2 {
 				t.Fatalf("installed %+v", b.installed)
 			}
 			if len(b.offered) != 1 || b.offered[0].Index != 20 || b.offered[0].From != 1 {
 				t.Errorf("offered %+v", b.offered)
 			}
+
 			out, in := a.Stats(), b.Stats()
 			if out != (Stats{SentBytes: uint64(size)}) || in != (Stats{ReceivedBytes: uint64(size)}) {
 				t.Errorf("sender counts %+v, receiver %+v", out, in)
@@ -80,14 +84,18 @@ func TestNotWanted(t *testing.T) {
 		if wire.CodeOf(err) != wire.CodeNotApplied || !strings.Contains(err.Error(), "has it") {
 			t.Fatal(err)
 		}
+
 		s := a.Stats()
-		if s.SentBytes != 0 || s.Refused != 1 || b.Stats().Refused != 1 || len(b.failed) != 0 || len(b.installs()) != 0 {
+		if s.SentBytes != 0 || s.Refused != 1 || b.Stats().Refused != 1 || len(b.failed) != 0 ||
+			len(b.installs()) != 0 {
 			t.Errorf("sender %+v, receiver %+v", s, b.Stats())
 		}
+
 		b.offer = func(context.Context, wire.Message) error { return errors.New("failure") }
 		if err := a.deliver(2, 20, 1); wire.CodeOf(err) != wire.CodeInternal {
 			t.Error(err)
 		}
+
 		b.offer = func(ctx context.Context, _ wire.Message) error {
 			<-ctx.Done()
 			return ctx.Err()
@@ -118,6 +126,7 @@ func TestRepeatedlyBrokenConnections(t *testing.T) {
 				b.kill(nil)
 			}
 		}
+
 		w.limit = 0
 		must(t, a.deliver(2, 20, 1))
 		b.check(20, size)
@@ -152,6 +161,7 @@ func TestResumesPartialSnapshot(t *testing.T) {
 				if err := other.deliver(2, 20, 1); err == nil {
 					t.Fatal("connection not cut")
 				}
+
 				w.limit = 0
 				a.make(20, size)
 				a.make(30, size)
@@ -186,6 +196,7 @@ func TestSenderBehindIsRefused(t *testing.T) {
 		if a.fence.Observed() != 6 || len(b.offered) != 0 {
 			t.Errorf("observed %d, offered %d times", a.fence.Observed(), len(b.offered))
 		}
+
 		a.fence.Apply(6)
 		x := a.send(2, 20, 1)
 		waitFor(t, "some data", func() bool { return a.Stats().SentBytes > 0 })
@@ -194,6 +205,7 @@ func TestSenderBehindIsRefused(t *testing.T) {
 		if err := <-x.ended; !errors.As(err, &refused) || refused.Reason != snapshotstream.ReasonStale {
 			t.Fatalf("fell behind: %v", err)
 		}
+
 		a.fence.Apply(7)
 		if err := a.deliver(2, 20, 1); err != nil || a.Stats().Resumed != 1 {
 			t.Errorf("once it has applied: %v", err)
@@ -223,12 +235,15 @@ func TestTransfersAreShown(t *testing.T) {
 			return len(now) == 1 && now[0].Done > 2<<20
 		})
 		out, in := a.Transfers(), b.Transfers()
-		if len(out) != 1 || out[0].Peer != 2 || out[0].Direction != Out || out[0].Before != 0 || out[0].Index != 20 || out[0].Total != 4<<20 || out[0].Done == 0 || out[0].Since.IsZero() {
+		if len(out) != 1 || out[0].Peer != 2 || out[0].Direction != Out || out[0].Before != 0 ||
+			out[0].Index != 20 || out[0].Total != 4<<20 || out[0].Done == 0 || out[0].Since.IsZero() {
 			t.Errorf("sender shows %+v", out)
 		}
-		if len(in) != 1 || in[0].Peer != 1 || in[0].Direction != In || in[0].Before != 0 || in[0].Group != group || in[0].Index != 20 || in[0].Total != 4<<20 {
+		if len(in) != 1 || in[0].Peer != 1 || in[0].Direction != In || in[0].Before != 0 ||
+			in[0].Group != group || in[0].Index != 20 || in[0].Total != 4<<20 {
 			t.Errorf("receiver shows %+v", in)
 		}
+
 		if n := b.Stats().ReceivedBytes; n < 2<<20 {
 			t.Errorf("%d bytes counted amid it", n)
 		}
@@ -252,10 +267,12 @@ func TestClose(t *testing.T) {
 			if receiver {
 				closing = b
 			}
+
 			closing.Close()
 			if time.Since(began) > 0 {
 				t.Errorf("took %v", time.Since(began))
 			}
+
 			err := <-x.ended
 			w.served.Wait()
 			var closeErr *quictransport.CloseError
@@ -265,6 +282,7 @@ func TestClose(t *testing.T) {
 				*why != quictransport.ReasonShutdown:
 				t.Errorf("receiver closes %v: %v, said %v", receiver, err, *why)
 			}
+
 			closing.Close()
 			if receiver {
 				a.deliver(2, 20, 1)
@@ -311,14 +329,20 @@ func TestStalledPeers(t *testing.T) {
 			}
 		})
 	}
+
 	// Senders: one that announces nothing, one that sends nothing.
 	for _, announced := range []bool{false, true} {
 		bubble(t, nil, func(t *testing.T, _ *testNetwork, a, b *node) {
 			for _, closes := range []bool{false, true} {
 				mine, theirs := newPipe()
 				if announced {
-					writeGreeting(mine, &greetingRequest{stamp: a.fence.Stamp(), m: announce(1, 2, 20), offers: []offer{{index: 20}}})
+					writeGreeting(mine, &greetingRequest{
+						stamp:  a.fence.Stamp(),
+						m:      announce(1, 2, 20),
+						offers: []offer{{index: 20}},
+					})
 				}
+
 				ended := make(chan struct{})
 				go func() {
 					defer close(ended)
@@ -333,6 +357,7 @@ func TestStalledPeers(t *testing.T) {
 					want = 0
 					b.Close()
 				}
+
 				<-ended
 				if time.Since(began) != want {
 					t.Errorf("announced %v, closed %v: ended after %v", announced, closes, time.Since(began))

@@ -97,7 +97,12 @@ func New(cfg Config) *Courier {
 		cfg.Go = func(f func()) { go f() }
 	}
 	rate := cmp.Or(cfg.Rate, defaultRate)
-	c := &Courier{cfg: cfg, out: throttle.New(rate, cfg.Busy), in: throttle.New(rate, cfg.Busy), installing: map[wire.GroupID]bool{}}
+	c := &Courier{
+		cfg:        cfg,
+		out:        throttle.New(rate, cfg.Busy),
+		in:         throttle.New(rate, cfg.Busy),
+		installing: map[wire.GroupID]bool{},
+	}
 	c.urgent, c.transfers = throttle.NewAdaptive(rate, cfg.Busy), map[*activeTransfer]struct{}{}
 	c.ctx, c.cancel = context.WithCancelCause(context.Background())
 	return c
@@ -146,7 +151,12 @@ func (c *Courier) begin() bool {
 // Stats returns the counters.
 func (c *Courier) Stats() Stats {
 	s := &c.stats
-	return Stats{SentBytes: s.sent.Load(), ReceivedBytes: s.received.Load(), Resumed: s.resumed.Load(), Refused: s.refused.Load()}
+	return Stats{
+		SentBytes:     s.sent.Load(),
+		ReceivedBytes: s.received.Load(),
+		Resumed:       s.resumed.Load(),
+		Refused:       s.refused.Load(),
+	}
 }
 
 // withCloseCancel derives a context that also ends when the Courier closes.

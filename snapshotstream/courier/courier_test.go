@@ -126,7 +126,12 @@ func ampleSpace(string) (int64, error) { return 1 << 40, nil }
 // make creates a snapshot of group 7 on the host.
 func (h *host) make(index wire.Index, state []byte) {
 	h.t.Helper()
-	w, err := h.store.Create(snapshotstream.State{Group: 7, Index: index, Term: 3, Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}})
+	w, err := h.store.Create(snapshotstream.State{
+		Group:      7,
+		Index:      index,
+		Term:       3,
+		Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}},
+	})
 	if err == nil {
 		_, err = w.Write(state)
 	}
@@ -179,7 +184,8 @@ func (h *host) wait(index wire.Index) {
 	for deadline := time.Now().Add(10 * time.Second); time.Now().Before(deadline); {
 		h.mu.Lock()
 		n := len(h.installed)
-		ok := n > 0 && h.installed[n-1].Index == index && !h.c.isInstalling(7) // until then it wants no other
+		// until then it wants no other
+		ok := n > 0 && h.installed[n-1].Index == index && !h.c.isInstalling(7)
 		h.mu.Unlock()
 		if ok {
 			return
@@ -201,12 +207,14 @@ func TestSend(t *testing.T) {
 	if len(hosts[2].offered) != 1 || hosts[2].offered[0].Index != 10 {
 		t.Errorf("offered %v", hosts[2].offered)
 	}
+
 	if err := hosts[1].send(10, 1); err != nil { // the receiver has it, and says so at once
 		t.Error(err)
 	}
 	if s := hosts[2].c.Stats(); s.ReceivedBytes != 300_000 {
 		t.Errorf("%+v", s)
 	}
+
 	hosts[2].c.Close() // the receiver may be behind the sender
 	if n := len(hosts[1].c.Transfers()) + len(hosts[2].c.Transfers()); n != 0 {
 		t.Errorf("%d transfers stay in the table", n)
@@ -276,8 +284,10 @@ func TestTransferResumes(t *testing.T) {
 			hosts := newHosts(t, 3)
 			for _, id := range []wire.NodeID{1, 3} {
 				hosts[id].make(10, state(size))
-				hosts[id].make(20, state(size+1)) // a newer one is offered, and the partial one is preferred
+				// a newer one is offered, and the partial one is preferred
+				hosts[id].make(20, state(size+1))
 			}
+
 			rng := rand.New(rand.NewPCG(1, 2))
 			sender := hosts[1]
 			sent := uint64(0)
@@ -288,6 +298,7 @@ func TestTransferResumes(t *testing.T) {
 				}
 				sender = between(hosts)
 			}
+
 			sender.wrap = nil
 			must(t, sender.send(20, 10))
 			hosts[2].wait(20)
@@ -314,6 +325,7 @@ func TestTransferOfAReferenceResumes(t *testing.T) {
 			t.Fatal("nothing was cut")
 		}
 	}
+
 	hosts[1].wrap = nil
 	hosts[1].refer(20, state(size+1))
 	must(t, hosts[1].send(20, 5))
@@ -356,7 +368,9 @@ func TestCloseEndsTransfers(t *testing.T) {
 	if err := <-done; err == nil {
 		t.Error("a transfer that was cut off ended well")
 	}
-	if d := time.Since(began); d > 8*time.Second { // waiting for the peer would take ten seconds or more
+
+	// waiting for the peer would take ten seconds or more
+	if d := time.Since(began); d > 8*time.Second {
 		t.Errorf("Close took %v", d)
 	}
 	if err := hosts[1].send(10, 1); !errors.Is(err, errClosed) {
@@ -383,7 +397,10 @@ func (c *stallingStream) Write(p []byte) (int, error) {
 
 // What a sender says is checked before anything is done.
 func TestHostileGreetings(t *testing.T) {
-	good := greetingRequest{m: wire.Message{Type: wire.MsgSnapshot, Group: 7, From: 1, To: 2, Term: 4, Index: 10, LogTerm: 3}, offers: []offer{{index: 10}}}
+	good := greetingRequest{
+		m:      wire.Message{Type: wire.MsgSnapshot, Group: 7, From: 1, To: 2, Term: 4, Index: 10, LogTerm: 3},
+		offers: []offer{{index: 10}},
+	}
 	for name, b := range map[string][]byte{
 		"nothing":  nil,
 		"garbage":  []byte("garbage"),
@@ -398,6 +415,7 @@ func TestHostileGreetings(t *testing.T) {
 			t.Errorf("%s: taken", name)
 		}
 	}
+
 	c, err := parseGreeting(appendGreeting(nil, &good))
 	if err != nil || c.m.Index != 10 || len(c.offers) != 1 {
 		t.Errorf("%+v, %v", c, err)
@@ -409,7 +427,10 @@ func TestHostileGreetings(t *testing.T) {
 
 // FuzzCall and FuzzReply: for any input, nothing panics, and what is read is what would be written.
 func FuzzCall(f *testing.F) {
-	f.Add(appendGreeting(nil, &greetingRequest{m: wire.Message{Type: wire.MsgSnapshot, Group: 7, From: 1, To: 2, Index: 10}, offers: []offer{{index: 10}}}))
+	f.Add(appendGreeting(nil, &greetingRequest{
+		m:      wire.Message{Type: wire.MsgSnapshot, Group: 7, From: 1, To: 2, Index: 10},
+		offers: []offer{{index: 10}},
+	}))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if c, err := parseGreeting(b); err == nil {
 			again, err := parseGreeting(appendGreeting(nil, &c))

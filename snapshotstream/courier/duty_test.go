@@ -47,8 +47,14 @@ func TestSenderReportsProgressDuringVerification(t *testing.T) {
 		x := source(t, 4, 12, verifyBytesPerSecond)
 		a, b := newPipe()
 		reports := 0
-		s := sending{session: newSession(t.Context(), a, sessionConfig{Progress: func(uint64) { reports++ }}), x: x, h: x.Header()}
-		time.AfterFunc(20*time.Second, func() { _ = newSession(t.Context(), b, sessionConfig{}).sendResponse(response{outcome: outcomeStored}) })
+		s := sending{
+			session: newSession(t.Context(), a, sessionConfig{Progress: func(uint64) { reports++ }}),
+			x:       x,
+			h:       x.Header(),
+		}
+		time.AfterFunc(20*time.Second, func() {
+			_ = newSession(t.Context(), b, sessionConfig{}).sendResponse(response{outcome: outcomeStored})
+		})
 		if err := s.finish(); err != nil || reports < 20 {
 			t.Errorf("%d reports in 20 s: %v", reports, err)
 		}

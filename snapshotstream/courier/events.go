@@ -45,7 +45,8 @@ func (e TransferEnded) Trouble() bool {
 		return false
 	case errors.Is(e.Err, snapshotstream.ErrOvertaken), errors.Is(e.Err, snapshotstream.ErrTakenOver):
 		return false
-	case isRefused && refused.Reason == snapshotstream.ReasonOvertaken, isReset && reset.Remote && reset.Reason == quictransport.ReasonNone:
+	case isRefused && refused.Reason == snapshotstream.ReasonOvertaken,
+		isReset && reset.Remote && reset.Reason == quictransport.ReasonNone:
 		return false
 	}
 	return true

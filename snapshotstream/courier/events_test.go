@@ -34,7 +34,16 @@ func began(peer wire.NodeID, d Direction, before, total uint64) Event {
 }
 
 func ended(peer wire.NodeID, d Direction, before, done, total uint64, err error) Event {
-	return TransferEnded{Group: group, Peer: peer, Direction: d, Index: 20, BytesBefore: before, BytesDone: done, BytesTotal: total, Err: err}
+	return TransferEnded{
+		Group:       group,
+		Peer:        peer,
+		Direction:   d,
+		Index:       20,
+		BytesBefore: before,
+		BytesDone:   done,
+		BytesTotal:  total,
+		Err:         err,
+	}
 }
 
 // same compares events apart from their durations.
@@ -55,12 +64,20 @@ func TestTransfersEmitEvents(t *testing.T) {
 		if err := a.deliver(2, 20, 1); err == nil {
 			t.Fatal("connection not cut")
 		}
+
 		out, in := a.takeEvents(), b.takeEvents()
 		part := in[len(in)-1].(TransferEnded).BytesDone
 		if part == 0 || part > limit {
 			t.Fatalf("%d bytes came over a connection that was cut after %d", part, limit)
 		}
-		same(t, "sender, cut", out, began(2, Out, 0, size), ended(2, Out, 0, out[1].(TransferEnded).BytesDone, size, cmpopts.AnyError))
+
+		same(
+			t,
+			"sender, cut",
+			out,
+			began(2, Out, 0, size),
+			ended(2, Out, 0, out[1].(TransferEnded).BytesDone, size, cmpopts.AnyError),
+		)
 		same(t, "receiver, cut", in, began(1, In, 0, size), ended(1, In, 0, part, size, cmpopts.AnyError))
 
 		w.limit = 0
@@ -70,6 +87,7 @@ func TestTransfersEmitEvents(t *testing.T) {
 		if before < part || before > limit {
 			t.Errorf("%d bytes were there, %d when it was cut", before, part)
 		}
+
 		same(t, "sender resumes", out, began(2, Out, before, size), ended(2, Out, before, size, size, nil))
 		same(t, "receiver resumes", in, began(1, In, before, size), ended(1, In, before, size, size, nil))
 		for _, e := range []Event{out[1], in[1]} {
@@ -79,8 +97,10 @@ func TestTransfersEmitEvents(t *testing.T) {
 		}
 
 		must(t, a.deliver(2, 20, 1))
-		same(t, "sender of what is here", a.takeEvents(), began(2, Out, size, size), ended(2, Out, size, size, size, nil))
-		same(t, "receiver of what is here", b.takeEvents(), began(1, In, size, size), ended(1, In, size, size, size, nil))
+		same(t, "sender of what is here",
+			a.takeEvents(), began(2, Out, size, size), ended(2, Out, size, size, size, nil))
+		same(t, "receiver of what is here",
+			b.takeEvents(), began(1, In, size, size), ended(1, In, size, size, size, nil))
 	})
 }
 

@@ -91,6 +91,7 @@ func parseGreeting(b []byte) (c greetingRequest, err error) {
 	if err := readVersion(r, requestFields); err != nil {
 		return c, err
 	}
+
 	c.stamp = readStamp(r)
 	msgs, _ := wire.ReadMessages(r, nil)
 	for range r.ArrayLen(maxOffers) {
@@ -102,6 +103,7 @@ func parseGreeting(b []byte) (c greetingRequest, err error) {
 	if len(msgs) != 1 || msgs[0].Type != wire.MsgSnapshot || len(c.offers) == 0 {
 		return c, fmt.Errorf("%d messages, %d offers: %w", len(msgs), len(c.offers), errFrame)
 	}
+
 	c.m = msgs[0]
 	for _, o := range c.offers {
 		if o.index == 0 || o.index > c.m.Index { // the core checks only the message's index

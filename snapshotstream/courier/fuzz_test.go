@@ -17,13 +17,16 @@ import (
 // FuzzAnswer: no bytes make parseResponse panic, and it accepts only the canonical encoding.
 func FuzzAnswer(f *testing.F) {
 	for _, a := range []response{
-		{outcome: outcomeContinue, offset: 4096, window: 1024}, {outcome: outcomeStored}, {outcome: outcomeRefused, reason: snapshotstream.ReasonNoSpace, detail: "full"},
+		{outcome: outcomeContinue, offset: 4096, window: 1024},
+		{outcome: outcomeStored},
+		{outcome: outcomeRefused, reason: snapshotstream.ReasonNoSpace, detail: "full"},
 	} {
 		f.Add(appendResponse(nil, &a))
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if len(b) >= 4 {
-			binary.BigEndian.PutUint32(b[len(b)-4:], crc32.Checksum(b[:len(b)-4], crc32.MakeTable(crc32.Castagnoli))) // or nothing would get past the checksum
+			// or nothing would get past the checksum
+			binary.BigEndian.PutUint32(b[len(b)-4:], crc32.Checksum(b[:len(b)-4], crc32.MakeTable(crc32.Castagnoli)))
 		}
 		if a, err := parseResponse(b); err == nil && !bytes.Equal(appendResponse(nil, &a), b) {
 			t.Fatalf("%+v does not survive", a)
@@ -101,16 +104,33 @@ func TestInvalidResponses(t *testing.T) {
 	}
 	const size = 2*chunk + 5
 	for name, list := range map[string][]response{
-		"amid a chunk": {proceed(7, 1)}, "beyond the end": {proceed(size+1, 1)}, "back": {proceed(chunk, 1), proceed(0, 1)},
-		"ahead": {proceed(0, 1), proceed(2*chunk, 1)}, "the same again": {proceed(0, 1), proceed(0, 1)},
-		"held before the end": {proceed(0, 1), {outcome: outcomeStored}}, "on and on": {proceed(size, 1), proceed(size, 1)},
+		"amid a chunk":        {proceed(7, 1)},
+		"beyond the end":      {proceed(size+1, 1)},
+		"back":                {proceed(chunk, 1), proceed(0, 1)},
+		"ahead":               {proceed(0, 1), proceed(2*chunk, 1)},
+		"the same again":      {proceed(0, 1), proceed(0, 1)},
+		"held before the end": {proceed(0, 1), {outcome: outcomeStored}},
+		"on and on":           {proceed(size, 1), proceed(size, 1)},
 	} {
 		_, err := sendSnapshot(t.Context(), scriptedConn{bytes.NewReader(responseBytes(list...))}, x, sessionConfig{})
 		if !errors.Is(err, ErrPeer) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	sent, err := sendSnapshot(t.Context(), scriptedConn{bytes.NewReader(responseBytes(proceed(chunk, 1), proceed(2*chunk, 99), proceed(size, 1), response{outcome: outcomeStored}))}, x, sessionConfig{})
+
+	sent, err := sendSnapshot(
+		t.Context(),
+		scriptedConn{
+			bytes.NewReader(responseBytes(
+				proceed(chunk, 1),
+				proceed(2*chunk, 99),
+				proceed(size, 1),
+				response{outcome: outcomeStored},
+			)),
+		},
+		x,
+		sessionConfig{},
+	)
 	if err != nil || sent != (sentRange{From: chunk, Bytes: chunk + 5}) {
 		t.Errorf("an honest one: %+v, %v", sent, err)
 	}
@@ -118,7 +138,11 @@ func TestInvalidResponses(t *testing.T) {
 
 // FuzzSend: whatever a peer answers, a sender does not panic and comes to an end.
 func FuzzSend(f *testing.F) {
-	f.Add(responseBytes(response{outcome: outcomeContinue, window: 1 << 20}, response{outcome: outcomeContinue, offset: 2*chunk + 5, window: 1}, response{outcome: outcomeStored}))
+	f.Add(responseBytes(
+		response{outcome: outcomeContinue, window: 1 << 20},
+		response{outcome: outcomeContinue, offset: 2*chunk + 5, window: 1},
+		response{outcome: outcomeStored},
+	))
 	f.Add(responseBytes(response{outcome: outcomeStored}))
 	f.Add(responseBytes(response{outcome: outcomeContinue, offset: chunk, window: 1}))
 	x := source(f, 4, 20, 2*chunk+5)

@@ -79,10 +79,17 @@ func (w *testNetwork) node(id wire.NodeID, change func(*Config)) *node {
 func (n *node) start(change func(*Config)) {
 	n.w.t.Helper()
 	var err error
-	n.store, err = snapshotstream.Open(snapshotstream.Config{Dir: "/", Files: n.disk, Free: n.disk.Free, ReserveBytes: 1 << 10, ChunkSize: chunk})
+	n.store, err = snapshotstream.Open(snapshotstream.Config{
+		Dir:          "/",
+		Files:        n.disk,
+		Free:         n.disk.Free,
+		ReserveBytes: 1 << 10,
+		ChunkSize:    chunk,
+	})
 	if err != nil {
 		n.w.t.Fatal(err)
 	}
+
 	cfg := Config{
 		Store: n.store, Open: n.open, Fence: n.fence, Offer: n.handleOffer, Install: n.handleInstall, Rate: 1 << 40,
 		Events: func(e Event) {
@@ -118,11 +125,13 @@ func (n *node) open(_ context.Context, to wire.NodeID) (Stream, error) {
 	if other == nil {
 		return nil, &wire.Error{Code: wire.CodeUnreachable}
 	}
+
 	a, b := newPipe()
 	a.limit = n.w.limit
 	if n.w.onOpen != nil {
 		n.w.onOpen(a)
 	}
+
 	c, serve := other.Courier, n.w.serve
 	n.w.served.Go(func() {
 		if serve != nil {
@@ -184,13 +193,19 @@ func (n *node) make(i wire.Index, size int) snapshotstream.Header {
 
 func (n *node) makeOf(g wire.GroupID, i wire.Index, size int) snapshotstream.Header {
 	n.w.t.Helper()
-	w, err := n.store.Create(snapshotstream.State{Group: g, Index: i, Term: 3, Membership: wire.Membership{Voters: []wire.NodeID{1, 2}}})
+	w, err := n.store.Create(snapshotstream.State{
+		Group:      g,
+		Index:      i,
+		Term:       3,
+		Membership: wire.Membership{Voters: []wire.NodeID{1, 2}},
+	})
 	if err == nil {
 		_, err = w.Write(bodyOf(i, size))
 	}
 	if err != nil {
 		n.w.t.Fatal(err)
 	}
+
 	h, err := w.Commit()
 	if err != nil {
 		n.w.t.Fatal(err)

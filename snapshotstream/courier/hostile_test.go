@@ -23,11 +23,14 @@ func TestDamagedLocalFile(t *testing.T) {
 	bubble(t, nil, func(t *testing.T, _ *testNetwork, a, _ *node) {
 		a.make(10, 40*chunk)
 		a.make(20, 40*chunk)
-		at := slices.IndexFunc(a.disk.Paths(), func(p string) bool { return strings.Contains(p, "20-") && filepath.Ext(p) == ".snap" })
+		at := slices.IndexFunc(a.disk.Paths(), func(p string) bool {
+			return strings.Contains(p, "20-") && filepath.Ext(p) == ".snap"
+		})
 		must(t, a.disk.Flip(a.disk.Paths()[at], 30*chunk*8))
 		if err := a.deliver(2, 20, 1); !errors.Is(err, snapshotstream.ErrCorrupt) {
 			t.Fatal(err)
 		}
+
 		if h, ok := a.store.Newest(group); !ok || h.Index != 10 {
 			t.Errorf("the newest is at %d", h.Index)
 		}
@@ -78,11 +81,13 @@ func TestInstalls(t *testing.T) {
 		if err := a.deliver(2, 30, 25); wire.CodeOf(err) != wire.CodeOverloaded {
 			t.Errorf("amid an install: %v", err)
 		}
+
 		release <- errors.New("machine says no")
 		synctest.Wait()
 		if len(b.failed) != 1 || !strings.Contains(b.failed[0].Error(), "machine says no") {
 			t.Errorf("reported %v", b.failed)
 		}
+
 		var refused *snapshotstream.RefusedError
 		err := c.deliver(2, 20, 1)
 		if !errors.As(err, &refused) || refused.Reason != snapshotstream.ReasonOvertaken {
@@ -91,10 +96,12 @@ func TestInstalls(t *testing.T) {
 		if got := b.installs(); !slices.Equal(got, []wire.Index{30, 30}) {
 			t.Errorf("installed %v", got)
 		}
+
 		// An engine installs only what was announced since its start, and the earlier announcement may have preceded a restart.
 		if last := b.offered[len(b.offered)-1]; last.Index != 30 || last.LogTerm != 3 || last.From != 3 {
 			t.Errorf("announced last: %+v", last)
 		}
+
 		began := time.Now() // the machine is still installing
 		b.Close()
 		if time.Since(began) != 0 {
@@ -112,20 +119,27 @@ func TestOneInstallAtATime(t *testing.T) {
 		x, err := a.store.Open(group, 30)
 		must(t, err)
 		defer x.Close()
+
 		release := make(chan error)
 		b.install = func(context.Context, wire.Snapshot) error { return <-release }
 		mine, theirs := newPipe()
 		w.served.Go(func() { b.Serve(context.Background(), 1, theirs) })
-		writeGreeting(mine, &greetingRequest{stamp: a.fence.Stamp(), m: announce(1, 2, 30), offers: []offer{{30, h.ID}}})
+		writeGreeting(mine, &greetingRequest{
+			stamp:  a.fence.Stamp(),
+			m:      announce(1, 2, 30),
+			offers: []offer{{30, h.ID}},
+		})
 		if _, err := readFrame(mine); err != nil { // agreed
 			t.Fatal(err)
 		}
+
 		must(t, c.deliver(2, 20, 1))
 		_, err = sendSnapshot(t.Context(), mine, x, sessionConfig{Stamp: a.fence.Stamp})
 		must(t, err)
 		if got := b.installs(); !slices.Equal(got, []wire.Index{20}) {
 			t.Errorf("installs %v at once", got)
 		}
+
 		release <- nil
 		synctest.Wait()
 		must(t, a.deliver(2, 30, 25))
@@ -191,7 +205,11 @@ func TestFlippedBitsInFlight(t *testing.T) {
 // Senders that violate the protocol are refused or ignored. They leave no files behind and cause no events.
 func TestHostileSenders(t *testing.T) {
 	with := func(change func(*greetingRequest)) []byte {
-		c := greetingRequest{stamp: epoch.Stamp{Observed: 5, Applied: 5}, m: announce(1, 2, 20), offers: []offer{{index: 20}}}
+		c := greetingRequest{
+			stamp:  epoch.Stamp{Observed: 5, Applied: 5},
+			m:      announce(1, 2, 20),
+			offers: []offer{{index: 20}},
+		}
 		change(&c)
 		var b bytes.Buffer
 		writeGreeting(&b, &c)
@@ -233,9 +251,11 @@ func TestHostileSenders(t *testing.T) {
 					}
 				} else if err != nil {
 					t.Errorf("received nothing: %v", err)
-				} else if p, err := parseReply(raw); err != nil || p.refusal == nil || wire.CodeOf(p.refusal) != c.code || !strings.Contains(p.refusal.Error(), c.says) {
+				} else if p, err := parseReply(raw); err != nil || p.refusal == nil ||
+					wire.CodeOf(p.refusal) != c.code || !strings.Contains(p.refusal.Error(), c.says) {
 					t.Errorf("received %v, %v", p.refusal, err)
 				}
+
 				after := b.disk.Paths()
 				if !slices.Equal(before, after) || len(b.installs())+len(b.Transfers())+len(b.failed) != 0 {
 					t.Errorf("left %v behind; reported %v", after, b.failed)
@@ -259,6 +279,7 @@ func TestOtherThanAgreed(t *testing.T) {
 				x, err := a.store.Open(group, 20)
 				must(t, err)
 				defer x.Close()
+
 				mine, theirs := newPipe()
 				c := greetingRequest{stamp: a.fence.Stamp(), m: announce(1, 2, 20), offers: []offer{{20, h.ID}}}
 				lie(&c)
@@ -275,6 +296,7 @@ func TestOtherThanAgreed(t *testing.T) {
 				if !errors.As(err, &refused) || refused.Reason != snapshotstream.ReasonNotWanted {
 					t.Error(err)
 				}
+
 				<-served
 				if _, _, ok := b.store.Staged(group); ok || len(b.installs()) != 0 {
 					t.Error("it was taken")

@@ -48,10 +48,12 @@ func TestKill(t *testing.T) {
 		runKilledChild(t, dir)
 		return
 	}
+
 	dir := t.TempDir()
 	for _, name := range []string{"from", "to"} {
 		must(t, os.Mkdir(filepath.Join(dir, name), 0o700))
 	}
+
 	h := mustMake(t, openDir(t, filepath.Join(dir, "from")), 4, 12, killSize)
 	rng := rand.New(rand.NewPCG(2, 8))
 	var durable uint64
@@ -62,15 +64,18 @@ func TestKill(t *testing.T) {
 		}
 		durable, done = runChild(t, dir, durable, rng)
 	}
+
 	t.Logf("%d runs", runs)
 	if runs < 4 {
 		t.Errorf("only %d runs: nobody was killed", runs)
 	}
+
 	to := openDir(t, filepath.Join(dir, "to"))
 	body, err := read(to, h)
 	if err != nil || !bytes.Equal(body, bodyOf(12, killSize)) {
 		t.Errorf("%d bytes: %v", len(body), err)
 	}
+
 	left, err := filepath.Glob(filepath.Join(dir, "to", "*", "*"))
 	if err != nil || len(left) != 1 {
 		t.Errorf("left: %v: %v", left, err)
@@ -89,6 +94,7 @@ func runChild(t *testing.T, dir string, before uint64, rng *rand.Rand) (durable 
 	more := 1 + rng.IntN(8)
 	kill := time.AfterFunc(30*time.Second, func() { _ = cmd.Process.Kill() })
 	defer kill.Stop()
+
 	durable = before
 	first := true
 	for lines := bufio.NewScanner(out); lines.Scan(); {

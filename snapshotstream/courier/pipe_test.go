@@ -38,7 +38,13 @@ func newPipe() (a, b *pipe) {
 	moved := sync.NewCond(mu)
 	one, other := &half{}, &half{}
 	why := quictransport.Reason(0)
-	return &pipe{mu: mu, moved: moved, in: one, out: other, why: &why}, &pipe{mu: mu, moved: moved, in: other, out: one, why: &why}
+	return &pipe{
+		mu:    mu,
+		moved: moved,
+		in:    one,
+		out:   other,
+		why:   &why,
+	}, &pipe{mu: mu, moved: moved, in: other, out: one, why: &why}
 }
 
 func (p *pipe) late() bool { return !p.deadline.IsZero() && !time.Now().Before(p.deadline) }
@@ -49,6 +55,7 @@ func (p *pipe) Read(b []byte) (int, error) {
 	for len(p.in.buf) == 0 && !p.in.done && p.in.err == nil && !p.late() {
 		p.moved.Wait()
 	}
+
 	switch {
 	case p.in.err != nil:
 		return 0, p.in.err
@@ -57,6 +64,7 @@ func (p *pipe) Read(b []byte) (int, error) {
 	case len(p.in.buf) == 0:
 		return 0, io.EOF
 	}
+
 	n := copy(b, p.in.buf)
 	p.in.buf = append(p.in.buf[:0], p.in.buf[n:]...)
 	p.moved.Broadcast()
@@ -75,15 +83,18 @@ func (p *pipe) Write(b []byte) (n int, err error) {
 		case p.late():
 			return n, os.ErrDeadlineExceeded
 		}
+
 		k := min(len(b), pipeCapacity-len(p.out.buf))
 		if p.limit > 0 && p.written+k >= p.limit {
 			p.cut(io.ErrUnexpectedEOF)
 			continue
 		}
+
 		p.out.buf = append(p.out.buf, b[:k]...)
 		if at := p.flip - p.written; p.flip > 0 && at >= 0 && at < k {
 			p.out.buf[len(p.out.buf)-k+at] ^= 1 << (p.flip % 8)
 		}
+
 		b, n, p.written = b[k:], n+k, p.written+k
 		p.moved.Broadcast()
 		if k == 0 {

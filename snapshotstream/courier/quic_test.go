@@ -60,10 +60,16 @@ func newCluster(t *testing.T, n int) *cluster {
 		must(t, err)
 		cred, err := b.Credentials()
 		must(t, err)
-		m := &member{node: &node{w: w, id: id, disk: snapshottest.NewDisk(), fence: epoch.NewHolder(5)}, c: c, tls: pki.NewSource(cred), up: make(chan struct{}, 1)}
+		m := &member{
+			node: &node{w: w, id: id, disk: snapshottest.NewDisk(), fence: epoch.NewHolder(5)},
+			c:    c,
+			tls:  pki.NewSource(cred),
+			up:   make(chan struct{}, 1),
+		}
 		c.members = append(c.members, m)
 		m.boot(quictest.Loopback(t))
 	}
+
 	t.Cleanup(func() {
 		for _, m := range c.members {
 			m.Close()
@@ -90,8 +96,15 @@ func (m *member) connect(conn net.PacketConn) {
 	m.addr = conn.LocalAddr().String()
 	serving := m.Courier
 	tr, err := quictransport.New(quictransport.Config{
-		Cluster: wire.ClusterID{1}, ClusterName: "alpha", Self: m.id, Incarnation: m.incarnation, Generation: 1, Conn: conn, TLS: m.tls, Fence: m.fence,
-		ResetKey: [32]byte{byte(m.id)},
+		Cluster:     wire.ClusterID{1},
+		ClusterName: "alpha",
+		Self:        m.id,
+		Incarnation: m.incarnation,
+		Generation:  1,
+		Conn:        conn,
+		TLS:         m.tls,
+		Fence:       m.fence,
+		ResetKey:    [32]byte{byte(m.id)},
 		Snapshot: func(ctx context.Context, from wire.NodeID, s *quictransport.Stream) {
 			if serve := m.serve.Load(); serve != nil {
 				(*serve)(ctx, s)
@@ -257,6 +270,7 @@ func TestOverQUIC(t *testing.T) {
 				m.make(10, size)
 				m.make(20, size) // a newer one is offered later: the partial one is preferred
 			}
+
 			rng := rand.New(rand.NewPCG(11, uint64(len(name))))
 			cuts := 0
 			for range 20 {
@@ -272,6 +286,7 @@ func TestOverQUIC(t *testing.T) {
 				}
 				sender.wrap = nil
 			}
+
 			must(t, c.members[0].deliverWhenFree(receiver.id, 20))
 			receiver.waitInstalled(10)
 			receiver.check(10, size)
@@ -310,7 +325,8 @@ func TestCloseOverQUIC(t *testing.T) {
 					sender.wrap = func(s Stream) Stream {
 						return &countingStream{Stream: s, left: 1 << 20, then: func() {
 							close(under)
-							_, err := s.Read(make([]byte, 1<<20)) // answers, and then why there are no more
+							// answers, and then why there are no more
+							_, err := s.Read(make([]byte, 1<<20))
 							for err == nil {
 								_, err = s.Read(make([]byte, 1<<20))
 							}
@@ -333,13 +349,16 @@ func TestCloseOverQUIC(t *testing.T) {
 					}
 					receiver.serve.Store(&serve)
 				}
+
 				x := sender.send(receiver.id, 10, 1)
 				<-under
 				began := time.Now()
 				stop(stopping)
-				if d := time.Since(began); d > 8*time.Second { // waiting for the peer would take ten seconds or more
+				// waiting for the peer would take ten seconds or more
+				if d := time.Since(began); d > 8*time.Second {
 					t.Errorf("it took %v", d)
 				}
+
 				if err := <-x.ended; err == nil {
 					t.Error("it ended well")
 				}
@@ -369,6 +388,7 @@ func TestRefusedMidTransferOverQUIC(t *testing.T) {
 	if !errors.As(err, &refused) || refused.Reason != snapshotstream.ReasonStale {
 		t.Error(err)
 	}
+
 	sender.wrap = nil
 	sender.fence.Apply(6)
 	if err := sender.carry(2, 10, 1); err != nil || sender.Stats().Resumed != 1 {

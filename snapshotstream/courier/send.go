@@ -27,7 +27,9 @@ func (c *Courier) Send(ctx context.Context, m wire.Message, minIndex wire.Index,
 	c.cfg.Go(func() {
 		defer c.running.Done()
 		ctx, cancel := c.withCloseCancel(ctx)
-		err := c.cfg.Guard.Persist(m.Group, "sending a snapshot", func() error { return c.send(ctx, m, minIndex, onProgress) })
+		err := c.cfg.Guard.Persist(m.Group, "sending a snapshot", func() error {
+			return c.send(ctx, m, minIndex, onProgress)
+		})
 		cancel(nil)
 		done(err)
 	})
@@ -45,6 +47,7 @@ func (c *Courier) send(ctx context.Context, m wire.Message, minIndex wire.Index,
 		return err
 	}
 	defer closeAllBut(references, nil)
+
 	opening, cancel := context.WithTimeoutCause(ctx, greetingTimeout, errors.New("no stream in time"))
 	stream, err := c.cfg.Open(opening, m.To)
 	cancel()
@@ -52,14 +55,22 @@ func (c *Courier) send(ctx context.Context, m wire.Message, minIndex wire.Index,
 		return fmt.Errorf("open a stream to node %d: %w", m.To, err)
 	}
 	defer c.finish(stream)
+
 	x, err := c.negotiate(ctx, stream, m, minIndex, references)
 	if err != nil {
 		return err
 	}
 	defer x.Close()
+
 	closeAllBut(references, x)
 	h := x.Header()
-	u := c.track(Transfer{Group: m.Group, Peer: m.To, Direction: Out, Index: h.Index, Total: h.BodyLength})
+	u := c.track(Transfer{
+		Group:     m.Group,
+		Peer:      m.To,
+		Direction: Out,
+		Index:     h.Index,
+		Total:     h.BodyLength,
+	})
 	counted := uint64(0)
 	count := func(bytes uint64) {
 		c.stats.sent.Add(bytes - counted)
@@ -67,7 +78,11 @@ func (c *Courier) send(ctx context.Context, m wire.Message, minIndex wire.Index,
 	}
 	pacer, duty = c.pacing(c.out, h.Group, h.Index)
 	sent, err := sendSnapshot(ctx, stream, x, sessionConfig{
-		Pacer: pacer, Duty: duty, Timeout: c.cfg.Patience, Stamp: c.cfg.Fence.Stamp, Admit: c.cfg.Fence.Admit,
+		Pacer:   pacer,
+		Duty:    duty,
+		Timeout: c.cfg.Patience,
+		Stamp:   c.cfg.Fence.Stamp,
+		Admit:   c.cfg.Fence.Admit,
 		Progress: func(durable uint64) {
 			u.advance(durable)
 			count(durable - u.x.Before)
@@ -95,11 +110,18 @@ func closeAllBut(all []*snapshotstream.Snapshot, keep *snapshotstream.Snapshot) 
 
 // negotiate runs the sender's side of the greeting, and returns the snapshot that the receiver chose: one of references, or a file
 // that it opens.
-func (c *Courier) negotiate(ctx context.Context, stream Stream, m wire.Message, minIndex wire.Index, references []*snapshotstream.Snapshot) (*snapshotstream.Snapshot, error) {
+func (c *Courier) negotiate(
+	ctx context.Context,
+	stream Stream,
+	m wire.Message,
+	minIndex wire.Index,
+	references []*snapshotstream.Snapshot,
+) (*snapshotstream.Snapshot, error) {
 	greeting := greetingRequest{m: m}
 	for _, x := range references {
 		greeting.offers = append(greeting.offers, offer{index: x.Header().Index, id: x.Header().ID})
 	}
+
 	for _, h := range c.cfg.Store.List(m.Group) {
 		if h.Index >= minIndex && h.Index <= m.Index && len(greeting.offers) < maxOffers {
 			greeting.offers = append(greeting.offers, offer{index: h.Index, id: h.ID})
@@ -108,6 +130,7 @@ func (c *Courier) negotiate(ctx context.Context, stream Stream, m wire.Message, 
 	if len(greeting.offers) == 0 {
 		return nil, fmt.Errorf("send snapshot %d of group %d: %w", m.Index, m.Group, snapshotstream.ErrNotHeld)
 	}
+
 	var resp greetingReply
 	err := withGreetingTimeout(ctx, stream, func() error {
 		greeting.stamp = c.cfg.Fence.Stamp()
@@ -124,6 +147,7 @@ func (c *Courier) negotiate(ctx context.Context, stream Stream, m wire.Message, 
 	if err != nil {
 		return nil, fmt.Errorf("offer snapshots of group %d to node %d: %w", m.Group, m.To, err)
 	}
+
 	// Admit the stamp even of a refusal: it may carry an epoch that this node has missed.
 	if err := c.cfg.Fence.Admit(resp.stamp); err != nil {
 		return nil, fmt.Errorf("answer of node %d: %w", m.To, err)
@@ -132,6 +156,7 @@ func (c *Courier) negotiate(ctx context.Context, stream Stream, m wire.Message, 
 		c.stats.refused.Add(1)
 		return nil, resp.refusal
 	}
+
 	for i, o := range greeting.offers {
 		if o.index == resp.index && i < len(references) {
 			return references[i], nil
@@ -139,7 +164,8 @@ func (c *Courier) negotiate(ctx context.Context, stream Stream, m wire.Message, 
 			return c.cfg.Store.Open(m.Group, o.index)
 		}
 	}
-	return nil, fmt.Errorf("node %d wants snapshot %d of group %d, which was not offered: %w", m.To, resp.index, m.Group, ErrPeer)
+	return nil, fmt.Errorf("node %d wants snapshot %d of group %d, which was not offered: %w",
+		m.To, resp.index, m.Group, ErrPeer)
 }
 
 // withGreetingTimeout runs f. Its reads and writes fail when the time for a greeting is over or ctx ends.
@@ -190,14 +216,18 @@ type sending struct {
 }
 
 func (s *sending) run() error {
-	err := s.write(frameOffer, func(dst []byte) ([]byte, error) { return snapshotstream.AppendHeader(dst, &s.h), nil })
+	err := s.write(frameOffer, func(dst []byte) ([]byte, error) {
+		return snapshotstream.AppendHeader(dst, &s.h), nil
+	})
 	if err != nil {
 		return s.preferRefusal(err)
 	}
+
 	a, err := s.readResponse(0)
 	if err != nil || a.outcome == outcomeStored {
 		return err
 	}
+
 	s.sent.From, s.offset = a.offset, a.offset
 	for {
 		s.cfg.Progress(s.offset)
@@ -225,7 +255,9 @@ func (s *sending) window(size uint64) error {
 		if err := s.cfg.Pacer.Wait(s.ctx, n); err != nil {
 			return err
 		}
-		err := s.write(frameChunk, func(dst []byte) ([]byte, error) { return s.x.Chunk(dst, s.offset) })
+		err := s.write(frameChunk, func(dst []byte) ([]byte, error) {
+			return s.x.Chunk(dst, s.offset)
+		})
 		if err != nil {
 			return err
 		}
@@ -242,14 +274,19 @@ func (s *sending) finish() error {
 	if err != nil {
 		return err
 	}
-	err = s.write(frameDone, func(dst []byte) ([]byte, error) { return append(dst, trailer...), nil })
+
+	err = s.write(frameDone, func(dst []byte) ([]byte, error) {
+		return append(dst, trailer...), nil
+	})
 	if err != nil {
 		return s.preferRefusal(err)
 	}
+
 	verifying := time.Duration(s.h.BodyLength/verifyBytesPerSecond) * time.Second
 	if verifying > 0 {
 		defer s.keepReporting()()
 	}
+
 	a, err := s.readResponse(verifying)
 	if err == nil && a.outcome != outcomeStored {
 		err = fmt.Errorf("%w: answer to the end", ErrPeer)
@@ -280,8 +317,10 @@ func (s *sending) readResponse(more time.Duration) (response, error) {
 	if err == nil {
 		a, err = parseResponse(b)
 	}
+
 	switch {
-	case errors.Is(err, snapshotstream.ErrCorrupt): // not wrapped, or the intact local file would be set aside
+	case errors.Is(err, snapshotstream.ErrCorrupt):
+		// not wrapped, or the intact local file would be set aside
 		return response{}, fmt.Errorf("%w: %s", ErrPeer, err.Error())
 	case err != nil:
 		return response{}, err

@@ -31,7 +31,11 @@ func (c *Courier) Serve(ctx context.Context, from wire.NodeID, stream Stream) {
 }
 
 // respondToGreeting runs the receiver's side of the greeting. A refusal is both sent to the peer and returned as the error.
-func (c *Courier) respondToGreeting(ctx context.Context, from wire.NodeID, stream Stream) (request greetingRequest, want offer, err error) {
+func (c *Courier) respondToGreeting(
+	ctx context.Context,
+	from wire.NodeID,
+	stream Stream,
+) (request greetingRequest, want offer, err error) {
 	err = withGreetingTimeout(ctx, stream, func() error {
 		b, err := readFrame(stream)
 		if err == nil {
@@ -43,6 +47,7 @@ func (c *Courier) respondToGreeting(ctx context.Context, from wire.NodeID, strea
 		if err == nil {
 			want, err = c.acceptOffer(ctx, &request)
 		}
+
 		resp := greetingReply{index: want.index, refusal: refusal(request.m.Group, err)}
 		if err != nil {
 			c.stats.refused.Add(1)
@@ -76,7 +81,11 @@ func (c *Courier) acceptOffer(ctx context.Context, request *greetingRequest) (of
 		return offer{}, &wire.Error{Code: wire.CodeStaleEpoch, Group: g, Detail: err.Error()}
 	}
 	if c.isInstalling(g) {
-		return offer{}, &wire.Error{Code: wire.CodeOverloaded, Group: g, Detail: "an earlier snapshot is being installed"}
+		return offer{}, &wire.Error{
+			Code:   wire.CodeOverloaded,
+			Group:  g,
+			Detail: "an earlier snapshot is being installed",
+		}
 	}
 	if err := c.askEngine(ctx, request.m); err != nil {
 		return offer{}, err
@@ -97,7 +106,9 @@ func (c *Courier) askEngine(ctx context.Context, m wire.Message) error {
 
 // choose prefers the offer that is here in part, if the engine still wants it. Otherwise it picks the newest.
 func (c *Courier) choose(ctx context.Context, request *greetingRequest) offer {
-	newest := slices.MaxFunc(request.offers, func(a, b offer) int { return cmp.Compare(a.index, b.index) })
+	newest := slices.MaxFunc(request.offers, func(a, b offer) int {
+		return cmp.Compare(a.index, b.index)
+	})
 	part, _, ok := c.cfg.Store.Staged(request.m.Group)
 	if !ok || part.ID == newest.id {
 		return newest
@@ -122,10 +133,18 @@ func (c *Courier) receive(ctx context.Context, from wire.NodeID, stream Stream, 
 	u := c.track(Transfer{Group: g, Peer: from, Direction: In, Index: want.index})
 	pacer, duty := c.pacing(c.in, g, want.index)
 	h, err := receiveSnapshot(ctx, stream, c.cfg.Store, sessionConfig{
-		Pacer: pacer, Duty: duty, Timeout: c.cfg.Patience, Stamp: c.cfg.Fence.Stamp, Admit: c.cfg.Fence.AdmitAuthority,
+		Pacer:   pacer,
+		Duty:    duty,
+		Timeout: c.cfg.Patience,
+		Stamp:   c.cfg.Fence.Stamp,
+		Admit:   c.cfg.Fence.AdmitAuthority,
 		Wants: func(h snapshotstream.Header) error {
-			if h.Group != g || h.Index != want.index || h.ID != want.id || h.Index == request.m.Index && h.Term != request.m.LogTerm {
-				return fmt.Errorf("snapshot %d of group %d was agreed on, not %d of group %d", want.index, g, h.Index, h.Group)
+			if h.Group != g ||
+				h.Index != want.index ||
+				h.ID != want.id ||
+				h.Index == request.m.Index && h.Term != request.m.LogTerm {
+				return fmt.Errorf("snapshot %d of group %d was agreed on, not %d of group %d",
+					want.index, g, h.Index, h.Group)
 			}
 			u.size(h.BodyLength)
 			return nil
@@ -137,10 +156,12 @@ func (c *Courier) receive(ctx context.Context, from wire.NodeID, stream Stream, 
 	switch {
 	case err == nil || errors.Is(err, snapshotstream.ErrHeld):
 		u.end(nil)
-	case errors.Is(err, snapshotstream.ErrOvertaken): // a newer one came before, and was not installed
+	case errors.Is(err, snapshotstream.ErrOvertaken):
+		// a newer one came before, and was not installed
 		u.end(err)
 		newest, ok := c.cfg.Store.Newest(g)
-		if !ok || c.askEngine(ctx, retarget(request.m, newest.State)) != nil { // a restarted engine has not seen its announcement
+		// a restarted engine has not seen its announcement
+		if !ok || c.askEngine(ctx, retarget(request.m, newest.State)) != nil {
 			return
 		}
 		h = newest
@@ -185,7 +206,12 @@ var ErrNotWanted = errors.New("snapshot is not wanted")
 // durably. After other errors the next session resumes, unless the store has discarded the part.
 //
 // Errors: those of Store.Accept, Receiver.Chunk and Finish; ErrNotWanted; what Admit said; *VersionError; the connection's.
-func receiveSnapshot(ctx context.Context, conn link, store *snapshotstream.Store, cfg sessionConfig) (snapshotstream.Header, error) {
+func receiveSnapshot(
+	ctx context.Context,
+	conn link,
+	store *snapshotstream.Store,
+	cfg sessionConfig,
+) (snapshotstream.Header, error) {
 	r := newSession(ctx, conn, cfg)
 	defer r.release()
 	h, err := r.receive(store)
@@ -196,7 +222,8 @@ func receiveSnapshot(ctx context.Context, conn link, store *snapshotstream.Store
 		return h, err
 	}
 	if reason := reasonOf(err); reason != 0 {
-		_ = r.sendResponse(response{outcome: outcomeRefused, reason: reason, detail: err.Error()}) // err matters more than a failed write
+		// err matters more than a failed write
+		_ = r.sendResponse(response{outcome: outcomeRefused, reason: reason, detail: err.Error()})
 	}
 	return h, err
 }
@@ -206,6 +233,7 @@ func (s *session) receive(store *snapshotstream.Store) (h snapshotstream.Header,
 	if err != nil {
 		return h, err
 	}
+
 	h, err = snapshotstream.ParseHeader(b)
 	if err != nil {
 		return h, err
@@ -215,16 +243,20 @@ func (s *session) receive(store *snapshotstream.Store) (h snapshotstream.Header,
 			return h, fmt.Errorf("%w: %w", ErrNotWanted, err)
 		}
 	}
+
 	r, err := store.Accept(h)
 	if err != nil {
 		return h, err
 	}
-	if r.Offset() == h.BodyLength { // the last sender has timed out during the verification, as one of an older release soon does
+
+	// the last sender has timed out during the verification, as one of an older release soon does
+	if r.Offset() == h.BodyLength {
 		s.cfg.Duty = nil
 	}
 	if err := s.receiveBody(r); err != nil {
 		return h, errors.Join(err, r.Close())
 	}
+
 	trailer, err := s.read(frameDone, snapshotstream.TrailerSize, snapshotstream.TrailerSize, 0)
 	if err != nil {
 		return h, errors.Join(err, r.Close())
@@ -241,7 +273,11 @@ func (s *session) receiveBody(r *snapshotstream.Receiver) error {
 		if durable := r.Durable(); durable == r.Offset() {
 			windowBegan = time.Now()
 			s.cfg.Progress(durable)
-			err := s.sendResponse(response{outcome: outcomeContinue, offset: durable, window: r.Window()})
+			err := s.sendResponse(response{
+				outcome: outcomeContinue,
+				offset:  durable,
+				window:  r.Window(),
+			})
 			if err != nil {
 				return err
 			}
@@ -249,21 +285,27 @@ func (s *session) receiveBody(r *snapshotstream.Receiver) error {
 		if r.Offset() == h.BodyLength {
 			return nil
 		}
+
 		n := snapshotstream.ChunkLead + h.ChunkAt(r.Offset())
 		if err := s.cfg.Pacer.Wait(s.ctx, n); err != nil {
 			return err
 		}
+
 		b, err := s.read(frameChunk, n, n, 0)
 		if err != nil {
 			return err
 		}
+
 		s.cfg.Duty.Resume()
 		arrived := time.Now()
 		if err := r.Chunk(b); err != nil {
 			return err
 		}
+
 		// A checkpoint takes two syncs. On a network disk, they would take most of the time of a narrow window.
-		if s.cfg.Duty != nil && r.Durable() == r.Offset() && time.Since(arrived) > max(slowCheckpoint, arrived.Sub(windowBegan)) {
+		if s.cfg.Duty != nil &&
+			r.Durable() == r.Offset() &&
+			time.Since(arrived) > max(slowCheckpoint, arrived.Sub(windowBegan)) {
 			r.Widen()
 		}
 		s.cfg.Duty.Record(s.ctx, n)
@@ -271,7 +313,9 @@ func (s *session) receiveBody(r *snapshotstream.Receiver) error {
 }
 
 func (s *session) sendResponse(a response) error {
-	return s.write(frameResponse, func(dst []byte) ([]byte, error) { return appendResponse(dst, &a), nil })
+	return s.write(frameResponse, func(dst []byte) ([]byte, error) {
+		return appendResponse(dst, &a), nil
+	})
 }
 
 // reasonOf maps err to the reason for the sender. It returns 0 if the connection has failed.

@@ -119,6 +119,7 @@ func (s *session) read(kind frameKind, minSize, maxSize int, more time.Duration)
 	if n < minSize || n > maxSize {
 		return nil, corrupt("frame", 4, snapshotstream.ErrLength)
 	}
+
 	s.buf = slices.Grow(s.buf[:0], n)[:n]
 	if _, err := io.ReadFull(s.conn, s.buf); err != nil {
 		return nil, &linkError{"read payload of a frame", err}

@@ -50,7 +50,14 @@ type result struct {
 }
 
 // transfer runs a session over a pipe. toReceiver and toSender see the bytes on their way.
-func transfer(ctx context.Context, x *snapshotstream.Snapshot, s *snapshotstream.Store, sc sessionConfig, rc sessionConfig, toReceiver, toSender func(int64, []byte) error) result {
+func transfer(
+	ctx context.Context,
+	x *snapshotstream.Snapshot,
+	s *snapshotstream.Store,
+	sc sessionConfig,
+	rc sessionConfig,
+	toReceiver, toSender func(int64, []byte) error,
+) result {
 	asIs := func(int64, []byte) error { return nil }
 	if toReceiver == nil {
 		toReceiver = asIs
@@ -58,6 +65,7 @@ func transfer(ctx context.Context, x *snapshotstream.Snapshot, s *snapshotstream
 	if toSender == nil {
 		toSender = asIs
 	}
+
 	a, b := newPipe()
 	var res result
 	var both sync.WaitGroup
@@ -79,10 +87,19 @@ func TestSession(t *testing.T) {
 		disk := snapshottest.NewDisk()
 		s := open(t, disk)
 		var seen []uint64
-		res := transfer(t.Context(), x, s, sessionConfig{Progress: func(d uint64) { seen = append(seen, d) }}, sessionConfig{}, nil, nil)
+		res := transfer(
+			t.Context(),
+			x,
+			s,
+			sessionConfig{Progress: func(d uint64) { seen = append(seen, d) }},
+			sessionConfig{},
+			nil,
+			nil,
+		)
 		if res.send != nil || res.recv != nil || res.sent.Bytes != uint64(n) || res.header.ID != x.Header().ID {
 			t.Fatalf("%d bytes: %+v", n, res)
 		}
+
 		body, err := read(s, res.header)
 		if err != nil || !bytes.Equal(body, bodyOf(12, n)) {
 			t.Errorf("%d bytes: %v", n, err)
@@ -90,6 +107,7 @@ func TestSession(t *testing.T) {
 		if last := seen[len(seen)-1]; last != uint64(n) {
 			t.Errorf("%d bytes: progress ends at %d", n, last)
 		}
+
 		res = transfer(t.Context(), x, s, sessionConfig{}, sessionConfig{}, nil, nil)
 		if res.send != nil || !errors.Is(res.recv, snapshotstream.ErrHeld) || res.sent.Bytes != 0 {
 			t.Errorf("%d bytes again: %+v", n, res)
@@ -119,17 +137,20 @@ func TestBrokenConnections(t *testing.T) {
 		if session%2 == 1 {
 			x = other
 		}
+
 		res := transfer(t.Context(), x, s, sessionConfig{}, sessionConfig{}, cut, nil)
 		sent += res.sent.Bytes
 		if res.send == nil && res.recv == nil {
 			t.Logf("%d sessions, %d bytes sent of %d", session+1, sent, chunks*chunk)
 			break
 		}
+
 		disk = disk.Restart(snapshottest.All)
 		if session > 200 {
 			t.Fatal("it does not come to an end")
 		}
 	}
+
 	if limit := uint64(chunks * chunk * 12 / 10); sent > limit {
 		t.Errorf("%d bytes sent, at most %d", sent, limit)
 	}
@@ -147,7 +168,15 @@ func traffic(t *testing.T, x *snapshotstream.Snapshot) (there, back int64) {
 			return nil
 		}
 	}
-	res := transfer(t.Context(), x, open(t, snapshottest.NewDisk()), sessionConfig{}, sessionConfig{}, count(&there), count(&back))
+	res := transfer(
+		t.Context(),
+		x,
+		open(t, snapshottest.NewDisk()),
+		sessionConfig{},
+		sessionConfig{},
+		count(&there),
+		count(&back),
+	)
 	if res.send != nil || res.recv != nil {
 		t.Fatal(res)
 	}
@@ -166,10 +195,13 @@ func TestSendersFileIsDamaged(t *testing.T) {
 	for range 3 {
 		res := transfer(t.Context(), x, s, sessionConfig{}, sessionConfig{}, nil, nil)
 		var out *snapshotstream.QuarantinedError
-		if !errors.Is(res.send, snapshotstream.ErrCorrupt) || !errors.Is(res.recv, io.EOF) || errors.As(res.recv, &out) {
+		if !errors.Is(res.send, snapshotstream.ErrCorrupt) ||
+			!errors.Is(res.recv, io.EOF) ||
+			errors.As(res.recv, &out) {
 			t.Fatalf("%+v", res)
 		}
 	}
+
 	res := transfer(t.Context(), source(t, 4, 12, 20*chunk), s, sessionConfig{}, sessionConfig{}, nil, nil)
 	if res.send != nil || res.sent.From == 0 {
 		t.Errorf("from an intact one: %+v", res)
@@ -188,10 +220,22 @@ func TestRefusals(t *testing.T) {
 		is     error
 	}{
 		{"not wanted", snapshotstream.ReasonNotWanted, nil, sessionConfig{Wants: func(snapshotstream.Header) error { return no }}, no},
-		{"overtaken", snapshotstream.ReasonOvertaken, func(s *snapshotstream.Store, _ *snapshottest.Disk) { mustMake(t, s, 4, 13, 1) }, sessionConfig{}, snapshotstream.ErrOvertaken},
+		{
+			"overtaken",
+			snapshotstream.ReasonOvertaken,
+			func(s *snapshotstream.Store, _ *snapshottest.Disk) { mustMake(t, s, 4, 13, 1) },
+			sessionConfig{},
+			snapshotstream.ErrOvertaken,
+		},
 		{"no space", snapshotstream.ReasonNoSpace, func(_ *snapshotstream.Store, d *snapshottest.Disk) { d.Limit(9 * chunk) }, sessionConfig{}, nil},
 		{"stale", snapshotstream.ReasonStale, nil, sessionConfig{Admit: func(epoch.Stamp) error { return no }}, no},
-		{"disk", snapshotstream.ReasonFailed, func(_ *snapshotstream.Store, d *snapshottest.Disk) { d.CutAfter(0) }, sessionConfig{}, snapshottest.ErrCut},
+		{
+			"disk",
+			snapshotstream.ReasonFailed,
+			func(_ *snapshotstream.Store, d *snapshottest.Disk) { d.CutAfter(0) },
+			sessionConfig{},
+			snapshottest.ErrCut,
+		},
 	} {
 		disk := snapshottest.NewDisk()
 		s := open(t, disk)
@@ -200,7 +244,8 @@ func TestRefusals(t *testing.T) {
 		}
 		res := transfer(t.Context(), x, s, sessionConfig{}, c.rc, nil, nil)
 		var refused *snapshotstream.RefusedError
-		if !errors.As(res.send, &refused) || refused.Reason != c.reason || res.recv == nil || c.is != nil && !errors.Is(res.recv, c.is) {
+		if !errors.As(res.send, &refused) || refused.Reason != c.reason || res.recv == nil ||
+			c.is != nil && !errors.Is(res.recv, c.is) {
 			t.Errorf("%s: %+v", c.name, res)
 		}
 	}
@@ -216,7 +261,9 @@ func TestSenderLearnsOfTheQuarantine(t *testing.T) {
 		}
 		return nil
 	}
-	for i, want := range []snapshotstream.Reason{snapshotstream.ReasonCorrupt, snapshotstream.ReasonQuarantined, snapshotstream.ReasonQuarantined} {
+	for i, want := range []snapshotstream.Reason{
+		snapshotstream.ReasonCorrupt, snapshotstream.ReasonQuarantined, snapshotstream.ReasonQuarantined,
+	} {
 		res := transfer(t.Context(), x, s, sessionConfig{}, sessionConfig{}, flip, nil)
 		var refused *snapshotstream.RefusedError
 		if !errors.As(res.send, &refused) || refused.Reason != want {
@@ -276,10 +323,12 @@ func TestStalledSessions(t *testing.T) {
 		if !errors.Is(err, os.ErrDeadlineExceeded) {
 			t.Errorf("a stalled receiver: %v", err)
 		}
+
 		// One timeout for the frame, and one for reading a possible refusal.
 		if d := time.Since(begin); d != 2*time.Minute {
 			t.Errorf("that took %v", d)
 		}
+
 		_, _ = a.Close(), b.Close()
 
 		begin = time.Now()
@@ -298,6 +347,7 @@ func TestStalledSessions(t *testing.T) {
 		if !errors.Is(err, os.ErrDeadlineExceeded) {
 			t.Errorf("a stalled sender: %v", err)
 		}
+
 		if d := time.Since(begin); d != 30*time.Second {
 			t.Errorf("that took %v", d)
 		}
@@ -357,12 +407,14 @@ func TestMemoryIsBounded(t *testing.T) {
 		_, err := w.Write(piece)
 		must(t, err)
 	}
+
 	h, err := w.Commit()
 	must(t, err)
 	res := transfer(t.Context(), mustOpen(t, from, h), to, sessionConfig{}, sessionConfig{}, nil, nil)
 	if res.send != nil || res.recv != nil || res.sent.Bytes != 64<<20 {
 		t.Fatalf("%+v", res)
 	}
+
 	runtime.ReadMemStats(&after)
 	pipe := uint64(64 << 20) // what tamperConn clones
 	limit := uint64(8 << 20)
@@ -372,6 +424,7 @@ func TestMemoryIsBounded(t *testing.T) {
 	if n := after.TotalAlloc - before.TotalAlloc - pipe; n > limit {
 		t.Errorf("%d bytes allocated, %d at most", n, limit)
 	}
+
 	again, err := snapshotstream.Open(cfg)
 	must(t, err)
 	if list := again.List(4); len(list) != 1 || list[0].ID != h.ID || len(again.Recovered()) != 0 {
@@ -413,8 +466,17 @@ func TestSessionBytesOfVersion1(t *testing.T) {
 	s := open(t, snapshottest.NewDisk())
 	for _, i := range []wire.Index{12, 12, 11} { // received, already held, refused
 		x := source(t, 4, i, 300*chunk+3)
-		transfer(t.Context(), x, s, sessionConfig{Stamp: stamp}, sessionConfig{Stamp: stamp}, record(&there), record(&back))
+		transfer(
+			t.Context(),
+			x,
+			s,
+			sessionConfig{Stamp: stamp},
+			sessionConfig{Stamp: stamp},
+			record(&there),
+			record(&back),
+		)
 	}
+
 	got := fmt.Sprintf("%x", sha256.Sum256(append(there, back...)))
 	if got != "c834df43fbcf23d27bbb77357e88adf9f68e7d0a87c6a19edd9d469c0438cef3" {
 		t.Errorf("SHA-256 of both directions: %s", got)

@@ -57,7 +57,11 @@ func readPrefix(r io.Reader, kind frameKind) (n int, s epoch.Stamp, err error) {
 	case frameKind(b[1]) != kind:
 		return 0, s, corrupt("frame", 1, snapshotstream.ErrPlace)
 	}
-	s = epoch.Stamp{Observed: epoch.Epoch(binary.BigEndian.Uint64(b[8:])), Applied: epoch.Epoch(binary.BigEndian.Uint64(b[16:]))}
+
+	s = epoch.Stamp{
+		Observed: epoch.Epoch(binary.BigEndian.Uint64(b[8:])),
+		Applied:  epoch.Epoch(binary.BigEndian.Uint64(b[16:])),
+	}
 	return int(binary.BigEndian.Uint32(b[4:])), s, nil
 }
 
@@ -95,15 +99,21 @@ func appendResponse(dst []byte, a *response) []byte {
 
 func parseResponse(b []byte) (response, error) {
 	bad := func(err error) (response, error) { return response{}, corrupt("answer", 0, err) }
-	if len(b) < responseFixed || len(b) != responseFixed+int(binary.BigEndian.Uint16(b[2:])) || len(b) > responseFixed+maxDetail {
+	if len(b) < responseFixed ||
+		len(b) != responseFixed+int(binary.BigEndian.Uint16(b[2:])) ||
+		len(b) > responseFixed+maxDetail {
 		return bad(snapshotstream.ErrLength)
 	}
 	if !snapshotstream.Intact(b) {
 		return bad(snapshotstream.ErrChecksum)
 	}
+
 	a := response{
-		outcome: outcome(b[0]), reason: snapshotstream.Reason(b[1]), offset: binary.BigEndian.Uint64(b[4:]),
-		window: binary.BigEndian.Uint64(b[12:]), detail: string(b[20 : len(b)-4]),
+		outcome: outcome(b[0]),
+		reason:  snapshotstream.Reason(b[1]),
+		offset:  binary.BigEndian.Uint64(b[4:]),
+		window:  binary.BigEndian.Uint64(b[12:]),
+		detail:  string(b[20 : len(b)-4]),
 	}
 	refused := a.outcome == outcomeRefused
 	resumes := a.outcome == outcomeContinue

@@ -18,15 +18,20 @@ func TestRate(t *testing.T) {
 	const size = 4 << 20
 	took := map[bool]time.Duration{}
 	for _, busy := range []bool{false, true} {
-		bubble(t, func(c *Config) { c.Rate, c.Busy = 1<<20, func() bool { return busy } }, func(t *testing.T, w *testNetwork, a, b *node) {
-			w.node(3, nil)
-			a.make(20, size)
-			began := time.Now()
-			x, y := a.send(2, 20, 1), a.send(3, 20, 1)
-			must(t, errors.Join(<-x.ended, <-y.ended))
-			took[busy] = time.Since(began)
-		})
+		bubble(
+			t,
+			func(c *Config) { c.Rate, c.Busy = 1<<20, func() bool { return busy } },
+			func(t *testing.T, w *testNetwork, a, b *node) {
+				w.node(3, nil)
+				a.make(20, size)
+				began := time.Now()
+				x, y := a.send(2, 20, 1), a.send(3, 20, 1)
+				must(t, errors.Join(<-x.ended, <-y.ended))
+				took[busy] = time.Since(began)
+			},
+		)
 	}
+
 	t.Logf("twice 4 MiB at 1 MiB/s: %v, and %v while busy", took[false], took[true])
 	if took[false] < 7*time.Second || took[false] > 9*time.Second || took[true] < 8*took[false] {
 		t.Errorf("twice 4 MiB at 1 MiB/s took %v, and %v while something more urgent waited", took[false], took[true])
@@ -77,6 +82,7 @@ func TestThousandFlipsOnTheWay(t *testing.T) {
 		if bit >= 8*length {
 			there, back = flip(-8), flip(bit-8*length)
 		}
+
 		res := transfer(t.Context(), x, s, sessionConfig{}, sessionConfig{}, there, back)
 		if res.send == nil {
 			t.Fatalf("round %d, bit %d: the sender noticed nothing; the receiver: %v", round, bit, res.recv)
@@ -84,11 +90,13 @@ func TestThousandFlipsOnTheWay(t *testing.T) {
 		if bit < 8*length && res.recv == nil {
 			t.Fatalf("round %d, bit %d: the receiver noticed nothing; the sender: %v", round, bit, res.send)
 		}
+
 		for _, h := range s.List(4) {
 			if body, err := read(s, h); err != nil || !bytes.Equal(body, bodyOf(12, 20*chunk+9)) {
 				t.Fatalf("round %d, bit %d: installed %+v: %v", round, bit, h, err)
 			}
 		}
+
 		res = transfer(t.Context(), x, s, sessionConfig{}, sessionConfig{}, nil, nil)
 		if res.send != nil || res.recv != nil && !errors.Is(res.recv, snapshotstream.ErrHeld) {
 			t.Fatalf("round %d, bit %d: then %+v", round, bit, res)

@@ -14,7 +14,13 @@ import (
 func stateAt(g wire.GroupID, i wire.Index) snapshotstream.State {
 	return snapshotstream.State{
 		Group: g, Index: i, Term: 3, Epoch: 8,
-		Membership: wire.Membership{Index: 2, Voters: []wire.NodeID{1, 2}, Learners: []wire.NodeID{9}, Outgoing: []wire.NodeID{2, 3}, Demoted: []wire.NodeID{3}},
+		Membership: wire.Membership{
+			Index:    2,
+			Voters:   []wire.NodeID{1, 2},
+			Learners: []wire.NodeID{9},
+			Outgoing: []wire.NodeID{2, 3},
+			Demoted:  []wire.NodeID{3},
+		},
 	}
 }
 

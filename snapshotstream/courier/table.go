@@ -72,7 +72,14 @@ func (u *activeTransfer) begin(before uint64) {
 	u.begun = true
 	u.change(func(x *Transfer) { x.Before, x.Done = before, before })
 	x := &u.x
-	u.c.cfg.Events(TransferStarted{Group: x.Group, Peer: x.Peer, Direction: x.Direction, Index: x.Index, BytesBefore: x.Before, BytesTotal: x.Total})
+	u.c.cfg.Events(TransferStarted{
+		Group:       x.Group,
+		Peer:        x.Peer,
+		Direction:   x.Direction,
+		Index:       x.Index,
+		BytesBefore: x.Before,
+		BytesTotal:  x.Total,
+	})
 }
 
 // end removes the transfer from the table and emits TransferEnded.
@@ -84,12 +91,20 @@ func (u *activeTransfer) end(err error) {
 	case !u.begun:
 		u.begin(0) // the receiver never reported an offset
 	}
+
 	u.c.mu.Lock()
 	delete(u.c.transfers, u)
 	u.c.mu.Unlock()
 	u.c.cfg.Events(TransferEnded{
-		Group: x.Group, Peer: x.Peer, Direction: x.Direction, Index: x.Index,
-		BytesBefore: x.Before, BytesDone: x.Done, BytesTotal: x.Total, Took: time.Since(x.Since).Round(time.Millisecond), Err: err,
+		Group:       x.Group,
+		Peer:        x.Peer,
+		Direction:   x.Direction,
+		Index:       x.Index,
+		BytesBefore: x.Before,
+		BytesDone:   x.Done,
+		BytesTotal:  x.Total,
+		Took:        time.Since(x.Since).Round(time.Millisecond),
+		Err:         err,
 	})
 }
 
@@ -101,6 +116,8 @@ func (c *Courier) Transfers() []Transfer {
 	for u := range c.transfers {
 		all = append(all, u.x)
 	}
-	slices.SortFunc(all, func(a, b Transfer) int { return cmp.Or(cmp.Compare(a.Group, b.Group), cmp.Compare(a.Peer, b.Peer)) })
+	slices.SortFunc(all, func(a, b Transfer) int {
+		return cmp.Or(cmp.Compare(a.Group, b.Group), cmp.Compare(a.Peer, b.Peer))
+	})
 	return all
 }

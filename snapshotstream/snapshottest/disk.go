@@ -40,7 +40,9 @@ type node struct {
 	failSync      error
 }
 
-func newDir() *node { return &node{dir: true, names: map[string]*node{}, synced: map[string]*node{}} }
+func newDir() *node {
+	return &node{dir: true, names: map[string]*node{}, synced: map[string]*node{}}
+}
 
 // NewDisk returns an empty disk whose root is "/".
 func NewDisk() *Disk { return &Disk{root: newDir(), left: -1, capacity: 1 << 40} }
@@ -173,7 +175,11 @@ func (d *Disk) Restart(survives Survival) *Disk {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.cut = true
-	return &Disk{root: (&survivorTree{survives, map[*node]*node{}, map[*node]bool{}}).of(d.root), left: -1, capacity: d.capacity}
+	return &Disk{
+		root:     (&survivorTree{survives, map[*node]*node{}, map[*node]bool{}}).of(d.root),
+		left:     -1,
+		capacity: d.capacity,
+	}
 }
 
 // Kill returns the disk as the next process finds it: everything is there, and what was not synced can still be lost.
@@ -221,6 +227,7 @@ func (f *survivorTree) of(n *node) *node {
 		left.durable = slices.Clone(left.data)
 		return left
 	}
+
 	left.names, left.synced = map[string]*node{}, map[string]*node{}
 	for _, name := range allNames(n) {
 		then, now := n.synced[name], n.names[name]
@@ -448,6 +455,7 @@ func (f *file) WriteAt(p []byte, at int64) (int, error) {
 	if err := f.disk.step("write", f.path); err != nil {
 		return 0, err
 	}
+
 	end := at + int64(len(p))
 	if grows := end - int64(len(f.node.data)); grows > f.disk.capacity-used(f.disk.root) && grows > 0 {
 		return 0, &fs.PathError{Op: "write", Path: f.path, Err: syscall.ENOSPC}

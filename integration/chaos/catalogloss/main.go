@@ -40,10 +40,16 @@ func main() {
 	flag.DurationVar(&o.wait, "wait", 3*time.Minute, "how long a start, a command or a repair may take")
 	flag.StringVar(&o.out, "out", os.TempDir(), "where the run makes its folder, which it keeps if it fails")
 	flag.Parse()
-	if flag.NArg() > 0 || o.nodes < 6 || o.nodes > 9 || o.keyspaces < 1 || o.pace > 10*time.Second || min(o.length, o.pace, o.lag, o.gap, o.wait) <= 0 {
+	if flag.NArg() > 0 ||
+		o.nodes < 6 ||
+		o.nodes > 9 ||
+		o.keyspaces < 1 ||
+		o.pace > 10*time.Second ||
+		min(o.length, o.pace, o.lag, o.gap, o.wait) <= 0 {
 		flag.Usage()
 		os.Exit(2)
 	}
+
 	if err := run(o, network.Isolate()); err != nil {
 		fmt.Println("FAILED:", err)
 		os.Exit(1)
@@ -58,35 +64,48 @@ func run(o options, isolation network.Isolation) (err error) {
 	if err != nil {
 		return err
 	}
+
 	o.out, err = filepath.Abs(o.out)
 	if err != nil {
 		return err
 	}
+
 	dir, err := os.MkdirTemp(o.out, "catalog-loss-")
 	if err != nil {
 		return err
 	}
+
 	fmt.Println("the run's folder is", dir)
 	fabric, err := network.New(isolation, 0)
 	if err != nil {
 		return err
 	}
 	defer fabric.Close()
+
 	s := &scenario{options: o, bucket: filepath.Join(dir, "bucket")}
 	s.cluster, err = cluster.New(ctx, cluster.Config{
-		Dir: dir, LogDir: filepath.Join(dir, "logs"), Program: cluster.Program{Path: program}, InitialProgram: cluster.Program{Path: program},
-		Nodes: o.nodes, Replication: 3, Network: fabric, Disk: disk.Plain, Defaults: true,
-		Exited: s.exited,
+		Dir:            dir,
+		LogDir:         filepath.Join(dir, "logs"),
+		Program:        cluster.Program{Path: program},
+		InitialProgram: cluster.Program{Path: program},
+		Nodes:          o.nodes,
+		Replication:    3,
+		Network:        fabric,
+		Disk:           disk.Plain,
+		Defaults:       true,
+		Exited:         s.exited,
 	})
 	if err != nil {
 		return err
 	}
+
 	err = s.runPhases(ctx)
 	stop()
 	s.background.Wait()
 	for _, t := range s.tenants {
 		_ = t.client.Close() // nothing is under way
 	}
+
 	s.stats.print(os.Stdout)
 	err = errors.Join(err, s.stats.result(o), s.cluster.Close())
 	if err != nil {

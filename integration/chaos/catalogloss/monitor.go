@@ -37,11 +37,13 @@ func (s *scenario) followTenants(ctx context.Context, reader *backup.Reader) {
 		if ctx.Err() != nil {
 			return
 		}
+
 		s.stats.fail(err)
 		shipped := map[string]int64{}
 		for _, span := range spans {
 			shipped[span.Name] = max(shipped[span.Name], span.ToRevision)
 		}
+
 		for _, t := range s.tenants {
 			gap, lag, age := t.delays(now, shipped[t.name])
 			s.stats.update(func(p *phase) {
@@ -60,7 +62,9 @@ func (s *scenario) followReadiness(ctx context.Context, n *cluster.Node) {
 			lastReady = time.Now()
 			continue
 		}
-		s.stats.update(func(p *phase) { p.unready.observe(time.Since(lastReady), fmt.Sprint("node ", n.ID)) })
+		s.stats.update(func(p *phase) {
+			p.unready.observe(time.Since(lastReady), fmt.Sprint("node ", n.ID))
+		})
 	}
 }
 

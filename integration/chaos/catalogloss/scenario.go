@@ -36,7 +36,9 @@ type scenario struct {
 
 // runPhases returns an error if the run cannot go on. Other failures go to the stats.
 func (s *scenario) runPhases(ctx context.Context) error {
-	for _, part := range []func(context.Context) error{s.bootstrap, s.startClients, s.startMonitors, s.outage, s.recoverAll, s.restartDeadNodes} {
+	for _, part := range []func(context.Context) error{
+		s.bootstrap, s.startClients, s.startMonitors, s.outage, s.recoverAll, s.restartDeadNodes,
+	} {
 		if err := part(ctx); err != nil {
 			return err
 		}
@@ -61,7 +63,12 @@ func (s *scenario) retry(ctx context.Context, what string, try func(context.Cont
 }
 
 // retryForEach stops at the first of the tenants for which retry fails.
-func (s *scenario) retryForEach(ctx context.Context, tenants []*tenant, what string, try func(context.Context, *tenant) error) error {
+func (s *scenario) retryForEach(
+	ctx context.Context,
+	tenants []*tenant,
+	what string,
+	try func(context.Context, *tenant) error,
+) error {
 	for _, t := range tenants {
 		err := s.retry(ctx, what+" "+t.name, func(ctx context.Context) error { return try(ctx, t) })
 		if err != nil {
@@ -79,11 +86,13 @@ func (s *scenario) bootstrap(ctx context.Context) error {
 	if err := cluster.Start(all...); err != nil {
 		return err
 	}
+
 	for _, n := range all {
 		if err := s.retry(ctx, "found the cluster", n.RollingRestartSafe); err != nil {
 			return err
 		}
 	}
+
 	err := s.retry(ctx, "create the keyspaces", func(ctx context.Context) error {
 		groups, err := all[0].Groups(ctx)
 		var missing []string
@@ -100,6 +109,7 @@ func (s *scenario) bootstrap(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	return s.retry(ctx, "start the backup", func(ctx context.Context) error {
 		groups, err := all[0].Groups(ctx)
 		g := groups[cluster.Catalog]
@@ -166,6 +176,7 @@ func (s *scenario) learnGroups(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+
 		s.withQuorum, s.withoutQuorum = nil, nil
 		for _, t := range s.tenants {
 			t.group = groups[t.name]
@@ -210,12 +221,14 @@ func (s *scenario) outage(ctx context.Context) error {
 			return err
 		}
 	}
+
 	s.stats.begin("kill -9 and start of all", someMayFail)
 	s.expectUp(nil)
 	cluster.Kill(s.survivors...)
 	if err := s.startSurvivors(ctx); err != nil {
 		return err
 	}
+
 	s.stats.begin("still without group 0", someMayFail)
 	s.stats.fail(s.retryForEach(ctx, s.withQuorum, "abandon a lease in", func(ctx context.Context, t *tenant) error {
 		_, err := t.putLeased(ctx, orphanKey, orphanSeconds)
@@ -247,6 +260,7 @@ func (s *scenario) startSurvivors(ctx context.Context) error {
 			return err
 		}
 	}
+
 	s.expectUp(s.survivors)
 	started := time.Now()
 	s.settle(ctx)
@@ -288,7 +302,9 @@ func (s *scenario) verifyBackup(ctx context.Context) error {
 
 // audit reads back the tenants and the backup.
 func (s *scenario) audit(ctx context.Context, tenants []*tenant) {
-	err := s.retryForEach(ctx, tenants, "read back", func(ctx context.Context, t *tenant) error { return t.readBack(ctx, t.last().revision) })
+	err := s.retryForEach(ctx, tenants, "read back", func(ctx context.Context, t *tenant) error {
+		return t.readBack(ctx, t.last().revision)
+	})
 	err = errors.Join(err, s.verifyBackup(ctx))
 	s.stats.fail(err)
 	if err == nil {
@@ -306,6 +322,7 @@ func (s *scenario) recoverAll(ctx context.Context) error {
 	ids := strings.ReplaceAll(strings.Trim(fmt.Sprint(cluster.IDs(s.gone)), "[]"), " ", ",")
 	bounded, cancel := context.WithTimeout(ctx, s.wait)
 	defer cancel()
+
 	if err := s.cluster.Command(bounded, s.survivors, "cluster", "recover", "--gone", ids, "--yes"); err != nil {
 		return err
 	}
@@ -313,16 +330,20 @@ func (s *scenario) recoverAll(ctx context.Context) error {
 	if err := s.awaitWrites(ctx, s.withoutQuorum, began); err != nil {
 		return err
 	}
-	logf("%d keyspaces without a majority had taken a write after %.1f s", len(s.withoutQuorum), time.Since(began).Seconds())
+
+	logf("%d keyspaces without a majority had taken a write after %.1f s",
+		len(s.withoutQuorum), time.Since(began).Seconds())
 	if err := s.useNewKeyspace(ctx, "after-recovery"); err != nil {
 		return err
 	}
+
 	logf("a new keyspace took a write after %.1f s", time.Since(began).Seconds())
 	err := s.retry(ctx, "replace the dead voters", func(ctx context.Context) error {
 		groups, err := s.survivors[0].Groups(ctx)
 		for _, t := range s.tenants {
 			t.group = groups[t.name]
-			if err == nil && (t.group.Moving || len(cluster.Among(s.survivors, t.group.Voters)) != s.cluster.Replication) {
+			if err == nil &&
+				(t.group.Moving || len(cluster.Among(s.survivors, t.group.Voters)) != s.cluster.Replication) {
 				err = fmt.Errorf("%s has the voters %v, and wants %v", t.name, t.group.Voters, t.group.WantedVoters)
 			}
 		}

@@ -92,9 +92,11 @@ func (f *stats) print(w io.Writer) {
 		if i+1 < len(f.phases) {
 			end = f.phases[i+1].began
 		}
-		fmt.Fprintf(table, "%s\t%.0f s\t%d\t%d\t%.1f s\t%.1f s\t%.1f s\t%.1f s\n", p.name, end.Sub(p.began).Seconds(), p.requests, p.failed,
+		fmt.Fprintf(table, "%s\t%.0f s\t%d\t%d\t%.1f s\t%.1f s\t%.1f s\t%.1f s\n",
+			p.name, end.Sub(p.began).Seconds(), p.requests, p.failed,
 			p.gap.Seconds(), p.unready.Seconds(), p.lag.Seconds(), p.age.Seconds())
 	}
+
 	_ = table.Flush() // the result does not depend on it
 	for _, p := range f.phases {
 		if p.failed > 0 {
@@ -111,7 +113,8 @@ func (f *stats) result(o options) error {
 	for _, p := range f.phases {
 		bound := func(l longest, limit time.Duration, what string) {
 			if l.Duration > limit {
-				err = errors.Join(err, fmt.Errorf("%s: %s %s %.1f s, which is above %v", p.name, l.of, what, l.Seconds(), limit))
+				err = errors.Join(err, fmt.Errorf("%s: %s %s %.1f s, which is above %v",
+					p.name, l.of, what, l.Seconds(), limit))
 			}
 		}
 		bound(p.gap, o.gap, "did not work for")

@@ -20,7 +20,12 @@ func TestDelaysCountFromTheOldestMissingWrite(t *testing.T) {
 		"the majority is back": {majority: at(27), want: [3]time.Duration{3, 3, 20}},
 		"there is no majority": {},
 	} {
-		x := tenant{majority: c.majority, waiting: c.waiting, watched: int64(c.events) + 1, writes: []write{{"a", 2, at(10)}, {"b", 3, at(20)}}}
+		x := tenant{
+			majority: c.majority,
+			waiting:  c.waiting,
+			watched:  int64(c.events) + 1,
+			writes:   []write{{"a", 2, at(10)}, {"b", 3, at(20)}},
+		}
 		gap, lag, age := x.delays(at(30), c.shipped)
 		if got := [3]time.Duration{gap / time.Second, lag / time.Second, age / time.Second}; got != c.want {
 			t.Errorf("%s: %d, want %d", name, got, c.want)

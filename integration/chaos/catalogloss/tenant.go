@@ -76,11 +76,13 @@ func (t *tenant) watch(ctx context.Context) {
 				t.events[want], t.watched = string(e.Kv.Key), want
 				t.mu.Unlock()
 				if e.Kv.ModRevision != want {
-					t.stats.fail(fmt.Errorf("the watch of %s brings revision %d in place of %d", t.name, e.Kv.ModRevision, want))
+					t.stats.fail(fmt.Errorf("the watch of %s brings revision %d in place of %d",
+						t.name, e.Kv.ModRevision, want))
 					return
 				}
 			}
 		}
+
 		t.mu.Lock()
 		recovered := t.recovering && response.CompactRevision > t.watched
 		t.recovering = false
@@ -147,14 +149,18 @@ func (t *tenant) request(ctx context.Context, key string, send func(context.Cont
 }
 
 func (t *tenant) put(ctx context.Context, key string) error {
-	put, err := pb.NewKVClient(t.client.ActiveConnection()).Put(ctx, &pb.PutRequest{Key: []byte(key), Value: []byte(key)})
+	put, err := pb.NewKVClient(t.client.ActiveConnection()).Put(ctx, &pb.PutRequest{
+		Key:   []byte(key),
+		Value: []byte(key),
+	})
 	if err != nil {
 		return fmt.Errorf("put: %w", err)
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if n := len(t.writes); n > 0 && put.Header.Revision <= t.writes[n-1].revision {
-		t.stats.fail(fmt.Errorf("%s answers with revision %d after %d", t.name, put.Header.Revision, t.writes[n-1].revision))
+		t.stats.fail(fmt.Errorf("%s answers with revision %d after %d",
+			t.name, put.Header.Revision, t.writes[n-1].revision))
 	}
 	t.writes = append(t.writes, write{key, put.Header.Revision, time.Now()})
 	return nil
@@ -176,7 +182,8 @@ func (t *tenant) renew(ctx context.Context, _ string) error {
 	if err != nil {
 		return fmt.Errorf("renew: %w", err)
 	}
-	_ = stream.Send(&pb.LeaseKeepAliveRequest{ID: int64(t.lease)}) // Recv has the reason of a failure
+	// Recv has the reason of a failure
+	_ = stream.Send(&pb.LeaseKeepAliveRequest{ID: int64(t.lease)})
 	response, err := stream.Recv()
 	if err != nil {
 		return fmt.Errorf("renew: %w", err)
@@ -205,6 +212,7 @@ func (t *tenant) delays(now time.Time, shipped int64) (gap, lag, age time.Durati
 	if t.majority.IsZero() {
 		return 0, 0, 0
 	}
+
 	ageAfter := func(revision int64) time.Duration {
 		i := sort.Search(len(t.writes), func(i int) bool { return t.writes[i].revision > revision })
 		if i < len(t.writes) {
@@ -225,10 +233,12 @@ func (t *tenant) readBack(ctx context.Context, revision int64) error {
 	if err != nil {
 		return err
 	}
+
 	revisions := map[string]int64{}
 	for _, kv := range all.Kvs {
 		revisions[string(kv.Key)] = kv.ModRevision
 	}
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, w := range t.writes {
@@ -243,6 +253,7 @@ func (t *tenant) readBack(ctx context.Context, revision int64) error {
 	if revisions[renewedKey] == 0 {
 		return errors.New("the lease that was renewed has ended")
 	}
+
 	if revisions[orphanKey] != 0 {
 		return errors.New("the lease that nobody renews has not ended")
 	}

@@ -65,15 +65,18 @@ func New(path string) (*Clock, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	file, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("create a clock: %w", err)
 	}
 	defer file.Close()
+
 	const size = int(unsafe.Sizeof(shared{}))
 	if _, err := file.Write(make([]byte, size)); err != nil {
 		return nil, fmt.Errorf("create a clock: %w", err)
 	}
+
 	c := &Clock{path: path}
 	c.mu.mapping, err = unix.Mmap(int(file.Fd()), 0, size, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
 	if err != nil {

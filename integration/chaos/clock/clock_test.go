@@ -158,6 +158,7 @@ func TestDriftChangesTheRateOfBothClocks(t *testing.T) {
 		drift(t, c, rate)
 		measure(rate)
 	}
+
 	before := p.ask("")
 	c.Heal()
 	if after := p.ask(""); after.monotonic < before.monotonic {

@@ -35,8 +35,10 @@ func Overlay(ctx context.Context, dir string) (flag string, err error) {
 		return "", fmt.Errorf("ask the program go for its runtime: %w", err)
 	}
 	if env.GOMODCACHE != "" && strings.HasPrefix(env.GOROOT, env.GOMODCACHE+string(filepath.Separator)) {
-		return "", fmt.Errorf("go allows no overlay on a toolchain that it has downloaded; install %s itself", env.GOVERSION)
+		return "", fmt.Errorf("go allows no overlay on a toolchain that it has downloaded; install %s itself",
+			env.GOVERSION)
 	}
+
 	flag, err = writeOverlay(filepath.Join(env.GOROOT, "src", "runtime"), dir)
 	if err != nil {
 		return "", fmt.Errorf("patch the clocks of %s: %w", env.GOVERSION, err)
@@ -56,6 +58,7 @@ func writeOverlay(runtime, dir string) (flag string, err error) {
 		}
 		files[p.file] = strings.Replace(string(source), p.old, p.new, 1)
 	}
+
 	dir, err = filepath.Abs(dir)
 	if err != nil {
 		return "", err
@@ -63,6 +66,7 @@ func writeOverlay(runtime, dir string) (flag string, err error) {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return "", err
 	}
+
 	replace := map[string]string{}
 	for name, text := range files {
 		// The suffix keeps go from taking the copies for a package, if dir is inside a module.
@@ -72,6 +76,7 @@ func writeOverlay(runtime, dir string) (flag string, err error) {
 		}
 		replace[filepath.Join(runtime, name)] = patched
 	}
+
 	index, err := json.Marshal(map[string]any{"Replace": replace})
 	if err != nil {
 		return "", err

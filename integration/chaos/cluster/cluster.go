@@ -82,14 +82,22 @@ type Cluster struct {
 // New prepares the initial nodes, and starts none.
 func New(ctx context.Context, cfg Config) (c *Cluster, err error) {
 	c = &Cluster{Config: cfg}
-	bed := testbed.Config{Dir: c.Dir, LogDir: c.LogDir, Bin: c.Program.Path, PublicHTTP: true, HTTPTimeout: httpTimeout}
+	bed := testbed.Config{
+		Dir:         c.Dir,
+		LogDir:      c.LogDir,
+		Bin:         c.Program.Path,
+		PublicHTTP:  true,
+		HTTPTimeout: httpTimeout,
+	}
 	if c.IsEtcd() {
 		bed.Bin, bed.EtcdBin = "", c.Program.Path
 	}
+
 	c.bed, err = testbed.New(ctx, bed)
 	if err != nil {
 		return nil, err
 	}
+
 	c.HTTP = &http.Client{Transport: bearer{c.bed.Token, &http.Transport{}}}
 	if !c.IsEtcd() {
 		source, err := pki.OpenClient(c.bed.AdminCertificate(), "flotilla")
@@ -102,6 +110,7 @@ func New(ctx context.Context, cfg Config) (c *Cluster, err error) {
 			return nil, err
 		}
 	}
+
 	for range c.Nodes {
 		if _, err := c.add(ctx, testbed.Found, &c.InitialProgram); err != nil {
 			return nil, errors.Join(err, c.Close())
@@ -125,22 +134,33 @@ func (c *Cluster) add(ctx context.Context, origin testbed.Origin, program *Progr
 	if err != nil {
 		return nil, err
 	}
+
 	n.Clock, err = clock.New(c.bed.Path(fmt.Sprint("clock-", id)))
 	if err != nil {
 		return nil, err
 	}
+
 	n.Disk, err = c.Disk(c.bed.Path(fmt.Sprint("disk-", id)), c.Seed+uint64(id)<<32)
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("make the disk of node %d: %w", id, err), n.Clock.Close())
 	}
-	cfg := testbed.NodeConfig{Origin: origin, Place: place, Disk: n.Disk, Crashpoints: true, Exited: func(e testbed.Exit) { c.Exited(n, e) }}
+
+	cfg := testbed.NodeConfig{
+		Origin:      origin,
+		Place:       place,
+		Disk:        n.Disk,
+		Crashpoints: true,
+		Exited:      func(e testbed.Exit) { c.Exited(n, e) },
+	}
 	if c.HostName != nil {
 		cfg.HostName = c.HostName(place.Addr())
 	}
+
 	n.Node, err = c.bed.Add(ctx, cfg)
 	if err != nil {
 		return nil, errors.Join(err, n.Disk.Close(), n.Clock.Close())
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	n.Zone, c.mu.members = c.smallestZone(), append(c.mu.members, n)
@@ -195,7 +215,9 @@ func (c *Cluster) Without(nodes ...*Node) []*Node {
 
 // Among returns those of nodes that have one of the ids.
 func Among(nodes []*Node, ids []wire.NodeID) []*Node {
-	return slices.DeleteFunc(slices.Clone(nodes), func(n *Node) bool { return !slices.Contains(ids, wire.NodeID(n.ID)) })
+	return slices.DeleteFunc(slices.Clone(nodes), func(n *Node) bool {
+		return !slices.Contains(ids, wire.NodeID(n.ID))
+	})
 }
 
 // HaveMajority reports whether nodes are a majority of the voters of g. While g moves, they must be one of its wanted voters too.

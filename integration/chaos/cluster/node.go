@@ -42,8 +42,13 @@ func (n *Node) Upgrade() { n.program.Store(&n.cluster.Program) }
 // Start runs the node unless it runs, and returns at once.
 func (n *Node) Start() error {
 	c, program := n.cluster, n.program.Load()
-	launch := testbed.Launch{Bin: program.Path, Flags: n.flags(program.Version), Env: []string{n.Clock.Env()}}
-	if !c.Defaults { // the released versions have no flag for the interval of checks, and ignore the variable
+	launch := testbed.Launch{
+		Bin:   program.Path,
+		Flags: n.flags(program.Version),
+		Env:   []string{n.Clock.Env()},
+	}
+	// the released versions have no flag for the interval of checks, and ignore the variable
+	if !c.Defaults {
 		launch.Env = append(launch.Env, "FLOTILLA_CHECK_INTERVAL=5s")
 	}
 	if c.Env != nil {
@@ -71,6 +76,7 @@ func (n *Node) flags(version string) []string {
 	if version == "" && n.Zone != "" {
 		args = append(args, "--zone", n.Zone)
 	}
+
 	if n.Origin() == testbed.Found {
 		args = append(args, "--groups", strconv.Itoa(Groups), "--replication", strconv.Itoa(c.Replication))
 	}

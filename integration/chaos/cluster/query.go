@@ -113,6 +113,7 @@ func (n *Node) etcdLeads(ctx context.Context, terms map[uint64]uint64) error {
 	if err != nil {
 		return err
 	}
+
 	var status struct {
 		Header struct {
 			Member string `json:"member_id"`
@@ -194,13 +195,26 @@ func (c *Cluster) Connect(at []*Node, keyspace, user, password string) (*clientv
 	secure := c.EtcdTLS.Clone()
 	secure.ServerName = rig.ServerName(keyspace)
 	redial := grpc.ConnectParams{
-		Backoff:           backoff.Config{BaseDelay: 200 * time.Millisecond, Multiplier: 1.5, Jitter: 0.2, MaxDelay: time.Second},
+		Backoff: backoff.Config{
+			BaseDelay:  200 * time.Millisecond,
+			Multiplier: 1.5,
+			Jitter:     0.2,
+			MaxDelay:   time.Second,
+		},
 		MinConnectTimeout: connectTimeout,
 	}
 	return clientv3.New(clientv3.Config{
-		Endpoints: testbed.Map(at, func(n *Node) string { return n.Addr }), TLS: secure, Username: user, Password: password,
-		DialTimeout: connectTimeout, Logger: zap.NewNop(),
-		DialOptions: []grpc.DialOption{grpc.WithNoProxy(), grpc.WithAuthority(secure.ServerName), grpc.WithConnectParams(redial)},
+		Endpoints:   testbed.Map(at, func(n *Node) string { return n.Addr }),
+		TLS:         secure,
+		Username:    user,
+		Password:    password,
+		DialTimeout: connectTimeout,
+		Logger:      zap.NewNop(),
+		DialOptions: []grpc.DialOption{
+			grpc.WithNoProxy(),
+			grpc.WithAuthority(secure.ServerName),
+			grpc.WithConnectParams(redial),
+		},
 	})
 }
 
@@ -238,7 +252,9 @@ func (c *Cluster) Command(ctx context.Context, at []*Node, args ...string) error
 
 // Output is Command, and also returns what the command printed.
 func (c *Cluster) Output(ctx context.Context, at []*Node, args ...string) (string, error) {
-	return c.Run(ctx, c.bed.ClientArgs(testbed.Map(at, func(n *Node) string { return n.Peer }), 10*time.Second, args...)...)
+	return c.Run(ctx, c.bed.ClientArgs(
+		testbed.Map(at, func(n *Node) string { return n.Peer }), 10*time.Second, args...,
+	)...)
 }
 
 // Credentials issues a certificate for one keyspace, and returns its directory.

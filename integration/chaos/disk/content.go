@@ -186,6 +186,7 @@ func (c *content) powerCut(rng *rand.Rand, chance float64, lost *losses) {
 			size = max(c.minSize, (c.minSize+rng.Int64N(c.size-c.minSize))/sectorSize*sectorSize)
 		}
 	}
+
 	lost.sizes.count(c.size != c.syncedSize, size != c.size)
 
 	for _, number := range slices.Sorted(maps.Keys(c.synced)) {
@@ -197,6 +198,7 @@ func (c *content) powerCut(rng *rand.Rand, chance float64, lost *losses) {
 		} else {
 			clear(left[below(c.minSize, number):])
 		}
+
 		for from := int64(0); from < pageSize; from += sectorSize {
 			to := from + sectorSize
 			changed := !bytes.Equal(left[from:to], now[from:to])

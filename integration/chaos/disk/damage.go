@@ -47,12 +47,14 @@ func (d *Disk) damage(s store, kind Kind, text []byte, do damageFunc) (string, e
 	if !ok {
 		return "", fmt.Errorf("unknown kind of file %q; there are %v", kind, Kinds())
 	}
+
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	paths, err := s.list()
 	if err != nil {
 		return "", fmt.Errorf("list disk %s: %w", d.dir, err)
 	}
+
 	paths = slices.DeleteFunc(paths, func(p string) bool { return !rules.path.MatchString(p) })
 	d.rng.Shuffle(len(paths), func(i, j int) { paths[i], paths[j] = paths[j], paths[i] })
 	for _, path := range paths {
@@ -99,7 +101,12 @@ func find(f io.ReaderAt, size int64, inUse func(io.ReaderAt, int64) []span, text
 }
 
 // pickOffset chooses evenly among the bytes in use, or among all if it finds none, and says which of the two it did.
-func pickOffset(f io.ReaderAt, size int64, inUse func(io.ReaderAt, int64) []span, rng *rand.Rand) (at int64, aim string) {
+func pickOffset(
+	f io.ReaderAt,
+	size int64,
+	inUse func(io.ReaderAt, int64) []span,
+	rng *rand.Rand,
+) (at int64, aim string) {
 	if inUse == nil {
 		return rng.Int64N(size), "in use"
 	}

@@ -50,6 +50,7 @@ func TestTheKernelsCacheBringsNothingBackAfterAPowerCut(t *testing.T) {
 		if !strings.Contains(description, fmt.Sprintf("forgot %d of 128 sectors", old/sectorSize)) {
 			t.Errorf("the cut %s, but %d bytes are old", description, old)
 		}
+
 		if old > 0 && fresh > 0 {
 			torn++
 		}
@@ -98,6 +99,7 @@ func TestAHungCallIgnoresSignalsAndGoesOnWhenHealed(t *testing.T) {
 		t.Fatalf("the process has ended on a hung disk: %v", err)
 	case <-time.After(10 * killPollInterval):
 	}
+
 	_, err := d.Flip(Small) // must not wait for the hung write
 	must(t, err)
 	d.Heal()
@@ -122,12 +124,14 @@ func TestAProcessCanBeKilledOnAHungDisk(t *testing.T) {
 			cmd := shell(t.Context(), d, "trap : URG; "+script)
 			ended := begin(t, cmd)
 			eventually(t, "the call hangs", func() bool { return d.Stats().Hung > 0 })
-			must(t, cmd.Process.Signal(syscall.SIGURG)) // uses up the kernel's one notice of a signal
+			// uses up the kernel's one notice of a signal
+			must(t, cmd.Process.Signal(syscall.SIGURG))
 			time.Sleep(2 * killPollInterval)
 			must(t, cmd.Process.Kill())
 			if await(t, ended) == nil {
 				t.Error("the call has succeeded")
 			}
+
 			d.Heal()
 			if sh(t, d, "cat f") != "a" {
 				t.Error("the call has had an effect")
@@ -161,6 +165,7 @@ func TestAFullDiskRefusesGrowthAndSaysSo(t *testing.T) {
 	if got := sh(t, d, free); got != "8192" {
 		t.Errorf("%s bytes are free, want 8192", got)
 	}
+
 	refused(t, d, syscall.ENOSPC, "dd if=/dev/zero of=h bs=4k count=3")
 	refused(t, d, syscall.ENOSPC, "mkdir d")
 	if got := sh(t, d, overwrite("f", 'b')+"; sync f; "+free); got != "0" || d.Stats().Refused != 2 {
@@ -169,6 +174,7 @@ func TestAFullDiskRefusesGrowthAndSaysSo(t *testing.T) {
 	if got := sh(t, d, "exec 3<g; rm g; "+free+"; wc -c <&3"); got != "0\n65536" {
 		t.Errorf("free bytes and the size of an open, deleted file: %q", got)
 	}
+
 	eventually(t, "the closed file's space is free", func() bool { return sh(t, d, free) == "65536" })
 	d.Heal()
 	sh(t, d, "dd if=/dev/zero of=h bs=64k count=3; rm f h")
@@ -228,6 +234,7 @@ func TestDamageHitsOneFileOfItsKind(t *testing.T) {
 			if description, err := d.Flip(kind); !errors.Is(err, ErrNoFile) {
 				t.Fatalf("%s without a file: %q, %v", kind, description, err)
 			}
+
 			sh(t, d, overwrite(path, 'a')+"; sync "+path+" . data data/* data/snap/5; cat "+path)
 			description, err := d.Flip(kind)
 			must(t, err)
@@ -238,6 +245,7 @@ func TestDamageHitsOneFileOfItsKind(t *testing.T) {
 			if flipped != 1 || !strings.HasPrefix(description, path+": flipped") {
 				t.Errorf("%s, but %d bits of %s differ", description, flipped, path)
 			}
+
 			description, err = d.Cut(kind)
 			must(t, err)
 			before := sh(t, d, "cat "+path)
@@ -245,8 +253,11 @@ func TestDamageHitsOneFileOfItsKind(t *testing.T) {
 				_, err := d.PowerCut()
 				must(t, err)
 			}
+
 			size := sh(t, d, "stat -c %s "+path)
-			if !strings.HasPrefix(description, path+": cut from 65536 to "+size+" ") || size == "65536" || sh(t, d, "cat "+path) != before {
+			if !strings.HasPrefix(description, path+": cut from 65536 to "+size+" ") ||
+				size == "65536" ||
+				sh(t, d, "cat "+path) != before {
 				t.Errorf("%s, but after a power cut it has %s bytes, and had %d before", description, size, len(before))
 			}
 		}

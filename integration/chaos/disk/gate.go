@@ -80,6 +80,7 @@ func (g *gate) pass(call Calls, thread uint32, signalled <-chan struct{}) syscal
 	case Syncs:
 		g.count(&g.stats.Syncs)
 	}
+
 	f, _ := g.now()
 	if f.hung || f.delayOf(call) > 0 {
 		if f.hung {
@@ -122,6 +123,7 @@ func (g *gate) wait(call Calls, thread uint32, signalled <-chan struct{}) bool {
 			}
 			pause = min(pause, killPollInterval)
 		}
+
 		timer.Reset(pause)
 		select {
 		case <-changed:

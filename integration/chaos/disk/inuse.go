@@ -30,11 +30,13 @@ func bytesAt(f io.ReaderAt, size int64, s span) []byte {
 
 // The layout of bbolt's pages, from its package internal/common. Integers are in the machine's order.
 const (
-	boltHeader  = 16 // id:8 flags:2 count:2 overflow:4
-	boltElement = 16 // of a branch: position:4 key-length:4 page:8; of a leaf: flags:4 position:4 key-length:4 value-length:4
-	boltBranch  = 1  // flags of a page
+	boltHeader = 16 // id:8 flags:2 count:2 overflow:4
+	// of a branch: position:4 key-length:4 page:8; of a leaf: flags:4 position:4 key-length:4 value-length:4
+	boltElement = 16
+	boltBranch  = 1 // flags of a page
 	boltLeaf    = 2
-	boltBucket  = 1 // flag of a leaf's element, whose value begins with the bucket's root page, or 0 if it is inline
+	// flag of a leaf's element, whose value begins with the bucket's root page, or 0 if it is inline
+	boltBucket = 1
 	// Offsets in a meta page.
 	boltPageSize, boltRoot, boltTransaction, boltMetaEnd = 24, 32, 64, 80
 )
@@ -46,12 +48,14 @@ func inUseOfBolt(f io.ReaderAt, size int64) (spans []span) {
 	if meta == nil {
 		return nil
 	}
+
 	unit := int64(order.Uint32(meta[boltPageSize:]))
 	other := bytesAt(f, size, span{unit, boltMetaEnd})
 	if other != nil &&
 		order.Uint64(other[boltTransaction:]) > order.Uint64(meta[boltTransaction:]) {
 		meta = other
 	}
+
 	queue := []uint64{order.Uint64(meta[boltRoot:])}
 	seen := map[int64]bool{}
 	for i := 0; i < min(len(queue), maxVisits); i++ {
@@ -60,10 +64,15 @@ func inUseOfBolt(f io.ReaderAt, size int64) (spans []span) {
 		if header == nil || seen[start] {
 			continue
 		}
+
 		seen[start] = true
 		flags, at := order.Uint16(header[8:]), start+boltHeader
-		for e := range slices.Chunk(bytesAt(f, size, span{at, int64(order.Uint16(header[10:])) * boltElement}), boltElement) {
-			key, keyLength, valueLength := at+int64(order.Uint32(e[4:])), int64(order.Uint32(e[8:])), int64(order.Uint32(e[12:]))
+		for e := range slices.Chunk(
+			bytesAt(f, size, span{at, int64(order.Uint16(header[10:])) * boltElement}), boltElement,
+		) {
+			key, keyLength, valueLength := at+int64(order.Uint32(
+				e[4:],
+			)), int64(order.Uint32(e[8:])), int64(order.Uint32(e[12:]))
 			at += boltElement
 			if flags == boltBranch {
 				queue = append(queue, order.Uint64(e[8:]))
@@ -75,7 +84,8 @@ func inUseOfBolt(f io.ReaderAt, size int64) (spans []span) {
 				spans = append(spans, span{key, keyLength + valueLength})
 			} else if root := bytesAt(f, size, span{key + keyLength, 8}); root != nil && order.Uint64(root) != 0 {
 				queue = append(queue, order.Uint64(root))
-			} else if skip := int64(16 + boltHeader); valueLength > skip { // the bucket's header and its page's
+			} else if skip := int64(16 + boltHeader); valueLength > skip {
+				// the bucket's header and its page's
 				spans = append(spans, span{key + keyLength + skip, valueLength - skip})
 			}
 		}
@@ -105,6 +115,7 @@ func inUseOfJournal(f io.ReaderAt, size int64) (spans []span) {
 			seen[sequence] += journalData
 		}
 	}
+
 	sequences := slices.Sorted(maps.Keys(records))
 	for _, sequence := range sequences[max(len(sequences)-journalRecords, 0):] {
 		spans = append(spans, records[sequence]...)
@@ -130,6 +141,7 @@ func inUseOfTree(f io.ReaderAt, size int64) (spans []span) {
 	if order.Uint64(headers[treeHeader+treeCommit:]) > order.Uint64(headers[treeCommit:]) {
 		headers = headers[treeHeader:]
 	}
+
 	follow := func(ref []byte) {
 		s := span{int64(order.Uint64(ref)), int64(order.Uint32(ref[8:]))}
 		if s.offset >= 2*treeHeader && s.length > treeOffsets && s.length <= size-s.offset && len(spans) < maxVisits {

@@ -29,6 +29,7 @@ func boltFile(t *testing.T) []byte {
 			return err
 		}))
 	}
+
 	must(t, db.Close())
 	file, err := os.ReadFile(path)
 	must(t, err)

@@ -46,8 +46,13 @@ func (k *kernel) on(cancel <-chan struct{}, h *fuse.InHeader, call Calls, do fun
 
 func attributes(n *node) fuse.Attr {
 	a := fuse.Attr{
-		Ino: n.id, Size: uint64(n.size), Blocks: uint64(n.space() / 512), Blksize: pageSize, Mode: n.mode, Nlink: n.links,
-		Owner: fuse.Owner{Uid: n.uid, Gid: n.gid},
+		Ino:     n.id,
+		Size:    uint64(n.size),
+		Blocks:  uint64(n.space() / 512),
+		Blksize: pageSize,
+		Mode:    n.mode,
+		Nlink:   n.links,
+		Owner:   fuse.Owner{Uid: n.uid, Gid: n.gid},
 	}
 	a.SetTimes(&n.modified, &n.modified, &n.modified)
 	return a
@@ -103,6 +108,7 @@ func (k *kernel) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *fuse.A
 		if uid, ok := in.GetUID(); ok {
 			n.uid = uid
 		}
+
 		if gid, ok := in.GetGID(); ok {
 			n.gid = gid
 		}
@@ -115,7 +121,13 @@ func (k *kernel) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *fuse.A
 	})
 }
 
-func (k *kernel) create(cancel <-chan struct{}, h *fuse.InHeader, name string, mode uint32, out *fuse.EntryOut) fuse.Status {
+func (k *kernel) create(
+	cancel <-chan struct{},
+	h *fuse.InHeader,
+	name string,
+	mode uint32,
+	out *fuse.EntryOut,
+) fuse.Status {
 	return k.on(cancel, h, Writes, func(dir *node) syscall.Errno {
 		n, errno := k.volume.create(dir, name, mode)
 		if errno == 0 {
@@ -150,7 +162,9 @@ func (k *kernel) Link(cancel <-chan struct{}, in *fuse.LinkIn, name string, out 
 }
 
 func (k *kernel) Unlink(cancel <-chan struct{}, h *fuse.InHeader, name string) fuse.Status {
-	return k.on(cancel, h, Writes, func(dir *node) syscall.Errno { return k.volume.remove(dir, name) })
+	return k.on(cancel, h, Writes, func(dir *node) syscall.Errno {
+		return k.volume.remove(dir, name)
+	})
 }
 
 func (k *kernel) Rmdir(cancel <-chan struct{}, h *fuse.InHeader, name string) fuse.Status {
@@ -181,20 +195,24 @@ func (k *kernel) Flush(<-chan struct{}, *fuse.FlushIn) fuse.Status { return fuse
 func (k *kernel) Read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (fuse.ReadResult, fuse.Status) {
 	length := 0
 	status := k.on(cancel, &in.InHeader, Reads, func(n *node) syscall.Errno {
-		length, _ = n.ReadAt(buf[:in.Size], int64(in.Offset)) // a short answer marks the end of the file
+		// a short answer marks the end of the file
+		length, _ = n.ReadAt(buf[:in.Size], int64(in.Offset))
 		if in.Flags&unix.O_DIRECT == 0 {
 			n.evicted(int64(in.Offset), length)
 		}
 		return 0
 	})
 	if !status.Ok() {
-		return nil, status // with a result, go-fuse would drop the error, and the kernel would take it for the file's end
+		// with a result, go-fuse would drop the error, and the kernel would take it for the file's end
+		return nil, status
 	}
 	return fuse.ReadResultData(buf[:length]), status
 }
 
 func (k *kernel) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (uint32, fuse.Status) {
-	status := k.on(cancel, &in.InHeader, Writes, func(n *node) syscall.Errno { return k.volume.write(n, data, int64(in.Offset)) })
+	status := k.on(cancel, &in.InHeader, Writes, func(n *node) syscall.Errno {
+		return k.volume.write(n, data, int64(in.Offset))
+	})
 	if !status.Ok() {
 		return 0, status
 	}
@@ -233,10 +251,16 @@ func (k *kernel) ReadDir(cancel <-chan struct{}, in *fuse.ReadIn, out *fuse.DirE
 			listing = nil
 			for i, name := range slices.Sorted(maps.Keys(dir.entries)) {
 				n := dir.entries[name]
-				listing = append(listing, fuse.DirEntry{Name: name, Ino: n.id, Mode: n.mode, Off: uint64(i + 1)})
+				listing = append(listing, fuse.DirEntry{
+					Name: name,
+					Ino:  n.id,
+					Mode: n.mode,
+					Off:  uint64(i + 1),
+				})
 			}
 			k.listings[in.Fh] = listing
 		}
+
 		for _, entry := range listing[min(in.Offset, uint64(len(listing))):] {
 			if !out.AddDirEntry(entry) {
 				break
@@ -255,7 +279,14 @@ func (k *kernel) ReleaseDir(in *fuse.ReleaseIn) {
 func (k *kernel) StatFs(cancel <-chan struct{}, h *fuse.InHeader, out *fuse.StatfsOut) fuse.Status {
 	return k.on(cancel, h, ungated, func(*node) syscall.Errno {
 		free := uint64(k.volume.free() / pageSize)
-		*out = fuse.StatfsOut{Blocks: Capacity / pageSize, Bfree: free, Bavail: free, Bsize: pageSize, Frsize: pageSize, NameLen: 255}
+		*out = fuse.StatfsOut{
+			Blocks:  Capacity / pageSize,
+			Bfree:   free,
+			Bavail:  free,
+			Bsize:   pageSize,
+			Frsize:  pageSize,
+			NameLen: 255,
+		}
 		return 0
 	})
 }

@@ -87,11 +87,14 @@ func TestAPowerCutTakesOnlyBytesThatWereNotSynced(t *testing.T) {
 					t.Fatalf("seed %d, round %d: a read differs from what was written", seed, round)
 				}
 			}
+
 			lost := v.powerCut(rng)
 			got := all(&n.content)
 			if !m.allows(got) {
-				t.Fatalf("seed %d, round %d: %d bytes are left that the model does not allow; %v", seed, round, len(got), lost)
+				t.Fatalf("seed %d, round %d: %d bytes are left that the model does not allow; %v",
+					seed, round, len(got), lost)
 			}
+
 			switch whole := bytes.Equal(got, m.now); {
 			case whole != (lost.sectors.forgotten+lost.sizes.forgotten == 0):
 				t.Fatalf("seed %d, round %d: the file is whole: %v, but the cut %v", seed, round, whole, lost)
@@ -131,6 +134,7 @@ func TestAFailedSyncLosesPagesUntilTheyAreWrittenAgain(t *testing.T) {
 	if lost == 0 || lost == len(got) || lost%pageSize != 0 || bytes.Contains(got, []byte{0}) {
 		t.Fatalf("%d of %d bytes are old, want some whole pages, and the others new", lost, len(got))
 	}
+
 	for number := range int64(pages) {
 		c.write([]byte{2}, number*pageSize)
 	}
@@ -245,6 +249,7 @@ func TestAPowerCutTakesOnlyNamesThatWereNotSynced(t *testing.T) {
 			case at(to) != nil && call[0] == 'l':
 				continue
 			}
+
 			play(t, v, call)
 			for _, p := range paths {
 				if call == "sync "+path.Dir(p) {
@@ -253,6 +258,7 @@ func TestAPowerCutTakesOnlyNamesThatWereNotSynced(t *testing.T) {
 				allowed[p] = append(allowed[p], at(p))
 			}
 		}
+
 		v.powerCut(rng)
 		for _, p := range paths {
 			if !slices.Contains(allowed[p], at(p)) {

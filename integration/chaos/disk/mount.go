@@ -30,11 +30,13 @@ func newMount(dir string, seed uint64) (*mount, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: open /dev/fuse: %w", ErrNoFUSE, err)
 	}
+
 	options := fmt.Sprintf("fd=%d,rootmode=%o,user_id=%d,group_id=%d,max_read=%d,allow_other,default_permissions",
 		fd, unix.S_IFDIR, os.Geteuid(), os.Getegid(), maxRequest)
 	if err := unix.Mount("chaos", dir, "fuse.chaos", unix.MS_NOSUID|unix.MS_NODEV, options); err != nil {
 		return nil, errors.Join(fmt.Errorf("%w: mount %s: %w", ErrNoFUSE, dir, err), unix.Close(fd))
 	}
+
 	// MNT_FORCE ends the connection, also for open files and for copies of the mount in other namespaces.
 	unmount := func() error {
 		if err := unix.Unmount(dir, unix.MNT_FORCE|unix.MNT_DETACH); err != nil {
@@ -43,16 +45,25 @@ func newMount(dir string, seed uint64) (*mount, error) {
 		return nil
 	}
 	m := &mount{volume: newVolume(seed), gate: newGate()}
-	k := &kernel{RawFileSystem: fuse.NewDefaultRawFileSystem(), volume: m.volume, gate: m.gate, listings: map[uint64][]fuse.DirEntry{}}
+	k := &kernel{
+		RawFileSystem: fuse.NewDefaultRawFileSystem(),
+		volume:        m.volume,
+		gate:          m.gate,
+		listings:      map[uint64][]fuse.DirEntry{},
+	}
 	m.server, err = fuse.NewServer(k, fmt.Sprintf("/dev/fd/%d", fd), &fuse.MountOptions{
 		MaxWrite: maxRequest, DisableXAttrs: true, DisableReadDirPlus: true, DisableSplice: true,
-		ExplicitDataCacheControl: true,                    // else each write makes the kernel drop the file's pages
-		SyncRead:                 true,                    // a read in the background would stay hung after its process has died
-		DisabledCapabilities:     fuse.CAP_ATOMIC_O_TRUNC, // so that O_TRUNC arrives as a change of size
+		// else each write makes the kernel drop the file's pages
+		ExplicitDataCacheControl: true,
+		// a read in the background would stay hung after its process has died
+		SyncRead: true,
+		// so that O_TRUNC arrives as a change of size
+		DisabledCapabilities: fuse.CAP_ATOMIC_O_TRUNC,
 	})
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("serve %s: %w", dir, err), unmount())
 	}
+
 	var serving sync.WaitGroup
 	serving.Go(m.server.Serve)
 	m.close = sync.OnceValue(func() error {

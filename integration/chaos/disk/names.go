@@ -45,7 +45,10 @@ type change struct {
 
 // needs reports whether c can be durable only if the earlier change is too.
 func (c change) needs(earlier change) bool {
-	return c.ordered || slices.ContainsFunc(c.bindings, func(b binding) bool { return slices.ContainsFunc(earlier.bindings, b.overlaps) })
+	return c.ordered ||
+		slices.ContainsFunc(c.bindings, func(b binding) bool {
+			return slices.ContainsFunc(earlier.bindings, b.overlaps)
+		})
 }
 
 // changes are the changes of names that are not durable yet, the oldest first. The directories already show them.

@@ -14,6 +14,7 @@ func TestRotShowsOnlyPastTheCache(t *testing.T) {
 	if _, err := d.Rot(Small, []byte("absent")); !errors.Is(err, ErrNoFile) {
 		t.Errorf("rot in a text that no file has: %v", err)
 	}
+
 	must(t, d.DropCache())
 	_, err := d.Rot(Small, []byte("middle"))
 	must(t, err)
@@ -24,6 +25,7 @@ func TestRotShowsOnlyPastTheCache(t *testing.T) {
 	if got := sh(t, d, "cat starts"); got != intact {
 		t.Errorf("the cache has %q, want %q", got, intact)
 	}
+
 	must(t, d.DropCache())
 	if got := sh(t, d, "cat starts"); got != rotten {
 		t.Errorf("without the cache a read gives %q, want %q", got, rotten)

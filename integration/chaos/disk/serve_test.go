@@ -105,6 +105,7 @@ func (s *server) write(round int) (stop func()) {
 			}
 		})
 	}
+
 	return func() {
 		cancel()
 		writers.Wait()
@@ -155,7 +156,9 @@ func (s *server) verify(seed uint64, damage func(*Disk) (string, error)) (descri
 	must(s.t, errors.Join(err, s.disk.CopyTo(d.Dir())))
 	description, err = damage(d)
 	must(s.t, err)
-	out, err := testbed.Flotilla.Command(s.t.Context(), "offline", "verify", "--data", filepath.Join(d.Dir(), "data")).CombinedOutput()
+	out, err := testbed.Flotilla.Command(
+		s.t.Context(), "offline", "verify", "--data", filepath.Join(d.Dir(), "data"),
+	).CombinedOutput()
 	const exitDamaged = 9
 	if err != nil && testbed.ExitCode(err) != exitDamaged {
 		s.t.Fatalf("offline verify after %s: %v: %s", description, err, out)
@@ -174,18 +177,22 @@ func TestARealNodeKeepsItsWritesThroughPowerCutsAndNoticesDamage(t *testing.T) {
 			}
 		})
 	}
+
 	// The first commits after a start also copy the older files of the log. They are so large that they soon reach bbolt, and damage to
 	// them in the journal is harmless from then on. These small ones stay in the journal alone.
 	for i := range 50 {
 		_, err := s.client.Put(t.Context(), fmt.Sprint("last/", i), "")
 		must(t, err)
 	}
+
 	s.kill()
 	description, harmless := s.verify(0, func(*Disk) (string, error) { return "no damage", nil })
 	if !harmless {
 		t.Fatal(description)
 	}
-	for _, kind := range []Kind{Log, Journal, Catalog, Keyspace, Snapshot} { // offline verify does not read the small files
+
+	// offline verify does not read the small files
+	for _, kind := range []Kind{Log, Journal, Catalog, Keyspace, Snapshot} {
 		s.noticesDamage(func(d *Disk) (string, error) { return d.Flip(kind) })
 		s.noticesDamage(func(d *Disk) (string, error) { return d.Cut(kind) })
 	}

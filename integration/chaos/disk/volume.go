@@ -61,7 +61,8 @@ type volume struct {
 	nodes   map[uint64]*node // those that the kernel knows
 	lastID  uint64
 	pending changes
-	rng     *rand.Rand // for failed syncs, whose number depends on timing and must not shift the Disk's choices
+	// for failed syncs, whose number depends on timing and must not shift the Disk's choices
+	rng *rand.Rand
 
 	used, limit int64 // bytes
 	refused     int64 // calls that got ENOSPC
@@ -69,11 +70,20 @@ type volume struct {
 
 func newVolume(seed uint64) *volume {
 	root := &node{
-		id: rootID, mode: syscall.S_IFDIR | 0o700, uid: uint32(os.Geteuid()), gid: uint32(os.Getegid()),
-		modified: time.Now(), links: 1, entries: map[string]*node{},
+		id:       rootID,
+		mode:     syscall.S_IFDIR | 0o700,
+		uid:      uint32(os.Geteuid()),
+		gid:      uint32(os.Getegid()),
+		modified: time.Now(),
+		links:    1,
+		entries:  map[string]*node{},
 	}
 	return &volume{
-		root: root, nodes: map[uint64]*node{rootID: root}, lastID: rootID, rng: rand.New(rand.NewPCG(seed, 1)), limit: Capacity,
+		root:   root,
+		nodes:  map[uint64]*node{rootID: root},
+		lastID: rootID,
+		rng:    rand.New(rand.NewPCG(seed, 1)),
+		limit:  Capacity,
 	}
 }
 
@@ -133,7 +143,10 @@ func (v *volume) rename(dir *node, name string, newDir *node, newName string) sy
 	case replaced != nil && len(replaced.entries) > 0:
 		return syscall.ENOTEMPTY
 	}
-	v.apply(change{bindings: []binding{{newDir, newName, replaced, n}, {dir, name, n, nil}}, ordered: n.isDir() || dir != newDir})
+	v.apply(change{
+		bindings: []binding{{newDir, newName, replaced, n}, {dir, name, n, nil}},
+		ordered:  n.isDir() || dir != newDir,
+	})
 	return 0
 }
 
@@ -217,7 +230,8 @@ func (t tally) String() string { return fmt.Sprintf("%d of %d", t.forgotten, t.u
 type losses struct{ sectors, sizes, names tally }
 
 func (l losses) String() string {
-	return fmt.Sprintf("forgot %v sectors, %v sizes and %v changes of names that were not synced", l.sectors, l.sizes, l.names)
+	return fmt.Sprintf("forgot %v sectors, %v sizes and %v changes of names that were not synced",
+		l.sectors, l.sizes, l.names)
 }
 
 // powerCut forgets as the model allows. Each cut draws how much survives, because some faults need nearly all and some nothing.

@@ -92,7 +92,9 @@ func (b *Board) Results() (list []Result) {
 	for _, v := range b.mu.results {
 		list = append(list, *v)
 	}
-	slices.SortFunc(list, func(a, b Result) int { return strings.Compare(string(a.Judge), string(b.Judge)) })
+	slices.SortFunc(list, func(a, b Result) int {
+		return strings.Compare(string(a.Judge), string(b.Judge))
+	})
 	return list
 }
 
@@ -133,9 +135,12 @@ func (b *Board) reject(judge Name, text string, evidence ...evidenceFile) {
 	if v.Rejected > keptViolations {
 		return
 	}
+
 	f := Violation{Judge: judge, At: time.Now(), Text: text}
 	for _, e := range evidence {
-		path := filepath.Join(b.dir, fmt.Sprintf("%s-%d%s", strings.ReplaceAll(string(judge), " ", "-"), v.Rejected, e.suffix))
+		path := filepath.Join(b.dir, fmt.Sprintf(
+			"%s-%d%s", strings.ReplaceAll(string(judge), " ", "-"), v.Rejected, e.suffix,
+		))
 		err := os.MkdirAll(b.dir, 0o755)
 		if err == nil {
 			err = catchPanic(func() error { return e.write(path) })
@@ -146,6 +151,7 @@ func (b *Board) reject(judge Name, text string, evidence ...evidenceFile) {
 		}
 		f.Files = append(f.Files, path)
 	}
+
 	v.Violations = append(v.Violations, f)
 	b.mu.violations = append(b.mu.violations, f)
 	if len(b.mu.violations) == 1 {

@@ -75,7 +75,11 @@ func TestRules(t *testing.T) {
 	effort := func(outcomes [3]int, due int, judge Name) func(*Board) {
 		return func(b *Board) {
 			b.Count(Locks, 1)
-			b.LoadStats(LoadStats{Outcomes: map[string][3]int{"w": outcomes, "other": {history.OK: 1}}, Due: map[string]int{"w": due}, Judges: []Name{judge}})
+			b.LoadStats(LoadStats{
+				Outcomes: map[string][3]int{"w": outcomes, "other": {history.OK: 1}},
+				Due:      map[string]int{"w": due},
+				Judges:   []Name{judge},
+			})
 		}
 	}
 	for _, c := range []struct {

@@ -54,6 +54,7 @@ func (b *Board) round(r Round, limit time.Duration) {
 		reject(Watches, fmt.Errorf("the watch of all keys is not the history of the store: %w", err))
 		return // the other judges would trust it
 	}
+
 	written := r.written()
 	b.Count(NothingRefused, len(r.Refused))
 	for _, value := range r.Refused {
@@ -61,16 +62,19 @@ func (b *Board) round(r Round, limit time.Duration) {
 			reject(NothingRefused, fmt.Errorf("the refused value %q was written at revision %d", value, revision))
 		}
 	}
+
 	acknowledged, err := r.acknowledgedIn(written)
 	b.Count(NothingLost, acknowledged)
 	if err != nil {
 		reject(NothingLost, err)
 	}
+
 	reports := r.reports(written)
 	for _, c := range reports {
 		b.Count(Linearizable, len(c.KeyValue))
 		b.Count(Watches, c.WatchEventCount())
 	}
+
 	result, logged, err := validateRound(reports, r.persisted(), limit)
 	switch {
 	case err != nil:
@@ -84,6 +88,7 @@ func (b *Board) round(r Round, limit time.Duration) {
 	case result.Error() != nil:
 		reject(Linearizable, fmt.Errorf("undecided: %w", result.Error()))
 	}
+
 	for i, w := range r.Watches {
 		if err := r.Log.Watch(w); err != nil {
 			reject(Watches, fmt.Errorf("watch %d, of %q from revision %d: %w", i, w.Prefix, w.Start, err))
@@ -131,17 +136,20 @@ func (r Round) acknowledgedIn(written map[string]int64) (n int, err error) {
 		if response.Txn == nil {
 			continue
 		}
+
 		branch := request.Txn.OperationsOnSuccess
 		if response.Txn.Failure {
 			branch = request.Txn.OperationsOnFailure
 		}
+
 		for _, o := range branch {
 			if o.Type != model.PutOperation {
 				continue
 			}
 			n++
 			if written[o.Put.Value.Value] != response.Revision {
-				return n, fmt.Errorf("%s=%s is not at its acknowledged revision %d", o.Put.Key, o.Put.Value.Value, response.Revision)
+				return n, fmt.Errorf("%s=%s is not at its acknowledged revision %d",
+					o.Put.Key, o.Put.Value.Value, response.Revision)
 			}
 		}
 	}
@@ -155,7 +163,9 @@ func (r Round) reports(written map[string]int64) (list []report.ClientReport) {
 	}
 	void := func(op porcupine.Operation) bool {
 		txn := op.Input.(model.EtcdRequest).Txn
-		return txn != nil && op.Output.(model.MaybeEtcdResponse).Error != "" && !slices.ContainsFunc(txn.AllOperations(), wrote)
+		return txn != nil &&
+			op.Output.(model.MaybeEtcdResponse).Error != "" &&
+			!slices.ContainsFunc(txn.AllOperations(), wrote)
 	}
 	// Watches come first, so that a client's number in a message is an index of Watches. The reference is among them because etcd's
 	// judges learn the revisions of unanswered writes from watches.
@@ -163,14 +173,25 @@ func (r Round) reports(written map[string]int64) (list []report.ClientReport) {
 	for _, w := range append(slices.Clone(r.Watches), reference) {
 		list = append(list, report.ClientReport{ClientID: len(list), Watch: []model.WatchOperation{watchOperation(w)}})
 	}
+
 	for _, ops := range r.Clients {
-		list = append(list, report.ClientReport{ClientID: len(list), KeyValue: slices.DeleteFunc(slices.Clone(ops), void)})
+		list = append(list, report.ClientReport{
+			ClientID: len(list),
+			KeyValue: slices.DeleteFunc(slices.Clone(ops), void),
+		})
 	}
 	return list
 }
 
 func watchOperation(w check.Watch) model.WatchOperation {
-	op := model.WatchOperation{Request: model.WatchRequest{Key: w.Prefix, Revision: w.Start, WithPrefix: true, WithPrevKV: true}}
+	op := model.WatchOperation{
+		Request: model.WatchRequest{
+			Key:        w.Prefix,
+			Revision:   w.Start,
+			WithPrefix: true,
+			WithPrevKV: true,
+		},
+	}
 	for _, m := range w.Messages {
 		if !m.Created && !m.Canceled {
 			response := clientv3.WatchResponse{Header: m.Header, Events: m.Events}

@@ -54,7 +54,13 @@ func wantFiles(t *testing.T, b *Board, endings ...string) {
 }
 
 func pair(key, value string, create, mod, version int64) *mvccpb.KeyValue {
-	return &mvccpb.KeyValue{Key: []byte(key), Value: []byte(value), CreateRevision: create, ModRevision: mod, Version: version}
+	return &mvccpb.KeyValue{
+		Key:            []byte(key),
+		Value:          []byte(value),
+		CreateRevision: create,
+		ModRevision:    mod,
+		Version:        version,
+	}
 }
 
 func at(revision int64) *pb.ResponseHeader { return &pb.ResponseHeader{Revision: revision} }
@@ -94,7 +100,10 @@ func goodRound() *testRound {
 	}
 	e := events()
 	s := &testRound{history: model.NewAppendableHistory(identity.NewIDProvider()), Round: Round{
-		Keyspace: "k", Log: events(), Refused: []string{"refused"}, Final: &pb.RangeResponse{Header: at(4), Kvs: []*mvccpb.KeyValue{mark}},
+		Keyspace: "k",
+		Log:      events(),
+		Refused:  []string{"refused"},
+		Final:    &pb.RangeResponse{Header: at(4), Kvs: []*mvccpb.KeyValue{mark}},
 		Watches: []check.Watch{{Start: 2, Messages: []*pb.WatchResponse{
 			{Header: at(1), Created: true},
 			{Header: at(2), Events: e[:1]},
@@ -110,6 +119,7 @@ func goodRound() *testRound {
 	for i := range 100 { // far too many to try both cases for each
 		s.putUnanswered(strings.Repeat("x", 1+i%10) + strings.Repeat("y", i/10))
 	}
+
 	s.read(0, 3, second)
 	response := &clientv3.TxnResponse{Header: at(4), Succeeded: true, Responses: []*pb.ResponseOp{
 		{Response: &pb.ResponseOp_ResponseDeleteRange{ResponseDeleteRange: &pb.DeleteRangeResponse{Deleted: 1}}},

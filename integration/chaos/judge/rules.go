@@ -22,7 +22,8 @@ type Lease struct {
 func (b *Board) Lease(l Lease) {
 	b.Count(Leases, 1)
 	if lived := l.Gone.Sub(l.Renewed); float64(lived) < float64(l.TTL)/l.ClockRate {
-		b.Reject(Leases, "lease %x of %v was gone %v after its renewal, with clocks at a rate of up to %g", l.ID, l.TTL, lived, l.ClockRate)
+		b.Reject(Leases, "lease %x of %v was gone %v after its renewal, with clocks at a rate of up to %g",
+			l.ID, l.TTL, lived, l.ClockRate)
 	}
 }
 
@@ -40,9 +41,11 @@ func (b *Board) LockedWrite(h LockedWrite) {
 	b.Count(Locks, 1)
 	switch {
 	case !slices.Contains(h.Queue, h.Token):
-		b.Reject(Locks, "at revision %d, holder %d wrote without its claim; the claims were %v", h.Revision, h.Token, h.Queue)
+		b.Reject(Locks, "at revision %d, holder %d wrote without its claim; the claims were %v",
+			h.Revision, h.Token, h.Queue)
 	case slices.Min(h.Queue) < h.Token:
-		b.Reject(Locks, "at revision %d, holder %d wrote while the earlier claim %d stood", h.Revision, h.Token, slices.Min(h.Queue))
+		b.Reject(Locks, "at revision %d, holder %d wrote while the earlier claim %d stood",
+			h.Revision, h.Token, slices.Min(h.Queue))
 	case h.Fence > h.Token:
 		b.Reject(Locks, "at revision %d, holder %d wrote after the later holder %d", h.Revision, h.Token, h.Fence)
 	}
@@ -81,13 +84,16 @@ func (b *Board) LoadStats(e LoadStats) {
 		ok = ok + n[history.OK]
 		all = all + n[history.OK] + n[history.Refused] + n[history.Unknown]
 		if 10*n[history.OK] <= e.Due[workload] {
-			b.Reject(RealLoad, "%d requests of the workload %s succeeded, of %d that were due", n[history.OK], workload, e.Due[workload])
+			b.Reject(RealLoad, "%d requests of the workload %s succeeded, of %d that were due",
+				n[history.OK], workload, e.Due[workload])
 		}
 	}
+
 	b.Count(RealLoad, all)
 	if 5*ok < all {
 		b.Reject(RealLoad, "%d requests succeeded, of %d that were made", ok, all)
 	}
+
 	results := b.Results()
 	for _, judge := range e.Judges {
 		if !slices.ContainsFunc(results, func(v Result) bool { return v.Judge == judge && v.Checked+v.Rejected > 0 }) {

@@ -51,10 +51,11 @@ type Sample struct {
 	Begin    time.Time
 	Latency  time.Duration
 	Workload Workload
-	Group    string // the name of a keyspace, "group 3" for a group of kv, "kv" for any of them, or "group 0"
-	Node     int    // that was asked; 0 if the client chose
-	Write    bool
-	Outcome  history.Outcome
+	// the name of a keyspace, "group 3" for a group of kv, "kv" for any of them, or "group 0"
+	Group   string
+	Node    int // that was asked; 0 if the client chose
+	Write   bool
+	Outcome history.Outcome
 }
 
 // Config says where the load goes.
@@ -102,6 +103,7 @@ func (c Config) validate() error {
 	if !c.Etcd && c.NativeTLS == nil {
 		errs = append(errs, errors.New("no certificate for flotilla's own client"))
 	}
+
 	aloneOnEtcd := c.Etcd && slices.Equal(c.Workloads, []Workload{Rounds})
 	for _, w := range c.Workloads {
 		if !slices.Contains(c.possible(), w) && !aloneOnEtcd {

@@ -61,19 +61,23 @@ func (p *pool[C]) to(ctx context.Context, n Node) (C, error) {
 	if ok {
 		return conn, nil
 	}
+
 	left := fmt.Errorf("%w: node %d has left", errNotSent, n.ID)
 	if !slices.Contains(p.nodes(), n) {
 		return conn, left
 	}
+
 	dialed, err := p.dial(ctx, n)
 	if err != nil {
 		return conn, fmt.Errorf("%w: dial node %d: %w", errNotSent, n.ID, err)
 	}
+
 	p.mu.Lock()
 	conn, ok = p.conns[n]
 	if !ok {
 		conn, p.conns[n] = dialed, dialed
 	}
+
 	p.mu.Unlock()
 	if ok {
 		_ = dialed.Close() // another caller was faster
@@ -119,7 +123,11 @@ func (l *Load) dialEtcd(keyspace string, n Node) (*grpc.ClientConn, error) {
 		grpc.WithTransportCredentials(security), grpc.WithAuthority(rig.ServerName(keyspace)), grpc.WithNoProxy(),
 		grpc.WithChainUnaryInterceptor(l.cfg.tamperCalls...), grpc.WithChainStreamInterceptor(l.cfg.tamperStreams...),
 		grpc.WithConnectParams(grpc.ConnectParams{
-			Backoff:           backoff.Config{BaseDelay: 50 * time.Millisecond, Multiplier: 2, MaxDelay: 100 * time.Millisecond},
+			Backoff: backoff.Config{
+				BaseDelay:  50 * time.Millisecond,
+				Multiplier: 2,
+				MaxDelay:   100 * time.Millisecond,
+			},
 			MinConnectTimeout: refusalTimeout,
 		}))
 }
@@ -152,7 +160,11 @@ func (l *Load) dialPinned(ctx context.Context, n Node) (*client.Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	return client.Dial(ctx, client.Config{Endpoints: []string{n.Native}, TLS: l.cfg.NativeTLS, Conn: pinnedSocket{socket, addr}})
+	return client.Dial(ctx, client.Config{
+		Endpoints: []string{n.Native},
+		TLS:       l.cfg.NativeTLS,
+		Conn:      pinnedSocket{socket, addr},
+	})
 }
 
 // pinnedSocket drops the datagrams for all addresses but one.

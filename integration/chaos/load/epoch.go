@@ -44,15 +44,21 @@ func (l *Load) DiskMayBeLost(node int) (end func()) { return l.epochChecker(node
 func (l *Load) startEpochs(context.Context) error {
 	web := l.cfg.HTTP
 	if web == nil {
-		web = &http.Client{Transport: &http.Transport{IdleConnTimeout: refusalTimeout}} // the default would obey a proxy
+		// the default would obey a proxy
+		web = &http.Client{Transport: &http.Transport{IdleConnTimeout: refusalTimeout}}
 	}
+
 	l.tasks.Go(func() {
 		for testbed.Sleep(l.running, epochInterval) {
 			for _, n := range l.cfg.Nodes() {
 				l.tasks.Go(func() {
-					_, _ = l.request(Sample{Workload: Epochs, Group: "group 0", Node: n.ID}, time.Second, func(ctx context.Context) error {
-						return l.observeEpoch(ctx, web, n)
-					})
+					_, _ = l.request(
+						Sample{Workload: Epochs, Group: "group 0", Node: n.ID},
+						time.Second,
+						func(ctx context.Context) error {
+							return l.observeEpoch(ctx, web, n)
+						},
+					)
 				})
 			}
 		}
@@ -66,11 +72,13 @@ func (l *Load) observeEpoch(ctx context.Context, web *http.Client, n Node) error
 	if err != nil {
 		return err
 	}
+
 	response, err := web.Do(request)
 	if err != nil {
 		return err
 	}
 	defer response.Body.Close()
+
 	var status struct {
 		Node  int
 		Epoch int64

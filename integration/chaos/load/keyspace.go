@@ -38,8 +38,12 @@ type keyspace struct {
 func (l *Load) newKeyspace(name string, nodes func() []Node) *keyspace {
 	return &keyspace{
 		load: l, name: name, nodes: nodes,
-		conns:  newPool(nodes, func(_ context.Context, n Node) (*grpc.ClientConn, error) { return l.dialEtcd(name, n) }),
-		asRoot: func(ctx context.Context, _ *grpc.ClientConn) (context.Context, error) { return ctx, nil },
+		conns: newPool(nodes, func(_ context.Context, n Node) (*grpc.ClientConn, error) {
+			return l.dialEtcd(name, n)
+		}),
+		asRoot: func(ctx context.Context, _ *grpc.ClientConn) (context.Context, error) {
+			return ctx, nil
+		},
 	}
 }
 
@@ -57,6 +61,7 @@ func (l *Load) longLivedKeyspace(ctx context.Context, name string) (*keyspace, e
 			return nil, err
 		}
 	}
+
 	k := l.newKeyspace(name, l.cfg.Nodes)
 	l.keyspaces = append(l.keyspaces, k)
 	l.readBacks = append(l.readBacks, k.compareHashes)
@@ -76,9 +81,13 @@ func (l *Load) longLivedKeyspace(ctx context.Context, name string) (*keyspace, e
 func (l *Load) deleteKeyspace(name string) {
 	var err error
 	for l.pace(l.ctx, retryDelay) {
-		_, err = l.request(Sample{Workload: Rounds, Group: "group 0", Write: true}, adminTimeout, func(ctx context.Context) error {
-			return l.native.DeleteKeyspace(ctx, name)
-		})
+		_, err = l.request(
+			Sample{Workload: Rounds, Group: "group 0", Write: true},
+			adminTimeout,
+			func(ctx context.Context) error {
+				return l.native.DeleteKeyspace(ctx, name)
+			},
+		)
 		if err == nil || errors.Is(err, client.ErrNotFound) {
 			return
 		}
@@ -183,13 +192,15 @@ func (k *keyspace) compareHashes() {
 		if err != nil {
 			return fmt.Errorf("node %d: %w", nodes[0].ID, err)
 		}
+
 		hashes := map[int]judge.Hash{}
 		for _, n := range nodes {
 			hashes[n.ID], err = k.hash(ctx, n, revision)
 			if err != nil {
 				return fmt.Errorf("node %d: %w", n.ID, err)
 			}
-			if hashes[n.ID].Compacted != hashes[nodes[0].ID].Compacted { // a last compaction may have landed in between
+			// a last compaction may have landed in between
+			if hashes[n.ID].Compacted != hashes[nodes[0].ID].Compacted {
 				return fmt.Errorf("the nodes have compacted at different revisions: %+v", hashes)
 			}
 		}

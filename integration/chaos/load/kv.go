@@ -31,7 +31,12 @@ func (l *Load) startKV(context.Context) error {
 		slots := make(chan struct{}, openRounds)
 		for i := 1; l.pace(l.running, 0); i++ {
 			slots <- struct{}{} // a round that waits for its last reads gives up with the run
-			r := &kvRound{load: l, began: time.Now(), calls: map[string][]history.Op{}, known: map[string]int64{}}
+			r := &kvRound{
+				load:  l,
+				began: time.Now(),
+				calls: map[string][]history.Op{},
+				known: map[string]int64{},
+			}
 			for k := range kvKeys {
 				r.keys = append(r.keys, fmt.Sprintf("%s/%d/%d", l.uniqueName("round"), i, k))
 			}
@@ -72,17 +77,21 @@ func (r *kvRound) call(n Node, c history.Op) (err error) {
 	if write {
 		c.Value = l.value()
 	}
+
 	r.mu.Lock()
 	c.IfRevision = r.known[key]
 	r.mu.Unlock()
 	c.Begin = time.Since(r.began)
 	// The timeout is long enough for the client to repeat a write in its session, under a new leader.
 	sample := Sample{Workload: KV, Group: "kv", Node: n.ID, Write: write}
-	c.Outcome, err = l.request(sample, refusalTimeout, func(ctx context.Context) error { return r.send(ctx, n, &c) })
+	c.Outcome, err = l.request(sample, refusalTimeout, func(ctx context.Context) error {
+		return r.send(ctx, n, &c)
+	})
 	c.End = time.Since(r.began)
 	if c.Conflict {
 		c.Outcome = history.Refused
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if write || err == nil {
@@ -103,6 +112,7 @@ func (r *kvRound) send(ctx context.Context, n Node, c *history.Op) (err error) {
 			return err
 		}
 	}
+
 	var result client.Result
 	switch key := c.Key; c.Kind {
 	case history.Get:
@@ -114,6 +124,7 @@ func (r *kvRound) send(ctx context.Context, n Node, c *history.Op) (err error) {
 	default:
 		result, err = via.Put(ctx, []byte(key), []byte(c.Value))
 	}
+
 	if conflict, ok := errors.AsType[*client.Error](err); ok && errors.Is(err, client.ErrPrecondition) {
 		c.Conflict, c.Revision = true, int64(conflict.Revision)
 		return nil

@@ -40,7 +40,9 @@ func (l *Load) FastClock(rate float64) (end func()) {
 	c, span := &l.clocks, &fastSpan{rate: rate}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.spans = slices.DeleteFunc(c.spans, func(s *fastSpan) bool { return !s.ended.IsZero() && time.Since(s.ended) > time.Hour })
+	c.spans = slices.DeleteFunc(c.spans, func(s *fastSpan) bool {
+		return !s.ended.IsZero() && time.Since(s.ended) > time.Hour
+	})
 	c.spans = append(c.spans, span)
 	return func() {
 		c.mu.Lock()
@@ -85,6 +87,7 @@ func (k *keyspace) outliveLease(r *rand.Rand) {
 	if err != nil {
 		return
 	}
+
 	lease.ID, lease.TTL = granted.ID, time.Duration(granted.TTL)*time.Second
 	key := fmt.Sprintf("lease/%x", lease.ID)
 	err = k.write(Leases, l.anyNode(r), func(ctx context.Context, conn *grpc.ClientConn) error {
@@ -95,6 +98,7 @@ func (k *keyspace) outliveLease(r *rand.Rand) {
 	if err != nil && !gone {
 		return
 	}
+
 	for renewals := r.IntN(4); !gone; {
 		if !l.pace(l.running, jitter(r, leasePoll)) {
 			return

@@ -84,6 +84,7 @@ func Start(ctx context.Context, cfg Config) (*Load, error) {
 	if len(cfg.Workloads) == 0 {
 		cfg.Workloads = cfg.possible()
 	}
+
 	l := &Load{cfg: cfg, board: judge.NewBoard(cfg.Dir)}
 	l.ctx, l.cancel = context.WithCancel(context.WithoutCancel(ctx))
 	l.running, l.stop = context.WithCancel(l.ctx)
@@ -92,6 +93,7 @@ func Start(ctx context.Context, cfg Config) (*Load, error) {
 	for _, w := range cfg.Workloads {
 		l.mu.outcomes[string(w)] = [3]int{}
 	}
+
 	l.mu.resumed = make(chan struct{}) // no client begins before all are ready
 	if err := l.start(ctx); err != nil {
 		l.Close()
@@ -157,6 +159,7 @@ func (l *Load) Finish(ctx context.Context) []judge.Result {
 	for _, readBack := range l.readBacks {
 		l.tasks.Go(readBack)
 	}
+
 	l.tasks.Wait()
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -33,14 +33,25 @@ var must = testenv.Must
 func cluster(t *testing.T, server *rig.Program) (*rig.Cluster, Config) {
 	_, err := server.Path()
 	testenv.Require(t, err == nil || server != rig.Etcd, "etcd; set ETCD_BIN: %v", err)
-	c, err := rig.Start(t.Context(), t.TempDir(), rig.Options{Server: server, Nodes: *nodes, FastElections: true, TLS: server == rig.Flotilla})
+	c, err := rig.Start(t.Context(), t.TempDir(), rig.Options{
+		Server:        server,
+		Nodes:         *nodes,
+		FastElections: true,
+		TLS:           server == rig.Flotilla,
+	})
 	must(t, err)
 	t.Cleanup(func() { must(t, c.Close()) })
 	var members []Node
 	for i, m := range c.Members {
 		members = append(members, Node{ID: i + 1, Native: m.Peer, Etcd: m.Addr, HTTP: "http://" + m.HTTP})
 	}
-	cfg := Config{Nodes: func() []Node { return members }, Etcd: server == rig.Etcd, Seed: rand.Uint64(), Dir: t.ArtifactDir()}
+
+	cfg := Config{
+		Nodes: func() []Node { return members },
+		Etcd:  server == rig.Etcd,
+		Seed:  rand.Uint64(),
+		Dir:   t.ArtifactDir(),
+	}
 	if !cfg.Etcd {
 		source, err := pki.OpenClient(c.AdminCertificate(), "flotilla")
 		must(t, err)
@@ -148,7 +159,9 @@ func isSteadyWrite(s Sample) bool {
 // longestGaps returns the longest time between two acknowledgements of each steady writer.
 func (s *samples) longestGaps() map[string]time.Duration {
 	acknowledged := s.where(isSteadyWrite)
-	slices.SortFunc(acknowledged, func(a, b Sample) int { return a.Begin.Add(a.Latency).Compare(b.Begin.Add(b.Latency)) })
+	slices.SortFunc(acknowledged, func(a, b Sample) int {
+		return a.Begin.Add(a.Latency).Compare(b.Begin.Add(b.Latency))
+	})
 	last, gaps := map[string]time.Time{}, map[string]time.Duration{}
 	for _, a := range acknowledged {
 		end := a.Begin.Add(a.Latency)
@@ -169,6 +182,7 @@ func TestNoFalseAlarm(t *testing.T) {
 	if testenv.Quick() { // the gate's chaos run judges flotilla with all workloads
 		runs = runs[:1]
 	}
+
 	for _, run := range runs {
 		t.Run(run.name, func(t *testing.T) {
 			c, cfg := cluster(t, run.server)
@@ -200,8 +214,10 @@ func TestSamples(t *testing.T) {
 	if len(gaps) != 3 {
 		t.Errorf("%d groups have a steady writer, want two keyspaces and one of kv", len(gaps))
 	}
+
 	for group, gap := range gaps {
-		if gap < outage/2 { // a client may take its time to read an answer that came before the outage
+		// a client may take its time to read an answer that came before the outage
+		if gap < outage/2 {
 			t.Errorf("%s: the longest gap is %v, in an outage of %v", group, gap, outage)
 		}
 	}
@@ -214,6 +230,7 @@ func TestSamples(t *testing.T) {
 	if late := seen.where(begun); len(late) > 0 {
 		t.Errorf("%d requests of a quiet load, such as %+v", len(late), late[0])
 	}
+
 	l.Resume()
 	seen.awaitSteadyWriters(t, 3)
 	// The load was active too briefly for each of its workloads to have done its share.
@@ -247,7 +264,14 @@ func TestFindsSerializableReads(t *testing.T) {
 	var planted atomic.Bool
 	cfg.Workloads = []Workload{Steady, Rounds}
 	cfg.tamperCalls = append(cfg.tamperCalls,
-		func(ctx context.Context, method string, q, a any, conn *grpc.ClientConn, send grpc.UnaryInvoker, o ...grpc.CallOption) error {
+		func(
+			ctx context.Context,
+			method string,
+			q, a any,
+			conn *grpc.ClientConn,
+			send grpc.UnaryInvoker,
+			o ...grpc.CallOption,
+		) error {
 			if read, ok := q.(*pb.RangeRequest); ok {
 				read.Serializable = planted.Load()
 			}
@@ -292,9 +316,14 @@ func TestFindsDroppedEvent(t *testing.T) {
 	left.Store(20 + rand.Int64N(50))
 	cfg.Workloads = []Workload{Rounds}
 	cfg.tamperStreams = append(cfg.tamperStreams,
-		func(ctx context.Context, d *grpc.StreamDesc, conn *grpc.ClientConn, method string, open grpc.Streamer, o ...grpc.CallOption) (
-			grpc.ClientStream, error,
-		) {
+		func(
+			ctx context.Context,
+			d *grpc.StreamDesc,
+			conn *grpc.ClientConn,
+			method string,
+			open grpc.Streamer,
+			o ...grpc.CallOption,
+		) (grpc.ClientStream, error) {
 			stream, err := open(ctx, d, conn, method, o...)
 			return lossyStream{stream, &left}, err
 		})

@@ -50,16 +50,26 @@ func (k *keyspace) holdLock(r *rand.Rand) {
 	if r.IntN(20) > 0 {
 		defer k.revoke(l.anyNode(r), lease.ID)
 	}
+
 	var lockKey string
 	// This counts as a read, because the time that it waits for other holders is no latency of a write.
-	_, err = k.request(Sample{Workload: Locks}, n, refusalTimeout, func(ctx context.Context, conn *grpc.ClientConn) error {
-		won, err := lockpb.NewLockClient(conn).Lock(ctx, &lockpb.LockRequest{Name: []byte(lockName), Lease: lease.ID})
-		lockKey = string(won.GetKey())
-		return err
-	})
+	_, err = k.request(
+		Sample{Workload: Locks},
+		n,
+		refusalTimeout,
+		func(ctx context.Context, conn *grpc.ClientConn) error {
+			won, err := lockpb.NewLockClient(conn).Lock(ctx, &lockpb.LockRequest{
+				Name:  []byte(lockName),
+				Lease: lease.ID,
+			})
+			lockKey = string(won.GetKey())
+			return err
+		},
+	)
 	if err != nil {
 		return
 	}
+
 	var token int64
 	_ = k.read(Locks, n, func(ctx context.Context, conn *grpc.ClientConn) error {
 		got, err := kvOf(conn).Get(ctx, lockKey)
@@ -90,7 +100,8 @@ func (k *keyspace) writeFenced(n Node, lockKey string, token int64) {
 		for _, kv := range got.Responses[0].GetResponseRange().GetKvs() {
 			write.Queue = append(write.Queue, kv.CreateRevision)
 		}
-		write.Fence, _ = strconv.ParseInt(string(got.Responses[1].GetResponsePut().GetPrevKv().GetValue()), 10, 64) // 0 for the first
+		// 0 for the first
+		write.Fence, _ = strconv.ParseInt(string(got.Responses[1].GetResponsePut().GetPrevKv().GetValue()), 10, 64)
 		k.load.board.LockedWrite(write)
 		return nil
 	})

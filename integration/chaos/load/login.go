@@ -40,10 +40,12 @@ func (l *Load) startLogins(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	conn, err := k.connTo(ctx, l.cfg.Nodes()[0])
 	if err != nil {
 		return err
 	}
+
 	auth := clientv3.NewAuthFromAuthClient(pb.NewAuthClient(conn), nil)
 	err = rig.AddUser(ctx, auth, user, password, userPrefix, clientv3.PermissionType(clientv3.PermReadWrite))
 	if err != nil {
@@ -52,6 +54,7 @@ func (l *Load) startLogins(ctx context.Context) error {
 	if err := rig.EnableAuth(ctx, auth, password); err != nil {
 		return err
 	}
+
 	k.asRoot = rootLogin()
 	g := &logins{keyspace: k, random: l.random("logins"), writeLog: l.board.NewWriteLog(k.name)}
 	l.tasks.Go(func() {
@@ -102,18 +105,27 @@ func (g *logins) session() {
 	if err != nil {
 		return
 	}
+
 	for i := 0; i < stepsPerLogin && l.pace(l.running, jitter(g.random, loginPause)); i++ {
 		g.putAndGet(token)
-		g.mustFail("a put outside the user's prefix", rpctypes.ErrPermissionDenied, func(ctx context.Context, conn *grpc.ClientConn) error {
-			_, err := kvOf(conn).Put(withToken(ctx, token), foreignKey, l.value())
-			return err
-		})
+		g.mustFail(
+			"a put outside the user's prefix",
+			rpctypes.ErrPermissionDenied,
+			func(ctx context.Context, conn *grpc.ClientConn) error {
+				_, err := kvOf(conn).Put(withToken(ctx, token), foreignKey, l.value())
+				return err
+			},
+		)
 	}
 	if g.random.IntN(4) == 0 && l.pace(l.running, 0) {
-		g.mustFail("a login with a wrong password", rpctypes.ErrAuthFailed, func(ctx context.Context, conn *grpc.ClientConn) error {
-			_, err := login(ctx, conn, user, "wrong")
-			return err
-		})
+		g.mustFail(
+			"a login with a wrong password",
+			rpctypes.ErrAuthFailed,
+			func(ctx context.Context, conn *grpc.ClientConn) error {
+				_, err := login(ctx, conn, user, "wrong")
+				return err
+			},
+		)
 	}
 }
 
@@ -123,13 +135,18 @@ func (g *logins) putAndGet(token string) {
 	ended := g.writeLog.Put(key, value)
 	var revision int64
 	sample := Sample{Workload: Logins, Write: true}
-	outcome, _ := g.request(sample, l.anyNode(g.random), requestTimeout, func(ctx context.Context, conn *grpc.ClientConn) error {
-		put, err := kvOf(conn).Put(withToken(ctx, token), key, value)
-		if err == nil {
-			revision = put.Header.Revision
-		}
-		return err
-	})
+	outcome, _ := g.request(
+		sample,
+		l.anyNode(g.random),
+		requestTimeout,
+		func(ctx context.Context, conn *grpc.ClientConn) error {
+			put, err := kvOf(conn).Put(withToken(ctx, token), key, value)
+			if err == nil {
+				revision = put.Header.Revision
+			}
+			return err
+		},
+	)
 	ended(outcome, revision)
 	n, began := l.anyNode(g.random), time.Now()
 	_ = g.read(Logins, n, func(ctx context.Context, conn *grpc.ClientConn) error {

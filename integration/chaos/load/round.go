@@ -60,12 +60,15 @@ func (l *Load) keepPlayingRounds() {
 		case <-l.running.Done():
 			return
 		}
+
 		name := l.uniqueName(fmt.Sprintf("round-%d", i))
 		played := make(chan struct{})
 		l.tasks.Go(func() {
 			defer func() { <-slots }()
 			if l.createKeyspace(name) {
-				l.newRound(l.newKeyspace(name, l.cfg.Nodes)).run(l.awaitRound, func() { close(played) })
+				l.newRound(l.newKeyspace(name, l.cfg.Nodes)).run(l.awaitRound, func() {
+					close(played)
+				})
 			} else {
 				close(played)
 			}
@@ -81,16 +84,20 @@ func (l *Load) keepPlayingRounds() {
 // createKeyspace tries until the keyspace exists or the clients are to stop.
 func (l *Load) createKeyspace(name string) bool {
 	for pause := time.Duration(0); l.pace(l.running, pause); pause = retryDelay {
-		_, err := l.request(Sample{Workload: Rounds, Group: "group 0", Write: true}, adminTimeout, func(ctx context.Context) error {
-			_, err := l.native.CreateKeyspace(ctx, name)
-			if errors.Is(err, client.ErrPrecondition) { // an earlier try may have made it
-				list, _ := l.native.Keyspaces(ctx)
-				if slices.ContainsFunc(list, func(k protocol.KeyspaceStatus) bool { return k.Name == name }) {
-					return nil
+		_, err := l.request(
+			Sample{Workload: Rounds, Group: "group 0", Write: true},
+			adminTimeout,
+			func(ctx context.Context) error {
+				_, err := l.native.CreateKeyspace(ctx, name)
+				if errors.Is(err, client.ErrPrecondition) { // an earlier try may have made it
+					list, _ := l.native.Keyspaces(ctx)
+					if slices.ContainsFunc(list, func(k protocol.KeyspaceStatus) bool { return k.Name == name }) {
+						return nil
+					}
 				}
-			}
-			return err
-		})
+				return err
+			},
+		)
 		if err == nil {
 			return true
 		}
@@ -101,8 +108,13 @@ func (l *Load) createKeyspace(name string) bool {
 // newRound returns a round in an empty keyspace, with a seat at each node.
 func (l *Load) newRound(k *keyspace) *round {
 	return &round{
-		keyspace: k, began: time.Now(), streams: identity.NewIDProvider(), seats: len(k.nodes()), rate: l.rateOf(Rounds),
-		revisions: l.board.NewMonotonic(judge.Fresh, "the revision of "+k.name), seen: judge.Round{Keyspace: k.name},
+		keyspace:  k,
+		began:     time.Now(),
+		streams:   identity.NewIDProvider(),
+		seats:     len(k.nodes()),
+		rate:      l.rateOf(Rounds),
+		revisions: l.board.NewMonotonic(judge.Fresh, "the revision of "+k.name),
+		seen:      judge.Round{Keyspace: k.name},
 	}
 }
 
@@ -111,10 +123,12 @@ func (r *round) run(await, played func()) {
 	l := r.load
 	defer r.conns.close()
 	r.logged.Store(1)
-	if _, err := r.readAll(l.running); err != nil { // the model wants to see that the store is empty
+	// the model wants to see that the store is empty
+	if _, err := r.readAll(l.running); err != nil {
 		played()
 		return
 	}
+
 	logging, stopLogging := context.WithCancel(l.ctx)
 	var logger sync.WaitGroup
 	logger.Go(func() { r.keepLog(logging) })
@@ -126,14 +140,18 @@ func (r *round) run(await, played func()) {
 			err = fmt.Errorf("the watch of all keys stays at revision %d of %d", r.logged.Load(), final.Header.Revision)
 		}
 	}
+
 	stopLogging()
 	logger.Wait()
 	if err != nil {
 		l.board.Reject(judge.Linearizable, "undecided: read keyspace %s back: %v", r.name, err)
 		return
 	}
+
 	// A write that its client gave up on may have been applied after the final read.
-	r.seen.Log = slices.DeleteFunc(r.seen.Log, func(e *mvccpb.Event) bool { return e.Kv.ModRevision > final.Header.Revision })
+	r.seen.Log = slices.DeleteFunc(r.seen.Log, func(e *mvccpb.Event) bool {
+		return e.Kv.ModRevision > final.Header.Revision
+	})
 	r.seen.Final = final
 	l.board.Round(r.seen)
 }
@@ -149,9 +167,16 @@ func (r *round) play(await func()) {
 		n := nodes[seat%len(nodes)]
 		clients.Go(func() { r.newActor("writer", seat, n).repeat(ctx, pause, (*actor).write) })
 		clients.Go(func() { r.newActor("reader", seat, n).repeat(ctx, pause, (*actor).read) })
-		clients.Go(func() { r.newActor("watcher", seat, n).repeat(ctx, retryDelay, func(a *actor) { a.listAndWatch(ctx) }) })
+		clients.Go(func() {
+			r.newActor("watcher", seat, n).repeat(ctx, retryDelay, func(a *actor) {
+				a.listAndWatch(ctx)
+			})
+		})
 	}
-	clients.Go(func() { r.newActor("compactor", 0, nodes[0]).repeat(ctx, roundLength/5, (*actor).compact) })
+
+	clients.Go(func() {
+		r.newActor("compactor", 0, nodes[0]).repeat(ctx, roundLength/5, (*actor).compact)
+	})
 	await()
 	cancel()
 	clients.Wait()

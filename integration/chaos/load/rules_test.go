@@ -23,12 +23,21 @@ func TestOutcomeOf(t *testing.T) {
 	for want, errs := range map[history.Outcome][]error{
 		history.OK: {nil},
 		history.Refused: {
-			rpctypes.ErrGRPCNoLeader, rpctypes.ErrNoLeader, rpctypes.ErrGRPCRequestTooManyRequests, rpctypes.ErrTooManyRequests,
-			native(protocol.ClassUnavailable), fmt.Errorf("%w: down", errNotSent),
+			rpctypes.ErrGRPCNoLeader,
+			rpctypes.ErrNoLeader,
+			rpctypes.ErrGRPCRequestTooManyRequests,
+			rpctypes.ErrTooManyRequests,
+			native(protocol.ClassUnavailable),
+			fmt.Errorf("%w: down", errNotSent),
 		},
 		history.Unknown: {
-			rpctypes.ErrTimeout, rpctypes.ErrLeaderChanged, rpctypes.ErrNoSpace, context.DeadlineExceeded, errors.New("anything"),
-			status.Error(codes.Unavailable, "connection reset"), native(protocol.ClassOutcomeUnknown),
+			rpctypes.ErrTimeout,
+			rpctypes.ErrLeaderChanged,
+			rpctypes.ErrNoSpace,
+			context.DeadlineExceeded,
+			errors.New("anything"),
+			status.Error(codes.Unavailable, "connection reset"),
+			native(protocol.ClassOutcomeUnknown),
 		},
 	} {
 		for _, err := range errs {
@@ -88,8 +97,14 @@ func TestSteadyMeasuresGaps(t *testing.T) {
 				l.ctx, l.mu.outcomes = t.Context(), map[string][3]int{}
 				l.running, l.stop = context.WithTimeout(l.ctx, 4*time.Second)
 				defer l.stop()
+
 				from := time.Now().Add(1030 * time.Millisecond)
-				l.newSteady(Steady, "g", outageStore{from: from, until: from.Add(outage), delay: delay, load: l}).start()
+				l.newSteady(Steady, "g", outageStore{
+					from:  from,
+					until: from.Add(outage),
+					delay: delay,
+					load:  l,
+				}).start()
 				l.tasks.Wait()
 				if got := seen.longestGaps()["g"]; got < outage || got > outage+2*steadyInterval {
 					t.Errorf("an outage of %v with answers after %v shows as %v", outage, delay, got)

@@ -70,8 +70,13 @@ type steady struct {
 // newSteady returns a writer that has not begun, whose keys Finish reads back.
 func (l *Load) newSteady(w Workload, group string, st store) *steady {
 	s := &steady{
-		load: l, workload: w, group: group, store: st, nodes: l.cfg.Nodes,
-		writeLog: l.board.NewWriteLog(group), revisions: l.board.NewMonotonic(judge.Fresh, "the revision of "+group),
+		load:      l,
+		workload:  w,
+		group:     group,
+		store:     st,
+		nodes:     l.cfg.Nodes,
+		writeLog:  l.board.NewWriteLog(group),
+		revisions: l.board.NewMonotonic(judge.Fresh, "the revision of "+group),
 	}
 	l.readBacks = append(l.readBacks, s.readBack)
 	return s
@@ -114,6 +119,7 @@ func (s *steady) write(n Node, i int) (key string, ok bool) {
 	if i%refusalInterval == 0 {
 		timeout = refusalTimeout
 	}
+
 	key, value := s.store.key(slot), s.load.value()
 	ended := s.writeLog.Put(key, value)
 	onResponse := s.revisions.BeginRequest(n.ID)
@@ -141,6 +147,7 @@ func (s *steady) probeIfDue(key string) {
 	if waited > 3*steadyInterval {
 		s.mu.probesDue = afterGap
 	}
+
 	late := waited > steadyInterval+nextNodeAfter/2 // a hand-over makes no gap, but delays a write
 	due := late || s.mu.probesDue > 0 || now.Sub(s.mu.probed) >= probeInterval
 	s.mu.acknowledged = now
@@ -148,10 +155,12 @@ func (s *steady) probeIfDue(key string) {
 		s.mu.probed = now
 		s.mu.probesDue = max(0, s.mu.probesDue-1)
 	}
+
 	s.mu.Unlock()
 	if !due {
 		return
 	}
+
 	for _, n := range s.nodes() {
 		s.load.tasks.Go(func() {
 			var found history.Item
@@ -172,9 +181,13 @@ func (s *steady) keepAuditing() {
 	r := l.random("audit", s.group)
 	for pause := auditInterval; l.pace(l.running, jitter(r, pause)); {
 		n := pick(r, s.nodes())
-		_, err := l.request(Sample{Workload: s.workload, Group: s.group, Node: n.ID}, requestTimeout, func(ctx context.Context) error {
-			return s.audit(ctx, n)
-		})
+		_, err := l.request(
+			Sample{Workload: s.workload, Group: s.group, Node: n.ID},
+			requestTimeout,
+			func(ctx context.Context) error {
+				return s.audit(ctx, n)
+			},
+		)
 		pause = auditInterval
 		if err != nil {
 			pause = time.Second
@@ -195,7 +208,9 @@ func (s *steady) audit(ctx context.Context, n Node) error {
 // readBack reads all keys at every node.
 func (s *steady) readBack() {
 	for _, n := range s.nodes() {
-		err := retry(s.load.ctx, refusalTimeout, func(ctx context.Context) error { return s.audit(ctx, n) })
+		err := retry(s.load.ctx, refusalTimeout, func(ctx context.Context) error {
+			return s.audit(ctx, n)
+		})
 		if err != nil {
 			s.load.board.Reject(judge.NothingLost, "undecided: %v", err)
 		}

@@ -65,7 +65,12 @@ func (k keyspaceStore) all(ctx context.Context, n Node) (map[string]history.Item
 }
 
 // items reads keys at n, with all rights.
-func (k *keyspace) items(ctx context.Context, n Node, key string, options ...clientv3.OpOption) (map[string]history.Item, error) {
+func (k *keyspace) items(
+	ctx context.Context,
+	n Node,
+	key string,
+	options ...clientv3.OpOption,
+) (map[string]history.Item, error) {
 	ctx, conn, err := k.rootConnTo(ctx, n)
 	if err != nil {
 		return nil, err
@@ -73,7 +78,12 @@ func (k *keyspace) items(ctx context.Context, n Node, key string, options ...cli
 	return itemsOn(ctx, conn, key, options...)
 }
 
-func itemsOn(ctx context.Context, conn *grpc.ClientConn, key string, options ...clientv3.OpOption) (map[string]history.Item, error) {
+func itemsOn(
+	ctx context.Context,
+	conn *grpc.ClientConn,
+	key string,
+	options ...clientv3.OpOption,
+) (map[string]history.Item, error) {
 	got, err := kvOf(conn).Get(ctx, key, options...)
 	if err != nil {
 		return nil, err

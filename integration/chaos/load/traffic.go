@@ -47,7 +47,8 @@ func (r *round) newActor(role string, seat int, n Node) *actor {
 func (a *actor) repeat(ctx context.Context, pause time.Duration, act func(*actor)) {
 	defer a.submitHistory()
 	for a.round.load.pace(ctx, jitter(a.random, pause)) {
-		if nodes := a.round.nodes(); !slices.Contains(nodes, a.node) { // it has left, or the clients have moved
+		// it has left, or the clients have moved
+		if nodes := a.round.nodes(); !slices.Contains(nodes, a.node) {
 			a.node = pick(a.random, nodes)
 		}
 		act(a)
@@ -75,7 +76,11 @@ func (a *actor) read() {
 	case 4:
 		_, _ = a.list(prefix, max(1, a.round.logged.Load()-a.random.Int64N(50)), 0)
 	case 5:
-		a.txn(nil, []clientv3.Op{clientv3.OpGet(pick(a.random, roundKeys)), clientv3.OpGet(pick(a.random, roundKeys))}, nil)
+		a.txn(
+			nil,
+			[]clientv3.Op{clientv3.OpGet(pick(a.random, roundKeys)), clientv3.OpGet(pick(a.random, roundKeys))},
+			nil,
+		)
 	}
 }
 
@@ -111,7 +116,13 @@ func (a *actor) rangeOf(key, end string, revision, limit int64) (*pb.RangeRespon
 	begin := a.now()
 	onResponse := a.round.revisions.BeginRequest(a.node.ID)
 	err := a.round.read(Rounds, a.node, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
-		got, err = kvOf(conn).Get(ctx, key, clientv3.WithRange(end), clientv3.WithRev(revision), clientv3.WithLimit(limit))
+		got, err = kvOf(conn).Get(
+			ctx,
+			key,
+			clientv3.WithRange(end),
+			clientv3.WithRev(revision),
+			clientv3.WithLimit(limit),
+		)
 		return err
 	})
 	if err != nil {
@@ -149,6 +160,7 @@ func (a *actor) txn(conditions []clientv3.Cmp, then, otherwise []clientv3.Op) {
 			}
 		}
 	}
+
 	var got *clientv3.TxnResponse
 	begin := a.now()
 	onResponse := a.round.revisions.BeginRequest(a.node.ID)
@@ -184,6 +196,7 @@ func (a *actor) send(values []string, send sender) (history.Outcome, error) {
 	if needsLeader {
 		timeout = refusalTimeout
 	}
+
 	sample := Sample{Workload: Rounds, Write: len(values) > 0}
 	outcome, err := a.round.request(sample, a.node, timeout, func(ctx context.Context, conn *grpc.ClientConn) error {
 		if needsLeader {

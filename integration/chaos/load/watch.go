@@ -27,17 +27,21 @@ func (a *actor) listAndWatch(ctx context.Context) {
 	if list, err := a.list(w.Prefix, 0, 0); err == nil && a.random.IntN(3) > 0 {
 		w.Start = list.Header.Revision + 1
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	stream, err := r.watch(ctx, a.node, w)
 	if err != nil {
 		return
 	}
+
 	asked := make(chan struct{})
 	go func() {
 		defer close(asked)
 		defer cancel()
-		progress := &pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}}}
+		progress := &pb.WatchRequest{
+			RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}},
+		}
 		for left := a.random.IntN(watchSteps); r.load.pace(ctx, jitter(a.random, progressInterval)); left-- {
 			if left == 0 || stream.Send(progress) != nil {
 				return
@@ -54,6 +58,7 @@ func (a *actor) listAndWatch(ctx context.Context) {
 			break
 		}
 	}
+
 	cancel()
 	<-asked
 	r.mu.Lock()
@@ -72,14 +77,19 @@ func (r *round) watch(ctx context.Context, n Node, w check.Watch) (pb.Watch_Watc
 		return nil, err
 	}
 	create := &pb.WatchCreateRequest{
-		Key: []byte(w.Prefix), RangeEnd: []byte(clientv3.GetPrefixRangeEnd(w.Prefix)), StartRevision: w.Start, PrevKv: true,
+		Key:           []byte(w.Prefix),
+		RangeEnd:      []byte(clientv3.GetPrefixRangeEnd(w.Prefix)),
+		StartRevision: w.Start,
+		PrevKv:        true,
 	}
 	return stream, stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}})
 }
 
 // keepLog collects every event of the round. It resumes at the next node whenever a stream ends or stalls.
 func (r *round) keepLog(ctx context.Context) {
-	for n := pick(r.load.random(r.name, "log"), r.nodes()); r.load.pace(ctx, nextNodeAfter); n = nodeAfter(r.nodes(), n) {
+	for n := pick(
+		r.load.random(r.name, "log"), r.nodes(),
+	); r.load.pace(ctx, nextNodeAfter); n = nodeAfter(r.nodes(), n) {
 		r.logAt(ctx, n)
 	}
 }

@@ -60,6 +60,7 @@ func Install(n *network.Network, dir string) (servers Servers, err error) {
 		}
 		servers, settings = append(servers, s), settings+fmt.Sprintln("nameserver", place.Addr())
 	}
+
 	// The machine's nsswitch.conf may name a resolver that is reached by a Unix socket, outside the namespaces.
 	err = bindMount(dir, "nsswitch.conf", "hosts: files dns\n")
 	if err == nil || errors.Is(err, fs.ErrNotExist) {
@@ -120,12 +121,19 @@ func answer(packet []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	q, err := parser.Question()
 	if err != nil {
 		return nil, err
 	}
+
 	reply := dnsmessage.Message{
-		Header:    dnsmessage.Header{ID: header.ID, Response: true, Authoritative: true, RecursionAvailable: true},
+		Header: dnsmessage.Header{
+			ID:                 header.ID,
+			Response:           true,
+			Authoritative:      true,
+			RecursionAvailable: true,
+		},
 		Questions: []dnsmessage.Question{q},
 	}
 	host, ours := strings.CutSuffix(q.Name.String(), domain+".")
@@ -134,7 +142,8 @@ func answer(packet []byte) ([]byte, error) {
 		reply.RCode = dnsmessage.RCodeNameError
 	case q.Type == dnsmessage.TypeA:
 		reply.Answers = []dnsmessage.Resource{{
-			Header: dnsmessage.ResourceHeader{Name: q.Name, Class: q.Class}, Body: &dnsmessage.AResource{A: addr.As4()},
+			Header: dnsmessage.ResourceHeader{Name: q.Name, Class: q.Class},
+			Body:   &dnsmessage.AResource{A: addr.As4()},
 		}}
 	}
 	return reply.Pack()

@@ -28,6 +28,7 @@ func (t *timeline) charts(samples *Samples) {
 		failed = append(failed, float64(sum.failed)/length)
 		median, p99 = append(median, sum.quantile(0.5).Seconds()), append(p99, sum.quantile(0.99).Seconds())
 	}
+
 	t.area("throughput", columns, succeeded, t.linearChart("Operations per second", 80, slices.Max(succeeded)))
 
 	t.write("key p99", "p99", 70, t.Height+20)
@@ -71,6 +72,7 @@ func (t *timeline) latencyChart(values []float64) scale {
 			low, high = min(low, math.Floor(math.Log10(v))), max(high, math.Ceil(math.Log10(v)))
 		}
 	}
+
 	t.heading("Latency")
 	t.Height += height + 8
 	bottom := t.Height

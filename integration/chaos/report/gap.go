@@ -21,7 +21,8 @@ const (
 type Gap struct {
 	Group      string
 	Start, End time.Duration
-	Open       bool // the load stopped before a write was acknowledged, so the group may have been out for longer
+	// the load stopped before a write was acknowledged, so the group may have been out for longer
+	Open bool
 
 	// Causes are indexes into Run.Faults: the faults that were active when the gap started or began during it. If there are none,
 	// they are those that had ended up to two seconds before. A gap may have no cause.
@@ -34,7 +35,9 @@ func (g Gap) Length() time.Duration { return g.End - g.Start }
 // Gaps returns the gaps of all groups, by their start.
 func (r Run) Gaps() []Gap {
 	gaps := r.Samples.gaps()
-	slices.SortFunc(gaps, func(a, b Gap) int { return cmp.Or(cmp.Compare(a.Start, b.Start), cmp.Compare(a.Group, b.Group)) })
+	slices.SortFunc(gaps, func(a, b Gap) int {
+		return cmp.Or(cmp.Compare(a.Start, b.Start), cmp.Compare(a.Group, b.Group))
+	})
 	for i, g := range gaps {
 		gaps[i].Causes = r.faultsDuring(span{g.Start, g.End})
 		if gaps[i].Causes == nil {
@@ -61,6 +64,7 @@ func (s *Samples) gaps() (gaps []Gap) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	for group, w := range s.groups {
 		slices.SortFunc(w.waits, func(a, b span) int { return cmp.Compare(a.from, b.from) })
 		waits := w.waits
@@ -70,7 +74,12 @@ func (s *Samples) gaps() (gaps []Gap) {
 			}
 			for _, s := range underLoad(silence, waits) {
 				if s.to-s.from >= MinGap {
-					gaps = append(gaps, Gap{Group: group, Start: s.from, End: s.to, Open: s.to != silence.to})
+					gaps = append(gaps, Gap{
+						Group: group,
+						Start: s.from,
+						End:   s.to,
+						Open:  s.to != silence.to,
+					})
 				}
 			}
 		}
@@ -110,6 +119,7 @@ func underLoad(silence span, waits []span) (parts []span) {
 			parts = append(parts, w)
 		}
 	}
+
 	if n := len(parts); n > 0 && silence.to <= parts[n-1].to+maxRetryBackoff {
 		parts[n-1].to = silence.to
 	}

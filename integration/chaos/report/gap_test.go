@@ -69,7 +69,8 @@ func TestGaps(t *testing.T) {
 		},
 		"reads and other groups do not help": {[][]Op{
 			writesOf(1000, 1001, 1, 1000),
-			edited(steady(0, 3000), func(op *Op) { op.Write = false }), edited(steady(0, 3000), func(op *Op) { op.Group = "h" }),
+			edited(steady(0, 3000), func(op *Op) { op.Write = false }),
+			edited(steady(0, 3000), func(op *Op) { op.Group = "h" }),
 		}, []Gap{gap(1000, 2000)}},
 	} {
 		ops := slices.Concat(c.ops...)
@@ -111,7 +112,12 @@ func TestKinds(t *testing.T) {
 	)}
 	add := func(kind string, family Family, starts ...time.Duration) {
 		for _, at := range starts {
-			r.Faults = append(r.Faults, Fault{Kind: kind, Family: family, Start: at * time.Second, End: (at + 4) * time.Second})
+			r.Faults = append(r.Faults, Fault{
+				Kind:   kind,
+				Family: family,
+				Start:  at * time.Second,
+				End:    (at + 4) * time.Second,
+			})
 		}
 	}
 	add("jump", Clock, 40)

@@ -33,6 +33,7 @@ func (r Run) kinds(gaps []Gap) []Kind {
 			}
 		}
 	}
+
 	byName := map[string]Kind{}
 	lengths := map[string][]time.Duration{}
 	for i, f := range r.Faults {
@@ -51,6 +52,7 @@ func (r Run) kinds(gaps []Gap) []Kind {
 		}
 		byName[f.Kind] = k
 	}
+
 	var kinds []Kind
 	for name, k := range byName {
 		if l := slices.Sorted(slices.Values(lengths[name])); len(l) > 0 {
@@ -58,7 +60,10 @@ func (r Run) kinds(gaps []Gap) []Kind {
 		}
 		kinds = append(kinds, k)
 	}
-	slices.SortFunc(kinds, func(a, b Kind) int { return cmp.Or(a.Family.rank()-b.Family.rank(), cmp.Compare(a.Name, b.Name)) })
+
+	slices.SortFunc(kinds, func(a, b Kind) int {
+		return cmp.Or(a.Family.rank()-b.Family.rank(), cmp.Compare(a.Name, b.Name))
+	})
 	return kinds
 }
 
@@ -86,7 +91,8 @@ func (k Kind) cells() []string {
 		return seconds(d)
 	}
 	return []string{
-		k.Name, fmt.Sprint(k.Count), fmt.Sprint(k.Loaded), fmt.Sprint(k.Gaps), fmt.Sprint(k.Shared), gap(k.Median), gap(k.Worst),
+		k.Name, fmt.Sprint(k.Count), fmt.Sprint(k.Loaded), fmt.Sprint(k.Gaps), fmt.Sprint(k.Shared),
+		gap(k.Median), gap(k.Worst),
 	}
 }
 

@@ -80,32 +80,49 @@ func (r Run) page() page {
 	kinds, whole := r.kinds(gaps), span{0, r.length()}
 	total := r.Samples.sum(whole)
 	p := page{
-		Run: r, Length: whole.to.Round(time.Second).String(), Succeeded: total.succeeded, Failed: total.failed,
-		MinGap: seconds(MinGap), Headings: kindHeadings, Markdown: Markdown(kinds), Outages: r.outages(gaps),
+		Run:       r,
+		Length:    whole.to.Round(time.Second).String(),
+		Succeeded: total.succeeded,
+		Failed:    total.failed,
+		MinGap:    seconds(MinGap),
+		Headings:  kindHeadings,
+		Markdown:  Markdown(kinds),
+		Outages:   r.outages(gaps),
 	}
 	for _, j := range r.Judges {
 		if !j.Passed {
 			p.Lost++
 		}
 	}
+
 	for _, k := range kinds {
 		color := k.Family.rank()
 		p.Kinds = append(p.Kinds, kindRow{color, k.cells()})
 		if n := len(p.Legend); n == 0 || p.Legend[n-1].Color != color {
-			p.Legend = append(p.Legend, legendEntry{Name: slices.Concat(families, []Family{"other"})[color], Color: color})
+			p.Legend = append(p.Legend, legendEntry{
+				Name:  slices.Concat(families, []Family{"other"})[color],
+				Color: color,
+			})
 		}
 		p.Legend[len(p.Legend)-1].Count += k.Count
 	}
+
 	longest := slices.Clone(p.Outages)
-	slices.SortStableFunc(longest, func(a, b outage) int { return cmp.Compare(b.Length(), a.Length()) })
+	slices.SortStableFunc(longest, func(a, b outage) int {
+		return cmp.Compare(b.Length(), a.Length())
+	})
 	if len(longest) > 2*longestShown {
 		p.Longest = longest[:longestShown]
 	}
+
 	all := p.Outages
 	if len(all) > maxOutages {
 		p.Omitted = len(all) - maxOutages
-		p.Outages = slices.SortedFunc(slices.Values(longest[:maxOutages]), func(a, b outage) int { return cmp.Compare(a.Start, b.Start) })
+		p.Outages = slices.SortedFunc(slices.Values(longest[:maxOutages]), func(a, b outage) int {
+			return cmp.Compare(a.Start, b.Start)
+		})
 	}
+
 	p.Timelines = []*timeline{r.timeline(whole, p.Outages)}
 	for _, o := range longest {
 		if whole.to <= closeUpAbove || len(p.Timelines) > closeUps {
@@ -150,6 +167,7 @@ func (r Run) outages(gaps []Gap) (outages []outage) {
 			o.Gap = g
 		}
 	}
+
 	for i := range outages {
 		o := &outages[i]
 		o.At, o.Lasted = moment(o.Start), seconds(o.Length())

@@ -21,7 +21,10 @@ func fakeRun(length time.Duration) Run {
 		Title: "a made-up run", Seed: 7, Length: length, Samples: new(Samples),
 		Command: fmt.Sprintf("scripts/chaos.sh --time %v --nodes 5 --faults all --seed 7", length),
 		Facts:   []Fact{{"nodes", "5"}}, LeftOut: []string{"rolling upgrades: there is no older version"},
-		Judges: []Judge{{"linearizable", true, "412 histories"}, {"nothing lost", true, "all acknowledged writes were read back"}},
+		Judges: []Judge{
+			{"linearizable", true, "412 histories"},
+			{"nothing lost", true, "all acknowledged writes were read back"},
+		},
 	}
 	kinds := []Fault{
 		{Kind: "kill", Family: Process},
@@ -41,6 +44,7 @@ func fakeRun(length time.Duration) Run {
 		}
 		r.Faults = append(r.Faults, f)
 	}
+
 	for i, group := range []string{"kv 1", "kv 2", "keyspace registry", "keyspace locks"} {
 		leader, faults := i+1, r.Faults
 		r.Leaders = append(r.Leaders, Leader{group, 0, leader})
@@ -48,7 +52,9 @@ func fakeRun(length time.Duration) Run {
 			op := Op{Group: group, Start: at, End: at + 2*ms + upTo(upTo(20*ms)+1), Write: true}
 			if len(faults) > 0 && faults[0].Start <= at {
 				if f := faults[0]; f.Nodes[0] == leader && f.Family != Clock {
-					op.End, op.Failed, leader = at+time.Second+upTo(upTo(3*time.Second)+1), true, (leader+random.IntN(4))%5+1
+					op.End, op.Failed, leader = at+time.Second+upTo(
+						upTo(3*time.Second)+1,
+					), true, (leader+random.IntN(4))%5+1
 					r.Leaders = append(r.Leaders, Leader{group, at, 0}, Leader{group, op.End, leader})
 				}
 				faults = faults[1:]
@@ -89,7 +95,10 @@ func wantIn(t *testing.T, page string, parts ...string) {
 }
 
 func TestPageStaysSmall(t *testing.T) {
-	for length, want := range map[time.Duration]struct{ bytes, pictures int }{2 * time.Minute: {60_000, 1}, 2 * time.Hour: {800_000, 4}} {
+	for length, want := range map[time.Duration]struct{ bytes, pictures int }{
+		2 * time.Minute: {60_000, 1},
+		2 * time.Hour:   {800_000, 4},
+	} {
 		r := fakeRun(length)
 		page := render(t, length.String(), r)
 		if got := strings.Count(page, "<svg"); len(page) > want.bytes || got != want.pictures {
@@ -104,8 +113,15 @@ func TestPageShowsAGapWithItsCauseOnOneAxis(t *testing.T) {
 		return edited(writesOf(10_000, 10_001, 1, length), func(op *Op) { op.Group = group })
 	}
 	page := render(t, "gap", Run{
-		Length: 105 * time.Second, Samples: samplesOf(gap("a", 1000), gap("b", 2500)), // a second is ten units wide
-		Faults:  []Fault{{Kind: "cut", Family: Network, Nodes: []int{2, 3}, Start: 10 * time.Second, End: 15 * time.Second}},
+		// a second is ten units wide
+		Length: 105 * time.Second, Samples: samplesOf(gap("a", 1000), gap("b", 2500)),
+		Faults: []Fault{{
+			Kind:   "cut",
+			Family: Network,
+			Nodes:  []int{2, 3},
+			Start:  10 * time.Second,
+			End:    15 * time.Second,
+		}},
 		Leaders: []Leader{{"a", 10 * time.Second, 4}},
 	})
 	wantIn(t, page, "<tr><td>0:10.0<td>2.50 s<td>a, b<td>cut (nodes 2, 3)", ">node 2<", ">node 3<",
@@ -113,7 +129,9 @@ func TestPageShowsAGapWithItsCauseOnOneAxis(t *testing.T) {
 }
 
 func TestPageLeavesOutTheShortestOfVeryManyGaps(t *testing.T) {
-	page := render(t, "busy", Run{Samples: samplesOf(writesOf(0, 7_000_000, 1000, 300), writesOf(7_100_000, 7_100_001, 1, 4000))})
+	page := render(t, "busy", Run{
+		Samples: samplesOf(writesOf(0, 7_000_000, 1000, 300), writesOf(7_100_000, 7_100_001, 1, 4000)),
+	})
 	wantIn(t, page, "The 5501 shortest", "<td>1:58:20.0<td>4.00 s")
 	if len(page) > 800_000 {
 		t.Errorf("the page has %d bytes", len(page))

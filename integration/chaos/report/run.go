@@ -56,9 +56,10 @@ const (
 
 // A Fault is one injection.
 type Fault struct {
-	Kind       string // such as "kill leader"; each kind is a row of the table
-	Family     Family
-	Nodes      []int         // the lanes that show it; without any, it is in the lane of the cluster
+	Kind   string // such as "kill leader"; each kind is a row of the table
+	Family Family
+	// the lanes that show it; without any, it is in the lane of the cluster
+	Nodes      []int
 	Start, End time.Duration // End is when it was healed; a fault of one moment may leave it 0
 	Detail     string        // for the tooltip
 }
@@ -76,5 +77,6 @@ type Op struct {
 	Group      string // operations without a group count for the charts, but not for gaps
 	Start, End time.Duration
 	Write      bool
-	Failed     bool // refused, or the outcome is unknown; a transaction whose comparison was false has not failed
+	// refused, or the outcome is unknown; a transaction whose comparison was false has not failed
+	Failed bool
 }

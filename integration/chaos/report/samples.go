@@ -48,6 +48,7 @@ func (s *Samples) Add(op Op) {
 	op.End = max(op.End, op.Start, 1) // an acknowledgement at 0 would look like none
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	last := int(op.End / binWidth)
 	s.bins = grown(s.bins, last)
 	b := &s.bins[last]
@@ -60,6 +61,7 @@ func (s *Samples) Add(op Op) {
 	if !op.Write || op.Group == "" {
 		return
 	}
+
 	for i := int(op.Start / binWidth); i <= last; i++ {
 		s.bins[i].writing = true
 	}
@@ -84,6 +86,7 @@ func (w *writes) add(op Op) {
 			return
 		}
 	}
+
 	if n := len(w.waits); n > 0 {
 		if last := &w.waits[n-1]; op.Start <= last.to+joinWithin && last.from <= op.End+joinWithin {
 			*last = span{min(last.from, op.Start), max(last.to, op.End)}
@@ -124,7 +127,8 @@ func (s *Samples) sum(during span) (sum bin) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for i := int((during.from + binWidth - 1) / binWidth); time.Duration(i)*binWidth < during.to && i < len(s.bins); i++ {
+	for i := int((during.from + binWidth - 1) / binWidth); time.Duration(i)*binWidth < during.to &&
+		i < len(s.bins); i++ {
 		b := &s.bins[i]
 		sum.succeeded += b.succeeded
 		sum.failed += b.failed

@@ -49,8 +49,10 @@ func (r Run) timeline(window span, outages []outage) *timeline {
 	t.gaps(outages)
 	t.charts(r.Samples)
 	t.axis()
-	const minShaded = 500 * time.Millisecond // a busy machine has so many shorter gaps that their stripes hide the rest
-	shade := shape{Class: "shade"}           // one path, so that it is no darker where outages overlap
+	// a busy machine has so many shorter gaps that their stripes hide the rest
+	const minShaded = 500 * time.Millisecond
+	// one path, so that it is no darker where outages overlap
+	shade := shape{Class: "shade"}
 	for _, o := range outages {
 		if !t.dense() && o.Length() >= minShaded && window.overlaps(o.during) {
 			shade.Path += t.bar(o.during, 18, t.Height-18)
@@ -145,7 +147,9 @@ func (t *timeline) axis() {
 func (t *timeline) faults(faults []Fault) {
 	const cluster = math.MaxInt // the last lane
 	byNode := map[int][]Fault{}
-	for _, f := range slices.SortedStableFunc(slices.Values(faults), func(a, b Fault) int { return cmp.Compare(a.Start, b.Start) }) {
+	for _, f := range slices.SortedStableFunc(slices.Values(faults), func(a, b Fault) int {
+		return cmp.Compare(a.Start, b.Start)
+	}) {
 		if !t.window.overlaps(span{f.Start, f.end()}) {
 			continue
 		}
@@ -156,6 +160,7 @@ func (t *timeline) faults(faults []Fault) {
 			byNode[node] = append(byNode[node], f)
 		}
 	}
+
 	if len(byNode) > 0 {
 		t.heading("Faults")
 	}
@@ -177,12 +182,15 @@ func (t *timeline) faultLane(name string, faults []Fault) {
 	if t.dense() {
 		height = stripeHeight
 	}
+
 	top := t.lane(name, max(float64(slices.Max(rows)+1)*height, rowHeight))
 	for i, f := range faults {
 		during := span{f.Start, f.end()}
 		y := top + float64(rows[i])*height
 		tooltip := fmt.Sprintf("%s\n%s for %s\n%s", f.name(), moment(f.Start), seconds(f.end()-f.Start), f.Detail)
-		t.Shapes = append(t.Shapes, shape{fmt.Sprint("c", f.Family.rank()), t.bar(during, y, height-1), strings.TrimSpace(tooltip)})
+		t.Shapes = append(t.Shapes, shape{
+			fmt.Sprint("c", f.Family.rank()), t.bar(during, y, height-1), strings.TrimSpace(tooltip),
+		})
 		switch x, _, _ := t.placeLabel(f); {
 		case t.dense():
 		case t.fits(f.Kind, during):
@@ -224,6 +232,7 @@ func (t *timeline) leaders(leaders []Leader) {
 	if len(groups) > 0 {
 		t.heading("Leaders")
 	}
+
 	for _, group := range groups[:min(len(groups), maxLeaderLanes)] {
 		changes := byGroup[group]
 		slices.SortStableFunc(changes, func(a, b Leader) int { return cmp.Compare(a.At, b.At) })
@@ -249,12 +258,17 @@ func (t *timeline) leaders(leaders []Leader) {
 
 // gaps draws each outage as high as it is long, since in a dense picture all are equally narrow.
 func (t *timeline) gaps(outages []outage) {
-	outages = slices.DeleteFunc(slices.Clone(outages), func(o outage) bool { return !t.window.overlaps(span{o.Start, o.End}) })
-	slices.SortStableFunc(outages, func(a, b outage) int { return cmp.Compare(b.Length(), a.Length()) })
+	outages = slices.DeleteFunc(slices.Clone(outages), func(o outage) bool {
+		return !t.window.overlaps(span{o.Start, o.End})
+	})
+	slices.SortStableFunc(outages, func(a, b outage) int {
+		return cmp.Compare(b.Length(), a.Length())
+	})
 	longest := 0.0
 	if len(outages) > 0 {
 		longest = outages[0].Length().Seconds()
 	}
+
 	y := t.linearChart("Gaps in service, seconds", 56, longest)
 	var labelled []float64
 	for _, o := range outages {
@@ -262,7 +276,9 @@ func (t *timeline) gaps(outages []outage) {
 		tooltip := fmt.Sprintf("%s at %s: %s\n%s", o.Lasted, o.At, o.Groups, o.Cause)
 		t.Shapes = append(t.Shapes, shape{"gap", t.bar(during, top, y(0)-top), tooltip})
 		x := (t.x(o.Start) + t.x(o.End)) / 2
-		crowded := slices.ContainsFunc(labelled, func(other float64) bool { return math.Abs(other-x) < 8*letterWidth })
+		crowded := slices.ContainsFunc(labelled, func(other float64) bool {
+			return math.Abs(other-x) < 8*letterWidth
+		})
 		if !crowded && (!t.dense() || len(labelled) < closeUps) {
 			t.write("value", o.Lasted, x, top-3)
 			labelled = append(labelled, x)

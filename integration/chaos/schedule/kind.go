@@ -24,7 +24,8 @@ const (
 	OneWay    Kind = "one-way"
 	Bridge    Kind = "bridge"
 	Flap      Kind = "flap"
-	PauseCut  Kind = "pause-cut" // a leader is paused and cut off, and goes on while it is still cut off
+	// a leader is paused and cut off, and goes on while it is still cut off
+	PauseCut  Kind = "pause-cut"
 	Loss      Kind = "loss"
 	Delay     Kind = "delay"
 	Duplicate Kind = "duplicate"
@@ -38,9 +39,10 @@ const (
 	EIO         Kind = "eio"
 	FlipBit     Kind = "flip-bit"
 	CutFile     Kind = "cut-file"
-	SlowSyncs   Kind = "slow-syncs" // a replica must catch up under writes; a run that has it also slows the syncs of some other steps
-	Rot         Kind = "rot"        // a bit flips below the page cache
-	DamageAll   Kind = "damage-all" // every replica of the large keyspace loses other records
+	// a replica must catch up under writes; a run that has it also slows the syncs of some other steps
+	SlowSyncs Kind = "slow-syncs"
+	Rot       Kind = "rot"        // a bit flips below the page cache
+	DamageAll Kind = "damage-all" // every replica of the large keyspace loses other records
 
 	CrashJournal Kind = "crash-journal"
 	CrashFlush   Kind = "crash-flush"
@@ -59,24 +61,30 @@ const (
 	KillZone Kind = "kill-zone" // the nodes of rank 0's zone
 	DeadNode Kind = "dead-node" // a node stays down until the cluster has replaced it
 
-	CatalogDown    Kind = "catalog-down"     // group 0 loses its majority, and some keyspace keeps its own
-	DeadNameServer Kind = "dead-name-server" // in a run that has it, the nodes know each other by name
-	CrashLoop      Kind = "crash-loop"       // a node is killed a few seconds after each start
-	ColdLogins     Kind = "cold-logins"      // all nodes restart under many clients with passwords
+	// group 0 loses its majority, and some keyspace keeps its own
+	CatalogDown Kind = "catalog-down"
+	// in a run that has it, the nodes know each other by name
+	DeadNameServer Kind = "dead-name-server"
+	CrashLoop      Kind = "crash-loop"  // a node is killed a few seconds after each start
+	ColdLogins     Kind = "cold-logins" // all nodes restart under many clients with passwords
 
 	CreateKeyspace Kind = "create-keyspace"
 	DeleteKeyspace Kind = "delete-keyspace"
 	ImportKeyspace Kind = "import-keyspace"
-	BucketDown     Kind = "bucket-down"  // a run that has it keeps a continuous backup, and restores from it at the end
-	BucketLoses    Kind = "bucket-loses" // the same holds for this one
-	LargeWrite     Kind = "large-write"
+	// a run that has it keeps a continuous backup, and restores from it at the end
+	BucketDown  Kind = "bucket-down"
+	BucketLoses Kind = "bucket-loses" // the same holds for this one
+	LargeWrite  Kind = "large-write"
 
 	// In a run with one of these, a tenant lives at the cluster or at another site, and the other side follows it. Each but CutSites
 	// leaves the tenant at the side that was its standby.
-	Switch       Kind = "switch"         // the tenant moves there, back and there again
-	CrashSwitch  Kind = "crash-switch"   // the same, and the standby's leader dies at a named step of the first move
-	SourceKilled Kind = "source-killed"  // the standby is promoted while all nodes of the source are down
-	SourceCutOff Kind = "source-cut-off" // the standby is promoted while the source serves on behind a partition
+	Switch Kind = "switch" // the tenant moves there, back and there again
+	// the same, and the standby's leader dies at a named step of the first move
+	CrashSwitch Kind = "crash-switch"
+	// the standby is promoted while all nodes of the source are down
+	SourceKilled Kind = "source-killed"
+	// the standby is promoted while the source serves on behind a partition
+	SourceCutOff Kind = "source-cut-off"
 	CutSites     Kind = "cut-sites"
 
 	// Sleep is no fault of its own. With it, some steps stop the load first, so that their faults meet sleeping groups.
@@ -125,9 +133,10 @@ const (
 
 // The variants of LargeWrite.
 const (
-	LargeBatch = "batch"     // one short command whose changes do not fit in memory
-	ManyKeys   = "keys"      // thousands of keys are put, read and deleted at once
-	Overwrite  = "overwrite" // all values are put again, which leads to a rewrite of the file and a new base
+	LargeBatch = "batch" // one short command whose changes do not fit in memory
+	ManyKeys   = "keys"  // thousands of keys are put, read and deleted at once
+	// all values are put again, which leads to a rewrite of the file and a new base
+	Overwrite = "overwrite"
 )
 
 // The variants of Switch, SourceKilled and SourceCutOff say where the clients are when the switch begins.

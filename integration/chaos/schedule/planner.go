@@ -37,6 +37,7 @@ func (p *planner) step() (Step, bool) {
 	if len(p.deck) == 0 {
 		return s, false
 	}
+
 	want := 1
 	switch {
 	case p.Alone:
@@ -44,10 +45,12 @@ func (p *planner) step() (Step, bool) {
 		want = maxFaults
 	case p.chance(3, 4):
 		want = 3 + p.rand.IntN(maxFaults-2)
-	case p.chance(1, 2): // status is judged only on a lone fault of a reported kind, so one of those comes first
+	case p.chance(1, 2):
+		// status is judged only on a lone fault of a reported kind, so one of those comes first
 		i := max(0, slices.Index(p.deck, reported[p.rand.IntN(len(reported))]))
 		p.deck[0], p.deck[i] = p.deck[i], p.deck[0]
 	}
+
 	for i := 0; i < len(p.deck) && len(s.Faults) < want; {
 		if p.add(&s, p.deck[i]) {
 			p.deck = slices.Delete(p.deck, i, i+1)
@@ -55,10 +58,12 @@ func (p *planner) step() (Step, bool) {
 			i++
 		}
 	}
+
 	first := s.Faults[0].Kind
 	if first.Switches() && !p.Alone && slices.Contains(p.Kinds, CutSites) && p.chance(1, 3) {
 		p.add(&s, CutSites) // the deck alone would seldom bring the two together
 	}
+
 	s.AtLeader = s.AtLeader || p.Alone || first == PauseCut || first == CrashSwitch
 	// A crash point is reached only under load, and a switch is judged by its load.
 	s.Asleep = slices.Contains(p.Kinds, Sleep) && first.Family() != "crash" && !first.Switches() && p.chance(1, 8)
@@ -89,7 +94,8 @@ func (p *planner) shuffle() {
 		p.deck = append(p.deck, slices.Repeat([]Kind{k}, weight)...)
 	}
 	p.rand.Shuffle(len(p.deck), func(i, j int) { p.deck[i], p.deck[j] = p.deck[j], p.deck[i] })
-	if i := slices.Index(p.deck, Switch); i >= 0 && p.turns[Switch] == 0 { // even a short run has one
+	// even a short run has one
+	if i := slices.Index(p.deck, Switch); i >= 0 && p.turns[Switch] == 0 {
 		p.deck[0], p.deck[i] = p.deck[i], p.deck[0]
 	}
 }
@@ -100,19 +106,24 @@ func (p *planner) add(s *Step, k Kind) bool {
 	if slices.ContainsFunc(s.Faults, func(f Fault) bool { return clash(f.Kind, k) }) {
 		return false
 	}
+
 	t := k.traits()
 	f := Fault{Kind: k}
 	if len(t.variants) > 0 {
 		f.Variant = t.variants[(int(p.Seed%1000)+p.turns[k])%len(t.variants)]
 	}
+
 	var ok bool
 	f.Ranks, ok = p.ranks(s, f)
 	if !ok {
 		return false
 	}
-	if len(s.Faults) > 0 || k == Switch && !p.Alone { // a switch is over so soon that it would otherwise miss the other faults
+
+	// a switch is over so soon that it would otherwise miss the other faults
+	if len(s.Faults) > 0 || k == Switch && !p.Alone {
 		f.After = p.between(0, stagger.Seconds())
 	}
+
 	f.For, f.Seed = p.between(t.shortest, t.longest), p.rand.Uint64()
 	s.Faults = append(s.Faults, f)
 	p.turns[k]++
@@ -145,15 +156,19 @@ func clash(a, b Kind) bool {
 		return true
 	case b.Switches(): // it comes first too, because rank 0 is chosen to lead the tenant
 		return true
-	case a.losesSource() && y == moves: // the loss must cover all members, and the link must name them
+	case a.losesSource() && y == moves:
+		// the loss must cover all members, and the link must name them
 		return true
-	case a == PauseCut, b == PauseCut: // it tests something only if the others can replace the leader meanwhile
+	case a == PauseCut, b == PauseCut:
+		// it tests something only if the others can replace the leader meanwhile
 		return true
-	case a.Family() == "placement", b.Family() == "placement": // the others must go on serving, which is judged
+	case a.Family() == "placement", b.Family() == "placement":
+		// the others must go on serving, which is judged
 		return true
 	case slices.Contains(runAlone, a), slices.Contains(runAlone, b):
 		return true
-	case (a == ImportKeyspace || a.Switches()) && y == destroy, b == ImportKeyspace && x == destroy: // for a moment, an import or a new standby has one copy
+	case (a == ImportKeyspace || a.Switches()) && y == destroy, b == ImportKeyspace && x == destroy:
+		// for a moment, an import or a new standby has one copy
 		return true
 	case x == mild || y == mild:
 		return a == b || a.Family() == b.Family() && (a.Family() == "clock" || a.Family() == "keyspaces")
@@ -174,8 +189,10 @@ func (p *planner) ranks(s *Step, f Fault) ([]int, bool) {
 	if len(s.Faults) > 0 && p.chance(1, 2) { // otherwise it hits rank 0 too, if it may
 		p.rand.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
 	}
+
 	switch class := f.Kind.traits().class; {
-	case f.Kind == Join, f.Kind == DamageAll, f.Kind == CatalogDown, f.Kind == CrashLoop, f.Kind.Family() == "keyspaces":
+	case f.Kind == Join, f.Kind == DamageAll, f.Kind == CatalogDown, f.Kind == CrashLoop,
+		f.Kind.Family() == "keyspaces":
 		return nil, true
 	case f.Kind == Switch, f.Kind == SourceCutOff, f.Kind == SourceKilled && p.away, f.Kind == CrashSwitch && !p.away:
 		return nil, true // what they stop, if anything, is at the other site
@@ -190,10 +207,12 @@ func (p *planner) ranks(s *Step, f Fault) ([]int, bool) {
 	case class == mild:
 		return all[:1], true
 	}
+
 	killable := s.Members
 	if p.Spare {
 		killable--
 	}
+
 	free := slices.DeleteFunc(all, func(rank int) bool { return rank >= killable || s.taken(rank) })
 	n := 1
 	switch f.Kind {
@@ -212,7 +231,9 @@ func (p *planner) ranks(s *Step, f Fault) ([]int, bool) {
 
 // taken reports whether a fault of s has the node of that rank to itself.
 func (s *Step) taken(rank int) bool {
-	return slices.ContainsFunc(s.Faults, func(f Fault) bool { return f.Kind.traits().class >= stops && slices.Contains(f.Ranks, rank) })
+	return slices.ContainsFunc(s.Faults, func(f Fault) bool {
+		return f.Kind.traits().class >= stops && slices.Contains(f.Ranks, rank)
+	})
 }
 
 func (p *planner) chance(n, of int) bool { return p.rand.IntN(of) < n }

@@ -81,16 +81,25 @@ const (
 
 // Plan returns the steps that begin within c.Time. A longer time only adds steps.
 func Plan(c Config) (steps []Step) {
-	d := planner{Config: c, rand: rand.New(rand.NewPCG(c.Seed, 0)), members: c.Nodes, turns: map[Kind]int{}}
+	d := planner{
+		Config:  c,
+		rand:    rand.New(rand.NewPCG(c.Seed, 0)),
+		members: c.Nodes,
+		turns:   map[Kind]int{},
+	}
 	if slices.Contains(c.Kinds, Upgrade) {
 		d.old = c.Nodes
 	}
+
 	outages := planner{Config: c, rand: rand.New(rand.NewPCG(c.Seed, 1)), turns: d.turns}
 	outages.Kinds = nil
 	if !c.Alone {
 		d.Kinds = slices.DeleteFunc(slices.Clone(c.Kinds), Kind.IsOutage)
-		outages.Kinds = slices.DeleteFunc(slices.Clone(c.Kinds), func(k Kind) bool { return !k.IsOutage() && k != Sleep })
+		outages.Kinds = slices.DeleteFunc(slices.Clone(c.Kinds), func(k Kind) bool {
+			return !k.IsOutage() && k != Sleep
+		})
 	}
+
 	for at := warmUp; at < c.Time; {
 		outages.members = d.members
 		first, second := &d, &outages
@@ -138,6 +147,7 @@ func (s Step) String() string {
 		}
 		parts = append(parts, part)
 	}
+
 	line := fmt.Sprintf("%8v  %s", s.At.Round(time.Second), strings.Join(parts, "; "))
 	if s.AtLeader {
 		line += "; rank 0 leads"

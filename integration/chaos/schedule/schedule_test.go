@@ -43,6 +43,7 @@ func TestAnHourHasEnoughOfEachFault(t *testing.T) {
 			steps, atLeader, asleep = steps+1, atLeader+one(s.AtLeader), asleep+one(s.Asleep)
 			reported, alone = reported+one(s.AwaitReport), alone+one(len(s.Faults) == 1 && !s.Faults[0].Kind.IsOutage())
 		}
+
 		atLeast := func(want int, kinds ...Kind) {
 			got := 0
 			for _, k := range kinds {
@@ -58,14 +59,17 @@ func TestAnHourHasEnoughOfEachFault(t *testing.T) {
 		for _, k := range []Kind{CatalogDown, DeadNameServer, CrashLoop, ColdLogins} {
 			atLeast(5, k)
 		}
+
 		atLeast(10, Join, Drain, Leave)
 		atLeast(30, Switch, CrashSwitch)
 		atLeast(10, SourceKilled, SourceCutOff)
 		for _, k := range []Kind{SlowDisk, HungDisk, FullDisk, EIO, FlipBit, CutFile} {
 			atLeast(20, k)
 		}
+
 		for _, row := range table {
-			if row.kind != Sleep && row.kind != Drain { // with five replicas, a drain needs a sixth node just then
+			// with five replicas, a drain needs a sixth node just then
+			if row.kind != Sleep && row.kind != Drain {
 				atLeast(1, row.kind)
 			}
 			for _, v := range row.variants {
@@ -74,7 +78,8 @@ func TestAnHourHasEnoughOfEachFault(t *testing.T) {
 				}
 			}
 		}
-		if 2*atLeader < steps || asleep < 10 || reported < 10 || alone < 30 || 2*alone > steps || c.Replication == 5 && onTwo < 5 {
+		if 2*atLeader < steps || asleep < 10 || reported < 10 || alone < 30 || 2*alone > steps ||
+			c.Replication == 5 && onTwo < 5 {
 			t.Errorf("seed %d: of %d steps %d aim at a leader, %d meet sleep, %d await a report, %d have one fault, %d damage two nodes",
 				seed, steps, atLeader, asleep, reported, alone, onTwo)
 		}
@@ -110,6 +115,7 @@ func TestFaultsStayWithinThePromises(t *testing.T) {
 					lost = append(lost, f.Ranks...)
 				}
 			}
+
 			slices.Sort(ended)
 			switch {
 			case len(s.Faults) > 1 && slices.ContainsFunc(s.Faults, func(f Fault) bool { return f.Kind.IsOutage() }):
@@ -137,7 +143,8 @@ func TestFaultsOfASwitchHitTheRightSite(t *testing.T) {
 				t.Errorf("seed %d: the driver prepares only a switch that comes first: %v", seed, s)
 			case f.Kind.Switches() && slices.ContainsFunc(others, func(o Fault) bool { return o.Kind.Destroys() }):
 				t.Errorf("seed %d: the only replica of a new standby may be destroyed: %v", seed, s)
-			case f.Kind == SourceKilled && len(f.Ranks) != s.Members*one(!away), f.Kind == CrashSwitch && len(f.Ranks) != one(away):
+			case f.Kind == SourceKilled && len(f.Ranks) != s.Members*one(!away),
+				f.Kind == CrashSwitch && len(f.Ranks) != one(away):
 				t.Errorf("seed %d: the tenant is at the other site: %v, and the step is: %v", seed, away, s)
 			}
 			away = away != f.Kind.Switches()

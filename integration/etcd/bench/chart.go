@@ -15,7 +15,11 @@ import (
 var (
 	svgFile    = flag.String("svg", "", "chart: `file` for the picture of the table's loads in -json")
 	fleetSVG   = flag.String("fleet-svg", "", "chart: `file` for the picture of fleets in -json")
-	chartLoads = flag.String("chart-loads", "put-1,put-100,put-1000,get-100,keepalive,watch", "chart: the loads that -svg shows, in each setting")
+	chartLoads = flag.String(
+		"chart-loads",
+		"put-1,put-100,put-1000,get-100,keepalive,watch",
+		"chart: the loads that -svg shows, in each setting",
+	)
 )
 
 // chart measures nothing. It draws what other runs have left in the file -json.
@@ -24,6 +28,7 @@ func chart(context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	for file, draw := range map[string]func([]row) ([]byte, error){*svgFile: rateChart, *fleetSVG: fleetChart} {
 		if file == "" {
 			continue
@@ -43,16 +48,26 @@ func rateChart(rows []row) ([]byte, error) {
 	var panels []bars.Panel
 	for _, setting := range tableSettings(rows) {
 		for _, l := range tableLoads() {
-			ours, theirs, ok := findPair(rows, subject{Scenario: "table", Load: l.name, Setting: setting}, rig.Etcd.Name)
+			ours, theirs, ok := findPair(
+				rows, subject{Scenario: "table", Load: l.name, Setting: setting}, rig.Etcd.Name,
+			)
 			if ok && ours.Median[rateName] > 0 && slices.Contains(strings.Split(*chartLoads, ","), l.name) {
-				panels = append(panels, bars.Panel{Title: l.title, Note: setting, Bars: []bars.Bar{ours.bar(), theirs.bar()}})
+				panels = append(panels, bars.Panel{
+					Title: l.title,
+					Note:  setting,
+					Bars:  []bars.Bar{ours.bar(), theirs.bar()},
+				})
 			}
 		}
 	}
+
 	if len(panels) == 0 {
 		return nil, errors.New("-json has no figures of the loads that -chart-loads names")
 	}
-	return bars.SVG("Requests a second (p99 latency) through etcd's client. Three nodes on one machine, syncs on; "+rows[0].Machine, panels), nil
+	return bars.SVG(
+		"Requests a second (p99 latency) through etcd's client. Three nodes on one machine, syncs on; "+rows[0].Machine,
+		panels,
+	), nil
 }
 
 func (r row) bar() bars.Bar {

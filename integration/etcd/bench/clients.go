@@ -45,13 +45,21 @@ func (c *cluster) connectLoad(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if err := rig.AddUser(ctx, first[0], loadUser, loadPassword, loadPrefix, clientv3.PermissionType(clientv3.PermReadWrite)); err != nil {
+		if err := rig.AddUser(
+			ctx,
+			first[0],
+			loadUser,
+			loadPassword,
+			loadPrefix,
+			clientv3.PermissionType(clientv3.PermReadWrite),
+		); err != nil {
 			return err
 		}
 		if err := rig.EnableAuth(ctx, first[0], loadPassword); err != nil {
 			return err
 		}
 	}
+
 	var errs []error
 	connect := func(user string, endpoints ...string) *clientv3.Client {
 		client, err := c.connectAs(user, endpoints...)
@@ -65,6 +73,7 @@ func (c *cluster) connectLoad(ctx context.Context) error {
 	for range *connections {
 		c.pool = append(c.pool, connect(loadUser, c.Endpoints()...))
 	}
+
 	for _, m := range c.Members {
 		c.direct = append(c.direct, connect(loadUser, m.Addr))
 	}

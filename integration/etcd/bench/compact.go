@@ -12,7 +12,9 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-var compactInterval = flag.Duration("compact", 5*time.Second, "table: time between compactions in the load saturated; 0 for none")
+var compactInterval = flag.Duration(
+	"compact", 5*time.Second, "table: time between compactions in the load saturated; 0 for none",
+)
 
 // compacting returns a task that lets d pass, and compacts as Kubernetes does: at each turn, up to the revision of the turn before.
 // Its turns are five minutes apart. Ours are closer, so that a measurement pays for removing the history that it writes.

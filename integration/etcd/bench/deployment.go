@@ -43,6 +43,7 @@ func (h *deployment) start(ctx context.Context) (err error) {
 	if _, err := h.parent.Count(); err != nil {
 		fmt.Println("LEFT OUT:", err)
 	}
+
 	if err := h.startClusters(ctx); err != nil {
 		return err
 	}
@@ -103,7 +104,11 @@ func (h *deployment) prepareLoad(ctx context.Context, mix workload.Mix) (err err
 			h.conns = append(h.conns, conn)
 		}
 	}
-	h.load, err = workload.New(workload.Config{Mix: mix, Prefix: "/registry/", Paced: true, Timeout: 30 * time.Second}, tenants)
+
+	h.load, err = workload.New(
+		workload.Config{Mix: mix, Prefix: "/registry/", Paced: true, Timeout: 30 * time.Second},
+		tenants,
+	)
 	if err != nil {
 		return err
 	}
@@ -149,10 +154,12 @@ func (h *deployment) round(ctx context.Context) error {
 			return err
 		}
 	}
+
 	before, err := h.read()
 	if err != nil {
 		return err
 	}
+
 	profiled := h.clusters[0].profile(fmt.Sprintf("fleets-%s-%d", h.cell.Load, h.cell.Tenants))
 	r, playErr := h.play(ctx, *duration)
 	after, readErr := h.read()
@@ -162,8 +169,10 @@ func (h *deployment) round(ctx context.Context) error {
 	if err := errors.Join(playErr, readErr, err, profiled()); err != nil {
 		return err
 	}
+
 	h.samples = append(h.samples, s)
-	fmt.Printf("%s, round %d: %s cores, and %s for the clients\n", h.system.Name, len(h.samples), s.text(coresName), s.text(clientCoresName))
+	fmt.Printf("%s, round %d: %s cores, and %s for the clients\n",
+		h.system.Name, len(h.samples), s.text(coresName), s.text(clientCoresName))
 	for cause, n := range r.Causes {
 		fmt.Printf("  %d failed: %s\n", n, cause)
 	}
@@ -177,6 +186,7 @@ func (h *deployment) finish(ctx context.Context) error {
 			return err
 		}
 	}
+
 	inactive := rand.Perm(h.cell.Tenants - h.cell.Active)
 	var ms [2][]float64
 	ops := [2]clientv3.Op{clientv3.OpGet(key(0)), clientv3.OpPut(key(0), randomValue(*valueBytes))}
@@ -188,7 +198,8 @@ func (h *deployment) finish(ctx context.Context) error {
 		ms[i%2] = append(ms[i%2], milliseconds(began))
 	}
 	if len(ms[1]) > 0 {
-		fmt.Printf("  connecting and a first read: %s\n  connecting and a first write: %s\n", spread(ms[0]), spread(ms[1]))
+		fmt.Printf("  connecting and a first read: %s\n  connecting and a first write: %s\n",
+			spread(ms[0]), spread(ms[1]))
 	}
 	return nil
 }

@@ -51,10 +51,12 @@ func fillDisk(ctx context.Context, c *cluster) error {
 	if err != nil {
 		return err
 	}
+
 	before, err := c.usage()
 	if err != nil {
 		return err
 	}
+
 	var rate float64
 	peak, err := peakDuring(time.Second, c.keptMiB, func() (err error) {
 		rate, err = c.putKeys(ctx, 0, keys)
@@ -67,19 +69,29 @@ func fillDisk(ctx context.Context, c *cluster) error {
 	if err != nil {
 		return err
 	}
+
 	after, usageErr := c.usage()
 	kept, keptErr := c.keptMiB()
 	if err := errors.Join(usageErr, keptErr, wantKeys(ctx, c.root, keys)); err != nil {
 		return err
 	}
+
 	put := float64(keys) * float64(len(key(0))+*fillValue) / (1 << 20)
 	wrote := (after.writtenMiB - before.writtenMiB) / float64(c.Nodes)
 	if wrote < put {
 		return fmt.Errorf("the kernel counted %.1f MiB of writes for %.1f MiB put: -dir must be on a disk", wrote, put)
 	}
-	fmt.Printf("| %s | %.0f | %.0f | %.0f | %.2f | %.0f | %.0f | %.2f |\n", c.Server.Name, rate, put, wrote, wrote/put, peak, kept, kept/put)
+
+	fmt.Printf("| %s | %.0f | %.0f | %.0f | %.2f | %.0f | %.0f | %.2f |\n",
+		c.Server.Name, rate, put, wrote, wrote/put, peak, kept, kept/put)
 	return record(subject{Scenario: "disk", System: c.Server.Name},
-		sample{rateName: rate, "put MiB": put, "written MiB": wrote, "most MiB on disk": peak, "MiB on disk": kept})
+		sample{
+			rateName:           rate,
+			"put MiB":          put,
+			"written MiB":      wrote,
+			"most MiB on disk": peak,
+			"MiB on disk":      kept,
+		})
 }
 
 // prepareFill connects the clients and sets a quota for that many MiB of values, and returns how many keys those are.
@@ -130,7 +142,9 @@ func wantKeys(ctx context.Context, kv clientv3.KV, keys int) error {
 func (c *cluster) awaitDiskIdle(ctx context.Context) (busy time.Duration, err error) {
 	const negligibleMiB, maxWait = 1, 10 * rig.Timeout
 	before, err := c.usage()
-	for began := time.Now(); err == nil && time.Since(began) < busy+*quietFor && testbed.Sleep(ctx, 100*time.Millisecond); {
+	for began := time.Now(); err == nil &&
+		time.Since(began) < busy+*quietFor &&
+		testbed.Sleep(ctx, 100*time.Millisecond); {
 		var now usage
 		now, err = c.usage()
 		if math.Abs(now.writtenMiB-before.writtenMiB) >= negligibleMiB {

@@ -25,18 +25,25 @@ var (
 
 // tenants creates n keyspaces with the keys and watches of mix. In the load that it returns, each sends r at a rate per second.
 func (c *cluster) tenants(
-	ctx context.Context, n int, connect func(...string) ([]*clientv3.Client, error), rate float64, mix workload.Mix, r workload.Request,
+	ctx context.Context,
+	n int,
+	connect func(...string) ([]*clientv3.Client, error),
+	rate float64,
+	mix workload.Mix,
+	r workload.Request,
 ) (*load, error) {
 	began := time.Now()
 	names, err := c.createTenants(ctx, n)
 	if err != nil {
 		return nil, err
 	}
+
 	created := time.Now()
 	clients, err := connect(names...)
 	if err != nil {
 		return nil, err
 	}
+
 	l := pool(clients).separate(n, rate, mix, r)
 	if l.err != nil {
 		return nil, l.err
@@ -81,19 +88,23 @@ func fleet(ctx context.Context, c *cluster) error {
 		return err
 	}
 	defer l.Close()
+
 	const syncs = "flotilla_log_fdatasyncs_total"
 	before, err := c.Metric(ctx, syncs)
 	if err != nil {
 		return err
 	}
+
 	r, err := c.steady(ctx, "fleet", l)
 	if err != nil {
 		return err
 	}
+
 	after, err := c.Metric(ctx, syncs)
 	if err != nil {
 		return err
 	}
+
 	fmt.Printf("%d watches each: %s\n%s, %.0f µs of CPU per write\n", *fleetWatches, r.speed(), r.cost(), r[cpuPerOp])
 	fmt.Printf("%.2f syncs of the logs per write, with those of the settling\n", (after-before)/float64(l.succeeded))
 	_, err = l.Check(ctx)

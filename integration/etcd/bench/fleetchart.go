@@ -14,10 +14,13 @@ import (
 // fleetChart draws cores and memory by tenants, with a pair of panels for each of -loads in each setting.
 func fleetChart(rows []row) ([]byte, error) {
 	loads := strings.Split(*fleetLoads, ",")
-	rows = slices.DeleteFunc(slices.Clone(rows), func(r row) bool { return r.Scenario != "fleets" || !slices.Contains(loads, r.Load) })
+	rows = slices.DeleteFunc(slices.Clone(rows), func(r row) bool {
+		return r.Scenario != "fleets" || !slices.Contains(loads, r.Load)
+	})
 	if len(rows) == 0 {
 		return nil, errors.New("-json has no figures of fleets that -loads names")
 	}
+
 	slices.SortFunc(rows, func(a, b row) int {
 		return cmp.Or(cmp.Compare(a.Setting, b.Setting), slices.Index(loads, a.Load)-slices.Index(loads, b.Load),
 			a.Tenants-b.Tenants, a.Active-b.Active, cmp.Compare(b.System, a.System))
@@ -26,19 +29,31 @@ func fleetChart(rows []row) ([]byte, error) {
 	for i, r := range rows {
 		if i == 0 || r.Load != rows[i-1].Load || r.Setting != rows[i-1].Setting {
 			title := tenantLoads[r.Load].title
-			panels = append(panels, bars.Panel{Title: title + ": cores", Note: r.Setting}, bars.Panel{Title: title + ": memory in MiB", Note: r.Setting})
+			panels = append(
+				panels,
+				bars.Panel{Title: title + ": cores", Note: r.Setting},
+				bars.Panel{Title: title + ": memory in MiB", Note: r.Setting},
+			)
 		}
 		for k, figure := range []string{coresName, anonymousName} {
 			p := &panels[len(panels)-2+k]
 			p.Bars = append(p.Bars, r.fleetBar(figure))
 		}
 	}
-	return bars.SVG("Keyspaces on three nodes beside etcds of three members. All processes together, syncs on; "+rows[0].Machine, panels), nil
+
+	return bars.SVG(
+		"Keyspaces on three nodes beside etcds of three members. All processes together, syncs on; "+rows[0].Machine,
+		panels,
+	), nil
 }
 
 // fleetBar shows the mean, because a median would leave out the flushes that fall into few of the rounds.
 func (r row) fleetBar(figure string) bars.Bar {
-	bar := bars.Bar{Label: fmt.Sprint(r.Tenants, " etcd"), Value: r.Mean[figure], Text: r.Mean.text(figure)}
+	bar := bars.Bar{
+		Label: fmt.Sprint(r.Tenants, " etcd"),
+		Value: r.Mean[figure],
+		Text:  r.Mean.text(figure),
+	}
 	if r.System == rig.Flotilla.Name {
 		bar.Label = fmt.Sprint(r.Tenants, " keyspace")
 		bar.Ours = true
@@ -49,6 +64,7 @@ func (r row) fleetBar(figure string) bars.Bar {
 	if r.Active > 0 && r.Active < r.Tenants {
 		bar.Text += fmt.Sprintf(" (%d active)", r.Active)
 	}
+
 	if r.Mean[saturatedName] > 0 {
 		bar.Text += " (saturated)"
 	}

@@ -17,7 +17,11 @@ import (
 
 var (
 	fleetTenants = flag.String("tenants", "1,10,30", "fleets: numbers of tenants; 1000/50 means that 50 of 1,000 have the load, and the others rest")
-	fleetLoads   = flag.String("loads", "rest,puts,idle,busy", "fleets, chart: loads of a tenant; idle and busy are those of a kube-apiserver")
+	fleetLoads   = flag.String(
+		"loads",
+		"rest,puts,idle,busy",
+		"fleets, chart: loads of a tenant; idle and busy are those of a kube-apiserver",
+	)
 	maxEtcds     = flag.Int("etcds", 30, "fleets: with more tenants than this, flotilla is measured alone; an etcd takes 400 MB of the disk")
 	inactiveKeys = flag.Int("resting-keys", 10, "fleets: keys of a tenant that rests")
 	recovery     = flag.Duration("recover", 5*time.Second, "fleets: time under load between a pause and a measurement")
@@ -30,7 +34,10 @@ var tenantLoads = map[string]struct {
 }{
 	"rest": {title: "At rest"},
 	"puts": {"10 puts of 1 KiB a second each", workload.Mix{
-		Connections: 1, Keys: 100, ValueBytes: 1024, Requests: []workload.Request{{Kind: workload.Put, Rate: 10}},
+		Connections: 1,
+		Keys:        100,
+		ValueBytes:  1024,
+		Requests:    []workload.Request{{Kind: workload.Put, Rate: 10}},
 	}},
 	"idle": {"An idle kube-apiserver each", workload.KubernetesIdle()},
 	"busy": {"A busy kube-apiserver each", workload.KubernetesBusy()},
@@ -45,8 +52,10 @@ func fleets(ctx context.Context) error {
 	if err := checkOpenFiles(cells, *maxEtcds); err != nil {
 		return err
 	}
+
 	return withSite(func(s *site) error {
-		fmt.Printf("Without load, a sync takes %.2f ms and a round trip between nodes %.2f ms.\n", inMs(s.syncTime), inMs(s.roundTrip))
+		fmt.Printf("Without load, a sync takes %.2f ms and a round trip between nodes %.2f ms.\n",
+			inMs(s.syncTime), inMs(s.roundTrip))
 		for _, cell := range cells {
 			cell.Setting = s.setting
 			fmt.Printf("\n### %s, %s\n\n", tenantLoads[cell.Load].title, cell.size())
@@ -69,6 +78,7 @@ func parseCells(loads, sizes string) (cells []subject, err error) {
 			if !partly {
 				some = all
 			}
+
 			tenants, tenantsErr := strconv.Atoi(all)
 			active, activeErr := strconv.Atoi(some)
 			if tenantsErr != nil || activeErr != nil || active < 1 || active > tenants {
@@ -77,7 +87,13 @@ func parseCells(loads, sizes string) (cells []subject, err error) {
 			if load == "rest" {
 				active = 0
 			}
-			cells = append(cells, subject{Scenario: "fleets", Load: load, Tenants: tenants, Active: active})
+
+			cells = append(cells, subject{
+				Scenario: "fleets",
+				Load:     load,
+				Tenants:  tenants,
+				Active:   active,
+			})
 		}
 	}
 	return cells, nil
@@ -123,10 +139,12 @@ func compareFleets(ctx context.Context, s *site, cell subject) (err error) {
 	if err := ours.start(ctx); err != nil {
 		return err
 	}
+
 	// A keyspace first flushes after 30 to 90 s. Etcd commits every 100 ms, so it has nothing to wait for.
 	if _, err := ours.play(ctx, *settle); err != nil {
 		return err
 	}
+
 	all := []*deployment{ours}
 	if cell.Tenants <= *maxEtcds {
 		if err := errors.Join(ours.pause(), theirs.start(ctx)); err != nil {
@@ -134,6 +152,7 @@ func compareFleets(ctx context.Context, s *site, cell subject) (err error) {
 		}
 		all = []*deployment{theirs, ours}
 	}
+
 	for round := range *rounds {
 		for i, h := range all {
 			if i > 0 {
@@ -157,15 +176,18 @@ func compareFleets(ctx context.Context, s *site, cell subject) (err error) {
 
 // printFleets gives medians, and means where a median would leave out work that falls into few of the rounds.
 func printFleets(all ...*deployment) {
-	fmt.Println("\n| system | cores | mean cores | CPU per request, µs | anonymous MiB | proportional MiB | mean syncs/s | mean KiB/s written " +
-		"| requests/s | p99, ms | remarks |\n" + strings.Repeat("|---", 11) + "|")
+	fmt.Println(
+		"\n| system | cores | mean cores | CPU per request, µs | anonymous MiB | proportional MiB | mean syncs/s | mean KiB/s written " +
+			"| requests/s | p99, ms | remarks |\n" + strings.Repeat("|---", 11) + "|",
+	)
 	for _, h := range all {
 		if len(h.samples) == 0 {
 			continue
 		}
 		r := newRow(h.cell, h.samples)
 		fmt.Printf("| %s |\n", strings.Join([]string{
-			h.system.Name, r.Median.text(coresName), r.Mean.text(coresName), r.Median.text(cpuName), r.Median.text(anonymousName),
+			h.system.Name, r.Median.text(coresName), r.Mean.text(coresName), r.Median.text(cpuName),
+			r.Median.text(anonymousName),
 			r.Median.text(proportionalName), r.Mean.text(syncsName), r.Mean.text(writtenName), r.Median.text(rateName),
 			r.Median.text(p99Name), r.remarks(),
 		}, " | "))

@@ -48,21 +48,31 @@ func growth(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	samples := make([][2][]sample, len(sizes))
 	for turn := range 2 * *rounds {
 		i := (turn + turn/2) % 2 // each goes first in every other round
 		err := growThrough(ctx, systems[i], sizes, func(step int, s sample) error {
 			samples[step][i] = append(samples[step][i], s)
-			return record(subject{Scenario: "growth", Load: fmt.Sprint(sizes[step], " keys"), System: systems[i].Name}, samples[step][i]...)
+			return record(
+				subject{
+					Scenario: "growth",
+					Load:     fmt.Sprint(sizes[step], " keys"),
+					System:   systems[i].Name,
+				},
+				samples[step][i]...,
+			)
 		})
 		if err != nil {
 			return fmt.Errorf("%s: %w", systems[i].Name, err)
 		}
 	}
+
 	fmt.Println("| median | keys | flotilla | etcd |\n|---|--:|--:|--:|")
 	for _, name := range []string{grownBytes, grownSlowest, grownRestart} {
 		for step, both := range samples {
-			fmt.Printf("| %s | %d | %s | %s |\n", name, sizes[step], growthCell(both[0], name), growthCell(both[1], name))
+			fmt.Printf("| %s | %d | %s | %s |\n",
+				name, sizes[step], growthCell(both[0], name), growthCell(both[1], name))
 		}
 	}
 	return nil
@@ -97,6 +107,7 @@ func growThrough(ctx context.Context, system *rig.Program, sizes []int64, report
 	if system == rig.Etcd {
 		o.Flags = append(o.Flags, "--quota-backend-bytes", fmt.Sprint(ampleQuota(mib)))
 	}
+
 	return with(ctx, o, func(ctx context.Context, c *cluster) error {
 		if _, err := c.prepareFill(ctx, mib); err != nil {
 			return err
@@ -124,6 +135,7 @@ func (g *growing) measureAt(ctx context.Context, size int64) (sample, error) {
 	if err := g.fillTo(ctx, size-half); err != nil {
 		return nil, err
 	}
+
 	cycles := make(flushCycles, g.Nodes)
 	var err error
 	s[grownSlowest], err = g.putUntil(ctx, func() (bool, error) {
@@ -133,6 +145,7 @@ func (g *growing) measureAt(ctx context.Context, size int64) (sample, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	s[grownBytes], err = cycles.bytesPerPut()
 	if err != nil {
 		return nil, err
@@ -184,6 +197,7 @@ func (g *growing) timeRestart(ctx context.Context, cycles flushCycles) (float64,
 	if err != nil {
 		return 0, err
 	}
+
 	i := (leader + 1) % g.Nodes
 	m, longest, from := g.Members[i], cycles[i].longest, g.keys.Load()
 	_, err = g.putUntil(ctx, func() (bool, error) {
@@ -193,10 +207,12 @@ func (g *growing) timeRestart(ctx context.Context, cycles flushCycles) (float64,
 	if err := errors.Join(err, m.Kill()); err != nil {
 		return 0, err
 	}
+
 	began := time.Now()
 	if err := m.Start(); err != nil {
 		return 0, err
 	}
+
 	err = errors.Join(g.Wait(ctx), rig.Eventually(ctx, func(ctx context.Context) (err error) {
 		if g.Server == rig.Flotilla { // until then it may pass reads on to another node
 			_, err = m.Get(ctx, "/readyz")

@@ -41,14 +41,17 @@ func (cycles flushCycles) observe(g *growing) error {
 				continue
 			}
 		}
+
 		proc, err := procfs.NewProc(m.Pid())
 		if err != nil {
 			return err
 		}
+
 		io, err := proc.IO()
 		if err != nil {
 			return err
 		}
+
 		end := flushEnd{g.keys.Load(), int64(io.WriteBytes) - io.CancelledWriteBytes}
 		c.ends++
 		if c.ends == 1 {

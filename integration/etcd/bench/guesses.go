@@ -24,6 +24,7 @@ func guesses(ctx context.Context, c *cluster) (err error) {
 	if err != nil {
 		return err
 	}
+
 	separateEtcd, err := start(ctx, rig.Options{Server: rig.Etcd, Nodes: 3})
 	if err != nil {
 		return err
@@ -32,15 +33,18 @@ func guesses(ctx context.Context, c *cluster) (err error) {
 	if _, err := c.Admin(ctx, "keyspace", "create", "honest"); err != nil {
 		return err
 	}
+
 	validUser, err := c.protect(ctx, "honest")
 	if err != nil {
 		return err
 	}
+
 	for _, at := range []*cluster{c, separateEtcd} {
 		if _, err := at.protect(ctx, rig.Default); err != nil {
 			return err
 		}
 	}
+
 	logins := pool{validUser}.repeat(1, loginRate, func(ctx context.Context, _ int) error {
 		_, err := validUser.Authenticate(ctx, "root", loadPassword)
 		return err
@@ -75,6 +79,7 @@ func (c *cluster) measureGuesses(ctx context.Context, quiet, logins *load, flood
 			return err
 		}
 	}
+
 	var ofLogins result
 	ofWrites, err := c.measure(ctx, "guesses", quiet, func(ctx context.Context) (err error) {
 		ofLogins, err = c.measure(ctx, "guesses-logins", logins, flood)
@@ -83,7 +88,8 @@ func (c *cluster) measureGuesses(ctx context.Context, quiet, logins *load, flood
 	if err != nil {
 		return err
 	}
-	fmt.Printf("%s: %s; logins median %.0f ms, p99 %.0f ms; our nodes use %.2f cores\n", what, ofWrites.speed(), ofLogins[p50], ofLogins[p99], ofWrites[cores])
+	fmt.Printf("%s: %s; logins median %.0f ms, p99 %.0f ms; our nodes use %.2f cores\n",
+		what, ofWrites.speed(), ofLogins[p50], ofLogins[p99], ofWrites[cores])
 	return c.awaitCPUIdle()
 }
 

@@ -35,14 +35,17 @@ func importFile(ctx context.Context, c *cluster) error {
 			return err
 		}
 	}
+
 	info, err := os.Stat(file)
 	if err != nil {
 		return err
 	}
+
 	quiet, err := c.quietTenants(ctx, *neighbours, 0)
 	if err != nil {
 		return err
 	}
+
 	fmt.Printf("a snapshot of %d MiB with %d keys\n", info.Size()>>20, keys)
 	for _, step := range []struct {
 		name string
@@ -53,7 +56,9 @@ func importFile(ctx context.Context, c *cluster) error {
 		// The copies come last. When their pages are freed, a virtual machine may stall its disk.
 		{"one-copy", func(context.Context) error { return copyAndSync(file, copied) }},
 		{"a-copy-per-node", func(context.Context) error {
-			return inParallel(c.Nodes, c.Nodes, func(i int) error { return copyAndSync(file, fmt.Sprint(copied, i)) })
+			return inParallel(c.Nodes, c.Nodes, func(i int) error {
+				return copyAndSync(file, fmt.Sprint(copied, i))
+			})
 		}},
 	} {
 		var took time.Duration
@@ -70,11 +75,16 @@ func importFile(ctx context.Context, c *cluster) error {
 }
 
 func saveSnapshot(ctx context.Context, file string, keys int) (err error) {
-	source, err := start(ctx, rig.Options{Server: rig.Etcd, Nodes: 1, Flags: []string{"--unsafe-no-fsync", "--quota-backend-bytes", "-1"}})
+	source, err := start(ctx, rig.Options{
+		Server: rig.Etcd,
+		Nodes:  1,
+		Flags:  []string{"--unsafe-no-fsync", "--quota-backend-bytes", "-1"},
+	})
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, source.close()) }()
+
 	clients, err := source.connect(rig.Default)
 	if err != nil {
 		return err

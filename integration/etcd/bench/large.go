@@ -36,20 +36,26 @@ func large(ctx context.Context) error {
 	if free, wanted := int64(fs.Bavail)*int64(fs.Bsize)>>20, 3*3*int64(*largeMiB); free < wanted {
 		fmt.Printf("-dir has %d MiB free, and three replicas may take %d: puts may be refused\n\n", free, wanted)
 	}
-	return with(ctx, options(rig.Flotilla, "--memory", fmt.Sprint(*memoryMiB, "MiB")), func(ctx context.Context, c *cluster) (err error) {
-		k := &largeKeyspace{cluster: c}
-		k.keys, err = c.prepareFill(ctx, *largeMiB)
-		if err != nil {
-			return err
-		}
-		for _, step := range []func(context.Context) error{k.fill, k.restart, k.replace, k.compact} {
-			if err := step(ctx); err != nil {
+
+	return with(
+		ctx,
+		options(rig.Flotilla, "--memory", fmt.Sprint(*memoryMiB, "MiB")),
+		func(ctx context.Context, c *cluster) (err error) {
+			k := &largeKeyspace{cluster: c}
+			k.keys, err = c.prepareFill(ctx, *largeMiB)
+			if err != nil {
 				return err
 			}
-		}
-		fmt.Printf("a node's anonymous memory was at most %.0f MiB, which is %.2f of its %d MiB\n", k.peakMiB, k.peakMiB/float64(*memoryMiB), *memoryMiB)
-		return nil
-	})
+			for _, step := range []func(context.Context) error{k.fill, k.restart, k.replace, k.compact} {
+				if err := step(ctx); err != nil {
+					return err
+				}
+			}
+			fmt.Printf("a node's anonymous memory was at most %.0f MiB, which is %.2f of its %d MiB\n",
+				k.peakMiB, k.peakMiB/float64(*memoryMiB), *memoryMiB)
+			return nil
+		},
+	)
 }
 
 // step runs work, which must not start or end a node, and prints the time and memory that it took.
@@ -62,12 +68,25 @@ func (k *largeKeyspace) step(name string, work func() error) error {
 		return fmt.Errorf("%s: %w", name, err)
 	}
 	k.peakMiB = max(k.peakMiB, peak)
-	fmt.Printf("%s: %.1f s; a node has at most %.0f MiB of anonymous memory, and then %.0f MiB on disk\n", name, seconds, peak, kept)
-	return k.record(name, sample{"seconds": seconds, "most anonymous MiB": peak, "MiB on disk": kept})
+	fmt.Printf("%s: %.1f s; a node has at most %.0f MiB of anonymous memory, and then %.0f MiB on disk\n",
+		name, seconds, peak, kept)
+	return k.record(name, sample{
+		"seconds":            seconds,
+		"most anonymous MiB": peak,
+		"MiB on disk":        kept,
+	})
 }
 
 func (k *largeKeyspace) record(name string, figures sample) error {
-	return record(subject{Scenario: "large", Load: name, Setting: fmt.Sprint(*largeMiB, " MiB"), System: k.Server.Name}, figures)
+	return record(
+		subject{
+			Scenario: "large",
+			Load:     name,
+			Setting:  fmt.Sprint(*largeMiB, " MiB"),
+			System:   k.Server.Name,
+		},
+		figures,
+	)
 }
 
 // maxAnonymousMiB is of the node that has most. Mapped files do not count, because the kernel can drop them.
@@ -132,6 +151,7 @@ func (k *largeKeyspace) awaitReturn(ctx context.Context, name string, m *rig.Mem
 		return err
 	}
 	defer client.Close()
+
 	err = k.step(name, func() error {
 		if err := m.WaitReady(ctx); err != nil {
 			return err
@@ -154,7 +174,8 @@ func serves(ctx context.Context, m *rig.Member, client *clientv3.Client, keys, m
 	if _, err := m.Get(ctx, "/readyz"); err != nil {
 		return err
 	}
-	if kept, err := keptMiB(m); err != nil || kept < float64(mib)*0.9 { // a node without a replica could pass the read on
+	// a node without a replica could pass the read on
+	if kept, err := keptMiB(m); err != nil || kept < float64(mib)*0.9 {
 		return errors.Join(fmt.Errorf("node %d has only %.0f MiB on disk", m.ID, kept), err)
 	}
 	r, err := client.Get(ctx, key(keys-1))
@@ -182,6 +203,7 @@ func (k *largeKeyspace) compact(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	var busy time.Duration
 	if err := k.step("wait for the files", func() (err error) {
 		busy, err = k.awaitDiskIdle(ctx)

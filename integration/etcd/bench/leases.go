@@ -25,6 +25,7 @@ func leases(ctx context.Context, c *cluster) error {
 		return err
 	}
 	defer l.Close()
+
 	_, err = l.play(ctx, func(ctx context.Context) error {
 		err := rig.Eventually(ctx, func(context.Context) error {
 			if granted, _, _ := l.Counts(); granted < int64(*fleetSize**leasesEach) {
@@ -40,20 +41,25 @@ func leases(ctx context.Context, c *cluster) error {
 	if err != nil {
 		return err
 	}
+
 	const syncs = "flotilla_log_fdatasyncs_total"
 	before, err := c.Metric(ctx, syncs)
 	if err != nil {
 		return err
 	}
+
 	r, err := c.measure(ctx, "leases", l, sleepFor(*window))
 	if err != nil {
 		return err
 	}
+
 	after, err := c.Metric(ctx, syncs)
 	if err != nil {
 		return err
 	}
-	fmt.Printf("%.0f renewals/s of %.0f that were due, median %.2f ms, p99 %.2f ms\n", r[perSecond], float64(*fleetSize)*rate, r[p50], r[p99])
+
+	fmt.Printf("%.0f renewals/s of %.0f that were due, median %.2f ms, p99 %.2f ms\n",
+		r[perSecond], float64(*fleetSize)*rate, r[p50], r[p99])
 	fmt.Printf("%s, %.0f µs of CPU per renewal\n", r.cost(), r[cpuPerOp])
 	fmt.Printf("in %v: %.0f syncs of the logs, %.2f MiB written to any file\n", *window, after-before, r[written])
 	figures := r.sample()

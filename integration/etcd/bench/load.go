@@ -33,7 +33,16 @@ func newLoad(mix workload.Mix, r workload.Request, rate float64, clients int, te
 		r.Rate = 1
 	}
 	mix.Requests, mix.ValueBytes = []workload.Request{r}, *valueBytes
-	l, err := workload.New(workload.Config{Mix: mix, Prefix: keyPrefix, Paced: rate > 0, Clients: clients, Timeout: rig.Timeout}, tenants)
+	l, err := workload.New(
+		workload.Config{
+			Mix:     mix,
+			Prefix:  keyPrefix,
+			Paced:   rate > 0,
+			Clients: clients,
+			Timeout: rig.Timeout,
+		},
+		tenants,
+	)
 	return &load{Load: l, err: err}
 }
 
@@ -55,7 +64,11 @@ func (p pool) separate(clients int, rate float64, mix workload.Mix, r workload.R
 	tenants := make([]workload.Tenant, clients)
 	for i := range tenants {
 		conns := []workload.Conn{p.of(i).ActiveConnection()}
-		tenants[i] = workload.Tenant{Name: fmt.Sprint("client ", i), Subprefix: fmt.Sprint("c", i, "/"), Conns: conns}
+		tenants[i] = workload.Tenant{
+			Name:      fmt.Sprint("client ", i),
+			Subprefix: fmt.Sprint("c", i, "/"),
+			Conns:     conns,
+		}
 	}
 	if rate > 0 {
 		clients = 1 // a paced load counts them per tenant
@@ -83,7 +96,8 @@ func (l *load) play(ctx context.Context, meanwhile func(context.Context) error) 
 	l.succeeded += r.All.Count
 	err := <-ended
 	if r.Failed+r.Missed > 0 {
-		err = errors.Join(err, fmt.Errorf("%d requests were never sent, and %d failed: %v", r.Missed, r.Failed, r.Causes))
+		err = errors.Join(err, fmt.Errorf("%d requests were never sent, and %d failed: %v",
+			r.Missed, r.Failed, r.Causes))
 	}
 	return r, err
 }

@@ -53,6 +53,7 @@ func withNetwork(f func(*network.Network, []rig.Place) error) (err error) {
 	if why := n.LeftOut(); why != "" {
 		return errors.New(why)
 	}
+
 	var places []rig.Place
 	for _, id := range nodeIDs {
 		node, err := n.Add(id)

@@ -66,6 +66,7 @@ func main() {
 			log.Fatal("loss and -cloud: ", err)
 		}
 	}
+
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	if noiseSpec != "" {
@@ -74,6 +75,7 @@ func main() {
 		}
 		return
 	}
+
 	for _, s := range chosen {
 		fmt.Printf("\n## %s\n\n", s.name)
 		if err := s.run(ctx); err != nil {
@@ -87,6 +89,7 @@ func parseArguments() (chosen []scenario) {
 	for _, s := range scenarios {
 		names = append(names, s.name)
 	}
+
 	flag.Usage = func() {
 		log.Printf("usage: bench [flags] [%s]...", strings.Join(names, "|"))
 		flag.PrintDefaults()
@@ -99,12 +102,36 @@ func parseArguments() (chosen []scenario) {
 		}
 		chosen = append(chosen, scenarios[i])
 	}
-	if min(*rounds, *connections, *fleetSize, *fleetKeys, *fleetRate, *leasesEach, *samples, *neighbours, *noisyClients, *noisyMiB,
-		*importMiB, *importValue, *diskMiB, *fillValue, *fillClients, *listed, *saturateKeys, *largeMiB, *memoryMiB,
-		*replaceMiB, *replaceRate, *sizingTenants) < 1 || min(*sizingFor, *sizingEvery, *duration, *quietFor, *window, *recovery) <= 0 ||
-		!(*scale > 0) || *saturateFor < 0 {
+	if min(
+		*rounds,
+		*connections,
+		*fleetSize,
+		*fleetKeys,
+		*fleetRate,
+		*leasesEach,
+		*samples,
+		*neighbours,
+		*noisyClients,
+		*noisyMiB,
+		*importMiB,
+		*importValue,
+		*diskMiB,
+		*fillValue,
+		*fillClients,
+		*listed,
+		*saturateKeys,
+		*largeMiB,
+		*memoryMiB,
+		*replaceMiB,
+		*replaceRate,
+		*sizingTenants,
+	) < 1 ||
+		min(*sizingFor, *sizingEvery, *duration, *quietFor, *window, *recovery) <= 0 ||
+		!(*scale > 0) ||
+		*saturateFor < 0 {
 		log.Fatal("counts, sizes and times must be positive")
 	}
+
 	if slices.Contains(flag.Args(), "chart") && (*jsonFile == "" || *svgFile+*fleetSVG == "") {
 		log.Fatal("chart needs -json, and -svg or -fleet-svg")
 	}
@@ -112,7 +139,9 @@ func parseArguments() (chosen []scenario) {
 		log.Fatal("-keep works only without -tls, -auth and loss")
 	}
 	if len(chosen) == 0 {
-		return slices.DeleteFunc(scenarios, func(s scenario) bool { return slices.Contains(onlyByName, s.name) })
+		return slices.DeleteFunc(scenarios, func(s scenario) bool {
+			return slices.Contains(onlyByName, s.name)
+		})
 	}
 	return chosen
 }

@@ -56,11 +56,17 @@ func median(results []result) (m result) {
 }
 
 // measure plays l for as long as meanwhile takes.
-func (c *cluster) measure(ctx context.Context, name string, l *load, meanwhile func(context.Context) error) (result, error) {
+func (c *cluster) measure(
+	ctx context.Context,
+	name string,
+	l *load,
+	meanwhile func(context.Context) error,
+) (result, error) {
 	before, err := c.usage()
 	if err != nil {
 		return result{}, err
 	}
+
 	profiled, began := c.profile(name), time.Now()
 	played, err := l.play(ctx, meanwhile)
 	seconds := time.Since(began).Seconds()
@@ -68,8 +74,14 @@ func (c *cluster) measure(ctx context.Context, name string, l *load, meanwhile f
 	after, usageErr := c.usage()
 	cpu := after.cpuSeconds - before.cpuSeconds
 	return result{
-		perSecond: ops / seconds, p50: inMs(played.All.P50), p99: inMs(played.All.P99), p999: inMs(played.All.P999),
-		cpuPerOp: cpu * 1e6 / max(1, ops), cores: cpu / seconds, rss: after.rssMiB, anonymous: after.anonymousMiB,
+		perSecond:      ops / seconds,
+		p50:            inMs(played.All.P50),
+		p99:            inMs(played.All.P99),
+		p999:           inMs(played.All.P999),
+		cpuPerOp:       cpu * 1e6 / max(1, ops),
+		cores:          cpu / seconds,
+		rss:            after.rssMiB,
+		anonymous:      after.anonymousMiB,
 		clientCPUPerOp: (after.clientCPUSeconds - before.clientCPUSeconds) * 1e6 / max(1, ops),
 		written:        after.writtenMiB - before.writtenMiB,
 	}, errors.Join(err, usageErr, profiled())

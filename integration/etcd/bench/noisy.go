@@ -34,15 +34,18 @@ func noisy(ctx context.Context, c *cluster) (err error) {
 	if err != nil {
 		return err
 	}
+
 	separateEtcd, err := start(ctx, rig.Options{Server: rig.Etcd, Nodes: 3})
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, separateEtcd.close()) }()
+
 	alone, err := c.measure(ctx, "noisy-alone", quiet, sleepFor(*duration))
 	if err != nil {
 		return err
 	}
+
 	fmt.Println("alone:", alone.speed())
 	targets := [2]*cluster{c, separateEtcd}
 	for kind := range strings.SplitSeq(*noisyLoads, ",") {
@@ -50,6 +53,7 @@ func noisy(ctx context.Context, c *cluster) (err error) {
 		if err != nil {
 			return err
 		}
+
 		var results [2][]result // of the quiet keyspaces
 		var rates [2][]float64
 		for turn := range 2 * *rounds {
@@ -64,11 +68,14 @@ func noisy(ctx context.Context, c *cluster) (err error) {
 			}
 			results[i] = append(results[i], r)
 		}
+
 		for i, at := range targets {
-			fmt.Printf("beside a %s at %s, %.0f a second: %s\n", kind, at.Server.Name, latency.Quantile(rates[i], 0.5), median(results[i]).speed())
+			fmt.Printf("beside a %s at %s, %.0f a second: %s\n",
+				kind, at.Server.Name, latency.Quantile(rates[i], 0.5), median(results[i]).speed())
 		}
 		fmt.Printf("%s: %.2f times the p99 beside etcd, at %.2f times its rate\n", kind,
-			median(results[0])[p99]/median(results[1])[p99], latency.Quantile(rates[0], 0.5)/latency.Quantile(rates[1], 0.5))
+			median(results[0])[p99]/median(results[1])[p99],
+			latency.Quantile(rates[0], 0.5)/latency.Quantile(rates[1], 0.5))
 	}
 	return nil
 }
@@ -80,7 +87,9 @@ func prepareNoise(ctx context.Context, kind string, targets [2]*cluster) (noiseF
 	switch kind {
 	case "import":
 		file := filepath.Join(targets[0].Dir, "noise.db")
-		return func(ctx context.Context, c *cluster) (float64, error) { return c.importNoise(ctx, file) },
+		return func(ctx context.Context, c *cluster) (float64, error) {
+				return c.importNoise(ctx, file)
+			},
 			saveSnapshot(ctx, file, *noisyMiB<<20/(*importValue+pairOverhead))
 	case "lister":
 		for _, c := range targets {
@@ -109,7 +118,14 @@ func (c *cluster) importNoise(ctx context.Context, file string) (mibPerSecond fl
 		_, err = c.Admin(ctx, "keyspace", "import", name, file)
 	} else {
 		err = inParallel(c.Nodes, c.Nodes, func(i int) error {
-			_, err := rig.Etcdutl.Run(ctx, "snapshot", "restore", file, "--data-dir", filepath.Join(c.Dir, fmt.Sprint(name, "-", i)))
+			_, err := rig.Etcdutl.Run(
+				ctx,
+				"snapshot",
+				"restore",
+				file,
+				"--data-dir",
+				filepath.Join(c.Dir, fmt.Sprint(name, "-", i)),
+			)
 			return err
 		})
 	}
@@ -138,10 +154,14 @@ func makeNoise(ctx context.Context, noiseSpec string) error {
 		return err
 	}
 	defer client.Close()
+
 	l := pool{client}.shared(*noisyClients, *fleetKeys, workload.Request{Kind: workload.Put})
 	switch kind {
 	case "lister":
-		l = pool{client}.shared(max(*noisyClients/10, 1), listedKeys, workload.Request{Kind: workload.Get, Span: listedKeys})
+		l = pool{client}.shared(max(*noisyClients/10, 1), listedKeys, workload.Request{
+			Kind: workload.Get,
+			Span: listedKeys,
+		})
 	case "guesser":
 		l = guessPasswords(client, *noisyClients)
 	}

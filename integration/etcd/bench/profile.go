@@ -21,10 +21,14 @@ func (c *cluster) profile(name string) (stop func() error) {
 	var stops []func() error
 	if *profiles != "" && name != "" && c.Server == rig.Flotilla {
 		for i, m := range c.Members {
-			stops = append(stops, c.profileNode(i, filepath.Join(*profiles, fmt.Sprint(strings.ReplaceAll(name, "/", "-"), ".node", m.ID))))
+			stops = append(stops, c.profileNode(i, filepath.Join(
+				*profiles, fmt.Sprint(strings.ReplaceAll(name, "/", "-"), ".node", m.ID),
+			)))
 		}
 	}
-	return func() error { return inParallel(len(stops), c.Nodes, func(i int) error { return stops[i]() }) }
+	return func() error {
+		return inParallel(len(stops), c.Nodes, func(i int) error { return stops[i]() })
+	}
 }
 
 // profileNode asks for a CPU profile of a day. A node ends it early, and still sends it, when the client closes its half of the connection.
@@ -33,6 +37,7 @@ func (c *cluster) profileNode(i int, file string) (stop func() error) {
 	if len(c.Places) > 0 {
 		place = c.Places[i]
 	}
+
 	var conn net.Conn
 	err := place.Do(func() (err error) {
 		conn, err = net.Dial("tcp", m.HTTP)

@@ -28,14 +28,17 @@ func replacement(ctx context.Context, c *cluster) error {
 	if _, err := c.putKeys(ctx, 0, keys); err != nil {
 		return err
 	}
+
 	c.disconnect()
 	if err := c.replaceBesideNeighbours(ctx, keys); err != nil {
 		return err
 	}
+
 	c.disconnect()
 	var seconds [2]float64
 	for i, flags := range [][]string{nil, {"--snapshot-rate", "1024GiB"}} {
-		for _, m := range c.Members { // both times, so that neither run finds the snapshot that the one before has prepared
+		// both times, so that neither run finds the snapshot that the one before has prepared
+		for _, m := range c.Members {
 			m.AddFlags(flags...)
 			if err := errors.Join(m.Stop(ctx), m.Start()); err != nil {
 				return err
@@ -44,6 +47,7 @@ func replacement(ctx context.Context, c *cluster) error {
 				return err
 			}
 		}
+
 		if err := c.loseDisk(ctx); err != nil {
 			return err
 		}
@@ -52,16 +56,28 @@ func replacement(ctx context.Context, c *cluster) error {
 			return err
 		}
 	}
-	fmt.Printf("idle: %.1f s with defaults, %.1f s at an unlimited rate: %.2f times\n", seconds[0], seconds[1], seconds[0]/seconds[1])
+	fmt.Printf("idle: %.1f s with defaults, %.1f s at an unlimited rate: %.2f times\n",
+		seconds[0], seconds[1], seconds[0]/seconds[1])
 	return c.recordReplacement("idle", sample{"seconds": seconds[0], "seconds unlimited": seconds[1]})
 }
 
 func (c *cluster) replaceBesideNeighbours(ctx context.Context, keys int) error {
-	connect := func(names ...string) ([]*clientv3.Client, error) { return c.connectTo(c.Members[1:], names...) } // the first node will go
-	l, err := c.tenants(ctx, 10, connect, float64(*replaceRate), workload.Mix{Keys: *fleetKeys}, workload.Request{Kind: workload.Put})
+	// the first node will go
+	connect := func(names ...string) ([]*clientv3.Client, error) {
+		return c.connectTo(c.Members[1:], names...)
+	}
+	l, err := c.tenants(
+		ctx,
+		10,
+		connect,
+		float64(*replaceRate),
+		workload.Mix{Keys: *fleetKeys},
+		workload.Request{Kind: workload.Put},
+	)
 	if err != nil {
 		return err
 	}
+
 	if _, err := c.measure(ctx, "replace-settling", l, sleepFor(*duration/4)); err != nil {
 		return err
 	}
@@ -69,10 +85,12 @@ func (c *cluster) replaceBesideNeighbours(ctx context.Context, keys int) error {
 	if err != nil {
 		return err
 	}
+
 	fmt.Println("neighbours alone:", alone.speed())
 	if err := c.loseDisk(ctx); err != nil {
 		return err
 	}
+
 	var seconds float64
 	beside, err := c.measure(ctx, "", l, func(ctx context.Context) (err error) {
 		seconds, err = c.awaitReplica(ctx, keys)
@@ -81,8 +99,14 @@ func (c *cluster) replaceBesideNeighbours(ctx context.Context, keys int) error {
 	if err != nil {
 		return err
 	}
-	fmt.Printf("during a replacement of %.1f s: %s: %.2f times the p99\n", seconds, beside.speed(), beside[p99]/alone[p99])
-	return c.recordReplacement("neighbours", sample{"seconds": seconds, "p99 alone": alone[p99], "p99": beside[p99]})
+
+	fmt.Printf("during a replacement of %.1f s: %s: %.2f times the p99\n",
+		seconds, beside.speed(), beside[p99]/alone[p99])
+	return c.recordReplacement("neighbours", sample{
+		"seconds":   seconds,
+		"p99 alone": alone[p99],
+		"p99":       beside[p99],
+	})
 }
 
 // loseDisk starts the first node again without its data. It hands its leaderships over first, so that no election is measured.
@@ -111,5 +135,13 @@ func (c *cluster) awaitReplica(ctx context.Context, keys int) (seconds float64, 
 }
 
 func (c *cluster) recordReplacement(load string, figures sample) error {
-	return record(subject{Scenario: "replace", Load: load, Setting: fmt.Sprint(*replaceMiB, " MiB"), System: c.Server.Name}, figures)
+	return record(
+		subject{
+			Scenario: "replace",
+			Load:     load,
+			Setting:  fmt.Sprint(*replaceMiB, " MiB"),
+			System:   c.Server.Name,
+		},
+		figures,
+	)
 }

@@ -39,7 +39,13 @@ type row struct {
 }
 
 func newRow(of subject, samples []sample) row {
-	machine := fmt.Sprintf("%d cores, %s/%s, %s", runtime.GOMAXPROCS(0), runtime.GOOS, runtime.GOARCH, runtime.Version())
+	machine := fmt.Sprintf(
+		"%d cores, %s/%s, %s",
+		runtime.GOMAXPROCS(0),
+		runtime.GOOS,
+		runtime.GOARCH,
+		runtime.Version(),
+	)
 	r := row{subject: of, Machine: machine, Median: sample{}, Mean: sample{}, Samples: samples}
 	for name := range samples[0] {
 		var values []float64
@@ -80,8 +86,15 @@ func (s sample) text(name string) string {
 
 func (r result) sample() sample {
 	return sample{
-		rateName: r[perSecond], "median ms": r[p50], p99Name: r[p99], "p99.9 ms": r[p999], coresName: r[cores],
-		cpuName: r[cpuPerOp], "client's CPU µs": r[clientCPUPerOp], anonymousName: r[anonymous], "written MiB": r[written],
+		rateName:          r[perSecond],
+		"median ms":       r[p50],
+		p99Name:           r[p99],
+		"p99.9 ms":        r[p999],
+		coresName:         r[cores],
+		cpuName:           r[cpuPerOp],
+		"client's CPU µs": r[clientCPUPerOp],
+		anonymousName:     r[anonymous],
+		"written MiB":     r[written],
 	}
 }
 
@@ -109,12 +122,14 @@ func record(of subject, samples ...sample) error {
 	if err != nil {
 		return err
 	}
+
 	added := newRow(of, samples)
 	if i := slices.IndexFunc(rows, func(r row) bool { return r.subject == of }); i >= 0 {
 		rows[i] = added
 	} else {
 		rows = append(rows, added)
 	}
+
 	encoded, err := json.MarshalIndent(rows, "", " ")
 	if err != nil {
 		return err

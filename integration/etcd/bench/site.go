@@ -17,7 +17,11 @@ import (
 var (
 	cloud      = flag.Bool("cloud", false, "fleets: with -cloud-sync, -cloud-delay and TLS; it needs root and ip, and makes its own namespaces")
 	cloudSync  = flag.Duration("cloud-sync", 2*time.Millisecond, "fleets: time of a sync with -cloud")
-	cloudDelay = flag.Duration("cloud-delay", time.Millisecond, "fleets: delay between nodes with -cloud, in each direction")
+	cloudDelay = flag.Duration(
+		"cloud-delay",
+		time.Millisecond,
+		"fleets: delay between nodes with -cloud, in each direction",
+	)
 )
 
 // site is the three machines on which a fleet runs.
@@ -41,6 +45,7 @@ func withSite(f func(*site) error) error {
 	if !*cloud {
 		return f(s)
 	}
+
 	return withNetwork(func(n *network.Network, places []rig.Place) error {
 		if _, err := n.Inject(network.Fault{Delay: *cloudDelay}, allLinks); err != nil {
 			return err
@@ -61,7 +66,8 @@ func (s *site) calibrate() error {
 			return err
 		}
 	}
-	return fmt.Errorf("a sync takes %v and not %v: the disk is too slow, or the machine too busy", s.syncTime, *cloudSync)
+	return fmt.Errorf("a sync takes %v and not %v: the disk is too slow, or the machine too busy",
+		s.syncTime, *cloudSync)
 }
 
 func (s *site) probe() error {
@@ -89,6 +95,7 @@ func roundTrip(a, b rig.Place) (time.Duration, error) {
 		}
 		defer ends[i].Close()
 	}
+
 	took, datagram := make([]float64, 51), make([]byte, 100)
 	for n := range took {
 		began := time.Now()

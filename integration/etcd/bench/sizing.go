@@ -56,22 +56,33 @@ type nodeUse struct {
 // sizing runs busy tenants for a long time, and prints what each node takes beside what the rules give. The load compacts as
 // Kubernetes does. Requests that fail are counted, so that the run survives a busy machine.
 func sizing(ctx context.Context) error {
-	cell := subject{Scenario: "sizing", Load: "busy", Tenants: *sizingTenants, Active: *sizingTenants}
+	cell := subject{
+		Scenario: "sizing",
+		Load:     "busy",
+		Tenants:  *sizingTenants,
+		Active:   *sizingTenants,
+	}
 	if err := checkOpenFiles([]subject{cell}, 0); err != nil {
 		return err
 	}
+
 	return withSite(func(s *site) (err error) {
-		run := &sizingRun{deployment: &deployment{system: rig.Flotilla, site: s, cell: cell}, causes: map[string]int64{}}
+		run := &sizingRun{
+			deployment: &deployment{system: rig.Flotilla, site: s, cell: cell},
+			causes:     map[string]int64{},
+		}
 		defer func() { err = errors.Join(err, run.close()) }()
 		if err := run.start(ctx); err != nil {
 			return err
 		}
+
 		for _, m := range run.members() {
 			run.nodes = append(run.nodes, &nodeUse{Member: m, sum: sample{}, peak: sample{}})
 		}
 		if err := run.poll(ctx); err != nil {
 			return err
 		}
+
 		err = run.playAll(ctx)
 		run.print()
 		if ctx.Err() != nil {
@@ -81,6 +92,7 @@ func sizing(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+
 		checked, err := run.load.Check(ctx)
 		if err == nil {
 			fmt.Printf("%d keys and %d events are right.\n", checked.Keys, checked.Events)
@@ -97,7 +109,8 @@ type sizingRun struct {
 	answered, missed int64
 	causes           map[string]int64
 	played           time.Duration
-	allSyncs         float64 // a second, of all nodes and files; 0 if the kernel does not count them
+	// a second, of all nodes and files; 0 if the kernel does not count them
+	allSyncs float64
 }
 
 func (run *sizingRun) playAll(ctx context.Context) error {
@@ -106,15 +119,20 @@ func (run *sizingRun) playAll(ctx context.Context) error {
 	for began := time.Now(); err == nil && run.played < *sizingFor; run.played = time.Since(began) {
 		var r workload.Result
 		interval := min(*sizingEvery, *sizingFor-run.played)
-		_, err = peakDuring(min(interval, 2*time.Second), func() (float64, error) { return 0, run.poll(ctx) }, func() (err error) {
-			r, err = run.play(ctx, interval)
-			return err
-		})
+		_, err = peakDuring(
+			min(interval, 2*time.Second),
+			func() (float64, error) { return 0, run.poll(ctx) },
+			func() (err error) {
+				r, err = run.play(ctx, interval)
+				return err
+			},
+		)
 		run.answered = run.answered + r.All.Count
 		run.missed = run.missed + r.Missed
 		for cause, n := range r.Causes {
 			run.causes[cause] += n
 		}
+
 		if after, readErr := run.read(); readErr == nil {
 			run.allSyncs = after.since(before, r)[syncsName]
 		}
@@ -136,6 +154,7 @@ func (n *nodeUse) poll(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	open, openErr := proc.FileDescriptorsLen()
 	u, usageErr := usageOf([]*rig.Member{n.Member})
 	disk, diskErr := folderMiB(n.Data)
@@ -145,15 +164,23 @@ func (n *nodeUse) poll(ctx context.Context) error {
 	if err := errors.Join(openErr, usageErr, diskErr, logErr, filesErr, syncsErr); err != nil {
 		return fmt.Errorf("node %d: %w", n.ID, err)
 	}
+
 	n.at = time.Now()
 	n.last = sample{
-		nodeCores: u.cpuSeconds, nodeSyncs: syncs, nodeWritten: u.writtenMiB / 1024 * secondsInDay,
-		nodeMemory: u.anonymousMiB, nodeLog: log, nodeFiles: files, nodeDisk: disk, nodeOpen: float64(open),
+		nodeCores:   u.cpuSeconds,
+		nodeSyncs:   syncs,
+		nodeWritten: u.writtenMiB / 1024 * secondsInDay,
+		nodeMemory:  u.anonymousMiB,
+		nodeLog:     log,
+		nodeFiles:   files,
+		nodeDisk:    disk,
+		nodeOpen:    float64(open),
 	}
 	n.polls++
 	if n.first == nil {
 		n.began, n.first = n.at, n.last
 	}
+
 	for name, value := range n.last {
 		n.sum[name], n.peak[name] = n.sum[name]+value, max(n.peak[name], value)
 	}
@@ -186,8 +213,11 @@ func (run *sizingRun) readSizes(ctx context.Context) {
 
 // report prints a line for one interval, and records the figures so far.
 func (run *sizingRun) report(at time.Duration, r workload.Result) (err error) {
-	fmt.Printf("%v: %.0f requests/s, p99 %.0f ms, %d failed, %d never sent", at.Round(time.Second), r.Rate(), inMs(r.All.P99), r.Failed, r.Missed)
-	for _, name := range []string{nodeCores, nodeWritten, nodeMemory, nodeMemory + peakSuffix, nodeLog, nodeFiles, nodeOpen} {
+	fmt.Printf("%v: %.0f requests/s, p99 %.0f ms, %d failed, %d never sent",
+		at.Round(time.Second), r.Rate(), inMs(r.All.P99), r.Failed, r.Missed)
+	for _, name := range []string{
+		nodeCores, nodeWritten, nodeMemory, nodeMemory + peakSuffix, nodeLog, nodeFiles, nodeOpen,
+	} {
 		fmt.Printf("; %s %s", name, run.ofNodes(name, "/"))
 	}
 	fmt.Println()
@@ -219,11 +249,13 @@ func (run *sizingRun) print() {
 		largest = max(largest, size)
 		diskMiB = diskMiB + factor*size
 	}
+
 	fmt.Printf("\n%s for %v, with up to %.0f MiB in all. %d requests were answered, and %d never sent.\n",
 		run.cell.size(), run.played.Round(time.Second), total, run.answered, run.missed)
 	for cause, n := range run.causes {
 		fmt.Printf("%d failed: %s\n", n, cause)
 	}
+
 	fmt.Println("\n| | node 1 | node 2 | node 3 | the tenants add, by the rules | the rules allow |\n|---|--:|--:|--:|--:|--:|")
 	for _, line := range []struct {
 		name       string
@@ -239,10 +271,13 @@ func (run *sizingRun) print() {
 		{nodeDisk + peakSuffix, diskMiB, diskMiB + largest + 4096},
 		{nodeOpen + peakSuffix, 0, 3 * float64(len(run.conns)) / 2}, // with one node down
 	} {
-		fmt.Printf("| %s | %s | %s | %s |\n", line.name, run.ofNodes(line.name, " | "), unlessZero(line.add), unlessZero(line.allow))
+		fmt.Printf("| %s | %s | %s | %s |\n",
+			line.name, run.ofNodes(line.name, " | "), unlessZero(line.add), unlessZero(line.allow))
 	}
+
 	if run.allSyncs > 0 {
-		fmt.Printf("\nWith those of all other files, a node makes %.0f syncs a second.\n", run.allSyncs/float64(len(run.nodes)))
+		fmt.Printf("\nWith those of all other files, a node makes %.0f syncs a second.\n",
+			run.allSyncs/float64(len(run.nodes)))
 	}
 }
 

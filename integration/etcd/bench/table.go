@@ -73,7 +73,9 @@ func tableSystems(places []rig.Place) (all []system) {
 	}
 	if *older != "" {
 		o := all[0].Options
-		o.Build = testbed.NewProgram(olderName, func() (string, error) { return filepath.Abs(*older) })
+		o.Build = testbed.NewProgram(olderName, func() (string, error) {
+			return filepath.Abs(*older)
+		})
 		all = append(all, system{olderName, o})
 	}
 	return all
@@ -99,7 +101,10 @@ func (t *comparison) run(ctx context.Context, loads []tableLoad, pattern string)
 	if err != nil {
 		return fmt.Errorf("-only: %w", err)
 	}
-	loads = slices.DeleteFunc(loads, func(l tableLoad) bool { return !chosen.MatchString(l.name) || l.long && *saturateFor == 0 })
+
+	loads = slices.DeleteFunc(loads, func(l tableLoad) bool {
+		return !chosen.MatchString(l.name) || l.long && *saturateFor == 0
+	})
 	if len(loads) == 0 {
 		return fmt.Errorf("-only: no load matches %q; the load saturated also needs -saturate", pattern)
 	}
@@ -107,6 +112,7 @@ func (t *comparison) run(ctx context.Context, loads []tableLoad, pattern string)
 		*jsonFile = filepath.Join(*dir, fmt.Sprintf("flotilla-etcd-bench-%d.json", os.Getpid()))
 		fmt.Println("The figures go to", *jsonFile)
 	}
+
 	for _, l := range loads {
 		began := time.Now()
 		failed := t.measure(ctx, l)
@@ -145,6 +151,7 @@ func (t *comparison) measure(ctx context.Context, l tableLoad) error {
 			return err
 		}
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	prepared := make([]round, len(t.systems))
@@ -177,15 +184,22 @@ func (t *comparison) alternate(ctx context.Context, l tableLoad, prepared []roun
 	if l.long {
 		n = 1
 	}
+
 	for turn := range n * len(t.systems) {
 		index := turn / len(t.systems)
 		i := (turn + index) % len(t.systems)
-		m := &meter{cluster: t.clusters[i], index: index, last: index == n-1, name: fmt.Sprint(l.name, ".", t.systems[i].name, index+1)}
+		m := &meter{
+			cluster: t.clusters[i],
+			index:   index,
+			last:    index == n-1,
+			name:    fmt.Sprint(l.name, ".", t.systems[i].name, index+1),
+		}
 		if err := m.run(ctx, prepared[i]); err != nil {
 			return fmt.Errorf("%s: %w", t.systems[i].name, err)
 		}
 		samples[i] = append(samples[i], m.figures)
 	}
+
 	for i, s := range t.systems {
 		err = errors.Join(err, record(t.subject(l, s.name), samples[i]...))
 	}

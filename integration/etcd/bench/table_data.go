@@ -47,6 +47,7 @@ func (d *dataset) openStored(ctx context.Context, s system) (_ *cluster, err err
 			return nil, err
 		}
 	}
+
 	// This file is written last. The members must get the same addresses again, because their data has them.
 	peersFile := filepath.Join(home, "peers")
 	if _, err := os.Stat(peersFile); err != nil {
@@ -54,10 +55,12 @@ func (d *dataset) openStored(ctx context.Context, s system) (_ *cluster, err err
 			return nil, err
 		}
 	}
+
 	peers, err := os.ReadFile(peersFile)
 	if err := errors.Join(err, warmFiles(home)); err != nil {
 		return nil, err
 	}
+
 	s.Reopen = strings.Fields(string(peers))
 	started, err := rig.Start(ctx, home, s.Options)
 	if err != nil {
@@ -76,6 +79,7 @@ func (d *dataset) store(ctx context.Context, s system, home, peersFile string) (
 	if err != nil {
 		return err
 	}
+
 	c := &cluster{Cluster: started, kept: true}
 	defer func() { err = errors.Join(err, c.close()) }()
 	c.pool, err = c.connect(rig.Default, rig.Default, rig.Default)
@@ -85,6 +89,7 @@ func (d *dataset) store(ctx context.Context, s system, home, peersFile string) (
 	if err := errors.Join(d.fill(ctx, c), c.Wait(ctx), c.awaitCPUIdle()); err != nil {
 		return err
 	}
+
 	c.disconnect()
 	if err := inParallel(c.Nodes, c.Nodes, func(i int) error { return c.Members[i].Stop(ctx) }); err != nil {
 		return err

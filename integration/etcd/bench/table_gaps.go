@@ -33,8 +33,18 @@ func gapLoads() []tableLoad {
 		return func(m *rig.Member) error { return m.Signal(s) }
 	}
 	return []tableLoad{
-		{name: "crash", title: "no writes after kill -9 of the leader; median", worst: true, prepare: gap((*rig.Member).Kill, (*rig.Member).Start)},
-		{name: "silent", title: "no writes after SIGSTOP of the leader; median", worst: true, prepare: gap(signal(syscall.SIGSTOP), signal(syscall.SIGCONT))},
+		{
+			name:    "crash",
+			title:   "no writes after kill -9 of the leader; median",
+			worst:   true,
+			prepare: gap((*rig.Member).Kill, (*rig.Member).Start),
+		},
+		{
+			name:    "silent",
+			title:   "no writes after SIGSTOP of the leader; median",
+			worst:   true,
+			prepare: gap(signal(syscall.SIGSTOP), signal(syscall.SIGCONT)),
+		},
 	}
 }
 
@@ -45,15 +55,25 @@ func gap(fault, repair func(*rig.Member) error) preparer {
 		if err != nil {
 			return err
 		}
-		w := &gapWriter{clients: slices.Delete(slices.Clone(m.direct), leader, leader+1), prefix: fmt.Sprint(loadPrefix, rand.Uint64(), "/")}
+
+		w := &gapWriter{
+			clients: slices.Delete(slices.Clone(m.direct), leader, leader+1),
+			prefix:  fmt.Sprint(loadPrefix, rand.Uint64(), "/"),
+		}
 		writing, stop := context.WithCancel(ctx)
 		defer w.puts.Wait()
 		defer stop()
+
 		w.puts.Go(func() { w.write(writing, stop) })
 		// The random wait keeps the fault from always meeting the same phase of a heartbeat.
-		if err := errors.Join(sleepFor(beforeFault)(ctx), m.stillLeads(ctx, leader), sleepFor(rand.N(100*time.Millisecond))(ctx)); err != nil {
+		if err := errors.Join(
+			sleepFor(beforeFault)(ctx),
+			m.stillLeads(ctx, leader),
+			sleepFor(rand.N(100*time.Millisecond))(ctx),
+		); err != nil {
 			return err
 		}
+
 		if err := w.strike(func() error { return fault(m.Members[leader]) }); err != nil {
 			return err
 		}
@@ -61,8 +81,11 @@ func gap(fault, repair func(*rig.Member) error) preparer {
 		if err := errors.Join(ctx.Err(), repair(m.Members[leader])); err != nil {
 			return err
 		}
+
 		m.observe(w.longest)
-		return rig.Eventually(ctx, func(ctx context.Context) error { return w.check(ctx, m.direct[leader]) })
+		return rig.Eventually(ctx, func(ctx context.Context) error {
+			return w.check(ctx, m.direct[leader])
+		})
 	})
 }
 

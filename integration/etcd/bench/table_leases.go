@@ -16,20 +16,38 @@ import (
 func leaseLoads() []tableLoad {
 	return []tableLoad{
 		{name: "keepalive", title: "keep-alive, 64 clients", prepare: played(15_000, keepAlives)},
-		{name: "keepalive-long", title: "keep-alive at a follower, TTL 10 min, 1 client", prepare: unprepared(longKeepAlives)},
-		{name: "lease", title: "grant, put and revoke, 16 clients", prepare: unprepared(shortLeases)},
-		{name: "expiry", title: "1,000 leases expire; p99 of the delay", prepare: unprepared(expiry)},
+		{
+			name:    "keepalive-long",
+			title:   "keep-alive at a follower, TTL 10 min, 1 client",
+			prepare: unprepared(longKeepAlives),
+		},
+		{
+			name:    "lease",
+			title:   "grant, put and revoke, 16 clients",
+			prepare: unprepared(shortLeases),
+		},
+		{
+			name:    "expiry",
+			title:   "1,000 leases expire; p99 of the delay",
+			prepare: unprepared(expiry),
+		},
 	}
 }
 
 // keepAlives has leases that outlast the other systems' rounds, and that a keyspace still renews in memory.
 func keepAlives(_ context.Context, p pool) (*load, error) {
-	return p.separate(sized(64), 0, workload.Mix{Leases: 1}, workload.Request{Kind: workload.KeepAlive, TTL: time.Minute}), nil
+	return p.separate(sized(64), 0, workload.Mix{Leases: 1}, workload.Request{
+		Kind: workload.KeepAlive,
+		TTL:  time.Minute,
+	}), nil
 }
 
 func longKeepAlives(ctx context.Context, m *meter) error {
 	return m.at(ctx, aFollower, func(client *clientv3.Client) error {
-		l := pool{client}.separate(1, 0, workload.Mix{Leases: 1}, workload.Request{Kind: workload.KeepAlive, TTL: 10 * time.Minute})
+		l := pool{client}.separate(1, 0, workload.Mix{Leases: 1}, workload.Request{
+			Kind: workload.KeepAlive,
+			TTL:  10 * time.Minute,
+		})
 		if err := l.warmUp(ctx, 2); err != nil {
 			return err
 		}
@@ -66,10 +84,12 @@ func expiry(ctx context.Context, m *meter) error {
 	if err != nil {
 		return err
 	}
+
 	n, began := sized(1000), time.Now()
 	var due sync.Map // by key
 	if err := inParallel(n, 100, func(i int) error {
-		return rig.Eventually(ctx, func(ctx context.Context) error { // on a busy machine the lease may expire before the put
+		// on a busy machine the lease may expire before the put
+		return rig.Eventually(ctx, func(ctx context.Context) error {
 			due.Store(key(i), time.Now().Add(ttl))
 			_, err := putWithLease(ctx, m.pool.of(i), i, ttl)
 			return err
@@ -77,6 +97,7 @@ func expiry(ctx context.Context, m *meter) error {
 	}); err != nil {
 		return err
 	}
+
 	if err := sleepFor(time.Until(began.Add(ttl - 50*time.Millisecond)))(ctx); err != nil {
 		return err
 	}

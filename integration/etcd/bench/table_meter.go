@@ -134,6 +134,8 @@ func played(n int, build func(context.Context, pool) (*load, error)) preparer {
 		if err == nil {
 			err = l.warmUp(ctx, scaled(n)/10)
 		}
-		return func(ctx context.Context, m *meter) error { return m.play(ctx, l, l.until(ctx, scaled(n))) }, err
+		return func(ctx context.Context, m *meter) error {
+			return m.play(ctx, l, l.until(ctx, scaled(n)))
+		}, err
 	}
 }

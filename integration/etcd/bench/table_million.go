@@ -35,20 +35,57 @@ func part(i, n int) int { return min(i%parts*(millionKeys()/parts), millionKeys(
 func millionLoads() []tableLoad {
 	data := &dataset{fill: fillMillion, stored: fmt.Sprintf("%dx%d", millionKeys(), *valueBytes)}
 	return []tableLoad{
-		{name: "million-first", title: "a million keys: first list of 250", data: data, prepare: atLeader(firstShortLists)},
-		{name: "million-again", title: "the same, repeated", data: data, prepare: afterTwoReads(scaled(600), 20, shortList, shortListOf)},
-		{name: "million-pages", title: "a long list in pages of 500, per key", data: data, prepare: longList(partsPerLoad, listInPages)},
-		{name: "million-pages-again", title: "10,000 keys in pages, repeated", data: data, prepare: afterTwoReads(scaled(8), 1, 10_000, listInPages)},
-		{name: "million-stream", title: "a long list as a stream, per key", data: data, prepare: longList(2*partsPerLoad, listAsStream)},
-		{name: "million-count", title: "first count of 250,000 keys", data: data, prepare: atLeader(firstCount)},
-		{name: "million-get", title: "get of a random key, 100 clients", data: data, prepare: unprepared(randomGets)},
+		{
+			name:    "million-first",
+			title:   "a million keys: first list of 250",
+			data:    data,
+			prepare: atLeader(firstShortLists),
+		},
+		{
+			name:    "million-again",
+			title:   "the same, repeated",
+			data:    data,
+			prepare: afterTwoReads(scaled(600), 20, shortList, shortListOf),
+		},
+		{
+			name:    "million-pages",
+			title:   "a long list in pages of 500, per key",
+			data:    data,
+			prepare: longList(partsPerLoad, listInPages),
+		},
+		{
+			name:    "million-pages-again",
+			title:   "10,000 keys in pages, repeated",
+			data:    data,
+			prepare: afterTwoReads(scaled(8), 1, 10_000, listInPages),
+		},
+		{
+			name:    "million-stream",
+			title:   "a long list as a stream, per key",
+			data:    data,
+			prepare: longList(2*partsPerLoad, listAsStream),
+		},
+		{
+			name:    "million-count",
+			title:   "first count of 250,000 keys",
+			data:    data,
+			prepare: atLeader(firstCount),
+		},
+		{
+			name:    "million-get",
+			title:   "get of a random key, 100 clients",
+			data:    data,
+			prepare: unprepared(randomGets),
+		},
 	}
 }
 
 // fillMillion writes the keys in a random order that is the same for each system.
 func fillMillion(ctx context.Context, c *cluster) error {
 	order := rand.New(rand.NewPCG(1, 1)).Perm(millionKeys())
-	err := fillNamed(ctx, c.pool[0], len(order), *valueBytes, func(i int) string { return key(order[i]) })
+	err := fillNamed(ctx, c.pool[0], len(order), *valueBytes, func(i int) string {
+		return key(order[i])
+	})
 	if err != nil {
 		return err
 	}
@@ -61,7 +98,9 @@ func fillMillion(ctx context.Context, c *cluster) error {
 
 func atLeader(r func(context.Context, *meter, *clientv3.Client) error) preparer {
 	return unprepared(func(ctx context.Context, m *meter) error {
-		return m.at(ctx, theLeader, func(client *clientv3.Client) error { return r(ctx, m, client) })
+		return m.at(ctx, theLeader, func(client *clientv3.Client) error {
+			return r(ctx, m, client)
+		})
 	})
 }
 
@@ -80,7 +119,9 @@ type lister func(ctx context.Context, client *clientv3.Client, first, n int) err
 func afterTwoReads(n, lists, keysEach int, read lister) preparer {
 	return atLeader(func(ctx context.Context, m *meter, client *clientv3.Client) error {
 		keys := min(keysEach, max(1, millionKeys()/parts/lists))
-		op := func(_, i int) error { return read(ctx, client, part(parts-1, lists*keys)+i%lists*keys, keys) }
+		op := func(_, i int) error {
+			return read(ctx, client, part(parts-1, lists*keys)+i%lists*keys, keys)
+		}
 		if err := inParallel(2*lists, 1, func(i int) error { return op(0, i) }); err != nil {
 			return err
 		}
@@ -103,13 +144,20 @@ func shortListOf(ctx context.Context, client *clientv3.Client, first, n int) err
 func listInPages(ctx context.Context, client *clientv3.Client, first, n int) error {
 	var revision int64
 	for end := first + n; first < end; first += workload.DefaultPage {
-		r, err := client.Get(ctx, key(first), clientv3.WithRange(key(end)), clientv3.WithLimit(workload.DefaultPage), clientv3.WithRev(revision))
+		r, err := client.Get(
+			ctx,
+			key(first),
+			clientv3.WithRange(key(end)),
+			clientv3.WithLimit(workload.DefaultPage),
+			clientv3.WithRev(revision),
+		)
 		if err != nil {
 			return err
 		}
 		if r.Count != int64(end-first) {
 			return fmt.Errorf("a page counts %d keys in place of %d", r.Count, end-first)
 		}
+
 		if err := checkPairs(r.Kvs, first, min(workload.DefaultPage, end-first), *valueBytes); err != nil {
 			return err
 		}
@@ -120,7 +168,9 @@ func listInPages(ctx context.Context, client *clientv3.Client, first, n int) err
 
 func listAsStream(ctx context.Context, client *clientv3.Client, first, n int) error {
 	end, request := first+n, &pb.RangeRequest{Key: []byte(key(first)), RangeEnd: []byte(key(first + n))}
-	stream, err := pb.NewKVClient(client.ActiveConnection()).RangeStream(ctx, request, grpc.MaxCallRecvMsgSize(math.MaxInt32))
+	stream, err := pb.NewKVClient(client.ActiveConnection()).RangeStream(
+		ctx, request, grpc.MaxCallRecvMsgSize(math.MaxInt32),
+	)
 	for err == nil {
 		var chunk *pb.RangeStreamResponse
 		chunk, err = stream.Recv()
@@ -133,6 +183,7 @@ func listAsStream(ctx context.Context, client *clientv3.Client, first, n int) er
 	if !errors.Is(err, io.EOF) {
 		return err
 	}
+
 	if first != end {
 		return fmt.Errorf("the stream ended at key %d in place of %d", first, end)
 	}
@@ -141,7 +192,8 @@ func listAsStream(ctx context.Context, client *clientv3.Client, first, n int) er
 
 func firstCount(ctx context.Context, m *meter, client *clientv3.Client) error {
 	n := millionKeys() / 4
-	first := (m.index*n + m.index + 1) % (millionKeys() - n) // no other request has had these bounds
+	// no other request has had these bounds
+	first := (m.index*n + m.index + 1) % (millionKeys() - n)
 	return m.once(1, func() error {
 		r, err := client.Get(ctx, key(first), clientv3.WithRange(key(first+n)), clientv3.WithCountOnly())
 		if err == nil && r.Count != int64(n) {
@@ -152,5 +204,7 @@ func firstCount(ctx context.Context, m *meter, client *clientv3.Client) error {
 }
 
 func randomGets(ctx context.Context, m *meter) error {
-	return m.repeat(100, scaled(10_000), func(client, _ int) error { return list(ctx, m.pool.of(client), rand.N(millionKeys()), 1) })
+	return m.repeat(100, scaled(10_000), func(client, _ int) error {
+		return list(ctx, m.pool.of(client), rand.N(millionKeys()), 1)
+	})
 }

@@ -70,6 +70,7 @@ func markdown(rows []row, setting, other string) (text string) {
 			}
 		}
 	}
+
 	if text == "" {
 		return ""
 	}
@@ -104,11 +105,15 @@ func (l tableLoad) cells(ours, theirs row) []string {
 	if l.long {
 		l.title += ", for " + (time.Duration(a[secondsName]) * time.Second).String()
 	}
+
 	var rate, cpu, ratio, memory string
 	if _, timed := a[cpuName]; timed {
-		rate, cpu, memory = both(a[rateName], b[rateName]), costs(a[cpuName], b[cpuName]), costs(a[anonymousName], b[anonymousName])
+		rate, cpu, memory = both(a[rateName], b[rateName]), costs(a[cpuName], b[cpuName]), costs(
+			a[anonymousName], b[anonymousName],
+		)
 		ratio = fmt.Sprintf("%.2f", a[cpuName]/b[cpuName])
 	}
+
 	p99 := costs(a[p99Name], b[p99Name])
 	if l.worst {
 		p99 += ", at worst " + costs(ours.most(slowestName), theirs.most(slowestName))

@@ -16,24 +16,68 @@ import (
 
 func smallKeys() int { return sized(10_000) }
 
-var smallData = dataset{fill: func(ctx context.Context, c *cluster) error { return fill(ctx, c.pool[0], smallKeys(), *valueBytes) }}
+var smallData = dataset{
+	fill: func(ctx context.Context, c *cluster) error {
+		return fill(ctx, c.pool[0], smallKeys(), *valueBytes)
+	},
+}
 
 // readLoads has those with small answers first, because they share their clusters.
 func readLoads() []tableLoad {
 	small, long := new(smallData), new(smallData)
 	return []tableLoad{
-		{name: "get-leader", title: "get at the leader, 1 client", data: small, prepare: loneGets(theLeader)},
-		{name: "get-follower", title: "get at a follower, 1 client", data: small, prepare: loneGets(aFollower)},
-		{name: "get-serializable", title: "serializable get, 100 clients", data: small, prepare: ranges(100, 15_000, 1, clientv3.WithSerializable())},
+		{
+			name:    "get-leader",
+			title:   "get at the leader, 1 client",
+			data:    small,
+			prepare: loneGets(theLeader),
+		},
+		{
+			name:    "get-follower",
+			title:   "get at a follower, 1 client",
+			data:    small,
+			prepare: loneGets(aFollower),
+		},
+		{
+			name:    "get-serializable",
+			title:   "serializable get, 100 clients",
+			data:    small,
+			prepare: ranges(100, 15_000, 1, clientv3.WithSerializable()),
+		},
 		{name: "get-100", title: "get, 100 clients", data: small, prepare: ranges(100, 12_000, 1)},
-		{name: "range-100", title: "range of 100 keys, 10 clients", data: small, prepare: ranges(10, 2000, 100)},
-		{name: "count", title: "count of 10,000 keys, 2 clients", data: long, prepare: wholeRanges(400, checkCount, clientv3.WithCountOnly())},
-		{name: "keys-only", title: "10,000 keys without values, 2 clients", data: long, prepare: wholeRanges(50, checkKeysOnly, clientv3.WithKeysOnly())},
+		{
+			name:    "range-100",
+			title:   "range of 100 keys, 10 clients",
+			data:    small,
+			prepare: ranges(10, 2000, 100),
+		},
+		{
+			name:    "count",
+			title:   "count of 10,000 keys, 2 clients",
+			data:    long,
+			prepare: wholeRanges(400, checkCount, clientv3.WithCountOnly()),
+		},
+		{
+			name:    "keys-only",
+			title:   "10,000 keys without values, 2 clients",
+			data:    long,
+			prepare: wholeRanges(50, checkKeysOnly, clientv3.WithKeysOnly()),
+		},
 		{
 			name: "sorted", title: "the last 100 of 10,000 keys, 2 clients", data: long,
-			prepare: wholeRanges(50, checkSorted, clientv3.WithSort(clientv3.SortByKey, clientv3.SortDescend), clientv3.WithLimit(100)),
+			prepare: wholeRanges(
+				50,
+				checkSorted,
+				clientv3.WithSort(clientv3.SortByKey, clientv3.SortDescend),
+				clientv3.WithLimit(100),
+			),
 		},
-		{name: "range-10000", title: "range of 10,000 keys, 2 clients", data: long, prepare: ranges(2, 40, 10_000)},
+		{
+			name:    "range-10000",
+			title:   "range of 10,000 keys, 2 clients",
+			data:    long,
+			prepare: ranges(2, 40, 10_000),
+		},
 		{name: "get-1m", title: "get of 1 MB, 2 clients", prepare: largeGets},
 		{name: "snapshot", title: "snapshot of 40 MB", prepare: snapshots},
 	}
@@ -58,7 +102,9 @@ func checkPairs(kvs []*mvccpb.KeyValue, first, n, size int) error {
 	}
 	for i, kv := range kvs {
 		want := key(first + i)
-		if string(kv.Key) != want || len(kv.Value) != size || string(kv.Value[:min(size, stampBytes)]) != stamp(want, size) {
+		if string(kv.Key) != want ||
+			len(kv.Value) != size ||
+			string(kv.Value[:min(size, stampBytes)]) != stamp(want, size) {
 			return fmt.Errorf("%s with %d bytes %.8q in place of %s", kv.Key, len(kv.Value), kv.Value, want)
 		}
 	}
@@ -68,7 +114,9 @@ func checkPairs(kvs []*mvccpb.KeyValue, first, n, size int) error {
 func loneGets(r role) preparer {
 	return unprepared(func(ctx context.Context, m *meter) error {
 		return m.at(ctx, r, func(client *clientv3.Client) error {
-			return m.repeat(1, scaled(1200), func(int, int) error { return list(ctx, client, rand.N(smallKeys()), 1) })
+			return m.repeat(1, scaled(1200), func(int, int) error {
+				return list(ctx, client, rand.N(smallKeys()), 1)
+			})
 		})
 	})
 }
@@ -141,6 +189,7 @@ func snapshots(ctx context.Context, c *cluster) (round, error) {
 		if err != nil {
 			return err
 		}
+
 		sum := sha256.Sum256(file.Next(max(0, file.Len()-sha256.Size)))
 		if !bytes.Equal(sum[:], file.Bytes()) {
 			return errors.New("the snapshot does not end with its hash")

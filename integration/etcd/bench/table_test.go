@@ -12,7 +12,13 @@ import (
 
 func TestTableGoesOnAfterAFailureAndReusesKeptData(t *testing.T) {
 	home := t.TempDir()
-	setFlags(t, map[string]string{"dir": home, "keep": home, "json": filepath.Join(home, "json"), "scale": "0.0005", "rounds": "1"})
+	setFlags(t, map[string]string{
+		"dir":    home,
+		"keep":   home,
+		"json":   filepath.Join(home, "json"),
+		"scale":  "0.0005",
+		"rounds": "1",
+	})
 	loads, errPlanted, fills := millionLoads()[:2], errors.New("planted"), make(chan bool, 4)
 	loads[0].data.fill = func(ctx context.Context, c *cluster) error {
 		fills <- true
@@ -21,12 +27,15 @@ func TestTableGoesOnAfterAFailureAndReusesKeptData(t *testing.T) {
 	loads[0].prepare = unprepared(func(context.Context, *meter) error { return errPlanted })
 	ours := comparison{systems: tableSystems(nil)[:1]}
 	ours.systems[0].Nodes = 1
-	if err := ours.run(t.Context(), loads, ""); !errors.Is(err, errPlanted) || strings.Contains(err.Error(), loads[1].name) {
+	if err := ours.run(t.Context(), loads, ""); !errors.Is(err, errPlanted) ||
+		strings.Contains(err.Error(), loads[1].name) {
 		t.Errorf("got %v, want only the planted error", err)
 	}
+
 	rows, err := readRows(*jsonFile)
 	must(t, err)
-	if len(fills) != 1 || len(rows) != 2 || rows[0].Median[failedName] != 1 || min(rows[1].Median[cpuName], rows[1].Median[anonymousName], rows[1].Median[p99Name]) <= 0 {
+	if len(fills) != 1 || len(rows) != 2 || rows[0].Median[failedName] != 1 ||
+		min(rows[1].Median[cpuName], rows[1].Median[anonymousName], rows[1].Median[p99Name]) <= 0 {
 		t.Errorf("got %d fills and the rows %+v, want one fill, a failure and all figures", len(fills), rows)
 	}
 }

@@ -19,16 +19,48 @@ const quietKey = loadPrefix + "quiet"
 
 func watchLoads() []tableLoad {
 	return []tableLoad{
-		{name: "watch-new", title: "new watch at a follower, 1 client", prepare: unprepared(newWatches)},
-		{name: "watch", title: "put and its event, 1,000 watched keys, 100 clients", prepare: watched(4000, 100, 10, 1)},
-		{name: "watch-fanout", title: "put and its events, 1,000 watches of one key", prepare: watched(30, 1, 1, 1000)},
-		{name: "watch-latency", title: "500 puts a second with 10 events each", prepare: played(400, pacedEvents)},
-		{name: "watch-get", title: "2,000 watches catch up; p99 of gets meanwhile", prepare: getsBesideCatchUp},
-		{name: "resume-narrow", title: "100 watches of a key resume, 50,000 other changes", prepare: resumes(0)},
+		{
+			name:    "watch-new",
+			title:   "new watch at a follower, 1 client",
+			prepare: unprepared(newWatches),
+		},
+		{
+			name:    "watch",
+			title:   "put and its event, 1,000 watched keys, 100 clients",
+			prepare: watched(4000, 100, 10, 1),
+		},
+		{
+			name:    "watch-fanout",
+			title:   "put and its events, 1,000 watches of one key",
+			prepare: watched(30, 1, 1, 1000),
+		},
+		{
+			name:    "watch-latency",
+			title:   "500 puts a second with 10 events each",
+			prepare: played(400, pacedEvents),
+		},
+		{
+			name:    "watch-get",
+			title:   "2,000 watches catch up; p99 of gets meanwhile",
+			prepare: getsBesideCatchUp,
+		},
+		{
+			name:    "resume-narrow",
+			title:   "100 watches of a key resume, 50,000 other changes",
+			prepare: resumes(0),
+		},
 		{name: "resume-wide", title: "the same, of 10,000 keys", prepare: resumes(10_000)},
 		{name: "catch-up", title: "4 watches replay 50,000 changes, per event", prepare: catchUp},
-		{name: "delete", title: "50,000 keys deleted beside 300 watches; their next event", prepare: unprepared(deleteBesideWatches)},
-		{name: "reconnect", title: "500 clients reconnect, read and resume a watch", prepare: unprepared(reconnect)},
+		{
+			name:    "delete",
+			title:   "50,000 keys deleted beside 300 watches; their next event",
+			prepare: unprepared(deleteBesideWatches),
+		},
+		{
+			name:    "reconnect",
+			title:   "500 clients reconnect, read and resume a watch",
+			prepare: unprepared(reconnect),
+		},
 	}
 }
 
@@ -61,6 +93,7 @@ func awaitEvents(ctx context.Context, events clientv3.WatchChan, n int, last int
 			return ctx.Err()
 		}
 	}
+
 	if got != n || revision != last {
 		return fmt.Errorf("%d events up to revision %d in place of %d up to %d", got, revision, n, last)
 	}
@@ -90,6 +123,7 @@ func newWatches(ctx context.Context, m *meter) error {
 	if err != nil {
 		return err
 	}
+
 	revision, err := touch(ctx, m.root, quietKey)
 	for i := 0; i < len(all) && err == nil; i++ {
 		err = awaitEvents(ctx, all[i], 1, revision)
@@ -186,17 +220,25 @@ func resumes(moreKeys int) preparer {
 		var opts []clientv3.OpOption
 		if moreKeys > 0 {
 			opts = append(opts, clientv3.WithPrefix())
-			err := fillNamed(ctx, c.pool[0], sized(moreKeys), *valueBytes, func(i int) string { return quietKey + key(i) })
+			err := fillNamed(ctx, c.pool[0], sized(moreKeys), *valueBytes, func(i int) string {
+				return quietKey + key(i)
+			})
 			if err != nil {
 				return nil, err
 			}
 		}
+
 		before, after, err := c.writeHistory(ctx)
 		return func(ctx context.Context, m *meter) error {
 			n := sized(100)
 			return m.repeat(n, n, func(_, i int) error {
 				from := clientv3.WithRev(before + 1 + (after-before)*int64(i)/int64(2*n))
-				events, err := watch(ctx, clientv3.NewWatcher(m.pool.of(i)), quietKey, append([]clientv3.OpOption{from}, opts...)...)
+				events, err := watch(
+					ctx,
+					clientv3.NewWatcher(m.pool.of(i)),
+					quietKey,
+					append([]clientv3.OpOption{from}, opts...)...,
+				)
 				if err != nil {
 					return err
 				}
@@ -212,7 +254,13 @@ func catchUp(ctx context.Context, c *cluster) (round, error) {
 	return func(ctx context.Context, m *meter) error {
 		return m.once(watches*busyChanges(), func() error {
 			return inParallel(watches, watches, func(i int) error {
-				events, err := watch(ctx, clientv3.NewWatcher(m.direct.of(i)), loadPrefix, clientv3.WithPrefix(), clientv3.WithRev(before+1))
+				events, err := watch(
+					ctx,
+					clientv3.NewWatcher(m.direct.of(i)),
+					loadPrefix,
+					clientv3.WithPrefix(),
+					clientv3.WithRev(before+1),
+				)
 				if err != nil {
 					return err
 				}
@@ -232,6 +280,7 @@ func deleteBesideWatches(ctx context.Context, m *meter) error {
 	if err != nil {
 		return err
 	}
+
 	return m.timed(func() (int, error) {
 		began := time.Now()
 		deleted, err := m.pool[0].Delete(ctx, keyPrefix, clientv3.WithPrefix())
@@ -257,6 +306,7 @@ func reconnect(ctx context.Context, m *meter) error {
 	if err := errors.Join(err, fill(ctx, m.root, 1, *valueBytes)); err != nil {
 		return err
 	}
+
 	clients := make(pool, sized(500))
 	err = m.repeat(len(clients), len(clients), func(_, i int) (err error) {
 		clients[i], err = m.connectAs(loadUser, m.Members[i%m.Nodes].Addr)

@@ -32,12 +32,31 @@ func writeLoads() []tableLoad {
 		{name: "put-1", title: "put, 1 client", prepare: puts(1, 500, 1000, 0)},
 		{name: "put-100", title: "put, 100 clients", prepare: puts(100, 7000, 10_000, 0)},
 		{name: "put-1000", title: "put, 1,000 clients", prepare: puts(1000, 12_000, 10_000, 0)},
-		{name: "saturated", title: "put, 1,000 clients, with compactions", prepare: saturate, worst: true, long: true},
-		{name: "put-16k", title: "put of 16 KiB, 16 clients", prepare: puts(16, 1000, 1000, 16<<10)},
+		{
+			name:    "saturated",
+			title:   "put, 1,000 clients, with compactions",
+			prepare: saturate,
+			worst:   true,
+			long:    true,
+		},
+		{
+			name:    "put-16k",
+			title:   "put of 16 KiB, 16 clients",
+			prepare: puts(16, 1000, 1000, 16<<10),
+		},
 		{name: "put-1m", title: "put of 1 MB, 2 clients", prepare: puts(2, 25, 16, 1e6)},
 		{name: "txn-update", title: "compare and put, 100 clients", prepare: played(5000, updates)},
-		{name: "txn-put", title: "transaction of 16 puts, 100 clients", prepare: unprepared(txnPuts)},
-		{name: "txn-mixed", title: "put or range of 100 in a transaction, 100 clients", data: new(smallData), prepare: unprepared(txnMixed)},
+		{
+			name:    "txn-put",
+			title:   "transaction of 16 puts, 100 clients",
+			prepare: unprepared(txnPuts),
+		},
+		{
+			name:    "txn-mixed",
+			title:   "put or range of 100 in a transaction, 100 clients",
+			data:    new(smallData),
+			prepare: unprepared(txnMixed),
+		},
 		{name: "stm", title: "transfer by STM, 16 clients", prepare: transfers},
 		{name: "lock", title: "lock and unlock, 30 contenders", prepare: locks},
 		{name: "compact", title: "compaction, per old version", prepare: unprepared(compaction)},
@@ -53,7 +72,9 @@ func puts(clients, n, keys, size int) preparer {
 
 func saturate(ctx context.Context, c *cluster) (round, error) {
 	l := c.pool.shared(sized(1000), sized(*saturateKeys), workload.Request{Kind: workload.Put})
-	return func(ctx context.Context, m *meter) error { return m.play(ctx, l, c.compacting(*saturateFor)) }, l.warmUp(ctx, scaled(1000))
+	return func(ctx context.Context, m *meter) error {
+		return m.play(ctx, l, c.compacting(*saturateFor))
+	}, l.warmUp(ctx, scaled(1000))
 }
 
 func updates(_ context.Context, p pool) (*load, error) {
@@ -81,7 +102,12 @@ func txnPuts(ctx context.Context, m *meter) error {
 			continue
 		}
 		var r *clientv3.GetResponse
-		r, err = m.root.Get(ctx, key(client*each), clientv3.WithRange(key((client+1)*each)), clientv3.WithMinModRev(revision))
+		r, err = m.root.Get(
+			ctx,
+			key(client*each),
+			clientv3.WithRange(key((client+1)*each)),
+			clientv3.WithMinModRev(revision),
+		)
 		if err == nil && len(r.Kvs) != each {
 			err = fmt.Errorf("%d keys have revision %d in place of %d", len(r.Kvs), revision, each)
 		}
@@ -127,10 +153,12 @@ func transfers(context.Context, *cluster) (round, error) {
 		if err != nil {
 			return err
 		}
+
 		r, err := m.root.Get(ctx, keyPrefix, clientv3.WithPrefix())
 		if err != nil {
 			return err
 		}
+
 		sum := 0
 		for _, kv := range r.Kvs {
 			balance, _ := strconv.Atoi(string(kv.Value)) // anything else spoils the sum
@@ -168,10 +196,13 @@ func locks(ctx context.Context, c *cluster) (round, error) {
 
 func compaction(ctx context.Context, m *meter) error {
 	keys, versions := 128+sized(5000), sized(25_000)
-	err := fillNamed(ctx, m.pool[0], keys+versions, *valueBytes, func(i int) string { return key(i % keys) })
+	err := fillNamed(ctx, m.pool[0], keys+versions, *valueBytes, func(i int) string {
+		return key(i % keys)
+	})
 	if err != nil {
 		return err
 	}
+
 	compact := func() (int, error) {
 		began := time.Now()
 		err := m.compactAll(ctx)
@@ -184,6 +215,7 @@ func compaction(ctx context.Context, m *meter) error {
 	if err := errors.Join(m.awaitCPUIdle(), m.timed(compact)); err != nil {
 		return err
 	}
+
 	if _, err := m.root.Get(ctx, key(0), clientv3.WithRev(1)); !errors.Is(err, rpctypes.ErrCompacted) {
 		return fmt.Errorf("a read of a compacted revision gave: %v", err)
 	}

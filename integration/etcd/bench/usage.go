@@ -66,7 +66,8 @@ func (c *cluster) awaitCPUIdle() error {
 // cpuSeconds reads the clock that clock_getcpuclockid(3) names. It counts nanoseconds, where /proc has steps of 10 ms.
 func cpuSeconds(pid int) (float64, error) {
 	var t unix.Timespec
-	err := unix.ClockGettime(int32(^pid<<3|2), &t) // the kernel's MAKE_PROCESS_CPUCLOCK(pid, CPUCLOCK_SCHED)
+	// the kernel's MAKE_PROCESS_CPUCLOCK(pid, CPUCLOCK_SCHED)
+	err := unix.ClockGettime(int32(^pid<<3|2), &t)
 	return float64(t.Nano()) / 1e9, err
 }
 
@@ -112,7 +113,11 @@ type reading struct {
 func (h *deployment) read() (reading, error) {
 	at := time.Now()
 	u, err := usageOf(h.members())
-	counters := sample{coresName: u.cpuSeconds, clientCoresName: u.clientCPUSeconds, writtenName: u.writtenMiB * 1024}
+	counters := sample{
+		coresName:       u.cpuSeconds,
+		clientCoresName: u.clientCPUSeconds,
+		writtenName:     u.writtenMiB * 1024,
+	}
 	if n, err := h.parent.Count(); err == nil {
 		counters[syncsName] = float64(n)
 	}
@@ -125,7 +130,12 @@ func (h *deployment) read() (reading, error) {
 // since returns the figures of the round between two readings.
 func (r reading) since(before reading, played workload.Result) sample {
 	seconds := r.at.Sub(before.at).Seconds()
-	s := sample{secondsName: seconds, anonymousName: r.anonymousMiB, failedName: float64(played.Failed), saturatedName: 0}
+	s := sample{
+		secondsName:   seconds,
+		anonymousName: r.anonymousMiB,
+		failedName:    float64(played.Failed),
+		saturatedName: 0,
+	}
 	for name, n := range r.counters {
 		s[name] = (n - before.counters[name]) / seconds
 	}
@@ -135,7 +145,9 @@ func (r reading) since(before reading, played workload.Result) sample {
 	if played.All.Count > 0 {
 		s[rateName], s["due per second"] = played.Rate(), float64(played.Due)/duration.Seconds()
 		s[cpuName] = s[coresName] * seconds * 1e6 / float64(played.All.Count)
-		s["median ms"], s[p99Name], s["writes' p99 ms"] = inMs(played.All.P50), inMs(played.All.P99), inMs(played.Writes.P99)
+		s["median ms"], s[p99Name], s["writes' p99 ms"] = inMs(played.All.P50), inMs(played.All.P99), inMs(
+			played.Writes.P99,
+		)
 		s["client's lateness p99 ms"] = inMs(played.Lateness.P99)
 	}
 	return s

@@ -55,17 +55,20 @@ func run(ctx context.Context, dir string) error {
 		return err
 	}
 	defer etcd.Close()
+
 	conn, err := rig.Dial(rig.Default, etcd.Members[0].Addr)
 	if err != nil {
 		return err
 	}
 	defer conn.Close()
+
 	p := newProxy(conn)
 	defer p.server.Stop()
 	urls, err := p.listen(3)
 	if err != nil {
 		return err
 	}
+
 	// The default reconciler renews a lease in etcd, and refuses a loopback address. This one (RFC 5737) is stored and never dialled.
 	server, err := rig.StartAPIServer(ctx, dir, "--etcd-servers="+strings.Join(urls, ","),
 		"--endpoint-reconciler-type=lease", "--advertise-address=192.0.2.1")
@@ -73,6 +76,7 @@ func run(ctx context.Context, dir string) error {
 		return err
 	}
 	defer server.Close()
+
 	jobs := probes
 	if *busy {
 		if err := populate(ctx, server); err != nil {
@@ -91,6 +95,7 @@ func count(ctx context.Context, server *rig.APIServer, p *proxy, jobs []job) err
 	for _, c := range jobs {
 		g.Go(func() error { return c.repeat(ctx, server) })
 	}
+
 	counted := errors.New("counted")
 	g.Go(func() error {
 		testbed.Sleep(ctx, warmUp)

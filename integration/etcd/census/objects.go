@@ -17,7 +17,8 @@ func now() string { return time.Now().UTC().Format("2006-01-02T15:04:05.000000Z"
 
 func createLease(path string, i int) call {
 	return call{"POST", path, fmt.Sprintf(`{"metadata":{"name":"holder-%d"},
-		"spec":{"holderIdentity":"holder-%[1]d_%s","leaseDurationSeconds":40,"acquireTime":%q,"renewTime":%[3]q}}`, i, someUID, now())}
+		"spec":{"holderIdentity":"holder-%[1]d_%s","leaseDurationSeconds":40,"acquireTime":%q,"renewTime":%[3]q}}`,
+		i, someUID, now())}
 }
 
 func renewLease(path string, i int) call {
@@ -25,8 +26,12 @@ func renewLease(path string, i int) call {
 }
 
 func createNode(i int) call {
-	return call{"POST", "/api/v1/nodes", fmt.Sprintf(`{"metadata":{"name":"node-%d","labels":{"kubernetes.io/hostname":"node-%[1]d",
-		"kubernetes.io/arch":"amd64","kubernetes.io/os":"linux","topology.kubernetes.io/zone":"a"}}}`, i)}
+	return call{
+		"POST",
+		"/api/v1/nodes",
+		fmt.Sprintf(`{"metadata":{"name":"node-%d","labels":{"kubernetes.io/hostname":"node-%[1]d",
+		"kubernetes.io/arch":"amd64","kubernetes.io/os":"linux","topology.kubernetes.io/zone":"a"}}}`, i),
+	}
 }
 
 func reportNode(i int) call {
@@ -35,26 +40,43 @@ func reportNode(i int) call {
 		conditions = append(conditions, fmt.Sprintf(`{"type":%q,"status":"False","reason":"KubeletHasNo%[1]s",
 			"message":"kubelet has no %[1]s","lastHeartbeatTime":%q,"lastTransitionTime":%[2]q}`, name, now()))
 	}
+
 	for n := range 20 {
-		images = append(images, fmt.Sprintf(`{"names":["images.test/app-%d@sha256:%064[1]d","images.test/app-%[1]d:1.0"],"sizeBytes":50000000}`, n))
+		images = append(images, fmt.Sprintf(
+			`{"names":["images.test/app-%d@sha256:%064[1]d","images.test/app-%[1]d:1.0"],"sizeBytes":50000000}`,
+			n,
+		))
 	}
-	return call{"PATCH", fmt.Sprintf("/api/v1/nodes/node-%d/status", i), fmt.Sprintf(`{"status":{"conditions":[%s],"images":[%s],
+
+	return call{
+		"PATCH",
+		fmt.Sprintf("/api/v1/nodes/node-%d/status", i),
+		fmt.Sprintf(`{"status":{"conditions":[%s],"images":[%s],
 		"capacity":{"cpu":"8","memory":"32Gi","pods":"110"},"nodeInfo":{"machineID":%q,"systemUUID":%[3]q,"bootID":%[3]q}}}`,
-		strings.Join(conditions, ","), strings.Join(images, ","), someUID)}
+			strings.Join(conditions, ","), strings.Join(images, ","), someUID),
+	}
 }
 
 func podPath(i int) string { return fmt.Sprint(podsPath, "/web-", i) }
 
 func createPod(i int) call {
-	return call{"POST", podsPath, fmt.Sprintf(`{"metadata":{"name":"web-%d","labels":{"app":"web","pod-template-hash":"7c5ddbdf54"},
+	return call{
+		"POST",
+		podsPath,
+		fmt.Sprintf(`{"metadata":{"name":"web-%d","labels":{"app":"web","pod-template-hash":"7c5ddbdf54"},
 		"ownerReferences":[{"apiVersion":"apps/v1","kind":"ReplicaSet","name":"web","uid":%q,"controller":true}]},
 		"spec":{"containers":[{"name":"web","image":"images.test/web:1.0","ports":[{"containerPort":8080}],
 		"env":[{"name":"LOG_LEVEL","value":"info"}],"readinessProbe":{"httpGet":{"path":"/ready","port":8080}},
-		"resources":{"requests":{"cpu":"100m","memory":"128Mi"},"limits":{"memory":"256Mi"}}}]}}`, i, someUID)}
+		"resources":{"requests":{"cpu":"100m","memory":"128Mi"},"limits":{"memory":"256Mi"}}}]}}`, i, someUID),
+	}
 }
 
 func bindPod(i int) call {
-	return call{"POST", podPath(i) + "/binding", fmt.Sprintf(`{"metadata":{"name":"web-%d"},"target":{"name":"node-%d"}}`, i, i%nodes)}
+	return call{
+		"POST",
+		podPath(i) + "/binding",
+		fmt.Sprintf(`{"metadata":{"name":"web-%d"},"target":{"name":"node-%d"}}`, i, i%nodes),
+	}
 }
 
 func reportPod(i int, phase string) call {
@@ -62,9 +84,14 @@ func reportPod(i int, phase string) call {
 	for _, name := range []string{"PodReadyToStartContainers", "Initialized", "ContainersReady", "Ready"} {
 		conditions = append(conditions, fmt.Sprintf(`{"type":%q,"status":"True","lastTransitionTime":%q}`, name, now()))
 	}
-	return call{"PATCH", podPath(i) + "/status", fmt.Sprintf(`{"status":{"phase":%q,"conditions":[%s],"hostIP":"192.0.2.2","podIP":"192.0.2.3",
+	return call{
+		"PATCH",
+		podPath(i) + "/status",
+		fmt.Sprintf(`{"status":{"phase":%q,"conditions":[%s],"hostIP":"192.0.2.2","podIP":"192.0.2.3",
 		"containerStatuses":[{"name":"web","image":"images.test/web:1.0","imageID":"images.test/web@sha256:%064d",
-		"containerID":"containerd://%064[3]d","state":{"running":{"startedAt":%q}}}]}}`, phase, strings.Join(conditions, ","), i, now())}
+		"containerID":"containerd://%064[3]d","state":{"running":{"startedAt":%q}}}]}}`, phase,
+			strings.Join(conditions, ","), i, now()),
+	}
 }
 
 func event(i int, reason string) call {

@@ -38,7 +38,8 @@ type counts struct{ count, valueBytes int }
 func newProxy(etcd *grpc.ClientConn) *proxy {
 	p := &proxy{etcd: etcd, requests: map[string]counts{}}
 	p.server = grpc.NewServer(grpc.UnknownServiceHandler(p.pass), grpc.StatsHandler(p),
-		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 5 * time.Second})) // as etcd
+		// as etcd
+		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 5 * time.Second}))
 	return p
 }
 
@@ -60,6 +61,7 @@ func (p *proxy) pass(_ any, client grpc.ServerStream) error {
 	if err != nil {
 		return err
 	}
+
 	method := path.Base(name)
 	go func() {
 		for request := requestOf(method); client.RecvMsg(request) == nil; request = requestOf(method) {
@@ -71,6 +73,7 @@ func (p *proxy) pass(_ any, client grpc.ServerStream) error {
 	if method == "Watch" {
 		return p.passEvents(etcd, client)
 	}
+
 	for err == nil {
 		var answer emptypb.Empty
 		err = etcd.RecvMsg(&answer)
@@ -91,6 +94,7 @@ func (p *proxy) passEvents(etcd grpc.ClientStream, client grpc.ServerStream) err
 		p.streams.Add(-1)
 		p.watches.Add(-open)
 	}()
+
 	for {
 		var r pb.WatchResponse
 		if err := etcd.RecvMsg(&r); err != nil {
@@ -178,7 +182,8 @@ func (p *proxy) forgetRequests() {
 func (p *proxy) print(window time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	fmt.Printf("%d connections, %d watches on %d streams, %d events\n\n", p.connections.Load(), p.watches.Load(), p.streams.Load(), p.events.Load())
+	fmt.Printf("%d connections, %d watches on %d streams, %d events\n\n",
+		p.connections.Load(), p.watches.Load(), p.streams.Load(), p.events.Load())
 	fmt.Printf("| request | in %v | per second | bytes of a value |\n|---|---|---|---|\n", window)
 	for _, kind := range slices.Sorted(maps.Keys(p.requests)) {
 		t := p.requests[kind]

@@ -21,18 +21,37 @@ type run struct {
 }
 
 func pair(key, value string, create, mod, version int64) *mvccpb.KeyValue {
-	return &mvccpb.KeyValue{Key: []byte(key), Value: []byte(value), CreateRevision: create, ModRevision: mod, Version: version}
+	return &mvccpb.KeyValue{
+		Key:            []byte(key),
+		Value:          []byte(value),
+		CreateRevision: create,
+		ModRevision:    mod,
+		Version:        version,
+	}
 }
 
 func goodRun() *run {
 	first := pair("a", "1", 2, 2, 1)
 	second := pair("a", "2", 2, 3, 2)
 	mark := pair("mark", "4", 4, 4, 1)
-	l := Log{{Kv: first}, {Kv: second, PrevKv: first}, {Type: mvccpb.Event_DELETE, Kv: pair("a", "", 0, 4, 0), PrevKv: second}, {Kv: mark}}
+	l := Log{
+		{Kv: first},
+		{Kv: second, PrevKv: first},
+		{Type: mvccpb.Event_DELETE, Kv: pair("a", "", 0, 4, 0), PrevKv: second},
+		{Kv: mark},
+	}
 	return &run{
 		log:   slices.Clone(l),
 		final: &pb.RangeResponse{Header: &pb.ResponseHeader{Revision: 4}, Kvs: []*mvccpb.KeyValue{mark}},
-		watch: Watch{Start: 2, Messages: []*pb.WatchResponse{{Created: true}, {Events: l[:2]}, {Header: &pb.ResponseHeader{Revision: 3}}, {Events: l[2:]}}},
+		watch: Watch{
+			Start: 2,
+			Messages: []*pb.WatchResponse{
+				{Created: true},
+				{Events: l[:2]},
+				{Header: &pb.ResponseHeader{Revision: 3}},
+				{Events: l[2:]},
+			},
+		},
 		calls: []history.Op{
 			{Kind: history.Put, Key: "a", Value: "1", Begin: 1, End: 2, Revision: 2},
 			{Kind: history.PutIfValue, Key: "a", Value: "2", IfValue: "1", Begin: 3, End: 4, Outcome: history.Unknown},

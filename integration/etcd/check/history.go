@@ -19,6 +19,7 @@ func (l Log) History(calls []history.Op) error {
 			written[string(e.Kv.Value)] = append(written[string(e.Kv.Value)], e.Kv.ModRevision)
 		}
 	}
+
 	var ops []history.Op
 	for _, c := range calls {
 		at := written[c.Value]

@@ -34,9 +34,12 @@ func (l Log) CheckComplete(final *pb.RangeResponse) error {
 			delete(state, key)
 		}
 	}
+
 	if revision != final.Header.Revision || len(state) != len(final.Kvs) {
-		return fmt.Errorf("the events end at revision %d with %d keys, the store at %d with %d", revision, len(state), final.Header.Revision, len(final.Kvs))
+		return fmt.Errorf("the events end at revision %d with %d keys, the store at %d with %d",
+			revision, len(state), final.Header.Revision, len(final.Kvs))
 	}
+
 	for _, kv := range final.Kvs {
 		if want := state[string(kv.Key)]; !proto.Equal(kv, want) {
 			return fmt.Errorf("the events end with %v, the store with %v", want, kv)
@@ -72,6 +75,7 @@ func (l Log) Watch(w Watch) error {
 			due = append(due, e)
 		}
 	}
+
 	var through int64 // what the client may consider complete
 	for _, m := range w.Messages {
 		if m.Canceled && m.CompactRevision <= max(w.Start, through) {
@@ -80,6 +84,7 @@ func (l Log) Watch(w Watch) error {
 		if m.Created || m.Canceled {
 			continue
 		}
+
 		for _, e := range m.Events {
 			if len(due) == 0 || e.Type != due[0].Type || !proto.Equal(e.Kv, due[0].Kv) {
 				return fmt.Errorf("event %v in place of %v", e, due[:min(1, len(due))])
@@ -87,7 +92,8 @@ func (l Log) Watch(w Watch) error {
 			due, through = due[1:], e.Kv.ModRevision
 		}
 		if len(m.Events) == 0 {
-			if m.Header.Revision < max(through, w.Start-1) { // a client resumes from there, and would get events twice
+			// a client resumes from there, and would get events twice
+			if m.Header.Revision < max(through, w.Start-1) {
 				return fmt.Errorf("progress falls from revision %d to %d", max(through, w.Start-1), m.Header.Revision)
 			}
 			through = m.Header.Revision

@@ -62,9 +62,12 @@ var differences = []difference{
 	},
 	{
 		tests: []string{
-			"TestDowngradeWithNoAuth", "TestDowngradeWithInvalidAuth", "TestDowngradeWithRootAuth", "TestDowngradeWithUserAuth",
-			"TestMoveLeaderWithNoAuth", "TestMoveLeaderWithInvalidAuth", "TestMoveLeaderWithRootAuth", "TestMoveLeaderWithUserAuth",
-			"TestSnapshotWithNoAuth", "TestSnapshotWithInvalidAuth", "TestSnapshotWithRootAuth", "TestSnapshotWithUserAuth",
+			"TestDowngradeWithNoAuth", "TestDowngradeWithInvalidAuth", "TestDowngradeWithRootAuth",
+			"TestDowngradeWithUserAuth",
+			"TestMoveLeaderWithNoAuth", "TestMoveLeaderWithInvalidAuth", "TestMoveLeaderWithRootAuth",
+			"TestMoveLeaderWithUserAuth",
+			"TestSnapshotWithNoAuth", "TestSnapshotWithInvalidAuth", "TestSnapshotWithRootAuth",
+			"TestSnapshotWithUserAuth",
 		},
 		outcome: skip,
 		why:     "etcd has not written these tests yet",
@@ -73,7 +76,9 @@ var differences = []difference{
 
 func (d difference) covers(name, kind string) bool {
 	test, subtest, _ := strings.Cut(name, "/")
-	return cmp.Or(d.kind, kind) == kind && slices.Contains(d.tests, test) && regexp.MustCompile(d.subtests).MatchString(subtest)
+	return cmp.Or(d.kind, kind) == kind &&
+		slices.Contains(d.tests, test) &&
+		regexp.MustCompile(d.subtests).MatchString(subtest)
 }
 
 // compare counts the outcomes of a run, and describes each that the list does not predict.
@@ -88,13 +93,16 @@ func compare(results map[string]result, list []difference, kind string) (counts 
 		if i := slices.IndexFunc(list, func(d difference) bool { return d.covers(name, kind) }); i >= 0 {
 			want = list[i]
 		}
+
 		counts[got.outcome]++
 		switch {
 		case got.outcome != want.outcome:
 			mismatches = append(mismatches,
-				fmt.Sprintf("%s: got %s, want %s (%s)\n%s", name, cmp.Or(got.outcome, "no result"), want.outcome, want.why, got.output))
+				fmt.Sprintf("%s: got %s, want %s (%s)\n%s",
+					name, cmp.Or(got.outcome, "no result"), want.outcome, want.why, got.output))
 		case !strings.Contains(got.output, want.says):
-			mismatches = append(mismatches, fmt.Sprintf("%s: its output lacks %q (%s)\n%s", name, want.says, want.why, got.output))
+			mismatches = append(mismatches, fmt.Sprintf("%s: its output lacks %q (%s)\n%s",
+				name, want.says, want.why, got.output))
 		}
 	}
 	return counts, mismatches

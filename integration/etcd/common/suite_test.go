@@ -39,9 +39,11 @@ type result struct {
 func TestEtcdsOwnSuite(t *testing.T) {
 	s := build(t)
 	kinds := []string{closed, open}
-	if testenv.Quick() { // a closed keyspace gets the same requests, with TLS and a check of each caller
+	// a closed keyspace gets the same requests, with TLS and a check of each caller
+	if testenv.Quick() {
 		kinds = kinds[:1]
 	}
+
 	for _, kind := range kinds {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
@@ -83,6 +85,7 @@ func build(t *testing.T) suite {
 			}
 		}
 	}
+
 	text, err := json.Marshal(map[string]any{"Replace": files})
 	must(t, err)
 	overlay := filepath.Join(t.TempDir(), "overlay.json")
@@ -129,6 +132,7 @@ func (s suite) runShard(t *testing.T, kind, dir string, tests []string) map[stri
 	if err := errors.Join(err, os.WriteFile(dir+".log", log, 0o600)); err != nil {
 		t.Errorf("%s: %v; its output ends with:\n%s", dir, err, log[max(0, len(log)-4096):])
 	}
+
 	results := parse(string(log))
 	delete(results, "") // the output outside of tests
 	for _, test := range tests {

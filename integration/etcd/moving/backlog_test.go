@@ -26,28 +26,38 @@ func TestCatchingUpCostsOneSnapshot(t *testing.T) {
 		t.Run(k.name, func(t *testing.T) {
 			w := newMigration(t, setup{source: k, defaultTimings: true, sourceFlags: []string{"--unsafe-no-fsync"}})
 			client, node := w.source.client(), w.target.Members[0]
-			w.fill(client, 1000, 100, 512) // many keys, whose list would cost more than the snapshot
+			// many keys, whose list would cost more than the snapshot
+			w.fill(client, 1000, 100, 512)
 			w.follow()
 			for _, outage := range []struct {
 				revisions         int
 				paused, compacted bool
-			}{{revisions: 900}, {revisions: 5000}, {revisions: size(60_000, 200_000)}, {revisions: 60_000, paused: true}, {revisions: 2000, compacted: true}} {
+			}{
+				{revisions: 900},
+				{revisions: 5000},
+				{revisions: size(60_000, 200_000)},
+				{revisions: 60_000, paused: true},
+				{revisions: 2000, compacted: true},
+			} {
 				if outage.paused {
 					w.target.pause(node)
 				} else {
 					w.target.kill(node)
 				}
+
 				w.fill(client, outage.revisions, 1, 512)
 				if outage.compacted {
 					_, err := client.Compact(w.boundedContext(), w.source.revision()-10, clientv3.WithCompactPhysical())
 					must(t, err)
 				}
+
 				want := w.source.revision()
 				idle := w.source.idleLoad()
 				var snapshots []time.Duration
 				for range 3 {
 					snapshots = append(snapshots, w.source.cpuTimeOf(idle, func() { w.discardSnapshot(client) }))
 				}
+
 				slices.Sort(snapshots)
 				spent := w.source.cpuTimeOf(idle, func() {
 					if outage.paused {

@@ -38,7 +38,8 @@ func (s *site) run(args ...string) outcome {
 	ctx, cancel := context.WithTimeout(s.t.Context(), commandTimeout)
 	defer cancel()
 	cmd := rig.Flotilla.Command(ctx, slices.Concat(args, []string{
-		"--endpoints", strings.Join(s.Peers(), ","), "--tls-dir", s.AdminCertificate(), "--timeout", rig.Timeout.String(),
+		"--endpoints", strings.Join(s.Peers(), ","), "--tls-dir", s.AdminCertificate(), "--timeout",
+		rig.Timeout.String(),
 	})...)
 	var stdout, stderr strings.Builder
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr
@@ -89,7 +90,9 @@ type switchResult struct {
 // trySwitch runs keyspace switch, with the shortest quiet period unless flags name one. Any goroutine may call it.
 func (w *migration) trySwitch(flags ...string) (result switchResult, o outcome) {
 	args := []string{"keyspace", "switch", w.target.keyspace, "--yes"}
-	if !slices.ContainsFunc(flags, func(f string) bool { return f == "--quiet-period" || f == "--source-lost" || f == "--ignore-writers" }) {
+	if !slices.ContainsFunc(flags, func(f string) bool {
+		return f == "--quiet-period" || f == "--source-lost" || f == "--ignore-writers"
+	}) {
 		args = append(args, "--quiet-period", "100ms")
 	}
 	o = w.target.run(append(args, flags...)...)

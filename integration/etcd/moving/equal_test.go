@@ -74,10 +74,18 @@ func describePair(kv *mvccpb.KeyValue) string {
 func keysAt(revision int64) listing {
 	return func(ctx context.Context, c *clientv3.Client) (lines []string, _ error) {
 		for from := "\x00"; ; {
-			r, err := c.Get(ctx, from, clientv3.WithFromKey(), clientv3.WithRev(revision), clientv3.WithLimit(1000), clientv3.WithSerializable())
+			r, err := c.Get(
+				ctx,
+				from,
+				clientv3.WithFromKey(),
+				clientv3.WithRev(revision),
+				clientv3.WithLimit(1000),
+				clientv3.WithSerializable(),
+			)
 			if err != nil {
 				return nil, err
 			}
+
 			for _, kv := range r.Kvs {
 				lines, from = append(lines, describePair(kv)), string(kv.Key)+"\x00"
 			}
@@ -145,6 +153,7 @@ func listUsers(ctx context.Context, c *clientv3.Client) (lines []string, _ error
 	if err != nil {
 		return nil, err
 	}
+
 	for _, user := range users.Users {
 		r, err := c.UserGet(ctx, user)
 		if err != nil {
@@ -152,10 +161,12 @@ func listUsers(ctx context.Context, c *clientv3.Client) (lines []string, _ error
 		}
 		lines = append(lines, fmt.Sprintf("user %q with %q", user, r.Roles))
 	}
+
 	roles, err := c.RoleList(ctx)
 	if err != nil {
 		return nil, err
 	}
+
 	// Only versions after 3.4 show a permission for the role root, which they do not store.
 	for _, role := range slices.DeleteFunc(roles.Roles, func(role string) bool { return role == "root" }) {
 		r, err := c.RoleGet(ctx, role)

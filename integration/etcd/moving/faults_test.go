@@ -49,7 +49,13 @@ func TestLeaderFailsDuringSwitch(t *testing.T) {
 	for i, fault := range leaderFaults {
 		t.Run(fault.name, func(t *testing.T) {
 			t.Parallel()
-			w := newMigration(t, setup{source: kinds[(i+int(*seed))%len(kinds)], nodes: 3, partitions: true, crashpoints: true, defaultTimings: *full})
+			w := newMigration(t, setup{
+				source:         kinds[(i+int(*seed))%len(kinds)],
+				nodes:          3,
+				partitions:     true,
+				crashpoints:    true,
+				defaultTimings: *full,
+			})
 			steps := []crashpoint.Point{crashpoint.SwitchFenced}
 			if *full {
 				steps = append(crashpoint.Switch(), abortSteps...)
@@ -70,12 +76,14 @@ func (w *migration) failLeaderAt(step crashpoint.Point, fault leaderFault) {
 	log := w.startWriteLog()
 	leader, ended := w.switchUntil(step)
 	heal := fault.inject(w, leader)
-	if fault.name == "cut-from-source" { // the leader hands over, and its node forwards through the next
+	// the leader hands over, and its node forwards through the next
+	if fault.name == "cut-from-source" {
 		time.Sleep(3 * time.Second) // the attempt runs out of time
 		log.awaitWrite([]*rig.Member{leader})
 	} else {
 		log.awaitWrite(slices.DeleteFunc(w.target.running(), func(m *rig.Member) bool { return m == leader }))
 	}
+
 	heal()
 	first := <-ended
 	log.awaitWrite([]*rig.Member{leader})
@@ -83,13 +91,16 @@ func (w *migration) failLeaderAt(step crashpoint.Point, fault leaderFault) {
 	if first.exit == 0 && state != "switched" {
 		w.t.Errorf("%s: the state is %s after %v", step, state, first)
 	}
+
 	result := w.retrySwitch()
 	log.awaitWrite(w.target.Members)
 	writes, outage := log.audit(result.Final)
-	w.t.Logf("%-18s exit code %d, then %-9s %4d writes kept, longest outage %v", step, first.exit, state, writes, outage.Round(time.Millisecond))
+	w.t.Logf("%-18s exit code %d, then %-9s %4d writes kept, longest outage %v",
+		step, first.exit, state, writes, outage.Round(time.Millisecond))
 	if outage > maxOutage && *full {
 		w.t.Errorf("%s: neither side took a write for %v", step, outage)
 	}
+
 	w.target.admin("keyspace", "finish", w.target.keyspace, "--yes")
 	for _, a := range w.source.alarms() {
 		w.changeAlarm(pb.AlarmRequest_DEACTIVATE, a.MemberID)
@@ -118,6 +129,7 @@ func TestQuorumIsLostDuringSwitch(t *testing.T) {
 				t.Error("the source was disarmed while the outcome of the commit was unknown")
 			}
 		}
+
 		for _, m := range followers {
 			w.target.resume(m)
 		}
@@ -179,6 +191,7 @@ func (w *migration) switchUntil(step crashpoint.Point) (leader *rig.Member, _ <-
 	if slices.Contains(abortSteps, step) {
 		first = crashpoint.SwitchFenced
 	}
+
 	for _, m := range w.target.Members {
 		w.target.crashAt(m, first+crashpoint.Stop)
 	}
@@ -196,10 +209,12 @@ func (w *migration) switchUntil(step crashpoint.Point) (leader *rig.Member, _ <-
 	for _, m := range w.target.running() {
 		w.target.crashAt(m, "")
 	}
+
 	if first != step {
 		w.changeAlarm(pb.AlarmRequest_ACTIVATE, foreign)
 		w.target.crashAt(leader, step+crashpoint.Stop)
-		w.source.pause(w.source.Members[0]) // holds the leader back until it has read its next point
+		// holds the leader back until it has read its next point
+		w.source.pause(w.source.Members[0])
 		w.target.resume(leader)
 		time.Sleep(200 * time.Millisecond)
 		w.source.resume(w.source.Members[0])

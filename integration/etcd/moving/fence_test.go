@@ -66,27 +66,34 @@ func TestFenceOutlastsNOSPACE(t *testing.T) {
 	w.awaitFenced()
 	w.requireCheck(w.switchOver(), "fence", "warning", "fenced again")
 	noSpace(pb.AlarmRequest_DEACTIVATE)
-	w.target.admin("keyspace", "finish", name, "--yes") // it does not wait for the next round of the watch
+	// it does not wait for the next round of the watch
+	w.target.admin("keyspace", "finish", name, "--yes")
 	w.requireFenced()
 }
 
 func TestFlagsOfEtcdAreNamed(t *testing.T) {
 	forKinds(t, size([]kind{etcd34}, []kind{etcd34, etcd37}), func(t *testing.T, k kind) {
-		flags := []string{"--max-request-bytes", "3145728", "--max-txn-ops", "500", "--quota-backend-bytes", "8589934592"}
+		flags := []string{
+			"--max-request-bytes", "3145728", "--max-txn-ops", "500", "--quota-backend-bytes", "8589934592",
+		}
 		if k == etcd34 {
 			flags = append(flags, "--enable-v2")
 		}
+
 		w := newMigration(t, setup{source: k, sourceFlags: flags})
 		w.source.put("k", "")
 		w.source.enableAuth()
 		w.follow()
 		if k == etcd34 {
-			request, err := http.NewRequestWithContext(w.boundedContext(), http.MethodPut, w.source.urls()+"/v2/keys/network?value=1", nil)
+			request, err := http.NewRequestWithContext(
+				w.boundedContext(), http.MethodPut, w.source.urls()+"/v2/keys/network?value=1", nil,
+			)
 			must(t, err)
 			response, err := new(http.Transport).RoundTrip(request)
 			must(t, err)
 			must(t, response.Body.Close())
 		}
+
 		result, _ := w.trySwitch("--dry-run", "--ignore-writers")
 		w.requireCheck(result, "limits", "warning", "requests of 3MiB", "500 operations")
 		w.requireCheck(result, "quota", "ok", "8GiB")

@@ -50,17 +50,20 @@ func TestFiguresUnderLoad(t *testing.T) {
 		cores := w.coresDuring(span, w.target, w.source, twin)
 		must(t, group.Wait())
 		t.Logf("round %d: p99 of the lag %v, of a put %v followed and %v watched; cores: the target %.2f, etcd %.2f followed and %.2f watched",
-			round, latency.Quantile(a.lags(), 0.99), latency.Quantile(a.took, 0.99), latency.Quantile(b.took, 0.99), cores[0], cores[1], cores[2])
+			round, latency.Quantile(a.lags(), 0.99), latency.Quantile(a.took, 0.99),
+			latency.Quantile(b.took, 0.99), cores[0], cores[1], cores[2])
 		lag = append(lag, a.lags()...)
 		followed = append(followed, a.took...)
 		watched = append(watched, b.took...)
 		w.target.admin("keyspace", "delete", w.target.keyspace, "--yes")
 		w.source, twin = twin, w.source
 	}
+
 	t.Logf("lag of %d puts: p50 %v, max %v", len(lag), latency.Quantile(lag, 0.5), latency.Quantile(lag, 1))
 	t.Logf("p99 of a put: %v followed, %v watched", latency.Quantile(followed, 0.99), latency.Quantile(watched, 0.99))
 	reportFigure(t, "p99 of the lag in seconds", latency.Quantile(lag, 0.99).Seconds(), 1)
-	reportFigure(t, "p99 of a put, followed over watched", float64(latency.Quantile(followed, 0.99))/float64(latency.Quantile(watched, 0.99)), 1.2)
+	reportFigure(t, "p99 of a put, followed over watched",
+		float64(latency.Quantile(followed, 0.99))/float64(latency.Quantile(watched, 0.99)), 1.2)
 }
 
 // TestFiguresAtRest has each of 200 keyspaces follow a keyspace of another cluster over mTLS.
@@ -72,8 +75,10 @@ func TestFiguresAtRest(t *testing.T) {
 	for i := range standbys {
 		group.Go(func() error { return w.addStandby(fmt.Sprint("tenant-", i)) })
 	}
+
 	must(t, group.Wait())
-	time.Sleep(15 * time.Second) // the groups of the first copies are deleted, and the others go to sleep
+	// the groups of the first copies are deleted, and the others go to sleep
+	time.Sleep(15 * time.Second)
 	cores := w.coresDuring(size(12*time.Second, 30*time.Second), w.target, w.source)
 	working := 0
 	for line := range strings.Lines(w.target.admin("keyspace", "list").stdout) {
@@ -97,7 +102,17 @@ func (w *migration) addStandby(keyspace string) error {
 	err = errors.Join(err, os.CopyFS(dir, os.DirFS(w.credentials)), os.Chmod(filepath.Join(dir, "client.key"), 0o600),
 		os.WriteFile(filepath.Join(dir, "server-name"), []byte(rig.ServerName(keyspace)), 0o600))
 	if err == nil {
-		_, err = w.target.Admin(ctx, "keyspace", "follow", keyspace, "--from", w.source.urls(), "--credentials", dir, "--yes")
+		_, err = w.target.Admin(
+			ctx,
+			"keyspace",
+			"follow",
+			keyspace,
+			"--from",
+			w.source.urls(),
+			"--credentials",
+			dir,
+			"--yes",
+		)
 	}
 	return err
 }
@@ -117,10 +132,15 @@ func (w *migration) coresDuring(span time.Duration, sites ...*site) (cores []flo
 		for _, m := range w.target.Members {
 			profiling.Go(func() error {
 				profile, err := m.Get(w.t.Context(), fmt.Sprint("/debug/pprof/profile?seconds=", span.Seconds()))
-				return errors.Join(err, os.WriteFile(filepath.Join(*profiles, fmt.Sprintf("%s-%d.pprof", w.t.Name(), m.ID)), profile, 0o600))
+				return errors.Join(err, os.WriteFile(
+					filepath.Join(*profiles, fmt.Sprintf("%s-%d.pprof", w.t.Name(), m.ID)),
+					profile,
+					0o600,
+				))
 			})
 		}
 	}
+
 	for _, s := range sites {
 		cores = append(cores, s.cpuSeconds())
 	}
@@ -153,7 +173,9 @@ type timedLoad struct {
 
 func newTimedLoad(s *site, span time.Duration) *timedLoad {
 	n := int(span.Seconds()) * figuresRate
-	return &timedLoad{s.client(), s.revision() + 1, make([]time.Duration, n), make([]time.Time, n), make([]time.Time, n)}
+	return &timedLoad{
+		s.client(), s.revision() + 1, make([]time.Duration, n), make([]time.Time, n), make([]time.Time, n),
+	}
 }
 
 // putInStep sends each put to both sources when it is due, without waiting for earlier ones. So a stall counts in full.

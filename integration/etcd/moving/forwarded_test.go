@@ -39,6 +39,7 @@ func TestSwitchUnderForwardedLoad(t *testing.T) {
 		if round == 20 {
 			from, mebibytes = etcd37, 1024
 		}
+
 		t.Run(fmt.Sprintf("%02d-%s", round, from.name), func(t *testing.T) {
 			w := newMigration(t, setup{source: from, sourceNodes: size(1, 3), nodes: 4, defaultTimings: true})
 			filler, value := w.source.client(), make([]byte, 64<<10)
@@ -80,18 +81,23 @@ func switchUnderLoad(w *migration, leases int) {
 	for _, m := range w.target.Members {
 		l.conns = append(l.conns, w.target.conn(m))
 	}
+
 	var clients, granting, watchers sync.WaitGroup
 	running, stop := context.WithCancel(t.Context())
 	defer func() {
 		stop()
 		clients.Wait()
 	}()
+
 	for first := 0; first < leases; first += 10 {
 		granting.Add(1)
 		clients.Go(func() {
-			l.report("leases", l.holdLeases(running, l.conns[first/10%4], int64(first+1), 10, sync.OnceFunc(granting.Done)))
+			l.report("leases", l.holdLeases(
+				running, l.conns[first/10%4], int64(first+1), 10, sync.OnceFunc(granting.Done),
+			))
 		})
 	}
+
 	granting.Wait()
 	l.base, l.began = w.source.revision(), time.Now()
 	watching, cancel := context.WithCancel(t.Context())
@@ -99,10 +105,12 @@ func switchUnderLoad(w *migration, leases int) {
 		cancel()
 		watchers.Wait()
 	}()
+
 	watches := make([]check.Watch, len(l.conns))
 	for i, conn := range l.conns {
 		watchers.Go(func() { l.report("watch", l.watch(watching, conn, &watches[i])) })
 	}
+
 	for i := range forwardedWriters {
 		clients.Go(func() { l.report("writer", l.write(running, i)) })
 	}
@@ -114,18 +122,23 @@ func switchUnderLoad(w *migration, leases int) {
 	clients.Wait()
 	w.target.put("end", "")
 	defer time.AfterFunc(rig.Timeout, cancel).Stop()
+
 	watchers.Wait()
 	if t.Failed() {
 		return
 	}
+
 	l.judge(watches)
 	pause := time.Duration(result.PauseMicros) * time.Microsecond
 	var slowest time.Duration
 	for _, op := range l.operations {
 		slowest = max(slowest, time.Duration(op.Return-op.Call))
 	}
-	t.Logf("pause %v, slowest request %v; %d writes (%d forwarded, %.0f a second), %d requests, %d keep-alives", pause.Round(time.Millisecond),
-		slowest.Round(time.Millisecond), len(l.written), result.Final-l.base, float64(len(l.written))/took.Seconds(), len(l.operations), l.renewals.Load())
+
+	t.Logf("pause %v, slowest request %v; %d writes (%d forwarded, %.0f a second), %d requests, %d keep-alives",
+		pause.Round(time.Millisecond),
+		slowest.Round(time.Millisecond), len(l.written), result.Final-l.base,
+		float64(len(l.written))/took.Seconds(), len(l.operations), l.renewals.Load())
 	if *full && float64(len(l.written)) < 90*took.Seconds() {
 		t.Error("the clients stayed below 90 of their 100 writes a second: is the machine busy?")
 	}
@@ -141,7 +154,12 @@ func (l *forwardedLoad) report(who string, err error) {
 }
 
 // holdLeases grants leases with a key each, and renews each three times in its TTL. When running ends, it renews all once more.
-func (l *forwardedLoad) holdLeases(running context.Context, conn *grpc.ClientConn, first, count int64, granted func()) error {
+func (l *forwardedLoad) holdLeases(
+	running context.Context,
+	conn *grpc.ClientConn,
+	first, count int64,
+	granted func(),
+) error {
 	defer granted()
 	ctx, client := l.t.Context(), pb.NewLeaseClient(conn)
 	var puts []clientv3.Op
@@ -151,6 +169,7 @@ func (l *forwardedLoad) holdLeases(running context.Context, conn *grpc.ClientCon
 		}
 		puts = append(puts, clientv3.OpPut(fmt.Sprint("leased/", id), "", clientv3.WithLease(clientv3.LeaseID(id))))
 	}
+
 	if _, err := clientv3.NewKVFromKVClient(pb.NewKVClient(conn), nil).Txn(ctx).Then(puts...).Commit(); err != nil {
 		return err
 	}
@@ -159,7 +178,9 @@ func (l *forwardedLoad) holdLeases(running context.Context, conn *grpc.ClientCon
 	if err != nil {
 		return err
 	}
-	testbed.Sleep(running, 2*time.Millisecond*time.Duration(first)) // spreads the keep-alives, so that some meet the switch
+
+	// spreads the keep-alives, so that some meet the switch
+	testbed.Sleep(running, 2*time.Millisecond*time.Duration(first))
 	for last := false; !last; {
 		last = running.Err() != nil
 		for id := first; id < first+count; id++ {
@@ -193,17 +214,22 @@ func (l *forwardedLoad) write(running context.Context, writer int) error {
 			l.recordWrite(r.Header.Revision, value)
 			continue
 		}
+
 		got, err := at(writer+1).Get(ctx, key)
 		if err != nil {
 			return err
 		}
+
 		history.AppendRange(key, "", 0, 0, false, begin, time.Since(l.began), got, nil)
 		var seen int64
 		if len(got.Kvs) > 0 {
 			seen = got.Kvs[0].ModRevision
 		}
+
 		same := []clientv3.Cmp{clientv3.Compare(clientv3.ModRevision(key), "=", seen)}
-		then, otherwise := []clientv3.Op{clientv3.OpPut(key, value)}, []clientv3.Op{clientv3.OpPut(forwardedKeys[0], value)}
+		then, otherwise := []clientv3.Op{clientv3.OpPut(key, value)}, []clientv3.Op{
+			clientv3.OpPut(forwardedKeys[0], value),
+		}
 		begin = time.Since(l.began)
 		r, err := at(writer).Txn(ctx).If(same...).Then(then...).Else(otherwise...).Commit()
 		if err != nil {
@@ -212,6 +238,7 @@ func (l *forwardedLoad) write(running context.Context, writer int) error {
 		history.AppendTxn(same, then, otherwise, begin, time.Since(l.began), r, nil)
 		l.recordWrite(r.Header.Revision, value)
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.operations = append(l.operations, history.Operations()...)
@@ -230,6 +257,7 @@ func (l *forwardedLoad) watch(ctx context.Context, conn *grpc.ClientConn, into *
 	if err != nil {
 		return err
 	}
+
 	into.Start = l.base + 1
 	err = stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{
 		CreateRequest: &pb.WatchCreateRequest{Key: []byte{0}, RangeEnd: []byte{0}, StartRevision: into.Start},
@@ -245,7 +273,9 @@ func (l *forwardedLoad) watch(ctx context.Context, conn *grpc.ClientConn, into *
 			break
 		}
 		if len(into.Messages)%20 == 0 {
-			err = stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}}})
+			err = stream.Send(&pb.WatchRequest{
+				RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}},
+			})
 		}
 	}
 	return err
@@ -261,12 +291,14 @@ func (l *forwardedLoad) judge(watches []check.Watch) {
 	if len(log) != len(l.written)+1 {
 		l.t.Fatalf("%d writes were acknowledged, and a watch has %d events", len(l.written)+1, len(log))
 	}
+
 	for i, e := range log {
 		revision := l.base + 1 + int64(i)
 		if e.Kv.ModRevision != revision || string(e.Kv.Value) != l.written[revision] {
 			l.t.Fatalf("revision %d was acknowledged for %q, and a watch has %v", revision, l.written[revision], e)
 		}
 	}
+
 	for _, w := range watches {
 		must(l.t, log.Watch(w))
 	}

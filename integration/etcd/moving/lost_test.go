@@ -13,7 +13,13 @@ import (
 // TestLostSourceReturns promotes a standby whose source is only cut off, and has taken writes that the standby lacks.
 func TestLostSourceReturns(t *testing.T) {
 	forKinds(t, size([]kind{otherFlotilla}, kinds), func(t *testing.T, k kind) {
-		w := newMigration(t, setup{source: k, sourceNodes: size(1, 3), nodes: size(1, 3), partitions: true, defaultTimings: *full})
+		w := newMigration(t, setup{
+			source:         k,
+			sourceNodes:    size(1, 3),
+			nodes:          size(1, 3),
+			partitions:     true,
+			defaultTimings: *full,
+		})
 		source := w.source.client()
 		lease, err := source.Grant(w.boundedContext(), longTTL)
 		must(t, err)
@@ -28,19 +34,24 @@ func TestLostSourceReturns(t *testing.T) {
 		for _, m := range w.target.Members {
 			heals = append(heals, w.cut(m, w.source))
 		}
+
 		w.source.putMany("missed/", 10)
 		reached := w.source.revision()
 		w.requireFinding("source_unreachable")
 		result := w.switchOver("--source-lost")
-		if result.Final != copied || result.Revision <= reached || !strings.Contains(fmt.Sprint(result.Notes), fmt.Sprint("after revision ", copied)) {
+		if result.Final != copied ||
+			result.Revision <= reached ||
+			!strings.Contains(fmt.Sprint(result.Notes), fmt.Sprint("after revision ", copied)) {
 			t.Errorf("the copy had revision %d and the source %d, and the switch says %+v", copied, reached, result)
 		}
+
 		must(t, firstDifference(w.target.list(keysAt(0)), keys))
 		must(t, firstDifference(w.target.list(listLeases), leases))
 		r := <-w.target.client().Watch(w.boundedContext(), "lock", clientv3.WithRev(reached+1))
 		if !errors.Is(r.Err(), rpctypes.ErrCompacted) {
 			t.Errorf("a watcher that comes from the source gets %v, and so does not list again", r.Err())
 		}
+
 		promoted := w.target.put("after", "the promotion")
 		w.requireFinding("source_unfenced")
 
@@ -48,6 +59,7 @@ func TestLostSourceReturns(t *testing.T) {
 		for _, heal := range heals {
 			heal()
 		}
+
 		w.requireFinding("source_written")
 		w.requireFenced()
 		link := w.link()
@@ -57,6 +69,7 @@ func TestLostSourceReturns(t *testing.T) {
 		if got := w.target.revision(); got != promoted {
 			t.Errorf("the source's return has moved the keyspace from revision %d to %d", promoted, got)
 		}
+
 		if o := w.target.run("keyspace", "finish", name, "--yes"); o.exit == 0 {
 			t.Errorf("finish gave up the source's writes without --force: %v", o)
 		}

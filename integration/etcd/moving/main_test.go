@@ -39,6 +39,7 @@ func TestMain(m *testing.M) {
 			log.Fatal(err)
 		}
 	}
+
 	var err error
 	fabric, err = network.New(network.Isolate(), *seed)
 	if err != nil {

@@ -37,7 +37,8 @@ type setup struct {
 	source             kind
 	sourceNodes, nodes int  // 0 means one
 	secure             bool // both clusters require mTLS
-	partitions         bool // each node has a network namespace, which migration.cut needs; implies secure
+	// each node has a network namespace, which migration.cut needs; implies secure
+	partitions         bool
 	crashpoints        bool // site.crashAt works at the target
 	defaultTimings     bool // otherwise elections are short
 	sourceFlags, flags []string
@@ -64,7 +65,13 @@ func newMigration(t *testing.T, s setup) *migration {
 	if s.source.server == rig.Etcd { // the trials log in often
 		s.sourceFlags = append(s.sourceFlags, "--bcrypt-cost", "4")
 	}
-	w.source = w.addSite(s, rig.Default, rig.Options{Server: s.source.server, Build: s.source.build, Nodes: s.sourceNodes, Flags: s.sourceFlags})
+
+	w.source = w.addSite(s, rig.Default, rig.Options{
+		Server: s.source.server,
+		Build:  s.source.build,
+		Nodes:  s.sourceNodes,
+		Flags:  s.sourceFlags,
+	})
 	w.target = w.addSite(s, name, target)
 	if w.source.Secure {
 		for _, file := range []string{"ca.crt", "client.crt", "client.key"} {

@@ -99,7 +99,8 @@ func TestPlantedDifference(t *testing.T) {
 	forKinds(t, size([]kind{etcd34}, []kind{etcd34, etcd37}), func(t *testing.T, k kind) {
 		w := newMigration(t, setup{source: k})
 		w.source.put("old/50/planted", "balance=100")
-		w.source.putMany("old/", size(100, 2000)) // more revisions than a link checks when it reconnects
+		// more revisions than a link checks when it reconnects
+		w.source.putMany("old/", size(100, 2000))
 		w.follow()
 		w.target.admin("keyspace", "compare", name)
 		w.source.offline(func(m *rig.Member) {
@@ -113,6 +114,7 @@ func TestPlantedDifference(t *testing.T) {
 				t.Fatalf("the trials' own comparison of %s misses the difference", what)
 			}
 		}
+
 		w.source.put("new", "")
 		w.awaitRevision()
 		w.requireRefusedSwitch("old/50/planted")
@@ -181,9 +183,23 @@ func (w *migration) saveSnapshot() (restoreWithBump func()) {
 	return func() {
 		w.source.offline(func(m *rig.Member) {
 			must(w.t, os.RemoveAll(m.Data))
-			_, err := rig.Etcdutl.Run(w.t.Context(), "snapshot", "restore", file, "--data-dir", m.Data, "--name", strconv.Itoa(m.ID),
-				"--initial-cluster", fmt.Sprint(m.ID, "=http://", m.Peer), "--initial-advertise-peer-urls", "http://"+m.Peer,
-				"--bump-revision", "1000000000", "--mark-compacted")
+			_, err := rig.Etcdutl.Run(
+				w.t.Context(),
+				"snapshot",
+				"restore",
+				file,
+				"--data-dir",
+				m.Data,
+				"--name",
+				strconv.Itoa(m.ID),
+				"--initial-cluster",
+				fmt.Sprint(m.ID, "=http://", m.Peer),
+				"--initial-advertise-peer-urls",
+				"http://"+m.Peer,
+				"--bump-revision",
+				"1000000000",
+				"--mark-compacted",
+			)
 			must(w.t, err)
 		})
 	}
@@ -234,7 +250,8 @@ func TestSourceDisarmed(t *testing.T) {
 		w.follow()
 		w.switchOver()
 		w.requireFenced()
-		_, err := w.source.client().AlarmDisarm(w.boundedContext(), &clientv3.AlarmMember{}) // all alarms, as etcdctl does
+		// all alarms, as etcdctl does
+		_, err := w.source.client().AlarmDisarm(w.boundedContext(), &clientv3.AlarmMember{})
 		must(t, err)
 		w.requireFinding("source_disarmed")
 		w.requireFenced()
@@ -255,6 +272,7 @@ func TestWrongCredentials(t *testing.T) {
 		if o.exit == 0 || !strings.Contains(o.stderr, "password") || *full && took > reportLimit {
 			t.Fatalf("follow with a wrong password, after %v: %v", took, o)
 		}
+
 		w.writeCredential("password", rootPassword)
 		w.follow()
 		_, err := w.source.client().UserChangePassword(w.boundedContext(), "root", "rotated")

@@ -25,12 +25,14 @@ func TestRandomRevisions(t *testing.T) {
 		if *full || k == etcd34 {
 			r.overtake()
 		}
+
 		r.checked = r.awaitRevision()
 		first, group, faults := r.checked, r.group(), r.faults()
 		for i, fault := range faults {
 			r.changeUsers(i)
 			r.writeAround(size[int64](300, 100_000)/int64(len(faults)), func() {
-				if *full || k == otherFlotilla { // only flotilla sends a large revision in fragments
+				// only flotilla sends a large revision in fragments
+				if *full || k == otherFlotilla {
 					r.writeLarge(largeShapes[(i+int(*seed))%len(largeShapes)])
 				}
 				fault.inject()
@@ -41,6 +43,7 @@ func TestRandomRevisions(t *testing.T) {
 			}
 			t.Logf("%s: equal up to revision %d", fault.name, r.checked)
 		}
+
 		r.switchAndCheck(len(faults) - 1)
 		for _, s := range commonShapes {
 			if r.written[s.name] == 0 {
@@ -97,6 +100,7 @@ func (r *replay) faults() []replayFault {
 	if !*full {
 		return []replayFault{both}
 	}
+
 	depose := func(s *site, stop, revive func(*rig.Member)) func() {
 		return func() {
 			old := s.leader()
@@ -129,7 +133,8 @@ func (r *replay) writeAround(revisions int64, event func()) {
 	goal := r.source.revision() + revisions
 	r.writeDuring(func() {
 		event()
-		_ = r.own.client.Close() // etcd's client cannot always log in again at an etcd 3.4 that has restarted
+		// etcd's client cannot always log in again at an etcd 3.4 that has restarted
+		_ = r.own.client.Close()
 	})
 	r.writeDuring(func() {
 		r.within(commandTimeout, "the writers", func(ctx context.Context) error {
@@ -148,13 +153,16 @@ func (r *replay) writeDuring(wait func()) {
 	ctx, cancel := context.WithTimeout(r.t.Context(), commandTimeout)
 	defer cancel()
 	var writing sync.WaitGroup
-	going, stop := context.WithCancel(ctx) // a request in flight is not cancelled, or it could take effect after the return
+	// a request in flight is not cancelled, or it could take effect after the return
+	going, stop := context.WithCancel(ctx)
 	defer stop()
+
 	for _, s := range r.shapers {
 		s.client = r.own.client
 		writing.Go(func() {
 			for _, each := range commonShapes {
-				_ = r.write(ctx, s, each) // requests fail during a fault, and either outcome must be replayed
+				// requests fail during a fault, and either outcome must be replayed
+				_ = r.write(ctx, s, each)
 			}
 			for testbed.Sleep(going, size(10*time.Millisecond, 0)) {
 				if r.write(ctx, s, s.draw()) != nil {
@@ -256,6 +264,7 @@ func (r *replay) switchAndCheck(lastRound int) {
 	if final := r.source.revision(); result.Final != final {
 		r.t.Errorf("the switch names the final revision %d, and the source has %d", result.Final, final)
 	}
+
 	r.requireSame("hashes", hashAt(result.Final))
 	must(r.t, firstDifference(r.target.list(listLeases), leases))
 	client := r.target.client()

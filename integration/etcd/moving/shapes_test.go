@@ -104,7 +104,9 @@ func (s *randomWriter) deleteKey(ctx context.Context) error {
 
 func (s *randomWriter) deleteRange(ctx context.Context) error {
 	from := s.random.IntN(2000)
-	return s.inTurn(ctx, clientv3.OpDelete(numberedKey(from), clientv3.WithRange(numberedKey(from+1+s.random.IntN(40)))))
+	return s.inTurn(ctx, clientv3.OpDelete(
+		numberedKey(from), clientv3.WithRange(numberedKey(from+1+s.random.IntN(40))),
+	))
 }
 
 // mixedOps returns puts and deletes of n different keys, which are not sorted.
@@ -148,7 +150,12 @@ func (s *randomWriter) deleteToEndThenPut(ctx context.Context) error {
 
 func (s *randomWriter) putUnchanged(ctx context.Context) error {
 	key := s.key()
-	return s.inTurn(ctx, s.putOp(key), clientv3.OpPut(key, "new", clientv3.WithIgnoreLease()), clientv3.OpPut(key, "", clientv3.WithIgnoreValue()))
+	return s.inTurn(
+		ctx,
+		s.putOp(key),
+		clientv3.OpPut(key, "new", clientv3.WithIgnoreLease()),
+		clientv3.OpPut(key, "", clientv3.WithIgnoreValue()),
+	)
 }
 
 func (s *randomWriter) rotateLease(ctx context.Context) error {
@@ -229,7 +236,9 @@ func (s *randomWriter) touchMegabytes(ctx context.Context) error {
 	var fill, touch []clientv3.Op
 	for i := range size(2, 6) {
 		key := fmt.Sprint("large/", i)
-		fill, touch = append(fill, clientv3.OpPut(key, s.bytes(1<<20))), append(touch, clientv3.OpPut(key, "", clientv3.WithIgnoreValue()))
+		fill, touch = append(fill, clientv3.OpPut(key, s.bytes(1<<20))), append(
+			touch, clientv3.OpPut(key, "", clientv3.WithIgnoreValue()),
+		)
 	}
 	return s.inTurn(ctx, append(fill, txnOf(touch...))...)
 }

@@ -138,6 +138,7 @@ func (s *site) leader() (leader *rig.Member) {
 		clients[m] = s.client(m)
 		defer clients[m].Close()
 	}
+
 	s.w.within(rig.Timeout, "a leader", func(ctx context.Context) error {
 		var latest uint64
 		leaders := map[uint64]*rig.Member{}
@@ -151,6 +152,7 @@ func (s *site) leader() (leader *rig.Member) {
 			}
 			latest, errs = max(latest, r.GetRaftTerm()), append(errs, err)
 		}
+
 		leader = leaders[latest]
 		if leader == nil {
 			return errors.Join(errs...)

@@ -66,20 +66,35 @@ func (p *pair) addTenants(at *site, n int) {
 			file += "    trust: [{file: " + dir + ".crt}]\n"
 			continue
 		}
-		bundle, err := authority.IssueClientWithRights(authority.Cluster(), pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: name}, 90*24*time.Hour)
+
+		bundle, err := authority.IssueClientWithRights(
+			authority.Cluster(),
+			pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: name},
+			90*24*time.Hour,
+		)
 		must(t, err)
 		must(t, bundle.WriteDir(dir))
-		certificates[name], err = tls.LoadX509KeyPair(filepath.Join(dir, pki.ClientFile), filepath.Join(dir, pki.ClientKeyFile))
+		certificates[name], err = tls.LoadX509KeyPair(
+			filepath.Join(dir, pki.ClientFile), filepath.Join(dir, pki.ClientKeyFile),
+		)
 		must(t, err)
 	}
+
 	at.admin("apply", "-f", p.writeFile("tenants.yaml", file))
 	for range n {
 		name := fmt.Sprint("team-", len(p.tenants))
 		k := &tenant{name: name, conns: map[*site]*grpc.ClientConn{}}
 		secure := credentials.NewTLS(&tls.Config{RootCAs: p.roots, Certificates: []tls.Certificate{certificates[name]}})
 		for _, s := range []*site{p.a, p.b} {
-			conn, err := grpc.NewClient("passthrough:///"+s.Members[len(p.tenants)%len(s.Members)].Addr, grpc.WithTransportCredentials(secure), grpc.WithNoProxy(),
-				grpc.WithConnectParams(grpc.ConnectParams{Backoff: backoff.Config{BaseDelay: time.Second, Multiplier: 1, MaxDelay: time.Second}, MinConnectTimeout: rig.Timeout}))
+			conn, err := grpc.NewClient(
+				"passthrough:///"+s.Members[len(p.tenants)%len(s.Members)].Addr,
+				grpc.WithTransportCredentials(secure),
+				grpc.WithNoProxy(),
+				grpc.WithConnectParams(grpc.ConnectParams{
+					Backoff:           backoff.Config{BaseDelay: time.Second, Multiplier: 1, MaxDelay: time.Second},
+					MinConnectTimeout: rig.Timeout,
+				}),
+			)
 			must(t, err)
 			t.Cleanup(func() { _ = conn.Close() })
 			k.conns[s] = conn
@@ -103,7 +118,12 @@ func (p *pair) ownCertificate(file string) tls.Certificate {
 		must(p.t, err)
 		return der, key
 	}
-	root := &x509.Certificate{Subject: pkix.Name{CommonName: filepath.Base(file)}, IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign}
+	root := &x509.Certificate{
+		Subject:               pkix.Name{CommonName: filepath.Base(file)},
+		IsCA:                  true,
+		BasicConstraintsValid: true,
+		KeyUsage:              x509.KeyUsageCertSign,
+	}
 	rootDER, rootKey := issue(root, root, nil)
 	must(p.t, os.WriteFile(file, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: rootDER}), 0o600))
 	der, key := issue(&x509.Certificate{Subject: pkix.Name{CommonName: "app"}}, root, rootKey)

@@ -50,6 +50,7 @@ func TestTwoSites(t *testing.T) {
 	if outage > maxFailover {
 		t.Errorf("that is more than %v", maxFailover)
 	}
+
 	p.addTenants(b, 1)
 	p.noteMoments("after the loss", b)
 
@@ -61,7 +62,8 @@ func TestTwoSites(t *testing.T) {
 	planned := time.Now()
 	p.endpoints.Store(&[]*site{b, a})
 	p.failOver(a)
-	t.Logf("all tenants took writes at A %v after the planned failover began", p.awaitWrites(a, planned).Sub(planned).Round(time.Millisecond))
+	t.Logf("all tenants took writes at A %v after the planned failover began",
+		p.awaitWrites(a, planned).Sub(planned).Round(time.Millisecond))
 	p.endpoints.Store(&[]*site{a})
 	p.awaitProtected(b)
 	p.noteMoments("after the way back", a, b)
@@ -98,7 +100,15 @@ type pair struct {
 }
 
 func newPair(t *testing.T) *pair {
-	p := &pair{migration: newMigration(t, setup{source: otherFlotilla, sourceNodes: 3, nodes: 3, secure: true, defaultTimings: true})}
+	p := &pair{
+		migration: newMigration(t, setup{
+			source:         otherFlotilla,
+			sourceNodes:    3,
+			nodes:          3,
+			secure:         true,
+			defaultTimings: true,
+		}),
+	}
 	p.a, p.b, p.dir, p.roots = p.source, p.target, t.TempDir(), x509.NewCertPool()
 	for _, s := range []*site{p.a, p.b} {
 		root, err := os.ReadFile(s.Path("ca/ca.crt"))
@@ -106,6 +116,7 @@ func newPair(t *testing.T) *pair {
 		p.roots.AppendCertsFromPEM(root)
 		s.admin("backup", "configure", "--to", s.Path("backup"))
 	}
+
 	p.endpoints.Store(&[]*site{p.a})
 	ctx, cancel := context.WithCancel(t.Context())
 	p.clientsRun, p.stopClients = ctx, func() {
@@ -171,6 +182,7 @@ func (p *pair) failOver(to *site, flags ...string) (final map[string]int64) {
 			final[k.Name] = k.Final
 		}
 	}
+
 	for _, k := range p.tenants {
 		if final[k.name] == 0 {
 			p.t.Fatalf("%s has not switched: %+v", k.name, shown)
@@ -204,7 +216,8 @@ func (p *pair) awaitKeyspaces(at *site, tenants []*tenant, what string, met func
 		}
 		for _, k := range tenants {
 			if !met(listed[k.name]) {
-				testbed.Sleep(ctx, time.Second) // a list of many keyspaces takes CPU time from the nodes
+				// a list of many keyspaces takes CPU time from the nodes
+				testbed.Sleep(ctx, time.Second)
 				return fmt.Errorf("%s is %+v, and the findings are %+v", k.name, listed[k.name], findingsAt(at))
 			}
 		}
@@ -214,7 +227,9 @@ func (p *pair) awaitKeyspaces(at *site, tenants []*tenant, what string, met func
 
 func (p *pair) awaitProtected(standby *site) {
 	p.t.Helper()
-	took := p.awaitKeyspaces(standby, p.tenants, "the copies", func(k keyspaceStatus) bool { return k.Link.State == "following" && k.Link.Confirmed })
+	took := p.awaitKeyspaces(standby, p.tenants, "the copies", func(k keyspaceStatus) bool {
+		return k.Link.State == "following" && k.Link.Confirmed
+	})
 	p.t.Logf("%s had all copies after %v", p.nameOf(standby), took.Round(time.Millisecond))
 }
 
@@ -249,7 +264,8 @@ func (p *pair) audit(at *site, lost func(*tenant, write) bool) {
 				want, missing = 0, missing+1
 			}
 			if revisions[w.key] != want {
-				p.t.Fatalf("site %s acknowledged %s of %s at revision %d, and it is at %d in place of %d", p.nameOf(w.at), w.key, k.name, w.revision, revisions[w.key], want)
+				p.t.Fatalf("site %s acknowledged %s of %s at revision %d, and it is at %d in place of %d",
+					p.nameOf(w.at), w.key, k.name, w.revision, revisions[w.key], want)
 			}
 		}
 	}
@@ -272,7 +288,9 @@ func findingsAt(s *site) []finding {
 func (p *pair) requireHealthy() {
 	for _, s := range []*site{p.a, p.b} {
 		p.within(rig.Timeout, "a healthy site "+p.nameOf(s), func(context.Context) error {
-			findings := slices.DeleteFunc(findingsAt(s), func(f finding) bool { return s == p.a && f.Code == "replaced_kept" })
+			findings := slices.DeleteFunc(findingsAt(s), func(f finding) bool {
+				return s == p.a && f.Code == "replaced_kept"
+			})
 			if len(findings) > 0 {
 				return fmt.Errorf("the findings are %+v", findings)
 			}
@@ -304,13 +322,17 @@ func (p *pair) noteMoments(phase string, sites ...*site) {
 		revisions[k.name] = sites[0].revision()
 		keys[k.name] = sites[0].list(keysAt(revisions[k.name]))
 	}
+
 	for _, s := range sites {
-		p.awaitKeyspaces(s, sampled, "the backup", func(k keyspaceStatus) bool { return k.Name != "" && k.Backup.Revision >= revisions[k.Name] })
+		p.awaitKeyspaces(s, sampled, "the backup", func(k keyspaceStatus) bool {
+			return k.Name != "" && k.Backup.Revision >= revisions[k.Name]
+		})
 		for _, k := range sampled {
 			p.moments = append(p.moments, moment{phase, s, k.name, time.Now(), keys[k.name]})
 		}
 	}
-	time.Sleep(10 * time.Millisecond) // the backup's times are whole milliseconds, and the next write must have a later one
+	// the backup's times are whole milliseconds, and the next write must have a later one
+	time.Sleep(10 * time.Millisecond)
 }
 
 // restoreMoments also verifies the whole of both backups.
@@ -318,7 +340,15 @@ func (p *pair) restoreMoments() {
 	for i, m := range p.moments {
 		m.site.keyspace = fmt.Sprint("moment-", i)
 		where := fmt.Sprintf("%s %s, from the backup of %s", m.tenant, m.phase, p.nameOf(m.site))
-		o := m.site.run("keyspace", "restore", m.tenant, "--at", m.time.UTC().Format(time.RFC3339Nano), "--as", m.site.keyspace)
+		o := m.site.run(
+			"keyspace",
+			"restore",
+			m.tenant,
+			"--at",
+			m.time.UTC().Format(time.RFC3339Nano),
+			"--as",
+			m.site.keyspace,
+		)
 		if o.exit != 0 {
 			p.t.Errorf("%s: %v", where, o)
 			continue

@@ -33,18 +33,21 @@ func TestFollowingThroughRollingUpgrades(t *testing.T) {
 			if auth {
 				source.enableAuth()
 			}
+
 			w.follow()
 			stopWriters := w.keepWriting()
 			pollMixed := func() {
 				w.target.restart(w.target.Members...)
 				w.awaitRevision()
-				w.target.admin("keyspace", "compare", name) // it asks for users and roles at once, and not at the next poll
+				// it asks for users and roles at once, and not at the next poll
+				w.target.admin("keyspace", "compare", name)
 				w.requireAlive()
 			}
 
 			source.upgrade(first, rig.Etcd35)
 			pollMixed()
-			source.upgrade(first, rig.DebianEtcd) // the rollback applies all that has entered the log meanwhile
+			// the rollback applies all that has entered the log meanwhile
+			source.upgrade(first, rig.DebianEtcd)
 			source.upgrade(first, rig.Etcd35)
 			source.upgrade(source.Members[1], rig.Etcd35)
 			source.kill(last) // every member that answers has 3.5
@@ -108,11 +111,13 @@ func (w *migration) keepWriting() (stop func()) {
 		for _, kv := range r.Kvs {
 			copied[string(kv.Key)] = true
 		}
+
 		for _, key := range keys {
 			if !copied[key] {
 				w.t.Fatalf("%s was acknowledged, and the keyspace lacks it", key)
 			}
 		}
+
 		w.t.Logf("%d puts were acknowledged", len(keys))
 		if len(keys) == 0 {
 			w.t.Fail()
@@ -128,6 +133,7 @@ func (s *site) upgrade(m *rig.Member, to *rig.Program) {
 	if m.Started() {
 		must(s.t, m.Stop(s.w.boundedContext()))
 	}
+
 	must(s.t, m.StartWith(testbed.Launch{Bin: bin}))
 	s.w.within(rig.Timeout, fmt.Sprint("member ", m.ID, " as ", to.Name), func(ctx context.Context) error {
 		s.w.requireAlive()
@@ -156,7 +162,8 @@ func (s *site) awaitClusterVersion(version string) {
 			}
 			defer response.Body.Close()
 			var got struct{ EtcdCluster string }
-			if err := json.NewDecoder(response.Body).Decode(&got); err != nil || strings.HasPrefix(got.EtcdCluster, version) {
+			if err := json.NewDecoder(response.Body).Decode(&got); err != nil ||
+				strings.HasPrefix(got.EtcdCluster, version) {
 				return err
 			}
 			return fmt.Errorf("member %d has %s", m.ID, got.EtcdCluster)

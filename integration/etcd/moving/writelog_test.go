@@ -72,7 +72,9 @@ func (l *writeLog) awaitWrite(nodes []*rig.Member) {
 	l.w.within(rig.Timeout, "a write in "+l.w.target.keyspace, func(context.Context) error {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		if !slices.ContainsFunc(l.entries, func(e writeLogEntry) bool { return e.sent.After(now) && slices.Contains(nodes, e.node) }) {
+		if !slices.ContainsFunc(l.entries, func(e writeLogEntry) bool {
+			return e.sent.After(now) && slices.Contains(nodes, e.node)
+		}) {
 			return errors.New("none was acknowledged")
 		}
 		return nil
@@ -91,7 +93,8 @@ func (l *writeLog) audit(final int64) (writes int, outage time.Duration) {
 	theirs, ours := l.stored(l.w.source), l.stored(l.w.target)
 	for i, e := range l.entries {
 		if ours[e.key] != e.revision || (theirs[e.key] == e.revision) != (e.revision <= final) {
-			t.Fatalf("%s was acknowledged at revision %d; the keyspace has it at %d, and the source at %d", e.key, e.revision, ours[e.key], theirs[e.key])
+			t.Fatalf("%s was acknowledged at revision %d; the keyspace has it at %d, and the source at %d",
+				e.key, e.revision, ours[e.key], theirs[e.key])
 		}
 		outage = max(outage, e.acked.Sub(l.entries[max(i-1, 0)].acked))
 	}

@@ -38,6 +38,7 @@ func TestFailoverBesideEtcd(t *testing.T) {
 				if inside() || t.Failed() {
 					return
 				}
+
 				t.Logf("promoted %.1f s after the primary's death; with etcd %.1f s", ours.Seconds(), etcds.Seconds())
 				if ours > etcds+5*time.Second {
 					t.Error("that is more than 5 s later")
@@ -60,6 +61,7 @@ func TestStaleNodeBesideEtcd(t *testing.T) {
 		if s.leader(s.nodes) != stale {
 			w.Fatal("the leader changed without a fault")
 		}
+
 		stale.cutFrom(healthy...)
 		s.leader(healthy)
 		old.signal(syscall.SIGKILL)
@@ -71,12 +73,15 @@ func TestStaleNodeBesideEtcd(t *testing.T) {
 		primary.refuse(healthy...)
 		// The event makes the watch's connection send, and so break. Patroni then reads everything again.
 		w.run(s.etcdctl(healthy[0].ip, "put", prefix+"demo/nudge", "")...)
-		w.until("Patroni asks the stale node", func() error { return contains(logged(), "Retrying on "+s.url(stale.ip)) })
+		w.until("Patroni asks the stale node", func() error {
+			return contains(logged(), "Retrying on "+s.url(stale.ip))
+		})
 		<-time.After(2 * time.Second) // for the answer; well within Patroni's retry_timeout
 		primary.heal()
 		for range 3 {
 			primary.awaitRenewal(logged)
 		}
+
 		if now := primary.sql("select pg_postmaster_start_time()"); now != started {
 			w.Errorf("PostgreSQL was restarted at %s", now)
 		}

@@ -68,6 +68,7 @@ func (s *store) tryEtcdctl() {
 		expect("snapshot restore saved.db --data-dir restored", "")
 		return
 	}
+
 	refused := func(line []string, want string) {
 		w.Helper()
 		_, err := w.try(line...)
@@ -89,7 +90,13 @@ func (s *store) tryEtcd3() {
 }
 
 func (s *store) tryEtcd3gw() {
-	s.w.python("etcd3gw_client.py", settings{"host": s.nodes[0].ip, "protocol": "https", "ca_cert": caFile, "cert_cert": certFile, "cert_key": keyFile})
+	s.w.python("etcd3gw_client.py", settings{
+		"host":      s.nodes[0].ip,
+		"protocol":  "https",
+		"ca_cert":   caFile,
+		"cert_cert": certFile,
+		"cert_key":  keyFile,
+	})
 }
 
 func (w *sandbox) python(script string, client settings) {
@@ -108,7 +115,16 @@ func (s *store) tryPrometheus() {
 		"tls_config":     settings{"ca_file": caFile, "cert_file": certFile, "key_file": keyFile},
 		"static_configs": []settings{{"targets": s.each(func(n *host) string { return n.ip + ":2379" })}},
 	}}})
-	server := s.w.start("prometheus", "prometheus", "--config.file", config, "--storage.tsdb.path", "prometheus", "--web.listen-address", "127.0.0.1:9090")
+	server := s.w.start(
+		"prometheus",
+		"prometheus",
+		"--config.file",
+		config,
+		"--storage.tsdb.path",
+		"prometheus",
+		"--web.listen-address",
+		"127.0.0.1:9090",
+	)
 	for query, want := range map[string]string{
 		`sum(up)`:                     "3",
 		`sum(etcd_server_has_leader)`: "3",
@@ -141,6 +157,7 @@ func (s *store) tryHAProxy() {
 	if s.certificate {
 		check += " crt " + w.write("haproxy.pem", w.run("cat", certFile, keyFile))
 	}
+
 	servers := s.each(func(n *host) string { return "  server " + n.name + " " + n.ip + ":2379\n" })
 	w.start("haproxy", "haproxy", "-db", "-f", w.write("haproxy.cfg", `
 global

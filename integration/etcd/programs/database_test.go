@@ -96,17 +96,30 @@ func (d database) start(r release, timings, etcd settings) {
 	w, dir := d.w, filepath.Join(home, d.name)
 	config := w.write(d.name+".yml", settings{
 		"scope": "demo", "name": d.name, "etcd3": etcd,
-		"restapi":   settings{"listen": d.ip + ":8008", "connect_address": d.ip + ":8008"},
-		"watchdog":  settings{"mode": "off"}, // by default Patroni arms /dev/watchdog, which would reset the real machine
+		"restapi": settings{"listen": d.ip + ":8008", "connect_address": d.ip + ":8008"},
+		// by default Patroni arms /dev/watchdog, which would reset the real machine
+		"watchdog":  settings{"mode": "off"},
 		"bootstrap": settings{"dcs": timings, "initdb": []string{"no-sync"}},
 		"postgresql": settings{
 			"listen": d.ip + ":5432", "connect_address": d.ip + ":5432",
 			"data_dir": dir + "/data", "bin_dir": w.postgres(), "pgpass": dir + "/pgpass",
-			"authentication": settings{"superuser": settings{"username": "postgres"}, "replication": settings{"username": "replicator"}},
-			"pg_hba":         []string{"local all all trust", "host all all samenet trust", "host replication all samenet trust"},
-			"basebackup":     []any{"no-sync", settings{"checkpoint": "fast"}},
+			"authentication": settings{
+				"superuser":   settings{"username": "postgres"},
+				"replication": settings{"username": "replicator"},
+			},
+			"pg_hba": []string{
+				"local all all trust",
+				"host all all samenet trust",
+				"host replication all samenet trust",
+			},
+			"basebackup": []any{"no-sync", settings{"checkpoint": "fast"}},
 			// Shared memory in files goes with the sandbox's directory, also after kill -9.
-			"parameters": settings{"unix_socket_directories": dir, "shared_buffers": "16MB", "fsync": "off", "dynamic_shared_memory_type": "mmap"},
+			"parameters": settings{
+				"unix_socket_directories":    dir,
+				"shared_buffers":             "16MB",
+				"fsync":                      "off",
+				"dynamic_shared_memory_type": "mmap",
+			},
 		},
 	})
 	w.run("install", "-d", "-o", "nobody", dir)

@@ -21,7 +21,10 @@ func TestPatroni(t *testing.T) {
 				watched.cutFrom(s.others(watched)...)
 				primary.signal(syscall.SIGKILL)
 				replica.awaitPromotion()
-				w.must(contains(w.run(s.etcdctl(s.others(watched)[0].ip, "get", prefix+"demo/leader")...), replica.name))
+				w.must(contains(
+					w.run(s.etcdctl(s.others(watched)[0].ip, "get", prefix+"demo/leader")...),
+					replica.name,
+				))
 			})
 		})
 	}

@@ -40,6 +40,7 @@ func TestQueries(t *testing.T) {
 		if len(alerts) == 0 || len(panels) == 0 {
 			w.Fatalf("found %d queries of alerts and %d of the dashboard", len(alerts), len(panels))
 		}
+
 		for _, q := range slices.Concat(alerts, panels) {
 			if err := q.check(); err != nil {
 				w.Errorf("%s: %s: %v", q.owner, q.text, err)
@@ -57,15 +58,43 @@ func (w *sandbox) scrapedNode(rules string) {
 	run("cert client --ca ca --out admin")
 	run("cert client --ca ca --role metrics --out metrics")
 	w.shortenCA()
-	w.start("node", flotilla, "serve", "--node-id", "1", "--bootstrap", "--data", "data", "--tls-dir", "tls", "--http", ownIP+":7480", "--http-tls",
-		"--etcd-listen", ownIP+":2379")
+	w.start(
+		"node",
+		flotilla,
+		"serve",
+		"--node-id",
+		"1",
+		"--bootstrap",
+		"--data",
+		"data",
+		"--tls-dir",
+		"tls",
+		"--http",
+		ownIP+":7480",
+		"--http-tls",
+		"--etcd-listen",
+		ownIP+":2379",
+	)
 	config := w.write("prometheus.yml", settings{"rule_files": []string{rules}, "scrape_configs": []settings{{
 		"job_name": "flotilla", "scheme": "https", "scrape_interval": "1s",
-		"tls_config":     settings{"ca_file": "metrics/ca.crt", "cert_file": "metrics/client.crt", "key_file": "metrics/client.key"},
+		"tls_config": settings{
+			"ca_file":   "metrics/ca.crt",
+			"cert_file": "metrics/client.crt",
+			"key_file":  "metrics/client.key",
+		},
 		"static_configs": []settings{{"targets": []string{ownIP + ":7480"}}},
 	}}})
 	w.run("promtool", "check", "config", config)
-	w.start("prometheus", "prometheus", "--config.file", config, "--storage.tsdb.path", "prometheus", "--web.listen-address", "127.0.0.1:9090")
+	w.start(
+		"prometheus",
+		"prometheus",
+		"--config.file",
+		config,
+		"--storage.tsdb.path",
+		"prometheus",
+		"--web.listen-address",
+		"127.0.0.1:9090",
+	)
 	w.until("the node is ready", func() error { return contains(w.log("node"), "ready node=") })
 	const admin = " --endpoints 127.0.0.1:7400 --tls-dir admin --timeout 1m"
 	run("keyspace create team-a" + admin)
@@ -103,7 +132,8 @@ func (w *sandbox) alertQueries() (list []query) {
 	}
 	w.must(askPrometheus("rules", &data))
 	for _, g := range data.Groups {
-		if g.Name == "flotilla-controller" { // no controller runs here, and its own tests look these names up
+		// no controller runs here, and its own tests look these names up
+		if g.Name == "flotilla-controller" {
 			continue
 		}
 		for _, r := range g.Rules {
@@ -149,6 +179,7 @@ func (w *sandbox) dashboardQueries(file string) (list []query) {
 			list = append(list, q)
 		}
 	}
+
 	for _, v := range dashboard.Templating.List {
 		if m := labelValues.FindStringSubmatch(v.Query); m != nil {
 			list = append(list, query{owner: "$" + v.Name, text: m[1], drawn: true, shows: m[2:]})
@@ -173,10 +204,12 @@ func (q query) check() error {
 	if err != nil {
 		return err
 	}
+
 	var named, present []string
 	for _, m := range grouping.FindAllStringSubmatch(q.text, -1) {
 		named = append(named, strings.Fields(strings.ReplaceAll(m[1], ",", " "))...)
 	}
+
 	for _, m := range word.FindAllStringSubmatch(grouping.ReplaceAllString(q.text, ""), -1) {
 		if slices.Contains(operators, m[1]) || strings.HasSuffix(m[2], "(") {
 			continue
@@ -190,6 +223,7 @@ func (q query) check() error {
 			named = append(named, label[1])
 		}
 	}
+
 	for _, label := range named {
 		if !slices.Contains(present, label) {
 			return fmt.Errorf("none of its metrics has the label %s", label)
@@ -198,6 +232,7 @@ func (q query) check() error {
 	if q.drawn && len(result) == 0 {
 		return errors.New("it has no result")
 	}
+
 	for _, label := range q.shows {
 		if result[0][label] == "" {
 			return fmt.Errorf("its result lacks the label %s", label)

@@ -64,20 +64,39 @@ func measured(t *testing.T, body func(*sandbox) time.Duration) (result time.Dura
 		w.write("result", result)
 		return result
 	}
+
 	dir, err := os.MkdirTemp("", "flotilla-programs-")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	pattern := "^" + strings.ReplaceAll(regexp.QuoteMeta(t.Name()), "/", "$/^") + "$"
 	// The shell is the sandbox's first process. It collects the orphans, among them PostgreSQL's postmaster.
-	cmd := exec.Command("unshare", "--net", "--ipc", "--pid", "--mount-proc", "--kill-child", "bash", "-c", `"$@"; exit $?`, "world",
-		os.Args[0], "-test.run", pattern, "-subject", *subject, "-long="+strconv.FormatBool(*long))
+	cmd := exec.Command(
+		"unshare",
+		"--net",
+		"--ipc",
+		"--pid",
+		"--mount-proc",
+		"--kill-child",
+		"bash",
+		"-c",
+		`"$@"; exit $?`,
+		"world",
+		os.Args[0],
+		"-test.run",
+		pattern,
+		"-subject",
+		*subject,
+		"-long="+strconv.FormatBool(*long),
+	)
 	// Linux shares the processors by session, and Patroni must keep its deadlines beside a build.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Pdeathsig: syscall.SIGKILL}
 	cmd.Env = append(os.Environ(), homeVariable+"="+dir, "FLOTILLA_BIN="+path(t, rig.Flotilla))
 	if *long || *subject == "etcd" {
 		cmd.Env = append(cmd.Env, "ETCD_BIN="+path(t, rig.Etcd))
 	}
+
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("%v; data and logs are in %s\n%s", err, dir, out)
 	}
@@ -107,19 +126,23 @@ func enter(t *testing.T) *sandbox {
 	if unpacked == "" {
 		t.Fatal("run these tests with scripts/programs.sh")
 	}
+
 	w.must(syscall.Mount("tmpfs", "/run", "tmpfs", 0, "mode=755"))
 	for at, from := range map[string]string{home: os.Getenv(homeVariable), packages: filepath.Join(unpacked, "root")} {
 		w.must(os.Mkdir(at, 0o755))
 		w.must(syscall.Mount(from, at, "", syscall.MS_BIND, ""))
 	}
+
 	w.must(os.Chmod(home, 0o755))
 	syscall.Umask(0o022)
 	search := ""
 	for _, dir := range []string{"/usr/sbin", "/usr/bin", "/sbin", "/bin"} {
 		search += dir + ":" + packages + dir + ":"
 	}
+
 	w.must(os.Setenv("PATH", strings.TrimSuffix(search, ":")))
-	w.ip("link set lo up", "link add name bridge0 type bridge", "address add "+ownIP+"/24 dev bridge0", "link set bridge0 up")
+	w.ip("link set lo up", "link add name bridge0 type bridge",
+		"address add "+ownIP+"/24 dev bridge0", "link set bridge0 up")
 	return w
 }
 
@@ -133,7 +156,12 @@ func (w *sandbox) must(err error) {
 // logf logs a step with its time, which shows if the test fails.
 func (w *sandbox) logf(format string, args ...any) {
 	w.Helper()
-	w.Logf("%s (%.1fs) %s", time.Now().Format(time.TimeOnly), time.Since(w.began).Seconds(), fmt.Sprintf(format, args...))
+	w.Logf(
+		"%s (%.1fs) %s",
+		time.Now().Format(time.TimeOnly),
+		time.Since(w.began).Seconds(),
+		fmt.Sprintf(format, args...),
+	)
 }
 
 // write saves text as it is, and anything else as JSON, which is also YAML. It returns the path.
@@ -226,8 +254,14 @@ type host struct {
 
 func (w *sandbox) host(name string, number int) *host {
 	h := &host{w: w, name: name, ip: "192.0.2." + strconv.Itoa(number)}
-	w.ip("netns add "+name, "link add name "+name+" type veth peer name eth0 netns "+name, "link set "+name+" master bridge0 up")
-	w.run("ip", "-netns", name, "-batch", w.write("ip.batch", "link set lo up\naddress add "+h.ip+"/24 dev eth0\nlink set eth0 up\n"))
+	w.ip(
+		"netns add "+name,
+		"link add name "+name+" type veth peer name eth0 netns "+name,
+		"link set "+name+" master bridge0 up",
+	)
+	w.run("ip", "-netns", name, "-batch", w.write(
+		"ip.batch", "link set lo up\naddress add "+h.ip+"/24 dev eth0\nlink set eth0 up\n",
+	))
 	return h
 }
 
@@ -238,7 +272,8 @@ func (h *host) on(args ...string) []string {
 
 // filter adds a rule of nftables to the host's hook "input" or "output".
 func (h *host) filter(hook, rule string) {
-	h.w.run(h.on("nft", fmt.Sprintf("table ip faults { chain %s { type filter hook %[1]s priority 0; %s; }; }", hook, rule))...)
+	h.w.run(h.on("nft", fmt.Sprintf("table ip faults { chain %s { type filter hook %[1]s priority 0; %s; }; }",
+		hook, rule))...)
 }
 
 // cutFrom loses all packets between the host and others. No sender learns of it.

@@ -59,6 +59,7 @@ func (w *sandbox) store(server string, authMethod authMethod, frontIPs ...string
 	if authMethod.certificate {
 		s.keyspace = "team-a"
 	}
+
 	flotilla := path(w.T, rig.Flotilla)
 	w.run(flotilla, "cert", "init", "--out", "ca")
 	w.run(flotilla, "cert", "client", "--ca", "ca", "--out", "admin")
@@ -66,19 +67,34 @@ func (w *sandbox) store(server string, authMethod authMethod, frontIPs ...string
 	if server == "flotilla" { // etcd does not take a certificate that is restricted to a keyspace
 		tenant = append(tenant, "--keyspace", s.keyspace)
 	}
+
 	w.run(tenant...)
 	w.run("chown", "-R", "nobody", "tenant")
 	for i := 1; i <= 3; i++ {
 		n := w.host("node"+strconv.Itoa(i), i)
 		s.nodes = append(s.nodes, n)
 		hosts := strings.Join(append([]string{n.ip}, frontIPs...), ",")
-		w.run(flotilla, "cert", "node", "--ca", "ca", "--node-id", strconv.Itoa(i), "--host", hosts, "--out", n.name+"-tls")
+		w.run(
+			flotilla,
+			"cert",
+			"node",
+			"--ca",
+			"ca",
+			"--node-id",
+			strconv.Itoa(i),
+			"--host",
+			hosts,
+			"--out",
+			n.name+"-tls",
+		)
 	}
+
 	if server == "etcd" {
 		s.startEtcd()
 	} else {
 		s.startFlotilla()
 	}
+
 	for _, n := range s.nodes {
 		w.until(n.name+" serves", func() error {
 			_, err := w.try(s.owner(n, "get", "health")...)
@@ -119,8 +135,24 @@ func (s *store) startFlotilla() {
 	id := func(n *host) string { return strings.TrimPrefix(n.name, "node") }
 	initial := strings.Join(s.each(func(n *host) string { return id(n) + "=" + n.ip + ":7400" }), ",")
 	for _, n := range s.nodes {
-		args := n.on(path(s.w.T, rig.Flotilla), "serve", "--node-id", id(n), "--data", n.name, "--tls-dir", n.name+"-tls", "--groups", "1",
-			"--initial-cluster", initial, "--listen", n.ip+":7400", "--etcd-listen", n.ip+":2379")
+		args := n.on(
+			path(s.w.T, rig.Flotilla),
+			"serve",
+			"--node-id",
+			id(n),
+			"--data",
+			n.name,
+			"--tls-dir",
+			n.name+"-tls",
+			"--groups",
+			"1",
+			"--initial-cluster",
+			initial,
+			"--listen",
+			n.ip+":7400",
+			"--etcd-listen",
+			n.ip+":2379",
+		)
 		switch s.authMethod {
 		case byCertificate:
 			s.w.run("mkdir", "-p", serverCertificates)
@@ -132,11 +164,13 @@ func (s *store) startFlotilla() {
 		}
 		s.w.start(n.name, args...)
 	}
+
 	for _, n := range s.nodes {
 		s.w.until(n.name+" is ready", func() error { return contains(s.w.log(n.name), "ready ") })
 	}
 	s.admin("keyspace", "create", s.keyspace)
-	if !s.tls { // no certificate can be shown, so the first users are added while the keyspace is open
+	// no certificate can be shown, so the first users are added while the keyspace is open
+	if !s.tls {
 		s.admin("keyspace", "open", s.keyspace)
 	}
 }
@@ -147,7 +181,9 @@ func (s *store) admin(args ...string) { s.w.run(s.operator(args...)...) }
 // operator is the command line that admin runs.
 func (s *store) operator(args ...string) []string {
 	peers := strings.Join(s.each(func(n *host) string { return n.ip + ":7400" }), ",")
-	return slices.Concat([]string{path(s.w.T, rig.Flotilla)}, args, []string{"--endpoints", peers, "--tls-dir", "admin", "--timeout", "1m"})
+	return slices.Concat([]string{path(s.w.T, rig.Flotilla)}, args, []string{
+		"--endpoints", peers, "--tls-dir", "admin", "--timeout", "1m",
+	})
 }
 
 func (s *store) addUsers() {
@@ -174,7 +210,9 @@ func (s *store) url(ip string) string { return s.scheme() + "://" + ip + ":2379"
 
 // anonymous is the command line of etcdctl 3.4 without certificate or password.
 func (s *store) anonymous(ip string, args ...string) []string {
-	line := []string{packages + "/usr/bin/etcdctl", "--endpoints", s.url(ip), "--dial-timeout", "20s", "--command-timeout", "20s"}
+	line := []string{
+		packages + "/usr/bin/etcdctl", "--endpoints", s.url(ip), "--dial-timeout", "20s", "--command-timeout", "20s",
+	}
 	if s.tls {
 		line = append(line, "--cacert", caFile)
 	}
@@ -205,6 +243,7 @@ func (s *store) leader(nodes []*host) (leader *host) {
 			if err != nil {
 				return err
 			}
+
 			var answers [1]struct {
 				Status struct {
 					Header struct {

@@ -34,7 +34,17 @@ func TestPatroniAcrossSwitch(t *testing.T) {
 		lock := w.leaderKey()
 		stop := primary.keepInserting()
 
-		s.admin("keyspace", "follow", "prod", "--from", s.url(etcd.ip), "--credentials", home+"/old", "--forward", "--yes")
+		s.admin(
+			"keyspace",
+			"follow",
+			"prod",
+			"--from",
+			s.url(etcd.ip),
+			"--credentials",
+			home+"/old",
+			"--forward",
+			"--yes",
+		)
 		s.admin("keyspace", "trust", "prod", "old/ca.crt")
 		s.takeName("prod")
 		replica.refuse(etcd)
@@ -44,6 +54,7 @@ func TestPatroniAcrossSwitch(t *testing.T) {
 		if out, err := w.try(switchOver...); err == nil || !strings.Contains(out, "not forwarded") {
 			w.Fatalf("a switch while the primary still uses etcd: %v\n%s", err, out)
 		}
+
 		primary.refuse(etcd)
 		primary.awaitMoved(s)
 		primary.keepsLock(logged, ttl*time.Second)
@@ -59,6 +70,7 @@ func TestPatroniAcrossSwitch(t *testing.T) {
 				w.Errorf("Patroni has noticed the switch:\n%s", log)
 			}
 		}
+
 		if now := w.leaderKey(); now != lock {
 			w.Errorf("the leader key was %s and is %s", lock, now)
 		}
@@ -76,18 +88,22 @@ func (w *sandbox) oldEtcd() *host {
 	h := w.host("etcd", 20)
 	w.run("mkdir", "old")
 	issue := func(name, flags string) {
-		w.run(strings.Fields("openssl req -config /dev/null -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 365 -subj /CN=" +
-			name + " -keyout old/" + name + ".key -out old/" + name + ".crt " + flags)...)
+		w.run(strings.Fields(
+			"openssl req -config /dev/null -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 365 -subj /CN=" +
+				name + " -keyout old/" + name + ".key -out old/" + name + ".crt " + flags,
+		)...)
 	}
 	const signed = "-CA old/ca.crt -CAkey old/ca.key -addext "
 	issue("ca", "-addext basicConstraints=critical,CA:TRUE -addext keyUsage=keyCertSign")
 	issue("server", signed+"subjectAltName=DNS:"+etcdName+",IP:"+h.ip)
 	issue("client", signed+"extendedKeyUsage=clientAuth")
 	w.run("chown", "nobody", "old/client.key")
-	w.must(syscall.Mount(w.pointNameAt(h), "/etc/hosts", "", syscall.MS_BIND, "")) // only in the sandbox's mount namespace
+	// only in the sandbox's mount namespace
+	w.must(syscall.Mount(w.pointNameAt(h), "/etc/hosts", "", syscall.MS_BIND, ""))
 	w.start(h.name, h.on("etcd", "--data-dir", h.name,
 		"--listen-client-urls", "https://"+h.ip+":2379", "--advertise-client-urls", "https://"+etcdName+":2379",
-		"--cert-file", "old/server.crt", "--key-file", "old/server.key", "--client-cert-auth", "--trusted-ca-file", "old/ca.crt")...)
+		"--cert-file", "old/server.crt", "--key-file", "old/server.key", "--client-cert-auth",
+		"--trusted-ca-file", "old/ca.crt")...)
 	w.until("etcd serves", func() error {
 		_, err := w.try(oldEtcdctl("get", "health")...)
 		return err
@@ -107,7 +123,8 @@ func (w *sandbox) pointNameAt(hosts ...*host) string {
 // oldEtcdctl is the command line of a client that knows only etcd's name and CA.
 func oldEtcdctl(args ...string) []string {
 	return append([]string{
-		packages + "/usr/bin/etcdctl", "--endpoints", "https://" + etcdName + ":2379", "--dial-timeout", "20s", "--command-timeout", "20s",
+		packages + "/usr/bin/etcdctl", "--endpoints", "https://" + etcdName + ":2379", "--dial-timeout",
+		"20s", "--command-timeout", "20s",
 		"--cacert", "old/ca.crt", "--cert", "old/client.crt", "--key", "old/client.key",
 	}, args...)
 }
@@ -126,8 +143,21 @@ func (s *store) takeName(keyspace string) {
 	}
 	for _, n := range s.nodes {
 		s.w.until(n.name+" presents the old certificate", func() error {
-			_, err := s.w.try("openssl", "s_client", "-connect", n.ip+":2379", "-servername", etcdName, "-verify_return_error",
-				"-CAfile", "old/ca.crt", "-cert", "old/client.crt", "-key", "old/client.key")
+			_, err := s.w.try(
+				"openssl",
+				"s_client",
+				"-connect",
+				n.ip+":2379",
+				"-servername",
+				etcdName,
+				"-verify_return_error",
+				"-CAfile",
+				"old/ca.crt",
+				"-cert",
+				"old/client.crt",
+				"-key",
+				"old/client.key",
+			)
 			return err
 		})
 	}

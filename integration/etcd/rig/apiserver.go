@@ -35,32 +35,53 @@ func StartAPIServer(ctx context.Context, dir string, flags ...string) (*APIServe
 	if bin == "" {
 		return nil, errors.New("APISERVER_BIN is not set: run scripts/kubernetes.sh")
 	}
+
 	key, err := rsa.GenerateKey(rand.Reader, 2048)
 	if err != nil {
 		return nil, err
 	}
+
 	token := rand.Text()
 	tokens := filepath.Join(dir, "tokens.csv")
 	signer := filepath.Join(dir, "signer.key")
 	err = errors.Join(os.WriteFile(tokens, []byte(token+",admin,1,system:masters\n"), 0o600),
-		os.WriteFile(signer, pem.EncodeToMemory(&pem.Block{Type: "RSA PRIVATE KEY", Bytes: x509.MarshalPKCS1PrivateKey(key)}), 0o600))
+		os.WriteFile(
+			signer,
+			pem.EncodeToMemory(&pem.Block{Type: "RSA PRIVATE KEY", Bytes: x509.MarshalPKCS1PrivateKey(key)}),
+			0o600,
+		))
 	if err != nil {
 		return nil, err
 	}
+
 	addr, held, err := testbed.ReservePort("tcp")
 	if err != nil {
 		return nil, err
 	}
+
 	host, port, _ := net.SplitHostPort(addr)
-	s := &APIServer{URL: "https://" + addr, Token: token, CAFile: filepath.Join(dir, "apiserver.crt"), port: held}
+	s := &APIServer{
+		URL:    "https://" + addr,
+		Token:  token,
+		CAFile: filepath.Join(dir, "apiserver.crt"),
+		port:   held,
+	}
 	s.Process, err = testbed.StartProcess(bin, filepath.Join(dir, "log"), append([]string{
-		"--bind-address=" + host, "--advertise-address=" + host, "--secure-port=" + port, "--endpoint-reconciler-type=none",
-		"--cert-dir=" + dir, "--token-auth-file=" + tokens, "--authorization-mode=RBAC", "--service-account-issuer=" + s.URL,
-		"--service-account-key-file=" + signer, "--service-account-signing-key-file=" + signer,
+		"--bind-address=" + host,
+		"--advertise-address=" + host,
+		"--secure-port=" + port,
+		"--endpoint-reconciler-type=none",
+		"--cert-dir=" + dir,
+		"--token-auth-file=" + tokens,
+		"--authorization-mode=RBAC",
+		"--service-account-issuer=" + s.URL,
+		"--service-account-key-file=" + signer,
+		"--service-account-signing-key-file=" + signer,
 	}, flags...)...)
 	if err != nil {
 		return nil, errors.Join(err, held.Close())
 	}
+
 	if err := Eventually(ctx, s.ready); err != nil {
 		return nil, errors.Join(fmt.Errorf("start kube-apiserver in %s: %w", dir, err), s.Close())
 	}
@@ -104,6 +125,7 @@ func (s *APIServer) Request(ctx context.Context, method, path, contentType, body
 	if err != nil {
 		return nil, err
 	}
+
 	request.Header.Set("Authorization", "Bearer "+s.Token)
 	request.Header.Set("Content-Type", contentType)
 	r, err := s.client.Do(request)
@@ -114,6 +136,7 @@ func (s *APIServer) Request(ctx context.Context, method, path, contentType, body
 		return r.Body, nil
 	}
 	defer r.Body.Close()
+
 	refusal := errors.New(r.Status)
 	if r.StatusCode == http.StatusConflict {
 		refusal = ErrConflict

@@ -29,7 +29,11 @@ func dialOptions(keyspace string) []grpc.DialOption {
 		grpc.WithAuthority(ServerName(keyspace)),
 		grpc.WithNoProxy(),
 		grpc.WithConnectParams(grpc.ConnectParams{
-			Backoff:           backoff.Config{BaseDelay: 20 * time.Millisecond, Multiplier: 1.5, MaxDelay: 200 * time.Millisecond},
+			Backoff: backoff.Config{
+				BaseDelay:  20 * time.Millisecond,
+				Multiplier: 1.5,
+				MaxDelay:   200 * time.Millisecond,
+			},
 			MinConnectTimeout: Timeout,
 		}),
 	}
@@ -70,13 +74,25 @@ func newClient(secure *tls.Config, user, password, keyspace string, endpoints []
 
 // Config aims etcd's client at a keyspace. secure is nil for a port without TLS.
 func Config(secure *tls.Config, keyspace string, endpoints ...string) clientv3.Config {
-	return clientv3.Config{Endpoints: endpoints, TLS: secure, DialOptions: dialOptions(keyspace), Logger: zap.NewNop()}
+	return clientv3.Config{
+		Endpoints:   endpoints,
+		TLS:         secure,
+		DialOptions: dialOptions(keyspace),
+		Logger:      zap.NewNop(),
+	}
 }
 
 // AddUser adds a user with a role of the same name, which has the given right to the keys below prefix. An empty prefix grants
 // no keys, which suits root. Without a password the user can only come in by certificate.
-func AddUser(ctx context.Context, auth clientv3.Auth, name, password, prefix string, right clientv3.PermissionType) error {
-	if _, err := auth.UserAddWithOptions(ctx, name, password, &clientv3.UserAddOptions{NoPassword: password == ""}); err != nil {
+func AddUser(
+	ctx context.Context,
+	auth clientv3.Auth,
+	name, password, prefix string,
+	right clientv3.PermissionType,
+) error {
+	if _, err := auth.UserAddWithOptions(ctx, name, password, &clientv3.UserAddOptions{
+		NoPassword: password == "",
+	}); err != nil {
 		return err
 	}
 	if _, err := auth.RoleAdd(ctx, name); err != nil {
@@ -104,13 +120,17 @@ func EnableAuth(ctx context.Context, auth clientv3.Auth, rootPassword string) er
 // ClientTLS loads the directory of a client certificate as etcd's tools do. serverName may be empty.
 func ClientTLS(dir, serverName string) (*tls.Config, error) {
 	return transport.TLSInfo{
-		TrustedCAFile: filepath.Join(dir, "ca.crt"), CertFile: filepath.Join(dir, "client.crt"), KeyFile: filepath.Join(dir, "client.key"),
-		ServerName: serverName,
+		TrustedCAFile: filepath.Join(dir, "ca.crt"),
+		CertFile:      filepath.Join(dir, "client.crt"),
+		KeyFile:       filepath.Join(dir, "client.key"),
+		ServerName:    serverName,
 	}.ClientConfig()
 }
 
 // Dial returns a bare connection to a keyspace, which retries no call and rewrites no error. Calls wait until it is up.
-func Dial(keyspace, endpoint string) (*grpc.ClientConn, error) { return dial(nil, keyspace, endpoint) }
+func Dial(keyspace, endpoint string) (*grpc.ClientConn, error) {
+	return dial(nil, keyspace, endpoint)
+}
 
 // Dial is the function Dial, with the administrator's certificate if the cluster is Secure.
 func (c *Cluster) Dial(keyspace, endpoint string, more ...grpc.DialOption) (*grpc.ClientConn, error) {
@@ -137,6 +157,7 @@ func (c *Cluster) Wait(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	for _, m := range c.Members {
 		conn, err := dial(secure, Default, m.Addr)
 		if err != nil {

@@ -76,6 +76,7 @@ func Start(ctx context.Context, dir string, o Options) (*Cluster, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if err := c.start(ctx, bin); err != nil {
 		return nil, errors.Join(fmt.Errorf("start %s in %s: %w", o.Server.Name, dir, err), c.Close())
 	}
@@ -103,6 +104,7 @@ func (c *Cluster) start(ctx context.Context, bin string) error {
 		if len(c.Places) > 0 {
 			cfg.Place = c.Places[i]
 		}
+
 		m, err := c.Add(ctx, cfg)
 		if err != nil {
 			return err
@@ -118,6 +120,7 @@ func (c *Cluster) start(ctx context.Context, bin string) error {
 		m.AddFlags(c.Flags...)
 		c.Members = append(c.Members, m)
 	}
+
 	if err := errors.Join(testbed.Map(c.Members, (*Member).Start)...); err != nil {
 		return err
 	}
@@ -135,12 +138,15 @@ func (c *Cluster) start(ctx context.Context, bin string) error {
 			return err
 		}
 	}
+
 	if c.Plaintext {
 		if _, err := c.Admin(ctx, "keyspace", "open", Default); err != nil {
 			return err
 		}
 	}
-	if c.TLS { // the creation has waited for a leader, and only the caller knows how to reach an etcd with TLS
+
+	// the creation has waited for a leader, and only the caller knows how to reach an etcd with TLS
+	if c.TLS {
 		return nil
 	}
 	return c.Wait(ctx)
@@ -154,12 +160,15 @@ func (c *Cluster) addEtcdFlags(m *Member) {
 	if !c.Secure {
 		return
 	}
+
 	m.AddFlags("--enable-grpc-gateway=false")
 	// With TLS, a port that also serves HTTP takes gRPC through net/http, which is slower. Debian's etcd cannot separate them.
 	if c.Build != DebianEtcd {
 		m.AddFlags("--listen-client-http-urls", "http://"+m.HTTP)
 	}
-	for _, side := range []string{"--", "--peer-"} { // the member shows its certificate to clients and peers, and asks for theirs
+
+	// the member shows its certificate to clients and peers, and asks for theirs
+	for _, side := range []string{"--", "--peer-"} {
 		m.AddFlags(side+"client-cert-auth", side+"trusted-ca-file", filepath.Join(m.TLSDir, "ca.crt"),
 			side+"cert-file", filepath.Join(m.TLSDir, "node.crt"), side+"key-file", filepath.Join(m.TLSDir, "node.key"))
 	}

@@ -29,7 +29,11 @@ func release(name, version string) *Program {
 		if err != nil {
 			return "", err
 		}
-		return testbed.Build("go.etcd.io/etcd/server/v3", "-C", filepath.Join(strings.TrimSpace(module), "releases", version))
+		return testbed.Build(
+			"go.etcd.io/etcd/server/v3",
+			"-C",
+			filepath.Join(strings.TrimSpace(module), "releases", version),
+		)
 	})
 }
 

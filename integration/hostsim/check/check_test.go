@@ -54,7 +54,8 @@ func TestCheckersFindViolations(t *testing.T) {
 	snapshots(t)
 	imports(t)
 	for _, name := range []string{
-		"Elections", "Logs", "Machines", "Durability", "Epochs", "Fence", "Readiness", "Watchers", "Callers", "Outcomes", "Sessions", "Registers",
+		"Elections", "Logs", "Machines", "Durability", "Epochs", "Fence", "Readiness", "Watchers", "Callers",
+		"Outcomes", "Sessions", "Registers",
 		"Identities", "Recreations", "Tombstones", "Placement", "Snapshots", "Imports",
 	} {
 		if !exercised[name] {
@@ -68,7 +69,13 @@ func elections(t *testing.T) {
 	led := func(g wire.GroupID, term wire.Term, n wire.NodeID) step[Elections] {
 		return func(c *Elections) error { return c.Led(g, term, n) }
 	}
-	expectViolation(t, "two leaders of a term", s{led(1, 4, 3), led(1, 4, 3), led(1, 5, 2), led(2, 4, 2)}, s{led(1, 4, 3), led(1, 4, 2)}, "which node 3 has led")
+	expectViolation(
+		t,
+		"two leaders of a term",
+		s{led(1, 4, 3), led(1, 4, 3), led(1, 5, 2), led(2, 4, 2)},
+		s{led(1, 4, 3), led(1, 4, 2)},
+		"which node 3 has led",
+	)
 }
 
 func entry(i wire.Index, term wire.Term, data string) wire.Entry {
@@ -81,11 +88,13 @@ func logs(t *testing.T) {
 		return func(c *Logs) error { return c.Stored(n, 1, before, entries) }
 	}
 	first := stored(1, 0, entry(1, 1, "a"), entry(2, 2, "b"))
-	expectViolation(t, "same place, other data", s{first, stored(2, 0, entry(1, 1, "a")), stored(2, 1, entry(2, 3, "c"))},
+	expectViolation(t, "same place, other data",
+		s{first, stored(2, 0, entry(1, 1, "a")), stored(2, 1, entry(2, 3, "c"))},
 		s{first, stored(2, 0, entry(1, 1, "x"))}, "other data")
 	expectViolation(t, "same place, other past", s{first, stored(2, 1, entry(2, 2, "b"))},
 		s{first, stored(2, 2, entry(2, 2, "b"))}, "follows term 2 here and term 1 elsewhere")
-	expectViolation(t, "term falls along a log", s{first}, s{stored(1, 3, entry(4, 2, "a"))}, "of term 2 follows one of term 3")
+	expectViolation(t, "term falls along a log",
+		s{first}, s{stored(1, 3, entry(4, 2, "a"))}, "of term 2 follows one of term 3")
 }
 
 func machines(t *testing.T) {
@@ -103,14 +112,35 @@ func machines(t *testing.T) {
 		return func(c *Machines) error { return c.Elected(3, 1, term, func(wire.Index) wire.Term { return has }) }
 	}
 	a, b := apply(1, 0, 2, 1, 7, 70), apply(1, 1, 3, 1, 8, 80)
-	expectViolation(t, "another command", s{a, b, apply(2, 0, 2, 1, 7, 70)}, s{a, b, apply(2, 0, 2, 2, 9, 70)}, "another node had applied 2@1")
-	expectViolation(t, "a command left out", s{a, apply(2, 0, 2, 1, 7, 70)}, s{a, b, apply(2, 0, 3, 1, 8, 80)}, "another node had applied 2@1")
+	expectViolation(
+		t,
+		"another command",
+		s{a, b, apply(2, 0, 2, 1, 7, 70)},
+		s{a, b, apply(2, 0, 2, 2, 9, 70)},
+		"another node had applied 2@1",
+	)
+	expectViolation(
+		t,
+		"a command left out",
+		s{a, apply(2, 0, 2, 1, 7, 70)},
+		s{a, b, apply(2, 0, 3, 1, 8, 80)},
+		"another node had applied 2@1",
+	)
 	expectViolation(t, "a command applied twice", s{a, b}, s{a, b, apply(1, 2, 2, 1, 7, 70)}, "after 3@1")
-	expectViolation(t, "another result", s{a, apply(2, 0, 2, 1, 7, 70)}, s{a, apply(2, 0, 2, 1, 7, 71)}, "another result")
+	expectViolation(
+		t,
+		"another result",
+		s{a, apply(2, 0, 2, 1, 7, 70)},
+		s{a, apply(2, 0, 2, 1, 7, 71)},
+		"another result",
+	)
 	expectViolation(t, "ahead of everybody", s{a, b}, s{a, apply(2, 2, 4, 1, 8, 80)}, "only 1 are known")
-	expectViolation(t, "acknowledged and applied nowhere", s{a, b, acked(3, 8)}, s{a, acked(3, 8)}, "no machine has been given it")
-	expectViolation(t, "acknowledged where another one is", s{a, b, acked(2, 7)}, s{a, b, acked(2, 8)}, "no machine has been given it")
-	expectViolation(t, "leader without what was applied", s{a, elected(2, 1), elected(1, 0)}, s{a, elected(2, 0)}, "has term 0 at 2")
+	expectViolation(t, "acknowledged and applied nowhere",
+		s{a, b, acked(3, 8)}, s{a, acked(3, 8)}, "no machine has been given it")
+	expectViolation(t, "acknowledged where another one is",
+		s{a, b, acked(2, 7)}, s{a, b, acked(2, 8)}, "no machine has been given it")
+	expectViolation(t, "leader without what was applied",
+		s{a, elected(2, 1), elected(1, 0)}, s{a, elected(2, 0)}, "has term 0 at 2")
 }
 
 func durability(t *testing.T) {
@@ -127,12 +157,21 @@ func durability(t *testing.T) {
 	}
 	ack := sent(wire.Message{Type: wire.MsgAppendReply, To: 2, Term: 1, Index: 5})
 	refusal := sent(wire.Message{Type: wire.MsgAppendReply, To: 2, Term: 1, Index: 5, Reject: true})
-	expectViolation(t, "acknowledged before it is on disk", s{refusal, synced(1, 2, 5), ack}, s{synced(1, 2, 4), ack}, "has 4 on disk")
+	expectViolation(t, "acknowledged before it is on disk",
+		s{refusal, synced(1, 2, 5), ack}, s{synced(1, 2, 4), ack}, "has 4 on disk")
 	vote := sent(wire.Message{Type: wire.MsgVoteReply, To: 2, Term: 3})
-	expectViolation(t, "voted before it is on disk", s{synced(3, 2, 0), vote}, s{synced(2, 2, 0), vote}, "its disk says 2 in term 2")
-	expectViolation(t, "voted for another one", s{synced(3, 2, 0), vote}, s{synced(3, 1, 0), vote}, "its disk says 1 in term 3")
+	expectViolation(t, "voted before it is on disk",
+		s{synced(3, 2, 0), vote}, s{synced(2, 2, 0), vote}, "its disk says 2 in term 2")
+	expectViolation(
+		t,
+		"voted for another one",
+		s{synced(3, 2, 0), vote},
+		s{synced(3, 1, 0), vote},
+		"its disk says 1 in term 3",
+	)
 	ask := sent(wire.Message{Type: wire.MsgVote, To: 2, Term: 3})
-	expectViolation(t, "stands before its own vote is on disk", s{synced(3, 1, 0), ask}, s{synced(2, 1, 0), ask}, "asks for votes in term 3")
+	expectViolation(t, "stands before its own vote is on disk",
+		s{synced(3, 1, 0), ask}, s{synced(2, 1, 0), ask}, "asks for votes in term 3")
 }
 
 func epochs(t *testing.T) {
@@ -143,11 +182,36 @@ func epochs(t *testing.T) {
 	stamped := func(observed, has epoch.Epoch) step[Epochs] {
 		return func(c *Epochs) error { return c.Stamped(1, epoch.Stamp{Observed: observed, Applied: has}) }
 	}
-	expectViolation(t, "rises by two", s{applied(1, 0, 0), applied(1, 1, 2), applied(2, 1, 2), applied(1, 2, 5)}, s{applied(1, 2, 2)}, "the last one allocated is 0")
-	expectViolation(t, "two holders", s{applied(1, 1, 2), applied(2, 0, 0)}, s{applied(1, 1, 2), applied(2, 1, 3)}, "allocated in term 2")
-	expectViolation(t, "twice in a term", s{applied(1, 1, 2), applied(1, 2, 3)}, s{applied(1, 1, 2), applied(1, 2, 2)}, "epoch 1 was allocated in term 2")
-	expectViolation(t, "not allocated", s{applied(1, 1, 2), stamped(1, 1), stamped(1, 0)}, s{applied(1, 1, 2), stamped(2, 1)}, "the last one allocated is 1")
-	expectViolation(t, "applied above observed", s{applied(1, 1, 2), stamped(1, 1)}, s{applied(1, 1, 2), stamped(0, 1)}, "observed 0")
+	expectViolation(
+		t,
+		"rises by two",
+		s{applied(1, 0, 0), applied(1, 1, 2), applied(2, 1, 2), applied(1, 2, 5)},
+		s{applied(1, 2, 2)},
+		"the last one allocated is 0",
+	)
+	expectViolation(
+		t,
+		"two holders",
+		s{applied(1, 1, 2), applied(2, 0, 0)},
+		s{applied(1, 1, 2), applied(2, 1, 3)},
+		"allocated in term 2",
+	)
+	expectViolation(
+		t,
+		"twice in a term",
+		s{applied(1, 1, 2), applied(1, 2, 3)},
+		s{applied(1, 1, 2), applied(1, 2, 2)},
+		"epoch 1 was allocated in term 2",
+	)
+	expectViolation(
+		t,
+		"not allocated",
+		s{applied(1, 1, 2), stamped(1, 1), stamped(1, 0)},
+		s{applied(1, 1, 2), stamped(2, 1)},
+		"the last one allocated is 1",
+	)
+	expectViolation(t, "applied above observed",
+		s{applied(1, 1, 2), stamped(1, 1)}, s{applied(1, 1, 2), stamped(0, 1)}, "observed 0")
 
 	type f = []step[Fence]
 	reached := func(applied, observed, has epoch.Epoch, authority bool) step[Fence] {
@@ -155,7 +219,13 @@ func epochs(t *testing.T) {
 			return c.Reached(1, applied, epoch.Stamp{Observed: observed, Applied: has}, authority)
 		}
 	}
-	expectViolation(t, "stale frame", f{reached(3, 3, 1, false), reached(3, 4, 4, true)}, f{reached(3, 2, 2, false)}, "a frame of epoch 2")
+	expectViolation(
+		t,
+		"stale frame",
+		f{reached(3, 3, 1, false), reached(3, 4, 4, true)},
+		f{reached(3, 2, 2, false)},
+		"a frame of epoch 2",
+	)
 	expectViolation(t, "without authority", f{reached(3, 3, 3, true)}, f{reached(3, 3, 2, true)}, "authority 2")
 }
 
@@ -165,14 +235,27 @@ func nodes(t *testing.T) {
 		return func(c *Readiness) error { return c.BecameReady(2, incarnation, term, applied) }
 	}
 	expectViolation(t, "ready before its time", r{flipped(1, 4, 4)}, r{flipped(1, 4, 3)}, "applied an entry of term 3")
-	expectViolation(t, "ready twice", r{flipped(1, 4, 4), flipped(2, 5, 5)}, r{flipped(1, 4, 4), flipped(1, 5, 5)}, "twice in incarnation 1")
+	expectViolation(
+		t,
+		"ready twice",
+		r{flipped(1, 4, 4), flipped(2, 5, 5)},
+		r{flipped(1, 4, 4), flipped(1, 5, 5)},
+		"twice in incarnation 1",
+	)
 
 	type w = []step[Watchers]
 	saw := func(incarnation int, applied, next wire.Index) step[Watchers] {
 		return func(c *Watchers) error { return c.Saw(2, incarnation, 1, applied, next) }
 	}
-	expectViolation(t, "falls", w{saw(1, 5, 0), saw(1, 5, 6), saw(2, 0, 1)}, w{saw(1, 5, 0), saw(1, 4, 0)}, "from 5 to 4")
-	expectViolation(t, "moves before the machine has it", w{saw(1, 5, 6)}, w{saw(1, 6, 6)}, "before the machine has been given 6")
+	expectViolation(
+		t,
+		"falls",
+		w{saw(1, 5, 0), saw(1, 5, 6), saw(2, 0, 1)},
+		w{saw(1, 5, 0), saw(1, 4, 0)},
+		"from 5 to 4",
+	)
+	expectViolation(t, "moves before the machine has it",
+		w{saw(1, 5, 6)}, w{saw(1, 6, 6)}, "before the machine has been given 6")
 }
 
 func callers(t *testing.T) {
@@ -198,20 +281,36 @@ func callers(t *testing.T) {
 		return func(c *Outcomes) error { return c.Applied(Attempt{Op: 3, Number: n}) }
 	}
 	expectViolation(t, "refused and then applied", o{refused, applied(2)}, o{refused, applied(1)}, "and is applied")
-	expectViolation(t, "applied and then refused", o{applied(2), refused}, o{applied(1), refused}, "was applied and is answered")
+	expectViolation(t, "applied and then refused",
+		o{applied(2), refused}, o{applied(1), refused}, "was applied and is answered")
 }
 
 func sessions(t *testing.T) {
 	type s = []step[Sessions]
 	put := func(number kv.Sequence, status kv.Status, revision kv.Revision) step[Sessions] {
 		return func(c *Sessions) error {
-			_, err := c.Applied(&kv.Command{Op: kv.OpPut, Session: 1, Sequence: number}, kv.Result{Status: status, Revision: revision})
+			_, err := c.Applied(
+				&kv.Command{Op: kv.OpPut, Session: 1, Sequence: number},
+				kv.Result{Status: status, Revision: revision},
+			)
 			return err
 		}
 	}
 	first := put(1, kv.StatusOK, 1)
-	expectViolation(t, "takes effect twice", s{first, put(1, kv.StatusOK, 1), put(2, kv.StatusOK, 2)}, s{first, put(1, kv.StatusOK, 2)}, "takes effect at revision 2, and had at 1")
-	expectViolation(t, "another answer", s{first, put(1, kv.StatusOK, 1)}, s{first, put(1, kv.StatusConflict, 1)}, "and was")
+	expectViolation(
+		t,
+		"takes effect twice",
+		s{first, put(1, kv.StatusOK, 1), put(2, kv.StatusOK, 2)},
+		s{first, put(1, kv.StatusOK, 2)},
+		"takes effect at revision 2, and had at 1",
+	)
+	expectViolation(
+		t,
+		"another answer",
+		s{first, put(1, kv.StatusOK, 1)},
+		s{first, put(1, kv.StatusConflict, 1)},
+		"and was",
+	)
 	expectViolation(t, "answered without an effect", s{first}, s{first, put(2, kv.StatusOK, 1)}, "the old revision 1")
 	expectViolation(t, "a revision left out", s{first}, s{first, put(2, kv.StatusOK, 3)}, "revision 3 follows 1")
 }
@@ -244,12 +343,36 @@ func registers(t *testing.T) {
 		return func(c *Registers) error { return c.Stale(k, at, []byte(value)) }
 	}
 	a, b := put("a", 1), put("b", 2)
-	expectViolation(t, "read from before", s{a, b, found(0, 1, "a"), found(1, 2, "b"), stale(1, "a")}, s{a, b, found(2, 1, "a")}, "after revision 2 was known")
+	expectViolation(
+		t,
+		"read from before",
+		s{a, b, found(0, 1, "a"), found(1, 2, "b"), stale(1, "a")},
+		s{a, b, found(2, 1, "a")},
+		"after revision 2 was known",
+	)
 	expectViolation(t, "a value that was never there", s{a, found(0, 1, "a")}, s{a, found(0, 1, "b")}, "never written")
 	expectViolation(t, "a value that was never there, stale", s{a, stale(1, "a")}, s{a, stale(1, "b")}, "never written")
-	expectViolation(t, "missed what was there", s{missed(0), a, removed(2), missed(1)}, s{a, b, missed(1)}, "has always been there")
-	expectViolation(t, "removed and found", s{a, removed(2), found(0, 1, "a")}, s{a, removed(2), found(0, 2, "a")}, "never written")
-	expectViolation(t, "write lost its place", s{a, wrote(0, 1), b, wrote(1, 2)}, s{a, b, wrote(2, 1)}, "began after revision 2")
+	expectViolation(
+		t,
+		"missed what was there",
+		s{missed(0), a, removed(2), missed(1)},
+		s{a, b, missed(1)},
+		"has always been there",
+	)
+	expectViolation(
+		t,
+		"removed and found",
+		s{a, removed(2), found(0, 1, "a")},
+		s{a, removed(2), found(0, 2, "a")},
+		"never written",
+	)
+	expectViolation(
+		t,
+		"write lost its place",
+		s{a, wrote(0, 1), b, wrote(1, 2)},
+		s{a, b, wrote(2, 1)},
+		"began after revision 2",
+	)
 	expectViolation(t, "write that nobody made", s{a, wrote(0, 1)}, s{a, wrote(0, 2)}, "nobody wrote it")
 }
 
@@ -258,7 +381,8 @@ func members(t *testing.T) {
 	reached := func(sent, known wire.Generation, removed bool) step[Identities] {
 		return func(c *Identities) error { return c.Reached(1, 2, sent, known, removed) }
 	}
-	expectViolation(t, "accepted under a lost identity", i{reached(7, 0, false), reached(7, 7, false)}, i{reached(7, 8, false)}, "knows generation 8")
+	expectViolation(t, "accepted under a lost identity",
+		i{reached(7, 0, false), reached(7, 7, false)}, i{reached(7, 8, false)}, "knows generation 8")
 	expectViolation(t, "accepted after its removal", i{reached(7, 7, false)}, i{reached(7, 7, true)}, "was removed")
 
 	type r = []step[Recreations]
@@ -273,7 +397,8 @@ func members(t *testing.T) {
 		return nil
 	}
 	made := func(c *Recreations) error { return c.Made(2, 1) }
-	expectViolation(t, "made again while it counts", r{effect(0, 1, 2, 3), made, lost, effect(5, 1, 3), effect(9, 1, 2, 3), made},
+	expectViolation(t, "made again while it counts",
+		r{effect(0, 1, 2, 3), made, lost, effect(5, 1, 3), effect(9, 1, 2, 3), made},
 		r{effect(0, 1, 2, 3), lost, effect(5, 1, 2, 3, 4), made}, "has lost one")
 	expectViolation(t, "made again by an old membership", r{effect(5, 1, 3), lost, effect(6, 2, 3), made},
 		r{effect(5, 1, 2, 3), lost, effect(4, 1, 3), made}, "has lost one")
@@ -284,7 +409,13 @@ func members(t *testing.T) {
 		c.Ended(2, 1)
 		return nil
 	}
-	expectViolation(t, "serves a tombstone", d{served(2), ended, served(3)}, d{ended, served(2)}, "node 2 serves group 1")
+	expectViolation(
+		t,
+		"serves a tombstone",
+		d{served(2), ended, served(3)},
+		d{ended, served(2)},
+		"node 2 serves group 1",
+	)
 }
 
 func placed(t *testing.T) {
@@ -328,7 +459,13 @@ func snapshots(t *testing.T) {
 			return nil
 		}
 	}
-	made := func(n wire.NodeID, index, members wire.Index, sum uint64, commands int, voters ...wire.NodeID) step[Snapshots] {
+	made := func(
+		n wire.NodeID,
+		index, members wire.Index,
+		sum uint64,
+		commands int,
+		voters ...wire.NodeID,
+	) step[Snapshots] {
 		at := wire.Snapshot{Index: index, Term: 2, Membership: wire.Membership{Index: members, Voters: voters}}
 		return func(c *Snapshots) error { return c.Made(n, 1, &at, sum, commands, 9) }
 	}
@@ -395,7 +532,10 @@ func imports(t *testing.T) {
 		return func(c *Imports) error { return c.Healed(&v, strays, staged) }
 	}
 	begin, whole := begun(false), restored(2, 10)
-	good := s{begin, adopted(2), whole, made(11), acked, applies(2, 10), restored(3, 12), applies(3, 12), holds(7), ended(false), acked, refused, healed(catalog.View{}, nil)}
+	good := s{
+		begin, adopted(2), whole, made(11), acked, applies(2, 10), restored(3, 12), applies(3, 12), holds(7),
+		ended(false), acked, refused, healed(catalog.View{}, nil),
+	}
 	for _, c := range []struct {
 		name string
 		bad  s

@@ -30,17 +30,20 @@ func (c *Durability) Sent(m *wire.Message) error {
 	switch m.Type {
 	case wire.MsgAppendReply:
 		if d := c.of(m.From, m.Group); !m.Reject && m.Index > d.last {
-			return fmt.Errorf("node %d acknowledges group %d up to %d and has %d on disk", m.From, m.Group, m.Index, d.last)
+			return fmt.Errorf("node %d acknowledges group %d up to %d and has %d on disk",
+				m.From, m.Group, m.Index, d.last)
 		}
 	case wire.MsgVoteReply:
 		d := c.of(m.From, m.Group)
 		if !m.Reject && (d.hard.Term != m.Term || d.hard.Vote != m.To) && d.hard.Term <= m.Term {
-			return fmt.Errorf("node %d votes for %d in term %d of group %d, its disk says %d in term %d", m.From, m.To, m.Term, m.Group, d.hard.Vote, d.hard.Term)
+			return fmt.Errorf("node %d votes for %d in term %d of group %d, its disk says %d in term %d",
+				m.From, m.To, m.Term, m.Group, d.hard.Vote, d.hard.Term)
 		}
 	case wire.MsgVote:
 		d := c.of(m.From, m.Group)
 		if d.hard.Term == m.Term && d.hard.Vote != m.From || d.hard.Term < m.Term {
-			return fmt.Errorf("node %d asks for votes in term %d of group %d, its disk says %d in term %d", m.From, m.Term, m.Group, d.hard.Vote, d.hard.Term)
+			return fmt.Errorf("node %d asks for votes in term %d of group %d, its disk says %d in term %d",
+				m.From, m.Term, m.Group, d.hard.Vote, d.hard.Term)
 		}
 	}
 	return nil

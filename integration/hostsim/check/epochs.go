@@ -24,7 +24,8 @@ func (c *Epochs) Applied(node wire.NodeID, e epoch.Epoch, term wire.Term) error 
 	case e > last+1:
 		return fmt.Errorf("node %d applies epoch %d, the last one allocated is %d", node, e, last)
 	case e == last+1 && term <= c.terms[last]:
-		return fmt.Errorf("node %d applies epoch %d of term %d, epoch %d was allocated in term %d", node, e, term, last, c.terms[last])
+		return fmt.Errorf("node %d applies epoch %d of term %d, epoch %d was allocated in term %d",
+			node, e, term, last, c.terms[last])
 	case e == last+1:
 		c.terms = append(c.terms, term)
 	case c.terms[e] != term:
@@ -37,7 +38,8 @@ func (c *Epochs) Applied(node wire.NodeID, e epoch.Epoch, term wire.Term) error 
 func (c *Epochs) Stamped(node wire.NodeID, s epoch.Stamp) error {
 	last := max(c.Allocated(), c.lost)
 	if s.Applied > s.Observed || s.Observed > last {
-		return fmt.Errorf("node %d stamps a frame with applied epoch %d, observed %d; the last one allocated is %d", node, s.Applied, s.Observed, last)
+		return fmt.Errorf("node %d stamps a frame with applied epoch %d, observed %d; the last one allocated is %d",
+			node, s.Applied, s.Observed, last)
 	}
 	return nil
 }
@@ -65,7 +67,8 @@ type Fence struct{}
 // Reached records a frame's stamp when its messages are handed to groups, or its request to a handler.
 func (Fence) Reached(node wire.NodeID, applied epoch.Epoch, s epoch.Stamp, authority bool) error {
 	if s.Observed < applied || authority && s.Applied < applied {
-		return fmt.Errorf("a frame of epoch %d, authority %d, reaches a group on node %d, which has applied epoch %d", s.Observed, s.Applied, node, applied)
+		return fmt.Errorf("a frame of epoch %d, authority %d, reaches a group on node %d, which has applied epoch %d",
+			s.Observed, s.Applied, node, applied)
 	}
 	return nil
 }

@@ -16,7 +16,8 @@ func (Identities) Reached(at, from wire.NodeID, sent, known wire.Generation, rem
 	case removed:
 		return fmt.Errorf("messages of node %d reach a group on node %d, which knows that it was removed", from, at)
 	case sent < known:
-		return fmt.Errorf("messages of node %d, data generation %d, reach a group on node %d, which knows generation %d", from, sent, at, known)
+		return fmt.Errorf("messages of node %d, data generation %d, reach a group on node %d, which knows generation %d",
+			from, sent, at, known)
 	}
 	return nil
 }

@@ -75,7 +75,8 @@ func (c *Imports) Restored(node wire.NodeID, g wire.GroupID, index wire.Index) {
 // Applies checks a machine at index was that is about to apply a command.
 func (c *Imports) Applies(node wire.NodeID, g wire.GroupID, was wire.Index) error {
 	if i := at(&c.groups, g); was < i.index {
-		return fmt.Errorf("node %d's machine of group %d is at %d and is given a command, and the group begins with a state at %d", node, g, was, i.index)
+		return fmt.Errorf("node %d's machine of group %d is at %d and is given a command, and the group begins with a state at %d",
+			node, g, was, i.index)
 	}
 	return nil
 }
@@ -89,7 +90,8 @@ func (c *Imports) Made(g wire.GroupID, first wire.Index) error {
 	case i.refused:
 		return fmt.Errorf("group %d exists, but its import was reported as failed", g)
 	case first <= i.index || !slices.Contains(i.has, i.node):
-		return fmt.Errorf("group %d is announced before node %d has its state at %d: its log begins at %d", g, i.node, i.index, first)
+		return fmt.Errorf("group %d is announced before node %d has its state at %d: its log begins at %d",
+			g, i.node, i.index, first)
 	}
 	i.stage = importMade
 	return nil
@@ -142,7 +144,8 @@ func (Imports) Healed(v *catalog.View, strays []wire.GroupID, staged []string) e
 	case len(v.Imports) > 0:
 		return fmt.Errorf("imports are under way still: %+v", v.Imports)
 	case len(strays)+len(staged) > 0:
-		return fmt.Errorf("node %d has something of groups %v without a replica, and %v", v.Identity.NodeID, strays, staged)
+		return fmt.Errorf("node %d has something of groups %v without a replica, and %v",
+			v.Identity.NodeID, strays, staged)
 	}
 	return nil
 }

@@ -64,7 +64,8 @@ func (l *Leases) Expired(id int64, elected, now time.Duration) error {
 	delete(l.live, id)
 	set(&l.expired, id, now)
 	if due := max(was.renewed+was.ttl, elected+min(was.ttl, leaderGrace)); now < due {
-		return fmt.Errorf("lease %d of %v expires %v early: renewed at %v, leader elected at %v", id, was.ttl, due-now, was.renewed, elected)
+		return fmt.Errorf("lease %d of %v expires %v early: renewed at %v, leader elected at %v",
+			id, was.ttl, due-now, was.renewed, elected)
 	}
 	return nil
 }
@@ -73,7 +74,8 @@ func (l *Leases) Expired(id int64, elected, now time.Duration) error {
 func (l *Leases) CheckNotOverdue(steady, slack, now time.Duration) error {
 	for _, id := range slices.Sorted(maps.Keys(l.live)) {
 		if was := l.live[id]; now > max(was.renewed, steady)+was.ttl+slack {
-			return fmt.Errorf("lease %d of %v is still live: renewed at %v, leader steady since %v", id, was.ttl, was.renewed, steady)
+			return fmt.Errorf("lease %d of %v is still live: renewed at %v, leader steady since %v",
+				id, was.ttl, was.renewed, steady)
 		}
 	}
 	return nil

@@ -24,7 +24,8 @@ func (c *Logs) Stored(node wire.NodeID, g wire.GroupID, before wire.Term, entrie
 		e := &entries[i]
 		m := storedEntry{e.Term, before, Sum(e.Data) ^ uint64(e.Kind)}
 		if e.Term < before {
-			return fmt.Errorf("node %d, group %d: entry %d of term %d follows one of term %d", node, g, e.Index, e.Term, before)
+			return fmt.Errorf("node %d, group %d: entry %d of term %d follows one of term %d",
+				node, g, e.Index, e.Term, before)
 		}
 		if err := m.add(at(byIndex, e.Index)); err != nil {
 			return fmt.Errorf("node %d, group %d, entry %d of term %d: %w", node, g, e.Index, e.Term, err)

@@ -33,12 +33,14 @@ func (c *Machines) Apply(node wire.NodeID, g wire.GroupID, n int, a Applied, ter
 	h := at(&c.groups, g)
 	switch {
 	case n > len(h.applied):
-		return false, fmt.Errorf("node %d applies command %d of group %d, of which only %d are known", node, n, g, len(h.applied))
+		return false, fmt.Errorf("node %d applies command %d of group %d, of which only %d are known",
+			node, n, g, len(h.applied))
 	case n == len(h.applied):
 		if n > 0 {
 			last := h.applied[n-1]
 			if a.Index < last.Index || a.Term < last.Term {
-				return false, fmt.Errorf("node %d applies %d@%d of group %d after %d@%d", node, a.Index, a.Term, g, last.Index, last.Term)
+				return false, fmt.Errorf("node %d applies %d@%d of group %d after %d@%d",
+					node, a.Index, a.Term, g, last.Index, last.Term)
 			}
 			term = max(term, h.knownIn[n-1])
 		}
@@ -46,13 +48,15 @@ func (c *Machines) Apply(node wire.NodeID, g wire.GroupID, n int, a Applied, ter
 		h.knownIn = append(h.knownIn, term)
 		return true, nil
 	}
+
 	was := h.applied[n]
 	if was.Index != a.Index || was.Term != a.Term || was.Command != a.Command {
 		return false, fmt.Errorf("node %d applies %d@%d as command %d of group %d, another node had applied %d@%d there (same command: %t)",
 			node, a.Index, a.Term, n, g, was.Index, was.Term, was.Command == a.Command)
 	}
 	if was.Result != a.Result {
-		return false, fmt.Errorf("node %d has another result for command %d of group %d at %d@%d", node, n, g, a.Index, a.Term)
+		return false, fmt.Errorf("node %d has another result for command %d of group %d at %d@%d",
+			node, n, g, a.Index, a.Term)
 	}
 	return false, nil
 }
@@ -60,7 +64,9 @@ func (c *Machines) Apply(node wire.NodeID, g wire.GroupID, n int, a Applied, ter
 // Acknowledged checks that a command that was acknowledged at index was applied there.
 func (c *Machines) Acknowledged(g wire.GroupID, index wire.Index, command uint64) error {
 	h := at(&c.groups, g)
-	i, _ := slices.BinarySearchFunc(h.applied, index, func(a Applied, i wire.Index) int { return int(a.Index) - int(i) })
+	i, _ := slices.BinarySearchFunc(h.applied, index, func(a Applied, i wire.Index) int {
+		return int(a.Index) - int(i)
+	})
 	for ; i < len(h.applied) && h.applied[i].Index == index; i++ {
 		if h.applied[i].Command == command {
 			return nil
@@ -107,14 +113,18 @@ func (c *Machines) Count(g wire.GroupID) int { return len(at(&c.groups, g).appli
 
 // CountTo returns how many applied commands of group g are at or before index.
 func (c *Machines) CountTo(g wire.GroupID, index wire.Index) int {
-	n, _ := slices.BinarySearchFunc(at(&c.groups, g).applied, index+1, func(a Applied, i wire.Index) int { return int(a.Index) - int(i) })
+	n, _ := slices.BinarySearchFunc(at(&c.groups, g).applied, index+1, func(a Applied, i wire.Index) int {
+		return int(a.Index) - int(i)
+	})
 	return n
 }
 
 // Term returns the term of the command of group g that was applied at index, 0 for none.
 func (c *Machines) Term(g wire.GroupID, index wire.Index) wire.Term {
 	h := at(&c.groups, g)
-	i, found := slices.BinarySearchFunc(h.applied, index, func(a Applied, i wire.Index) int { return int(a.Index) - int(i) })
+	i, found := slices.BinarySearchFunc(h.applied, index, func(a Applied, i wire.Index) int {
+		return int(a.Index) - int(i)
+	})
 	if !found {
 		return 0
 	}

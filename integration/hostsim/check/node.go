@@ -40,7 +40,8 @@ func (c *Watchers) Saw(node wire.NodeID, incarnation int, g wire.GroupID, applie
 		return fmt.Errorf("node %d's watcher of group %d falls from %d to %d", node, g, s.applied, applied)
 	}
 	if next != 0 && applied >= next {
-		return fmt.Errorf("node %d's watcher of group %d says %d before the machine has been given %d", node, g, applied, next)
+		return fmt.Errorf("node %d's watcher of group %d says %d before the machine has been given %d",
+			node, g, applied, next)
 	}
 	*s = seen{incarnation, applied}
 	return nil

@@ -23,6 +23,7 @@ func (Placement) Healed(v *catalog.View, replicas map[wire.NodeID][]wire.GroupID
 			active = append(active, n.ID)
 		}
 	}
+
 	for i := range v.Groups {
 		g := &v.Groups[i]
 		if err := checkGroup(v, g, active); err != nil {
@@ -52,19 +53,23 @@ func checkGroup(v *catalog.View, g *catalog.Group, active []wire.NodeID) error {
 	if len(active) == 0 {
 		return nil // no node is eligible
 	}
+
 	for _, n := range g.Voters {
 		if !slices.Contains(active, n) {
 			return fmt.Errorf("group %d is on node %d, which is to have nothing", g.ID, n)
 		}
 	}
+
 	want := min(int(v.Settings.Replication), len(active))
 	if g.ID != wire.MetadataGroup && len(g.Voters) != want {
 		return fmt.Errorf("group %d has %d voters, is to have %d", g.ID, len(g.Voters), want)
 	}
+
 	largest := maxInOneZone(v, g.Voters)
 	if largest > 1 && countWithinZoneLimit(v, active, largest-1) >= len(g.Voters) {
 		return fmt.Errorf("group %d has %d of its voters %v in one zone, and could have fewer", g.ID, largest, g.Voters)
 	}
+
 	for _, n := range active {
 		if g.ID == wire.MetadataGroup && !g.Members.Contains(n) {
 			return fmt.Errorf("node %d is no member of group 0", n)

@@ -40,7 +40,8 @@ func (c *Recreations) Lost(node wire.NodeID, g wire.GroupID) {
 // Made records that node makes a replica of g.
 func (c *Recreations) Made(node wire.NodeID, g wire.GroupID) error {
 	if at(&c.groups, g).hasLost(node) {
-		return fmt.Errorf("node %d makes a replica of group %d, of which it has lost one since it became a member", node, g)
+		return fmt.Errorf("node %d makes a replica of group %d, of which it has lost one since it became a member",
+			node, g)
 	}
 	return nil // a node may learn of its membership after it has been removed again
 }

@@ -92,21 +92,25 @@ func (c *Registers) NotFound(key []byte, floor kv.Revision) error {
 			return nil
 		}
 	}
-	return fmt.Errorf("a stale read: %q was not found, and has always been there since revision %d, which was known", key, floor)
+	return fmt.Errorf("a stale read: %q was not found, and has always been there since revision %d, which was known",
+		key, floor)
 }
 
 // Stale records the answer to a read that may be old: it must have been true once.
 func (c *Registers) Stale(key []byte, revision kv.Revision, value []byte) error {
 	r := c.key(key)
 	if i := r.find(revision); i < 0 || r.versions[i].absent || r.versions[i].value != Sum(value) {
-		return fmt.Errorf("a stale read of %q finds revision %d with a value that was never written there", key, revision)
+		return fmt.Errorf("a stale read of %q finds revision %d with a value that was never written there",
+			key, revision)
 	}
 	return nil
 }
 
 // indexFrom returns the position of the first version at or after revision.
 func (r *register) indexFrom(revision kv.Revision) int {
-	return sort.Search(len(r.versions), func(i int) bool { return r.versions[i].revision >= revision })
+	return sort.Search(len(r.versions), func(i int) bool {
+		return r.versions[i].revision >= revision
+	})
 }
 
 // find returns the position of the version at revision, -1 when there is none.

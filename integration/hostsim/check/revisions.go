@@ -42,7 +42,9 @@ func (r *Revisions) Of(key string) int64 { return r.keys[key].Revision }
 // writesIn returns the writes of the revisions from first to last.
 func (r *Revisions) writesIn(first, last int64) []Write {
 	before := func(revision int64) int {
-		return sort.Search(len(r.history), func(i int) bool { return r.history[i].Revision >= revision })
+		return sort.Search(len(r.history), func(i int) bool {
+			return r.history[i].Revision >= revision
+		})
 	}
 	return r.history[before(first):before(max(first, last+1))]
 }
@@ -127,7 +129,9 @@ func (r *Revisions) Read(floor, revision int64, got []Write) error {
 	for _, w := range r.writesIn(firstRevision, revision) {
 		w.applyTo(keys)
 	}
-	if !slices.EqualFunc(got, slices.Sorted(maps.Keys(keys)), func(w Write, key string) bool { return w == keys[key] }) {
+	if !slices.EqualFunc(got, slices.Sorted(maps.Keys(keys)), func(w Write, key string) bool {
+		return w == keys[key]
+	}) {
 		return fmt.Errorf("a read at revision %d finds %v, want %v", revision, got, keys)
 	}
 	return nil

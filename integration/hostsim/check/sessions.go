@@ -29,19 +29,23 @@ func (c *Sessions) Applied(cmd *kv.Command, r kv.Result) (effect bool, err error
 	if effect && r.Revision != c.revision+1 {
 		return effect, fmt.Errorf("revision %d follows %d", r.Revision, c.revision)
 	}
+
 	s := sequence{cmd.Session, cmd.Sequence}
 	was, again := c.done[s]
 	switch {
 	case again && effect:
-		return effect, fmt.Errorf("command %d of session %d takes effect at revision %d, and had at %d", s.number, s.session, r.Revision, was.Revision)
+		return effect, fmt.Errorf("command %d of session %d takes effect at revision %d, and had at %d",
+			s.number, s.session, r.Revision, was.Revision)
 	case again && was != r && r.Status != kv.StatusAcknowledged:
 		return effect, fmt.Errorf("command %d of session %d is answered %+v, and was %+v", s.number, s.session, r, was)
 	case !again && r.Status == kv.StatusOK && !effect:
-		return effect, fmt.Errorf("command %d of session %d is new and is answered with the old revision %d", s.number, s.session, r.Revision)
+		return effect, fmt.Errorf("command %d of session %d is new and is answered with the old revision %d",
+			s.number, s.session, r.Revision)
 	}
 	if effect {
 		c.revision = r.Revision
 	}
+
 	if !again {
 		set(&c.done, s, r)
 	}

@@ -42,7 +42,9 @@ func (c *Snapshots) MembershipApplied(g wire.GroupID, m *wire.Membership) {
 
 // Forget drops the snapshots of group g that are not of the history which is kept. They were lost with its majority.
 func (c *Snapshots) Forget(g wire.GroupID, kept Holds) {
-	maps.DeleteFunc(at(&c.groups, g).made, func(i wire.Index, m *made) bool { return !kept(i, m.s.Term) })
+	maps.DeleteFunc(at(&c.groups, g).made, func(i wire.Index, m *made) bool {
+		return !kept(i, m.s.Term)
+	})
 }
 
 // CheckStoredMembership checks that the stored membership, from index change, includes all changes before the log's first index.
@@ -50,7 +52,8 @@ func (c *Snapshots) CheckStoredMembership(node wire.NodeID, g wire.GroupID, chan
 	k := at(&c.groups, g).memberships
 	for i := len(k) - 1; i >= 0 && k[i].Index > change; i-- {
 		if k[i].Index < first {
-			return fmt.Errorf("node %d holds group %d's log from %d on and the membership of %d, but that of %d took effect", node, g, first, change, k[i].Index)
+			return fmt.Errorf("node %d holds group %d's log from %d on and the membership of %d, but that of %d took effect",
+				node, g, first, change, k[i].Index)
 		}
 	}
 	return nil
@@ -61,19 +64,24 @@ func (c *Snapshots) CheckStoredMembership(node wire.NodeID, g wire.GroupID, chan
 func (c *Snapshots) Made(node wire.NodeID, g wire.GroupID, s *wire.Snapshot, sum uint64, commands, known int) error {
 	k := at(&c.groups, g)
 	if commands != known {
-		return fmt.Errorf("node %d's snapshot of group %d at %d holds %d commands, the log has %d up to there", node, g, s.Index, commands, known)
+		return fmt.Errorf("node %d's snapshot of group %d at %d holds %d commands, the log has %d up to there",
+			node, g, s.Index, commands, known)
 	}
+
 	was := k.made[s.Index]
 	switch {
 	case was == nil:
 		set(&k.made, s.Index, &made{node: node, s: *s, sum: sum})
 	case was.s.Term != s.Term || was.sum != sum:
-		return fmt.Errorf("node %d's snapshot of group %d at %d of term %d is another one than node %d's of term %d", node, g, s.Index, s.Term, was.node, was.s.Term)
+		return fmt.Errorf("node %d's snapshot of group %d at %d of term %d is another one than node %d's of term %d",
+			node, g, s.Index, s.Term, was.node, was.s.Term)
 	}
+
 	for i := len(k.memberships) - 1; i >= 0; i-- {
 		if m := &k.memberships[i]; m.Index <= s.Index {
 			if !m.Equal(&s.Membership) {
-				return fmt.Errorf("node %d's snapshot of group %d at %d has membership %+v, in effect there was %+v", node, g, s.Index, s.Membership, *m)
+				return fmt.Errorf("node %d's snapshot of group %d at %d has membership %+v, in effect there was %+v",
+					node, g, s.Index, s.Membership, *m)
 			}
 			break
 		}

@@ -28,7 +28,8 @@ func (w *Watch) advance(r *Revisions, to int64, got []Write) error {
 		}
 	}
 	if to < w.Next-1 || to > r.Now() || !slices.Equal(got, want) {
-		return fmt.Errorf("a watch of %s to %s gets %v for revisions %d to %d of %d, want %v", w.Key, w.End, got, w.Next, to, r.Now(), want)
+		return fmt.Errorf("a watch of %s to %s gets %v for revisions %d to %d of %d, want %v",
+			w.Key, w.End, got, w.Next, to, r.Now(), want)
 	}
 	w.Next = to + 1
 	return nil

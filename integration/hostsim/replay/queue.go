@@ -29,6 +29,7 @@ func (a *EventQueue[Time, Task]) Add(at Time, t *Task) {
 	} else {
 		a.slab = append(a.slab, *t)
 	}
+
 	a.serial++
 	d := due[Time]{at, a.serial, slot}
 	a.heap = append(a.heap, d)
@@ -67,6 +68,7 @@ func (a *EventQueue[Time, Task]) Next(t *Task) (at Time, ok bool) {
 		a.heap[i] = a.heap[child]
 		i = child
 	}
+
 	if last > 0 {
 		a.heap[i] = d
 	}

@@ -10,6 +10,7 @@ func TestEventQueueKeepsOrder(t *testing.T) {
 	for i, at := range []int64{5, 1, 5, 3, 1, 9, 5, 2} {
 		a.Add(at, &i)
 	}
+
 	var got []int
 	var task int
 	for {

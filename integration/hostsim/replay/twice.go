@@ -27,6 +27,7 @@ func Twice(t *testing.T, n uint64, hash func(seed uint64) uint64) {
 		fmt.Print(here)
 		return
 	}
+
 	if again := run(); again != here {
 		t.Errorf("in one process:\n%s\nand then:\n%s", here, again)
 	}

@@ -93,6 +93,7 @@ func (d *Disk) Corrupt(g wire.GroupID, n int, draw func(n int) int) error {
 		if size <= 0 {
 			continue // an earlier call has removed it
 		}
+
 		var err error
 		switch draw(4) {
 		case 0:
@@ -135,7 +136,9 @@ func (d *Disk) Save(g wire.GroupID, s wire.Snapshot, write func(io.Writer) error
 
 // Staged are the files of what was staged and neither adopted nor discarded.
 func (d *Disk) Staged() []string {
-	return slices.DeleteFunc(d.disk.Paths(), func(file string) bool { return !strings.HasSuffix(file, ".import") })
+	return slices.DeleteFunc(d.disk.Paths(), func(file string) bool {
+		return !strings.HasSuffix(file, ".import")
+	})
 }
 
 // Groups returns the groups that have a snapshot, sorted by id.

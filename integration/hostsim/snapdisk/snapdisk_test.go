@@ -24,6 +24,7 @@ func TestCorruptSnapshotIsSkipped(t *testing.T) {
 		for i := range wire.Index(3) {
 			must(t, save(d, 10*(i+1)))
 		}
+
 		must(t, d.Corrupt(4, 1, rng.IntN))
 		d.Crash(snapshottest.None)
 		opened(t, d)
@@ -36,7 +37,8 @@ func TestCorruptSnapshotIsSkipped(t *testing.T) {
 				t.Errorf("seed %d: load %d: %v", seed, at, err)
 			}
 		}
-		if got := d.Indexes(4); got[0] != 20 { // snapshot 10 may have come back: its removal is not synced
+		// snapshot 10 may have come back: its removal is not synced
+		if got := d.Indexes(4); got[0] != 20 {
 			t.Errorf("seed %d: held %v", seed, got)
 		}
 	}
@@ -64,6 +66,7 @@ func TestPowerCutDuringSave(t *testing.T) {
 		default:
 			lost++
 		}
+
 		for _, at := range indexes {
 			if !slices.Contains(written, at) {
 				t.Errorf("cut after %d: Written did not report %d", n, at)
@@ -81,8 +84,12 @@ func opened(t *testing.T, d *Disk) {
 }
 
 func save(d *Disk, at wire.Index) error {
-	return d.Save(4, wire.Snapshot{Index: at, Term: 1, Membership: wire.Membership{Voters: []wire.NodeID{1}}}, func(w io.Writer) error {
-		_, err := w.Write(make([]byte, 3000))
-		return err
-	})
+	return d.Save(
+		4,
+		wire.Snapshot{Index: at, Term: 1, Membership: wire.Membership{Voters: []wire.NodeID{1}}},
+		func(w io.Writer) error {
+			_, err := w.Write(make([]byte, 3000))
+			return err
+		},
+	)
 }

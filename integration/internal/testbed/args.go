@@ -26,6 +26,7 @@ func (n *Node) reserveAddresses() error {
 	if c.IsEtcd() {
 		peerNetwork = "tcp"
 	}
+
 	var errs [3]error
 	n.Peer, errs[0] = c.ReservePort(peerNetwork)
 	n.Addr, errs[1] = c.ReservePort("tcp")
@@ -61,7 +62,12 @@ func (c *Cluster) founders() []*Node {
 }
 
 func (c *Cluster) initialCluster(scheme string) string {
-	return strings.Join(Map(c.founders(), func(n *Node) string { return fmt.Sprintf("%d=%s%s", n.ID, scheme, n.advertised()) }), ",")
+	return strings.Join(
+		Map(c.founders(), func(n *Node) string {
+			return fmt.Sprintf("%d=%s%s", n.ID, scheme, n.advertised())
+		}),
+		",",
+	)
 }
 
 func (n *Node) identityArgs() []string {
@@ -75,6 +81,7 @@ func (n *Node) flotillaArgs() []string {
 	if c.PublicHTTP {
 		args = append(args, "--http-token-file", c.Path("token"))
 	}
+
 	switch n.mu.origin {
 	case Found:
 		args = append(args, "--initial-cluster", c.initialCluster(""))
@@ -95,8 +102,20 @@ func (n *Node) etcdArgs() []string {
 	client := schemes[n.cluster.EtcdClientTLS] + n.Addr
 	peerScheme := schemes[n.cluster.EtcdPeerTLS]
 	return []string{
-		"--name", strconv.Itoa(n.ID), "--data-dir", n.Data, "--enable-pprof", "--listen-client-urls", client, "--advertise-client-urls", client,
-		"--listen-peer-urls", peerScheme + n.Peer, "--initial-advertise-peer-urls", peerScheme + n.Peer,
-		"--initial-cluster", n.cluster.initialCluster(peerScheme),
+		"--name",
+		strconv.Itoa(n.ID),
+		"--data-dir",
+		n.Data,
+		"--enable-pprof",
+		"--listen-client-urls",
+		client,
+		"--advertise-client-urls",
+		client,
+		"--listen-peer-urls",
+		peerScheme + n.Peer,
+		"--initial-advertise-peer-urls",
+		peerScheme + n.Peer,
+		"--initial-cluster",
+		n.cluster.initialCluster(peerScheme),
 	}
 }

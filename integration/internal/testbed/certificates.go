@@ -38,7 +38,12 @@ func (c *Cluster) issueAdmin(ctx context.Context) error {
 
 func (c *Cluster) issueNode(ctx context.Context, n *Node) error {
 	return c.issue(ctx, n.TLSDir, func(ca *pki.Authority) (*pki.Bundle, error) {
-		return ca.IssueNode(ca.Cluster(), wire.NodeID(n.ID), []string{n.config.Place.Addr().String(), "*" + Domain}, pki.NodeValidity)
+		return ca.IssueNode(
+			ca.Cluster(),
+			wire.NodeID(n.ID),
+			[]string{n.config.Place.Addr().String(), "*" + Domain},
+			pki.NodeValidity,
+		)
 	})
 }
 

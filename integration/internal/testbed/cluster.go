@@ -106,11 +106,13 @@ func (c *Cluster) Add(ctx context.Context, cfg NodeConfig) (*Node, error) {
 	if err := n.reserveAddresses(); err != nil {
 		return nil, err
 	}
+
 	if err := c.issueNode(ctx, n); err != nil {
 		return nil, err
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	c.mu.lastID = n.ID
 	c.mu.members = append(c.mu.members, n)
 	if cfg.Origin == Found {
@@ -127,7 +129,9 @@ func (c *Cluster) Members() []*Node {
 }
 
 // Peers lists the addresses at which the members reach each other. Flotilla's own client uses them too.
-func (c *Cluster) Peers() []string { return Map(c.Members(), func(n *Node) string { return n.Peer }) }
+func (c *Cluster) Peers() []string {
+	return Map(c.Members(), func(n *Node) string { return n.Peer })
+}
 
 // Map returns what f returns for each of the nodes.
 func Map[N, T any](nodes []N, f func(N) T) (list []T) {
@@ -144,7 +148,9 @@ func (c *Cluster) Run(ctx context.Context, args ...string) (string, error) {
 
 // ClientArgs completes a client command, so that the administrator sends it to the given values of Node.Peer.
 func (c *Cluster) ClientArgs(peers []string, timeout time.Duration, args ...string) []string {
-	return slices.Concat(args, []string{"--endpoints", strings.Join(peers, ","), "--tls-dir", c.AdminCertificate(), "--timeout", timeout.String()})
+	return slices.Concat(args, []string{
+		"--endpoints", strings.Join(peers, ","), "--tls-dir", c.AdminCertificate(), "--timeout", timeout.String(),
+	})
 }
 
 // Restore runs `flotilla snapshot restore` with flags for every founder. They then start from the restored directories.

@@ -29,12 +29,17 @@ func (n *Node) Request(ctx context.Context, method, path, body string) ([]byte, 
 	if token := n.cluster.Token; token != "" {
 		request.Header.Set("Authorization", "Bearer "+token)
 	}
-	client := http.Client{Timeout: n.cluster.HTTPTimeout, Transport: &http.Transport{DisableKeepAlives: true, DialContext: n.dial}}
+
+	client := http.Client{
+		Timeout:   n.cluster.HTTPTimeout,
+		Transport: &http.Transport{DisableKeepAlives: true, DialContext: n.dial},
+	}
 	response, err := client.Do(request)
 	if err != nil {
 		return nil, fmt.Errorf("node %d: %w", n.ID, err)
 	}
 	defer response.Body.Close()
+
 	answer, err := io.ReadAll(response.Body)
 	if err == nil && response.StatusCode != http.StatusOK {
 		text := strings.Join(strings.Fields(string(answer)), " ")
@@ -58,10 +63,12 @@ func (n *Node) Metric(ctx context.Context, name string, labels ...string) (sum f
 	if err != nil {
 		return 0, err
 	}
+
 	found := false
 	for line := range strings.SplitSeq(string(body), "\n") {
 		lacks := func(label string) bool { return !strings.Contains(line, label) }
-		if !strings.HasPrefix(line, name+" ") && !strings.HasPrefix(line, name+"{") || slices.ContainsFunc(labels, lacks) {
+		if !strings.HasPrefix(line, name+" ") && !strings.HasPrefix(line, name+"{") ||
+			slices.ContainsFunc(labels, lacks) {
 			continue
 		}
 		value, err := strconv.ParseFloat(line[strings.LastIndexByte(line, ' ')+1:], 64)

@@ -57,7 +57,9 @@ type Node struct {
 }
 
 // Log is the file with the output of all the node's processes.
-func (n *Node) Log() string { return filepath.Join(n.cluster.LogDir, fmt.Sprintf("node-%d.log", n.ID)) }
+func (n *Node) Log() string {
+	return filepath.Join(n.cluster.LogDir, fmt.Sprintf("node-%d.log", n.ID))
+}
 
 // AddFlags adds to the end of the command line of the node's later starts.
 func (n *Node) AddFlags(flags ...string) {
@@ -90,15 +92,22 @@ func (n *Node) StartWith(l Launch) error {
 	if n.mu.process != nil && n.mu.process.running() {
 		return nil
 	}
+
 	c, args := n.cluster, n.flotillaArgs
 	if c.IsEtcd() {
 		args = n.etcdArgs
 	}
-	cmd := Command(context.Background(), cmp.Or(l.Bin, n.config.Bin, c.EtcdBin, c.Bin), slices.Concat(args(), l.Flags, n.mu.flags)...)
+
+	cmd := Command(
+		context.Background(),
+		cmp.Or(l.Bin, n.config.Bin, c.EtcdBin, c.Bin),
+		slices.Concat(args(), l.Flags, n.mu.flags)...,
+	)
 	cmd.Env = append(cmd.Env, l.Env...)
 	if n.config.Crashpoints {
 		cmd.Env = append(cmd.Env, crashpoint.FileVariable+"="+n.crashFile())
 	}
+
 	return n.config.Place.Do(func() error {
 		process, err := start(cmd, n.Log(), n.config.Exited)
 		if err == nil {
@@ -166,7 +175,8 @@ func (n *Node) Stop(ctx context.Context) error {
 		return fmt.Errorf("node %d after SIGTERM: %w", n.ID, err)
 	}
 	n.collect(p)
-	if exit.Code != 0 && (exit.Code != terminated || !n.cluster.IsEtcd()) { // etcd cleans up, and then raises the signal again
+	// etcd cleans up, and then raises the signal again
+	if exit.Code != 0 && (exit.Code != terminated || !n.cluster.IsEtcd()) {
 		return fmt.Errorf("node %d ended with code %d after SIGTERM: %s", n.ID, exit.Code, exit.LastLines)
 	}
 	return nil

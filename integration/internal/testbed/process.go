@@ -49,6 +49,7 @@ func start(cmd *exec.Cmd, logPath string, exited func(Exit)) (*Process, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	cmd.Stderr = log
 	stdout, err := cmd.StdoutPipe()
 	if err == nil {
@@ -57,6 +58,7 @@ func start(cmd *exec.Cmd, logPath string, exited func(Exit)) (*Process, error) {
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("start %s: %w", cmd.Path, err), log.Close())
 	}
+
 	p := &Process{cmd: cmd, logPath: logPath, ready: make(chan struct{}), done: make(chan struct{})}
 	go func() {
 		defer close(p.done)

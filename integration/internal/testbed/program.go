@@ -25,7 +25,9 @@ type Program struct {
 var (
 	Flotilla = NewProgram("flotilla", func() (string, error) { return buildFlotilla("") })
 	// Crashpoints has the crash points that Node.CrashAt arms.
-	Crashpoints = NewProgram("crashpoints", func() (string, error) { return buildFlotilla("crashpoints") })
+	Crashpoints = NewProgram("crashpoints", func() (string, error) {
+		return buildFlotilla("crashpoints")
+	})
 )
 
 // NewProgram returns a program that calls build at most once.
@@ -44,7 +46,8 @@ func buildFlotilla(tag string) (string, error) {
 		return "", err
 	}
 	isMain, root, _ := strings.Cut(strings.TrimSpace(module), " ")
-	if isMain == "true" { // go test reuses a result until a file changes that the test itself has touched
+	// go test reuses a result until a file changes that the test itself has touched
+	if isMain == "true" {
 		sources, err := testenv.Sources(testenv.ProgramPackage, tag)
 		if err != nil {
 			return "", err
@@ -61,7 +64,11 @@ func buildFlotilla(tag string) (string, error) {
 func Build(pkg string, flags ...string) (path string, err error) {
 	const printPath = `/bin/sh -c 'echo "$0"'`
 	for range 2 { // the run that links may name a temporary file
-		path, err = Output(exec.Command("go", slices.Concat([]string{"run"}, flags, []string{"-exec", printPath, pkg})...))
+		path, err = Output(exec.Command("go", slices.Concat(
+			[]string{"run"},
+			flags,
+			[]string{"-exec", printPath, pkg},
+		)...))
 		if err != nil {
 			return "", err
 		}
@@ -95,7 +102,9 @@ func Command(ctx context.Context, bin string, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, bin, args...)
 	cmd.SysProcAttr = EndWithParent()
 	cmd.Env = slices.DeleteFunc(os.Environ(), func(v string) bool {
-		return strings.HasPrefix(v, "FLOTILLA_") || strings.HasPrefix(v, "ETCD_") || strings.HasPrefix(v, "NOTIFY_SOCKET=")
+		return strings.HasPrefix(v, "FLOTILLA_") ||
+			strings.HasPrefix(v, "ETCD_") ||
+			strings.HasPrefix(v, "NOTIFY_SOCKET=")
 	})
 	return cmd
 }
@@ -106,7 +115,13 @@ func Output(cmd *exec.Cmd) (string, error) {
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
 	if err != nil {
-		err = fmt.Errorf("%s %s: %w: %s", filepath.Base(cmd.Path), strings.Join(cmd.Args[1:], " "), err, strings.TrimSpace(stderr.String()))
+		err = fmt.Errorf(
+			"%s %s: %w: %s",
+			filepath.Base(cmd.Path),
+			strings.Join(cmd.Args[1:], " "),
+			err,
+			strings.TrimSpace(stderr.String()),
+		)
 	}
 	return string(out), err
 }

@@ -25,7 +25,8 @@ var controllerProgram = testbed.NewProgram("controller", func() (string, error) 
 func (s *site) startController() {
 	s.launchController()
 	s.awaitMetrics("lead", func(m map[string]float64) bool {
-		return m["flotilla_controller_last_poll_timestamp_seconds"] > 0 && m["controller_runtime_max_concurrent_reconciles"] > 0
+		return m["flotilla_controller_last_poll_timestamp_seconds"] > 0 &&
+			m["controller_runtime_max_concurrent_reconciles"] > 0
 	})
 }
 
@@ -33,8 +34,10 @@ func (s *site) launchController() {
 	bin, err := controllerProgram.Path()
 	s.must(err)
 	s.controller, err = testbed.StartProcess(bin, s.cluster.Path("controller.log"),
-		"--namespace="+s.release, "--watch-namespaces="+strings.Join(s.namespaces, ","), "--limits="+s.cluster.Path("limits.json"),
-		"--endpoints="+s.node.Peer, "--tls-dir="+s.cluster.AdminCertificate(), "--health-listen=0", "--metrics-listen="+s.metricsAddr)
+		"--namespace="+s.release, "--watch-namespaces="+strings.Join(s.namespaces, ","),
+		"--limits="+s.cluster.Path("limits.json"),
+		"--endpoints="+s.node.Peer, "--tls-dir="+s.cluster.AdminCertificate(), "--health-listen=0",
+		"--metrics-listen="+s.metricsAddr)
 	s.must(err)
 }
 
@@ -90,7 +93,10 @@ func (s *site) awaitMetrics(what string, done func(map[string]float64) bool) {
 		if err == nil && done(metrics) {
 			return nil
 		}
-		return errors.Join(fmt.Errorf("the controller does not %s: see %s", what, s.cluster.Path("controller.log")), err)
+		return errors.Join(
+			fmt.Errorf("the controller does not %s: see %s", what, s.cluster.Path("controller.log")),
+			err,
+		)
 	})
 }
 
@@ -100,15 +106,18 @@ func (s *site) readMetrics(ctx context.Context) (map[string]float64, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	answer, err := (&http.Transport{DisableKeepAlives: true, DisableCompression: true}).RoundTrip(request)
 	if err != nil {
 		return nil, err
 	}
 	defer answer.Body.Close()
+
 	body, err := io.ReadAll(answer.Body)
 	if err != nil {
 		return nil, err
 	}
+
 	sums := map[string]float64{}
 	for line := range strings.SplitSeq(string(body), "\n") {
 		if value, err := strconv.ParseFloat(line[strings.LastIndexByte(line, ' ')+1:], 64); err == nil {

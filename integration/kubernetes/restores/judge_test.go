@@ -50,6 +50,7 @@ func startJudge(s *site, reject context.CancelCauseFunc) (j *judge, stop func())
 			}
 		})
 	}
+
 	return j, func() {
 		cancel()
 		watches.Wait()
@@ -66,6 +67,7 @@ func (j *judge) follow(ctx context.Context, next func() (event, error)) error {
 		if e.Type == "DELETED" || e.Object.Metadata.DeletionTimestamp != "" {
 			return fmt.Errorf("%s is deleted", e.Object.Metadata.Name)
 		}
+
 		for _, k := range j.site.tenants {
 			if _, isSecret := k.secrets[e.Object.path()]; isSecret {
 				err = j.noteSecret(k, e.Object)
@@ -101,14 +103,20 @@ func (j *judge) noteReady(ctx context.Context, k *tenant, ready condition) error
 			if !j.hasData(keyspace) {
 				return fmt.Errorf("%v is Ready, although the data of keyspace %s is not restored", k, keyspace)
 			}
-			err := j.site.call(ctx, j.site.operator, rig.ServerName(keyspace), func(ctx context.Context, kv pb.KVClient) error {
-				return readKey(ctx, kv, keyspace)
-			})
+			err := j.site.call(
+				ctx,
+				j.site.operator,
+				rig.ServerName(keyspace),
+				func(ctx context.Context, kv pb.KVClient) error {
+					return readKey(ctx, kv, keyspace)
+				},
+			)
 			if err != nil {
 				return fmt.Errorf("%v is Ready, but in keyspace %s: %w", k, keyspace, err)
 			}
 		}
 	}
+
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	j.mu.ready[k] = ready
@@ -198,6 +206,7 @@ func (j *judge) checkClients(k *tenant, clients []client, due access) error {
 		if c.mainOnly {
 			keyspaces = keyspaces[:1]
 		}
+
 		faults = append(faults, testbed.Map(keyspaces, func(keyspace string) error {
 			err := j.site.call(j.site.ctx, c, k.hostOf(keyspace), func(ctx context.Context, kv pb.KVClient) error {
 				if err := readKey(ctx, kv, keyspace); err != nil || due == mayBeRefused {

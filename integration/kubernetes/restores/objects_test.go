@@ -90,14 +90,25 @@ func startAPIServer(t *testing.T) apiServer {
 
 	crd, err := os.ReadFile(repository + "/deploy/helm/flotilla/files/keyspace-crd.yaml")
 	must(t, err)
-	must(t, api.write(t.Context(), http.MethodPost, "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", "application/yaml", string(crd)))
+	must(t, api.write(
+		t.Context(),
+		http.MethodPost,
+		"/apis/apiextensions.k8s.io/v1/customresourcedefinitions",
+		"application/yaml",
+		string(crd),
+	))
 	must(t, rig.Eventually(t.Context(), func(ctx context.Context) error {
 		return api.Send(ctx, http.MethodGet, string(resourcesIn("default")), "")
 	}))
 
-	must(t, os.WriteFile(dir+"/kubeconfig", fmt.Appendf(nil, `{"apiVersion": "v1", "kind": "Config", "current-context": "test",
+	must(t, os.WriteFile(
+		dir+"/kubeconfig",
+		fmt.Appendf(nil, `{"apiVersion": "v1", "kind": "Config", "current-context": "test",
 		"contexts": [{"name": "test", "context": {"cluster": "test", "user": "test"}}], "users": [{"name": "test", "user": {"token": %q}}],
-		"clusters": [{"name": "test", "cluster": {"server": %q, "certificate-authority": %q}}]}`, api.Token, api.URL, api.CAFile), 0o600))
+		"clusters": [{"name": "test", "cluster": {"server": %q, "certificate-authority": %q}}]}`, api.Token,
+			api.URL, api.CAFile),
+		0o600,
+	))
 	t.Setenv("KUBECONFIG", dir+"/kubeconfig")
 	return api
 }
@@ -142,11 +153,18 @@ func (a apiServer) clear(ctx context.Context, in collection) error {
 	if err != nil || len(objects) == 0 {
 		return err
 	}
+
 	for _, o := range objects {
 		if len(o.Metadata.Finalizers) == 0 {
 			continue
 		}
-		err := a.write(ctx, http.MethodPatch, o.path(), "application/merge-patch+json", `{"metadata": {"finalizers": null}}`)
+		err := a.write(
+			ctx,
+			http.MethodPatch,
+			o.path(),
+			"application/merge-patch+json",
+			`{"metadata": {"finalizers": null}}`,
+		)
 		if err != nil {
 			return err
 		}
@@ -166,6 +184,7 @@ func (a apiServer) watch(ctx context.Context, in collection) (next func() (event
 	if err != nil {
 		return nil, err
 	}
+
 	context.AfterFunc(ctx, func() { _ = answer.Close() })
 	events := json.NewDecoder(answer)
 	return func() (e event, err error) {

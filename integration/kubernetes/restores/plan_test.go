@@ -34,7 +34,8 @@ func (r *round) planObjects() (steps []step) {
 	groupings := []func(object) string{
 		func(object) string { return "" },
 		func(o object) string { return o.Metadata.Namespace },
-		func(o object) string { // by kind, as Velero goes, but with the records apart from the other Secrets
+		// by kind, as Velero goes, but with the records apart from the other Secrets
+		func(o object) string {
 			if o.in == secretsIn(r.release) {
 				return "records"
 			}
@@ -44,7 +45,9 @@ func (r *round) planObjects() (steps []step) {
 	groupOf := groupings[(r.seed+r.seed/3)%3]
 	// The names of records differ from site to site. Sorting them by their resources gives a seed the same order at every site.
 	objects := shuffled(r.random, slices.SortedStableFunc(slices.Values(r.saved), func(a, b object) int {
-		return cmp.Or(cmp.Compare(a.in, b.in), cmp.Compare(a.Metadata.Annotations[resourceAnnotation], b.Metadata.Annotations[resourceAnnotation]))
+		return cmp.Or(cmp.Compare(a.in, b.in), cmp.Compare(
+			a.Metadata.Annotations[resourceAnnotation], b.Metadata.Annotations[resourceAnnotation],
+		))
 	}))
 	groups := shuffled(r.random, slices.Compact(slices.Sorted(slices.Values(testbed.Map(objects, groupOf)))))
 	pause := step{"let the controller act", r.pause}
@@ -58,12 +61,14 @@ func (r *round) planObjects() (steps []step) {
 			}
 		}
 	}
+
 	start := []int{0, 1 + r.random.IntN(len(steps)-1), len(steps)}[r.seed%3]
 	steps = slices.Insert(steps, start, step{"start the controller", r.startController})
 	if len(groups) == 1 {
 		steps = insertAfter(r.random, start+1, steps, pause)
 		steps = insertAfter(r.random, start+1, steps, pause)
 	}
+
 	switch r.random.IntN(3) {
 	case 0:
 		steps = insertAfter(r.random, start+1, steps, step{"restart the controller", r.restartController})

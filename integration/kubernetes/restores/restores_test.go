@@ -39,10 +39,12 @@ func TestRestores(t *testing.T) {
 	if *tenantCount < 1 || *orderCount < 1 {
 		t.Fatal("-tenants and -orders must be 1 or more")
 	}
-	for _, program := range []*testbed.Program{rig.Flotilla, controllerProgram} { // built now, so that the compiler gets all cores
+	// built now, so that the compiler gets all cores
+	for _, program := range []*testbed.Program{rig.Flotilla, controllerProgram} {
 		_, err := program.Path()
 		must(t, err)
 	}
+
 	// The programs mostly wait for each other. With one thread each and less garbage collection, they use less CPU time.
 	t.Setenv("GOMAXPROCS", "1")
 	t.Setenv("GOGC", "400")
@@ -63,6 +65,7 @@ func TestRestores(t *testing.T) {
 			case r.site = <-idle:
 			default:
 			}
+
 			ctx, reject := context.WithCancelCause(t.Context())
 			defer reject(nil)
 			r.t, r.ctx = t, ctx
@@ -184,7 +187,10 @@ func (r *round) checkTenant(k *tenant) error {
 	if !r.dataLost || r.judge.readyOf(k).Status == "True" {
 		old = mustWork
 	}
-	return errors.Join(r.judge.checkClients(k, k.clients, old), r.judge.checkClients(k, r.judge.issuedTo(k), mayBeRefused))
+	return errors.Join(
+		r.judge.checkClients(k, k.clients, old),
+		r.judge.checkClients(k, r.judge.issuedTo(k), mayBeRefused),
+	)
 }
 
 // restoreKeyspace also tries the clients of a tenant with shards, because one keyspace must not stand in for another that is still missing.

@@ -71,7 +71,9 @@ func (s *site) setUp(name, dir string) {
 	s.must(err)
 	s.operator = s.clientInDir("the operator", s.cluster.AdminCertificate())
 	s.nodeCAs = admin.RootCAs
-	s.release, s.namespaces, s.bucket = name+"-flotilla", []string{name + "-a", name + "-b", name + "-c"}, s.cluster.Path("bucket")
+	s.release, s.namespaces, s.bucket = name+"-flotilla", []string{
+		name + "-a", name + "-b", name + "-c",
+	}, s.cluster.Path("bucket")
 	for _, namespace := range append([]string{s.release}, s.namespaces...) {
 		s.must(s.api.create(s.ctx, object{in: "/api/v1/namespaces", Metadata: metadata{Name: namespace}}))
 	}
@@ -96,11 +98,16 @@ func (s *site) declareTenants() {
 	for _, namespace := range s.namespaces {
 		allowed[namespace] = &limits{}
 	}
+
 	for i := range *tenantCount {
 		s.tenants = append(s.tenants, s.newTenant(i, allowed))
 		s.must(s.api.create(s.ctx, s.tenants[i].resource))
 	}
-	file, err := json.Marshal(fields{"default": fields{"keyspaces": 3 * *tenantCount, "storage": "1Ti"}, "namespaces": allowed})
+
+	file, err := json.Marshal(fields{
+		"default":    fields{"keyspaces": 3 * *tenantCount, "storage": "1Ti"},
+		"namespaces": allowed,
+	})
 	s.must(err)
 	s.must(os.WriteFile(s.cluster.Path("limits.json"), file, 0o600))
 	s.startController()
@@ -140,6 +147,7 @@ func (s *site) saveObjects() {
 			s.saved, byPath[o.path()] = append(s.saved, o), o
 		}
 	}
+
 	for _, k := range s.tenants {
 		status := byPath[k.resource.path()].Status
 		k.keyspaces = []string{status.Keyspace}
@@ -149,6 +157,7 @@ func (s *site) saveObjects() {
 		if shards, _ := k.resource.Spec["shards"].([]fields); len(status.Shards) != len(shards) {
 			s.t.Fatalf("%v has asked for the shards %v, and has %v", k, shards, status.Shards)
 		}
+
 		for path := range k.secrets {
 			secret := byPath[path]
 			c, err := k.clientIn(secret, "old")
@@ -166,10 +175,15 @@ func (s *site) saveObjects() {
 func (s *site) writeData() {
 	for _, k := range s.tenants {
 		for _, keyspace := range k.keyspaces {
-			s.must(s.call(s.ctx, k.clients[len(k.clients)-1], k.hostOf(keyspace), func(ctx context.Context, kv pb.KVClient) error {
-				_, err := kv.Put(ctx, &pb.PutRequest{Key: keyOf(keyspace)})
-				return err
-			}))
+			s.must(s.call(
+				s.ctx,
+				k.clients[len(k.clients)-1],
+				k.hostOf(keyspace),
+				func(ctx context.Context, kv pb.KVClient) error {
+					_, err := kv.Put(ctx, &pb.PutRequest{Key: keyOf(keyspace)})
+					return err
+				},
+			))
 		}
 	}
 }

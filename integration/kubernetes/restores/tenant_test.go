@@ -59,12 +59,17 @@ func (s *site) newTenant(i int, allowed map[string]*limits) *tenant {
 	namespace, name := s.namespaces[i%len(s.namespaces)], fmt.Sprint("plane-", i/len(s.namespaces))
 	spec := fields{"quota": "64Mi"}
 	k := &tenant{secrets: map[string]secretKeys{}, resource: object{
-		in: resourcesIn(namespace), APIVersion: "flotilla.dev/v1alpha1", Kind: "Keyspace", Metadata: metadata{Name: name, Namespace: namespace}, Spec: spec,
+		in:         resourcesIn(namespace),
+		APIVersion: "flotilla.dev/v1alpha1",
+		Kind:       "Keyspace",
+		Metadata:   metadata{Name: name, Namespace: namespace},
+		Spec:       spec,
 	}}
 	k.askForSecrets(i)
 	if i%2 == 1 {
 		spec["deletionPolicy"] = "Delete"
 	}
+
 	switch events := (fields{"name": "events", "quota": "32Mi"}); {
 	case i%9 == 4:
 		spec["shards"] = []fields{events, {"name": "leases", "quota": "32Mi"}}
@@ -81,12 +86,18 @@ func (s *site) newTenant(i int, allowed map[string]*limits) *tenant {
 		k.clients = append(k.clients, earlier)
 		spec["existingKeyspace"], allowed[namespace].Adopt = existing, append(allowed[namespace].Adopt, existing)
 	}
+
 	if i%7 == 4 || i%14 == 10 {
 		ca := s.sign(&x509.Certificate{
-			Subject: pkix.Name{CommonName: fmt.Sprint("CA of tenant ", i)}, IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
+			Subject:               pkix.Name{CommonName: fmt.Sprint("CA of tenant ", i)},
+			IsCA:                  true,
+			BasicConstraintsValid: true,
+			KeyUsage:              x509.KeyUsageCertSign,
 		}, nil)
 		k.clients = append(k.clients, s.clientOfCA("a client of the CA in spec.trust", ca))
-		spec["trust"] = []fields{{"pem": string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: ca.Leaf.Raw}))}}
+		spec["trust"] = []fields{{
+			"pem": string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: ca.Leaf.Raw})),
+		}}
 		allowed[namespace].Trust = append(allowed[namespace].Trust, fmt.Sprintf("%x", sha256.Sum256(ca.Leaf.Raw)))
 	}
 	return k
@@ -111,7 +122,10 @@ func (k *tenant) askForSecrets(i int) {
 		spec["secrets"] = []fields{{"name": name, "format": "ClusterAPI"}}
 		k.secrets[path+"-apiserver-etcd-client"] = usual
 	case 4:
-		spec["secrets"] = []fields{{"name": name}, {"name": name + "-renamed", "keys": fields{"tls.crt": "client.pem"}, "validityDays": 7}}
+		spec["secrets"] = []fields{
+			{"name": name},
+			{"name": name + "-renamed", "keys": fields{"tls.crt": "client.pem"}, "validityDays": 7},
+		}
 		k.secrets[path], k.secrets[path+"-renamed"] = usual, secretKeys{"client.pem", "tls.key"}
 	}
 }
@@ -136,7 +150,9 @@ func (s *site) clientInDir(name, dir string) client {
 
 func (s *site) clientOfCA(name string, ca tls.Certificate) client {
 	return client{name: name, certificate: s.sign(&x509.Certificate{
-		Subject: pkix.Name{CommonName: "root"}, KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
+		Subject:     pkix.Name{CommonName: "root"},
+		KeyUsage:    x509.KeyUsageDigitalSignature,
+		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
 	}, &ca)}
 }
 
@@ -167,14 +183,26 @@ func (k *tenant) hostOf(keyspace string) string {
 }
 
 // call runs f on a new connection to the node, and repeats it until the node has served or refused it.
-func (s *site) call(ctx context.Context, c client, host string, f func(context.Context, pb.KVClient) error) (err error) {
+func (s *site) call(
+	ctx context.Context,
+	c client,
+	host string,
+	f func(context.Context, pb.KVClient) error,
+) (err error) {
 	security := credentials.NewTLS(&tls.Config{
 		RootCAs: s.nodeCAs, CurvePreferences: []tls.CurveID{tls.X25519},
-		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &c.certificate, nil },
+		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+			return &c.certificate, nil
+		},
 	})
 	_ = rig.Eventually(ctx, func(ctx context.Context) error { // err has the result of the last try
 		var conn *grpc.ClientConn
-		conn, err = grpc.NewClient("passthrough:///"+s.node.Addr, grpc.WithTransportCredentials(security), grpc.WithAuthority(host), grpc.WithNoProxy())
+		conn, err = grpc.NewClient(
+			"passthrough:///"+s.node.Addr,
+			grpc.WithTransportCredentials(security),
+			grpc.WithAuthority(host),
+			grpc.WithNoProxy(),
+		)
 		if err != nil {
 			return nil
 		}
@@ -191,5 +219,8 @@ func (s *site) call(ctx context.Context, c client, host string, f func(context.C
 // isRefusal reports whether the node has answered that it does not let the client in. If the main keyspace is missing and two shards
 // are back, its clients are told with InvalidArgument to name a keyspace.
 func isRefusal(err error) bool {
-	return slices.Contains([]codes.Code{codes.Unauthenticated, codes.PermissionDenied, codes.NotFound, codes.InvalidArgument}, status.Code(err))
+	return slices.Contains(
+		[]codes.Code{codes.Unauthenticated, codes.PermissionDenied, codes.NotFound, codes.InvalidArgument},
+		status.Code(err),
+	)
 }

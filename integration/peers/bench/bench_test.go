@@ -47,11 +47,13 @@ func TestMediansAndRatios(t *testing.T) {
 		r.add("a", follower, sample{rate: n / 2})
 		r.add("<b>", write, sample{rate: n / 4})
 	}
+
 	r.summarize()
 	got := []float64{r.find("a", write).Median[rate], r.find("<b>", write).Ratio, r.find("a", follower).OfBaseline}
 	if !slices.Equal(got, []float64{400, 4, 0.5}) || !strings.Contains(r.tables(), "100 to 9000") {
 		t.Errorf("median, ratio and share are %v in\n%s", got, r.tables())
 	}
+
 	var svg struct {
 		Rects []struct {
 			Width string `xml:"width,attr"`
@@ -105,6 +107,7 @@ func TestLatenciesAreSampledFromTheWholeRun(t *testing.T) {
 	}
 	middle := latency.Quantile(c.took, 0.5)
 	if len(c.took) != 1000 || c.requests != 100_000 || middle < 35_000 || middle > 65_000 {
-		t.Errorf("%d of %d latencies are kept, with a median of %.0f; want 1000 of 100000, and about 50000", len(c.took), c.requests, middle)
+		t.Errorf("%d of %d latencies are kept, with a median of %.0f; want 1000 of 100000, and about 50000",
+			len(c.took), c.requests, middle)
 	}
 }

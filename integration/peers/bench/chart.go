@@ -15,8 +15,10 @@ func (r *report) chart() []byte {
 		panel := bars.Panel{Title: s.title()}
 		for _, row := range slices.DeleteFunc(r.loads(), func(r *row) bool { return r.Shape != s }) {
 			panel.Bars = append(panel.Bars, bars.Bar{
-				Label: row.System, Ours: row.System == r.Rows[0].System,
-				Value: row.Median[rate], Text: number(row.Median[rate]) + " (" + number(row.Median[median]) + " ms)",
+				Label: row.System,
+				Ours:  row.System == r.Rows[0].System,
+				Value: row.Median[rate],
+				Text:  number(row.Median[rate]) + " (" + number(row.Median[median]) + " ms)",
 			})
 		}
 		if len(panel.Bars) > 1 || systems == 1 {
@@ -27,7 +29,11 @@ func (r *report) chart() []byte {
 }
 
 func (s shape) title() string {
-	what := map[string]string{kindWrite: "Writes", kindFollower: "Writes at a follower", kindRead: "Linearizable reads"}[s.Kind]
+	what := map[string]string{
+		kindWrite:    "Writes",
+		kindFollower: "Writes at a follower",
+		kindRead:     "Linearizable reads",
+	}[s.Kind]
 	if s.Groups > 1 {
 		what += fmt.Sprintf(", %d of %d groups", s.Busy, s.Groups)
 	}

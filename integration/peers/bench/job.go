@@ -53,6 +53,7 @@ func serveJob(encoded string, known []system.System) error {
 	if err := json.Unmarshal([]byte(encoded), &j); err != nil {
 		return err
 	}
+
 	chosen, err := choose(known, j.System)
 	if err != nil {
 		return err
@@ -60,6 +61,7 @@ func serveJob(encoded string, known []system.System) error {
 	if err := j.start(chosen[0]); err != nil {
 		return err
 	}
+
 	for _, s := range j.Shapes {
 		result, err := j.measure(s)
 		if err != nil {
@@ -108,6 +110,7 @@ func (j *job) measure(s shape) (sample, error) {
 			return nil, err
 		}
 	}
+
 	if err := j.findLeaders(ctx); err != nil {
 		return nil, err
 	}
@@ -122,6 +125,7 @@ func (j *job) measure(s shape) (sample, error) {
 		}
 		defer pprof.StopCPUProfile()
 	}
+
 	if s.Kind == kindIdle {
 		return j.idle(), nil
 	}

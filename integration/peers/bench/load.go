@@ -37,14 +37,20 @@ type client struct {
 	cluster     system.Cluster
 	node, group int
 	key         uint64
-	last        []byte    // the last acknowledged command
-	took        []float64 // milliseconds, of a random sample of the requests; its capacity is the size of that sample
-	requests    int
-	retries     int
+	last        []byte // the last acknowledged command
+	// milliseconds, of a random sample of the requests; its capacity is the size of that sample
+	took     []float64
+	requests int
+	retries  int
 }
 
 func (j *job) client(s shape, n int) *client {
-	c := &client{cluster: j.cluster, key: uint64(n), group: n % s.Busy, took: make([]float64, 0, max(2, keptLatencies/s.Clients))}
+	c := &client{
+		cluster: j.cluster,
+		key:     uint64(n),
+		group:   n % s.Busy,
+		took:    make([]float64, 0, max(2, keptLatencies/s.Clients)),
+	}
 	c.node = j.leaders[c.group]
 	if s.Kind == kindFollower {
 		c.node = (c.node + 1) % system.Nodes
@@ -111,7 +117,8 @@ func drive(ctx context.Context, clients []*client, d time.Duration, op func(*cli
 	for _, c := range clients {
 		c.took, c.requests, c.retries = c.took[:0], 0, 0
 		all.Go(func() error {
-			ctx, cancel := context.WithCancel(ctx) // clients that shared a context would contend for its locks
+			// clients that shared a context would contend for its locks
+			ctx, cancel := context.WithCancel(ctx)
 			defer cancel()
 			for {
 				if err := op(c, ctx); err != nil || time.Since(began) >= d {
@@ -135,11 +142,13 @@ func (j *job) load(ctx context.Context, s shape) (sample, error) {
 	if err := drive(ctx, clients, j.warming(), op); err != nil {
 		return nil, err
 	}
+
 	var err error
 	costs, seconds := j.costs(func() { err = drive(ctx, clients, j.Time, op) })
 	if err != nil {
 		return nil, err
 	}
+
 	var took []float64
 	var ops float64
 	result := sample{}
@@ -148,6 +157,7 @@ func (j *job) load(ctx context.Context, s shape) (sample, error) {
 		ops += float64(c.requests)
 		result["retries"] += float64(c.retries)
 	}
+
 	result[rate], result[median], result[tail] = ops/seconds, latency.Quantile(took, 0.5), latency.Quantile(took, 0.99)
 	for name, n := range costs {
 		result[name] = n / ops
@@ -179,8 +189,11 @@ func (j *job) idle() sample {
 	runtime.ReadMemStats(&m)
 	costs, seconds := j.costs(func() { time.Sleep(j.Idle) })
 	result := sample{
-		"% of a core": costs["CPU µs"] / seconds / 1e4, "goroutines": float64(runtime.NumGoroutine()), "birth s": j.startTime.Seconds(),
-		"heap MiB": float64(m.HeapAlloc) / (1 << 20), "held MiB": float64(m.Sys-m.HeapReleased) / (1 << 20),
+		"% of a core": costs["CPU µs"] / seconds / 1e4,
+		"goroutines":  float64(runtime.NumGoroutine()),
+		"birth s":     j.startTime.Seconds(),
+		"heap MiB":    float64(m.HeapAlloc) / (1 << 20),
+		"held MiB":    float64(m.Sys-m.HeapReleased) / (1 << 20),
 	}
 	for _, name := range []string{"sent B", "frames", "syncs"} {
 		if n, counted := costs[name]; counted {
@@ -211,5 +224,9 @@ func usage() sample {
 	runtime.ReadMemStats(&m)
 	var u syscall.Rusage
 	_ = syscall.Getrusage(syscall.RUSAGE_SELF, &u) // it fails only for invalid arguments
-	return sample{"CPU µs": float64(u.Utime.Nano()+u.Stime.Nano()) / 1000, "allocs": float64(m.Mallocs), "alloc B": float64(m.TotalAlloc)}
+	return sample{
+		"CPU µs":  float64(u.Utime.Nano()+u.Stime.Nano()) / 1000,
+		"allocs":  float64(m.Mallocs),
+		"alloc B": float64(m.TotalAlloc),
+	}
 }

@@ -46,7 +46,12 @@ func Main(systems ...system.System) {
 
 func parseFlags() *options {
 	var o options
-	flag.StringVar(&o.shapes, "shapes", allShapes, fmt.Sprintf("loads, each KIND[/groups=N][/busy=N][/clients=N] with a KIND of %v", kinds))
+	flag.StringVar(
+		&o.shapes,
+		"shapes",
+		allShapes,
+		fmt.Sprintf("loads, each KIND[/groups=N][/busy=N][/clients=N] with a KIND of %v", kinds),
+	)
 	flag.StringVar(&o.systems, "systems", "", "names of the systems to run, with commas between (default all)")
 	flag.IntVar(&o.rounds, "rounds", 5, "how often each system runs each shape")
 	flag.DurationVar(&o.Time, "time", 20*time.Second, "how long a load is measured, after up to a second to warm up")
@@ -70,6 +75,7 @@ func (o *options) run(systems []system.System) error {
 	if err != nil {
 		return err
 	}
+
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	r := newReport()
@@ -84,6 +90,7 @@ func (o *options) run(systems []system.System) error {
 			break
 		}
 	}
+
 	r.summarize()
 	fmt.Print(r.tables())
 	if o.json != "" {
@@ -102,15 +109,19 @@ func (o *options) plan(known []system.System) (jobs []job, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	systems, err := choose(known, o.systems)
 	if err != nil {
 		return nil, err
 	}
+
 	for round := range o.rounds {
 		for _, groups := range distinct(shapes, func(s shape) int { return s.Groups }) {
 			for n := range systems {
 				sys := systems[(round+n)%len(systems)]
-				own := slices.DeleteFunc(slices.Clone(shapes), func(s shape) bool { return s.Groups != groups || !s.suits(sys) })
+				own := slices.DeleteFunc(slices.Clone(shapes), func(s shape) bool {
+					return s.Groups != groups || !s.suits(sys)
+				})
 				if len(own) > 0 {
 					jobs = append(jobs, job{settings: o.settings, System: sys.Name, Shapes: own})
 				}
@@ -155,16 +166,20 @@ func (j job) spawn(ctx context.Context, r *report) error {
 	if err != nil {
 		return err
 	}
+
 	j.Dir, err = os.MkdirTemp(j.Dir, "peers-")
 	if err != nil {
 		return err
 	}
 	defer os.RemoveAll(j.Dir)
+
 	encoded, err := json.Marshal(j)
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, time.Duration(len(j.Shapes)+1)*j.limit()) // not every system respects a context
+
+	// not every system respects a context
+	ctx, cancel := context.WithTimeout(ctx, time.Duration(len(j.Shapes)+1)*j.limit())
 	defer cancel()
 	cmd := exec.CommandContext(ctx, self)
 	cmd.Env = append(os.Environ(), jobVariable+"="+string(encoded))

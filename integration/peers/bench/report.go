@@ -30,7 +30,15 @@ type row struct {
 }
 
 func newReport() *report {
-	return &report{Machine: fmt.Sprintf("%d cores, %s/%s, %s", runtime.GOMAXPROCS(0), runtime.GOOS, runtime.GOARCH, runtime.Version())}
+	return &report{
+		Machine: fmt.Sprintf(
+			"%d cores, %s/%s, %s",
+			runtime.GOMAXPROCS(0),
+			runtime.GOOS,
+			runtime.GOARCH,
+			runtime.Version(),
+		),
+	}
 }
 
 func (r *report) find(system string, s shape) *row {
@@ -53,7 +61,9 @@ func (r *report) add(system string, s shape, figures sample) {
 
 // of returns the rows whose shapes are of these kinds.
 func (r *report) of(kinds ...string) []*row {
-	return slices.DeleteFunc(slices.Clone(r.Rows), func(r *row) bool { return !slices.Contains(kinds, r.Shape.Kind) })
+	return slices.DeleteFunc(slices.Clone(r.Rows), func(r *row) bool {
+		return !slices.Contains(kinds, r.Shape.Kind)
+	})
 }
 
 func (r *report) loads() []*row { return r.of(kindWrite, kindFollower, kindRead) }
@@ -70,13 +80,16 @@ func (r *row) quantile(name string, q float64) float64 {
 // summarize puts the rows of a shape together, and fills in medians and ratios.
 func (r *report) summarize() {
 	shapes := distinct(r.Rows, func(r *row) shape { return r.Shape })
-	slices.SortStableFunc(r.Rows, func(a, b *row) int { return slices.Index(shapes, a.Shape) - slices.Index(shapes, b.Shape) })
+	slices.SortStableFunc(r.Rows, func(a, b *row) int {
+		return slices.Index(shapes, a.Shape) - slices.Index(shapes, b.Shape)
+	})
 	for _, row := range r.Rows {
 		row.Median = sample{}
 		for name := range row.Samples[0] {
 			row.Median[name] = row.quantile(name, 0.5)
 		}
 	}
+
 	for _, row := range r.loads() {
 		if first := r.find(r.Rows[0].System, row.Shape); first != nil && first != row {
 			row.Ratio = first.Median[rate] / row.Median[rate]
@@ -95,13 +108,20 @@ func (r *report) tables() string {
 	head := []string{"runs", rate, "range", median, tail, "most retries", r.Rows[0].System + " ÷ this", "÷ baseline"}
 	speed := table("Speed on "+r.Machine, r.loads(), head, func(r *row) []string {
 		return []string{
-			fmt.Sprint(len(r.Samples)), number(r.Median[rate]), number(r.quantile(rate, 0)) + " to " + number(r.quantile(rate, 1)),
-			number(r.Median[median]), number(r.Median[tail]), number(r.quantile("retries", 1)),
-			numberIf(r.Ratio, r.Ratio > 0), numberIf(r.OfBaseline, r.OfBaseline > 0),
+			fmt.Sprint(len(r.Samples)),
+			number(r.Median[rate]),
+			number(r.quantile(rate, 0)) + " to " + number(r.quantile(rate, 1)),
+			number(r.Median[median]),
+			number(r.Median[tail]),
+			number(r.quantile("retries", 1)),
+			numberIf(r.Ratio, r.Ratio > 0),
+			numberIf(r.OfBaseline, r.OfBaseline > 0),
 		}
 	})
-	return speed + figures("Cost of one operation, all nodes and the client together", r.loads(), rate, median, tail, "retries") +
-		figures("At rest, all nodes together", r.of(kindIdle)) + figures("Writes to a group after a rest", r.of(kindWake))
+	return speed +
+		figures("Cost of one operation, all nodes and the client together", r.loads(), rate, median, tail, "retries") +
+		figures("At rest, all nodes together", r.of(kindIdle)) +
+		figures("Writes to a group after a rest", r.of(kindWake))
 }
 
 // figures returns a table of all medians but those left out.
@@ -110,7 +130,9 @@ func figures(title string, rows []*row, leftOut ...string) string {
 	for _, r := range rows {
 		maps.Copy(all, r.Median)
 	}
-	names := slices.DeleteFunc(slices.Sorted(maps.Keys(all)), func(name string) bool { return slices.Contains(leftOut, name) })
+	names := slices.DeleteFunc(slices.Sorted(maps.Keys(all)), func(name string) bool {
+		return slices.Contains(leftOut, name)
+	})
 	return table(title, rows, names, func(r *row) (cells []string) {
 		for _, name := range names {
 			n, known := r.Median[name]

@@ -16,7 +16,8 @@ const (
 	kindFollower = "follower" // clients write at another node
 	kindRead     = "read"     // clients read at the leader
 	kindIdle     = "idle"     // nobody asks anything
-	kindWake     = "wake"     // one client writes twice to each of the busy groups, after an idle time
+	// one client writes twice to each of the busy groups, after an idle time
+	kindWake = "wake"
 )
 
 var kinds = []string{kindWrite, kindFollower, kindRead, kindIdle, kindWake}
@@ -41,6 +42,7 @@ func parseShapes(list string) (shapes []shape, err error) {
 		if !slices.Contains(kinds, s.Kind) {
 			return nil, fmt.Errorf("shape %q: it must begin with one of %v", text, kinds)
 		}
+
 		fields := map[string]*int{"groups": &s.Groups, "busy": &s.Busy, "clients": &s.Clients}
 		for _, part := range parts[1:] {
 			name, value, _ := strings.Cut(part, "=")
@@ -50,6 +52,7 @@ func parseShapes(list string) (shapes []shape, err error) {
 			}
 			*fields[name] = n
 		}
+
 		s.Busy = cmp.Or(s.Busy, s.Groups)
 		if s.Busy > s.Groups {
 			return nil, fmt.Errorf("shape %q: more busy groups than groups", text)

@@ -154,7 +154,9 @@ func (r *run) carryOut(ctx context.Context, s step) error {
 func (r *run) skips(ctx context.Context, s step) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return len(r.failed) >= maxFailures || len(r.failed) > 0 && ctx.Err() != nil || slices.Contains(r.failed, s.Keyspace)
+	return len(r.failed) >= maxFailures ||
+		len(r.failed) > 0 && ctx.Err() != nil ||
+		slices.Contains(r.failed, s.Keyspace)
 }
 
 func (r *run) recordResult(s step, err error) {

@@ -81,6 +81,7 @@ func TestASecondRunProposesNothingAndWakesNothing(t *testing.T) {
 				do(id)
 			}
 		}
+
 		time.Sleep(10 * time.Second)
 		applied := c.Node(1).Host.View().Applied
 		c.apply(file)
@@ -88,7 +89,8 @@ func TestASecondRunProposesNothingAndWakesNothing(t *testing.T) {
 		time.Sleep(200 * time.Millisecond)
 		for _, id := range nodes {
 			if host := c.Node(id).Host; len(host.AwakeReplicas()) != 1 || host.View().Applied != applied {
-				t.Errorf("node %d: group 0 went from %d to %d; awake: %+v", id, applied, host.View().Applied, host.AwakeReplicas())
+				t.Errorf("node %d: group 0 went from %d to %d; awake: %+v",
+					id, applied, host.View().Applied, host.AwakeReplicas())
 			}
 		}
 	})
@@ -98,24 +100,36 @@ func TestARunThatIsInterruptedAtEachStepIsSafeAndEnds(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, c cluster) {
 		old, next := etcdtest.NewAuthority(t, "old"), etcdtest.NewAuthority(t, "next")
 		c.apply(fmt.Sprintf(`keyspaces: [{name: kept, open: true, trust: [pem: %q]}]`, pemOf(old)))
-		file := fmt.Sprintf(`{cluster: {settings: {compaction: 1h}}, keyspaces: [{name: z, quota: 1Mi, trust: [pem: %q]},
-			{name: kept, open: false, settings: {compaction: off}, trust: [pem: %[1]q]}]}`, pemOf(next))
+		file := fmt.Sprintf(
+			`{cluster: {settings: {compaction: 1h}}, keyspaces: [{name: z, quota: 1Mi, trust: [pem: %q]},
+			{name: kept, open: false, settings: {compaction: off}, trust: [pem: %[1]q]}]}`,
+			pemOf(next),
+		)
 		p := c.plan(file)
-		for _, want := range []string{"cluster: compaction changes from unset to 1h", `the clients of "CN=old"`, "shared with keyspace z", "even with a password"} {
+		for _, want := range []string{
+			"cluster: compaction changes from unset to 1h",
+			`the clients of "CN=old"`,
+			"shared with keyspace z",
+			"even with a password",
+		} {
 			if got := fmt.Sprint(p.Costs, p.Rights); !strings.Contains(got, want) {
 				t.Errorf("no warning %q in %s", want, got)
 			}
 		}
+
 		for range p.Changes {
 			ctx, interrupt := context.WithCancel(t.Context())
 			err := p.Apply(ctx, c.client, declared.Options{Done: func(declared.Change) { interrupt() }})
 			interrupt()
 			p = c.plan(file)
 			kept := p.State.Keyspaces["kept"]
-			if err == nil && len(p.Changes) > 0 || len(kept.Trust) == 0 || p.State.Settings["compaction"] == "1h" && kept.Settings["compaction"] != "off" {
+			if err == nil && len(p.Changes) > 0 ||
+				len(kept.Trust) == 0 ||
+				p.State.Settings["compaction"] == "1h" && kept.Settings["compaction"] != "off" {
 				t.Fatalf("after %v, with %v left: %+v", err, p.Changes, p.State)
 			}
 		}
+
 		c.wantNoChange(file)
 		isHome := func(name string) bool { return certauth.IsHome(c.Node(1).Host.View(), name, next.Certificate) }
 		before, wasFirst := c.dump(), isHome("z")
@@ -123,7 +137,8 @@ func TestARunThatIsInterruptedAtEachStepIsSafeAndEnds(t *testing.T) {
 		moved := isHome("kept")
 		c.apply(before)
 		if !wasFirst || !moved || c.dump() != before {
-			t.Errorf("the first in the file is the home: %v; home moves it: %v; the dump was\n%s\nand is\n%s", wasFirst, moved, before, c.dump())
+			t.Errorf("the first in the file is the home: %v; home moves it: %v; the dump was\n%s\nand is\n%s",
+				wasFirst, moved, before, c.dump())
 		}
 	})
 }
@@ -138,10 +153,14 @@ func TestTheClusterChecksEverythingBeforehand(t *testing.T) {
 			"settings: {compaction: 1e3}": `compaction "1e3"`,
 			"settings: {compaction: 0}":   `compaction "0"`,
 			home:                          "keyspace a is already the home",
-			fmt.Sprintf("trust: [pem: %q]", pemOf(&etcdtest.Authority{Certificate: c.CA.Certificate})): "the cluster's own",
+			fmt.Sprintf("trust: [pem: %q]", pemOf(&etcdtest.Authority{
+				Certificate: c.CA.Certificate,
+			})): "the cluster's own",
 		} {
 			_, err := c.prepare("keyspaces:\n- {name: a, " + home + "}\n- name: b\n  " + field)
-			if !errors.Is(err, declared.ErrInvalid) || !strings.HasPrefix(err.Error(), "f:4: keyspace b: ") || !strings.Contains(err.Error(), want) {
+			if !errors.Is(err, declared.ErrInvalid) ||
+				!strings.HasPrefix(err.Error(), "f:4: keyspace b: ") ||
+				!strings.Contains(err.Error(), want) {
 				t.Errorf("%.40s: got %v, want %s", field, err, want)
 			}
 		}
@@ -158,13 +177,17 @@ func TestLargeFilesAndFullListsOfCAs(t *testing.T) {
 			}
 			c.apply(fmt.Sprintf("keyspaces: [{name: default, trust: [pem: %q]}]", cas))
 		}
+
 		var f declared.File
 		for i := range 600 {
 			f.Keyspaces = append(f.Keyspaces, declared.Keyspace{Name: fmt.Sprintf("%060d", i)}.WithDefaults())
 		}
+
 		p, err := declared.Prepare(t.Context(), c.client, f)
 		check(t, err)
-		if !slices.EqualFunc(p.Changes, f.Keyspaces, func(c declared.Change, k declared.Keyspace) bool { return c.Creates() && c.Keyspace == k.Name }) {
+		if !slices.EqualFunc(p.Changes, f.Keyspaces, func(c declared.Change, k declared.Keyspace) bool {
+			return c.Creates() && c.Keyspace == k.Name
+		}) {
 			t.Errorf("%d changes for %d new keyspaces", len(p.Changes), len(f.Keyspaces))
 		}
 	})

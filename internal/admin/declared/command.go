@@ -78,6 +78,7 @@ func (p *planner) acceptedSettings() map[fieldRef]string {
 	for name := range p.file.Cluster.Settings {
 		values[fieldRef{"", name}] = p.cluster[name]
 	}
+
 	for _, k := range p.file.Keyspaces {
 		for name := range k.Settings {
 			if actual, exists := p.plan.State.Keyspaces[k.Name]; exists {
@@ -85,6 +86,7 @@ func (p *planner) acceptedSettings() map[fieldRef]string {
 			}
 		}
 	}
+
 	for _, c := range p.plan.Changes {
 		values[fieldRef{c.Keyspace, c.Field}] = c.To
 	}

@@ -51,7 +51,13 @@ func TestACommandGetsTheWarningsOfAFile(t *testing.T) {
 				t.Errorf("%s: a file gets %q, and a command %q", entry, c.plan(text).Warnings(), got)
 			}
 		}
-		wantWarning(t, "no retention", c.review("cluster: {settings: {compaction: unset}}").Costs, "--etcd-auto-compaction-retention")
+
+		wantWarning(
+			t,
+			"no retention",
+			c.review("cluster: {settings: {compaction: unset}}").Costs,
+			"--etcd-auto-compaction-retention",
+		)
 		wantWarning(t, "a missing keyspace", c.review("keyspaces: [{name: b, open: true}]").Warnings(), "")
 		wantWarning(t, "a wrong value", c.review("keyspaces: [{name: a, settings: {replication: 0}}]").Warnings(), "")
 
@@ -66,13 +72,19 @@ func TestASmallNumberOfRevisionsKeepsItsMeaning(t *testing.T) {
 		const bare = "keyspaces: [{name: default, settings: {compaction: 24}}]"
 		wantWarning(t, "a command", c.review(bare).Notices, "'24h' or '24 revisions'")
 		wantWarning(t, "a file", c.plan(bare).Notices, "'24h' or '24 revisions'")
-		wantWarning(t, "a new keyspace", c.plan("keyspaces: [{name: new, settings: {compaction: 1}}]").Notices, "'1h' or '1 revision'")
+		wantWarning(
+			t,
+			"a new keyspace",
+			c.plan("keyspaces: [{name: new, settings: {compaction: 1}}]").Notices,
+			"'1h' or '1 revision'",
+		)
 		c.apply("{cluster: {settings: {compaction: 1 revision}}, keyspaces: [{name: default, settings: {compaction: 24 revisions}}]}")
 		c.wantNoChange(bare)
 		got := c.plan("keyspaces: [{name: default, settings: {compaction: 1h}}]").Changes[0].ForPeople()
 		if !strings.HasSuffix(got, "24 revisions -> 1h") {
 			t.Errorf("people read %q", got)
 		}
+
 		dump := c.dump()
 		c.apply("{cluster: {settings: {compaction: off}}, keyspaces: [{name: default, settings: {compaction: off}}]}")
 		c.apply(dump)

@@ -60,6 +60,7 @@ func settingCost(c Change, before, after map[string]string) string {
 	if c.Field == "compaction" {
 		return compactionCost(c)
 	}
+
 	from, _ := strconv.Atoi(c.From)
 	to, _ := strconv.Atoi(c.To)
 	switch {
@@ -68,7 +69,8 @@ func settingCost(c Change, before, after map[string]string) string {
 	case c.Field == "read-replicas" && to < from:
 		return fmt.Sprintf("read replicas fall from %d to %d", from, to)
 	case c.Field == "replace-after" && c.To == "off":
-		return "the replicas of a dead node are no longer replaced after " + c.From + ", so its groups stay under-replicated until you remove it"
+		return "the replicas of a dead node are no longer replaced after " + c.From +
+			", so its groups stay under-replicated until you remove it"
 	case c.Field == "audit-writes" && c.To == "off":
 		return "the audit log no longer records writes"
 	}
@@ -78,7 +80,8 @@ func settingCost(c Change, before, after map[string]string) string {
 // MayCost reports whether a setting of f can give something up, whatever the present values are. It stands in for settingCost where the
 // cluster does not say what they are.
 func (f File) MayCost() bool {
-	return mayCost(f.Cluster.Settings) || slices.ContainsFunc(f.Keyspaces, func(k Keyspace) bool { return mayCost(k.Settings) })
+	return mayCost(f.Cluster.Settings) ||
+		slices.ContainsFunc(f.Keyspaces, func(k Keyspace) bool { return mayCost(k.Settings) })
 }
 
 func mayCost(settings map[string]string) bool {
@@ -108,7 +111,8 @@ func compactionCost(c Change) string {
 	if retention.Inherits(c.To) && c.From != c.To {
 		return "compaction then follows the nodes' --etcd-auto-compaction-retention, which discards older history if it is set"
 	}
-	earlier, _ := retention.Parse(c.From) // the nodes' flags are not known here, and may keep everything
+	// the nodes' flags are not known here, and may keep everything
+	earlier, _ := retention.Parse(c.From)
 	next, _ := retention.Parse(c.To)
 	if !next.KeepsLess(earlier) {
 		return ""

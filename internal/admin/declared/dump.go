@@ -22,6 +22,7 @@ func (s *State) File() File {
 	if f.Cluster.Settings["maintenance"] == "none" {
 		delete(f.Cluster.Settings, "maintenance")
 	}
+
 	elsewhere := map[certauth.ID]bool{} // the CAs that a keyspace trusts without being their home
 	for _, a := range s.Keyspaces {
 		for i, ca := range a.Trust {
@@ -30,6 +31,7 @@ func (s *State) File() File {
 			}
 		}
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(s.Keyspaces)) {
 		a := s.Keyspaces[name]
 		if a.resourceCA() != nil {
@@ -41,8 +43,14 @@ func (s *State) File() File {
 		}
 		f.Keyspaces = append(f.Keyspaces, k)
 	}
+
 	if d := s.Standby; !d.IsZero() {
-		f.Standby = &Standby{Of: d.Of, Credentials: d.Credentials, Keyspaces: d.Keyspaces, Except: d.Except}
+		f.Standby = &Standby{
+			Of:          d.Of,
+			Credentials: d.Credentials,
+			Keyspaces:   d.Keyspaces,
+			Except:      d.Except,
+		}
 	}
 	return f
 }

@@ -128,7 +128,8 @@ func defaultSettings() map[string]string {
 func ParseQuota(text string) (int64, error) {
 	quota, ok := textutil.ParseSize(text)
 	if !ok || quota < MinQuota || quota > MaxQuota {
-		return 0, fmt.Errorf("%.40q is not a size from %s to %s (like 8GiB)", text, textutil.FormatSize(MinQuota), textutil.FormatSize(MaxQuota))
+		return 0, fmt.Errorf("%.40q is not a size from %s to %s (like 8GiB)",
+			text, textutil.FormatSize(MinQuota), textutil.FormatSize(MaxQuota))
 	}
 	return quota, nil
 }
@@ -190,6 +191,7 @@ func (f *File) declaration() (ops.Declaration, error) {
 			c.refuse(standbyField, "standby: %v", err)
 		}
 	}
+
 	for _, k := range f.Keyspaces {
 		if err := catalog.CheckKeyspaceName(k.Name); err != nil {
 			c.mistakes = append(c.mistakes, err.Error())
@@ -198,7 +200,11 @@ func (f *File) declaration() (ops.Declaration, error) {
 			c.refuse(fieldRef{k.Name, "name"}, "it is declared twice")
 		}
 		seen[k.Name] = true
-		q.Keyspaces = append(q.Keyspaces, ops.DeclaredKeyspace{Name: k.Name, Settings: c.settings(k.Name, k.Settings), Trust: c.trust(k)})
+		q.Keyspaces = append(q.Keyspaces, ops.DeclaredKeyspace{
+			Name:     k.Name,
+			Settings: c.settings(k.Name, k.Settings),
+			Trust:    c.trust(k),
+		})
 	}
 	return q, c.mistakes.orNil()
 }
@@ -233,10 +239,12 @@ func (c *checker) trust(k Keyspace) (list []ops.TrustedCA) {
 			c.refuse(at, "trust: a file cannot be read here: give its content as pem")
 			continue
 		}
+
 		certs, err := certificates(entry.PEM)
 		if err != nil {
 			c.refuse(at, "trust: %v", err)
 		}
+
 		for _, cert := range certs {
 			if i := indexOf(list, cert.Raw); i >= 0 {
 				list[i].Home = list[i].Home || entry.Home
@@ -261,7 +269,9 @@ var pemMarker = regexp.MustCompile(`\s*(-----(?:BEGIN|END) [A-Z0-9 ]+-----)\s*`)
 
 // certificates returns all certificates in a text. Unlike pki.ParseAuthorities it skips none, since to skip one would distrust it.
 func certificates(text string) (certs []*x509.Certificate, _ error) {
-	for block, rest := pem.Decode([]byte(pemMarker.ReplaceAllString(text, "\n$1\n"))); block != nil; block, rest = pem.Decode(rest) {
+	for block, rest := pem.Decode([]byte(pemMarker.ReplaceAllString(
+		text, "\n$1\n",
+	))); block != nil; block, rest = pem.Decode(rest) {
 		if block.Type != "CERTIFICATE" {
 			continue
 		}
@@ -270,10 +280,12 @@ func certificates(text string) (certs []*x509.Certificate, _ error) {
 			return nil, err
 		}
 		if len(cert.Raw) > catalog.MaxAuthorityBytes {
-			return nil, fmt.Errorf("the certificate of %.100q has more than %d bytes", cert.Subject, catalog.MaxAuthorityBytes)
+			return nil, fmt.Errorf("the certificate of %.100q has more than %d bytes",
+				cert.Subject, catalog.MaxAuthorityBytes)
 		}
 		certs = append(certs, cert)
 	}
+
 	switch {
 	case len(certs) < max(strings.Count(text, "BEGIN CERTIFICATE"), strings.Count(text, "END CERTIFICATE")):
 		return nil, errors.New("a certificate is damaged or cut off")

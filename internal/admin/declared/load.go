@@ -40,10 +40,14 @@ func Load(paths []string, stdin io.Reader) (_ File, warnings []string, _ error) 
 			l.readFile(path)
 		}
 	}
+
 	for _, dir := range l.subdirectories {
 		files, _, _ := list(dir)
 		if slices.ContainsFunc(files, func(path string) bool { return !l.seen[realPath(path)] }) {
-			warnings = append(warnings, "the subdirectory "+dir+" was not read: to apply its files, give it an -f of its own")
+			warnings = append(
+				warnings,
+				"the subdirectory "+dir+" was not read: to apply its files, give it an -f of its own",
+			)
 		}
 	}
 	f, err := l.result()
@@ -103,7 +107,8 @@ func (l *loader) readDirectory(dir string) {
 	if err != nil {
 		l.refusePath(dir, err)
 	} else if len(files) == 0 { // as with an empty file, a volume or a checkout is usually missing
-		l.refusePath(dir, fmt.Errorf("the directory has no file that ends in %s, and subdirectories are not read", strings.Join(extensions, ", ")))
+		l.refusePath(dir, fmt.Errorf("the directory has no file that ends in %s, and subdirectories are not read",
+			strings.Join(extensions, ", ")))
 	}
 	for _, path := range files {
 		l.readFile(path)
@@ -123,11 +128,13 @@ func (l *loader) readFile(path string) {
 	} else {
 		text, err = textutil.ReadFile(path, MaxBytes)
 	}
+
 	l.bytes += len(text)
 	if err != nil {
 		l.refusePath(path, err)
 	} else if l.bytes > MaxBytes {
-		l.refusePath(path, fmt.Errorf("with this one, the files have more than %s together: apply them in parts", textutil.FormatSize(MaxBytes)))
+		l.refusePath(path, fmt.Errorf("with this one, the files have more than %s together: apply them in parts",
+			textutil.FormatSize(MaxBytes)))
 	} else {
 		l.read(path, text, filepath.Dir(path))
 	}

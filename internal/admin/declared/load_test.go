@@ -16,21 +16,41 @@ import (
 func TestFilesAndDirectoriesAreOneDescription(t *testing.T) {
 	t.Chdir(t.TempDir())
 	keyspace := func(name string) string { return "keyspaces: [name: " + name + "]" }
-	half := strings.Repeat(",", declared.MaxBytes/2+1) // too complex, so it is not parsed, which would take long
+	// too complex, so it is not parsed, which would take long
+	half := strings.Repeat(",", declared.MaxBytes/2+1)
 	for path, text := range map[string]string{
-		"git/b.YML": keyspace("b"), "git/a.yaml": "keyspaces: [{name: a, trust: [file: ca.crt]}]", "git/c.json": `{"keyspaces": [{"name": "c"}]}`,
-		"git/ca.crt": pemOf(etcdtest.NewAuthority(t, "a")), "git/README.md": "{", "git/a.yaml~": "{", "git/.hidden.yaml": "{",
-		"git/old/d.yaml": keyspace("d"), "git/certs/x.crt": "",
-		"map/..2030/m.yaml": keyspace("m"), "twice.yaml": "\n" + keyspace("b"), "empty/notes.txt": "", "binary/x.json": "\x00\x01",
-		"set/1.yaml": "cluster: {settings: {balance: load}}", "set/2.yaml": "cluster: {settings: {balance: count}}", "broken/ok.yaml": keyspace("o"),
-		"large/1.yaml": half, "large/2.yaml": half,
+		"git/b.YML":         keyspace("b"),
+		"git/a.yaml":        "keyspaces: [{name: a, trust: [file: ca.crt]}]",
+		"git/c.json":        `{"keyspaces": [{"name": "c"}]}`,
+		"git/ca.crt":        pemOf(etcdtest.NewAuthority(t, "a")),
+		"git/README.md":     "{",
+		"git/a.yaml~":       "{",
+		"git/.hidden.yaml":  "{",
+		"git/old/d.yaml":    keyspace("d"),
+		"git/certs/x.crt":   "",
+		"map/..2030/m.yaml": keyspace("m"),
+		"twice.yaml":        "\n" + keyspace("b"),
+		"empty/notes.txt":   "",
+		"binary/x.json":     "\x00\x01",
+		"set/1.yaml":        "cluster: {settings: {balance: load}}",
+		"set/2.yaml":        "cluster: {settings: {balance: count}}",
+		"broken/ok.yaml":    keyspace("o"),
+		"large/1.yaml":      half,
+		"large/2.yaml":      half,
 	} {
 		check(t, os.MkdirAll(filepath.Dir(path), 0o700))
 		check(t, os.WriteFile(path, []byte(text), 0o600))
 	}
-	for link, target := range map[string]string{"map/..data": "..2030", "map/m.yaml": "..data/m.yaml", "link": "map", "broken/x.yaml": "gone"} {
+
+	for link, target := range map[string]string{
+		"map/..data":    "..2030",
+		"map/m.yaml":    "..data/m.yaml",
+		"link":          "map",
+		"broken/x.yaml": "gone",
+	} {
 		check(t, os.Symlink(target, link))
 	}
+
 	for paths, want := range map[string]string{
 		"git":                         "[a b c] [the subdirectory git/old was not read",
 		"git git/old - - ./git/b.YML": "[a b c d piped] []",

@@ -38,7 +38,9 @@ const (
 // The settings with their defaults. A file may have a million unknown fields that are looked up in them.
 var (
 	keyspaceSettings = sync.OnceValue(defaultSettings)
-	clusterSettings  = sync.OnceValue(func() map[string]string { return steward.SettingsOf(new(catalog.View), new(catalog.Group)) })
+	clusterSettings  = sync.OnceValue(func() map[string]string {
+		return steward.SettingsOf(new(catalog.View), new(catalog.Group))
+	})
 )
 
 // parser takes every value as the text that was written. So `name: 007` and `compaction: off` mean what they say, whatever type
@@ -86,9 +88,13 @@ func (p *parser) overLimit() bool {
 func (p *parser) result() (File, error) {
 	switch {
 	case len(p.file.Keyspaces) > protocol.MaxGroups && len(p.mistakes) == 0:
-		return File{}, mistakes{fmt.Sprintf("%s: more than %d keyspaces are declared, and no cluster can have so many", p.name, protocol.MaxGroups)}
+		return File{}, mistakes{
+			fmt.Sprintf("%s: more than %d keyspaces are declared, and no cluster can have so many",
+				p.name, protocol.MaxGroups),
+		}
 	case p.expanded > maxExpanded:
-		tooLarge := fmt.Sprintf("%s: its aliases and files expand to more than %s", p.name, textutil.FormatSize(maxExpanded))
+		tooLarge := fmt.Sprintf("%s: its aliases and files expand to more than %s",
+			p.name, textutil.FormatSize(maxExpanded))
 		return File{}, append(p.mistakes[:min(len(p.mistakes), maxMistakes-1)], tooLarge)
 	}
 	return p.file, p.mistakes.orNil()
@@ -116,7 +122,8 @@ func (p *parser) refuse(n *yaml.Node, format string, args ...any) {
 	}
 	text := fmt.Sprintf("%v: ", p.placeOf(n)) + fmt.Sprintf(format, args...)
 	p.expanded += len(text)
-	if !slices.Contains(p.mistakes[:min(len(p.mistakes), maxMistakes)], text) { // an alias repeats its anchor's mistake
+	// an alias repeats its anchor's mistake
+	if !slices.Contains(p.mistakes[:min(len(p.mistakes), maxMistakes)], text) {
 		p.mistakes = append(p.mistakes, text)
 	}
 }
@@ -163,6 +170,7 @@ func (p *parser) standby(entry field) {
 		}
 		return
 	}
+
 	for _, f := range p.fields(entry.value, "standby", 0) {
 		switch f.key.Value {
 		case "of":
@@ -216,6 +224,7 @@ func (p *parser) keyspace(n *yaml.Node) {
 			}
 		}
 	}
+
 	for _, f := range fields {
 		p.file.places[fieldRef{k.Name, f.key.Value}] = p.placeOf(f.key)
 		switch f.key.Value {
@@ -273,6 +282,7 @@ func (p *parser) trust(list field) CAs {
 				p.unknown(f, nil, "file", "pem", "home")
 			}
 		}
+
 		if len(p.mistakes) > before {
 			continue
 		}
@@ -295,11 +305,13 @@ func (p *parser) certificatesOf(ca CA) ([]*x509.Certificate, error) {
 	if !filepath.IsAbs(ca.File) {
 		ca.File = filepath.Join(p.dir, ca.File)
 	}
+
 	f, err := os.Open(ca.File)
 	if err != nil {
 		return nil, err
 	}
 	defer f.Close()
+
 	raw, err := io.ReadAll(io.LimitReader(f, maxCAFile+1))
 	p.expanded += len(raw)
 	if err != nil {
@@ -308,6 +320,7 @@ func (p *parser) certificatesOf(ca CA) ([]*x509.Certificate, error) {
 	if certs, err := x509.ParseCertificates(raw); err == nil && len(certs) > 0 {
 		return certs, nil
 	}
+
 	text, err := textutil.ReadAll(bytes.NewReader(raw), maxCAFile)
 	if err != nil {
 		return nil, err
@@ -358,6 +371,7 @@ func (p *parser) fields(n *yaml.Node, what string, depth int) (all []field) {
 		p.refuse(n, "merges (<<) are nested deeper than %d levels", maxMergeDepth)
 		return nil
 	}
+
 	var merged []*yaml.Node
 	lines := map[string]int{}
 	for pair := range slices.Chunk(n.Content, 2) {
@@ -374,6 +388,7 @@ func (p *parser) fields(n *yaml.Node, what string, depth int) (all []field) {
 		}
 		lines[f.key.Value] = pair[0].Line
 	}
+
 	for _, source := range merged {
 		for _, f := range p.fields(source, "what << merges", depth+1) {
 			if lines[f.key.Value] == 0 {

@@ -52,10 +52,12 @@ func (p *Plan) CheckPast(ctx context.Context, c ops.Sender, f File) ([]ops.PastK
 			allowed[k.Name] = k.AllowEmpty
 		}
 	}
+
 	pasts, err := Past(ctx, c, created...)
 	if err != nil {
 		return nil, err
 	}
+
 	var refused []ops.PastKeyspace
 	for _, k := range pasts.Keyspaces {
 		givenUp := f.FromResource && k.Deleted && !k.InUse
@@ -67,9 +69,13 @@ func (p *Plan) CheckPast(ctx context.Context, c ops.Sender, f File) ([]ops.PastK
 	if len(refused) > 0 {
 		return nil, &HadDataError{refused}
 	}
+
 	p.Replaced = pasts.Keyspaces
 	if pasts.Unread != "" && f.origin == fromFile { // a command would not be refused anyway
-		p.Notices = append(p.Notices, "cluster: the backup was not searched for earlier keyspaces with the new names: "+pasts.Unread)
+		p.Notices = append(
+			p.Notices,
+			"cluster: the backup was not searched for earlier keyspaces with the new names: "+pasts.Unread,
+		)
 	}
 	return pasts.Keyspaces, nil
 }

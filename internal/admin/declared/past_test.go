@@ -43,13 +43,18 @@ func TestAKeyspaceThatHadDataIsNotMadeAnew(t *testing.T) {
 		for i := range ops.MaxPastNames { // so the others are in a second request
 			f.Keyspaces = append(f.Keyspaces, declared.Keyspace{Name: fmt.Sprint("new-", i)})
 		}
+
 		f.Keyspaces = append(f.Keyspaces, declared.Keyspace{Name: "a"}, declared.Keyspace{Name: "lost"})
 		_, err = declared.Prepare(ctx, c.client, f)
 		refusal, _ := errors.AsType[*declared.HadDataError](err)
-		if refusal == nil || len(refusal.Keyspaces) != 2 || !refusal.Keyspaces[0].Deleted || refusal.Keyspaces[1].Deleted {
+		if refusal == nil || len(refusal.Keyspaces) != 2 || !refusal.Keyspaces[0].Deleted ||
+			refusal.Keyspaces[1].Deleted {
 			t.Fatalf("got %+v", err)
 		}
-		for _, want := range []string{"its revision 2 ", "`flotilla keyspace restore a`", "`flotilla keyspace create a`", "restore lost --from"} {
+
+		for _, want := range []string{
+			"its revision 2 ", "`flotilla keyspace restore a`", "`flotilla keyspace create a`", "restore lost --from",
+		} {
 			if !strings.Contains(err.Error(), want) {
 				t.Errorf("no %q in %v", want, err)
 			}
@@ -60,11 +65,13 @@ func TestAKeyspaceThatHadDataIsNotMadeAnew(t *testing.T) {
 		if err != nil || !strings.Contains(fmt.Sprint(p.Notices), "too old") {
 			t.Errorf("with old nodes: %+v, %v", p, err)
 		}
+
 		f.Keyspaces[0].AllowEmpty = true
 		p, err = declared.Prepare(ctx, c.client, f)
 		if err != nil || !strings.Contains(fmt.Sprint(p.Costs), "`flotilla keyspace restore a --at ") {
 			t.Fatalf("with AllowEmpty: %+v, %v", p, err)
 		}
+
 		check(t, p.Apply(ctx, c.client, declared.Options{}))
 		c.wantNoChange("keyspaces: [name: a]")
 

@@ -50,7 +50,9 @@ func (c Change) Creates() bool { return c.Field == "keyspace" }
 
 // TakesAccessAway reports whether c locks clients out.
 func (c Change) TakesAccessAway() bool {
-	return c.Field == "trust" && c.To == "" || c.Field == "open" && c.To == "false" || c.Field == "suspended" && c.To == "true"
+	return c.Field == "trust" && c.To == "" ||
+		c.Field == "open" && c.To == "false" ||
+		c.Field == "suspended" && c.To == "true"
 }
 
 // String returns c as a line of a diff.
@@ -148,7 +150,13 @@ func newPlan(f *File, q *ops.Declaration, d *ops.Description) (*planner, error) 
 	if err != nil {
 		return nil, err
 	}
-	p := &planner{checker: checker{file: f}, plan: Plan{State: state}, described: d, cluster: maps.Clone(state.Settings)}
+
+	p := &planner{
+		checker:   checker{file: f},
+		plan:      Plan{State: state},
+		described: d,
+		cluster:   maps.Clone(state.Settings),
+	}
 	p.findIssuers(q)
 	p.changeSettings("", f.Cluster.Settings, state.Settings, d.Trials)
 	for i := range d.Keyspaces {
@@ -159,11 +167,13 @@ func newPlan(f *File, q *ops.Declaration, d *ops.Description) (*planner, error) 
 		p.keyspace(&f.Keyspaces[i], q.Keyspaces[i].Trust, &d.Keyspaces[i])
 		p.leaveToResource(f.Keyspaces[i].Name, p.plan.Changes[before:])
 	}
+
 	if p.created > int(d.FreeGroups) {
 		p.refuse(fieldRef{}, "%d keyspaces are to be created, but only %d more fit", p.created, d.FreeGroups)
 	}
 	if p.trustBytes > int(d.FreeTrustBytes) {
-		p.refuse(fieldRef{}, "the trusted CAs would grow by %d bytes, but only %d more fit", p.trustBytes, d.FreeTrustBytes)
+		p.refuse(fieldRef{}, "the trusted CAs would grow by %d bytes, but only %d more fit",
+			p.trustBytes, d.FreeTrustBytes)
 	}
 	p.plan.Costs, p.plan.Rights = p.costs.sentences(), append(p.plan.Rights, p.rights.sentences()...)
 	p.plan.Notices = p.notices.sentences()
@@ -190,9 +200,12 @@ func (p *planner) keyspace(want *Keyspace, trust []ops.TrustedCA, current *ops.D
 	}
 	if !p.exists(name) {
 		p.created++
-		p.add(creating, Change{Keyspace: name, Field: "keyspace"}, func(ctx context.Context, c Target) error { return create(ctx, c, name) })
+		p.add(creating, Change{Keyspace: name, Field: "keyspace"}, func(ctx context.Context, c Target) error {
+			return create(ctx, c, name)
+		})
 		p.changeQuota(creating, want, DefaultQuota, 0)
 	}
+
 	p.changeSettings(name, want.Settings, byName(current.Settings), current.Trials)
 	p.addWarnings(current.Warnings)
 	if want.Trust != nil {
@@ -217,10 +230,12 @@ func (p *planner) changeSettings(keyspace string, written, current map[string]st
 		if t.Early {
 			when = protecting
 		}
+
 		switch _, known := current[t.Name]; {
 		case !known:
 			p.refuse(fieldRef{keyspace, t.Name}, "%s", unknown("setting", t.Name, slices.Sorted(maps.Keys(current))))
-			p.unmet.add(keyspace, fmt.Sprintf("the setting %.40s is not copied, because this version does not know it", t.Name))
+			p.unmet.add(keyspace, fmt.Sprintf("the setting %.40s is not copied, because this version does not know it",
+				t.Name))
 			continue
 		case t.Refusal != "":
 			p.refuse(fieldRef{keyspace, t.Name}, "%s", t.Refusal)
@@ -228,12 +243,15 @@ func (p *planner) changeSettings(keyspace string, written, current map[string]st
 			continue
 		case keyspace == "":
 			p.cluster[t.Name] = t.Value
-			p.add(defaulting, change, func(ctx context.Context, c Target) error { return c.Set(ctx, t.Name, t.Value) })
+			p.add(defaulting, change, func(ctx context.Context, c Target) error {
+				return c.Set(ctx, t.Name, t.Value)
+			})
 		default:
 			p.add(when, change, func(ctx context.Context, c Target) error {
 				return c.SetKeyspace(ctx, keyspace, t.Name, t.Value)
 			})
 		}
+
 		if p.exists(keyspace) {
 			p.costs.add(keyspace, settingCost(change, p.plan.State.Settings, p.cluster))
 		} else {
@@ -246,14 +264,17 @@ func (p *planner) changeSettings(keyspace string, written, current map[string]st
 }
 
 func (p *planner) changeQuota(when phase, want *Keyspace, current, size int64) {
-	if n, _ := textutil.ParseSize(want.Quota); want.Quota == "" || n == current && current > 0 { // a library may have set one that ParseQuota refuses
+	// a library may have set one that ParseQuota refuses
+	if n, _ := textutil.ParseSize(want.Quota); want.Quota == "" || n == current && current > 0 {
 		return
 	}
+
 	name := want.Name
 	quota, err := ParseQuota(want.Quota)
 	if err != nil {
 		p.refuse(fieldRef{name, "quota"}, "quota %v", err)
 	}
+
 	change := Change{name, "quota", textutil.FormatBinarySize(current), textutil.FormatBinarySize(quota)}
 	set := Target.SetKeyspaceQuota
 	if current == 0 {
@@ -262,10 +283,13 @@ func (p *planner) changeQuota(when phase, want *Keyspace, current, size int64) {
 	if quota < size {
 		p.costs.add(name, "the quota is below the present size, so puts are refused")
 	}
+
 	if _, err := strconv.Atoi(want.Quota); err == nil && quota < minBareQuota {
 		p.notices.add(name, fmt.Sprintf("quota %d has no unit, so it counts bytes", quota))
 	}
-	p.add(when, change, func(ctx context.Context, c Target) error { return set(c, ctx, name, quota) })
+	p.add(when, change, func(ctx context.Context, c Target) error {
+		return set(c, ctx, name, quota)
+	})
 }
 
 func (p *planner) toggle(name, field string, to bool, set func(Target, context.Context, string, bool) error) {

@@ -23,12 +23,18 @@ func (p *planner) leaveToResource(name string, changes []Change) {
 	if ca == nil || p.file.FromResource {
 		return
 	}
+
 	for _, c := range changes {
 		switch {
 		case c.Field == "open" || c.Field == "suspended":
 		case p.file.origin == fromFile:
-			p.refuse(fieldRef{name, c.Field}, "a Keyspace resource manages it, so a file cannot change its %s: take it out of the file, and change "+
-				"the resource that `kubectl get keyspaces -A -o wide` lists with %.63s", c.Field, ca.Subject.CommonName)
+			p.refuse(
+				fieldRef{name, c.Field},
+				"a Keyspace resource manages it, so a file cannot change its %s: take it out of the file, and change "+
+					"the resource that `kubectl get keyspaces -A -o wide` lists with %.63s",
+				c.Field,
+				ca.Subject.CommonName,
+			)
 			return
 		case c.Field != "trust":
 			p.notices.add(name, "a Keyspace resource manages it, and its controller undoes a change of what the resource declares")

@@ -14,12 +14,17 @@ import (
 
 func TestAFileLeavesTheKeyspaceOfAResourceAlone(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, c cluster) {
-		ca := &etcdtest.Authority{Certificate: etcdtest.NewAuthority(t, "root").Issue("main", func(c *x509.Certificate) {
-			c.IsCA, c.BasicConstraintsValid, c.KeyUsage = true, true, x509.KeyUsageCertSign
-			c.Subject.Organization = []string{certauth.ControllerOrganization}
-		}).Leaf}
+		ca := &etcdtest.Authority{
+			Certificate: etcdtest.NewAuthority(t, "root").Issue("main", func(c *x509.Certificate) {
+				c.IsCA, c.BasicConstraintsValid, c.KeyUsage = true, true, x509.KeyUsageCertSign
+				c.Subject.Organization = []string{certauth.ControllerOrganization}
+			}).Leaf,
+		}
 		asController := func(k declared.Keyspace) {
-			p, err := declared.Prepare(t.Context(), c.client, declared.File{FromResource: true, Keyspaces: []declared.Keyspace{k}})
+			p, err := declared.Prepare(t.Context(), c.client, declared.File{
+				FromResource: true,
+				Keyspaces:    []declared.Keyspace{k},
+			})
 			check(t, err)
 			check(t, p.Apply(t.Context(), c.client, declared.Options{}))
 		}
@@ -36,10 +41,12 @@ func TestAFileLeavesTheKeyspaceOfAResourceAlone(t *testing.T) {
 				t.Errorf("%.40s: got %v, want %s", entry, err, want)
 			}
 		}
+
 		got := c.review("keyspaces: [{name: shard, quota: 1Gi}]").Notices
 		if !strings.Contains(fmt.Sprint(got), "its controller undoes") {
 			t.Errorf("a command gets the notices %q", got)
 		}
+
 		c.apply("keyspaces: [{name: shard, quota: 8G, open: true, suspended: true}]")
 
 		asController(declared.Keyspace{Name: "shard", Trust: declared.CAs{}}) // it is retained

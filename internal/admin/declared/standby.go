@@ -23,7 +23,12 @@ type Standby struct {
 }
 
 func (s *Standby) stored() catalog.Standby {
-	return catalog.Standby{Of: s.Of, Credentials: s.Credentials, Keyspaces: s.Keyspaces, Except: s.Except}
+	return catalog.Standby{
+		Of:          s.Of,
+		Credentials: s.Credentials,
+		Keyspaces:   s.Keyspaces,
+		Except:      s.Except,
+	}
 }
 
 var standbyField = fieldRef{field: "standby"}
@@ -31,7 +36,9 @@ var standbyField = fieldRef{field: "standby"}
 // addStandby completes a plan by the declaration of a standby. It asks the cluster to read its source only if f has one, or if the plan
 // changes a keyspace that the stored one covers.
 func (p *Plan) addStandby(ctx context.Context, c ops.Sender, f *File, d *ops.Description) (err error) {
-	concerned := slices.ContainsFunc(p.Changes, func(c Change) bool { return c.Keyspace != "" && d.Standby.Covers(c.Keyspace) })
+	concerned := slices.ContainsFunc(p.Changes, func(c Change) bool {
+		return c.Keyspace != "" && d.Standby.Covers(c.Keyspace)
+	})
 	var s ops.StandbyPlan
 	switch {
 	case f.Standby == nil && !concerned:
@@ -39,11 +46,13 @@ func (p *Plan) addStandby(ctx context.Context, c ops.Sender, f *File, d *ops.Des
 	case f.Standby != nil && f.Standby.stored().IsZero():
 		p.removeStandby(d)
 		return nil
-	case f.Standby == nil || isStored(f.Standby.stored(), d.Standby): // a read-only certificate may ask that
+	case f.Standby == nil || isStored(f.Standby.stored(), d.Standby):
+		// a read-only certificate may ask that
 		s, err = ops.ShowStandby.Call(ctx, c, ops.StandbyRequest{})
 	default:
 		s, err = ops.PlanStandby.Call(ctx, c, f.Standby.stored())
 	}
+
 	check := checker{file: f}
 	if refusal, ok := errors.AsType[*client.Error](err); ok && refusal.Problem.Class == protocol.ClassUsage {
 		check.refuse(standbyField, "standby: %s", refusal.Problem.Message)
@@ -61,7 +70,10 @@ func (p *Plan) addStandby(ctx context.Context, c ops.Sender, f *File, d *ops.Des
 func isStored(given, stored catalog.Standby) bool {
 	sameURL := func(given, stored string) bool {
 		_, address, _ := strings.Cut(stored, "://")
-		return slices.Contains([]string{stored, address, strings.TrimSuffix(stored, ":2379"), strings.TrimSuffix(address, ":2379")}, given)
+		return slices.Contains(
+			[]string{stored, address, strings.TrimSuffix(stored, ":2379"), strings.TrimSuffix(address, ":2379")},
+			given,
+		)
 	}
 	if !slices.EqualFunc(given.Of, stored.Of, sameURL) {
 		return false
@@ -72,8 +84,11 @@ func isStored(given, stored catalog.Standby) bool {
 
 func (p *Plan) removeStandby(d *ops.Description) {
 	if !d.Standby.IsZero() {
-		p.Costs = append(p.Costs, "cluster: new keyspaces of the source are no longer copied, nor are changes of access and revocations; "+
-			"the copies go on following until you switch or delete them")
+		p.Costs = append(
+			p.Costs,
+			"cluster: new keyspaces of the source are no longer copied, nor are changes of access and revocations; "+
+				"the copies go on following until you switch or delete them",
+		)
 		p.setStandby(Change{Field: "standby", From: describeStandby(d.Standby)}, catalog.Standby{})
 	} else if d.StandbyMissing {
 		p.setStandby(Change{Field: "standby", From: "missing since a restore"}, catalog.Standby{})
@@ -90,12 +105,17 @@ func (p *Plan) declareStandby(check *checker, s ops.StandbyPlan, d *ops.Descript
 	if s.Declared.Equal(was) {
 		return
 	}
+
 	change := Change{Field: "standby", From: describeStandby(was), To: describeStandby(s.Declared)}
 	if change.From == change.To {
 		change.To = "the same source, which was rebuilt or restored"
 	}
 	if was.Life != 0 && was.Life != s.Declared.Life && len(s.Update) > 0 {
-		p.Rights = append(p.Rights, survey.Names("keyspace", s.Update)+": the copy takes the access that the source has now, even where that lets more clients in")
+		p.Rights = append(
+			p.Rights,
+			survey.Names("keyspace", s.Update)+
+				": the copy takes the access that the source has now, even where that lets more clients in",
+		)
 	}
 	if d.StandbyMissing {
 		p.Rights = append(p.Rights, "cluster: it was restored, and with the declaration a switch here fences the real source: leave it out in a drill")
@@ -117,22 +137,35 @@ func (p *Plan) checkCopies(check *checker, s ops.StandbyPlan) {
 	for _, name := range slices.Concat(s.Copy, s.Update, s.Current) {
 		isCopy[name] = true
 	}
+
 	var undone, inTheWay []string
 	for _, c := range p.Changes {
 		if isCopy[c.Keyspace] && c.Creates() && check.file.origin != fromFile {
 			inTheWay = append(inTheWay, c.Keyspace)
 		} else if isCopy[c.Keyspace] && c.Creates() {
-			check.refuse(fieldRef{c.Keyspace, "name"}, "the standby is to copy the source's keyspace of this name, and an empty one would be in "+
-				"the way: take it out of the file, or list it under standby.except")
+			check.refuse(
+				fieldRef{c.Keyspace, "name"},
+				"the standby is to copy the source's keyspace of this name, and an empty one would be in "+
+					"the way: take it out of the file, or list it under standby.except",
+			)
 		} else if _, exists := p.State.Keyspaces[c.Keyspace]; exists && isCopy[c.Keyspace] {
 			undone = append(undone, c.Keyspace)
 		}
 	}
+
 	if len(inTheWay) > 0 {
-		p.Notices = append(p.Notices, survey.Names("keyspace", inTheWay)+": the standby cannot copy the source's keyspace while this one has its name")
+		p.Notices = append(
+			p.Notices,
+			survey.Names("keyspace", inTheWay)+
+				": the standby cannot copy the source's keyspace while this one has its name",
+		)
 	}
 	if len(undone) > 0 {
-		p.Costs = append(p.Costs, survey.Names("keyspace", slices.Compact(undone))+": the standby sets the source's values again, so change them there")
+		p.Costs = append(
+			p.Costs,
+			survey.Names("keyspace", slices.Compact(undone))+
+				": the standby sets the source's values again, so change them there",
+		)
 	}
 }
 

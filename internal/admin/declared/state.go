@@ -70,10 +70,12 @@ func describe(ctx context.Context, c ops.Sender, q ops.Declaration) (all ops.Des
 		if err != nil {
 			return all, err
 		}
+
 		n := len(d.Keyspaces)
 		if n == 0 && (d.More || len(rest) > 0) || !q.All && n > len(q.Keyspaces) {
 			return all, errors.New("the node has described other keyspaces than it was asked for")
 		}
+
 		d.FreeGroups = max(d.FreeGroups, all.FreeGroups)
 		d.FreeTrustBytes = max(d.FreeTrustBytes, all.FreeTrustBytes)
 		d.Keyspaces = append(all.Keyspaces, d.Keyspaces...)
@@ -96,7 +98,12 @@ func firstRequest(list []ops.DeclaredKeyspace) []ops.DeclaredKeyspace {
 
 // StateOf returns the state in a description, which may be that of another cluster.
 func StateOf(d *ops.Description) (*State, error) {
-	s := &State{Level: d.Level, Settings: byName(d.Settings), Standby: d.Standby, Keyspaces: map[string]Actual{}}
+	s := &State{
+		Level:     d.Level,
+		Settings:  byName(d.Settings),
+		Standby:   d.Standby,
+		Keyspaces: map[string]Actual{},
+	}
 	for _, k := range d.Keyspaces {
 		if k.Deleted {
 			s.Deleted = append(s.Deleted, k.Name)
@@ -104,7 +111,16 @@ func StateOf(d *ops.Description) (*State, error) {
 		if k.Group == 0 {
 			continue
 		}
-		a := Actual{Group: k.Group, Quota: k.Quota, Size: k.Size, Settings: byName(k.Settings), Open: k.Open, Suspended: k.Suspended, TrustMissing: k.TrustMissing}
+
+		a := Actual{
+			Group:        k.Group,
+			Quota:        k.Quota,
+			Size:         k.Size,
+			Settings:     byName(k.Settings),
+			Open:         k.Open,
+			Suspended:    k.Suspended,
+			TrustMissing: k.TrustMissing,
+		}
 		for _, ca := range k.Trust {
 			cert, err := x509.ParseCertificate(ca.DER)
 			if err != nil {

@@ -44,12 +44,14 @@ func (p *planner) findIssuers(q *ops.Declaration) {
 			use := p.issuers[id]
 			use.shared = use.shared || use.first != k.Name
 			if ca.Home && use.declared && use.first != k.Name {
-				p.refuse(fieldRef{k.Name, "trust"}, "keyspace %s is already the home of %s, and a CA has only one", use.first, nameOf(cert))
+				p.refuse(fieldRef{k.Name, "trust"}, "keyspace %s is already the home of %s, and a CA has only one",
+					use.first, nameOf(cert))
 			} else if ca.Home {
 				use.first, use.declared = k.Name, true
 			}
 		}
 	}
+
 	for id, parent := range parents {
 		if parent != id && p.issuers[parent] != nil {
 			p.issuers[id].chained, p.issuers[parent].chained = true, true
@@ -79,12 +81,17 @@ func (p *planner) changeTrust(want []ops.TrustedCA, current *ops.DescribedKeyspa
 			p.addTrust(current.Name, parsed(ca))
 		}
 		if ca.Home && (i < 0 || !current.Trust[i].Home) {
-			p.add(bindingCAs, Change{Keyspace: current.Name, Field: "home", To: nameOf(parsed(ca))}, func(ctx context.Context, c Target) error {
-				_, err := ops.MoveClients.Call(ctx, c, ops.TrustRequest{Keyspace: current.Name, Authority: ca.DER})
-				return err
-			})
+			p.add(
+				bindingCAs,
+				Change{Keyspace: current.Name, Field: "home", To: nameOf(parsed(ca))},
+				func(ctx context.Context, c Target) error {
+					_, err := ops.MoveClients.Call(ctx, c, ops.TrustRequest{Keyspace: current.Name, Authority: ca.DER})
+					return err
+				},
+			)
 		}
 	}
+
 	kept := len(want)
 	for _, cert := range p.plan.State.Keyspaces[current.Name].Trust {
 		if indexOf(want, cert.Raw) >= 0 {
@@ -95,14 +102,22 @@ func (p *planner) changeTrust(want []ops.TrustedCA, current *ops.DescribedKeyspa
 		if kept > catalog.MaxAuthorities {
 			when = protecting
 		}
-		renewed := slices.ContainsFunc(want, func(ca ops.TrustedCA) bool { return certauth.IDOf(parsed(ca)) == certauth.IDOf(cert) })
+
+		renewed := slices.ContainsFunc(want, func(ca ops.TrustedCA) bool {
+			return certauth.IDOf(parsed(ca)) == certauth.IDOf(cert)
+		})
 		if !renewed {
 			p.rights.add(current.Name, "the clients of "+nameOf(cert)+" are locked out")
 		}
+
 		p.trustBytes -= len(cert.Raw)
-		p.add(when, Change{Keyspace: current.Name, Field: "trust", From: nameOf(cert)}, func(ctx context.Context, c Target) error {
-			return c.DistrustAuthorities(ctx, current.Name, sha256.Sum256(cert.Raw))
-		})
+		p.add(
+			when,
+			Change{Keyspace: current.Name, Field: "trust", From: nameOf(cert)},
+			func(ctx context.Context, c Target) error {
+				return c.DistrustAuthorities(ctx, current.Name, sha256.Sum256(cert.Raw))
+			},
+		)
 	}
 }
 
@@ -112,11 +127,17 @@ func (p *planner) addTrust(name string, cert *x509.Certificate) {
 		when = bindingCAs
 	}
 	if certauth.MadeByController(cert) && !p.file.FromResource {
-		p.refuse(fieldRef{name, "trust"}, "trust: %s belongs to a Keyspace resource, and only its controller decides where it is trusted", nameOf(cert))
+		p.refuse(
+			fieldRef{name, "trust"},
+			"trust: %s belongs to a Keyspace resource, and only its controller decides where it is trusted",
+			nameOf(cert),
+		)
 	}
 	if use.first != name {
-		p.rights.add(name, fmt.Sprintf("%s is shared with keyspace %s, so all of its clients can reach both", nameOf(cert), use.first))
+		p.rights.add(name, fmt.Sprintf("%s is shared with keyspace %s, so all of its clients can reach both",
+			nameOf(cert), use.first))
 	}
+
 	p.trustBytes += len(cert.Raw)
 	p.add(when, Change{Keyspace: name, Field: "trust", To: nameOf(cert)}, func(ctx context.Context, c Target) error {
 		return c.TrustAuthorities(ctx, name, cert)

@@ -7,7 +7,13 @@ import (
 
 // DebugBundle fetches one file of one node's debug bundle.
 var DebugBundle = NewCommand[BundleRequest, BundleFile](Op{
-	Name: "debug bundle", Action: "ask for the debug bundle", Level: level.Base, Rights: Admins, Retry: Read, Audit: LogExport, Traits: LongTimeout | Anytime,
+	Name:   "debug bundle",
+	Action: "ask for the debug bundle",
+	Level:  level.Base,
+	Rights: Admins,
+	Retry:  Read,
+	Audit:  LogExport,
+	Traits: LongTimeout | Anytime,
 })
 
 // BundleRequest names a file. Node 0 is the one that is asked, and the empty File is its index.

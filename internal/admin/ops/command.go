@@ -20,8 +20,20 @@ const (
 
 // limits are the names that the tags of a command's records may use. The values are those of the client protocol.
 var limits = record.Limits{
-	"text": 512, "nodes": 128, "groups": 20_002, "replicas": 64, "properties": 64, "name": 63, "hint": 512,
-	"urls": 16, "patterns": 64, "authority": 8 << 10, "kind": 64, "revoked": 64, "note": 48, "page": 32 << 10,
+	"text":       512,
+	"nodes":      128,
+	"groups":     20_002,
+	"replicas":   64,
+	"properties": 64,
+	"name":       63,
+	"hint":       512,
+	"urls":       16,
+	"patterns":   64,
+	"authority":  8 << 10,
+	"kind":       64,
+	"revoked":    64,
+	"note":       48,
+	"page":       32 << 10,
 }
 
 var (
@@ -91,7 +103,10 @@ func (c Command[Request, Reply]) DecodeRequest(encoded []byte) (q Request, _ err
 func (c Command[Request, Reply]) EncodeReply(r Reply) ([]byte, error) {
 	encoded := strict.Marshal(&r)
 	if len(encoded) > MaxReplyBytes {
-		return nil, &wire.Error{Code: wire.CodeInternal, Detail: fmt.Sprintf("the reply has %d bytes, and the limit is %d", len(encoded), MaxReplyBytes)}
+		return nil, &wire.Error{
+			Code:   wire.CodeInternal,
+			Detail: fmt.Sprintf("the reply has %d bytes, and the limit is %d", len(encoded), MaxReplyBytes),
+		}
 	}
 	return encoded, nil
 }
@@ -99,7 +114,10 @@ func (c Command[Request, Reply]) EncodeReply(r Reply) ([]byte, error) {
 // CheckRequestSize returns a *wire.Error if the record of a request is over MaxRequestBytes.
 func CheckRequestSize(encoded []byte) error {
 	if len(encoded) > MaxRequestBytes {
-		return &wire.Error{Code: wire.CodeBadRequest, Detail: fmt.Sprintf("the arguments have %d bytes, and the limit is %d", len(encoded), MaxRequestBytes)}
+		return &wire.Error{
+			Code:   wire.CodeBadRequest,
+			Detail: fmt.Sprintf("the arguments have %d bytes, and the limit is %d", len(encoded), MaxRequestBytes),
+		}
 	}
 	return nil
 }

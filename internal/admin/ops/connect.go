@@ -9,11 +9,20 @@ import (
 // HowToConnect returns the lines with which a client reaches a keyspace. A node with an etcd port writes them, because the rules
 // that choose a keyspace are those of its version and its flags.
 var HowToConnect = NewCommand[ConnectRequest, Instructions](Op{
-	Name: "keyspace connect", Action: "ask how to connect to keyspace", Level: level.Base, Rights: DataReaders, Retry: Read, Audit: Quiet,
+	Name:   "keyspace connect",
+	Action: "ask how to connect to keyspace",
+	Level:  level.Base,
+	Rights: DataReaders,
+	Retry:  Read,
+	Audit:  Quiet,
 })
 
 // ConnectService is how the node that gets HowToConnect asks one with an etcd port, which may be itself.
-var ConnectService = peerrpc.NewService("etcd.connect", peerrpc.Record[ConnectRequest](&connectCodec), peerrpc.Record[Instructions](&connectCodec))
+var ConnectService = peerrpc.NewService(
+	"etcd.connect",
+	peerrpc.Record[ConnectRequest](&connectCodec),
+	peerrpc.Record[Instructions](&connectCodec),
+)
 
 var connectCodec = record.Codec{Limits: limits, SkipUnknown: true}
 

@@ -8,7 +8,12 @@ import (
 
 // Describe reads what `flotilla apply` can declare, and tries declared values without setting them (ADR 0037).
 var Describe = NewCommand[Declaration, Description](Op{
-	Name: "apply --dry-run", Action: "read settings and keyspaces", Level: level.Base, Rights: DataReaders, Retry: Read, Audit: Quiet,
+	Name:   "apply --dry-run",
+	Action: "read settings and keyspaces",
+	Level:  level.Base,
+	Rights: DataReaders,
+	Retry:  Read,
+	Audit:  Quiet,
 })
 
 // Declaration names the keyspaces to describe, with the values to try.

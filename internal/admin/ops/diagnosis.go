@@ -9,7 +9,12 @@ import (
 // Diagnose is the part of keyspace show that says why a keyspace is full or slow. Its reply names keys. Whoever may ask for it
 // may also export the keyspace.
 var Diagnose = NewCommand[KeyspaceRequest, Diagnosis](Op{
-	Name: "keyspace diagnose", Action: "diagnose keyspace", Level: level.Base, Rights: DataReaders, Retry: Read, Audit: Quiet,
+	Name:   "keyspace diagnose",
+	Action: "diagnose keyspace",
+	Level:  level.Base,
+	Rights: DataReaders,
+	Retry:  Read,
+	Audit:  Quiet,
 })
 
 // Diagnosis is the result of Diagnose.
@@ -46,7 +51,12 @@ type Retention struct {
 
 // Compact discards history of a keyspace. It proposes etcd's Compact, which replicas of all versions apply.
 var Compact = NewCommand[CompactRequest, Compaction](Op{
-	Name: "keyspace compact", Action: "compact keyspace", Level: level.Base, Rights: Admins, Retry: Idempotent, Audit: LogChange,
+	Name:   "keyspace compact",
+	Action: "compact keyspace",
+	Level:  level.Base,
+	Rights: Admins,
+	Retry:  Idempotent,
+	Audit:  LogChange,
 })
 
 // CompactRequest names the oldest revision to keep. 0 stands for the current one.

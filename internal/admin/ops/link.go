@@ -13,35 +13,80 @@ import (
 // by itself, because each attempt of a switch pauses the writes of the source.
 var (
 	Follow = NewCommand[FollowRequest, Followed](Op{
-		Name: "keyspace follow", Action: "follow", Level: level.Numbered, Rights: Admins, Retry: Once, Audit: LogChange, Traits: Untimed,
+		Name:   "keyspace follow",
+		Action: "follow",
+		Level:  level.Numbered,
+		Rights: Admins,
+		Retry:  Once,
+		Audit:  LogChange,
+		Traits: Untimed,
 	})
 	// Compare is a change, because the keyspace records its result.
 	Compare = NewCommand[CompareRequest, Comparison](Op{
-		Name: "keyspace compare", Action: "compare", Level: level.Numbered, Rights: Admins, Retry: Once, Audit: LogChange, Traits: Untimed,
+		Name:   "keyspace compare",
+		Action: "compare",
+		Level:  level.Numbered,
+		Rights: Admins,
+		Retry:  Once,
+		Audit:  LogChange,
+		Traits: Untimed,
 	})
 	// PlanSwitch is a change, because it compares.
 	PlanSwitch = NewCommand[SwitchRequest, Switchover](Op{
-		Name: "keyspace switch --dry-run", Action: "check the switch", Level: level.Numbered, Rights: Admins, Retry: Once, Audit: LogChange, Traits: Untimed,
+		Name:   "keyspace switch --dry-run",
+		Action: "check the switch",
+		Level:  level.Numbered,
+		Rights: Admins,
+		Retry:  Once,
+		Audit:  LogChange,
+		Traits: Untimed,
 	})
 	Switch = NewCommand[SwitchRequest, Switchover](Op{
-		Name: "keyspace switch", Action: "switch", Level: level.Numbered, Rights: Admins, Retry: Once, Audit: LogChange, Traits: Untimed,
+		Name:   "keyspace switch",
+		Action: "switch",
+		Level:  level.Numbered,
+		Rights: Admins,
+		Retry:  Once,
+		Audit:  LogChange,
+		Traits: Untimed,
 	})
 	// PlanPromotion and Promote are PlanSwitch and Switch with SourceLost. Their work is bounded, so they need no connection of their
 	// own, and those for all keyspaces of a site can wait side by side. They pause no source, so the client repeats them.
 	PlanPromotion = NewCommand[SwitchRequest, Switchover](Op{
-		Name: "keyspace switch --all --source-lost --dry-run", Action: "check the switch", Level: level.Numbered, Rights: Admins, Retry: Read,
-		Audit: Quiet, Traits: LongTimeout,
+		Name:   "keyspace switch --all --source-lost --dry-run",
+		Action: "check the switch",
+		Level:  level.Numbered,
+		Rights: Admins,
+		Retry:  Read,
+		Audit:  Quiet,
+		Traits: LongTimeout,
 	})
 	Promote = NewCommand[SwitchRequest, Switchover](Op{
-		Name: "keyspace switch --all --source-lost", Action: "switch", Level: level.Numbered, Rights: Admins, Retry: Idempotent,
-		Audit: LogChange, Traits: LongTimeout,
+		Name:   "keyspace switch --all --source-lost",
+		Action: "switch",
+		Level:  level.Numbered,
+		Rights: Admins,
+		Retry:  Idempotent,
+		Audit:  LogChange,
+		Traits: LongTimeout,
 	})
 	Finish = NewCommand[FinishRequest, Finished](Op{
-		Name: "keyspace finish", Action: "finish", Level: level.Numbered, Rights: Admins, Retry: Once, Audit: LogChange, Traits: Untimed,
+		Name:   "keyspace finish",
+		Action: "finish",
+		Level:  level.Numbered,
+		Rights: Admins,
+		Retry:  Once,
+		Audit:  LogChange,
+		Traits: Untimed,
 	})
 	// ShowLink may name a key. That reveals nothing new, because every role that may call it may also export the keyspace.
 	ShowLink = NewCommand[KeyspaceRequest, Link](Op{
-		Name: "keyspace link", Action: "read the link", Level: level.Base, Rights: DataReaders, Retry: Read, Audit: Quiet,
+		Name:   "keyspace link",
+		Action: "read the link",
+		Level:  level.Base,
+		Rights: DataReaders,
+		Retry:  Read,
+		Audit:  Quiet,
 	})
 )
 

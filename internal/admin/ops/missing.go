@@ -7,7 +7,12 @@ import (
 
 // NoteMissing records what a restore has not brought back, so that status reports it.
 var NoteMissing = NewCommand[MissingRequest, None](Op{
-	Name: "keyspace missing", Action: "record what is missing of keyspace", Level: level.Version05, Rights: Admins, Retry: Idempotent, Audit: LogChange,
+	Name:   "keyspace missing",
+	Action: "record what is missing of keyspace",
+	Level:  level.Version05,
+	Rights: Admins,
+	Retry:  Idempotent,
+	Audit:  LogChange,
 })
 
 // MissingRequest has the arguments of steward.Admin.NoteMissing.
@@ -19,7 +24,12 @@ type MissingRequest struct {
 
 // SetTenant gives a keyspace that was restored under a free name the tenant id that it had.
 var SetTenant = NewCommand[TenantRequest, None](Op{
-	Name: "keyspace tenant", Action: "set the tenant id of keyspace", Level: level.Version05, Rights: Admins, Retry: Idempotent, Audit: LogChange,
+	Name:   "keyspace tenant",
+	Action: "set the tenant id of keyspace",
+	Level:  level.Version05,
+	Rights: Admins,
+	Retry:  Idempotent,
+	Audit:  LogChange,
 })
 
 // TenantRequest has the arguments of steward.Admin.SetTenant.
@@ -30,7 +40,12 @@ type TenantRequest struct {
 
 // RepeatRevocation revokes the certificates of a keyspace as a saved revocation did. Revoke would end those that were issued since, too.
 var RepeatRevocation = NewCommand[RevocationRequest, None](Op{
-	Name: "cert revoke saved", Action: "repeat the revocation of keyspace", Level: level.Tenants, Rights: Admins, Retry: Idempotent, Audit: LogChange,
+	Name:   "cert revoke saved",
+	Action: "repeat the revocation of keyspace",
+	Level:  level.Tenants,
+	Rights: Admins,
+	Retry:  Idempotent,
+	Audit:  LogChange,
 })
 
 // RevocationRequest has the fields of a catalog.Revocation of the kind keyspace.

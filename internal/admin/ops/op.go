@@ -140,7 +140,8 @@ func Admin(number uint8) *Op {
 	if o := byAdmin[number]; o != nil {
 		return o
 	}
-	return unknown(fmt.Sprint("admin operation ", number), 3) // an older node would close the connection
+	// an older node would close the connection
+	return unknown(fmt.Sprint("admin operation ", number), 3)
 }
 
 // Keyspace returns the row of a protocol.KeyspaceOp, or a cautious stand-in if the number is unknown.
@@ -165,5 +166,13 @@ func Named(name string) *Op {
 
 // unknown describes an operation of a newer program: it needs all rights, is not repeated, and is logged.
 func unknown(name string, since uint16) *Op {
-	return &Op{Name: name, Action: "administer", Level: level.Base, Rights: Admins, Retry: Once, Audit: LogChange, since: since}
+	return &Op{
+		Name:   name,
+		Action: "administer",
+		Level:  level.Base,
+		Rights: Admins,
+		Retry:  Once,
+		Audit:  LogChange,
+		since:  since,
+	}
 }

@@ -23,9 +23,10 @@ func TestEveryRowIsComplete(t *testing.T) {
 			"has no rights":          o.Rights == 0,
 			"has no retry rule":      o.Retry == 0,
 			"has no audit rule":      o.Audit == 0,
-			"changes something without needing all rights":     o.Retry != Read && o.Rights != Admins,
-			"changes something without being logged":           o.Retry != Read && o.Audit != LogChange,
-			"is a command with a trait of numbered operations": byName[o.Name] == o && (o.Has(AtNode|WithValue) || o.Retry == UntilUpload),
+			"changes something without needing all rights": o.Retry != Read && o.Rights != Admins,
+			"changes something without being logged":       o.Retry != Read && o.Audit != LogChange,
+			"is a command with a trait of numbered operations": byName[o.Name] == o &&
+				(o.Has(AtNode|WithValue) || o.Retry == UntilUpload),
 		} {
 			if found {
 				t.Errorf("%q %s", o.Name, fault)
@@ -76,10 +77,12 @@ func TestAddedFieldsAreSkippedInRepliesButNotInRequests(t *testing.T) {
 	if got, err := olderCommand.DecodeRequest(strict.Marshal(&plain)); err != nil || !cmp.Equal(got, want) {
 		t.Errorf("a request that sets no new field: %+v, %v", got, err)
 	}
+
 	got, err := (Command[None, newer]{&Op{}}).Call(t.Context(), fixedReply(strict.Marshal(&want)), None{})
 	if err != nil || !cmp.Equal(got, plain) {
 		t.Errorf("the reply of an older node: %+v, %v", got, err)
 	}
+
 	for _, v := range grown {
 		encoded := strict.Marshal(&v)
 		got, err := olderCommand.Call(t.Context(), fixedReply(encoded), older{})

@@ -7,7 +7,13 @@ const MaxPastNames = 256
 
 // ShowPast says which of some free names belonged to a keyspace with data, so that no declaration puts an empty one in its place (ADR 0037).
 var ShowPast = NewCommand[PastRequest, Pasts](Op{
-	Name: "keyspace past", Action: "look for earlier keyspaces", Level: level.Base, Rights: DataReaders, Retry: Read, Audit: Quiet, Traits: LongTimeout,
+	Name:   "keyspace past",
+	Action: "look for earlier keyspaces",
+	Level:  level.Base,
+	Rights: DataReaders,
+	Retry:  Read,
+	Audit:  Quiet,
+	Traits: LongTimeout,
 })
 
 // PastRequest names keyspaces. Those that exist are ignored.

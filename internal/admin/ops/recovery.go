@@ -11,10 +11,22 @@ import (
 // The commands that recover group 0. They work at any level, because the level cannot be raised without that group.
 var (
 	PlanRecovery = NewCommand[LostNodes, Recovery](Op{
-		Name: "cluster recover --dry-run", Action: "plan the recovery", Level: level.Base, Rights: Admins, Retry: Read, Audit: Quiet, Traits: LongTimeout,
+		Name:   "cluster recover --dry-run",
+		Action: "plan the recovery",
+		Level:  level.Base,
+		Rights: Admins,
+		Retry:  Read,
+		Audit:  Quiet,
+		Traits: LongTimeout,
 	})
 	Recover = NewCommand[LostNodes, Recovery](Op{
-		Name: "cluster recover", Action: "recover group 0", Level: level.Base, Rights: Admins, Retry: Idempotent, Audit: LogChange, Traits: LongTimeout,
+		Name:   "cluster recover",
+		Action: "recover group 0",
+		Level:  level.Base,
+		Rights: Admins,
+		Retry:  Idempotent,
+		Audit:  LogChange,
+		Traits: LongTimeout,
 	})
 )
 
@@ -66,10 +78,22 @@ type Recovery struct {
 // The commands that recover a group of kv whose majority was removed. They store nothing that an earlier version cannot read.
 var (
 	PlanGroupRecovery = NewCommand[LostGroup, GroupRecovery](Op{
-		Name: "group recover --dry-run", Action: "plan the recovery of a group", Level: level.Base, Rights: Admins, Retry: Read, Audit: Quiet, Traits: LongTimeout,
+		Name:   "group recover --dry-run",
+		Action: "plan the recovery of a group",
+		Level:  level.Base,
+		Rights: Admins,
+		Retry:  Read,
+		Audit:  Quiet,
+		Traits: LongTimeout,
 	})
 	RecoverGroup = NewCommand[LostGroup, GroupRecovery](Op{
-		Name: "group recover", Action: "recover group", Level: level.Base, Rights: Admins, Retry: Once, Audit: LogChange, Traits: LongTimeout,
+		Name:   "group recover",
+		Action: "recover group",
+		Level:  level.Base,
+		Rights: Admins,
+		Retry:  Once,
+		Audit:  LogChange,
+		Traits: LongTimeout,
 	})
 )
 
@@ -126,11 +150,22 @@ func (g *GroupRecovery) Name() string {
 // The commands that recover all groups that have lost their quorum. Package disaster calls them around Recover.
 var (
 	PlanGroups = NewCommand[LostGroups, GroupPlans](Op{
-		Name: "cluster recover groups --dry-run", Action: "plan the recovery of the groups", Level: level.Base, Rights: Admins, Retry: Read, Audit: Quiet,
+		Name:   "cluster recover groups --dry-run",
+		Action: "plan the recovery of the groups",
+		Level:  level.Base,
+		Rights: Admins,
+		Retry:  Read,
+		Audit:  Quiet,
 		Traits: LongTimeout,
 	})
 	RecoverGroups = NewCommand[LostGroups, GroupPlans](Op{
-		Name: "cluster recover groups", Action: "recover groups", Level: level.Base, Rights: Admins, Retry: Idempotent, Audit: LogChange, Traits: LongTimeout,
+		Name:   "cluster recover groups",
+		Action: "recover groups",
+		Level:  level.Base,
+		Rights: Admins,
+		Retry:  Idempotent,
+		Audit:  LogChange,
+		Traits: LongTimeout,
 	})
 )
 

@@ -57,13 +57,16 @@ func (c BackupCopy) Describe() string {
 	until := time.UnixMilli(c.Time).UTC().Format(time.RFC3339)
 	switch {
 	case c.Doubt != "":
-		return fmt.Sprintf("the backup may have later writes of keyspace %s in life %s, but part of that cannot be read: %s", c.Name, c.Life, c.Doubt)
+		return fmt.Sprintf("the backup may have later writes of keyspace %s in life %s, but part of that cannot be read: %s",
+			c.Name, c.Life, c.Doubt)
 	case !c.Ahead:
 		return fmt.Sprintf("the backup has all that the survivors have of keyspace %s in life %s", c.Name, c.Life)
 	case c.Name == "":
-		return fmt.Sprintf("the backup has a later state of group %d in life %s, from %s, up to entry %d", c.Group, c.Life, until, c.Index)
+		return fmt.Sprintf("the backup has a later state of group %d in life %s, from %s, up to entry %d",
+			c.Group, c.Life, until, c.Index)
 	}
-	return fmt.Sprintf("the backup has later writes of keyspace %s in life %s, up to revision %d of %s", c.Name, c.Life, c.Revision, until)
+	return fmt.Sprintf("the backup has later writes of keyspace %s in life %s, up to revision %d of %s",
+		c.Name, c.Life, c.Revision, until)
 }
 
 // The commands with which a recovery uses the backup.
@@ -71,16 +74,33 @@ var (
 	// ReviewBackup says what the backup has of one keyspace that has no quorum or does not exist. Without a name it lists what recoveries
 	// of group 0 have lost. It needs no leader of group 0.
 	ReviewBackup = NewCommand[KeyspaceRequest, BackupReview](Op{
-		Name: "backup review", Action: "compare the backup", Level: level.Base, Rights: DataReaders, Retry: Read, Audit: Quiet, Traits: LongTimeout,
+		Name:   "backup review",
+		Action: "compare the backup",
+		Level:  level.Base,
+		Rights: DataReaders,
+		Retry:  Read,
+		Audit:  Quiet,
+		Traits: LongTimeout,
 	})
 	// SettleBackup records that what recoveries have lost of some lives is back, or was named to the operator.
 	SettleBackup = NewCommand[Lives, None](Op{
-		Name: "backup settle", Action: "close an earlier history of the backup", Level: level.Base, Rights: Admins, Retry: Idempotent, Audit: LogChange,
+		Name:   "backup settle",
+		Action: "close an earlier history of the backup",
+		Level:  level.Base,
+		Rights: Admins,
+		Retry:  Idempotent,
+		Audit:  LogChange,
 		Traits: LongTimeout,
 	})
 	// RestoreGroup replaces a group of kv that has lost its quorum by its last snapshot in the backup, which the node reads.
 	RestoreGroup = NewCommand[SavedGroup, GroupRecovery](Op{
-		Name: "group restore", Action: "restore group", Level: level.Base, Rights: Admins, Retry: Once, Audit: LogChange, Traits: Untimed,
+		Name:   "group restore",
+		Action: "restore group",
+		Level:  level.Base,
+		Rights: Admins,
+		Retry:  Once,
+		Audit:  LogChange,
+		Traits: Untimed,
 	})
 )
 

@@ -7,7 +7,12 @@ import (
 
 // ListRevokedNames returns a part of catalog.Access.RevokedNames. A client needs it if the reply of Revocations is full.
 var ListRevokedNames = NewCommand[RevokedNamesRequest, RevokedNames](Op{
-	Name: "cert revoked names", Action: "list revocations", Level: level.Base, Rights: StatusReaders, Retry: Read, Audit: Quiet,
+	Name:   "cert revoked names",
+	Action: "list revocations",
+	Level:  level.Base,
+	Rights: StatusReaders,
+	Retry:  Read,
+	Audit:  Quiet,
 })
 
 // RevokedNamesRequest asks for the names after one, which is empty at first.

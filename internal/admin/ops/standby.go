@@ -15,21 +15,41 @@ import (
 var (
 	// ShowStandby compares the cluster with its declared source.
 	ShowStandby = NewCommand[StandbyRequest, StandbyPlan](Op{
-		Name: "standby show", Action: "compare the standby with its source", Level: level.Base, Rights: DataReaders, Retry: Read, Audit: Quiet,
+		Name:   "standby show",
+		Action: "compare the standby with its source",
+		Level:  level.Base,
+		Rights: DataReaders,
+		Retry:  Read,
+		Audit:  Quiet,
 		Traits: LongTimeout,
 	})
 	// PlanStandby does so for a declaration that is not stored. It has a node show credentials to any address, so it needs all rights.
 	PlanStandby = NewCommand[catalog.Standby, StandbyPlan](Op{
-		Name: "standby declare --dry-run", Action: "check the standby", Level: level.Version05, Rights: Admins, Retry: Read, Audit: Quiet,
+		Name:   "standby declare --dry-run",
+		Action: "check the standby",
+		Level:  level.Version05,
+		Rights: Admins,
+		Retry:  Read,
+		Audit:  Quiet,
 		Traits: LongTimeout,
 	})
 	// SetStandby stores a declaration. The zero value takes it away.
 	SetStandby = NewCommand[catalog.Standby, None](Op{
-		Name: "standby declare", Action: "declare the standby", Level: level.Version05, Rights: Admins, Retry: Idempotent, Audit: LogChange,
+		Name:   "standby declare",
+		Action: "declare the standby",
+		Level:  level.Version05,
+		Rights: Admins,
+		Retry:  Idempotent,
+		Audit:  LogChange,
 	})
 	// SetIssuers gives a restored keyspace its catalog.Access.Issuers back.
 	SetIssuers = NewCommand[IssuersRequest, None](Op{
-		Name: "keyspace issuers", Action: "trust other clusters in keyspace", Level: level.Version05, Rights: Admins, Retry: Idempotent, Audit: LogChange,
+		Name:   "keyspace issuers",
+		Action: "trust other clusters in keyspace",
+		Level:  level.Version05,
+		Rights: Admins,
+		Retry:  Idempotent,
+		Audit:  LogChange,
 	})
 )
 

@@ -12,52 +12,128 @@ const NewestReachableCatalog wire.GroupID = wire.MaxNumber
 // The operations that are sent as a protocol.Admin, by number. The columns are name, action, level, rights, retry, audit, traits, and the
 // first version of the client protocol.
 var (
-	AddNode          = admin(1, Op{"member add", "add node", level.Base, Admins, Idempotent, LogChange, 0, 1})
-	RemoveNode       = admin(2, Op{"member remove", "remove node", level.Base, Admins, Idempotent, LogChange, 0, 1})
-	ForceRemoveNode  = admin(3, Op{"member remove --unsafe-force", "remove node", level.Base, Admins, Idempotent, LogChange, 0, 1})
-	DrainNode        = admin(4, Op{"member drain", "drain node", level.Base, Admins, Idempotent, LogChange, 0, 1})
-	UndrainNode      = admin(5, Op{"member drain --undo", "undrain node", level.Base, Admins, Idempotent, LogChange, 0, 1})
-	MoveNode         = admin(6, Op{"member replace-address", "move node", level.Base, Admins, Idempotent, LogChange, 0, 1})
-	JoinToken        = admin(7, Op{"member token", "make join token", level.Base, Admins, Once, LogChange, 0, 1})
-	CreateGroup      = admin(8, Op{"group create", "create group", level.Base, Admins, Once, LogChange, 0, 1})
-	DeleteGroup      = admin(9, Op{"group delete", "delete group", level.Base, Admins, Idempotent, LogChange, 0, 1})
-	Transfer         = admin(10, Op{"group transfer", "transfer leadership", level.Base, Admins, Idempotent, LogChange, 0, 1})
-	Snapshot         = admin(11, Op{"group snapshot", "write snapshot", level.Base, Admins, Idempotent, LogChange, AtNode | LongTimeout, 3})
-	ForceDeleteGroup = admin(12, Op{"group delete --unsafe-force", "delete group", level.Base, Admins, Idempotent, LogChange, 0, 3})
-	Settings         = admin(13, Op{"cluster get", "read settings", level.Base, StatusReaders, Read, Quiet, 0, 5})
-	Set              = admin(14, Op{"cluster set", "change setting", level.Tenants, Admins, Idempotent, LogChange, 0, 5})
-	Revoke           = admin(15, Op{"cert revoke", "revoke certificate", level.Tenants, Admins, Idempotent, LogChange, 0, 5})
-	Unrevoke         = admin(16, Op{"cert unrevoke", "take revocation back", level.Tenants, Admins, Idempotent, LogChange, 0, 5})
-	Revocations      = admin(17, Op{"cert revoked", "list revocations", level.Base, StatusReaders, Read, Quiet, 0, 5})
+	AddNode         = admin(1, Op{"member add", "add node", level.Base, Admins, Idempotent, LogChange, 0, 1})
+	RemoveNode      = admin(2, Op{"member remove", "remove node", level.Base, Admins, Idempotent, LogChange, 0, 1})
+	ForceRemoveNode = admin(3, Op{
+		"member remove --unsafe-force", "remove node", level.Base, Admins, Idempotent, LogChange, 0, 1,
+	})
+	DrainNode   = admin(4, Op{"member drain", "drain node", level.Base, Admins, Idempotent, LogChange, 0, 1})
+	UndrainNode = admin(5, Op{
+		"member drain --undo", "undrain node", level.Base, Admins, Idempotent, LogChange, 0, 1,
+	})
+	MoveNode = admin(6, Op{
+		"member replace-address", "move node", level.Base, Admins, Idempotent, LogChange, 0, 1,
+	})
+	JoinToken   = admin(7, Op{"member token", "make join token", level.Base, Admins, Once, LogChange, 0, 1})
+	CreateGroup = admin(8, Op{"group create", "create group", level.Base, Admins, Once, LogChange, 0, 1})
+	DeleteGroup = admin(9, Op{"group delete", "delete group", level.Base, Admins, Idempotent, LogChange, 0, 1})
+	Transfer    = admin(10, Op{
+		"group transfer", "transfer leadership", level.Base, Admins, Idempotent, LogChange, 0, 1,
+	})
+	Snapshot = admin(11, Op{
+		"group snapshot", "write snapshot", level.Base, Admins, Idempotent, LogChange, AtNode | LongTimeout, 3,
+	})
+	ForceDeleteGroup = admin(12, Op{
+		"group delete --unsafe-force", "delete group", level.Base, Admins, Idempotent, LogChange, 0, 3,
+	})
+	Settings = admin(13, Op{"cluster get", "read settings", level.Base, StatusReaders, Read, Quiet, 0, 5})
+	Set      = admin(14, Op{
+		"cluster set", "change setting", level.Tenants, Admins, Idempotent, LogChange, 0, 5,
+	})
+	Revoke = admin(15, Op{
+		"cert revoke", "revoke certificate", level.Tenants, Admins, Idempotent, LogChange, 0, 5,
+	})
+	Unrevoke = admin(16, Op{
+		"cert unrevoke", "take revocation back", level.Tenants, Admins, Idempotent, LogChange, 0, 5,
+	})
+	Revocations = admin(17, Op{"cert revoked", "list revocations", level.Base, StatusReaders, Read, Quiet, 0, 5})
 )
 
 // The operations that are sent as a protocol.Keyspace, by number.
 var (
-	CreateKeyspace       = keyspace(1, Op{"keyspace create", "create keyspace", level.Keyspaces, Admins, Once, LogChange, LongTimeout, 4})
-	ListKeyspaces        = keyspace(2, Op{"keyspace list", "list keyspaces", level.Base, DataReaders, Read, Quiet, 0, 4})
-	DeleteKeyspace       = keyspace(3, Op{"keyspace delete", "delete keyspace", level.Keyspaces, Admins, Once, LogChange, LongTimeout, 4})
-	SetQuota             = keyspace(4, Op{"keyspace quota", "set quota of keyspace", level.Keyspaces, Admins, Idempotent, LogChange, 0, 4})
-	Import               = keyspace(5, Op{"keyspace import", "import keyspace", level.Keyspaces, Admins, UntilUpload, LogChange, 0, 4})
-	Export               = keyspace(6, Op{"keyspace export", "export keyspace", level.Keyspaces, DataReaders, Read, LogExport, 0, 4})
-	ForceDeleteKeyspace  = keyspace(7, Op{"keyspace delete --unsafe-force", "delete keyspace", level.Keyspaces, Admins, Once, LogChange, LongTimeout, 4})
-	Trust                = keyspace(8, Op{"keyspace trust", "trust authorities in keyspace", level.Tenants, Admins, Idempotent, LogChange, WithValue, 5})
-	Distrust             = keyspace(9, Op{"keyspace distrust", "distrust authorities in keyspace", level.Tenants, Admins, Idempotent, LogChange, WithValue, 5})
-	OpenKeyspace         = keyspace(10, Op{"keyspace open", "open keyspace", level.Tenants, Admins, Idempotent, LogChange, 0, 5})
-	CloseKeyspace        = keyspace(11, Op{"keyspace close", "close keyspace", level.Tenants, Admins, Idempotent, LogChange, 0, 5})
-	ReadAccess           = keyspace(12, Op{"keyspace access", "read access of keyspace", level.Keyspaces, DataReaders, Read, Quiet, 0, 5})
-	KeyspaceSettings     = keyspace(13, Op{"keyspace get", "read settings of keyspace", level.Keyspaces, DataReaders, Read, Quiet, 0, 5})
-	SetKeyspace          = keyspace(14, Op{"keyspace set", "change setting of keyspace", level.Tenants, Admins, Idempotent, LogChange, WithValue, 5})
-	Suspend              = keyspace(15, Op{"keyspace suspend", "suspend keyspace", level.Tenants, Admins, Idempotent, LogChange, 0, 5})
-	Resume               = keyspace(16, Op{"keyspace resume", "resume keyspace", level.Tenants, Admins, Idempotent, LogChange, 0, 5})
-	DeleteAndRevoke      = keyspace(17, Op{"keyspace delete --revoke", "delete keyspace", level.Tenants, Admins, Once, LogChange, LongTimeout, 5})
-	ForceDeleteAndRevoke = keyspace(18, Op{"keyspace delete --revoke --unsafe-force", "delete keyspace", level.Tenants, Admins, Once, LogChange, LongTimeout, 5})
-	ShowKeyspace         = keyspace(19, Op{"keyspace show", "show keyspace", level.Keyspaces, DataReaders, Read, Quiet, 0, 5})
-	Restore              = keyspace(20, Op{"keyspace restore", "restore keyspace", level.Keyspaces, Admins, UntilUpload, LogChange, WithValue, 5})
-	Copy                 = keyspace(21, Op{"keyspace copy", "copy keyspace", level.Keyspaces, Admins, Once, LogChange, WithValue, 5})
-	ExportStale          = keyspace(22, Op{"keyspace export --stale", "export keyspace", level.Keyspaces, DataReaders, Read, LogExport, 0, 5})
-	Hash                 = keyspace(23, Op{"backup verify", "hash keyspace", level.Keyspaces, DataReaders, Read, Quiet, 0, 5})
-	BackupSettings       = keyspace(24, Op{"backup show", "read the settings of the backup", level.Base, DataReaders, Read, Quiet, 0, 5})
-	ConfigureBackup      = keyspace(25, Op{"backup configure", "configure the backup", level.Tenants, Admins, Once, LogChange, WithValue, 5})
+	CreateKeyspace = keyspace(1, Op{
+		"keyspace create", "create keyspace", level.Keyspaces, Admins, Once, LogChange, LongTimeout, 4,
+	})
+	ListKeyspaces = keyspace(2, Op{
+		"keyspace list", "list keyspaces", level.Base, DataReaders, Read, Quiet, 0, 4,
+	})
+	DeleteKeyspace = keyspace(3, Op{
+		"keyspace delete", "delete keyspace", level.Keyspaces, Admins, Once, LogChange, LongTimeout, 4,
+	})
+	SetQuota = keyspace(4, Op{
+		"keyspace quota", "set quota of keyspace", level.Keyspaces, Admins, Idempotent, LogChange, 0, 4,
+	})
+	Import = keyspace(5, Op{
+		"keyspace import", "import keyspace", level.Keyspaces, Admins, UntilUpload, LogChange, 0, 4,
+	})
+	Export = keyspace(6, Op{
+		"keyspace export", "export keyspace", level.Keyspaces, DataReaders, Read, LogExport, 0, 4,
+	})
+	ForceDeleteKeyspace = keyspace(7, Op{
+		"keyspace delete --unsafe-force", "delete keyspace", level.Keyspaces, Admins, Once, LogChange, LongTimeout, 4,
+	})
+	Trust = keyspace(8, Op{
+		"keyspace trust", "trust authorities in keyspace", level.Tenants, Admins, Idempotent, LogChange, WithValue, 5,
+	})
+	Distrust = keyspace(9, Op{
+		"keyspace distrust", "distrust authorities in keyspace", level.Tenants, Admins, Idempotent,
+		LogChange, WithValue, 5,
+	})
+	OpenKeyspace = keyspace(10, Op{
+		"keyspace open", "open keyspace", level.Tenants, Admins, Idempotent, LogChange, 0, 5,
+	})
+	CloseKeyspace = keyspace(11, Op{
+		"keyspace close", "close keyspace", level.Tenants, Admins, Idempotent, LogChange, 0, 5,
+	})
+	ReadAccess = keyspace(12, Op{
+		"keyspace access", "read access of keyspace", level.Keyspaces, DataReaders, Read, Quiet, 0, 5,
+	})
+	KeyspaceSettings = keyspace(13, Op{
+		"keyspace get", "read settings of keyspace", level.Keyspaces, DataReaders, Read, Quiet, 0, 5,
+	})
+	SetKeyspace = keyspace(14, Op{
+		"keyspace set", "change setting of keyspace", level.Tenants, Admins, Idempotent, LogChange, WithValue, 5,
+	})
+	Suspend = keyspace(15, Op{
+		"keyspace suspend", "suspend keyspace", level.Tenants, Admins, Idempotent, LogChange, 0, 5,
+	})
+	Resume = keyspace(16, Op{
+		"keyspace resume", "resume keyspace", level.Tenants, Admins, Idempotent, LogChange, 0, 5,
+	})
+	DeleteAndRevoke = keyspace(17, Op{
+		"keyspace delete --revoke", "delete keyspace", level.Tenants, Admins, Once, LogChange, LongTimeout, 5,
+	})
+	ForceDeleteAndRevoke = keyspace(18, Op{
+		"keyspace delete --revoke --unsafe-force",
+		"delete keyspace",
+		level.Tenants,
+		Admins,
+		Once,
+		LogChange,
+		LongTimeout,
+		5,
+	})
+	ShowKeyspace = keyspace(19, Op{
+		"keyspace show", "show keyspace", level.Keyspaces, DataReaders, Read, Quiet, 0, 5,
+	})
+	Restore = keyspace(20, Op{
+		"keyspace restore", "restore keyspace", level.Keyspaces, Admins, UntilUpload, LogChange, WithValue, 5,
+	})
+	Copy = keyspace(21, Op{
+		"keyspace copy", "copy keyspace", level.Keyspaces, Admins, Once, LogChange, WithValue, 5,
+	})
+	ExportStale = keyspace(22, Op{
+		"keyspace export --stale", "export keyspace", level.Keyspaces, DataReaders, Read, LogExport, 0, 5,
+	})
+	Hash = keyspace(23, Op{
+		"backup verify", "hash keyspace", level.Keyspaces, DataReaders, Read, Quiet, 0, 5,
+	})
+	BackupSettings = keyspace(24, Op{
+		"backup show", "read the settings of the backup", level.Base, DataReaders, Read, Quiet, 0, 5,
+	})
+	ConfigureBackup = keyspace(25, Op{
+		"backup configure", "configure the backup", level.Tenants, Admins, Once, LogChange, WithValue, 5,
+	})
 )
 
 // No further numbers are given out. Every other operation is a Command: declare it below with NewCommand, beside its records.
@@ -65,10 +141,20 @@ var (
 // The commands that show and raise the upgrade level. They work at any level, because they are needed to reach a higher one.
 var (
 	ShowUpgrade = NewCommand[None, Upgrade](Op{
-		Name: "cluster upgrade", Action: "show the upgrade", Level: level.Base, Rights: StatusReaders, Retry: Read, Audit: Quiet,
+		Name:   "cluster upgrade",
+		Action: "show the upgrade",
+		Level:  level.Base,
+		Rights: StatusReaders,
+		Retry:  Read,
+		Audit:  Quiet,
 	})
 	FinalizeUpgrade = NewCommand[None, Upgrade](Op{
-		Name: "cluster upgrade --finalize", Action: "finalize the upgrade", Level: level.Base, Rights: Admins, Retry: Idempotent, Audit: LogChange,
+		Name:   "cluster upgrade --finalize",
+		Action: "finalize the upgrade",
+		Level:  level.Base,
+		Rights: Admins,
+		Retry:  Idempotent,
+		Audit:  LogChange,
 	})
 )
 
@@ -95,7 +181,12 @@ type UpgradeNode struct {
 
 // Confirm asks every node whether it has all acknowledged changes of the catalog. The commands that revoke access call it last.
 var Confirm = NewCommand[None, Confirmation](Op{
-	Name: "cluster confirm", Action: "ask the nodes to confirm", Level: level.Base, Rights: StatusReaders, Retry: Read, Audit: Quiet,
+	Name:   "cluster confirm",
+	Action: "ask the nodes to confirm",
+	Level:  level.Base,
+	Rights: StatusReaders,
+	Retry:  Read,
+	Audit:  Quiet,
 })
 
 // Confirmation is the result of Confirm.
@@ -105,7 +196,12 @@ type Confirmation struct {
 
 // ShowAccess reports who can access a keyspace now, so that the command line can warn of what a change would do.
 var ShowAccess = NewCommand[KeyspaceRequest, AccessSummary](Op{
-	Name: "keyspace entry", Action: "ask who gets into a keyspace", Level: level.Base, Rights: Admins, Retry: Read, Audit: Quiet,
+	Name:   "keyspace entry",
+	Action: "ask who gets into a keyspace",
+	Level:  level.Base,
+	Rights: Admins,
+	Retry:  Read,
+	Audit:  Quiet,
 })
 
 // KeyspaceRequest names a keyspace, which need not exist.
@@ -125,10 +221,20 @@ type AccessSummary struct {
 // The commands about the clients of a trusted CA that name no keyspace (ADR 0033). Like Trust, MoveClients raises the upgrade level itself.
 var (
 	PlanTrust = NewCommand[TrustRequest, TrustPlan](Op{
-		Name: "keyspace trust --dry-run", Action: "plan the trust", Level: level.Base, Rights: Admins, Retry: Read, Audit: Quiet,
+		Name:   "keyspace trust --dry-run",
+		Action: "plan the trust",
+		Level:  level.Base,
+		Rights: Admins,
+		Retry:  Read,
+		Audit:  Quiet,
 	})
 	MoveClients = NewCommand[TrustRequest, None](Op{
-		Name: "keyspace trust --move-clients", Action: "move clients to keyspace", Level: level.Base, Rights: Admins, Retry: Idempotent, Audit: LogChange,
+		Name:   "keyspace trust --move-clients",
+		Action: "move clients to keyspace",
+		Level:  level.Base,
+		Rights: Admins,
+		Retry:  Idempotent,
+		Audit:  LogChange,
 	})
 )
 
@@ -148,5 +254,10 @@ type TrustPlan struct {
 
 // ForgetName lets host names that begin with the name of a deleted keyspace stand for the cluster again.
 var ForgetName = NewCommand[KeyspaceRequest, None](Op{
-	Name: "keyspace forget", Action: "forget the name of keyspace", Level: level.Base, Rights: Admins, Retry: Idempotent, Audit: LogChange,
+	Name:   "keyspace forget",
+	Action: "forget the name of keyspace",
+	Level:  level.Base,
+	Rights: Admins,
+	Retry:  Idempotent,
+	Audit:  LogChange,
 })

@@ -88,7 +88,11 @@ type Syncer struct {
 
 // New returns a Syncer that answers its peers at server.
 func New(cfg Config, server peerrpc.Server) *Syncer {
-	r := &Syncer{cfg: cfg, lastReport: map[wire.NodeID]lastReport{}, sending: map[wire.NodeID]bool{}}
+	r := &Syncer{
+		cfg:        cfg,
+		lastReport: map[wire.NodeID]lastReport{},
+		sending:    map[wire.NodeID]bool{},
+	}
 	reportService.Serve(server, r.handleReport)
 	appliedService.Serve(server, r.awaitApplied)
 	return r
@@ -139,7 +143,11 @@ func (r *Syncer) canStoreSnapshot() bool {
 func (r *Syncer) report() report {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return report{Applied: r.replica().Applied, CanSend: r.canStoreSnapshot() && !r.within(sendElections, r.failed), Leads: r.cfg.Engine.Totals().Led > 0}
+	return report{
+		Applied: r.replica().Applied,
+		CanSend: r.canStoreSnapshot() && !r.within(sendElections, r.failed),
+		Leads:   r.cfg.Engine.Totals().Led > 0,
+	}
 }
 
 func (r *Syncer) handleReport(_ context.Context, from wire.NodeID, theirs report) (report, error) {
@@ -164,7 +172,8 @@ func (r *Syncer) call(ctx context.Context, peer wire.NodeID) {
 	}
 	// CodeNotApplied says that the peer has found all that it lacked in its own log.
 	if err := r.send(ctx, peer); err != nil && ctx.Err() == nil && wire.CodeOf(err) != wire.CodeNotApplied {
-		r.cfg.Log.Warn("the catalog could not be sent to a peer that knows no leader of group 0", "peer", peer, "error", err)
+		r.cfg.Log.Warn("the catalog could not be sent to a peer that knows no leader of group 0",
+			"peer", peer, "error", err)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -193,6 +202,7 @@ func (r *Syncer) send(ctx context.Context, to wire.NodeID) error {
 		r.failed = time.Now()
 		return err
 	}
+
 	// The term is read after the snapshot was made, so it is no lower than the one in which the last entry was committed.
 	m := wire.Message{
 		Type: wire.MsgSnapshot, Group: wire.MetadataGroup, From: r.cfg.Self, To: to,

@@ -32,7 +32,15 @@ func newSyncer(e engine) *Syncer {
 
 func TestServicesKeepTheirBytes(t *testing.T) {
 	peerrpctest.Golden(t, appliedService, "keyspace.swapped", 70000, "ce00011170", peerrpc.None{}, "")
-	peerrpctest.Golden(t, reportService, "flotilla.catalog", report{Applied: 9, CanSend: true}, "9409c3c2c2", report{Applied: 7, Wants: true}, "9407c2c2c3")
+	peerrpctest.Golden(
+		t,
+		reportService,
+		"flotilla.catalog",
+		report{Applied: 9, CanSend: true},
+		"9409c3c2c2",
+		report{Applied: 7, Wants: true},
+		"9407c2c2c3",
+	)
 }
 
 func TestOnlyANodeInSyncWithAPeerServesWithoutALeader(t *testing.T) {

@@ -11,7 +11,9 @@ import (
 )
 
 // appliedService takes an index of group 0, and answers once the node has applied it. Version 0.3 has it under this name for restores.
-var appliedService = peerrpc.NewService("keyspace.swapped", peerrpc.Record[wire.Index](new(record.Codec)), peerrpc.Empty)
+var appliedService = peerrpc.NewService(
+	"keyspace.swapped", peerrpc.Record[wire.Index](new(record.Codec)), peerrpc.Empty,
+)
 
 func (r *Syncer) awaitApplied(ctx context.Context, _ wire.NodeID, index wire.Index) (peerrpc.None, error) {
 	w, err := r.cfg.Engine.Watch(wire.MetadataGroup)

@@ -43,7 +43,8 @@ func (r *Syncer) ReachesLeader() bool {
 // It fails only if ctx ends.
 func (r *Syncer) AwaitLeaderless(ctx context.Context, alone bool) error {
 	const pollsPerElection = 4
-	for polls := 0; polls <= timeoutElections*pollsPerElection || r.replica().Applied < r.peerSummary().furthest; polls++ {
+	for polls := 0; polls <= timeoutElections*pollsPerElection ||
+		r.replica().Applied < r.peerSummary().furthest; polls++ {
 		if err := syncutil.Sleep(ctx, r.cfg.ElectionTimeout/pollsPerElection); err != nil {
 			return err
 		}
@@ -66,7 +67,9 @@ func BestEffort(ctx context.Context) context.Context {
 func IsBestEffort(ctx context.Context) bool { return ctx.Value(bestEffortKey{}) != nil }
 
 // Strict undoes BestEffort.
-func Strict(ctx context.Context) context.Context { return context.WithValue(ctx, bestEffortKey{}, nil) }
+func Strict(ctx context.Context) context.Context {
+	return context.WithValue(ctx, bestEffortKey{}, nil)
+}
 
 // TolerateNoLeader takes the result of a linearizable read of group 0. It returns nil in place of CodeNoLeader if ctx comes from BestEffort,
 // this node has a fresh report of a peer, and its catalog has caught up with those that its peers offer now.

@@ -48,10 +48,19 @@ func (c *Closer) closeHere(ctx context.Context, _ wire.NodeID, id wire.GroupID) 
 	}
 	err := c.Engine.CloseGroup(ctx, id)
 	if errors.Is(err, multiraft.ErrNoState) {
-		return none, &wire.Error{Code: wire.CodeConflict, Group: id, Detail: "the replica waits for the state of a peer"}
+		return none, &wire.Error{
+			Code:   wire.CodeConflict,
+			Group:  id,
+			Detail: "the replica waits for the state of a peer",
+		}
 	}
-	if multiraft.Passing(err) && wire.CodeOf(err) == wire.CodeQuarantined { // a transient fault, but the code would say a lasting one
-		return none, &wire.Error{Code: wire.CodeStorage, Group: id, Detail: "the replica is being reopened"}
+	// a transient fault, but the code would say a lasting one
+	if multiraft.Passing(err) && wire.CodeOf(err) == wire.CodeQuarantined {
+		return none, &wire.Error{
+			Code:   wire.CodeStorage,
+			Group:  id,
+			Detail: "the replica is being reopened",
+		}
 	}
 	return none, err
 }
@@ -65,8 +74,10 @@ func (c *Closer) closeHere(ctx context.Context, _ wire.NodeID, id wire.GroupID) 
 func (c *Closer) Close(ctx context.Context, id wire.GroupID) error {
 	timeout := closeElections * c.ElectionTimeout
 	if deadline, ok := ctx.Deadline(); ok {
-		timeout = min(timeout, time.Until(deadline)*4/5) // leaves time to return the reason to the caller
+		// leaves time to return the reason to the caller
+		timeout = min(timeout, time.Until(deadline)*4/5)
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	uncertain := false
@@ -77,12 +88,14 @@ func (c *Closer) Close(ctx context.Context, id wire.GroupID) error {
 		uncertain = uncertain || round.uncertain
 		stateless = stateless || round.stateless
 		switch entry, _ := c.View().FindGroup(id); {
-		case round.closed || round.dead || entry.Deleted || c.View().Swept(id): // Swept: its tombstone is garbage-collected
+		case round.closed || round.dead || entry.Deleted || c.View().Swept(id):
+			// Swept: its tombstone is garbage-collected
 			return nil
 		case round.oldLeader == wire.NoNode:
 			leaderlessAt = time.Now()
 		case round.capableVoter != wire.NoNode:
-			_ = c.Engine.TransferLeaderAt(ctx, round.oldLeader, id, round.capableVoter) // the next round shows the outcome
+			// the next round shows the outcome
+			_ = c.Engine.TransferLeaderAt(ctx, round.oldLeader, id, round.capableVoter)
 		case time.Since(leaderlessAt) > c.ElectionTimeout:
 			return nil
 		}
@@ -91,17 +104,27 @@ func (c *Closer) Close(ctx context.Context, id wire.GroupID) error {
 			break
 		}
 	}
+
 	next := "bring its nodes back, or delete it by force (--unsafe-force) if they are stopped for good"
 	if stateless {
 		next = "a replica has lost its state: make all nodes reachable and let transfers finish; use --unsafe-force only if that " +
 			"does not help, or if the missing nodes are stopped for good"
 	}
 	if uncertain {
-		return &wire.Error{Code: wire.CodeUnknownOutcome, Group: id, Detail: "no quorum has confirmed the deletion, which may still take effect: " + next}
+		return &wire.Error{
+			Code:   wire.CodeUnknownOutcome,
+			Group:  id,
+			Detail: "no quorum has confirmed the deletion, which may still take effect: " + next,
+		}
 	}
+
 	// Without a leader, nobody can tell whether the closing entry of an earlier request is committed.
 	const earlier = "an earlier deletion with an unknown outcome may have closed it already, and then finishes when a quorum is back; "
-	return &wire.Error{Code: wire.CodeUnsafe, Group: id, Detail: "it has no leader, and unreachable replicas could go on taking writes; " + earlier + next}
+	return &wire.Error{
+		Code:   wire.CodeUnsafe,
+		Group:  id,
+		Detail: "it has no leader, and unreachable replicas could go on taking writes; " + earlier + next,
+	}
 }
 
 // closeRound is what the members of a group have answered to a request to close it.
@@ -149,14 +172,18 @@ func (c *Closer) askToClose(ctx context.Context, id wire.GroupID) (round closeRo
 			})
 		}
 	}
+
 	probes.Wait()
 	round.oldLeader = wire.NodeID(oldLeader.Load())
 	round.stateless = stateless > 0
 	// The catalog learns late of a change of the voters, so none may be under way.
-	settled := !entry.Members.Joint() && slices.Equal(slices.Sorted(slices.Values(voting)), slices.Sorted(slices.Values(entry.Voters)))
+	settled := !entry.Members.Joint() &&
+		slices.Equal(slices.Sorted(slices.Values(voting)), slices.Sorted(slices.Values(entry.Voters)))
 	noneServes := len(members) > 0 && len(outOfService)+stateless == len(members)
 	// A silent voter is not assumed to be down: it may be serving behind a partition.
-	tally := voters.Count(voting, func(n wire.NodeID) voters.Facts { return voters.Facts{OutOfService: outOfService[n]} })
+	tally := voters.Count(voting, func(n wire.NodeID) voters.Facts {
+		return voters.Facts{OutOfService: outOfService[n]}
+	})
 	noMajority := len(outOfService) > 0 && settled && !tally.HasQuorum()
 	round.dead = noneServes || noMajority
 	return round

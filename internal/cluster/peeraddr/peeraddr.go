@@ -69,7 +69,11 @@ type Keeper struct {
 // Load returns a Keeper with what the file in dir has. A file that is missing or malformed counts as empty. If ctx is from WithAddresses,
 // the Keeper takes over those names. Load writes nothing. The caller closes the Keeper.
 func Load(ctx context.Context, dir string) *Keeper {
-	k := &Keeper{Bucket: dnscache.NewBucketCache(), path: filepath.Join(dir, File), storeNow: make(chan struct{}, 1)}
+	k := &Keeper{
+		Bucket:   dnscache.NewBucketCache(),
+		path:     filepath.Join(dir, File),
+		storeNow: make(chan struct{}, 1),
+	}
 	var stored entries
 	b, err := os.ReadFile(k.path)
 	if err == nil && codec.Unmarshal(b, &stored) == nil && stored.Format == fileFormat {
@@ -79,6 +83,7 @@ func Load(ctx context.Context, dir string) *Keeper {
 			k.Aliases.Add(name)
 		}
 	}
+
 	k.Book.Add(dnscache.EntriesOf(ctx))
 	for _, e := range dnscache.EntriesOf(ctx) {
 		k.own = append(k.own, e.Name)
@@ -122,7 +127,9 @@ type Exchange interface {
 // Run stores the cache when it changes, and asks for the peers that are missing, until ctx ends.
 func (k *Keeper) Run(ctx context.Context, via Exchange, peers func() []quictransport.PeerStatus) {
 	service.Serve(via, func(context.Context, wire.NodeID, peerrpc.None) (entries, error) {
-		connected := slices.DeleteFunc(peers(), func(p quictransport.PeerStatus) bool { return !p.Connected })
+		connected := slices.DeleteFunc(peers(), func(p quictransport.PeerStatus) bool {
+			return !p.Connected
+		})
 		return entries{Format: fileFormat, Of: k.Book.Entries(namesOf(connected)...)}, nil
 	})
 	var storing sync.WaitGroup
@@ -154,14 +161,19 @@ func (k *Keeper) storeLoop(ctx context.Context, peers func() []quictransport.Pee
 	stored, _ := os.ReadFile(k.path) // if it cannot be read, it is written again
 	for {
 		known := entries{
-			fileFormat, sortedEntries(&k.Book, append(namesOf(peers()), k.own...)), sortedEntries(k.Bucket, k.Bucket.Names()), k.Aliases.sorted(),
+			fileFormat,
+			sortedEntries(&k.Book, append(namesOf(peers()), k.own...)),
+			sortedEntries(k.Bucket, k.Bucket.Names()),
+			k.Aliases.sorted(),
 		}
 		if len(known.Of)+len(known.Bucket)+len(known.Aliases) > 0 {
 			b := codec.Marshal(&known)
-			if !bytes.Equal(b, stored) && fileutil.WriteAtomic(k.path, b) == nil { // the host reports a disk that fails
+			// the host reports a disk that fails
+			if !bytes.Equal(b, stored) && fileutil.WriteAtomic(k.path, b) == nil {
 				stored = b
 			}
 		}
+
 		select {
 		case <-k.storeNow:
 		case <-ctx.Done():
@@ -184,9 +196,11 @@ func (k *Keeper) askForMissing(ctx context.Context, via peerrpc.Caller, peers []
 	if len(connected) == 0 || len(missing) == 0 {
 		return
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, askInterval)
 	defer cancel()
-	theirs, _ := service.Call(ctx, via, connected[rand.N(len(connected))], peerrpc.None{}) // the next round asks again
+	// the next round asks again
+	theirs, _ := service.Call(ctx, via, connected[rand.N(len(connected))], peerrpc.None{})
 	for _, e := range theirs.Of {
 		if slices.Contains(missing, e.Name) {
 			k.Book.Hint(e.Name, e.Reached)
@@ -196,7 +210,8 @@ func (k *Keeper) askForMissing(ctx context.Context, via peerrpc.Caller, peers []
 
 // WithPeerAddresses returns a context with which a new client starts out knowing where the node self reaches its peers.
 func WithPeerAddresses(ctx context.Context, via peerrpc.Caller, self wire.NodeID) context.Context {
-	known, _ := service.Call(ctx, via, self, peerrpc.None{}) // without them, the client looks the names up
+	// without them, the client looks the names up
+	known, _ := service.Call(ctx, via, self, peerrpc.None{})
 	return dnscache.WithEntries(ctx, known.Of)
 }
 

@@ -65,13 +65,21 @@ func (f *testCluster) start(id wire.NodeID, subnet int) {
 	}
 	f.starts++
 	t, err := quictransport.New(quictransport.Config{
-		Cluster: wire.ClusterID{1}, ClusterName: "test", Self: id, Incarnation: f.starts, Generation: 1, Fence: epoch.NewHolder(1),
-		Conn: f.net.Listen(f.t, fmt.Sprintf("127.0.%d.%d:7400", subnet, id)), TLS: pki.NewSource(credentials), Names: &k.Book,
+		Cluster:     wire.ClusterID{1},
+		ClusterName: "test",
+		Self:        id,
+		Incarnation: f.starts,
+		Generation:  1,
+		Fence:       epoch.NewHolder(1),
+		Conn:        f.net.Listen(f.t, fmt.Sprintf("127.0.%d.%d:7400", subnet, id)),
+		TLS:         pki.NewSource(credentials),
+		Names:       &k.Book,
 	})
 	f.check(err)
 	for _, peer := range []wire.NodeID{id%3 + 1, (id+1)%3 + 1} {
 		f.check(t.SetPeer(peer, fmt.Sprintf("n%d.test:7400", peer)))
 	}
+
 	exchange := peerrpc.New(id, t.Forward)
 	f.check(t.Start(handler{exchange}))
 	var running sync.WaitGroup
@@ -115,11 +123,13 @@ func TestNodesFindEachOtherWithoutTheirNames(t *testing.T) {
 			f.nodes[id].dir, f.nodes[id].kill = t.TempDir(), func() {}
 		}
 		defer f.kill(1, 2, 3)
+
 		f.check(os.WriteFile(filepath.Join(f.nodes[1].dir, File), []byte("damaged"), 0o600))
 		f.restart("without usable files", 1, 1, 2, 3)
 		for id := range wire.NodeID(3) {
 			f.restart("a rolling restart with stale names", 2, id+1)
 		}
+
 		f.restart("two nodes move at once", 3, 1, 2)
 		f.restart("the third follows", 3, 3)
 		f.dead = true

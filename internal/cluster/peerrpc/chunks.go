@@ -118,16 +118,23 @@ func (x *Exchange) Fetch(ctx context.Context, at wire.NodeID, ticket []byte) ([]
 		return nil, &wire.Error{Code: wire.CodeUnknownOutcome, Detail: "the reply cannot be read"}
 	}
 	number, size, err := readPair(ticket[1:])
-	var reply []byte // without a budget it grows with what arrives, not with what the ticket declares
+	// without a budget it grows with what arrives, not with what the ticket declares
+	var reply []byte
 	if reservation := memory.From(ctx); reservation != nil && err == nil {
 		waiting, cancel := context.WithTimeout(ctx, parkedTTL/2)
 		defer cancel()
 		if err := reservation.Take(waiting, int64(size)); err != nil {
-			_, _ = x.fetchChunk(ctx, at, encode(chunkService, appendPair(nil, number, size-1))) // ends the ticket, as its timer would
-			return nil, &wire.Error{Code: wire.CodeUnknownOutcome, Detail: "done, but there is no memory for the reply", Cause: err}
+			// ends the ticket, as its timer would
+			_, _ = x.fetchChunk(ctx, at, encode(chunkService, appendPair(nil, number, size-1)))
+			return nil, &wire.Error{
+				Code:   wire.CodeUnknownOutcome,
+				Detail: "done, but there is no memory for the reply",
+				Cause:  err,
+			}
 		}
 		reply = make([]byte, 0, size)
 	}
+
 	for err == nil && len(reply) < size {
 		var chunk []byte
 		chunk, err = x.fetchChunk(ctx, at, encode(chunkService, appendPair(nil, number, len(reply))))
@@ -137,7 +144,11 @@ func (x *Exchange) Fetch(ctx context.Context, at wire.NodeID, ticket []byte) ([]
 		reply = append(reply, chunk...)
 	}
 	if err != nil {
-		return nil, &wire.Error{Code: wire.CodeUnknownOutcome, Detail: "done, but the reply was lost: " + err.Error(), Cause: context.Cause(ctx)}
+		return nil, &wire.Error{
+			Code:   wire.CodeUnknownOutcome,
+			Detail: "done, but the reply was lost: " + err.Error(),
+			Cause:  context.Cause(ctx),
+		}
 	}
 	return reply, nil
 }
@@ -151,7 +162,9 @@ func (x *Exchange) fetchChunk(ctx context.Context, at wire.NodeID, request []byt
 	for try := 1; ; try++ {
 		chunk, err := x.forward(ctx, at, request)
 		code := wire.CodeOf(err)
-		if code != wire.CodeStaleEpoch && code != wire.CodeOverloaded || try == fetchTries || syncutil.Sleep(ctx, fetchBackoff) != nil {
+		if code != wire.CodeStaleEpoch && code != wire.CodeOverloaded ||
+			try == fetchTries ||
+			syncutil.Sleep(ctx, fetchBackoff) != nil {
 			return chunk, err
 		}
 	}

@@ -66,17 +66,28 @@ func (x *Exchange) Handle(service string, handler Func) { x.services.Store(servi
 func (x *Exchange) Call(ctx context.Context, to wire.NodeID, service string, request []byte) ([]byte, error) {
 	switch {
 	case service == chunkService || len(service) > maxService:
-		return nil, &wire.Error{Code: wire.CodeBadRequest, Detail: fmt.Sprintf("the name of a service has 1 to %d bytes", maxService)}
+		return nil, &wire.Error{
+			Code:   wire.CodeBadRequest,
+			Detail: fmt.Sprintf("the name of a service has 1 to %d bytes", maxService),
+		}
 	case len(request) > MaxRequest:
-		return nil, &wire.Error{Code: wire.CodeTooLarge, Detail: fmt.Sprintf("a call of %d bytes, %d at most", len(request), MaxRequest)}
+		return nil, &wire.Error{
+			Code:   wire.CodeTooLarge,
+			Detail: fmt.Sprintf("a call of %d bytes, %d at most", len(request), MaxRequest),
+		}
 	case to == x.self:
 		return x.run(ctx, to, service, request)
 	}
+
 	b := x.budgetOf(to)
 	if !x.reserve(b, 1, len(request)) {
-		return nil, &wire.Error{Code: wire.CodeOverloaded, Detail: fmt.Sprintf("too many calls to node %d are under way", to)}
+		return nil, &wire.Error{
+			Code:   wire.CodeOverloaded,
+			Detail: fmt.Sprintf("too many calls to node %d are under way", to),
+		}
 	}
 	defer x.reserve(b, -1, -len(request))
+
 	reply, err := x.forward(ctx, to, encode(service, request))
 	if refused, ok := err.(*wire.Error); ok && refused.Group == wire.MaxNumber {
 		return nil, noService(to, service)
@@ -130,6 +141,7 @@ func (x *Exchange) Serve(ctx context.Context, from wire.NodeID, encoded []byte) 
 	if service == chunkService {
 		return x.parked.chunk(from, request)
 	}
+
 	reply, err := x.run(ctx, from, service, request)
 	switch {
 	case err != nil:
@@ -141,7 +153,12 @@ func (x *Exchange) Serve(ctx context.Context, from wire.NodeID, encoded []byte) 
 }
 
 // run calls a handler. Its panic fails only the call.
-func (x *Exchange) run(ctx context.Context, from wire.NodeID, service string, request []byte) (reply []byte, err error) {
+func (x *Exchange) run(
+	ctx context.Context,
+	from wire.NodeID,
+	service string,
+	request []byte,
+) (reply []byte, err error) {
 	handler, ok := x.services.Load(service)
 	if !ok {
 		return nil, noService(x.self, service)

@@ -16,7 +16,9 @@ import (
 // pair returns node 1 and node 2, which echoes. The fence refuses every other request for a chunk.
 func pair(t testing.TB) (caller, server *Exchange) {
 	server = New(2, nil)
-	server.Handle("echo", func(_ context.Context, _ wire.NodeID, request []byte) ([]byte, error) { return request, nil })
+	server.Handle("echo", func(_ context.Context, _ wire.NodeID, request []byte) ([]byte, error) {
+		return request, nil
+	})
 	refuse := false
 	return New(1, func(ctx context.Context, _ wire.NodeID, request []byte) ([]byte, error) {
 		refuse = !refuse && len(server.parked.replies) > 0
@@ -51,7 +53,10 @@ func TestErrorsHaveCodes(t *testing.T) {
 	server.Handle("panic", func(context.Context, wire.NodeID, []byte) ([]byte, error) { panic("bug") })
 	server.Handle("plain", func(context.Context, wire.NodeID, []byte) ([]byte, error) { return nil, io.EOF })
 	for service, want := range map[string]wire.Code{
-		"panic": wire.CodeUnknownOutcome, "plain": wire.CodeUnknownOutcome, "missing": wire.CodeUnreachable, "": wire.CodeBadRequest,
+		"panic":   wire.CodeUnknownOutcome,
+		"plain":   wire.CodeUnknownOutcome,
+		"missing": wire.CodeUnreachable,
+		"":        wire.CodeBadRequest,
 	} {
 		for _, x := range []*Exchange{caller, server} {
 			if _, err := x.Call(t.Context(), 2, service, nil); wire.CodeOf(err) != want {

@@ -48,7 +48,10 @@ type Group interface {
 
 // Serve makes handler answer the service. A request that cannot be decoded gets CodeBadRequest and never reaches the handler.
 // If the handler returns an error, its reply is dropped.
-func (s Service[Request, Reply]) Serve(at Server, handler func(ctx context.Context, from wire.NodeID, request Request) (Reply, error)) {
+func (s Service[Request, Reply]) Serve(
+	at Server,
+	handler func(ctx context.Context, from wire.NodeID, request Request) (Reply, error),
+) {
 	at.Handle(s.Name, func(ctx context.Context, from wire.NodeID, encoded []byte) ([]byte, error) {
 		request, err := s.Request.Decode(encoded)
 		if err != nil {
@@ -89,12 +92,18 @@ type Answer[Reply any] struct {
 
 // Each asks all nodes at once, and yields one Answer for each in the order of arrival, so a silent node delays no other's answer.
 // The calls begin with the loop. Leaving the loop early cancels the remaining calls and waits for them to return.
-func (s Service[Request, Reply]) Each(ctx context.Context, via Caller, nodes []wire.NodeID, request Request) iter.Seq[Answer[Reply]] {
+func (s Service[Request, Reply]) Each(
+	ctx context.Context,
+	via Caller,
+	nodes []wire.NodeID,
+	request Request,
+) iter.Seq[Answer[Reply]] {
 	return func(yield func(Answer[Reply]) bool) {
 		var calling sync.WaitGroup
 		defer calling.Wait()
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
+
 		encoded := s.Request.Encode(request)
 		answers := make(chan Answer[Reply], len(nodes))
 		for _, node := range nodes {
@@ -103,6 +112,7 @@ func (s Service[Request, Reply]) Each(ctx context.Context, via Caller, nodes []w
 				answers <- Answer[Reply]{node, reply, err}
 			})
 		}
+
 		for range nodes {
 			if !yield(<-answers) {
 				return
@@ -112,7 +122,12 @@ func (s Service[Request, Reply]) Each(ctx context.Context, via Caller, nodes []w
 }
 
 // Gather asks all nodes at once, waits for all, and returns the replies of those whose call has succeeded.
-func (s Service[Request, Reply]) Gather(ctx context.Context, via Caller, nodes []wire.NodeID, request Request) map[wire.NodeID]Reply {
+func (s Service[Request, Reply]) Gather(
+	ctx context.Context,
+	via Caller,
+	nodes []wire.NodeID,
+	request Request,
+) map[wire.NodeID]Reply {
 	replies := make(map[wire.NodeID]Reply, len(nodes))
 	for a := range s.Each(ctx, via, nodes, request) {
 		if a.Err == nil {
@@ -132,7 +147,11 @@ func (s Service[Request, Reply]) decodeReply(encoded []byte, err error) (zero Re
 		return err
 	})
 	if err != nil {
-		return zero, &wire.Error{Code: wire.CodeInternal, Detail: fmt.Sprintf("the reply of %q cannot be read", s.Name), Cause: err}
+		return zero, &wire.Error{
+			Code:   wire.CodeInternal,
+			Detail: fmt.Sprintf("the reply of %q cannot be read", s.Name),
+			Cause:  err,
+		}
 	}
 	return reply, nil
 }

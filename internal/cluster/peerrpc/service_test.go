@@ -37,7 +37,9 @@ func TestMalformedBytesReachNeitherHandlerNorCaller(t *testing.T) {
 	if wire.CodeOf(err) != wire.CodeBadRequest {
 		t.Errorf("a malformed request: %v", err)
 	}
-	caller.Handle(addService.Name, func(context.Context, wire.NodeID, []byte) ([]byte, error) { return []byte{1, 2}, nil })
+	caller.Handle(addService.Name, func(context.Context, wire.NodeID, []byte) ([]byte, error) {
+		return []byte{1, 2}, nil
+	})
 	got, err := addService.Call(t.Context(), caller, 9, 1)
 	if got != 0 || wire.CodeOf(err) != wire.CodeInternal {
 		t.Errorf("a malformed reply: %d, %v", got, err)
@@ -55,7 +57,9 @@ func TestEachYieldsAnswersAsTheyArriveAndEndsTheRest(t *testing.T) {
 				break
 			}
 		}
-		if !slices.Equal(got, []Answer[wire.GroupID]{{1, 11, nil}, {2, 12, nil}}) || time.Since(began) != 2*time.Second || running.Load() != 0 {
+		if !slices.Equal(got, []Answer[wire.GroupID]{{1, 11, nil}, {2, 12, nil}}) ||
+			time.Since(began) != 2*time.Second ||
+			running.Load() != 0 {
 			t.Errorf("got %v after %v, and %d calls still run", got, time.Since(began), running.Load())
 		}
 	})

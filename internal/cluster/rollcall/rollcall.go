@@ -69,7 +69,9 @@ type Presence struct {
 }
 
 // NewPresence returns a Presence that has lapsed. It lapses again whenever it is not renewed for pause.
-func NewPresence(pause time.Duration) *Presence { return &Presence{origin: time.Now(), pause: pause} }
+func NewPresence(pause time.Duration) *Presence {
+	return &Presence{origin: time.Now(), pause: pause}
+}
 
 // Lapsed reports whether the peers must be asked.
 func (p *Presence) Lapsed() bool { return int64(time.Since(p.origin)) >= p.until.Load() }

@@ -67,10 +67,13 @@ func TestMarginIsOneLessThanTheFewestFailuresThatStopRaft(t *testing.T) {
 			return fewest - 1
 		}
 		m := wire.Membership{Voters: list(incoming), Outgoing: list(outgoing)}
-		got := CountMembers(&m, func(id wire.NodeID) Facts { return Facts{Down: has(down, id), Uncertain: has(uncertain, id)} })
+		got := CountMembers(&m, func(id wire.NodeID) Facts {
+			return Facts{Down: has(down, id), Uncertain: has(uncertain, id)}
+		})
 		margin, sure := survives(down), survives(down|uncertain)
 		if max(got.Margin, -1) != margin || max(got.SureMargin, -1) != sure {
-			t.Fatalf("%+v with %v down and %v uncertain: %+v, want %d and %d", m, list(down), list(uncertain), got, margin, sure)
+			t.Fatalf("%+v with %v down and %v uncertain: %+v, want %d and %d",
+				m, list(down), list(uncertain), got, margin, sure)
 		}
 	}
 }

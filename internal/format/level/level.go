@@ -47,5 +47,6 @@ func (l Level) Summary() string { return table[l].summary }
 
 // TooLowFor returns the words with which a cluster at l refuses what needs a higher level.
 func (l Level) TooLowFor(needed Level, what string) string {
-	return fmt.Sprintf("%s needs upgrade level %d, and the cluster is at level %d: once all nodes are upgraded, run `%s`", what, needed, l, FinalizeCommand)
+	return fmt.Sprintf("%s needs upgrade level %d, and the cluster is at level %d: once all nodes are upgraded, run `%s`",
+		what, needed, l, FinalizeCommand)
 }

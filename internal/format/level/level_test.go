@@ -15,7 +15,8 @@ func TestReleasedLevelsNeverChange(t *testing.T) {
 		a := table[l]
 		got := crc32.ChecksumIEEE(fmt.Append(nil, a.commands, a.fields, a.settings, a.keyspaceOps, a.formats))
 		if got != want {
-			t.Errorf("level %d has checksum %#x: version %s is released, so add to a level that is not", l, got, l.Release())
+			t.Errorf("level %d has checksum %#x: version %s is released, so add to a level that is not",
+				l, got, l.Release())
 		}
 	}
 }

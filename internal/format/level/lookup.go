@@ -39,7 +39,9 @@ type opLevel struct {
 // keyspaceOps is that part of the table as an array, because every write to a keyspace looks it up.
 var keyspaceOps = func() (ops [256]opLevel) {
 	for op := range ops {
-		ops[op].level, ops[op].listed = find(func(a *additions) bool { return a.keyspaceOps[byte(op)] != "" })
+		ops[op].level, ops[op].listed = find(func(a *additions) bool {
+			return a.keyspaceOps[byte(op)] != ""
+		})
 	}
 	return ops
 }()

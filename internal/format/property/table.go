@@ -35,45 +35,79 @@ var (
 // setting returns the property of a keyspace's setting, which has the value unset by default.
 func setting(name, unset string, fields ...string) *Property {
 	set := "flotilla keyspace set NAME " + name + " "
-	return &Property{Name: name, Fields: fields, Rules: withTheName, Back: set + "VALUE", Dismiss: set + unset}
+	return &Property{
+		Name:    name,
+		Fields:  fields,
+		Rules:   withTheName,
+		Back:    set + "VALUE",
+		Dismiss: set + unset,
+	}
 }
 
 // Tenant has the properties of a keyspace, and of any other data group. A restore gives those of the catalog back in this order:
 // first what restricts or records access, and last what widens it.
 var Tenant = Table{
 	{
-		Name: Keys, Rules: withTheData, Back: "flotilla keyspace restore NAME", Dismiss: "flotilla keyspace forget NAME",
-		Remark: "They come with their leases",
+		Name:    Keys,
+		Rules:   withTheData,
+		Back:    "flotilla keyspace restore NAME",
+		Dismiss: "flotilla keyspace forget NAME",
+		Remark:  "They come with their leases",
 	},
 	{
 		Name: "revision", Fields: []string{"Head.Revision", "Head.Compacted"}, Bookkeeping: true,
 		// The revision rises, and the history is compacted there. A copy and a keyspace that follows a source keep theirs.
 		Rules: Rules{Adjusted, Adjusted, Adjusted, Adjusted, Adjusted, Adjusted},
 	},
-	{Name: "sequence of leases", Fields: []string{"Head.Stamp"}, Rules: withTheData, Bookkeeping: true},
+	{
+		Name:        "sequence of leases",
+		Fields:      []string{"Head.Stamp"},
+		Rules:       withTheData,
+		Bookkeeping: true,
+	},
 	{
 		Name: Quota, Fields: []string{"Head.Quota"}, Rules: withTheData,
 		Remark: "`--quota` overrides it. A snapshot of etcd has none, and gets that of the keyspace which it replaces",
 	},
-	{Name: "Auth", Fields: []string{"Head.Auth.Enabled"}, Rules: withTheData, Remark: "It includes the users and roles"},
 	{
-		Name: "logins", Fields: []string{"Head.Auth.Revision", "Head.Auth.EnabledAt"}, Bookkeeping: true,
-		Rules: Rules{Adjusted, Saved, Saved, Saved, Saved, Saved}, // a recovery in place raises the Auth revision, so clients log in again
+		Name:   "Auth",
+		Fields: []string{"Head.Auth.Enabled"},
+		Rules:  withTheData,
+		Remark: "It includes the users and roles",
 	},
 	{
-		Name: Alarms, Fields: []string{"Head.Alarms"}, Rules: Rules{Live, Saved, Adjusted, Saved, Saved, Saved},
+		Name:        "logins",
+		Fields:      []string{"Head.Auth.Revision", "Head.Auth.EnabledAt"},
+		Bookkeeping: true,
+		// a recovery in place raises the Auth revision, so clients log in again
+		Rules: Rules{Adjusted, Saved, Saved, Saved, Saved, Saved},
+	},
+	{
+		Name:   Alarms,
+		Fields: []string{"Head.Alarms"},
+		Rules:  Rules{Live, Saved, Adjusted, Saved, Saved, Saved},
 		Remark: "A restore adds the [fence](follow.md) of the keyspace which it replaces. A raised revision clears `NOSPACE`. A snapshot of etcd brings none",
 	},
 	{
-		Name: Link, Fields: []string{"Head.Link"}, Rules: Rules{Live, Adjusted, Live, Dropped, Dropped, Adjusted},
+		Name:    Link,
+		Fields:  []string{"Head.Link"},
+		Rules:   Rules{Live, Adjusted, Live, Dropped, Dropped, Adjusted},
 		Back:    "only if the source has all writes, delete the keyspace and run flotilla keyspace follow NAME --from VALUE",
 		Dismiss: "flotilla keyspace finish NAME",
 		Remark:  "See [standbys](#standbys)",
 	},
-	{Name: "retirement", Fields: []string{"Head.Retired"}, Rules: Rules{Live, Dropped, Dropped, Dropped, Dropped, Saved}, Bookkeeping: true},
 	{
-		Name: Terms, Rules: withTheName, Back: "set them by hand, then flotilla keyspace resume NAME", Dismiss: "flotilla keyspace resume NAME",
-		Remark: "Status uses this name for the whole row if the saved catalog cannot be read. `--data-only` drops all of it",
+		Name:        "retirement",
+		Fields:      []string{"Head.Retired"},
+		Rules:       Rules{Live, Dropped, Dropped, Dropped, Dropped, Saved},
+		Bookkeeping: true,
+	},
+	{
+		Name:    Terms,
+		Rules:   withTheName,
+		Back:    "set them by hand, then flotilla keyspace resume NAME",
+		Dismiss: "flotilla keyspace resume NAME",
+		Remark:  "Status uses this name for the whole row if the saved catalog cannot be read. `--data-only` drops all of it",
 	},
 	{
 		Name: Suspension, Fields: []string{"Group.Access.Suspended"}, Rules: withTheName,
@@ -85,23 +119,39 @@ var Tenant = Table{
 	setting("read-replicas", "0", "Group.Wishes.ReadReplicas"),
 	setting("leader-zones", "default", "Group.Wishes.LeaderZones"),
 	{
-		Name: Trust, Fields: []string{"Group.Access.Authorities", "Group.Access.Issuers"}, Rules: withTheName,
-		Back: "flotilla keyspace trust NAME FILE", Dismiss: "flotilla keyspace distrust NAME all",
-		Remark: "A free name gets them [only if you confirm](recovery.md#trust-and-settings)",
+		Name:    Trust,
+		Fields:  []string{"Group.Access.Authorities", "Group.Access.Issuers"},
+		Rules:   withTheName,
+		Back:    "flotilla keyspace trust NAME FILE",
+		Dismiss: "flotilla keyspace distrust NAME all",
+		Remark:  "A free name gets them [only if you confirm](recovery.md#trust-and-settings)",
 	},
 	{
-		Name: Open, Fields: []string{"Group.Access.Open"}, Rules: withTheName,
-		Back: "flotilla keyspace open NAME", Dismiss: "flotilla keyspace close NAME", Remark: "A free name gets it only if you confirm",
+		Name:    Open,
+		Fields:  []string{"Group.Access.Open"},
+		Rules:   withTheName,
+		Back:    "flotilla keyspace open NAME",
+		Dismiss: "flotilla keyspace close NAME",
+		Remark:  "A free name gets it only if you confirm",
 	},
 	{
-		Name: "identity", Fields: []string{"Group.ID", "Group.Kind", "Group.Name", "Group.Deleted", "Group.Until", "Group.FormerName"},
-		Rules: Rules{Live, Own, Own, Own, Own, Saved}, Bookkeeping: true, // etcd's cluster id derives from the group's number
+		Name:   "identity",
+		Fields: []string{"Group.ID", "Group.Kind", "Group.Name", "Group.Deleted", "Group.Until", "Group.FormerName"},
+		// etcd's cluster id derives from the group's number
+		Rules:       Rules{Live, Own, Own, Own, Own, Saved},
+		Bookkeeping: true,
 	},
 	// By the tenant id, a link recognizes a source that was restored.
-	{Name: TenantID, Fields: []string{"Group.Tenant"}, Rules: Rules{Live, Newest, Live, Saved, Own, Saved}, Bookkeeping: true},
+	{
+		Name:        TenantID,
+		Fields:      []string{"Group.Tenant"},
+		Rules:       Rules{Live, Newest, Live, Saved, Own, Saved},
+		Bookkeeping: true,
+	},
 	{
 		Name: "placement", Rules: madeAnew, Bookkeeping: true, Fields: []string{
-			"Group.Voters", "Group.Learners", "Group.Leader", "Group.Origin", "Group.Members", "Group.Since", "Group.Lost", "Group.Left", "Group.Spreading",
+			"Group.Voters", "Group.Learners", "Group.Leader", "Group.Origin", "Group.Members", "Group.Since",
+			"Group.Lost", "Group.Left", "Group.Spreading",
 		},
 	},
 }
@@ -109,57 +159,120 @@ var Tenant = Table{
 // Cluster has the properties of a cluster. Their fields of a Group are those of group 0.
 var Cluster = Table{
 	{
-		Name: Backup, Rules: notInANewCluster, Back: "flotilla backup configure --to VALUE", Dismiss: "flotilla backup stop",
+		Name:    Backup,
+		Rules:   notInANewCluster,
+		Back:    "flotilla backup configure --to VALUE",
+		Dismiss: "flotilla backup stop",
 		Fields: []string{
-			"Group.Backup.To", "Group.Backup.Endpoint", "Group.Backup.Region", "Group.Backup.Credentials", "Group.Backup.Recipients",
+			"Group.Backup.To", "Group.Backup.Endpoint", "Group.Backup.Region", "Group.Backup.Credentials",
+			"Group.Backup.Recipients",
 			"Group.Backup.KeepSeconds", "Group.Backup.EverySeconds",
 		},
 		Remark: "The restore may be a drill, whose nodes must not write to the real cluster's bucket",
 	},
 	{
-		Name: Standby, Rules: notInANewCluster, Back: "flotilla apply with `standby: VALUE`", Dismiss: "flotilla apply with `standby: none`",
-		Fields: []string{"Group.Standby.Of", "Group.Standby.Credentials", "Group.Standby.Keyspaces", "Group.Standby.Except", "Group.Standby.Life"},
+		Name:    Standby,
+		Rules:   notInANewCluster,
+		Back:    "flotilla apply with `standby: VALUE`",
+		Dismiss: "flotilla apply with `standby: none`",
+		Fields: []string{
+			"Group.Standby.Of", "Group.Standby.Credentials", "Group.Standby.Keyspaces",
+			"Group.Standby.Except", "Group.Standby.Life",
+		},
 		Remark: "The restore may be a drill, whose new links could fence the real source",
 	},
-	{Name: "history of the backup", Fields: []string{"Group.Backup.Series", "Group.Backup.Life"}, Rules: Rules{Own, Own, Live, Live, Live, Dropped}, Bookkeeping: true},
 	{
-		Name: Revocations, Fields: []string{"Group.Access.Revoked", "Group.Access.RevokedNames"}, Rules: Rules{Live, Adjusted, Live, Adjusted, Live, Saved},
+		Name:        "history of the backup",
+		Fields:      []string{"Group.Backup.Series", "Group.Backup.Life"},
+		Rules:       Rules{Own, Own, Live, Live, Live, Dropped},
+		Bookkeeping: true,
+	},
+	{
+		Name:   Revocations,
+		Fields: []string{"Group.Access.Revoked", "Group.Access.RevokedNames"},
+		Rules:  Rules{Live, Adjusted, Live, Adjusted, Live, Saved},
 		Remark: "A keyspace that is restored under a free name first gets back those that could concern it. If that fails, nothing is restored",
 	},
-	{Name: "names of deleted keyspaces", Fields: []string{"Group.Access.Former"}, Rules: withTheCluster, Bookkeeping: true},
-	{Name: "replication", Fields: []string{"Group.Wishes.Replication", "View.Settings.Replication"}, Rules: withTheCluster},
+	{
+		Name:        "names of deleted keyspaces",
+		Fields:      []string{"Group.Access.Former"},
+		Rules:       withTheCluster,
+		Bookkeeping: true,
+	},
+	{
+		Name:   "replication",
+		Fields: []string{"Group.Wishes.Replication", "View.Settings.Replication"},
+		Rules:  withTheCluster,
+	},
 	{Name: "leader-zones", Fields: []string{"Group.Wishes.LeaderZones"}, Rules: withTheCluster},
-	{Name: "compaction", Fields: []string{"Group.Wishes.HistorySeconds", "Group.Wishes.HistoryRevisions"}, Rules: withTheCluster},
+	{
+		Name:   "compaction",
+		Fields: []string{"Group.Wishes.HistorySeconds", "Group.Wishes.HistoryRevisions"},
+		Rules:  withTheCluster,
+	},
 	{Name: "replace-after", Fields: []string{"Group.Wishes.ReplaceAfter"}, Rules: withTheCluster},
 	{Name: "balance", Fields: []string{"Group.Wishes.CountOnly"}, Rules: withTheCluster},
-	{Name: "maintenance", Fields: []string{"Group.Wishes.Maintenance"}, Rules: notInANewCluster, Remark: "It names nodes of the old cluster"},
 	{
-		Name: "nodes", Rules: Rules{Adjusted, Live, Live, Live, Live, Own}, Bookkeeping: true, // a recovery removes those that are gone
+		Name:   "maintenance",
+		Fields: []string{"Group.Wishes.Maintenance"},
+		Rules:  notInANewCluster,
+		Remark: "It names nodes of the old cluster",
+	},
+	{
+		// a recovery removes those that are gone
+		Name: "nodes", Rules: Rules{Adjusted, Live, Live, Live, Live, Own}, Bookkeeping: true,
 		Fields: []string{
-			"View.Topology.Nodes", "Node.ID", "Node.Addr", "Node.HTTP", "Node.Generation", "Node.State", "Node.Version", "Node.Upgraded",
+			"View.Topology.Nodes", "Node.ID", "Node.Addr", "Node.HTTP", "Node.Generation", "Node.State",
+			"Node.Version", "Node.Upgraded",
 			"Node.BornUpgraded", "Node.TopLevel",
 		},
 	},
-	{Name: Zones, Fields: []string{"Node.Zone"}, Rules: notInANewCluster, Remark: "Each new node brings its own with `--zone`"},
-	{Name: Tokens, Fields: []string{"View.Tokens"}, Rules: Rules{Dropped, Live, Live, Live, Live, Dropped}, Remark: "One may have been spent"},
 	{
-		Name: "upgrade level", Fields: []string{"View.Upgraded", "View.Finalized"}, Rules: Rules{Adjusted, Live, Live, Live, Live, Saved},
+		Name:   Zones,
+		Fields: []string{"Node.Zone"},
+		Rules:  notInANewCluster,
+		Remark: "Each new node brings its own with `--zone`",
+	},
+	{
+		Name:   Tokens,
+		Fields: []string{"View.Tokens"},
+		Rules:  Rules{Dropped, Live, Live, Live, Live, Dropped},
+		Remark: "One may have been spent",
+	},
+	{
+		Name:   "upgrade level",
+		Fields: []string{"View.Upgraded", "View.Finalized"},
+		Rules:  Rules{Adjusted, Live, Live, Live, Live, Saved},
 		Remark: "A recovery may raise it, and its plan says so",
 	},
-	{Name: "shards of kv", Fields: []string{"View.Settings.Groups", "View.Routing.Shards"}, Rules: withTheCluster, Bookkeeping: true},
+	{
+		Name:        "shards of kv",
+		Fields:      []string{"View.Settings.Groups", "View.Routing.Shards"},
+		Rules:       withTheCluster,
+		Bookkeeping: true,
+	},
 	{
 		// A restore keeps them, and adds what it could not carry over.
-		Name: "missing protections", Fields: []string{"Group.Missing"}, Rules: Rules{Live, Adjusted, Adjusted, Adjusted, Live, Adjusted}, Bookkeeping: true,
+		Name:        "missing protections",
+		Fields:      []string{"Group.Missing"},
+		Rules:       Rules{Live, Adjusted, Adjusted, Adjusted, Live, Adjusted},
+		Bookkeeping: true,
 	},
 	{
-		Name: "used numbers", Rules: Rules{Own, Own, Own, Own, Own, Saved}, Bookkeeping: true, // no group's number is given out twice
-		Fields: []string{"View.Spent", "View.UsesKeyspaces", "View.EpochTerm", "View.Applied", "Group.Recovery.FirstFree"},
-	},
-	{
-		Name: "identity and counters", Rules: madeAnew, Bookkeeping: true, // a restored cluster has another id; epochs and versions only rise
+		// no group's number is given out twice
+		Name: "used numbers", Rules: Rules{Own, Own, Own, Own, Own, Saved}, Bookkeeping: true,
 		Fields: []string{
-			"View.Format", "View.Born", "View.Identity.ClusterID", "View.Identity.ClusterName", "View.Identity.NodeID", "View.Identity.Generation",
-			"View.Incarnation", "View.Topology.Version", "View.Routing.Version", "View.Epoch", "View.Groups", "View.Names", "View.Imports",
+			"View.Spent", "View.UsesKeyspaces", "View.EpochTerm", "View.Applied", "Group.Recovery.FirstFree",
+		},
+	},
+	{
+		// a restored cluster has another id; epochs and versions only rise
+		Name: "identity and counters", Rules: madeAnew, Bookkeeping: true,
+		Fields: []string{
+			"View.Format", "View.Born", "View.Identity.ClusterID", "View.Identity.ClusterName",
+			"View.Identity.NodeID", "View.Identity.Generation",
+			"View.Incarnation", "View.Topology.Version", "View.Routing.Version", "View.Epoch", "View.Groups",
+			"View.Names", "View.Imports",
 			"Group.Recovery.Index", "Group.Recovery.Epoch", "Group.Recovery.Gone", "Group.Recovery.Forks",
 		},
 	},

@@ -75,6 +75,7 @@ func (s *shape) checkFields(dst []byte, r *wire.Reader, n int) (_ []byte, zero b
 		r.Fail(s.name, wire.ErrInvalid)
 		return dst, true
 	}
+
 	dst, zero = wire.AppendArray(dst, len(s.fields)), true
 	var lastZero bool
 	for _, f := range s.fields[:min(n, len(s.fields))] {
@@ -88,6 +89,7 @@ func (s *shape) checkFields(dst []byte, r *wire.Reader, n int) (_ []byte, zero b
 	if n > s.required && lastZero {
 		r.Fail("last field of "+s.name, wire.ErrInvalid)
 	}
+
 	for range s.fields[n:] {
 		dst = wire.AppendNil(dst)
 	}
@@ -108,7 +110,9 @@ func skip(r *wire.Reader, n int) {
 		return true
 	}
 	for ; n > 0 && r.Err() == nil; n-- {
-		scalar := consumes(func() { try.Uint() }) || consumes(func() { try.Bool() }) || consumes(func() { try.Bytes() }) ||
+		scalar := consumes(func() { try.Uint() }) ||
+			consumes(func() { try.Bool() }) ||
+			consumes(func() { try.Bytes() }) ||
 			consumes(func() { _ = try.String(try.Len()) })
 		if !scalar {
 			n += r.ArrayLen(max(r.Len()-n, 0))

@@ -95,6 +95,7 @@ func TestOptionalFieldsAreLeftOutAtTheEnd(t *testing.T) {
 			t.Errorf("% x with another head: %v", stored, err)
 		}
 	}
+
 	// With 16 elements the header has three bytes, and with 14 only one.
 	got := codec.Append([]byte{7}, &grown{}, make([]uint64, 13)...)
 	if !bytes.Equal(got, append([]byte{7, 0x9e}, make([]byte, 14)...)) {

@@ -78,11 +78,13 @@ func (c *Codec) describe(t reflect.Type, tag reflect.StructTag) *shape {
 
 func (c *Codec) describeType(t reflect.Type) *shape {
 	switch t {
-	case reflect.TypeFor[wire.NodeID](), reflect.TypeFor[wire.GroupID](), reflect.TypeFor[wire.Term](), reflect.TypeFor[wire.Index]():
+	case reflect.TypeFor[wire.NodeID](), reflect.TypeFor[wire.GroupID](), reflect.TypeFor[wire.Term](),
+		reflect.TypeFor[wire.Index]():
 		return &shape{kind: kindNumber, limit: wire.MaxNumber}
 	case reflect.TypeFor[wire.Membership]():
 		return c.addFields(&shape{kind: kindMembership}, t)
 	}
+
 	switch t.Kind() {
 	case reflect.Bool:
 		return &shape{kind: kindBool}
@@ -101,7 +103,11 @@ func (c *Codec) describeType(t reflect.Type) *shape {
 		if t.Elem().Kind() == reflect.Uint8 {
 			return &shape{kind: kindFixedBytes, limit: uint64(t.Len())}
 		}
-		return &shape{kind: kindFixedList, limit: uint64(t.Len()), element: c.describe(t.Elem(), "")}
+		return &shape{
+			kind:    kindFixedList,
+			limit:   uint64(t.Len()),
+			element: c.describe(t.Elem(), ""),
+		}
 	case reflect.Struct:
 		return c.addFields(&shape{kind: kindStruct, open: c.SkipUnknown}, t)
 	}

@@ -75,6 +75,7 @@ func (e *encoded) writeStruct(dst []byte, s *shape, head []uint64) (_ []byte, ze
 	for _, v := range head {
 		dst = wire.AppendUint(dst, v)
 	}
+
 	kept, end, zero := 0, len(dst), true
 	for i, f := range s.fields {
 		var fieldZero bool

@@ -71,6 +71,7 @@ func (s *Site) Switch(ctx context.Context, o Options) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
+
 	ready, err := o.decide(pending)
 	if err != nil || o.DryRun || len(ready) == 0 {
 		return err
@@ -84,6 +85,7 @@ func (s *Site) Switch(ctx context.Context, o Options) error {
 		s.call(ctx, step{"promoted", ops.Promote, maxPromotions, protocol.MaxTimeout}, q, ready)
 		return nil
 	}
+
 	q.Rehearsed = true
 	for range switchRounds {
 		s.call(ctx, step{"switched", ops.Switch, maxSwitches, 0}, q, ready)
@@ -109,7 +111,9 @@ func (o Options) decide(checked []*Tenant) (ready []*Tenant, _ error) {
 		if t.Err == nil && !t.absent {
 			answered++
 		}
-		if slices.ContainsFunc(t.Checks, func(c ops.Check) bool { return c.Name == "source" && c.Verdict == "failed" }) {
+		if slices.ContainsFunc(t.Checks, func(c ops.Check) bool {
+			return c.Name == "source" && c.Verdict == "failed"
+		}) {
 			served++
 		}
 		// A promotion makes its own checks, so a keyspace that was too slow for the dry run gets another chance.
@@ -117,12 +121,14 @@ func (o Options) decide(checked []*Tenant) (ready []*Tenant, _ error) {
 			ready = append(ready, t)
 		}
 	}
+
 	switch {
 	case o.Partial:
 	case lost && 2*served > answered:
 		return nil, fmt.Errorf("%w: the check of the source has failed for %d of %d", ErrNotLost, served, len(checked))
 	case !lost && len(ready) < len(checked):
-		return nil, fmt.Errorf("%w, because the checks have failed for %d of %d", ErrNotReady, len(checked)-len(ready), len(checked))
+		return nil, fmt.Errorf("%w, because the checks have failed for %d of %d",
+			ErrNotReady, len(checked)-len(ready), len(checked))
 	}
 	return ready, nil
 }
@@ -154,9 +160,15 @@ func (s *Site) call(ctx context.Context, p step, q ops.SwitchRequest, tenants []
 
 // Finish ends the links of the keyspaces that have switched, and leaves the notes or the error of each in its Tenant.
 func (s *Site) Finish(ctx context.Context, q ops.FinishRequest) {
-	s.each(ctx, "finished", s.Filter(func(t *Tenant) bool { return t.Switched }), maxFinishes, func(ctx context.Context, t *Tenant) error {
-		r, err := ops.Finish.Call(ctx, s.cluster, ops.FinishRequest{Keyspace: t.Name, Force: q.Force})
-		t.Notes = r.Notes
-		return err
-	})
+	s.each(
+		ctx,
+		"finished",
+		s.Filter(func(t *Tenant) bool { return t.Switched }),
+		maxFinishes,
+		func(ctx context.Context, t *Tenant) error {
+			r, err := ops.Finish.Call(ctx, s.cluster, ops.FinishRequest{Keyspace: t.Name, Force: q.Force})
+			t.Notes = r.Notes
+			return err
+		},
+	)
 }

@@ -69,10 +69,12 @@ func (c *fakeCluster) Command(ctx context.Context, command string, request []byt
 		}
 		return ops.ShowStandby.EncodeReply(c.plan(q))
 	}
+
 	q, err := ops.Switch.DecodeRequest(request)
 	if err != nil {
 		return nil, err
 	}
+
 	is := func(prefix string) bool { return strings.HasPrefix(q.Keyspace, prefix) }
 	work := 10 * time.Millisecond
 	if is("hung") {
@@ -80,6 +82,7 @@ func (c *fakeCluster) Command(ctx context.Context, command string, request []byt
 	} else if q.SourceLost {
 		work = lostWait
 	}
+
 	c.mu.Lock()
 	c.running++
 	c.busiest, c.requests = max(c.busiest, c.running), append(c.requests, q)
@@ -87,6 +90,7 @@ func (c *fakeCluster) Command(ctx context.Context, command string, request []byt
 	err = syncutil.Sleep(ctx, work)
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	c.running--
 	var r ops.Switchover
 	switch {
@@ -162,7 +166,8 @@ func TestWhichKeyspacesSwitch(t *testing.T) {
 				failed := namesOf(site.Filter((*Tenant).Failed))
 				reported := namesOf(site.Filter(func(t *Tenant) bool { return t.Switched }))
 				if switched != c.switched || reported != c.switched || failed != c.failed {
-					t.Errorf("switched %q, reported as %q, and failed %q; want %q and %q", switched, reported, failed, c.switched, c.failed)
+					t.Errorf("switched %q, reported as %q, and failed %q; want %q and %q",
+						switched, reported, failed, c.switched, c.failed)
 				}
 			})
 		})
@@ -171,7 +176,11 @@ func TestWhichKeyspacesSwitch(t *testing.T) {
 
 // A standby that copies its source again keeps the old copy for a day. The keyspaces of the fake cluster are all of group 0.
 func TestAnOldCopyIsNoPartOfTheSite(t *testing.T) {
-	site, err := Find(t.Context(), newFakeCluster("a", "a-replaced-0", "b-replaced-7"), Choice{Following: []string{siteA}})
+	site, err := Find(
+		t.Context(),
+		newFakeCluster("a", "a-replaced-0", "b-replaced-7"),
+		Choice{Following: []string{siteA}},
+	)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -207,10 +216,12 @@ func TestInterruptedFailoverGoesOnWithTheRest(t *testing.T) {
 		if failed := site.Filter((*Tenant).Failed); left == 0 || left == 100 || len(failed) != left {
 			t.Fatalf("%d keyspaces are left, and %d are reported", left, len(failed))
 		}
+
 		cluster.requests = nil
 		_, err := cluster.failOver(t.Context(), Options{})
 		if err != nil || len(cluster.switched) != 100 || len(cluster.requests) != 2*left {
-			t.Errorf("%d have switched, by %d requests for the %d that were left: %v", len(cluster.switched), len(cluster.requests), left, err)
+			t.Errorf("%d have switched, by %d requests for the %d that were left: %v",
+				len(cluster.switched), len(cluster.requests), left, err)
 		}
 		if cluster.busiest != maxSwitches {
 			t.Errorf("%d commands ran at once", cluster.busiest)
@@ -224,7 +235,8 @@ func TestOnlyAQuietPeriodForbidsWritersAndOnlyTheDryRunCompares(t *testing.T) {
 			cluster := newFakeCluster("a")
 			_, err := cluster.failOver(t.Context(), Options{Request: ops.SwitchRequest{QuietMS: quiet}})
 			want := []ops.SwitchRequest{
-				{Keyspace: "a", QuietMS: quiet, Failover: quiet == 0}, {Keyspace: "a", QuietMS: quiet, Failover: quiet == 0, Rehearsed: true},
+				{Keyspace: "a", QuietMS: quiet, Failover: quiet == 0},
+				{Keyspace: "a", QuietMS: quiet, Failover: quiet == 0, Rehearsed: true},
 			}
 			if err != nil || !slices.Equal(cluster.requests, want) {
 				t.Errorf("got %+v, %v; want %+v", cluster.requests, err, want)
@@ -266,9 +278,11 @@ func TestTheDeclarationChoosesTheKeyspaces(t *testing.T) {
 					err = site.Switch(t.Context(), Options{Request: ops.SwitchRequest{SourceLost: c.lost}})
 					failed = namesOf(site.Filter((*Tenant).Failed))
 				}
+
 				switched := strings.Join(slices.Sorted(maps.Keys(cluster.switched)), " ")
 				if switched != c.switched || failed != c.failed || !errors.Is(err, c.err) {
-					t.Errorf("switched %q, failed %q, error %v; want %q, %q, %v", switched, failed, err, c.switched, c.failed, c.err)
+					t.Errorf("switched %q, failed %q, error %v; want %q, %q, %v",
+						switched, failed, err, c.switched, c.failed, c.err)
 				}
 			})
 		})

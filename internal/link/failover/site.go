@@ -100,15 +100,19 @@ func Find(ctx context.Context, c Cluster, choice Choice) (*Site, error) {
 		}
 		s.Source, s.Notes, s.declared = plan.Declared.Of, slices.Concat(plan.Problems, plan.Warnings), true
 	}
+
 	keyspaces, err := c.Keyspaces(ctx)
 	if err != nil {
 		return nil, err
 	}
+
 	copies := slices.Concat(plan.Current, plan.Update)
 	for _, k := range keyspaces {
 		switch {
-		case catalog.IsReplaced(k.Name, k.Group): // an old copy keeps its link, but has no clients and cannot switch
-		case k.Link != nil && slices.Contains(copies, k.Name): // its link may have other addresses than the declaration
+		case catalog.IsReplaced(k.Name, k.Group):
+			// an old copy keeps its link, but has no clients and cannot switch
+		case k.Link != nil && slices.Contains(copies, k.Name):
+			// its link may have other addresses than the declaration
 			s.Tenants = append(s.Tenants, tenantOf(k))
 		case k.Link != nil && shareAMember(k.Link.Source, s.Source):
 			t := tenantOf(k)
@@ -119,14 +123,21 @@ func Find(ctx context.Context, c Cluster, choice Choice) (*Site, error) {
 			}
 			s.Tenants = append(s.Tenants, t)
 		case k.Link != nil && k.Link.State != linkwire.Switched.String() && plan.Declared.Covers(k.Name):
-			s.Tenants = append(s.Tenants, &Tenant{Name: k.Name, Skipped: "it follows other addresses than those of the declaration"})
+			s.Tenants = append(s.Tenants, &Tenant{
+				Name:    k.Name,
+				Skipped: "it follows other addresses than those of the declaration",
+			})
 		case k.Measured:
 		case plan.Declared.Covers(k.Name):
 			s.Tenants = append(s.Tenants, absentTenant(k.Name, "none of its replicas answers: see `flotilla status`"))
 		case !s.declared:
-			s.Notes = append(s.Notes, fmt.Sprintf("keyspace %s is left out, because none of its replicas says whether it has a source", k.Name))
+			s.Notes = append(s.Notes, fmt.Sprintf(
+				"keyspace %s is left out, because none of its replicas says whether it has a source",
+				k.Name,
+			))
 		}
 	}
+
 	switch {
 	case s.declared:
 		s.applyPlan(plan, choice)
@@ -136,7 +147,10 @@ func Find(ctx context.Context, c Cluster, choice Choice) (*Site, error) {
 	if plan.Failure != "" && slices.ContainsFunc(s.Tenants, (*Tenant).Pending) {
 		return nil, fmt.Errorf("%w: %s", ErrUnreadable, plan.Failure)
 	}
-	slices.SortStableFunc(s.Tenants, func(a, b *Tenant) int { return cmp.Compare(b.lagMS, a.lagMS) })
+
+	slices.SortStableFunc(s.Tenants, func(a, b *Tenant) int {
+		return cmp.Compare(b.lagMS, a.lagMS)
+	})
 	return s, nil
 }
 
@@ -172,11 +186,13 @@ func (s *Site) applyPlan(plan ops.StandbyPlan, choice Choice) {
 			t.Skipped = "it was deleted at the source"
 		}
 	}
+
 	fail := func(names []string, why string) {
 		for _, name := range names {
 			if t := byName[name]; t == nil {
 				s.Tenants = append(s.Tenants, absentTenant(name, why))
-			} else if !choice.SourceLost || t.Skipped != "" { // the last plan before a loss may be older than the link
+			} else if !choice.SourceLost || t.Skipped != "" {
+				// the last plan before a loss may be older than the link
 				*t = *absentTenant(name, why)
 			}
 		}
@@ -206,7 +222,11 @@ func (s *Site) addLatecomers(ctx context.Context) {
 }
 
 func absentTenant(name, why string) *Tenant {
-	return &Tenant{Name: name, absent: true, Switchover: ops.Switchover{Checks: []ops.Check{{Name: "copy", Verdict: "failed", Detail: why}}}}
+	return &Tenant{
+		Name:       name,
+		absent:     true,
+		Switchover: ops.Switchover{Checks: []ops.Check{{Name: "copy", Verdict: "failed", Detail: why}}},
+	}
 }
 
 func tenantOf(k protocol.KeyspaceStatus) *Tenant {
@@ -241,7 +261,13 @@ func (s *Site) Filter(met func(*Tenant) bool) []*Tenant {
 }
 
 // each calls do for up to limit keyspaces at a time, and stores its error. Once ctx has ended, the others get that as their error.
-func (s *Site) each(ctx context.Context, done string, tenants []*Tenant, limit int, do func(context.Context, *Tenant) error) {
+func (s *Site) each(
+	ctx context.Context,
+	done string,
+	tenants []*Tenant,
+	limit int,
+	do func(context.Context, *Tenant) error,
+) {
 	var (
 		running errgroup.Group
 		mu      sync.Mutex

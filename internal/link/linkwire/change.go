@@ -12,20 +12,24 @@ type Step uint8
 
 // The steps, each with the fields of Change that it uses.
 const (
-	Begin     Step = iota + 1 // Attempt: from Following to Switching
-	Abort                     // Attempt: back to Following. Only after this has succeeded may the alarm be lifted
-	Commit                    // Attempt, Revision: to Switched, if the keyspace is exactly at Revision
-	Promote                   // Attempt, Bump: to Switched without the source; the keyspace raises its revision and compacts
-	Fenced                    // Attempt: the source of a promoted keyspace has been fenced
-	Lifted                    // Attempt: the alarm of an aborted attempt is gone
-	Diverge                   // Cause, Reason: to Diverged, which also aborts a switch
-	Breach                    // Attempt, Cause, Reason: the fence has not held after the switch
-	Compared                  // Revision: a comparison has found no difference
-	Configure                 // Source
-	Finish                    // Attempt: from Switched to no link
-	Seal                      // Successor: see Link.Successor
-	Unseal                    // Successor: that group can no longer take the name
-	Adopt                     // from level 5 on: an operator has declared an inherited link the real one, so it fences again
+	Begin Step = iota + 1 // Attempt: from Following to Switching
+	// Attempt: back to Following. Only after this has succeeded may the alarm be lifted
+	Abort
+	// Attempt, Revision: to Switched, if the keyspace is exactly at Revision
+	Commit
+	// Attempt, Bump: to Switched without the source; the keyspace raises its revision and compacts
+	Promote
+	Fenced    // Attempt: the source of a promoted keyspace has been fenced
+	Lifted    // Attempt: the alarm of an aborted attempt is gone
+	Diverge   // Cause, Reason: to Diverged, which also aborts a switch
+	Breach    // Attempt, Cause, Reason: the fence has not held after the switch
+	Compared  // Revision: a comparison has found no difference
+	Configure // Source
+	Finish    // Attempt: from Switched to no link
+	Seal      // Successor: see Link.Successor
+	Unseal    // Successor: that group can no longer take the name
+	// from level 5 on: an operator has declared an inherited link the real one, so it fences again
+	Adopt
 )
 
 // Change is a transition of a link. It takes effect only in the state that it expects, so one that arrives late does no harm.
@@ -55,8 +59,12 @@ const (
 // Command returns the command for c. It is answered with the Link after it.
 func (c Change) Command() []byte {
 	b := appendInts([]byte{byte(mvccwire.OpLink)}, []int64{
-		changeStep: int64(c.Step), changeAttempt: int64(c.Attempt), changeSuccessor: int64(c.Successor),
-		changeRevision: c.Revision, changeBump: c.Bump, changeTime: c.Time,
+		changeStep:      int64(c.Step),
+		changeAttempt:   int64(c.Attempt),
+		changeSuccessor: int64(c.Successor),
+		changeRevision:  c.Revision,
+		changeBump:      c.Bump,
+		changeTime:      c.Time,
 	})
 	b = appendText(appendText(b, changeCause, c.Cause), changeReason, cut(c.Reason, maxReason))
 	return appendText(b, changeSource, string(c.Source.append(nil)))
@@ -69,10 +77,18 @@ func ReadChange(message []byte) (Change, error) {
 	if mvccwire.Decode(message, n[:], b[:]) != nil || n[changeStep] < int64(Begin) || n[changeStep] > int64(Adopt) {
 		return Change{}, mvccwire.ErrMalformed
 	}
+
 	source, err := readSource(b[changeSource])
 	c := Change{
-		Step: Step(n[changeStep]), Attempt: uint64(n[changeAttempt]), Successor: uint64(n[changeSuccessor]), Revision: n[changeRevision],
-		Bump: n[changeBump], Time: n[changeTime], Cause: string(b[changeCause]), Reason: string(b[changeReason]), Source: source,
+		Step:      Step(n[changeStep]),
+		Attempt:   uint64(n[changeAttempt]),
+		Successor: uint64(n[changeSuccessor]),
+		Revision:  n[changeRevision],
+		Bump:      n[changeBump],
+		Time:      n[changeTime],
+		Cause:     string(b[changeCause]),
+		Reason:    string(b[changeReason]),
+		Source:    source,
 	}
 	if err != nil || c.Step <= Promote && c.Attempt == 0 || c.Step == Configure && source.Check() != nil {
 		return Change{}, mvccwire.ErrMalformed
@@ -80,7 +96,9 @@ func ReadChange(message []byte) (Change, error) {
 	return c, nil
 }
 
-func cut(text string, size int) string { return strings.ToValidUTF8(text[:min(len(text), size)], "") }
+func cut(text string, size int) string {
+	return strings.ToValidUTF8(text[:min(len(text), size)], "")
+}
 
 // After returns the link after c, for a keyspace at a revision. The error is mvccwire.ErrLinkChanged.
 func (l Link) After(c Change, revision int64) (Link, error) {
@@ -101,6 +119,7 @@ func (l Link) After(c Change, revision int64) (Link, error) {
 	default:
 		allowed = next.applyMinorStep(c)
 	}
+
 	if !allowed {
 		return l, mvccwire.ErrLinkChanged
 	}
@@ -113,7 +132,10 @@ func (l Link) After(c Change, revision int64) (Link, error) {
 func (l *Link) is(s State, attempt uint64) bool { return l.State == s && l.Attempt == attempt }
 
 func (l *Link) begin(attempt uint64) bool {
-	if l.State == Following && l.Successor == 0 && len(l.Unlifted) < MaxUnlifted && !slices.Contains(l.Unlifted, attempt) {
+	if l.State == Following &&
+		l.Successor == 0 &&
+		len(l.Unlifted) < MaxUnlifted &&
+		!slices.Contains(l.Unlifted, attempt) {
 		l.State, l.Attempt = Switching, attempt
 	}
 	return l.is(Switching, attempt)
@@ -151,9 +173,12 @@ func (l *Link) promote(attempt uint64, revision int64) bool {
 	if l.State == Copying || l.Successor != 0 || slices.Contains(l.Unlifted, attempt) {
 		return false
 	}
-	if l.Cause == CauseInherited { // this may be a test of the standby, and the source in production
+
+	// this may be a test of the standby, and the source in production
+	if l.Cause == CauseInherited {
 		attempt = 0
 	}
+
 	l.State = Switched
 	l.Attempt = attempt
 	l.Final = revision
@@ -182,7 +207,9 @@ func (l *Link) applyMinorStep(c Change) bool {
 	case c.Step == Finish && switched:
 		*l = Link{}
 	case c.Step == Lifted:
-		l.Unlifted = slices.DeleteFunc(slices.Clone(l.Unlifted), func(attempt uint64) bool { return attempt == c.Attempt })
+		l.Unlifted = slices.DeleteFunc(slices.Clone(l.Unlifted), func(attempt uint64) bool {
+			return attempt == c.Attempt
+		})
 	case c.Step == Compared:
 		l.Compared, l.ComparedAt = c.Revision, c.Time
 	case c.Step == Adopt && l.State == Following && l.Successor == 0:

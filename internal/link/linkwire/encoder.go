@@ -16,8 +16,9 @@ const (
 type Encoder struct {
 	done    [][]byte
 	command []byte // the one that is being filled
-	chunk   Chunk  // what is in no command yet of the current revision; Sum is that of the part before
-	pair    []byte // scratch
+	// what is in no command yet of the current revision; Sum is that of the part before
+	chunk Chunk
+	pair  []byte // scratch
 }
 
 // Lease grants a lease before the events that are added next.
@@ -34,6 +35,7 @@ func (e *Encoder) Event(kv mvccwire.KeyValue, deleted bool) {
 	if p.Revision != 0 && p.Revision != kv.ModRevision {
 		e.endChunk()
 	}
+
 	p.Revision = kv.ModRevision
 	if deleted {
 		p.Body = mvccwire.AppendBytes(p.Body, EventDelete, kv.Key)

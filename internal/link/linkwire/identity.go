@@ -32,7 +32,10 @@ type Identity struct {
 // Append appends i as a field of etcd's StatusResponse.
 func (i Identity) Append(b []byte) []byte {
 	fields := appendInts(nil, []int64{
-		identityTenant: int64(i.Tenant), identitySource: int64(i.Source), identityAttempt: int64(i.Attempt), identityFinal: i.Final,
+		identityTenant:       int64(i.Tenant),
+		identitySource:       int64(i.Source),
+		identityAttempt:      int64(i.Attempt),
+		identityFinal:        i.Final,
 		identityAuthRevision: int64(i.AuthRevision),
 	})
 	return mvccwire.AppendBytes(b, identityField, mvccwire.AppendBool(fields, identityRetired, i.Retired))
@@ -44,8 +47,12 @@ func ReadIdentity(fields []byte) Identity {
 		n := [identityRetired + 1]int64{}
 		if f.Number == identityField && mvccwire.Decode(f.Bytes, n[:], nil) == nil {
 			return Identity{
-				Tenant: uint64(n[identityTenant]), Source: uint64(n[identitySource]), Attempt: uint64(n[identityAttempt]), Final: n[identityFinal],
-				AuthRevision: uint64(n[identityAuthRevision]), Retired: n[identityRetired] != 0,
+				Tenant:       uint64(n[identityTenant]),
+				Source:       uint64(n[identitySource]),
+				Attempt:      uint64(n[identityAttempt]),
+				Final:        n[identityFinal],
+				AuthRevision: uint64(n[identityAuthRevision]),
+				Retired:      n[identityRetired] != 0,
 			}
 		}
 	}

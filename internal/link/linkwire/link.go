@@ -96,7 +96,15 @@ func (l Link) Inherit() Link {
 	if !l.Follows() {
 		return Link{}
 	}
-	next := Link{Source: l.Source, State: l.State, ClusterID: l.ClusterID, AuthRevision: l.AuthRevision, Since: l.Since, Cause: CauseInherited, Reason: l.Reason}
+	next := Link{
+		Source:       l.Source,
+		State:        l.State,
+		ClusterID:    l.ClusterID,
+		AuthRevision: l.AuthRevision,
+		Since:        l.Since,
+		Cause:        CauseInherited,
+		Reason:       l.Reason,
+	}
 	next.Forward = false
 	if l.State == Switching {
 		next.State = Diverged
@@ -140,7 +148,8 @@ func (s Source) Check() error {
 		return errors.New("the source has no endpoint")
 	}
 	if size := len(s.append(nil)); size > MaxSource {
-		return fmt.Errorf("the source's endpoints and the path of its credentials take %d bytes, and the limit is %d: name fewer endpoints", size, MaxSource)
+		return fmt.Errorf("the source's endpoints and the path of its credentials take %d bytes, and the limit is %d: name fewer endpoints",
+			size, MaxSource)
 	}
 	return nil
 }
@@ -213,9 +222,18 @@ func appendInts(b []byte, numbers []int64) []byte {
 // Append appends the encoding of l, which is empty for the zero Link.
 func (l Link) Append(b []byte) []byte {
 	b = appendInts(b, []int64{
-		linkState: int64(l.State), linkClusterID: int64(l.ClusterID), linkAuthRevision: int64(l.AuthRevision), linkAttempt: int64(l.Attempt),
-		linkFinal: l.Final, linkSince: l.Since, linkCompared: l.Compared, linkComparedAt: l.ComparedAt, linkSuccessor: int64(l.Successor),
-		linkStagedParts: l.Staged.Parts, linkStagedBytes: l.Staged.Bytes, linkStagedSum: int64(l.Staged.Sum),
+		linkState:        int64(l.State),
+		linkClusterID:    int64(l.ClusterID),
+		linkAuthRevision: int64(l.AuthRevision),
+		linkAttempt:      int64(l.Attempt),
+		linkFinal:        l.Final,
+		linkSince:        l.Since,
+		linkCompared:     l.Compared,
+		linkComparedAt:   l.ComparedAt,
+		linkSuccessor:    int64(l.Successor),
+		linkStagedParts:  l.Staged.Parts,
+		linkStagedBytes:  l.Staged.Bytes,
+		linkStagedSum:    int64(l.Staged.Sum),
 	})
 	b = mvccwire.AppendBool(mvccwire.AppendBool(b, linkPromoted, l.Promoted), linkFenced, l.Fenced)
 	for _, attempt := range l.Unlifted {
@@ -232,15 +250,30 @@ func Read(message []byte) (Link, error) {
 	if len(message) == 0 {
 		return Link{}, nil
 	}
-	if len(message) > MaxLink || mvccwire.Decode(message, n[:], b[:]) != nil || n[linkState] < int64(Copying) || n[linkState] > int64(Diverged) {
+	if len(message) > MaxLink ||
+		mvccwire.Decode(message, n[:], b[:]) != nil ||
+		n[linkState] < int64(Copying) ||
+		n[linkState] > int64(Diverged) {
 		return Link{}, mvccwire.ErrMalformed
 	}
+
 	source, err := readSource(b[linkSource])
 	l := Link{
-		Source: source, State: State(n[linkState]), ClusterID: uint64(n[linkClusterID]), AuthRevision: uint64(n[linkAuthRevision]),
-		Attempt: uint64(n[linkAttempt]), Final: n[linkFinal], Promoted: n[linkPromoted] != 0, Fenced: n[linkFenced] != 0, Since: n[linkSince],
-		Cause: string(b[linkCause]), Reason: string(b[linkReason]), Compared: n[linkCompared], ComparedAt: n[linkComparedAt],
-		Successor: uint64(n[linkSuccessor]), Staged: Staged{n[linkStagedParts], n[linkStagedBytes], uint64(n[linkStagedSum])},
+		Source:       source,
+		State:        State(n[linkState]),
+		ClusterID:    uint64(n[linkClusterID]),
+		AuthRevision: uint64(n[linkAuthRevision]),
+		Attempt:      uint64(n[linkAttempt]),
+		Final:        n[linkFinal],
+		Promoted:     n[linkPromoted] != 0,
+		Fenced:       n[linkFenced] != 0,
+		Since:        n[linkSince],
+		Cause:        string(b[linkCause]),
+		Reason:       string(b[linkReason]),
+		Compared:     n[linkCompared],
+		ComparedAt:   n[linkComparedAt],
+		Successor:    uint64(n[linkSuccessor]),
+		Staged:       Staged{n[linkStagedParts], n[linkStagedBytes], uint64(n[linkStagedSum])},
 	}
 	for f := (mvccwire.Fields{Rest: message}); f.Next(); {
 		if f.Number == linkUnlifted {

@@ -32,7 +32,9 @@ func AfterBarrier(query []byte, revision int64) []byte {
 }
 
 // Inspect returns a copy of a query that is answered from the keyspace as it is, whatever the state of its link.
-func Inspect(query []byte) []byte { return mvccwire.AppendBool(slices.Clip(query), inspectField, true) }
+func Inspect(query []byte) []byte {
+	return mvccwire.AppendBool(slices.Clip(query), inspectField, true)
+}
 
 // ReadBarrier returns the revision that AfterBarrier has added to a message, or 0, and whether Inspect has made it.
 func ReadBarrier(message []byte) (revision int64, inspects bool) {

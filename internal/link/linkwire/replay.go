@@ -20,7 +20,8 @@ const (
 	ItemWhole              // a Chunk that is whole
 	ItemPart               // a Chunk of a larger message
 	ItemAmend              // see Amend
-	ItemTime               // of the proposal, in Unix milliseconds; it becomes Link.Since if the command diverges
+	// of the proposal, in Unix milliseconds; it becomes Link.Since if the command diverges
+	ItemTime
 )
 
 // The fields of the message of a revision, in the order of its events.
@@ -87,7 +88,12 @@ func (p Chunk) SumAfter(previous uint64) uint64 {
 
 func (p Chunk) appendAs(b []byte, item int) []byte {
 	var buffer [64]byte
-	head := appendInts(buffer[:0], []int64{chunkRevision: p.Revision, chunkGrowth: p.Growth, chunkIndex: p.Index, chunkSum: int64(p.Sum)})
+	head := appendInts(buffer[:0], []int64{
+		chunkRevision: p.Revision,
+		chunkGrowth:   p.Growth,
+		chunkIndex:    p.Index,
+		chunkSum:      int64(p.Sum),
+	})
 	head = mvccwire.AppendLength(mvccwire.AppendBool(head, chunkLast, p.Last), chunkBody, len(p.Body))
 	return append(append(mvccwire.AppendLength(b, item, len(head)+len(p.Body)), head...), p.Body...)
 }
@@ -98,7 +104,12 @@ func ReadChunk(item []byte) (Chunk, error) {
 	var b [chunkBody + 1][]byte
 	err := mvccwire.Decode(item, n[:], b[:])
 	return Chunk{
-		Revision: n[chunkRevision], Body: b[chunkBody], Growth: n[chunkGrowth], Index: n[chunkIndex], Sum: uint64(n[chunkSum]), Last: n[chunkLast] != 0,
+		Revision: n[chunkRevision],
+		Body:     b[chunkBody],
+		Growth:   n[chunkGrowth],
+		Index:    n[chunkIndex],
+		Sum:      uint64(n[chunkSum]),
+		Last:     n[chunkLast] != 0,
 	}, err
 }
 
@@ -117,7 +128,8 @@ func Leases(grant []Lease, drop []int64) [][]byte {
 
 // Compact returns the command that compacts at a revision, unless the keyspace is compacted that far.
 func Compact(revision int64) []byte {
-	return binary.AppendUvarint([]byte{byte(mvccwire.OpReplay), ItemCompact << 3}, uint64(revision)) // also 0, which shows in HashKV
+	// also 0, which shows in HashKV
+	return binary.AppendUvarint([]byte{byte(mvccwire.OpReplay), ItemCompact << 3}, uint64(revision))
 }
 
 // Users returns the commands that replace all users and roles at once. Those are encoded as etcd stores them. A user whose password
@@ -178,7 +190,8 @@ func Compacts(command []byte) bool {
 
 // MayJumpRevision reports whether a command may raise the revision by more than one.
 func MayJumpRevision(command []byte) bool {
-	return len(command) > 0 && slices.Contains([]mvccwire.Op{mvccwire.OpReplay, mvccwire.OpLink, mvccwire.OpRecover}, mvccwire.Op(command[0]))
+	return len(command) > 0 &&
+		slices.Contains([]mvccwire.Op{mvccwire.OpReplay, mvccwire.OpLink, mvccwire.OpRecover}, mvccwire.Op(command[0]))
 }
 
 // MayBump reports whether a command may raise the revision without writing a key, as a promotion and a recovery do.

@@ -31,7 +31,11 @@ func (c *Client) Fence(ctx context.Context, attempt uint64) error {
 		if _, err := s.revision(ctx); err != nil {
 			return err
 		}
-		request := &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, MemberID: attempt, Alarm: pb.AlarmType_CORRUPT}
+		request := &pb.AlarmRequest{
+			Action:   pb.AlarmRequest_ACTIVATE,
+			MemberID: attempt,
+			Alarm:    pb.AlarmType_CORRUPT,
+		}
 		_, _, err := s.sendOnce(ctx, pb.Maintenance_Alarm_FullMethodName, request)
 		return err
 	})
@@ -39,7 +43,11 @@ func (c *Client) Fence(ctx context.Context, attempt uint64) error {
 
 // Lift disarms the alarm of one attempt, and leaves all others. It succeeds if that alarm is not raised.
 func (c *Client) Lift(ctx context.Context, attempt uint64) error {
-	request := &pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE, MemberID: attempt, Alarm: pb.AlarmType_CORRUPT}
+	request := &pb.AlarmRequest{
+		Action:   pb.AlarmRequest_DEACTIVATE,
+		MemberID: attempt,
+		Alarm:    pb.AlarmType_CORRUPT,
+	}
 	return c.do(ctx, func(s *session) error {
 		return s.call(ctx, pb.Maintenance_Alarm_FullMethodName, request, &pb.AlarmResponse{})
 	})
@@ -62,10 +70,14 @@ func (c *Client) RefusesWrites(ctx context.Context, grace time.Duration) (bool, 
 	defer asking.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	answers := make(chan error, len(c.members))
 	for _, member := range c.Members() {
-		asking.Go(func() { answers <- guard.Catch(func() error { return member.revokeNothing(ctx) }) })
+		asking.Go(func() {
+			answers <- guard.Catch(func() error { return member.revokeNothing(ctx) })
+		})
 	}
+
 	var refused bool
 	var failure error
 	for range c.members {
@@ -81,6 +93,7 @@ func (c *Client) RefusesWrites(ctx context.Context, grace time.Duration) (bool, 
 			defer time.AfterFunc(grace, cancel).Stop()
 		}
 	}
+
 	if refused {
 		return true, nil
 	}

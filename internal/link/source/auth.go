@@ -37,6 +37,7 @@ func (r *authReader) auth(ctx context.Context) (a Auth, _ error) {
 	if err != nil {
 		return a, err
 	}
+
 	safe := minor > 5 || minor == 5 && time.Since(r.conn.authCache.enabled) < authStaysOn
 	if !safe {
 		a.Enabled, err = r.isEnabled(ctx)
@@ -48,6 +49,7 @@ func (r *authReader) auth(ctx context.Context) (a Auth, _ error) {
 	if safe {
 		a, err = authStatus(ctx, r.logged)
 	}
+
 	r.conn.authCache.enabled = (time.Time{})
 	if a.Enabled {
 		r.conn.authCache.enabled = time.Now()
@@ -65,12 +67,19 @@ func authStatus(ctx context.Context, call func(context.Context, string, proto.Me
 // a token. If the certificate may read, only a login tells. That comes last, because etcd logs its failure and counts it for its alerts.
 func (r *authReader) isEnabled(ctx context.Context) (bool, error) {
 	var users pb.AuthUserListResponse
-	if err := r.logged(ctx, pb.Auth_UserList_FullMethodName, &pb.AuthUserListRequest{}, &users); err != nil || !slices.Contains(users.Users, "root") {
+	if err := r.logged(ctx, pb.Auth_UserList_FullMethodName, &pb.AuthUserListRequest{}, &users); err != nil ||
+		!slices.Contains(users.Users, "root") {
 		return false, err
 	}
+
 	_, err := r.anonymous().revision(ctx)
 	if err == nil && r.conn.secrets.certificate != nil {
-		err = r.anonymous().call(ctx, pb.Auth_Authenticate_FullMethodName, &pb.AuthenticateRequest{}, &pb.AuthenticateResponse{})
+		err = r.anonymous().call(
+			ctx,
+			pb.Auth_Authenticate_FullMethodName,
+			&pb.AuthenticateRequest{},
+			&pb.AuthenticateResponse{},
+		)
 	}
 	if KindOf(err) == Credentials || errors.Is(err, rpctypes.ErrGRPCAuthNotEnabled) {
 		return KindOf(err) == Credentials, nil
@@ -95,7 +104,8 @@ func (c *Client) Access(ctx context.Context) (Access, error) {
 func (r *authReader) access(ctx context.Context) (Access, error) {
 	return ReadAccess(ctx, func(ctx context.Context, method string, request, into proto.Message) error {
 		err := r.logged(ctx, method, request, into.(response))
-		if method == pb.Auth_UserGet_FullMethodName && errors.Is(err, rpctypes.ErrGRPCUserNotFound) || errors.Is(err, rpctypes.ErrGRPCRoleNotFound) {
+		if method == pb.Auth_UserGet_FullMethodName && errors.Is(err, rpctypes.ErrGRPCUserNotFound) ||
+			errors.Is(err, rpctypes.ErrGRPCRoleNotFound) {
 			return nil // it was deleted after it was listed
 		}
 		return err
@@ -103,15 +113,20 @@ func (r *authReader) access(ctx context.Context) (Access, error) {
 }
 
 // ReadAccess is Client.Access for anything that answers the calls of etcd's Auth service. call must be safe for concurrent use.
-func ReadAccess(ctx context.Context, call func(ctx context.Context, method string, request, into proto.Message) error) (a Access, err error) {
+func ReadAccess(
+	ctx context.Context,
+	call func(ctx context.Context, method string, request, into proto.Message) error,
+) (a Access, err error) {
 	var users pb.AuthUserListResponse
 	if err := call(ctx, pb.Auth_UserList_FullMethodName, &pb.AuthUserListRequest{}, &users); err != nil {
 		return a, err
 	}
+
 	var roles pb.AuthRoleListResponse
 	if err := call(ctx, pb.Auth_RoleList_FullMethodName, &pb.AuthRoleListRequest{}, &roles); err != nil {
 		return a, err
 	}
+
 	a.Users, err = describeEach(ctx, users.Users, func(ctx context.Context, name string) ([]string, error) {
 		var user pb.AuthUserGetResponse
 		err := call(ctx, pb.Auth_UserGet_FullMethodName, &pb.AuthUserGetRequest{Name: name}, &user)
@@ -120,20 +135,29 @@ func ReadAccess(ctx context.Context, call func(ctx context.Context, method strin
 	if err != nil {
 		return a, err
 	}
-	a.Roles, err = describeEach(ctx, roles.Roles, func(ctx context.Context, name string) (permissions []string, err error) {
-		var role pb.AuthRoleGetResponse
-		if name != "root" { // it may do everything, and the versions of etcd list that differently
-			err = call(ctx, pb.Auth_RoleGet_FullMethodName, &pb.AuthRoleGetRequest{Role: name}, &role)
-		}
-		for _, p := range role.Perm {
-			permissions = append(permissions, fmt.Sprintf("%s %q %q", p.PermType, p.Key, p.RangeEnd))
-		}
-		return permissions, err
-	})
+
+	a.Roles, err = describeEach(
+		ctx,
+		roles.Roles,
+		func(ctx context.Context, name string) (permissions []string, err error) {
+			var role pb.AuthRoleGetResponse
+			if name != "root" { // it may do everything, and the versions of etcd list that differently
+				err = call(ctx, pb.Auth_RoleGet_FullMethodName, &pb.AuthRoleGetRequest{Role: name}, &role)
+			}
+			for _, p := range role.Perm {
+				permissions = append(permissions, fmt.Sprintf("%s %q %q", p.PermType, p.Key, p.RangeEnd))
+			}
+			return permissions, err
+		},
+	)
 	return a, err
 }
 
-func describeEach(ctx context.Context, names []string, describe func(context.Context, string) ([]string, error)) (map[string][]string, error) {
+func describeEach(
+	ctx context.Context,
+	names []string,
+	describe func(context.Context, string) ([]string, error),
+) (map[string][]string, error) {
 	lists := make([][]string, len(names))
 	err := inParallel(ctx, len(names), func(ctx context.Context, i int) (err error) {
 		lists[i], err = describe(ctx, names[i])

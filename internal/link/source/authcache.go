@@ -39,15 +39,23 @@ func (r *authReader) logged(ctx context.Context, method string, request proto.Me
 }
 
 // cachedAuthRead returns the answer in slot, a field of the connection's authCache. If that is out of date, it calls read.
-func cachedAuthRead[T any](ctx context.Context, s *session, slot **T, read func(*authReader, context.Context) (T, error)) (answer T, err error) {
+func cachedAuthRead[T any](
+	ctx context.Context,
+	s *session,
+	slot **T,
+	read func(*authReader, context.Context) (T, error),
+) (answer T, err error) {
 	cache := &s.conn.authCache
 	if err := cache.mu.lock(ctx); err != nil {
 		return answer, s.wrapError(ctx, err)
 	}
 	defer cache.mu.unlock()
-	if _, err := s.revision(ctx); err != nil { // after this, the member's commit index includes every acknowledged change
+
+	// after this, the member's commit index includes every acknowledged change
+	if _, err := s.revision(ctx); err != nil {
 		return answer, err
 	}
+
 	r := &authReader{session: s}
 	r.before, err = s.status(ctx)
 	if err != nil {
@@ -60,6 +68,7 @@ func cachedAuthRead[T any](ctx context.Context, s *session, slot **T, read func(
 	} else if *slot != nil {
 		return **slot, nil
 	}
+
 	answer, err = read(r, ctx)
 	if err != nil {
 		return answer, err

@@ -61,6 +61,7 @@ func New(cfg Config) (*Client, error) {
 	if cfg.Account == nil {
 		cfg.Account = budget.New(1 << 40).Account()
 	}
+
 	c := &cluster{cfg: cfg, credentials: credentialDir{path: cfg.Credentials}}
 	c.id.Store(cfg.ClusterID)
 	c.tenant.Store(cfg.Tenant)
@@ -69,7 +70,13 @@ func New(cfg Config) (*Client, error) {
 		if err != nil {
 			return nil, err
 		}
-		c.members = append(c.members, &member{cluster: c, index: int32(i), url: u, dialing: newCtxMutex(), users: map[*connection]int{}})
+		c.members = append(c.members, &member{
+			cluster: c,
+			index:   int32(i),
+			url:     u,
+			dialing: newCtxMutex(),
+			users:   map[*connection]int{},
+		})
 	}
 	return &Client{cluster: c, members: c.members}, nil
 }
@@ -122,11 +129,13 @@ func (c *Client) do(ctx context.Context, work func(*session) error) error {
 		if i == len(c.members)-1 {
 			s.timeout = lastTimeout
 		}
+
 		began := time.Now()
 		err := s.run(ctx, work)
 		if isMemberFault(err) && (!ended(ctx) || time.Since(began) >= suspectAfter) {
 			s.markSuspect()
 		}
+
 		switch {
 		case err != nil && errors.Is(ctx.Err(), context.Canceled):
 			return ctx.Err()
@@ -143,7 +152,11 @@ func (c *Client) do(ctx context.Context, work func(*session) error) error {
 }
 
 // doValue is Client.do for work with a result.
-func doValue[T any](ctx context.Context, c *Client, work func(*session, context.Context) (T, error)) (result T, err error) {
+func doValue[T any](
+	ctx context.Context,
+	c *Client,
+	work func(*session, context.Context) (T, error),
+) (result T, err error) {
 	err = c.do(ctx, func(s *session) (err error) {
 		result, err = work(s, ctx)
 		return err

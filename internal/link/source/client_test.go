@@ -39,6 +39,7 @@ func TestCallsSkipAFaultyMember(t *testing.T) {
 			for range 5 {
 				check(t, put(t.Context(), c, "k", 1).Err)
 			}
+
 			if took := time.Since(began); took > 3*time.Second {
 				t.Errorf("five writes took %v", took)
 			}
@@ -49,6 +50,7 @@ func TestCallsSkipAFaultyMember(t *testing.T) {
 			if time.Since(began) > 10*time.Second {
 				t.Errorf("the error took %v", time.Since(began))
 			}
+
 			r := put(t.Context(), c, "k", 1)
 			if r.Outcome != source.NotSent || c.Fence(t.Context(), 1) == nil {
 				t.Errorf("without a member: %+v", r)
@@ -138,7 +140,8 @@ func TestWatchDeliversWholeRevisionsWithinItsAccount(t *testing.T) {
 			etcdsPolicy := grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 5 * time.Second})
 			fakes, c := fakeSource(t, 1, source.Config{Account: account}, etcdsPolicy)
 			fakes[0].on("MemberList", answer(&pb.MemberListResponse{
-				Header: &pb.ResponseHeader{ClusterId: fakeClusterID}, Members: []*pb.Member{{PeerURLs: []string{peers + "://a"}}},
+				Header:  &pb.ResponseHeader{ClusterId: fakeClusterID},
+				Members: []*pb.Member{{PeerURLs: []string{peers + "://a"}}},
 			}))
 			fakes[0].on("Watch", func(s grpc.ServerStream) error {
 				var r pb.WatchRequest
@@ -154,10 +157,12 @@ func TestWatchDeliversWholeRevisionsWithinItsAccount(t *testing.T) {
 			if events, err := w.Next(); len(events) != 2 || account.Used() < 300<<10 {
 				t.Errorf("got %d events in %d bytes, %v", len(events), account.Used(), err)
 			}
+
 			wantError(t, errOf(w.Next()), source.TooLarge, "memory")
 			if account.Used() != 0 {
 				t.Errorf("%d bytes are left", account.Used())
 			}
+
 			time.Sleep(10 * time.Minute)
 			check(t, errOf(c.Revision(t.Context())))
 			if fakes[0].count("MemberList") != 1 {

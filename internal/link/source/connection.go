@@ -43,7 +43,8 @@ type connection struct {
 func (c *connection) usable() bool { return c.grpc.GetState() == connectivity.Ready }
 
 func (c *connection) close() {
-	_ = c.tcp.Close() // first, because gRPC and TLS would wait for a hung member to accept their closing frames
+	// first, because gRPC and TLS would wait for a hung member to accept their closing frames
+	_ = c.tcp.Close()
 	_ = c.grpc.Close()
 }
 
@@ -52,6 +53,7 @@ func (m *member) dial(ctx context.Context, s *secrets) (*connection, error) {
 	if err != nil {
 		return nil, m.errorf(Unreachable, "%w", err)
 	}
+
 	name := cmp.Or(s.serverName, m.url.Hostname())
 	security := insecure.NewCredentials()
 	sock := &socket{Conn: tcp}
@@ -64,10 +66,18 @@ func (m *member) dial(ctx context.Context, s *secrets) (*connection, error) {
 		}
 		sock.Conn, security = secured, establishedTLS{credentials.NewTLS(nil)}
 	}
-	c := &connection{tcp: tcp, secrets: s, handshakeMu: newCtxMutex(), authCache: authCache{mu: newCtxMutex()}}
+
+	c := &connection{
+		tcp:         tcp,
+		secrets:     s,
+		handshakeMu: newCtxMutex(),
+		authCache:   authCache{mu: newCtxMutex()},
+	}
 	c.grpc, err = grpc.NewClient("passthrough:///source",
-		grpc.WithContextDialer(sock.takeOnce), grpc.WithTransportCredentials(security), grpc.WithAuthority(net.JoinHostPort(name, m.url.Port())),
-		grpc.WithNoProxy(), grpc.WithDisableRetry(), grpc.WithDisableServiceConfig(), grpc.WithIdleTimeout(0), grpc.WithUserAgent("flotilla-follow"),
+		grpc.WithContextDialer(sock.takeOnce), grpc.WithTransportCredentials(security),
+		grpc.WithAuthority(net.JoinHostPort(name, m.url.Port())),
+		grpc.WithNoProxy(), grpc.WithDisableRetry(), grpc.WithDisableServiceConfig(),
+		grpc.WithIdleTimeout(0), grpc.WithUserAgent("flotilla-follow"),
 		grpc.WithChainUnaryInterceptor(m.prefixUnary), grpc.WithChainStreamInterceptor(m.prefixStream),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: pingAfter, Timeout: pingTimeout}),
 		grpc.WithStaticStreamWindowSize(streamWindow), grpc.WithStaticConnWindowSize(connWindow),
@@ -77,6 +87,7 @@ func (m *member) dial(ctx context.Context, s *secrets) (*connection, error) {
 		_ = tcp.Close()
 		return nil, m.errorf(Failed, "%w", err)
 	}
+
 	if err := c.awaitReady(ctx, sock); err != nil {
 		c.close()
 		return nil, m.handshakeError(err, s)
@@ -118,9 +129,11 @@ func (m *member) handshakeError(err error, s *secrets) error {
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
 		return m.errorf(Unreachable, "it accepts a connection, but does not answer: %w", err)
 	case m.url.Scheme == "https":
-		return m.errorf(Unreachable, "the handshake failed (%w): check that this is its client port, and use http:// if it has no TLS", err)
+		return m.errorf(Unreachable, "the handshake failed (%w): check that this is its client port, and use http:// if it has no TLS",
+			err)
 	}
-	return m.errorf(Unreachable, "the handshake failed (%w): check that this is its client port, and use https:// if it has TLS", err)
+	return m.errorf(Unreachable, "the handshake failed (%w): check that this is its client port, and use https:// if it has TLS",
+		err)
 }
 
 // socket keeps the error that ended reading. In TLS 1.3, a client learns only there that its certificate was refused.
@@ -160,7 +173,11 @@ type establishedTLS struct {
 	credentials.TransportCredentials
 }
 
-func (establishedTLS) ClientHandshake(_ context.Context, _ string, conn net.Conn) (net.Conn, credentials.AuthInfo, error) {
+func (establishedTLS) ClientHandshake(
+	_ context.Context,
+	_ string,
+	conn net.Conn,
+) (net.Conn, credentials.AuthInfo, error) {
 	return conn, credentials.TLSInfo{}, nil
 }
 

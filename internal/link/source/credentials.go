@@ -25,7 +25,10 @@ import (
 // These are the names of the files, as flotilla, Kubernetes Secrets, kubeadm, k3s and cfssl write them. The first that exists counts.
 // Names that mention etcd precede ca.crt, which beside them is the CA of Kubernetes.
 var (
-	caNames   = []string{"etcd/ca.crt", "etcd-client-ca.crt", "etcd-ca.crt", "etcd-ca.pem", "server-ca.crt", "ca.crt", "ca.pem", "cacert.pem"}
+	caNames = []string{
+		"etcd/ca.crt", "etcd-client-ca.crt", "etcd-ca.crt", "etcd-ca.pem", "server-ca.crt", "ca.crt",
+		"ca.pem", "cacert.pem",
+	}
 	pairNames = [][2]string{
 		{"client.crt", "client.key"},
 		{"tls.crt", "tls.key"},
@@ -119,6 +122,7 @@ func (d *credentialDir) current() (*secrets, error) {
 		}
 		d.err = err
 	}
+
 	if d.err != nil && (d.valid == nil || d.checked.Sub(d.failingSince) >= renewalGrace) {
 		return nil, &Error{Kind: Credentials, Err: d.err}
 	}
@@ -135,13 +139,15 @@ func findFiles(dir string) (f credentialFiles, _ error) {
 	prefix := filepath.Clean(dir) + "/"
 	info, dirErr := os.Stat(dir)
 	switch {
-	case errors.Is(dirErr, fs.ErrNotExist): // a Secret of Kubernetes has no directories, so the files may be DIR.ca.crt and so on
+	case errors.Is(dirErr, fs.ErrNotExist):
+		// a Secret of Kubernetes has no directories, so the files may be DIR.ca.crt and so on
 		prefix = filepath.Clean(dir) + "."
 	case dirErr != nil:
 		return f, fmt.Errorf("%w: the directory must exist at every node", dirErr)
 	case !info.IsDir():
 		return f, fmt.Errorf("%s is a file: name the directory that holds it", dir)
 	}
+
 	first := func(names ...string) string {
 		for _, name := range names {
 			if _, err := os.Stat(prefix + name); err == nil || errors.Is(err, fs.ErrPermission) {
@@ -150,7 +156,12 @@ func findFiles(dir string) (f credentialFiles, _ error) {
 		}
 		return ""
 	}
-	f = credentialFiles{ca: first(caNames...), user: first(userNames...), password: first(passwordNames...), serverName: first(serverNames...)}
+	f = credentialFiles{
+		ca:         first(caNames...),
+		user:       first(userNames...),
+		password:   first(passwordNames...),
+		serverName: first(serverNames...),
+	}
 	if i := slices.IndexFunc(pairNames, func(pair [2]string) bool { return first(pair[0]) != "" }); i >= 0 {
 		cert, key := pairNames[i][0], pairNames[i][1]
 		f.cert, f.key = first(cert), first(key, strings.TrimSuffix(cert, ".pem")+".key")
@@ -158,8 +169,10 @@ func findFiles(dir string) (f credentialFiles, _ error) {
 			return f, fmt.Errorf("%s has %s, but not its key %s", dir, cert, key)
 		}
 	}
+
 	if f == (credentialFiles{}) && dirErr != nil {
-		return f, fmt.Errorf("%w: the directory must exist at every node, or else files such as %sca.crt", dirErr, prefix)
+		return f, fmt.Errorf("%w: the directory must exist at every node, or else files such as %sca.crt",
+			dirErr, prefix)
 	} else if f == (credentialFiles{}) {
 		return f, fmt.Errorf("%s has none of the files ca.crt, client.crt and client.key, user and password", dir)
 	}
@@ -172,10 +185,12 @@ func readSecrets(dir string, old *secrets) (*secrets, error) {
 	if dir == "" {
 		return s, nil
 	}
+
 	f, err := findFiles(dir)
 	if err != nil {
 		return nil, err
 	}
+
 	sum := sha256.New()
 	for _, path := range []string{f.ca, f.cert, f.key, f.user, f.password, f.serverName} {
 		data, err := readSmall(path)
@@ -184,6 +199,7 @@ func readSecrets(dir string, old *secrets) (*secrets, error) {
 		}
 		fmt.Fprintf(sum, "%d:%s", len(data), data)
 	}
+
 	s.digest = [sha256.Size]byte(sum.Sum(nil))
 	if old != nil && old.digest == s.digest {
 		return old, nil
@@ -220,12 +236,14 @@ func (s *secrets) readTLS(f credentialFiles) (err error) {
 			s.roots.AddCert(ca)
 		}
 	}
+
 	if f.cert != "" {
 		s.certificate, err = pki.LoadClientCertificate(f.cert, f.key)
 		if err != nil {
 			return err
 		}
 	}
+
 	name, err := readLine(f.serverName)
 	s.serverName = strings.ToLower(unquote(name))
 	if name != "" && !hostName.MatchString(s.serverName) {
@@ -239,10 +257,12 @@ func (s *secrets) readLogin(f credentialFiles) (err error) {
 	if err != nil {
 		return err
 	}
+
 	s.password, err = readLine(f.password)
 	if err != nil {
 		return err
 	}
+
 	secret := f.password
 	s.user = unquote(s.user)
 	if secret == "" { // USER:PASSWORD, as etcdctl takes it
@@ -254,6 +274,7 @@ func (s *secrets) readLogin(f credentialFiles) (err error) {
 	} else if s.user == "" || s.password == "" {
 		return fmt.Errorf("%s needs both the files user and password, or neither", filepath.Dir(secret))
 	}
+
 	info, err := os.Stat(secret)
 	if err != nil {
 		return err

@@ -28,16 +28,33 @@ func TestFaultyCredentialsAreNamedWithoutBeingShown(t *testing.T) {
 	} {
 		wantError(t, errOf(source.CheckCredentials(writeFiles(t, t.TempDir(), files...))), source.Credentials, want)
 	}
+
 	dir := writeFiles(t, t.TempDir(), "user", "root:"+secret)
 	check(t, errOf(source.CheckCredentials(dir)))
 	check(t, os.Chmod(filepath.Join(dir, "user"), 0o644))
-	for path, want := range map[string]string{dir: "chmod 600", dir + "/user": "is a file", dir + "/x": "every node", "certs": "absolute"} {
+	for path, want := range map[string]string{
+		dir:           "chmod 600",
+		dir + "/user": "is a file",
+		dir + "/x":    "every node",
+		"certs":       "absolute",
+	} {
 		wantError(t, errOf(source.CheckCredentials(path)), source.Credentials, want)
 	}
 }
 
 func TestSeveralSourcesShareADirectory(t *testing.T) {
-	dir := writeFiles(t, t.TempDir(), "a.user", "alice", "a.password", secret, "b.user", "bob:"+secret, "user", "other:"+secret)
+	dir := writeFiles(
+		t,
+		t.TempDir(),
+		"a.user",
+		"alice",
+		"a.password",
+		secret,
+		"b.user",
+		"bob:"+secret,
+		"user",
+		"other:"+secret,
+	)
 	for name, want := range map[string]string{"a": "alice", "b/": "bob"} {
 		got, err := source.ReadIdentity(dir + "/" + name)
 		if err != nil || got.User != want || got.Password != secret {
@@ -67,10 +84,18 @@ func (f *fake) requireLogin(password, token string) {
 
 func TestTokensAndPasswordsAreRenewedWithoutAFailedWrite(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		dir := writeFiles(t, t.TempDir(), "username", "\xff\xfer\x00o\x00o\x00t\x00\r\x00\n\x00", "password", "\ufeff "+secret+"\r\n")
+		dir := writeFiles(
+			t,
+			t.TempDir(),
+			"username",
+			"\xff\xfer\x00o\x00o\x00t\x00\r\x00\n\x00",
+			"password",
+			"\ufeff "+secret+"\r\n",
+		)
 		fakes, c := fakeSource(t, 1, source.Config{Credentials: dir})
 		var writes sync.WaitGroup
 		defer writes.Wait()
+
 		write := func(want source.Outcome, logins int) {
 			t.Helper()
 			for range 10 {
@@ -91,7 +116,8 @@ func TestTokensAndPasswordsAreRenewedWithoutAFailedWrite(t *testing.T) {
 		write(source.Done, 2)
 		fakes[0].requireLogin("new", "third")
 		write(source.NotSent, 3)
-		writeFiles(t, dir, "password", "new") // earlier writes are still under way on the old connection
+		// earlier writes are still under way on the old connection
+		writeFiles(t, dir, "password", "new")
 		write(source.Done, 4)
 		writeFiles(t, dir, "password", "") // for a moment, this may be half of a renewal
 		write(source.Done, 4)

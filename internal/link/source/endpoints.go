@@ -23,9 +23,11 @@ var hostName = regexp.MustCompile(`^[a-z0-9_][a-z0-9_.-]{0,252}$`)
 // KeyspacePath and a name.
 func ParseEndpoints(typed []string, withTLS bool) ([]string, error) {
 	all := strings.Join(typed, ",")
-	if strings.ContainsAny(all, "@?") { // before splitting, because a password may contain separators
+	// before splitting, because a password may contain separators
+	if strings.ContainsAny(all, "@?") {
 		return nil, errors.New("a source's URL cannot have a user, a password or a query: put the files `user` and `password` into the directory of credentials")
 	}
+
 	lower, scheme := strings.ToLower(all), "http"
 	switch plain, secure := strings.Contains(lower, "http://"), strings.Contains(lower, "https://"); {
 	case plain && secure:
@@ -33,6 +35,7 @@ func ParseEndpoints(typed []string, withTLS bool) ([]string, error) {
 	case secure, withTLS && !plain:
 		scheme = "https"
 	}
+
 	var endpoints []string
 	for word := range strings.FieldsFuncSeq(all, separatesURLs) {
 		if word == "[" || word == "]" { // of a list in JSON or YAML
@@ -49,6 +52,7 @@ func ParseEndpoints(typed []string, withTLS bool) ([]string, error) {
 			return nil, fmt.Errorf("a source can have at most %d URLs", maxEndpoints)
 		}
 	}
+
 	if len(endpoints) == 0 {
 		return nil, errors.New("the source has no URL: name the client URLs of its members, such as https://etcd-1:2379")
 	}
@@ -60,7 +64,9 @@ func separatesURLs(r rune) bool {
 }
 
 func parseEndpoint(word, scheme string) (string, error) {
-	refuse := func(why string) (string, error) { return "", fmt.Errorf("the source's URL %.100q %s", word, why) }
+	refuse := func(why string) (string, error) {
+		return "", fmt.Errorf("the source's URL %.100q %s", word, why)
+	}
 	text := word
 	if ip, err := netip.ParseAddr(text); err == nil && ip.Is6() {
 		text = "[" + text + "]"
@@ -68,6 +74,7 @@ func parseEndpoint(word, scheme string) (string, error) {
 	if !strings.Contains(text, "://") {
 		text = scheme + "://" + text
 	}
+
 	u, err := url.Parse(text)
 	switch {
 	case strings.Contains(word, "="):
@@ -77,10 +84,15 @@ func parseEndpoint(word, scheme string) (string, error) {
 	case u.Scheme != scheme:
 		return refuse("must begin with http:// or https://, because every node has to reach it over TCP")
 	}
+
 	path, valid := pathOf(u)
 	if !valid || u.Fragment != "" {
-		return refuse("has a path: give only https://HOST:PORT, or https://HOST:PORT" + KeyspacePath + "NAME for a keyspace of flotilla")
+		return refuse(
+			"has a path: give only https://HOST:PORT, or https://HOST:PORT" + KeyspacePath +
+				"NAME for a keyspace of flotilla",
+		)
 	}
+
 	host := strings.ToLower(u.Hostname())
 	if ip, err := netip.ParseAddr(u.Hostname()); err == nil {
 		host = ip.String()
@@ -90,9 +102,15 @@ func parseEndpoint(word, scheme string) (string, error) {
 	} else if !hostName.MatchString(host) {
 		return refuse("has no valid host name")
 	}
+
 	port, err := strconv.ParseUint(cmp.Or(u.Port(), defaultPort), 10, 16)
 	if err != nil || port == 0 {
 		return refuse("needs a port between 1 and 65535")
 	}
-	return (&url.URL{Scheme: scheme, Host: net.JoinHostPort(host, strconv.FormatUint(port, 10)), Path: path}).String(), nil
+
+	return (&url.URL{
+		Scheme: scheme,
+		Host:   net.JoinHostPort(host, strconv.FormatUint(port, 10)),
+		Path:   path,
+	}).String(), nil
 }

@@ -18,12 +18,15 @@ type Kind string
 
 // The kinds.
 const (
-	Unreachable    Kind = "unreachable"     // no connection, or no answer in time
-	NoLeader       Kind = "no_leader"       // the member answers, but has no quorum
-	Credentials    Kind = "credentials"     // the files, either side's certificate, the password or the user's permissions
-	Suspended      Kind = "suspended"       // the operator of a flotilla cluster keeps all clients out of the keyspace
-	Replaced       Kind = "replaced"        // another cluster answers, or the keyspace is gone
-	Unsupported    Kind = "unsupported"     // kine, a gRPC proxy, an etcd before 3.4, or no etcd at all
+	Unreachable Kind = "unreachable" // no connection, or no answer in time
+	NoLeader    Kind = "no_leader"   // the member answers, but has no quorum
+	// the files, either side's certificate, the password or the user's permissions
+	Credentials Kind = "credentials"
+	// the operator of a flotilla cluster keeps all clients out of the keyspace
+	Suspended Kind = "suspended"
+	Replaced  Kind = "replaced" // another cluster answers, or the keyspace is gone
+	// kine, a gRPC proxy, an etcd before 3.4, or no etcd at all
+	Unsupported    Kind = "unsupported"
 	Compacted      Kind = "compacted"       // the revision is no longer there
 	FutureRevision Kind = "future_revision" // the revision is not there yet
 	TooLarge       Kind = "too_large"       // the memory account can never hold the answer
@@ -101,7 +104,10 @@ var (
 		"auth: invalid auth token", "auth: revision in header is old", "auth: user name is empty",
 	}
 	deniedTexts = []string{
-		rpctypes.ErrPermissionDenied.Error(), rpctypes.ErrUserNotFound.Error(), "auth: permission denied", "auth: user not found",
+		rpctypes.ErrPermissionDenied.Error(),
+		rpctypes.ErrUserNotFound.Error(),
+		"auth: permission denied",
+		"auth: user not found",
 	}
 	// A request that is refused with one of these has not entered the log.
 	leaderlessTexts = []string{rpctypes.ErrNoLeader.Error(), "flotilla: no leader", "raft proposal dropped"}
@@ -118,7 +124,9 @@ func classify(s *status.Status) (_ Kind, advice string) {
 		return Credentials, "the user, or the common name of the client certificate, needs the role root"
 	case text == rpctypes.ErrAuthFailed.Error(), strings.HasPrefix(text, "auth: authentication failed"):
 		return Credentials, "check the files user and password; spaces and quotes count as part of the password"
-	case code == codes.PermissionDenied && strings.HasPrefix(text, "flotilla: keyspace ") && strings.Contains(text, " is suspended"):
+	case code == codes.PermissionDenied &&
+		strings.HasPrefix(text, "flotilla: keyspace ") &&
+		strings.Contains(text, " is suspended"):
 		// Only the text tells this from wrong credentials, and a source of version 0.4 sends nothing else.
 		return Suspended, ""
 	case code == codes.Unauthenticated, code == codes.PermissionDenied:

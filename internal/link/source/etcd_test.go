@@ -37,6 +37,7 @@ func TestEtcdAsASource(t *testing.T) {
 	for _, m := range byName.Members() {
 		awaitSource(t, m)
 	}
+
 	wantAuth := func(enabled bool) {
 		for _, c := range []*source.Client{byName, byPassword} {
 			check(t, errOf(c.Identify(ctx)))
@@ -46,13 +47,28 @@ func TestEtcdAsASource(t *testing.T) {
 		}
 	}
 	wantAuth(false)
-	check(t, forward(ctx, byName, pb.Auth_UserAdd_FullMethodName, &pb.AuthUserAddRequest{Name: "root", Password: secret}).Err)
-	check(t, forward(ctx, byName, pb.Auth_UserGrantRole_FullMethodName, &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"}).Err)
+	check(
+		t,
+		forward(ctx, byName, pb.Auth_UserAdd_FullMethodName, &pb.AuthUserAddRequest{
+			Name:     "root",
+			Password: secret,
+		}).Err,
+	)
+	check(
+		t,
+		forward(
+			ctx,
+			byName,
+			pb.Auth_UserGrantRole_FullMethodName,
+			&pb.AuthUserGrantRoleRequest{User: "root", Role: "root"},
+		).Err,
+	)
 	check(t, forward(ctx, byName, pb.Auth_AuthEnable_FullMethodName, &pb.AuthEnableRequest{}).Err)
 	wantAuth(true)
 	if access, err := byPassword.Access(ctx); !slices.Equal(access.Users["root"], []string{"root"}) {
 		t.Errorf("got %v, %v", access, err)
 	}
+
 	for want, c := range map[string]*source.Client{
 		"the role root":     as(ca, "client", "nobody"),
 		"user and password": as(ca, "client", "root", "user", "root", "password", secret+"x"),
@@ -62,6 +78,7 @@ func TestEtcdAsASource(t *testing.T) {
 	} {
 		wantError(t, errOf(c.Identify(ctx)), source.Credentials, want)
 	}
+
 	plain := connect(t, source.Config{Endpoints: []string{strings.TrimPrefix(urls[0], "https://")}})
 	wantError(t, errOf(plain.Identify(ctx)), source.Unreachable, "use https://")
 	time.Sleep(4 * time.Second) // the token expires
@@ -72,6 +89,7 @@ func TestEtcdAsASource(t *testing.T) {
 	if v2, err := byName.V2(ctx); v2 != source.V2Off || err != nil {
 		t.Errorf("API v2: %v, %v", v2, err)
 	}
+
 	if hash, err := byPassword.HashKV(ctx, 0); err != nil || hash.Leader {
 		t.Errorf("got %+v, %v; want the hash of a follower", hash, err)
 	}
@@ -82,13 +100,34 @@ func TestEtcdAsASource(t *testing.T) {
 
 func startEtcd(t *testing.T, ca *etcdtest.Authority) (urls []string, members []*exec.Cmd) {
 	dir, port := t.TempDir(), testenv.PortBlock(t)
-	ca.WriteDir(dir, "server", ca.Issue("server", func(c *x509.Certificate) { c.IPAddresses = []net.IP{{127, 0, 0, 1}} }))
+	ca.WriteDir(dir, "server", ca.Issue("server", func(c *x509.Certificate) {
+		c.IPAddresses = []net.IP{{127, 0, 0, 1}}
+	}))
 	peer := func(i int) string { return fmt.Sprintf("http://127.0.0.1:%d", port+3+i) }
 	for i := range 3 {
 		url := fmt.Sprintf("https://127.0.0.1:%d", port+i)
-		cmd := exec.CommandContext(t.Context(), *etcdProgram, "--name", fmt.Sprint(i), "--listen-client-urls", url, "--advertise-client-urls", url,
-			"--listen-peer-urls", peer(i), "--initial-advertise-peer-urls", peer(i), "--initial-cluster", "0="+peer(0)+",1="+peer(1)+",2="+peer(2),
-			"--cert-file=server.crt", "--key-file=server.key", "--trusted-ca-file=ca.crt", "--client-cert-auth", "--auth-token-ttl=2", "--bcrypt-cost=4")
+		cmd := exec.CommandContext(
+			t.Context(),
+			*etcdProgram,
+			"--name",
+			fmt.Sprint(i),
+			"--listen-client-urls",
+			url,
+			"--advertise-client-urls",
+			url,
+			"--listen-peer-urls",
+			peer(i),
+			"--initial-advertise-peer-urls",
+			peer(i),
+			"--initial-cluster",
+			"0="+peer(0)+",1="+peer(1)+",2="+peer(2),
+			"--cert-file=server.crt",
+			"--key-file=server.key",
+			"--trusted-ca-file=ca.crt",
+			"--client-cert-auth",
+			"--auth-token-ttl=2",
+			"--bcrypt-cost=4",
+		)
 		cmd.Dir = dir
 		check(t, cmd.Start())
 		t.Cleanup(func() { _ = cmd.Wait() })

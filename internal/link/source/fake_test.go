@@ -77,12 +77,23 @@ func (f *fake) serve(_ any, s grpc.ServerStream) error {
 }
 
 // fakeSource starts members on a simulated network, and returns them with their client.
-func fakeSource(t *testing.T, members int, cfg source.Config, options ...grpc.ServerOption) (fakes []*fake, _ *source.Client) {
+func fakeSource(
+	t *testing.T,
+	members int,
+	cfg source.Config,
+	options ...grpc.ServerOption,
+) (fakes []*fake, _ *source.Client) {
 	network := simtcp.NewNetwork(0)
 	for i := range members {
 		listener, err := network.Listen(fmt.Sprintf("127.0.0.1:%d", 3000+i))
 		check(t, err)
-		f := &fake{calls: map[string]int{}, handlers: map[string]handler{"": answerAs(fakeClusterID), "Status": answer(&pb.StatusResponse{Version: "3.5.21"})}}
+		f := &fake{
+			calls: map[string]int{},
+			handlers: map[string]handler{
+				"":       answerAs(fakeClusterID),
+				"Status": answer(&pb.StatusResponse{Version: "3.5.21"}),
+			},
+		}
 		f.server = grpc.NewServer(append(options, grpc.UnknownServiceHandler(f.serve))...)
 		go func() { _ = f.server.Serve(listener) }()
 		t.Cleanup(f.server.Stop)
@@ -118,7 +129,8 @@ const secret = "hunter2"
 
 func wantError(t *testing.T, err error, kind source.Kind, text string) {
 	t.Helper()
-	if err == nil || source.KindOf(err) != kind || !strings.Contains(err.Error(), text) || strings.Contains(err.Error(), secret) {
+	if err == nil || source.KindOf(err) != kind || !strings.Contains(err.Error(), text) ||
+		strings.Contains(err.Error(), secret) {
 		t.Errorf("got %q: %v; want %q with %q", source.KindOf(err), err, kind, text)
 	}
 }

@@ -72,13 +72,16 @@ func (c *Client) Forward(ctx context.Context, method string, request []byte) Res
 // isRejection reports whether err is the source's answer to a request of this size, rather than a failure on the way.
 func (c *Client) isRejection(err error, size int) bool {
 	s := statusIn(err)
-	if KindOf(err) == TooLarge { // gRPC has one text for a request that the server refuses and a response that we refuse
-		return size <= c.cluster.maxMessage() && strings.HasPrefix(s.Message(), fmt.Sprintf("%s (%d vs.", tooLargePrefix, size))
+	// gRPC has one text for a request that the server refuses and a response that we refuse
+	if KindOf(err) == TooLarge {
+		return size <= c.cluster.maxMessage() &&
+			strings.HasPrefix(s.Message(), fmt.Sprintf("%s (%d vs.", tooLargePrefix, size))
 	}
 	switch s.Code() {
 	case codes.InvalidArgument, codes.OutOfRange, codes.NotFound, codes.FailedPrecondition, codes.ResourceExhausted:
 		// gRPC makes up some of these codes when a stream is reset.
-		return !isMemberFault(err) && (strings.HasPrefix(s.Message(), "etcdserver: ") || strings.HasPrefix(s.Message(), "flotilla: "))
+		return !isMemberFault(err) &&
+			(strings.HasPrefix(s.Message(), "etcdserver: ") || strings.HasPrefix(s.Message(), "flotilla: "))
 	}
 	return false
 }
@@ -101,8 +104,10 @@ func (s *session) sendOnce(ctx context.Context, method string, request any) (enc
 		return nil, 0, err
 	}
 	defer st.close()
+
 	s.sent = true
-	slow := time.AfterFunc(failoverTimeout, s.markSuspect) // this request must wait, but later ones need not
+	// this request must wait, but later ones need not
+	slow := time.AfterFunc(failoverTimeout, s.markSuspect)
 	defer slow.Stop()
 	if err := st.grpc.RecvMsg(&encoded); err != nil {
 		err = s.wrapError(st.ctx, err)
@@ -110,6 +115,7 @@ func (s *session) sendOnce(ctx context.Context, method string, request any) (enc
 		s.sent = KindOf(err) != NoLeader && KindOf(err) != Credentials
 		return nil, 0, err
 	}
+
 	var header pb.ResponseHeader
 	for f := (mvccwire.Fields{Rest: encoded}); f.Next(); {
 		if f.Number == etcdfield.AnyResponseHeader {
@@ -119,6 +125,7 @@ func (s *session) sendOnce(ctx context.Context, method string, request any) (enc
 			break
 		}
 	}
+
 	if err := s.checkCluster(header.ClusterId); err != nil {
 		return nil, 0, err
 	}

@@ -42,6 +42,7 @@ func (c *Client) Identify(ctx context.Context) (Info, error) {
 	if err != nil {
 		return Info{}, err
 	}
+
 	others, cancel := context.WithTimeout(ctx, failoverTimeout)
 	defer cancel()
 	return info, inParallel(others, len(c.members), func(ctx context.Context, i int) error {
@@ -50,7 +51,8 @@ func (c *Client) Identify(ctx context.Context) (Info, error) {
 		case kind == Unreachable, kind == NoLeader:
 			return nil
 		case kind == Replaced && !wasPinned:
-			return c.members[i].errorf(Unsupported, "the URLs name members of different clusters: %w", errors.Unwrap(err))
+			return c.members[i].errorf(Unsupported, "the URLs name members of different clusters: %w",
+				errors.Unwrap(err))
 		}
 		return err
 	})
@@ -61,20 +63,33 @@ func (s *session) describe(ctx context.Context) (Info, error) {
 	if err != nil {
 		return Info{}, err
 	}
+
 	var major, minor, patch int
 	n, _ := fmt.Sscanf(status.Version, "%d.%d.%d", &major, &minor, &patch)
 	if n < 2 || major != 3 || minor < 4 {
-		return Info{}, s.member.errorf(Unsupported, "it is etcd %.20s: upgrade it to 3.4 or later, or use `flotilla keyspace import`", status.Version)
+		return Info{}, s.member.errorf(
+			Unsupported,
+			"it is etcd %.20s: upgrade it to 3.4 or later, or use `flotilla keyspace import`",
+			status.Version,
+		)
 	}
+
 	// Like a snapshot, the list of roles needs the role root.
 	err = s.call(ctx, pb.Auth_RoleList_FullMethodName, &pb.AuthRoleListRequest{}, &pb.AuthRoleListResponse{})
 	if err != nil {
 		return Info{}, err
 	}
+
 	revision, err := s.revision(ctx)
 	return Info{
-		Flotilla: s.conn.isFlotilla, Version: fmt.Sprintf("%d.%d.%d", major, minor, patch), ClusterID: s.member.cluster.id.Load(),
-		Revision: revision, Size: status.DbSize, Quota: max(status.DbSizeQuota, 0), Fenced: len(fencesIn(status)) > 0, Identity: identityIn(status),
+		Flotilla:  s.conn.isFlotilla,
+		Version:   fmt.Sprintf("%d.%d.%d", major, minor, patch),
+		ClusterID: s.member.cluster.id.Load(),
+		Revision:  revision,
+		Size:      status.DbSize,
+		Quota:     max(status.DbSizeQuota, 0),
+		Fenced:    len(fencesIn(status)) > 0,
+		Identity:  identityIn(status),
 	}, err
 }
 
@@ -90,6 +105,7 @@ func (s *session) identifyServer(ctx context.Context) error {
 	if err := s.call(ctx, pb.Cluster_MemberList_FullMethodName, &pb.MemberListRequest{}, &list); err != nil {
 		return err
 	}
+
 	switch {
 	case list.Header.GetClusterId() != 0:
 	case slices.ContainsFunc(list.Members, func(m *pb.Member) bool { return m.Name == "kine" }):
@@ -97,11 +113,13 @@ func (s *session) identifyServer(ctx context.Context) error {
 	case list.Header == nil:
 		return s.member.errorf(Unsupported, "it is a gRPC proxy, which merges watches and caches reads: name the members of etcd themselves")
 	default:
-		if _, err := s.revision(ctx); err != nil { // flotilla hides its cluster id from a caller who has yet to log in
+		// flotilla hides its cluster id from a caller who has yet to log in
+		if _, err := s.revision(ctx); err != nil {
 			return err
 		}
 		return s.member.errorf(Unsupported, "it has no cluster id, so it only emulates etcd's API, as kine does")
 	}
+
 	if err := s.checkTenant(ctx); err != nil {
 		return err
 	}

@@ -21,7 +21,12 @@ func (s *session) revision(ctx context.Context) (int64, error) { return s.readAt
 // readAt makes the cheapest linearizable read at a revision, and returns the current one.
 func (s *session) readAt(ctx context.Context, revision int64) (int64, error) {
 	var r pb.RangeResponse
-	err := s.call(ctx, pb.KV_Range_FullMethodName, &pb.RangeRequest{Key: []byte(firstKey), CountOnly: true, Revision: revision}, &r)
+	err := s.call(
+		ctx,
+		pb.KV_Range_FullMethodName,
+		&pb.RangeRequest{Key: []byte(firstKey), CountOnly: true, Revision: revision},
+		&r,
+	)
 	if err != nil {
 		return 0, err
 	}
@@ -40,15 +45,18 @@ func (s *session) compactRevision(ctx context.Context) (int64, error) {
 	if _, err := s.readAt(ctx, max(known, 1)); KindOf(err) != Compacted {
 		return known, err
 	}
+
 	st, err := s.openWatch(ctx, &pb.WatchCreateRequest{Key: []byte(firstKey), StartRevision: 1})
 	if err == nil {
 		defer st.close()
 	}
+
 	for err == nil {
 		err = st.expectWatching()
 	}
 	if e, ok := errors.AsType[*Error](err); ok && e.Compacted > 0 {
-		if !s.conn.isFlotilla { // there a restore can put another history behind the same connection
+		// there a restore can put another history behind the same connection
+		if !s.conn.isFlotilla {
 			s.conn.compacted.Store(e.Compacted)
 		}
 		return e.Compacted, nil
@@ -89,9 +97,16 @@ func (c *Client) HashKV(ctx context.Context, revision int64) (Hash, error) {
 			return Hash{}, err
 		}
 		var r pb.HashKVResponse
-		err = s.within(scanTimeout).call(ctx, pb.Maintenance_HashKV_FullMethodName, &pb.HashKVRequest{Revision: revision}, &r)
+		err = s.within(scanTimeout).call(
+			ctx, pb.Maintenance_HashKV_FullMethodName, &pb.HashKVRequest{Revision: revision}, &r,
+		)
 		s.sent = KindOf(err) != Credentials
-		return Hash{Hash: r.Hash, Compacted: max(r.CompactRevision, 0), Member: s.member.url.String(), Leader: leads}, err
+		return Hash{
+			Hash:      r.Hash,
+			Compacted: max(r.CompactRevision, 0),
+			Member:    s.member.url.String(),
+			Leader:    leads,
+		}, err
 	})
 }
 

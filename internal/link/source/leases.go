@@ -56,7 +56,9 @@ func (c *Client) Renew(ctx context.Context, ids ...int64) (ttls []int64, err err
 	ttls = make([]int64, len(ids))
 	batches := slices.Collect(slices.Chunk(ids, renewalsPerStream))
 	return ttls, inParallel(ctx, len(batches), func(ctx context.Context, i int) error {
-		return c.do(ctx, func(s *session) error { return s.renew(ctx, batches[i], ttls[i*renewalsPerStream:]) })
+		return c.do(ctx, func(s *session) error {
+			return s.renew(ctx, batches[i], ttls[i*renewalsPerStream:])
+		})
 	})
 }
 
@@ -68,11 +70,18 @@ func (s *session) renew(ctx context.Context, ids, ttls []int64) error {
 	for i, id := range ids {
 		requests[i] = &pb.LeaseKeepAliveRequest{ID: id}
 	}
-	st, err := s.open(ctx, pb.Lease_LeaseKeepAlive_FullMethodName, grpc.StreamDesc{ClientStreams: true, ServerStreams: true}, requests...)
+
+	st, err := s.open(
+		ctx,
+		pb.Lease_LeaseKeepAlive_FullMethodName,
+		grpc.StreamDesc{ClientStreams: true, ServerStreams: true},
+		requests...,
+	)
 	if err != nil {
 		return err
 	}
 	defer st.close()
+
 	_ = st.grpc.CloseSend() // it returns no error
 	var r pb.LeaseKeepAliveResponse
 	for i, id := range ids {
@@ -84,6 +93,7 @@ func (s *session) renew(ctx context.Context, ids, ttls []int64) error {
 		}
 		ttls[i] = max(r.TTL, 0)
 	}
-	_ = st.receive(&r, s.timeout) // the end of the stream: etcd's metrics count one that is cancelled as a failed request
+	// the end of the stream: etcd's metrics count one that is cancelled as a failed request
+	_ = st.receive(&r, s.timeout)
 	return nil
 }

@@ -29,7 +29,8 @@ func (s *session) logIn(ctx context.Context) error {
 		var response pb.AuthenticateResponse
 		request := &pb.AuthenticateRequest{Name: c.secrets.user, Password: c.secrets.password}
 		err := s.anonymous().within(lastTimeout).call(ctx, pb.Auth_Authenticate_FullMethodName, request, &response)
-		if errors.Is(err, rpctypes.ErrGRPCAuthNotEnabled) || KindOf(err) == Unsupported { // kine has no Auth, and is named later
+		// kine has no Auth, and is named later
+		if errors.Is(err, rpctypes.ErrGRPCAuthNotEnabled) || KindOf(err) == Unsupported {
 			err = nil
 		}
 		if err != nil && KindOf(err) != Credentials {
@@ -48,5 +49,6 @@ func (s *session) needsNewLogin(err error) bool {
 		return false
 	}
 	text := statusIn(err).Message()
-	return slices.Contains(loginTexts, text) || slices.Contains(deniedTexts, text) && (s.login.token == "" || time.Since(s.login.at) >= loginBackoff)
+	return slices.Contains(loginTexts, text) ||
+		slices.Contains(deniedTexts, text) && (s.login.token == "" || time.Since(s.login.at) >= loginBackoff)
 }

@@ -39,6 +39,7 @@ func (m *member) connect(ctx context.Context) (*connection, error) {
 		return nil, m.errorf(Unreachable, "no connection in time: %w", err)
 	}
 	defer m.dialing.unlock()
+
 	if old := m.current; old != nil && (old.secrets != secrets || !old.usable()) {
 		m.current = nil
 		m.release(old)

@@ -114,13 +114,15 @@ func (p *Prober) Probe(ctx context.Context, cfg Config, q Question) (view View, 
 		return view, err
 	}
 	defer c.Close()
+
 	known := p.source(cfg, len(c.members))
 	s, err := p.readSecrets(ctx, cfg.Credentials, known)
 	if err != nil {
 		view.Credentials, s = err.Error(), &secrets{}
 	}
 	if err == nil || q.Insist {
-		c.cluster.credentials.valid, c.cluster.credentials.checked = s, time.Now().Add(q.Timeout) // so that it reads no files itself
+		// so that it reads no files itself
+		c.cluster.credentials.valid, c.cluster.credentials.checked = s, time.Now().Add(q.Timeout)
 		ctx, cancel := context.WithTimeout(ctx, q.Timeout)
 		defer cancel()
 		one := probe{Prober: p, Question: q, known: known, secrets: s, anonymous: err != nil}
@@ -136,6 +138,7 @@ func (p *Prober) Probe(ctx context.Context, cfg Config, q Question) (view View, 
 			return View{}, err
 		}
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	view.Members = known.members
@@ -155,9 +158,14 @@ func (p *Prober) source(cfg Config, endpoints int) *probedSource {
 	}
 	if now.Sub(p.swept) > forgetAfter {
 		p.swept = now
-		maps.DeleteFunc(p.sources, func(_ sourceKey, s *probedSource) bool { return now.Sub(s.used) > forgetAfter })
-		maps.DeleteFunc(p.addresses, func(_ addressKey, a *probedAddress) bool { return now.Sub(a.used) > forgetAfter })
+		maps.DeleteFunc(p.sources, func(_ sourceKey, s *probedSource) bool {
+			return now.Sub(s.used) > forgetAfter
+		})
+		maps.DeleteFunc(p.addresses, func(_ addressKey, a *probedAddress) bool {
+			return now.Sub(a.used) > forgetAfter
+		})
 	}
+
 	key := sourceKey{strings.Join(cfg.Endpoints, ","), cfg.Credentials, cfg.ClusterID}
 	if p.sources[key] == nil {
 		p.sources[key] = &probedSource{reads: make([]probedRead, endpoints)}
@@ -181,6 +189,7 @@ func (p *Prober) readSecrets(ctx context.Context, dir string, known *probedSourc
 	guard.Locked(&p.mu, func() { old = known.secrets })
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
+
 	select {
 	case read := <-p.reading.DoChan(dir, func() (s any, err error) {
 		err = guard.Catch(func() (err error) {
@@ -213,7 +222,9 @@ type probe struct {
 // askUntilSure returns the last answer that the end of ctx has not cut short, if there is one.
 func (p probe) askUntilSure(ctx context.Context, m *member) Answer {
 	last := p.ask(ctx, m)
-	for p.Insist && !slices.Contains([]Kind{"", Credentials, Suspended}, last.Kind) && syncutil.Sleep(ctx, probeRetry) == nil {
+	for p.Insist &&
+		!slices.Contains([]Kind{"", Credentials, Suspended}, last.Kind) &&
+		syncutil.Sleep(ctx, probeRetry) == nil {
 		if next := p.ask(ctx, m); next.Kind != Unreachable || !ended(ctx) {
 			last = next
 		}
@@ -229,6 +240,7 @@ func (p probe) ask(ctx context.Context, m *member) Answer {
 		}
 		return answerOf(err)
 	}
+
 	var last probedRead
 	guard.Locked(&p.mu, func() { last = *read })
 	valid := p.ServedWithin
@@ -238,6 +250,7 @@ func (p probe) ask(ctx context.Context, m *member) Answer {
 	if last.secrets != nil && last.secrets.digest == p.secrets.digest && !p.anonymous && time.Since(last.at) < valid {
 		return last.Answer
 	}
+
 	var id uint64
 	var members []Member
 	err := m.view().do(ctx, func(s *session) (err error) {
@@ -249,17 +262,20 @@ func (p probe) ask(ctx context.Context, m *member) Answer {
 	})
 	answer := answerOf(err)
 	switch {
-	case p.anonymous && answer.Kind != "" && answer.Kind != Unreachable: // only the credentials would tell what this server is
+	case p.anonymous && answer.Kind != "" && answer.Kind != Unreachable:
+		// only the credentials would tell what this server is
 		return answerOf(m.errorf(Credentials, "a server answers there, and this node has no credentials for it"))
 	case p.anonymous, errors.Is(ctx.Err(), context.Canceled) && err != nil:
 		return answer
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	read.at = time.Now()
 	if read.secrets == nil || read.Kind != answer.Kind {
 		read.since = read.at
 	}
+
 	read.Kind = answer.Kind
 	read.Detail = answer.Detail
 	read.secrets = p.secrets
@@ -278,9 +294,11 @@ func (p probe) connect(ctx context.Context, m *member) error {
 	}
 	defer a.turn.unlock()
 	if !a.at.After(oldest) || a.onlyFor != nil && a.onlyFor != p.known {
-		if ended(ctx) { // the outcome would not count, so every link whose probe ends now would dial
+		// the outcome would not count, so every link whose probe ends now would dial
+		if ended(ctx) {
 			return m.errorf(Unreachable, "no connection in time: %w", cmp.Or(ctx.Err(), context.DeadlineExceeded))
 		}
+
 		began := time.Now()
 		dialing, cancel := context.WithTimeout(ctx, lastTimeout)
 		defer cancel()
@@ -288,6 +306,7 @@ func (p probe) connect(ctx context.Context, m *member) error {
 		if err == nil {
 			m.release(conn)
 		}
+
 		failedBefore := a.failure != nil
 		switch {
 		case KindOf(err) != Unreachable:
@@ -301,6 +320,7 @@ func (p probe) connect(ctx context.Context, m *member) error {
 		}
 		a.at = time.Now()
 	}
+
 	if a.failure != nil {
 		return m.errorf(Unreachable, "%w", a.failure)
 	}

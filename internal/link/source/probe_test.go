@@ -18,7 +18,12 @@ import (
 	"flotilla/internal/testutil/testenv"
 )
 
-var insisting = source.Question{Timeout: 6 * time.Second, ConnectedWithin: time.Second / 2, UntilServed: true, Insist: true}
+var insisting = source.Question{
+	Timeout:         6 * time.Second,
+	ConnectedWithin: time.Second / 2,
+	UntilServed:     true,
+	Insist:          true,
+}
 
 func TestLinksShareTheDialsOfADeadAddress(t *testing.T) {
 	for name, dial := range map[string]func(context.Context) error{
@@ -47,6 +52,7 @@ func TestLinksShareTheDialsOfADeadAddress(t *testing.T) {
 					}
 				})
 			}
+
 			probing.Wait()
 			if dials.Load() > 15 || time.Since(began) != insisting.Timeout {
 				t.Errorf("%d dials in %v", dials.Load(), time.Since(began))
@@ -60,9 +66,13 @@ func TestProbeRemembersReadsButNotFilesOrConnections(t *testing.T) {
 		network := simtcp.NewNetwork(0)
 		listener, err := network.Listen("127.0.0.1:3000")
 		check(t, err)
-		f := &fake{calls: map[string]int{}, handlers: map[string]handler{"": answerAs(fakeClusterID), "MemberList": answer(&pb.MemberListResponse{
-			Header: &pb.ResponseHeader{ClusterId: fakeClusterID, MemberId: 2}, Members: []*pb.Member{{ID: 2}, {ID: 3, IsLearner: true}, {ID: 1}},
-		})}}
+		f := &fake{
+			calls: map[string]int{},
+			handlers: map[string]handler{"": answerAs(fakeClusterID), "MemberList": answer(&pb.MemberListResponse{
+				Header:  &pb.ResponseHeader{ClusterId: fakeClusterID, MemberId: 2},
+				Members: []*pb.Member{{ID: 2}, {ID: 3, IsLearner: true}, {ID: 1}},
+			})},
+		}
 		f.server = grpc.NewServer(grpc.UnknownServiceHandler(f.serve))
 		go func() { _ = f.server.Serve(listener) }()
 		defer f.server.Stop()
@@ -71,7 +81,11 @@ func TestProbeRemembersReadsButNotFilesOrConnections(t *testing.T) {
 		dir := writeFiles(t, t.TempDir(), "server-name", "etcd")
 		probe := func(dir string, q source.Question) source.View {
 			time.Sleep(2 * time.Second) // the last connection no longer counts
-			view, err := prober.Probe(t.Context(), source.Config{Endpoints: []string{"127.0.0.1:3000"}, Credentials: dir, Dial: network.Dial}, q)
+			view, err := prober.Probe(
+				t.Context(),
+				source.Config{Endpoints: []string{"127.0.0.1:3000"}, Credentials: dir, Dial: network.Dial},
+				q,
+			)
 			check(t, err)
 			return view
 		}
@@ -82,6 +96,7 @@ func TestProbeRemembersReadsButNotFilesOrConnections(t *testing.T) {
 				t.Fatalf("got %+v after %d reads", v, f.count("Range"))
 			}
 		}
+
 		probe(writeFiles(t, dir, "server-name", "other"), routine)
 		if f.count("Range") != 2 {
 			t.Error("new credentials were not tried")
@@ -91,14 +106,18 @@ func TestProbeRemembersReadsButNotFilesOrConnections(t *testing.T) {
 		if v := probe(missing, routine); v.Credentials == "" || v.Answers != nil {
 			t.Errorf("without credentials: %+v", v)
 		}
-		f.on("", answerAs(8)) // as flotilla leads a caller without a certificate to another keyspace
+
+		// as flotilla leads a caller without a certificate to another keyspace
+		f.on("", answerAs(8))
 		if v := probe(missing, insisting); v.Answers[0].Kind != source.Credentials {
 			t.Errorf("without credentials, at a server that runs: %+v", v)
 		}
+
 		f.server.Stop()
 		if v := probe(missing, insisting); v.Answers[0].Kind != source.Unreachable {
 			t.Errorf("without credentials, at a dead server: %+v", v)
 		}
+
 		v := probe(dir, routine)
 		if v.Answers[0].Kind != source.Unreachable || v.Answers[0].Member != 2 || len(v.Members) != 2 {
 			t.Errorf("at a dead server: %+v", v)

@@ -34,6 +34,7 @@ func TestAKeyspaceAsASource(t *testing.T) {
 		if info, err := c.Identify(t.Context()); !info.Flotilla {
 			t.Fatalf("got %v, %v", info, err)
 		}
+
 		checkHistory(t, c)
 		checkLeases(t, c, 130)
 		checkFence(t, c)
@@ -57,6 +58,7 @@ func checkHistory(t *testing.T, c *source.Client) {
 	if r := put(ctx, c, "large", 3<<20); r.Outcome != source.Rejected {
 		t.Errorf("a request that is too large: %+v", r)
 	}
+
 	before, err := c.CompactRevision(ctx)
 	check(t, err)
 	check(t, forward(ctx, c, pb.KV_Compact_FullMethodName, &pb.CompactionRequest{Revision: 3}).Err)
@@ -66,10 +68,12 @@ func checkHistory(t *testing.T, c *source.Client) {
 	if hash, err := c.HashKV(ctx, 4); hash.Compacted != 3 {
 		t.Errorf("got %+v, %v", hash, err)
 	}
+
 	w, err := c.Watch(ctx, 2)
 	if err == nil {
 		_, err = w.Next()
 	}
+
 	wantError(t, err, source.Compacted, "revision 3")
 	w, err = c.Watch(ctx, 4)
 	check(t, err)
@@ -77,6 +81,7 @@ func checkHistory(t *testing.T, c *source.Client) {
 	if events, err := w.Next(); len(events) != 1 || string(events[0].Kv.Key) != "c" {
 		t.Errorf("got %d events, %v", len(events), err)
 	}
+
 	snapshot, err := c.Snapshot(ctx)
 	check(t, err)
 	defer snapshot.Close()
@@ -97,10 +102,12 @@ func checkLeases(t *testing.T, c *source.Client, n int64) {
 	if got, _, err := c.Leases(ctx); !slices.Equal(got, ids) {
 		t.Errorf("listed %v, %v", got, err)
 	}
+
 	began := time.Now()
 	if got, err := c.Renew(ctx, append(ids, n+1)...); err != nil || !slices.Equal(got, append(ttls, 0)) {
 		t.Errorf("renewed %v, %v", got, err)
 	}
+
 	t.Logf("renewed %d leases in %v", n, time.Since(began))
 	if got, err := c.TimeToLive(ctx, n+1, 1); err != nil || got[0].Granted != 0 || got[1].Granted != ttls[0] {
 		t.Errorf("got %+v, %v", got, err)
@@ -130,12 +137,14 @@ func checkFence(t *testing.T, c *source.Client) {
 	if alarms, err := c.Alarms(ctx); len(alarms) != 1 || alarms[0].MemberID != 1<<63+1 {
 		t.Errorf("got %v, %v", alarms, err)
 	}
+
 	final, err := c.Revision(ctx)
 	check(t, err)
 	check(t, errOf(c.Auth(ctx)))
 	if r := put(ctx, c, "k", 1); r.Outcome != source.Fenced {
 		t.Errorf("under the fence: %+v", r)
 	}
+
 	fenced, err := c.RefusesWrites(ctx, time.Second)
 	check(t, err)
 	check(t, c.Lift(ctx, 1<<63+1))

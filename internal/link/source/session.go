@@ -44,6 +44,7 @@ func (s *session) run(ctx context.Context, work func(*session) error) (err error
 		return err
 	}
 	defer s.member.release(s.conn)
+
 	for range 2 {
 		err = s.handshake(ctx)
 		if err == nil {
@@ -146,7 +147,12 @@ type stream struct {
 }
 
 // open starts a stream and sends requests on it. If it fails, no request has left this process.
-func (s *session) open(ctx context.Context, method string, kind grpc.StreamDesc, requests ...any) (_ *stream, err error) {
+func (s *session) open(
+	ctx context.Context,
+	method string,
+	kind grpc.StreamDesc,
+	requests ...any,
+) (_ *stream, err error) {
 	st := &stream{session: s}
 	st.ctx, st.cancel = context.WithCancelCause(s.outgoing(ctx))
 	s.member.retain(s.conn)
@@ -155,11 +161,13 @@ func (s *session) open(ctx context.Context, method string, kind grpc.StreamDesc,
 		s.member.release(s.conn)
 	})
 	defer st.limit(s.timeout).Stop()
+
 	st.grpc, err = s.conn.grpc.NewStream(st.ctx, &kind, method)
 	if err != nil {
 		defer st.close()
 		return nil, s.wrapError(st.ctx, err)
 	}
+
 	st.grpc.Context() // this call turns off the transparent retries that WithDisableRetry leaves on
 	for _, request := range requests {
 		if st.grpc.SendMsg(request) != nil {

@@ -54,7 +54,8 @@ func (c *Client) RequestBytes(ctx context.Context) (int64, error) {
 		ctx, cancel := context.WithTimeout(s.outgoing(ctx), lastTimeout)
 		defer cancel()
 		conn := s.conn
-		if !conn.isFlotilla { // etcd may read all of it, and the link's other requests must not wait behind that
+		// etcd may read all of it, and the link's other requests must not wait behind that
+		if !conn.isFlotilla {
 			own, err := s.member.dial(ctx, conn.secrets)
 			if err != nil {
 				return 0, err
@@ -62,10 +63,12 @@ func (c *Client) RequestBytes(ctx context.Context) (int64, error) {
 			defer own.close()
 			conn = own
 		}
+
 		err := conn.grpc.Invoke(ctx, pb.KV_Range_FullMethodName, oversizedRange(), new(pb.RangeResponse))
 		if err == nil || errors.Is(err, rpctypes.ErrGRPCEmptyKey) {
 			return MaxRequestBytes + 1, nil
 		}
+
 		err = s.wrapError(ctx, err)
 		var size, limit int64
 		if n, _ := fmt.Sscanf(statusIn(err).Message(), tooLargePrefix+" (%d vs. %d)", &size, &limit); n == 2 {
@@ -180,20 +183,25 @@ func (s *session) fetch(ctx context.Context, path string) (code int, page []byte
 	}
 	defer tcp.Close()
 	defer context.AfterFunc(ctx, func() { _ = tcp.Close() })()
+
 	conn := tcp
 	if u.Scheme == "https" {
 		conn = tls.Client(tcp, s.conn.secrets.tlsConfig(cmp.Or(s.conn.secrets.serverName, u.Hostname()), "http/1.1"))
 	}
+
 	_, err = fmt.Fprintf(conn, "GET %s HTTP/1.1\r\nHost: %s\r\nConnection: close\r\n\r\n", path, u.Host)
 	if err != nil {
 		return 0, nil, err
 	}
+
 	limited := &io.LimitedReader{R: conn, N: maxPageBytes}
 	response, err := http.ReadResponse(bufio.NewReader(limited), nil)
 	if err != nil {
-		return 0, nil, errors.New("the response is not HTTP/1.1") // the error would quote the server
+		// the error would quote the server
+		return 0, nil, errors.New("the response is not HTTP/1.1")
 	}
 	defer response.Body.Close()
+
 	page, err = io.ReadAll(response.Body)
 	if limited.N == 0 {
 		err = nil // the beginning has to do

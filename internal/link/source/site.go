@@ -43,11 +43,25 @@ func pathOf(u *url.URL) (path string, valid bool) {
 }
 
 // prefixUnary and prefixStream put the path of the member's URL before each method.
-func (m *member) prefixUnary(ctx context.Context, method string, request, reply any, c *grpc.ClientConn, invoke grpc.UnaryInvoker, o ...grpc.CallOption) error {
+func (m *member) prefixUnary(
+	ctx context.Context,
+	method string,
+	request, reply any,
+	c *grpc.ClientConn,
+	invoke grpc.UnaryInvoker,
+	o ...grpc.CallOption,
+) error {
 	return invoke(ctx, m.url.Path+method, request, reply, c, o...)
 }
 
-func (m *member) prefixStream(ctx context.Context, d *grpc.StreamDesc, c *grpc.ClientConn, method string, open grpc.Streamer, o ...grpc.CallOption) (grpc.ClientStream, error) {
+func (m *member) prefixStream(
+	ctx context.Context,
+	d *grpc.StreamDesc,
+	c *grpc.ClientConn,
+	method string,
+	open grpc.Streamer,
+	o ...grpc.CallOption,
+) (grpc.ClientStream, error) {
 	return open(ctx, d, c, m.url.Path+method, o...)
 }
 
@@ -81,6 +95,7 @@ func (s *session) site(ctx context.Context, known []byte) (_ *ops.Site, err erro
 		return nil, err
 	}
 	defer s.member.release(s.conn)
+
 	ctx, cancel = context.WithTimeout(ctx, siteTimeout)
 	defer cancel()
 	var encoded []byte
@@ -91,6 +106,7 @@ func (s *session) site(ctx context.Context, known []byte) (_ *ops.Site, err erro
 		}
 		return nil, err
 	}
+
 	site, err := ops.DecodeSite(encoded)
 	if err != nil {
 		return nil, s.member.errorf(Failed, "its description cannot be read: %w", err)

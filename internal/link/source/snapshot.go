@@ -15,14 +15,21 @@ func (c *Client) Snapshot(ctx context.Context) (io.ReadCloser, error) {
 		if _, err := s.revision(ctx); err != nil {
 			return nil, err
 		}
-		st, err := s.open(ctx, pb.Maintenance_Snapshot_FullMethodName, grpc.StreamDesc{ServerStreams: true}, &pb.SnapshotRequest{})
+		st, err := s.open(
+			ctx,
+			pb.Maintenance_Snapshot_FullMethodName,
+			grpc.StreamDesc{ServerStreams: true},
+			&pb.SnapshotRequest{},
+		)
 		if err != nil {
 			return nil, err
 		}
+
 		timeout := transferTimeout
 		if s.conn.isFlotilla {
 			timeout = scanTimeout
 		}
+
 		var first pb.SnapshotResponse
 		if err := st.expect(&first, timeout); err != nil {
 			st.close()

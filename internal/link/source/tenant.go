@@ -40,7 +40,8 @@ func identityIn(status *pb.StatusResponse) linkwire.Identity {
 func fencesIn(status *pb.StatusResponse) (members []uint64) {
 	for _, text := range status.Errors {
 		if words := strings.Fields(text); slices.Contains(words, "alarm:CORRUPT") {
-			member, _ := strconv.ParseUint(strings.TrimPrefix(words[0], "memberID:"), 10, 64) // the text leaves out a member 0
+			// the text leaves out a member 0
+			member, _ := strconv.ParseUint(strings.TrimPrefix(words[0], "memberID:"), 10, 64)
 			members = append(members, member)
 		}
 	}
@@ -68,7 +69,8 @@ func (s *session) checkTenant(ctx context.Context) error {
 	}
 	got, err := s.standing(ctx)
 	if err == nil && got.Tenant != want && got.Tenant != 0 {
-		return s.member.errorf(Replaced, "its keyspace was re-created: the tenant id is %x instead of %x", got.Tenant, want)
+		return s.member.errorf(Replaced, "its keyspace was re-created: the tenant id is %x instead of %x",
+			got.Tenant, want)
 	}
 	return err
 }

@@ -23,7 +23,9 @@ type etcdVersions struct {
 
 // fakeEtcd starts a member that answers about versions and users as etcd does. It returns the commit index too.
 func fakeEtcd(t *testing.T, v etcdVersions) (*fake, *source.Client, *atomic.Uint64) {
-	fakes, c := fakeSource(t, 1, source.Config{Credentials: writeFiles(t, t.TempDir(), "user", "root", "password", secret)})
+	fakes, c := fakeSource(t, 1, source.Config{
+		Credentials: writeFiles(t, t.TempDir(), "user", "root", "password", secret),
+	})
 	f, index := fakes[0], new(atomic.Uint64)
 	logged := func(response any) handler {
 		return func(s grpc.ServerStream) error {
@@ -65,11 +67,12 @@ func TestAuthStatusIsSentOnlyWhereNoMemberCanDieOfIt(t *testing.T) {
 		oldest int
 		sent   bool
 	}{
-		{member: 4, cluster: 4}:                                  {4, false},
-		{member: 5, cluster: 4}:                                  {4, false},
-		{member: 5, cluster: 4, authOn: true}:                    {4, false},
-		{member: 6, cluster: 4, authOn: true}:                    {4, false},
-		{member: 5, cluster: 5}:                                  {5, false}, // a member may be rolled back at any time
+		{member: 4, cluster: 4}:               {4, false},
+		{member: 5, cluster: 4}:               {4, false},
+		{member: 5, cluster: 4, authOn: true}: {4, false},
+		{member: 6, cluster: 4, authOn: true}: {4, false},
+		// a member may be rolled back at any time
+		{member: 5, cluster: 5}:                                  {5, false},
 		{member: 5, cluster: 5, authOn: true}:                    {5, true},
 		{member: 5, cluster: 5, authOn: true, downgrading: true}: {4, false},
 		{member: 6, cluster: 5, authOn: true}:                    {5, true},
@@ -139,7 +142,10 @@ func TestAWatchIsOpenedOnceForEachCompaction(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		fakes, c := fakeSource(t, 1, source.Config{})
 		for i, compacted := range []int64{10, 11} {
-			fakes[0].on("Watch", answer(&pb.WatchResponse{Created: true}, &pb.WatchResponse{Canceled: true, CompactRevision: compacted}))
+			fakes[0].on("Watch", answer(&pb.WatchResponse{Created: true}, &pb.WatchResponse{
+				Canceled:        true,
+				CompactRevision: compacted,
+			}))
 			fakes[0].on("Range", func(s grpc.ServerStream) error {
 				var r pb.RangeRequest
 				if err := s.RecvMsg(&r); err != nil || r.Revision < compacted {

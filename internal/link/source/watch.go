@@ -32,7 +32,10 @@ func (c *Client) Watch(ctx context.Context, from int64) (*Watch, error) {
 		}
 		// etcd needs quadratic time to cut a response into fragments, so only flotilla is asked for them.
 		st, err := s.openWatch(ctx, &pb.WatchCreateRequest{
-			Key: []byte(firstKey), RangeEnd: []byte(firstKey), StartRevision: from, Fragment: s.conn.isFlotilla,
+			Key:           []byte(firstKey),
+			RangeEnd:      []byte(firstKey),
+			StartRevision: from,
+			Fragment:      s.conn.isFlotilla,
 		})
 		if err != nil {
 			return nil, err
@@ -44,7 +47,12 @@ func (c *Client) Watch(ctx context.Context, from int64) (*Watch, error) {
 // openWatch returns when the member has confirmed the watch.
 func (s *session) openWatch(ctx context.Context, create *pb.WatchCreateRequest) (*stream, error) {
 	request := &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}}
-	st, err := s.open(ctx, pb.Watch_Watch_FullMethodName, grpc.StreamDesc{ClientStreams: true, ServerStreams: true}, request)
+	st, err := s.open(
+		ctx,
+		pb.Watch_Watch_FullMethodName,
+		grpc.StreamDesc{ClientStreams: true, ServerStreams: true},
+		request,
+	)
 	if err != nil {
 		return nil, err
 	}
@@ -101,6 +109,7 @@ func (w *Watch) gather() (events []*mvccpb.Event, _ error) {
 	if err := w.reservation.TakeOrOverdraw(w.stream.ctx, nextResponseBytes); err != nil {
 		return nil, w.stream.session.member.errorf(Failed, "%w", err)
 	}
+
 	for {
 		if len(events) == 0 {
 			w.reservation.Shrink(0)
@@ -122,6 +131,7 @@ func (w *Watch) receive() (*pb.WatchResponse, error) {
 	if err := w.stream.grpc.RecvMsg(&encoded); err != nil {
 		return nil, s.wrapError(w.stream.ctx, err)
 	}
+
 	size := messageCopies * int64(len(encoded))
 	for f := (mvccwire.Fields{Rest: encoded}); f.Next(); {
 		if f.Number == etcdfield.WatchResponseEvents {
@@ -131,6 +141,7 @@ func (w *Watch) receive() (*pb.WatchResponse, error) {
 	if needed, limit := w.reservation.Size()+size, w.reservation.Account().MaxReservation(); needed > limit {
 		return nil, s.member.errorf(TooLarge, "its events need %d bytes, and a keyspace may use %d", needed, limit)
 	}
+
 	w.reservation.Count(size)
 	var r pb.WatchResponse
 	if err := proto.Unmarshal(encoded, &r); err != nil {
@@ -139,6 +150,7 @@ func (w *Watch) receive() (*pb.WatchResponse, error) {
 	if err := s.checkCluster(r.Header.GetClusterId()); err != nil {
 		return nil, err
 	}
+
 	for _, e := range r.Events {
 		if e.Kv == nil {
 			return nil, s.member.errorf(Failed, "it has sent an event without a key")

@@ -29,10 +29,15 @@ func (c *comparison) warnings() (list []string) {
 	if here.Serves && here.TLS && there.Passwords && !here.Passwords {
 		list = append(list, "clients without a certificate would be refused: start the nodes here with --etcd-passwords, as those of the source are")
 	}
+
 	ours := settingOf(c.here.Description.Settings, "compaction")
 	theirs := settingOf(c.there.Description.Settings, "compaction")
 	if ours != theirs {
-		list = append(list, fmt.Sprintf("the cluster's setting compaction is %s here and %s at the source, and applies to a copy once it has switched", ours, theirs))
+		list = append(list, fmt.Sprintf(
+			"the cluster's setting compaction is %s here and %s at the source, and applies to a copy once it has switched",
+			ours,
+			theirs,
+		))
 	}
 	return append(list, c.requestLimits()...)
 }
@@ -41,16 +46,20 @@ func (c *comparison) requestLimits() (list []string) {
 	ours := keyspaces.RequestLimits{Bytes: c.here.Port.RequestBytes, TxnOps: c.here.Port.TxnOps}
 	theirs := c.there.Port
 	if ours.Bytes > 0 && theirs.RequestBytes > ours.Bytes {
-		list = append(list, fmt.Sprintf("the source takes requests of %s, %s", textutil.FormatSize(theirs.RequestBytes), ours.BytesAdvice(theirs.RequestBytes)))
+		list = append(list, fmt.Sprintf("the source takes requests of %s, %s",
+			textutil.FormatSize(theirs.RequestBytes), ours.BytesAdvice(theirs.RequestBytes)))
 	}
 	if ours.TxnOps > 0 && theirs.TxnOps > ours.TxnOps {
-		list = append(list, fmt.Sprintf("the source takes transactions of %d operations, %s", theirs.TxnOps, ours.TxnOpsAdvice()))
+		list = append(list, fmt.Sprintf("the source takes transactions of %d operations, %s",
+			theirs.TxnOps, ours.TxnOpsAdvice()))
 	}
 	return list
 }
 
 func (c *comparison) clientCertificates() string {
-	if !slices.ContainsFunc(c.there.Issuers, func(i catalog.Issuer) bool { return !slices.Contains(c.here.Issuers, i) }) {
+	if !slices.ContainsFunc(c.there.Issuers, func(i catalog.Issuer) bool {
+		return !slices.Contains(c.here.Issuers, i)
+	}) {
 		return "both clusters have the same name and CA, so every certificate of one works at the other, those of administrators too"
 	}
 	return "a certificate that the source has issued for one keyspace opens its copy here, with the same role; " +
@@ -60,9 +69,13 @@ func (c *comparison) clientCertificates() string {
 func (c *comparison) serverCertificates() (list []string) {
 	here, there := c.here.Port, c.there.Port
 	if !c.verifiedAlike() {
-		list = append(list, "a client that knows only the source's CA cannot verify the server certificate here, which is from another CA: "+
-			"unless you have done so, add that CA to the file that clients verify with, or start the nodes here with an --etcd-cert from the CA that they know")
+		list = append(
+			list,
+			"a client that knows only the source's CA cannot verify the server certificate here, which is from another CA: "+
+				"unless you have done so, add that CA to the file that clients verify with, or start the nodes here with an --etcd-cert from the CA that they know",
+		)
 	}
+
 	names := &x509.Certificate{DNSNames: here.Names}
 	uncovered := slices.DeleteFunc(slices.Clone(there.Names), func(name string) bool {
 		return name == "localhost" || names.VerifyHostname(strings.Replace(name, "*", "any-keyspace", 1)) == nil
@@ -71,11 +84,16 @@ func (c *comparison) serverCertificates() (list []string) {
 		list = append(list, "the server certificate here lacks the source's "+survey.Names("host name", uncovered)+
 			", so a client that dials one of those needs other endpoints, and not only another DNS record")
 	}
+
 	lacking := slices.DeleteFunc(slices.Clone(there.OwnCertificates), func(name string) bool {
 		return !c.declared.Covers(name) || slices.Contains(here.OwnCertificates, name)
 	})
 	if len(lacking) > 0 {
-		list = append(list, survey.Names("keyspace", lacking)+": the source shows a server certificate of the keyspace's own: copy its files to --etcd-cert-dir here")
+		list = append(
+			list,
+			survey.Names("keyspace", lacking)+
+				": the source shows a server certificate of the keyspace's own: copy its files to --etcd-cert-dir here",
+		)
 	}
 	return list
 }

@@ -42,7 +42,9 @@ func (keeper Commands) Show(ctx context.Context, q ops.StandbyRequest) (ops.Stan
 var codec = record.Codec{Limits: record.Limits{"text": 512, "name": 63, "urls": 16, "patterns": 64}, SkipUnknown: true}
 
 // lastPlanService asks the leader of group 0 for Keeper.last.
-var lastPlanService = peerrpc.NewService("standby.last", peerrpc.Record[peerrpc.None](&codec), peerrpc.Record[ops.StandbyPlan](&codec))
+var lastPlanService = peerrpc.NewService(
+	"standby.last", peerrpc.Record[peerrpc.None](&codec), peerrpc.Record[ops.StandbyPlan](&codec),
+)
 
 func (k *Keeper) serveLastPlan(context.Context, flotilla.NodeID, peerrpc.None) (ops.StandbyPlan, error) {
 	return *cmp.Or(k.last.Load(), &ops.StandbyPlan{}), nil
@@ -91,7 +93,9 @@ func (keeper Commands) Declare(ctx context.Context, d catalog.Standby) (ops.None
 	if err != nil {
 		return ops.None{}, err
 	}
-	return ops.None{}, k.local.ChangeStandby(ctx, func(catalog.Standby) catalog.Standby { return d })
+	return ops.None{}, k.local.ChangeStandby(ctx, func(catalog.Standby) catalog.Standby {
+		return d
+	})
 }
 
 // normalize checks a declaration, and gives its URLs a scheme and a port.
@@ -103,7 +107,8 @@ func normalize(d catalog.Standby) (catalog.Standby, error) {
 	if err == nil {
 		d.Of, err = source.ParseEndpoints(d.Of, withTLS)
 	}
-	if err == nil && slices.ContainsFunc(d.Of, func(url string) bool { return strings.Contains(url, source.KeyspacePath) }) {
+	if err == nil &&
+		slices.ContainsFunc(d.Of, func(url string) bool { return strings.Contains(url, source.KeyspacePath) }) {
 		err = errors.New("a URL names one keyspace: give only https://HOST:PORT, and choose with `keyspaces`")
 	}
 	if err == nil {
@@ -118,18 +123,24 @@ func normalize(d catalog.Standby) (catalog.Standby, error) {
 
 // optionsOf returns those of a keyspace's link. It needs no advice, because the quota is copied, and warnings compares the limits for all.
 func optionsOf(d catalog.Standby, name string) link.Options {
-	return link.Options{Endpoints: source.OfKeyspace(d.Of, name), Credentials: d.Credentials, NoAdvice: true}
+	return link.Options{
+		Endpoints:   source.OfKeyspace(d.Of, name),
+		Credentials: d.Credentials,
+		NoAdvice:    true,
+	}
 }
 
 // adviceOn names the likely mistakes in a new declaration whose source cannot be reached. The stored one has worked before.
 func adviceOn(err error, d, stored catalog.Standby) (advice string) {
-	if source.KindOf(err) != source.Unreachable || slices.Equal(d.Of, stored.Of) && d.Credentials == stored.Credentials {
+	if source.KindOf(err) != source.Unreachable ||
+		slices.Equal(d.Of, stored.Of) && d.Credentials == stored.Credentials {
 		return ""
 	}
 	if d.Credentials == "" {
 		advice = "; a source with TLS needs `credentials`, a directory that `flotilla cert client --role standby` has made with its CA"
 	}
-	return advice + "; `of` takes the TCP ports of the source's --etcd-listen, and not the UDP ports that flotilla's commands use"
+	return advice +
+		"; `of` takes the TCP ports of the source's --etcd-listen, and not the UDP ports that flotilla's commands use"
 }
 
 // plan is a pass that changes nothing. It also looks at the keyspaces that have no copy yet.
@@ -138,6 +149,7 @@ func (k *Keeper) plan(ctx context.Context, d catalog.Standby) (ops.StandbyPlan, 
 	if d.IsZero() {
 		return p, nil
 	}
+
 	r, err := k.newReader(d)
 	if err == nil {
 		defer r.source.Close()
@@ -147,6 +159,7 @@ func (k *Keeper) plan(ctx context.Context, d catalog.Standby) (ops.StandbyPlan, 
 		p.Failure = err.Error() + adviceOn(err, d, k.host.View().Standby())
 		return p, nil
 	}
+
 	if _, err := r.readLocal(ctx); err != nil {
 		return p, err
 	}
@@ -157,6 +170,7 @@ func (k *Keeper) plan(ctx context.Context, d catalog.Standby) (ops.StandbyPlan, 
 			pairs = append(pairs, pair{name, c.local[name], c.remote[name]})
 		}
 	}
+
 	c.mirror(pairs) // for its problems
 	terms, err := c.planTerms(ctx, k.local, pairs)
 	if err != nil {
@@ -165,14 +179,21 @@ func (k *Keeper) plan(ctx context.Context, d catalog.Standby) (ops.StandbyPlan, 
 	if held := c.heldBack(); len(held) > 0 {
 		c.problems.add(heldBack, held...)
 	}
+
 	changed := terms.changed()
-	if len(c.mirror(nil).Changes(k.host.View())) > 0 { // a revocation that is not here yet may concern any copy
+	// a revocation that is not here yet may concern any copy
+	if len(c.mirror(nil).Changes(k.host.View())) > 0 {
 		changed = slices.Sorted(maps.Keys(c.local))
 	}
+
 	p = c.plan(changed)
 	p.Warnings = append(p.Warnings, terms.plan.Unmet...)
 	if terms.refusal != nil {
-		p.Warnings = append(p.Warnings, survey.Names("keyspace", terms.untrusted)+": the clients of a CA would be refused here: "+terms.refusal.Error())
+		p.Warnings = append(
+			p.Warnings,
+			survey.Names("keyspace", terms.untrusted)+": the clients of a CA would be refused here: "+
+				terms.refusal.Error(),
+		)
 	}
 	return p, nil
 }

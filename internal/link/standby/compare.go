@@ -81,7 +81,14 @@ type comparison struct {
 // compare is a pure function. there must have been read before here: a switch changes the standby first, and the other order could
 // show an old source that follows already beside a standby that has not switched yet. hadName reports whether a keyspace here ever had a name.
 func compare(d catalog.Standby, here, there *ops.Site, hadName func(string) bool) *comparison {
-	c := &comparison{declared: d, here: here, there: there, local: sidesOf(here), remote: sidesOf(there), deleted: deletedNames(there)}
+	c := &comparison{
+		declared: d,
+		here:     here,
+		there:    there,
+		local:    sidesOf(here),
+		remote:   sidesOf(there),
+		deleted:  deletedNames(there),
+	}
 	names := slices.AppendSeq(slices.Collect(maps.Keys(c.local)), maps.Keys(c.remote))
 	slices.Sort(names)
 	for _, name := range slices.Compact(names) {
@@ -118,7 +125,8 @@ func (c *comparison) compareUnanswered(p pair) {
 
 func (c *comparison) compareAbsent(p pair, hadName bool) {
 	switch {
-	case p.there.link.Follows() && hadName: // it is the copy of a keyspace that was deleted here, and the other cluster reports it
+	case p.there.link.Follows() && hadName:
+		// it is the copy of a keyspace that was deleted here, and the other cluster reports it
 	case p.there.link.Follows():
 		c.problems.add(sourceFollows, p.name)
 	case p.there.Fenced:
@@ -133,7 +141,8 @@ func (c *comparison) compareFollower(p pair) {
 	switch {
 	case p.here.isLinkedTo(p.there):
 		c.copies = append(c.copies, p)
-		if l.State == linkwire.Diverged { // to follow again would discard the copy, which is the operator's decision
+		// to follow again would discard the copy, which is the operator's decision
+		if l.State == linkwire.Diverged {
 			c.problems.add(diverged, p.name)
 			return
 		}
@@ -141,7 +150,8 @@ func (c *comparison) compareFollower(p pair) {
 			c.incomplete = append(c.incomplete, p.name)
 		}
 		// A link that forwards has credentials that can write, which those of the declaration need not.
-		asDeclared := slices.Equal(l.Endpoints, source.OfKeyspace(c.declared.Of, p.name)) && l.Credentials == c.declared.Credentials
+		asDeclared := slices.Equal(l.Endpoints, source.OfKeyspace(c.declared.Of, p.name)) &&
+			l.Credentials == c.declared.Credentials
 		if (!asDeclared || l.Cause == linkwire.CauseInherited) && !l.Forward && l.State != linkwire.Switching {
 			c.follow = append(c.follow, p.name)
 		}
@@ -149,7 +159,8 @@ func (c *comparison) compareFollower(p pair) {
 		if p.there != nil && !p.there.link.Follows() {
 			c.problems.add(followsAnother, p.name)
 		}
-	case p.there == nil && (c.deleted[p.name] || link.SourceDeleted(l)): // a rebuilt source has forgotten its deletions
+	case p.there == nil && (c.deleted[p.name] || link.SourceDeleted(l)):
+		// a rebuilt source has forgotten its deletions
 		c.problems.add(deletedThere, p.name)
 	case p.there == nil:
 		c.problems.add(missingThere, p.name)
@@ -164,12 +175,16 @@ func (c *comparison) compareFollower(p pair) {
 // namesSource reports whether the link of the keyspace here leads to its name at the declared source.
 func (c *comparison) namesSource(p pair) bool {
 	ports, keyspace := source.CutKeyspace(p.here.link.Endpoints)
-	return keyspace == p.name && slices.ContainsFunc(ports, func(port string) bool { return slices.Contains(c.declared.Of, port) })
+	return keyspace == p.name &&
+		slices.ContainsFunc(ports, func(port string) bool {
+			return slices.Contains(c.declared.Of, port)
+		})
 }
 
 func (c *comparison) compareFenced(p pair) {
 	switch {
-	case p.there == nil, p.there.link.Follows(): // the tenant was deleted after it had left, or the other cluster is switching
+	case p.there == nil, p.there.link.Follows():
+		// the tenant was deleted after it had left, or the other cluster is switching
 	case p.there.Fenced:
 		c.problems.add(bothFenced, p.name)
 	default:
@@ -181,7 +196,8 @@ func (c *comparison) compareWritable(p pair) {
 	c.primary = append(c.primary, p.name)
 	switch {
 	case p.there == nil, p.there.link.Follows(), p.there.Fenced:
-	case p.here.link.State == linkwire.Switched && (p.here.isLinkedTo(p.there) || c.namesSource(p)): // the link fences it, or says why not
+	case p.here.link.State == linkwire.Switched && (p.here.isLinkedTo(p.there) || c.namesSource(p)):
+		// the link fences it, or says why not
 	case p.there.isLinkedTo(p.here):
 		c.problems.add(notFencedYet, p.name)
 	case p.there.Empty: // there is nothing to protect
@@ -205,8 +221,12 @@ func (c *comparison) isCopy(name string) bool {
 // plan returns c as the reply of a command. changed has the keyspaces whose terms differ, sorted.
 func (c *comparison) plan(changed []string) ops.StandbyPlan {
 	p := ops.StandbyPlan{
-		Declared: c.declared, Copy: slices.Clone(c.incomplete), Primary: c.primary, Orphans: c.problems.names[deletedThere],
-		Problems: c.problems.sentences(), Warnings: c.warnings(),
+		Declared: c.declared,
+		Copy:     slices.Clone(c.incomplete),
+		Primary:  c.primary,
+		Orphans:  c.problems.names[deletedThere],
+		Problems: c.problems.sentences(),
+		Warnings: c.warnings(),
 	}
 	p.Declared.Life = c.there.Life
 	for _, name := range c.problems.names[unanswered] {
@@ -214,10 +234,12 @@ func (c *comparison) plan(changed []string) ops.StandbyPlan {
 			p.Copy = append(p.Copy, name)
 		}
 	}
+
 	slices.Sort(p.Copy)
 	for _, cause := range []cause{ownData, emptyInTheWay, followsAnother, sourceFollows, sourceFenced} {
 		p.Conflicts = append(p.Conflicts, c.problems.names[cause]...)
 	}
+
 	for _, copied := range c.copies {
 		if _, incomplete := slices.BinarySearch(c.incomplete, copied.name); incomplete {
 			continue

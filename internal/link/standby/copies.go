@@ -41,7 +41,9 @@ func (q *copyQueue) want(ctx context.Context, names []string) {
 		_, wanted := slices.BinarySearch(names, name)
 		return !wanted && !q.running[name]
 	})
-	q.waiting = slices.DeleteFunc(slices.Clone(names), func(name string) bool { return q.running[name] || time.Now().Before(q.failures[name].retryAt) })
+	q.waiting = slices.DeleteFunc(slices.Clone(names), func(name string) bool {
+		return q.running[name] || time.Now().Before(q.failures[name].retryAt)
+	})
 	for ; q.started < min(maxCopies, len(q.running)+len(q.waiting)); q.started++ {
 		q.workers.Go(func() {
 			for name := q.next(ctx); name != ""; name = q.next(ctx) {

@@ -106,7 +106,8 @@ func (s *site) declaration(more string) string {
 	for id := range flotilla.NodeID(s.nodes) {
 		urls = append(urls, strings.TrimPrefix(s.URL(id+1), "https://"))
 	}
-	return fmt.Sprintf("standby: {of: [%s], credentials: %q, %s}\n", strings.Join(urls, ", "), s.StandbyCredentials(), more)
+	return fmt.Sprintf("standby: {of: [%s], credentials: %q, %s}\n",
+		strings.Join(urls, ", "), s.StandbyCredentials(), more)
 }
 
 func pemOf(ca *etcdtest.Authority) string {
@@ -128,7 +129,8 @@ func (s *site) findings() (list []string) {
 
 func (s *site) within(limit time.Duration, what string, done func() bool) {
 	s.t.Helper()
-	for end := time.Now().Add(limit); !done(); time.Sleep(time.Second) { // the loop itself polls no faster
+	// the loop itself polls no faster
+	for end := time.Now().Add(limit); !done(); time.Sleep(time.Second) {
 		if time.Now().After(end) {
 			s.t.Fatalf("not within %v: %s; findings: %q", limit, what, s.findings())
 		}
@@ -266,14 +268,26 @@ func (s *site) terms(name string) declared.Actual {
 // restored stops a site of one node, and returns a cluster that is restored from its snapshot.
 func (s *site) restored() *site {
 	path := filepath.Join(s.t.TempDir(), "archive")
-	manifest := archive.Manifest{ClusterID: s.view().Identity.ClusterID, Cluster: "test", Epoch: 1, Saved: time.Now().UTC().Truncate(time.Second), Program: "v1"}
+	manifest := archive.Manifest{
+		ClusterID: s.view().Identity.ClusterID,
+		Cluster:   "test",
+		Epoch:     1,
+		Saved:     time.Now().UTC().Truncate(time.Second),
+		Program:   "v1",
+	}
 	f, err := archive.Create(path, manifest, archive.Fresh)
 	s.ok(f, err)
 	s.ok(s.admin.Save(s.ctx(), f, nil))
 	s.stop()
 	return newSite(s.t, 1, func(o etcdtest.Options) *etcdtest.Cluster {
 		o.Replaces, o.Host = s.Cluster, func(cfg *flotilla.Config) {
-			s.ok(flotilla.Restore(s.ctx(), flotilla.RestoreConfig{Archive: path, Dir: cfg.Dir, NodeID: 1, Nodes: cfg.InitialCluster, TLS: cfg.TLS}))
+			s.ok(flotilla.Restore(s.ctx(), flotilla.RestoreConfig{
+				Archive: path,
+				Dir:     cfg.Dir,
+				NodeID:  1,
+				Nodes:   cfg.InitialCluster,
+				TLS:     cfg.TLS,
+			}))
 			cfg.InitialCluster = nil
 		}
 		return s.Beside(o)

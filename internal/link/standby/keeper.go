@@ -64,7 +64,9 @@ func Start(cfg Config) *Keeper {
 	ctx, cancel := context.WithCancel(context.Background())
 	k.cancel = cancel
 	k.running.Go(func() {
-		cfg.Keyspaces.Guard().Keep(ctx, "watching the standby declaration", func() { k.watchDeclaration(ctx) })
+		cfg.Keyspaces.Guard().Keep(ctx, "watching the standby declaration", func() {
+			k.watchDeclaration(ctx)
+		})
 	})
 	return k
 }
@@ -105,7 +107,11 @@ func (k *Keeper) startKeeping(ctx context.Context, d catalog.Standby) (stop func
 			var watching sync.WaitGroup
 			defer watching.Wait()
 			guard := k.cfg.Keyspaces.Guard()
-			watching.Go(func() { guard.Keep(ctx, "asking the voters about the standby's source", func() { k.watchVoters(ctx) }) })
+			watching.Go(func() {
+				guard.Keep(ctx, "asking the voters about the standby's source", func() {
+					k.watchVoters(ctx)
+				})
+			})
 			guard.Keep(ctx, "keeping the standby", func() { k.keep(ctx, d) })
 		})
 	})
@@ -124,13 +130,17 @@ func (k *Keeper) Findings() []protocol.Finding {
 	if r := k.report.Load(); r != nil && r.declared.Equal(d) {
 		return r.findings
 	}
-	return []protocol.Finding{emit.Finding(findings.StandbyIncomplete, "the standby has not been compared with its source yet", "wait a few seconds")}
+	return []protocol.Finding{
+		emit.Finding(findings.StandbyIncomplete, "the standby has not been compared with its source yet",
+			"wait a few seconds"),
+	}
 }
 
 // Collector returns the metric of the declaration.
 func (k *Keeper) Collector() prometheus.Collector {
 	return prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "flotilla_standby_problems", Help: "At the leader of group 0, the number of reasons why the cluster is not the standby that it is declared to be.",
+		Name: "flotilla_standby_problems",
+		Help: "At the leader of group 0, the number of reasons why the cluster is not the standby that it is declared to be.",
 	}, func() float64 { return float64(len(k.Findings())) })
 }
 

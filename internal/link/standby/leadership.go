@@ -20,7 +20,11 @@ import (
 type readableRequest struct{ Known []byte }
 
 // readableService succeeds at a node that can read the declared source.
-var readableService = peerrpc.NewService("standby.readable", peerrpc.Record[readableRequest](&codec), peerrpc.Record[peerrpc.None](&codec))
+var readableService = peerrpc.NewService(
+	"standby.readable",
+	peerrpc.Record[readableRequest](&codec),
+	peerrpc.Record[peerrpc.None](&codec),
+)
 
 func (k *Keeper) serveReadable(ctx context.Context, _ flotilla.NodeID, q readableRequest) (none peerrpc.None, _ error) {
 	r, err := k.newReader(k.host.View().Standby())
@@ -39,6 +43,7 @@ func (k *Keeper) watchVoters(ctx context.Context) {
 	self := k.host.NodeID()
 	group.LimitLeaders([]flotilla.NodeID{self}) // until it is known who else may lead
 	defer group.LimitLeaders(nil)
+
 	for failures := 0; ; {
 		meta, _ := k.host.View().FindGroup(wire.MetadataGroup)
 		able, unable := k.askVoters(ctx, meta.Members.Voters)
@@ -54,7 +59,8 @@ func (k *Keeper) watchVoters(ctx context.Context) {
 			failures, interval = 1, pollInterval
 		default:
 			to := able[failures%len(able)] // the next try takes another
-			k.cfg.Logger.Warn("the leader of group 0 cannot read the standby's source, and hands over to a voter that can", "to", to)
+			k.cfg.Logger.Warn("the leader of group 0 cannot read the standby's source, and hands over to a voter that can",
+				"to", to)
 			if err := group.HandOver(ctx, to); err != nil && !errors.Is(err, context.Canceled) {
 				k.cfg.Logger.Warn("the leader of group 0 could not hand over", "error", err)
 			}
@@ -72,7 +78,9 @@ func (k *Keeper) askVoters(ctx context.Context, voters []flotilla.NodeID) (able,
 	}
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
-	for answer := range readableService.Each(ctx, k.host, voters, readableRequest{*cmp.Or(k.digest.Load(), new([]byte))}) {
+	for answer := range readableService.Each(ctx, k.host, voters, readableRequest{
+		*cmp.Or(k.digest.Load(), new([]byte)),
+	}) {
 		if answer.Err == nil {
 			able = append(able, answer.Node)
 		} else {

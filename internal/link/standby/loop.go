@@ -41,11 +41,15 @@ func (k *Keeper) keep(ctx context.Context, d catalog.Standby) {
 		return
 	}
 	defer r.source.Close()
+
 	l := loop{reader: r, declared: d, fresh: map[string]bool{}, answered: time.Now()}
 	l.queue = newCopyQueue(func(ctx context.Context, name string) error {
-		return k.cfg.Keyspaces.Guard().Do(guard.NoGroup, "making a link for the standby", func() error { return k.follow(ctx, d, name) })
+		return k.cfg.Keyspaces.Guard().Do(guard.NoGroup, "making a link for the standby", func() error {
+			return k.follow(ctx, d, name)
+		})
 	})
 	defer l.queue.workers.Wait()
+
 	ctx, cancel := context.WithCancel(ctx) // a panic must end the workers too
 	defer cancel()
 	for interval := time.Duration(0); syncutil.Sleep(ctx, interval) == nil; {
@@ -75,13 +79,16 @@ func (k *Keeper) follow(ctx context.Context, d catalog.Standby, name string) err
 // pass reads both clusters, and does what they need. It reports whether it has begun or changed something.
 func (l *loop) pass(ctx context.Context) (busy bool) {
 	if time.Since(l.settled) > recheckInterval && !l.settled.IsZero() {
-		l.settled, l.here.Digest, l.there.Digest = time.Time{}, nil, nil // both are read again, with the sizes
+		// both are read again, with the sizes
+		l.settled, l.here.Digest, l.there.Digest = time.Time{}, nil, nil
 	}
+
 	sourceChanged, err := l.readSource(ctx)
 	if err != nil {
 		l.withoutSource(ctx, err)
 		return false
 	}
+
 	l.answered = time.Now()
 	localChanged, err := l.readLocal(ctx)
 	if err != nil {
@@ -94,10 +101,12 @@ func (l *loop) pass(ctx context.Context) (busy bool) {
 	if !sourceChanged && !localChanged && !l.settled.IsZero() {
 		return false
 	}
+
 	c := l.compare(l.host.View().Standby())
 	if !withoutLife(c.declared).Equal(l.declared) { // this loop is about to end
 		return false
 	}
+
 	for _, name := range c.incomplete {
 		l.fresh[name] = true
 	}
@@ -110,6 +119,7 @@ func (l *loop) pass(ctx context.Context) (busy bool) {
 		l.forgetFresh(c)
 		l.last.Store(new(c.plan(nil)))
 	}
+
 	l.digest.Store(new(l.there.Digest))
 	unstored := l.storeOrphans(ctx, c)
 	l.addIncomplete(c)
@@ -133,11 +143,14 @@ func (l *loop) withoutSource(ctx context.Context, cause error) {
 	if l.there == nil || len(l.fresh) == 0 {
 		return
 	}
+
 	if _, err := l.readLocal(ctx); err != nil {
 		return
 	}
 	c := l.compare(l.host.View().Standby())
-	fresh := slices.DeleteFunc(slices.Clone(c.copies), func(p pair) bool { return !l.fresh[p.name] })
+	fresh := slices.DeleteFunc(slices.Clone(c.copies), func(p pair) bool {
+		return !l.fresh[p.name]
+	})
 	if _, err := l.copyTerms(ctx, c, fresh); err == nil && !l.queue.busy() {
 		clear(l.fresh)
 	}
@@ -164,10 +177,15 @@ func (l *loop) copyTerms(ctx context.Context, c *comparison, copies []pair) (cha
 			return nil, err
 		}
 	}
+
 	mirrored := l.local.Mirror(ctx, c.mirror(copies))
-	if mirrored != nil { // a new trust could let in a certificate whose revocation is missing, but a suspension must not wait
-		copies = slices.DeleteFunc(slices.Clone(copies), func(p pair) bool { return !p.there.Suspended })
+	// a new trust could let in a certificate whose revocation is missing, but a suspension must not wait
+	if mirrored != nil {
+		copies = slices.DeleteFunc(slices.Clone(copies), func(p pair) bool {
+			return !p.there.Suspended
+		})
 	}
+
 	terms, err := c.planTerms(ctx, l.local, copies)
 	if err != nil {
 		return nil, cmp.Or(mirrored, err)
@@ -175,9 +193,11 @@ func (l *loop) copyTerms(ctx context.Context, c *comparison, copies []pair) (cha
 	if terms.refusal != nil {
 		c.problems.add(failed("the clients of a CA would be refused here", terms.refusal), terms.untrusted...)
 	}
+
 	changed = terms.changed()
 	if len(changed) > 0 {
-		l.cfg.Logger.Info("the standby copies quota, settings or access from its source", "keyspaces", survey.Names("keyspace", changed))
+		l.cfg.Logger.Info("the standby copies quota, settings or access from its source",
+			"keyspaces", survey.Names("keyspace", changed))
 		err = terms.apply(ctx, l.local)
 	}
 	return changed, cmp.Or(mirrored, firstOf(err))
@@ -207,7 +227,9 @@ func (l *loop) addIncomplete(c *comparison) {
 	if err != nil {
 		c.problems.add(failed("it cannot be followed", err), names...)
 	}
-	rest := slices.DeleteFunc(slices.Clone(c.incomplete), func(name string) bool { return slices.Contains(names, name) })
+	rest := slices.DeleteFunc(slices.Clone(c.incomplete), func(name string) bool {
+		return slices.Contains(names, name)
+	})
 	if len(rest) > 0 {
 		c.problems.add(copying, rest...)
 	}

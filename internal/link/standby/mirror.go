@@ -29,8 +29,14 @@ func (a authorities) of(k *side) (cas []*x509.Certificate) {
 // mirror returns the revocations of the source, and what makes the clients of some pairs' CAs land here where they land there. It adds
 // a problem where this cluster's own keyspaces prevent that.
 func (c *comparison) mirror(pairs []pair) certauth.Mirror {
-	m := certauth.Mirror{Source: c.there.Life, Self: c.here.Life, Revocations: c.there.AllRevocations()}
-	m.Copies = func(name string) bool { return c.isCopy(name) || c.local[name] == nil && c.declared.Covers(name) }
+	m := certauth.Mirror{
+		Source:      c.there.Life,
+		Self:        c.here.Life,
+		Revocations: c.there.AllRevocations(),
+	}
+	m.Copies = func(name string) bool {
+		return c.isCopy(name) || c.local[name] == nil && c.declared.Covers(name)
+	}
 
 	parsed := authorities{}
 	trusted := map[certauth.ID]bool{}
@@ -43,9 +49,11 @@ func (c *comparison) mirror(pairs []pair) certauth.Mirror {
 	if len(trusted) == 0 {
 		return m
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(c.remote)) {
 		for _, ca := range parsed.of(c.remote[name]) {
-			if trusted[certauth.IDOf(ca)] || trusted[certauth.IssuerOf(ca)] { // a copy accepts the clients of this keyspace too
+			// a copy accepts the clients of this keyspace too
+			if trusted[certauth.IDOf(ca)] || trusted[certauth.IssuerOf(ca)] {
 				relevant[certauth.IDOf(ca)] = true
 				if !c.declared.Covers(name) && !slices.Contains(m.Reserved, name) {
 					m.Reserved = append(m.Reserved, name)
@@ -53,7 +61,9 @@ func (c *comparison) mirror(pairs []pair) certauth.Mirror {
 			}
 		}
 	}
-	m.Reserved = append(m.Reserved, slices.Sorted(maps.Keys(c.deleted))...) // their clients are refused there
+
+	// their clients are refused there
+	m.Reserved = append(m.Reserved, slices.Sorted(maps.Keys(c.deleted))...)
 	for _, b := range c.there.Bindings {
 		if relevant[b.CA] && !c.isBoundToOwn(b, pairs) {
 			m.Bindings = append(m.Bindings, b)

@@ -15,15 +15,19 @@ import (
 
 // storeOrphans records the deletions that c has found, and takes one back once the source has a keyspace of that name again.
 func (k *Keeper) storeOrphans(ctx context.Context, c *comparison) error {
-	ctx, cancel := context.WithTimeout(ctx, pollInterval) // a copy without a quorum must not delay the next pass for long
+	// a copy without a quorum must not delay the next pass for long
+	ctx, cancel := context.WithTimeout(ctx, pollInterval)
 	defer cancel()
 	var storing errgroup.Group
 	storing.SetLimit(maxCopies)
 	for name, here := range c.local {
 		stored := link.SourceDeleted(here.link)
-		if stored && c.remote[name] != nil && c.isCopy(name) || !stored && slices.Contains(c.problems.names[deletedThere], name) {
+		if stored && c.remote[name] != nil && c.isCopy(name) ||
+			!stored && slices.Contains(c.problems.names[deletedThere], name) {
 			storing.Go(func() error {
-				return guard.Catch(func() error { return k.cfg.Links.SetSourceDeleted(ctx, here.Group, !stored) })
+				return guard.Catch(func() error {
+					return k.cfg.Links.SetSourceDeleted(ctx, here.Group, !stored)
+				})
 			})
 		}
 	}

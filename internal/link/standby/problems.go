@@ -27,11 +27,13 @@ var (
 		"run `flotilla keyspace delete NAME` here, after which it is copied, or list it under `except` in the declaration",
 	}
 	followsAnother = cause{
-		findings.StandbyConflict, "the name belongs to the copy of another source here, so that of the declared one is not protected",
+		findings.StandbyConflict,
+		"the name belongs to the copy of another source here, so that of the declared one is not protected",
 		"delete the keyspace here, or list it under `except` in the declaration",
 	}
 	notFencedYet = cause{
-		findings.StandbyConflict, "the other cluster has taken over and has not fenced this one yet, so both take writes",
+		findings.StandbyConflict,
+		"the other cluster has taken over and has not fenced this one yet, so both take writes",
 		"keep clients away from this cluster, and see why the other does not reach it in `flotilla status` there",
 	}
 	bothFollow = cause{
@@ -43,7 +45,8 @@ var (
 		"unless a third cluster has taken over, run `etcdctl alarm disarm` at the one with the higher revision",
 	}
 	boundElsewhere = cause{
-		findings.StandbyConflict, "one of its CAs is bound to another keyspace here, in which its clients would land after a failover",
+		findings.StandbyConflict,
+		"one of its CAs is bound to another keyspace here, in which its clients would land after a failover",
 		"have the clients name their keyspace, or run `flotilla keyspace trust NAME FILE --move-clients` here",
 	}
 	deletedThere = cause{
@@ -66,10 +69,13 @@ var (
 		findings.StandbyIncomplete, "no replica answers at one of the two clusters", "see `flotilla status` at both",
 	}
 	copying = cause{
-		findings.StandbyIncomplete, "the first copy is not complete, so a failover would lack it", "wait; `flotilla keyspace list` shows the progress",
+		findings.StandbyIncomplete,
+		"the first copy is not complete, so a failover would lack it",
+		"wait; `flotilla keyspace list` shows the progress",
 	}
 	heldBack = cause{
-		findings.StandbyIncomplete, "the source was rebuilt or restored and has other access rules than the copy, so no copy takes over its quota, settings or access for now",
+		findings.StandbyIncomplete,
+		"the source was rebuilt or restored and has other access rules than the copy, so no copy takes over its quota, settings or access for now",
 		"repeat at the source what it has lost, such as a distrust or a suspension, and then apply the declaration again",
 	}
 	diverged = cause{text: "the copy has diverged"}

@@ -21,7 +21,12 @@ type reader struct {
 
 func (k *Keeper) newReader(d catalog.Standby) (*reader, error) {
 	memory := k.cfg.Keyspaces.Tenant(wire.MetadataGroup).Memory
-	client, err := source.New(source.Config{Endpoints: d.Of, Credentials: d.Credentials, Account: memory, Dial: k.cfg.Dial})
+	client, err := source.New(source.Config{
+		Endpoints:   d.Of,
+		Credentials: d.Credentials,
+		Account:     memory,
+		Dial:        k.cfg.Dial,
+	})
 	return &reader{Keeper: k, source: client}, err
 }
 
@@ -44,7 +49,11 @@ func (r *reader) readLocal(ctx context.Context) (changed bool, _ error) {
 }
 
 // refresh replaces a description, which may be nil, unless read finds it unchanged or fails.
-func refresh(ctx context.Context, site **ops.Site, read func(ctx context.Context, known []byte) (*ops.Site, error)) (changed bool, _ error) {
+func refresh(
+	ctx context.Context,
+	site **ops.Site,
+	read func(ctx context.Context, known []byte) (*ops.Site, error),
+) (changed bool, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
 	var known []byte
@@ -61,5 +70,7 @@ func refresh(ctx context.Context, site **ops.Site, read func(ctx context.Context
 
 func (r *reader) compare(d catalog.Standby) *comparison {
 	view := r.host.View()
-	return compare(d, r.here, r.there, func(name string) bool { return certauth.IsKeyspaceName(view, name) })
+	return compare(d, r.here, r.there, func(name string) bool {
+		return certauth.IsKeyspaceName(view, name)
+	})
 }

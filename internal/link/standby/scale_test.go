@@ -18,8 +18,10 @@ func TestManyTenants(t *testing.T) {
 		var names, entries []string
 		for i := range 60 {
 			names = append(names, fmt.Sprintf("t%02d", i))
-			entries = append(entries, fmt.Sprintf("{name: %s, quota: 1Gi, trust: [{pem: %q, home: %t}]}", names[i], pemOf(ca), i == 59))
+			entries = append(entries, fmt.Sprintf("{name: %s, quota: 1Gi, trust: [{pem: %q, home: %t}]}",
+				names[i], pemOf(ca), i == 59))
 		}
+
 		a.apply("keyspaces: [%s]", strings.Join(entries, ", "))
 		a.fill("t59")
 		began := time.Now()

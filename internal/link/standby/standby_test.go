@@ -49,6 +49,7 @@ func TestThereAndBack(t *testing.T) {
 		if p := b.show(ops.StandbyRequest{Cached: true}); len(p.Current) != 2 {
 			t.Errorf("without the source, the last plan is %+v", p)
 		}
+
 		b.switchOver(ops.SwitchRequest{SourceLost: true}, "prod", "paused")
 		b.ok(nil, b.put(ofA, "prod", "at b"))
 		b.fill("young")
@@ -59,6 +60,7 @@ func TestThereAndBack(t *testing.T) {
 		if got := b.terms("prod").Quota; got != 3<<30 {
 			t.Errorf("the declaration has changed the quota of a keyspace that has switched to %d", got)
 		}
+
 		b.awaitGreen()
 		a.switchOver(ops.SwitchRequest{IgnoreWriters: true}, "paused", "prod", "young")
 		a.wantValue(ofA, "prod", "at b")
@@ -92,14 +94,20 @@ func TestCertificatesKeepExactlyTheirRights(t *testing.T) {
 				t.Errorf("no warning %q in %q", want, plan.Standby.Warnings)
 			}
 		}
+
 		b.awaitCopies("prod")
 		b.awaitFinding("standby_conflict", "keyspace taken: both")
 		b.wantValue(reader, "prod", "prod")
 		b.wantValue(b.certificate(ofKeyspace("taken")), "taken", "of b")
 		b.wantRefusal(a.certificate(ofKeyspace("taken")), "taken", "")
-		for _, rights := range []pki.Rights{pki.AllRights(), {Scope: pki.ScopeCluster, ReadOnly: true}, pki.StandbyRights()} {
+		for _, rights := range []pki.Rights{
+			pki.AllRights(),
+			{Scope: pki.ScopeCluster, ReadOnly: true},
+			pki.StandbyRights(),
+		} {
 			b.wantRefusal(a.certificate(rights), "prod", "")
 		}
+
 		bundle, err := a.CA.IssueClientWithRights("third", ofKeyspace("prod"), time.Hour)
 		a.ok(bundle, err)
 		third, err := bundle.Credentials()
@@ -113,11 +121,14 @@ func TestCertificatesKeepExactlyTheirRights(t *testing.T) {
 		if err == nil || !strings.Contains(err.Error(), "permission denied") {
 			t.Errorf("a put with a read-only certificate: %v", err)
 		}
+
 		conf := b.AnonymousTLS()
 		conf.Certificates = []tls.Certificate{owner}
 		watch, err := pb.NewWatchClient(b.Dial(1, "prod", etcdtest.WithTLS(conf))).Watch(b.ctx())
 		b.ok(watch, err)
-		b.ok(nil, watch.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("k")}}}))
+		b.ok(nil, watch.Send(&pb.WatchRequest{
+			RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("k")}},
+		}))
 		b.ok(watch.Recv())
 		began := time.Now()
 		b.Distrust("prod")
@@ -137,7 +148,9 @@ func TestADeclarationWarnsOfLowerLimits(t *testing.T) {
 		b := newSite(t, 1, a.OtherSite)
 		lower := fmt.Sprint(b.apply("%s", a.declaration("")).Standby.Warnings)
 		higher := fmt.Sprint(a.apply("%s", b.declaration("")).Standby.Warnings)
-		for _, want := range []string{"requests of 3MiB", "--etcd-max-request-bytes", "500 operations", "--etcd-max-txn-ops"} {
+		for _, want := range []string{
+			"requests of 3MiB", "--etcd-max-request-bytes", "500 operations", "--etcd-max-txn-ops",
+		} {
 			if !strings.Contains(lower, want) || strings.Contains(higher, want) {
 				t.Errorf("want %q in %s, and not in %s", want, lower, higher)
 			}
@@ -153,8 +166,10 @@ func TestTheRoleStandbyCannotWrite(t *testing.T) {
 		put := &pb.PutRequest{Key: []byte("k")}
 		errOf := func(_ any, err error) error { return err }
 		for call, err := range map[string]error{
-			"put":     errOf(kv.Put(ctx, put)),
-			"txn":     errOf(kv.Txn(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: put}}}})),
+			"put": errOf(kv.Put(ctx, put)),
+			"txn": errOf(kv.Txn(ctx, &pb.TxnRequest{
+				Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: put}}},
+			})),
 			"delete":  errOf(kv.DeleteRange(ctx, &pb.DeleteRangeRequest{Key: []byte("k")})),
 			"compact": errOf(kv.Compact(ctx, &pb.CompactionRequest{Revision: 2})),
 			"grant":   errOf(leases.LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 10})),
@@ -165,6 +180,7 @@ func TestTheRoleStandbyCannotWrite(t *testing.T) {
 				t.Errorf("%s: %v", call, err)
 			}
 		}
+
 		if c, err := client.Dial(ctx, a.NativeConfig(1, pki.StandbyRights())); err == nil {
 			t.Errorf("the native port lets it in: %v", c.Close())
 		}
@@ -176,9 +192,11 @@ func TestTheRoleStandbyCannotWrite(t *testing.T) {
 				t.Errorf("a tenant calls %s: %v", method, err)
 			}
 		}
+
 		for file, want := range map[string]string{
 			b.declaration(""): "this cluster itself",
-			strings.Replace(a.declaration(""), "credentials: \"", "credentials: \"/missing", 1): "must exist at every node",
+			strings.Replace(a.declaration(""), "credentials: \"", "credentials: \"/missing",
+				1): "must exist at every node",
 			"standby: {of: ['127.0.0.1:1']}":                                             "unreachable",
 			"standby: {of: ['127.0.0.1:2']}":                                             "not the UDP ports",
 			fmt.Sprintf("standby: {of: [%s]}", strings.TrimPrefix(a.URL(1), "https://")): "needs `credentials`",
@@ -210,12 +228,14 @@ func TestTermsFollowTheSource(t *testing.T) {
 		if p := b.apply("%s", file); !slices.Equal(p.Standby.Copy, []string{"prod-a", "prod-z"}) {
 			t.Errorf("the plan is %+v", p.Standby)
 		}
+
 		a.apply("%s", b.declaration(""))
 		b.awaitCopies("prod-a", "prod-z")
 		b.wantValue(app, "", "prod-z")
 		b.wantRefusal(leaked, "", "revoked")
 
-		a.apply("keyspaces: [{name: prod-a, quota: 1Gi, open: true, settings: {compaction: 1h}, trust: [pem: %q]}]", pemOf(next))
+		a.apply("keyspaces: [{name: prod-a, quota: 1Gi, open: true, settings: {compaction: 1h}, trust: [pem: %q]}]",
+			pemOf(next))
 		a.ok(nil, a.admin.Revoke(a.ctx(), certauth.RevocationOf(own.Leaf)))
 		a.ok(nil, a.admin.Unrevoke(a.ctx(), certauth.RevocationOf(leaked.Leaf)))
 		a.fill("prod-new")
@@ -223,9 +243,11 @@ func TestTermsFollowTheSource(t *testing.T) {
 		if got := b.terms("prod-a"); got.Quota != 1<<30 || !got.Open || got.Settings["compaction"] != "1h" {
 			t.Errorf("the copy has %+v", got)
 		}
+
 		b.wantValue(next.Issue("app"), "", "prod-a")
 		b.wantRefusal(app, "prod-a", "does not trust")
-		b.wantRefusal(app, "staging", "does not trust") // prod-z is the only one here that trusts the CA
+		// prod-z is the only one here that trusts the CA
+		b.wantRefusal(app, "staging", "does not trust")
 		b.wantRefusal(own, "prod-a", "revoked")
 		settle()
 		a.wantValue(leaked, "", "prod-z")
@@ -241,6 +263,7 @@ func TestTermsFollowTheSource(t *testing.T) {
 				t.Errorf("%s changes %v", text, p.Changes)
 			}
 		}
+
 		settle()
 		if b.view().Applied != applied {
 			t.Errorf("an idle standby has made %d entries in group 0", b.view().Applied-applied)
@@ -268,6 +291,7 @@ func TestADeletionAtTheSourceOutlastsARestart(t *testing.T) {
 		if len(b.findings()) != 1 {
 			t.Errorf("one cause has the findings %q", b.findings())
 		}
+
 		a.fill("back")
 		b.awaitFinding("source_replaced", "keyspace back")
 
@@ -320,6 +344,7 @@ func TestARebuiltSourceDeletesAndLoosensNothing(t *testing.T) {
 		if b.view().Standby().Life == rebuilt.view().Life() {
 			t.Error("the source is accepted before it has its keyspaces, whose access would then be copied unchecked")
 		}
+
 		rebuilt.apply("keyspaces: [{name: paused, open: true}]")
 		b.awaitFinding("standby_orphan", "keyspace prod: the source lacks it")
 		settle()
@@ -347,6 +372,7 @@ func TestARestoredSourceLoosensNothingUntilItIsAccepted(t *testing.T) {
 		if err != nil || !slices.Equal(p.Standby.Update, []string{"default"}) {
 			t.Errorf("a copy that lacks a revocation counts as current: %v", err)
 		}
+
 		a.apply("keyspaces: [{name: default, suspended: false}]")
 		b.ok(ops.SetStandby.Call(b.ctx(), b.admin, earlier))
 		b.awaitFinding("standby_incomplete", "keyspace default: the source was rebuilt or restored")
@@ -369,15 +395,20 @@ func TestTheNextLeaderGoesOn(t *testing.T) {
 		file := a.declaration("")
 		f, err := declared.Parse("f", file, "")
 		b.ok(f, err)
-		b.ok(ops.SetStandby.Call(b.ctx(), b.admin, catalog.Standby{Of: f.Standby.Of, Credentials: f.Standby.Credentials}))
+		b.ok(ops.SetStandby.Call(b.ctx(), b.admin, catalog.Standby{
+			Of:          f.Standby.Of,
+			Credentials: f.Standby.Credentials,
+		}))
 		if len(b.findings()) != 1 {
 			t.Errorf("right after the declaration, the findings are %q", b.findings())
 		}
+
 		b.awaitFinding("source_unreachable")
 		p := b.show(ops.StandbyRequest{Cached: true})
 		if !strings.Contains(fmt.Sprint(p.Problems), "no list") {
 			t.Errorf("a failover would not be told that the source's keyspaces are unknown: %+v", p)
 		}
+
 		leader, err := b.Node(1).Host.Group(0).WaitLeader(b.ctx())
 		b.ok(leader, err)
 		b.cut.Store(1 << leader) // the others take over
@@ -415,6 +446,7 @@ func TestARestoredStandbyWaitsForItsDeclaration(t *testing.T) {
 		if _, found := restored.view().Keyspace("later"); found || len(restored.view().Missing()) != 1 {
 			t.Errorf("it follows a new keyspace: %t; it misses %v", found, restored.view().Missing())
 		}
+
 		restored.wantValue(a.certificate(ofKeyspace("default")), "default", "")
 
 		if p := restored.apply("%s", file); !strings.Contains(fmt.Sprint(p.Rights), "drill") {

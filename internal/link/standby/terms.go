@@ -71,15 +71,19 @@ func (c *comparison) planTerms(ctx context.Context, local localCluster, pairs []
 			differing.Keyspaces = append(differing.Keyspaces, *p.there.DescribedKeyspace)
 		}
 	}
+
 	state, err := declared.StateOf(&differing)
 	if err != nil {
 		return nil, err
 	}
+
 	var file declared.File
 	for _, name := range slices.Sorted(maps.Keys(state.Keyspaces)) {
 		p := pair{name, c.local[name], c.remote[name]}
 		original := state.Keyspaces[name]
-		original.Trust = slices.DeleteFunc(original.Trust, func(ca *x509.Certificate) bool { return !t.canTrust(local, p, ca) })
+		original.Trust = slices.DeleteFunc(original.Trust, func(ca *x509.Certificate) bool {
+			return !t.canTrust(local, p, ca)
+		})
 		k := original.Declare(name)
 		k.Suspended = &original.Suspended
 		if _, err := declared.ParseQuota(k.Quota); err != nil || p.here != nil && !takesQuota(p) {
@@ -95,12 +99,15 @@ func (c *comparison) planTerms(ctx context.Context, local localCluster, pairs []
 }
 
 func sameTrust(p pair) bool {
-	return slices.EqualFunc(p.here.Trust, p.there.Trust, func(a, b ops.TrustedCA) bool { return bytes.Equal(a.DER, b.DER) })
+	return slices.EqualFunc(p.here.Trust, p.there.Trust, func(a, b ops.TrustedCA) bool {
+		return bytes.Equal(a.DER, b.DER)
+	})
 }
 
 // canTrust reports whether the copy can have a CA of its original. One that has expired has no clients, and is not reported.
 func (t *termsPlan) canTrust(local localCluster, p pair, ca *x509.Certificate) bool {
-	if p.here != nil && slices.ContainsFunc(p.here.Trust, func(has ops.TrustedCA) bool { return bytes.Equal(has.DER, ca.Raw) }) {
+	if p.here != nil &&
+		slices.ContainsFunc(p.here.Trust, func(has ops.TrustedCA) bool { return bytes.Equal(has.DER, ca.Raw) }) {
 		return true
 	}
 	err := local.TryAuthority(ca)
@@ -114,7 +121,8 @@ func (t *termsPlan) canTrust(local localCluster, p pair, ca *x509.Certificate) b
 // takesQuota reports whether the copy can have the quota of its original. A quota below the size would stop the link, and the size is not
 // known before the first copy is complete.
 func takesQuota(p pair) bool {
-	return p.there.Quota > p.here.Quota || p.here.link.State != linkwire.Copying && max(p.there.Size, p.here.Size) <= p.there.Quota
+	return p.there.Quota > p.here.Quota ||
+		p.here.link.State != linkwire.Copying && max(p.there.Size, p.here.Size) <= p.there.Quota
 }
 
 // keepPlacement takes those settings out of wanted whose values here the source could not have. It then lacks them only because they
@@ -158,7 +166,9 @@ func settingOf(settings []ops.Setting, name string) string {
 // issuersOf returns the issuers that a copy needs, so that every certificate for its name works that works at its original.
 func (c *comparison) issuersOf(original *side) (list []catalog.Issuer) {
 	for _, issuer := range slices.Concat(c.there.Issuers, original.Issuers) {
-		if !slices.Contains(c.here.Issuers, issuer) && !slices.Contains(list, issuer) && len(list) < catalog.MaxAuthorities {
+		if !slices.Contains(c.here.Issuers, issuer) &&
+			!slices.Contains(list, issuer) &&
+			len(list) < catalog.MaxAuthorities {
 			list = append(list, issuer)
 		}
 	}
@@ -172,9 +182,15 @@ func (c *comparison) heldBack() (names []string) {
 		return nil
 	}
 	for _, p := range slices.Concat(c.copies, c.outdated) {
-		sameSetting := func(name string) bool { return settingOf(p.here.Settings, name) == settingOf(p.there.Settings, name) }
-		if !sameTrust(p) || p.here.Open != p.there.Open || p.here.Suspended != p.there.Suspended ||
-			!slices.Equal(p.here.Issuers, c.issuersOf(p.there)) || !sameSetting("audit-writes") || !sameSetting("compaction") {
+		sameSetting := func(name string) bool {
+			return settingOf(p.here.Settings, name) == settingOf(p.there.Settings, name)
+		}
+		if !sameTrust(p) ||
+			p.here.Open != p.there.Open ||
+			p.here.Suspended != p.there.Suspended ||
+			!slices.Equal(p.here.Issuers, c.issuersOf(p.there)) ||
+			!sameSetting("audit-writes") ||
+			!sameSetting("compaction") {
 			names = append(names, p.name)
 		}
 	}
@@ -209,7 +225,8 @@ func (t *termsPlan) apply(ctx context.Context, local localCluster) error {
 		id, _ := local.node.Host().View().Keyspace(name)
 		if l, here := local.node.LocalLink(id); id == 0 || here && !l.Follows() && l.State != linkwire.None {
 			return errSwitched
-		} else if here && l.Follows() { // a replica here needs no quorum, so a copy without one can still be suspended
+		} else if here && l.Follows() {
+			// a replica here needs no quorum, so a copy without one can still be suspended
 			return nil
 		}
 		l, _, err := local.node.ReadLink(ctx, id)
@@ -241,5 +258,11 @@ func (t *termsPlan) apply(ctx context.Context, local localCluster) error {
 func (t *termsPlan) awaitsSuspension(local localCluster, name string) bool {
 	view := local.node.Host().View()
 	id, _ := view.Keyspace(name)
-	return !view.IsSuspended(id) && slices.Contains(t.plan.Changes, declared.Change{Keyspace: name, Field: "suspended", From: "false", To: "true"})
+	return !view.IsSuspended(id) &&
+		slices.Contains(t.plan.Changes, declared.Change{
+			Keyspace: name,
+			Field:    "suspended",
+			From:     "false",
+			To:       "true",
+		})
 }

@@ -73,7 +73,9 @@ func (a admissionOnly) AdmitSnapshot(_ wire.GroupID, _ wire.Index, size int64) e
 	return a.AdmitReplica(size)
 }
 func (admissionOnly) AdmitEntry(context.Context, wire.GroupID) error { return nil }
-func (admissionOnly) Advance(context.Context, wire.GroupID) error    { return errors.ErrUnsupported }
+func (admissionOnly) Advance(context.Context, wire.GroupID) error {
+	return errors.ErrUnsupported
+}
 
 // PeerDisks knows the disks of the other nodes.
 type PeerDisks interface {
@@ -120,8 +122,14 @@ func Resolve(files steward.EtcdFiles, freeBytes func() (int64, error)) Storage {
 		Repair
 		Deletion
 	}{
-		part[Files](files, d), admission, part[IncomingAdmission](files, admissionOnly{admission}), part[PeerDisks](files, d), part[DiskGauge](files, d),
-		part[Backup](files, d), part[Repair](files, d), part[Deletion](files, d),
+		part[Files](files, d),
+		admission,
+		part[IncomingAdmission](files, admissionOnly{admission}),
+		part[PeerDisks](files, d),
+		part[DiskGauge](files, d),
+		part[Backup](files, d),
+		part[Repair](files, d),
+		part[Deletion](files, d),
 	}
 }
 

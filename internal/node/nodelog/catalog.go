@@ -47,7 +47,8 @@ func logTenants(log *slog.Logger, before, now *catalog.View) {
 			log.Info("a keyspace was suspended", "keyspace", g.Name, "group", g.ID)
 		case was.Access.Suspended && !g.Access.Suspended:
 			log.Info("a keyspace was resumed", "keyspace", g.Name, "group", g.ID)
-		case !slices.Equal(was.Access.Revoked, g.Access.Revoked), !slices.Equal(was.Access.RevokedNames, g.Access.RevokedNames):
+		case !slices.Equal(was.Access.Revoked, g.Access.Revoked),
+			!slices.Equal(was.Access.RevokedNames, g.Access.RevokedNames):
 			logRevocations(log, before, now)
 		}
 	}

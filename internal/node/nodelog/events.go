@@ -25,12 +25,15 @@ func Level(e any) slog.Level {
 		if refused, ok := errors.AsType[*wire.Error](e.Err); ok && refused.Retryable() {
 			return slog.LevelDebug // it is tried again, and most often it was only too early
 		}
-	case logstore.Rotated, logstore.Unlinked, logstore.Draining, multiraft.SnapshotSending, multiraft.SnapshotSent: // the courier logs transfers
+	case logstore.Rotated, logstore.Unlinked, logstore.Draining, multiraft.SnapshotSending, multiraft.SnapshotSent:
+		// the courier logs transfers
 		return slog.LevelDebug
 	case scrub.LogDamaged, scrub.LogRenewed, scrub.FileMended, scrub.SnapshotDamaged, scrub.PassFailed,
-		logstore.Corrupted, logstore.SpaceLow, logstore.HousekeepingFailed, multiraft.DiskStalled, multiraft.DiskSlow, multiraft.DiskFull,
+		logstore.Corrupted, logstore.SpaceLow, logstore.HousekeepingFailed, multiraft.DiskStalled,
+		multiraft.DiskSlow, multiraft.DiskFull,
 		multiraft.MachineStuck, multiraft.RequestPanicked,
-		multiraft.ApplyWaits, multiraft.ChangeRefused, multiraft.SnapshotDamaged, multiraft.SnapshotFailed, courier.NotInstalled:
+		multiraft.ApplyWaits, multiraft.ChangeRefused, multiraft.SnapshotDamaged, multiraft.SnapshotFailed,
+		courier.NotInstalled:
 		return slog.LevelWarn
 	case logstore.Quarantined, logstore.Fenced, multiraft.GroupQuarantined, multiraft.LogFenced:
 		return slog.LevelError

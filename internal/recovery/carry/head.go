@@ -47,6 +47,7 @@ func Head(path property.Path, h, live *state.Head, raise func(*state.Head) error
 	if err != nil {
 		return o, state.ErrInvalid
 	}
+
 	h.Link = "" // if the live link is not known, the saved one must not take its place
 	property.Tenant.Carry(path, h, &saved, live)
 	switch {
@@ -57,15 +58,22 @@ func Head(path property.Path, h, live *state.Head, raise func(*state.Head) error
 	case path == property.OverLive && live != nil:
 		h.Alarms = withFences(saved.Alarms, live.Alarms)
 	}
+
 	now, err := linkwire.Read([]byte(h.Link))
 	if err != nil {
 		return o, err
 	}
+
 	o.Follows, o.Notes = now.Follows(), linkNotes(path, was, now)
-	if hadLeases := saved.Stamp > 0; hadLeases && was.Follows() && !now.Follows() { // only a link replaces a placeholder by the real TTL
-		o.Notes = append(o.Notes, fmt.Sprintf("the original was following a source: a lease that was granted there in the last seconds "+
-			"may be missing, or have a TTL of %d s in place of its own", linkwire.PlaceholderTTL))
+	// only a link replaces a placeholder by the real TTL
+	if hadLeases := saved.Stamp > 0; hadLeases && was.Follows() && !now.Follows() {
+		o.Notes = append(o.Notes, fmt.Sprintf(
+			"the original was following a source: a lease that was granted there in the last seconds "+
+				"may be missing, or have a TTL of %d s in place of its own",
+			linkwire.PlaceholderTTL,
+		))
 	}
+
 	// A live keyspace without a link has ended the saved one on purpose.
 	if was.State != linkwire.None && now.State == linkwire.None && path != property.Copy && live == nil {
 		o.LostSource = strings.Join(was.Endpoints, ",")

@@ -57,12 +57,15 @@ func standbyHint(s catalog.Standby) string {
 
 func backupHint(b catalog.Backup) string {
 	keys := strings.Join(b.Recipients, ",")
-	if len(keys) > maxKeyBytes { // without the flag, the advice would lead to a backup that is not encrypted
+	// without the flag, the advice would lead to a backup that is not encrypted
+	if len(keys) > maxKeyBytes {
 		keys = "KEYS"
 	}
 	keep, every := time.Duration(b.KeepSeconds)*time.Second, time.Duration(b.EverySeconds)*time.Second
 	words := []string{b.To, "--keep", textutil.FormatDuration(keep), "--every", textutil.FormatDuration(every)}
-	for _, flag := range [][2]string{{"s3-endpoint", b.Endpoint}, {"s3-region", b.Region}, {"credentials", b.Credentials}, {"encrypt-to", keys}} {
+	for _, flag := range [][2]string{
+		{"s3-endpoint", b.Endpoint}, {"s3-region", b.Region}, {"credentials", b.Credentials}, {"encrypt-to", keys},
+	} {
 		if flag[1] != "" {
 			words = append(words, "--"+flag[0], flag[1])
 		}
@@ -87,6 +90,7 @@ func Reports(v *catalog.View) (reports []Report) {
 			reports = append(reports, report(p, "the cluster", m))
 		}
 	}
+
 	for _, p := range property.Tenant {
 		var names []string
 		for _, m := range tenants[p.Name] {

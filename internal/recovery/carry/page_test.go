@@ -59,13 +59,19 @@ value with 'keyspace set'. For the rest:
 func TestReferenceOfProperties(t *testing.T) {
 	code := strings.NewReplacer("'s ", "'s ", "'s\n", "'s\n", "'", "`")
 	testenv.GeneratedPage(t, "docs/reference/properties.md",
-		code.Replace(pageIntro)+section("A tenant", property.Tenant)+section("The cluster", property.Cluster)+code.Replace(pageStandbys)+remedies())
+		code.Replace(pageIntro)+section("A tenant", property.Tenant)+
+			section("The cluster", property.Cluster)+code.Replace(pageStandbys)+remedies())
 }
 
 // section lists the properties that an operator has chosen, with one row for all that have the same rules, and then their remarks.
 func section(title string, table property.Table) string {
 	words := map[property.Rule]string{
-		property.Live: "kept", property.Saved: "saved", property.Newest: "newest", property.Dropped: "**dropped**", property.Adjusted: "adjusted", property.Own: "new",
+		property.Live:     "kept",
+		property.Saved:    "saved",
+		property.Newest:   "newest",
+		property.Dropped:  "**dropped**",
+		property.Adjusted: "adjusted",
+		property.Own:      "new",
 	}
 	var rows []property.Table
 	var text, remarks strings.Builder
@@ -83,7 +89,9 @@ func section(title string, table property.Table) string {
 			fmt.Fprintf(&remarks, "- *%s:* %s.\n", p.Name, p.Remark)
 		}
 	}
-	fmt.Fprintf(&text, "\n## %s\n\n| property | in place | from backup | over live | free name | copy | cluster |\n|---|---|---|---|---|---|---|\n", title)
+
+	fmt.Fprintf(&text, "\n## %s\n\n| property | in place | from backup | over live | free name | copy | cluster |\n|---|---|---|---|---|---|---|\n",
+		title)
 	for _, row := range rows {
 		fmt.Fprintf(&text, "| %s |", row.Names())
 		for _, rule := range row[0].Rules {

@@ -48,6 +48,7 @@ func TestEveryFieldHasARule(t *testing.T) {
 			}
 		}
 	}
+
 	for _, root := range []any{catalog.View{}, catalog.Group{}, catalog.Node{}, state.Head{}} {
 		for _, name := range leaves(reflect.TypeOf(root).Name(), reflect.TypeOf(root)) {
 			if !ruled[name] {
@@ -102,7 +103,11 @@ func fill(v reflect.Value, n int) {
 func wantRules(t *testing.T, table property.Table, path property.Path, got, saved, live []any) {
 	t.Helper()
 	for _, p := range table {
-		want, ruled := map[property.Rule]string{property.Live: p.Value(live...), property.Saved: p.Value(saved...), property.Dropped: ""}[p.Rules[path]]
+		want, ruled := map[property.Rule]string{
+			property.Live:    p.Value(live...),
+			property.Saved:   p.Value(saved...),
+			property.Dropped: "",
+		}[p.Rules[path]]
 		if p.Rules[path] == property.Newest {
 			want, ruled = p.Value(live...), true
 		}
@@ -125,6 +130,7 @@ func TestHeadsFollowTheRules(t *testing.T) {
 		if path != property.OverLive {
 			live = nil
 		}
+
 		o, err := carry.Head(path, &got, live, func(*state.Head) error {
 			raised = true
 			return nil
@@ -135,7 +141,8 @@ func TestHeadsFollowTheRules(t *testing.T) {
 		if !follows {
 			notes++ // the one on new leases
 		}
-		if err != nil || o.Follows != follows || raised == follows || len(o.Notes) != notes || (o.LostSource == "saved") != (path == property.FreeName) {
+		if err != nil || o.Follows != follows || raised == follows || len(o.Notes) != notes ||
+			(o.LostSource == "saved") != (path == property.FreeName) {
 			t.Errorf("path %d: %+v, raised %t: %v", path, o, raised, err)
 		}
 	}
@@ -143,9 +150,18 @@ func TestHeadsFollowTheRules(t *testing.T) {
 
 func TestOnlyTheFenceOfALiveKeyspaceOutlastsARestore(t *testing.T) {
 	fence, disagreement := state.Alarm{Member: 7, Type: 2}, state.Alarm{Type: 2}
-	for alarm, want := range map[state.Alarm][]state.Alarm{fence: {fence}, disagreement: nil, {Member: 7, Type: 1}: nil} {
+	for alarm, want := range map[state.Alarm][]state.Alarm{
+		fence:                {fence},
+		disagreement:         nil,
+		{Member: 7, Type: 1}: nil,
+	} {
 		var h state.Head
-		o, err := carry.Head(property.OverLive, &h, &state.Head{Alarms: []state.Alarm{alarm}}, func(*state.Head) error { return nil })
+		o, err := carry.Head(
+			property.OverLive,
+			&h,
+			&state.Head{Alarms: []state.Alarm{alarm}},
+			func(*state.Head) error { return nil },
+		)
 		if err != nil || !slices.Equal(h.Alarms, want) || len(o.Notes) != len(want) {
 			t.Errorf("%+v: the alarms are %+v, the notes %q: %v", alarm, h.Alarms, o.Notes, err)
 		}
@@ -161,7 +177,10 @@ func fullView() *catalog.View {
 	tenant.Spreading = false
 	tenant.Name = "a"
 	tenant.Kind = catalog.KeyspaceKind
-	v.Finalized, v.Groups, v.Names, v.Imports = level.Version05, []catalog.Group{*meta, *tenant}, []catalog.Keyspace{{Name: "a", Group: 1}}, nil
+	v.Finalized, v.Groups, v.Names, v.Imports = level.Version05, []catalog.Group{*meta, *tenant}, []catalog.Keyspace{{
+		Name:  "a",
+		Group: 1,
+	}}, nil
 	v.Topology.Nodes = []catalog.Node{{ID: 1, State: catalog.NodeActive, Zone: "z"}}
 	return v
 }
@@ -182,11 +201,16 @@ func TestCatalogFollowsTheRules(t *testing.T) {
 	old := fullView()
 	old.Groups = append(old.Groups, catalog.Group{ID: 2, Kind: catalog.KeyspaceKind, Name: "next", Until: 1})
 	old.Names = append(old.Names, catalog.Keyspace{Name: "next", Group: 2})
-	plan := birth.Refounding{Plan: birth.Plan{Authority: &x509.Certificate{}, Nodes: map[wire.NodeID]string{1: "a:1"}}, Old: old}
+	plan := birth.Refounding{
+		Plan: birth.Plan{Authority: &x509.Certificate{}, Nodes: map[wire.NodeID]string{1: "a:1"}},
+		Old:  old,
+	}
 	_, restored := plan.Of(1)
 	swapped := after(t, old, catalog.Swap{ID: 2, Old: 1, Name: "a", OldName: "was", Until: 1})
 	for path, v := range map[property.Path]*catalog.View{
-		property.InPlace: after(t, old, catalog.Recover{Gone: []wire.NodeID{2}}), property.FromBackup: swapped, property.OverLive: swapped,
+		property.InPlace:      after(t, old, catalog.Recover{Gone: []wire.NodeID{2}}),
+		property.FromBackup:   swapped,
+		property.OverLive:     swapped,
 		property.WholeCluster: &restored,
 	} {
 		tenant := &v.Groups[slices.IndexFunc(v.Groups, func(g catalog.Group) bool { return g.Name == "a" })]
@@ -213,10 +237,12 @@ func TestRestoredClusterMissesItsBackup(t *testing.T) {
 	plan := birth.Refounding{Plan: birth.Plan{Authority: &x509.Certificate{}}, Old: old}
 	_, v := plan.Of(1)
 	r := carry.Reports(&v)
-	if len(r) != 2 || !strings.Contains(r[0].Next, "backup configure --to /b --keep 1m --every 10s --encrypt-to age1k;") ||
+	if len(r) != 2 ||
+		!strings.Contains(r[0].Next, "backup configure --to /b --keep 1m --every 10s --encrypt-to age1k;") ||
 		!strings.Contains(r[1].Next, `standby: {of: ["https://a:2379"], except: ["x-*"]}`) {
 		t.Errorf("%+v", r)
 	}
+
 	old.Finalized = level.Numbered // which cannot store it
 	_, v = plan.Of(1)
 	if v.Groups[0].Missing != nil {

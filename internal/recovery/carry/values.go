@@ -34,12 +34,15 @@ func TenantValues(g catalog.Group, h state.Head) map[string]string {
 // headValue is Property.Value without what a keyspace changes by itself.
 func headValue(p *property.Property, h *state.Head) string {
 	chosen := *h
-	chosen.Alarms = slices.DeleteFunc(slices.Clone(h.Alarms), func(a state.Alarm) bool { return a.Member == 0 })
+	chosen.Alarms = slices.DeleteFunc(slices.Clone(h.Alarms), func(a state.Alarm) bool {
+		return a.Member == 0
+	})
 	if chosen.Quota == mvccwire.DefaultQuota {
 		chosen.Quota = 0
 	}
 	if l, _ := linkwire.Read([]byte(h.Link)); l.State != linkwire.None {
-		chosen.Link = fmt.Sprintf("follows=%t source=%v credentials=%q forward=%t", l.Follows(), l.Endpoints, l.Credentials, l.Forward)
+		chosen.Link = fmt.Sprintf("follows=%t source=%v credentials=%q forward=%t",
+			l.Follows(), l.Endpoints, l.Credentials, l.Forward)
 	}
 	return p.Value(&chosen)
 }

@@ -42,25 +42,31 @@ func (s *sources) addBackup(ctx context.Context, q *Request, place string) (err 
 			return err
 		}
 	}
+
 	lives, err := backup.Lives(ctx, source.Location)
 	if err != nil {
 		return err
 	}
+
 	own := s.ownLife()
 	if own != "" && source.Life == "" && source.Cluster == "" {
 		if later := laterLives(lives, own); len(later) > 0 {
-			return fmt.Errorf("%w: the other sources belong to life %s, after which %s has %s", ErrLives, own, source.URL, describeLives(later))
+			return fmt.Errorf("%w: the other sources belong to life %s, after which %s has %s",
+				ErrLives, own, source.URL, describeLives(later))
 		}
 		source.Life = own
 	}
+
 	r, err := backup.Open(ctx, source)
 	if err != nil {
 		return err
 	}
 	if own != "" && own != r.Life() { // the logs of two lives cannot be compared
 		r.Close()
-		return fmt.Errorf("%w: the backup is read from life %s, but the other sources belong to life %s", ErrMismatch, r.Life(), own)
+		return fmt.Errorf("%w: the backup is read from life %s, but the other sources belong to life %s",
+			ErrMismatch, r.Life(), own)
 	}
+
 	c, err := r.Saved(ctx, q.At)
 	if err != nil {
 		r.Close()
@@ -68,6 +74,7 @@ func (s *sources) addBackup(ctx context.Context, q *Request, place string) (err 
 	if err := s.add(c, err); err != nil {
 		return err
 	}
+
 	s.backup, s.life, s.history = source.URL, r.Life(), map[string][]revisions.Seen{}
 	if err := s.addHistory(ctx, r); err != nil {
 		return err
@@ -94,7 +101,9 @@ func laterLives(lives []backup.Life, own string) []backup.Life {
 	if i < 0 {
 		return nil
 	}
-	return slices.DeleteFunc(slices.Clone(lives[i+1:]), func(l backup.Life) bool { return l.Name != lives[i].Name && l.Cluster != lives[i].Cluster })
+	return slices.DeleteFunc(slices.Clone(lives[i+1:]), func(l backup.Life) bool {
+		return l.Name != lives[i].Name && l.Cluster != lives[i].Cluster
+	})
 }
 
 func describeLives(lives []backup.Life) string {
@@ -111,9 +120,12 @@ func (s *sources) noteOtherLives(lives []backup.Life) {
 	if i < 0 {
 		return
 	}
-	others := slices.DeleteFunc(slices.Clone(lives), func(l backup.Life) bool { return l.ID == s.life || l.Name != lives[i].Name })
+	others := slices.DeleteFunc(slices.Clone(lives), func(l backup.Life) bool {
+		return l.ID == s.life || l.Name != lives[i].Name
+	})
 	if len(others) > 0 {
-		s.notes = append(s.notes, fmt.Sprintf("the data comes from life %s of the backup, not from %s", describeLives(lives[i:i+1]), describeLives(others)))
+		s.notes = append(s.notes, fmt.Sprintf("the data comes from life %s of the backup, not from %s",
+			describeLives(lives[i:i+1]), describeLives(others)))
 	}
 }
 

@@ -26,16 +26,23 @@ func openFile(ctx context.Context, path string) (*saved.Cluster, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	a := &archiveFile{file: f}
 	summary, err := archive.Inspect(a.fromStart(ctx))
 	if err != nil {
 		_ = f.Close() // it was only read
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
+
 	m := summary.Manifest
 	c := &saved.Cluster{
-		ID: m.ClusterID, Name: m.Cluster, Catalog: summary.Catalog, Epoch: max(m.Epoch, summary.Catalog.Epoch),
-		Groups: map[wire.GroupID]*saved.Group{}, Archive: true, Close: func() { _ = f.Close() },
+		ID:      m.ClusterID,
+		Name:    m.Cluster,
+		Catalog: summary.Catalog,
+		Epoch:   max(m.Epoch, summary.Catalog.Epoch),
+		Groups:  map[wire.GroupID]*saved.Group{},
+		Archive: true,
+		Close:   func() { _ = f.Close() },
 	}
 	for _, h := range summary.Groups {
 		g := &saved.Group{
@@ -48,6 +55,7 @@ func openFile(ctx context.Context, path string) (*saved.Cluster, error) {
 		g.Open = func(ctx context.Context) (saved.State, error) { return a.open(ctx, h) }
 		c.Groups[h.Group], c.Epoch = g, max(c.Epoch, epoch.Epoch(h.Epoch))
 	}
+
 	c.Partial = strings.HasSuffix(m.Program, saved.PartialSuffix)
 	if c.Partial {
 		c.Notes = append(c.Notes, path+" was saved with --partial, and lacks the groups that had no leader")
@@ -74,6 +82,7 @@ func (a *archiveFile) open(ctx context.Context, want snapshotstream.Header) (_ s
 	} else if g.Group != want.Group || g.Index != want.Index {
 		return saved.State{}, fmt.Errorf("%s has changed while it was read", a.file.Name())
 	}
+
 	return saved.State{
 		Position: saved.Position{Index: g.Index, Term: g.Term, Committed: g.Index},
 		Write: func(w io.Writer) error {

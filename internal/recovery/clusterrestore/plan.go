@@ -65,6 +65,7 @@ func (p *plan) adoptNewKeyspaces() map[wire.GroupID]*choice {
 	for _, k := range p.view.Keyspaces() {
 		holders[k.Name] = k.Group
 	}
+
 	for _, source := range p.all {
 		for _, id := range slices.Sorted(maps.Keys(source.Groups)) {
 			name := source.Groups[id].NewName
@@ -72,10 +73,18 @@ func (p *plan) adoptNewKeyspaces() map[wire.GroupID]*choice {
 			if name == "" || g.Deleted || g.FormerName != "" || holders[name] >= id {
 				continue
 			} else if source.Groups[id].Open == nil && holders[name] != 0 {
-				source.Faults = append(source.Faults, fmt.Sprintf("keyspace %s is as it was before its last restore: %s", name, source.Groups[id].Fault))
+				source.Faults = append(source.Faults, fmt.Sprintf(
+					"keyspace %s is as it was before its last restore: %s",
+					name,
+					source.Groups[id].Fault,
+				))
 				continue
 			}
-			c := &choice{remark: "its trust and settings, because it is newer than the saved catalog", replaces: holders[name] != 0}
+
+			c := &choice{
+				remark:   "its trust and settings, because it is newer than the saved catalog",
+				replaces: holders[name] != 0,
+			}
 			if c.replaces {
 				p.put(catalog.Group{ID: holders[name], Deleted: true})
 			}
@@ -85,12 +94,15 @@ func (p *plan) adoptNewKeyspaces() map[wire.GroupID]*choice {
 			adopted[id], holders[name], p.view.UsesKeyspaces = c, id, true
 		}
 	}
-	p.view.Imports = nil // they end with the cluster, and one may have the id of an adopted keyspace
+	// they end with the cluster, and one may have the id of an adopted keyspace
+	p.view.Imports = nil
 	return adopted
 }
 
 func (p *plan) put(g catalog.Group) {
-	i, found := slices.BinarySearchFunc(p.view.Groups, g.ID, func(g catalog.Group, id wire.GroupID) int { return cmp.Compare(g.ID, id) })
+	i, found := slices.BinarySearchFunc(p.view.Groups, g.ID, func(g catalog.Group, id wire.GroupID) int {
+		return cmp.Compare(g.ID, id)
+	})
 	if found {
 		p.view.Groups[i] = g
 	} else {
@@ -108,11 +120,16 @@ func (p *plan) dropLeftOut() (err error) {
 		switch _, listed := c.describe(); {
 		case c.group.Name == "" || !listed:
 		case c.leftOut():
-			missing = append(missing, catalog.Missing{Keyspace: c.group.Name, Name: property.Keys, Value: "no source had a usable state"})
+			missing = append(missing, catalog.Missing{
+				Keyspace: c.group.Name,
+				Name:     property.Keys,
+				Value:    "no source had a usable state",
+			})
 		case c.remark != "":
 			missing = append(missing, catalog.Missing{Keyspace: c.group.Name, Name: property.Terms})
 		}
 	}
+
 	p.recordMissing(missing)
 	var state bytes.Buffer
 	_, err = p.view.WriteState(&state)
@@ -134,8 +151,11 @@ func (p *plan) recordMissing(missing []catalog.Missing) {
 	meta, _ := p.view.FindGroup(wire.MetadataGroup)
 	if was := p.view.Level(); was < level.Version05 {
 		p.view.Finalized, meta.Access = level.Version05, meta.Access.Packed()
-		p.notes = append(p.notes, fmt.Sprintf("the upgrade level rises from %d to %d, so that status can report what is missing: all nodes need this version",
-			was, level.Version05))
+		p.notes = append(p.notes, fmt.Sprintf(
+			"the upgrade level rises from %d to %d, so that status can report what is missing: all nodes need this version",
+			was,
+			level.Version05,
+		))
 	}
 	meta.Missing = catalog.WithMissing(meta.Missing, missing...)
 	p.put(meta)
@@ -184,12 +204,14 @@ func (c *choice) describe() (_ Group, listed bool) {
 		g.Lacks = "everything: " + cmp.Or(g.Lacks, "it was never saved")
 		return g, g.Lost && c.group.Until == 0
 	}
+
 	g.From, g.Lacks, g.Lost = best.From, cmp.Or(best.Fault, best.Lacks), best.Fault != "" || c.replaces
 	var committed wire.Index
 	for _, offer := range c.offers {
 		committed = max(committed, offer.Committed)
 		if offer != best && offer.Open != nil && offer.Index > max(best.Index, offer.Committed) {
-			g.Lacks = join(g.Lacks, fmt.Sprintf("the end of the log in %s, which is not known to be committed", offer.From))
+			g.Lacks = join(g.Lacks, fmt.Sprintf("the end of the log in %s, which is not known to be committed",
+				offer.From))
 		}
 	}
 	if committed > best.Index {
@@ -208,28 +230,38 @@ func join(a, b string) string {
 }
 
 func (p *plan) result() Result {
-	r := Result{Cluster: p.base.Name, Backup: p.backup, Life: p.life, BackupSettings: p.view.Backup(), Notes: slices.Clone(p.notes)}
+	r := Result{
+		Cluster:        p.base.Name,
+		Backup:         p.backup,
+		Life:           p.life,
+		BackupSettings: p.view.Backup(),
+		Notes:          slices.Clone(p.notes),
+	}
 	for _, n := range p.view.Topology.Nodes {
 		if n.State != catalog.NodeRemoved {
 			r.Nodes = append(r.Nodes, n)
 		}
 	}
+
 	for _, m := range carry.ClusterMissing(property.WholeCluster, p.view) {
 		if m.Name == property.Backup {
 			r.BackupFlags = "--to " + m.Value
 		}
 	}
+
 	meta := p.base.Groups[wire.MetadataGroup]
 	r.Groups = []Group{{From: meta.From, Lacks: meta.Lacks}}
 	if meta.Committed > meta.Index {
 		r.Groups[0].Lacks = fmt.Sprintf("the committed entries %d to %d of its log", meta.Index+1, meta.Committed)
 		r.Groups[0].Lost = true
 	}
+
 	for _, c := range p.choices {
 		if g, listed := c.describe(); listed {
 			r.Groups = append(r.Groups, g)
 		}
 	}
+
 	for _, source := range p.all {
 		r.Losses = append(r.Losses, source.Faults...)
 		r.Notes = append(r.Notes, source.Notes...)

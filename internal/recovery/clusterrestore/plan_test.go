@@ -15,9 +15,22 @@ import (
 )
 
 func newView() *catalog.View {
-	founded := birth.Plan{Name: "test", Authority: &x509.Certificate{}, Nodes: map[wire.NodeID]string{1: "a:1"}, Groups: 1, Replication: 1}
+	founded := birth.Plan{
+		Name:        "test",
+		Authority:   &x509.Certificate{},
+		Nodes:       map[wire.NodeID]string{1: "a:1"},
+		Groups:      1,
+		Replication: 1,
+	}
 	b := founded.Of(1)
-	return &catalog.View{Settings: b.Settings, Topology: b.Topology, Groups: b.Groups, Routing: b.Routing, Upgraded: true, Finalized: level.Numbered}
+	return &catalog.View{
+		Settings:  b.Settings,
+		Topology:  b.Topology,
+		Groups:    b.Groups,
+		Routing:   b.Routing,
+		Upgraded:  true,
+		Finalized: level.Numbered,
+	}
 }
 
 func TestNewKeyspaceWithoutAUsableStateIsALoss(t *testing.T) {
@@ -25,12 +38,21 @@ func TestNewKeyspaceWithoutAUsableStateIsALoss(t *testing.T) {
 	for _, name := range []string{"new", "old"} {
 		view := newView()
 		view.UsesKeyspaces = true
-		view.Groups = append(view.Groups, catalog.Group{ID: 2, Kind: catalog.KeyspaceKind, Name: "old", Voters: []wire.NodeID{1}}.Founded())
-		groups := map[wire.GroupID]*saved.Group{0: {}, 1: {Open: open}, 2: {Open: open}, 3: {NewName: name, Fault: "its base is missing"}}
+		view.Groups = append(
+			view.Groups,
+			catalog.Group{ID: 2, Kind: catalog.KeyspaceKind, Name: "old", Voters: []wire.NodeID{1}}.Founded(),
+		)
+		groups := map[wire.GroupID]*saved.Group{
+			0: {},
+			1: {Open: open},
+			2: {Open: open},
+			3: {NewName: name, Fault: "its base is missing"},
+		}
 		p, err := newPlan(t.Context(), &sources{all: []*saved.Cluster{{Catalog: view, Groups: groups}}})
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if r := p.result(); !r.HasLoss() {
 			t.Errorf("the keyspace %s is no loss: %+v", name, r)
 		}
@@ -45,7 +67,9 @@ func TestLevelRisesOnlyToReportWhatIsMissing(t *testing.T) {
 	for to, want := range map[string]catalog.Level{"": level.Numbered, "/mnt/backups": level.Version05} {
 		view := newView()
 		view.Groups[0].Backup.To = to
-		p, err := newPlan(t.Context(), &sources{all: []*saved.Cluster{{Catalog: view, Groups: map[wire.GroupID]*saved.Group{wire.MetadataGroup: {}}}}})
+		p, err := newPlan(t.Context(), &sources{
+			all: []*saved.Cluster{{Catalog: view, Groups: map[wire.GroupID]*saved.Group{wire.MetadataGroup: {}}}},
+		})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -98,6 +98,7 @@ func Run(ctx context.Context, q Request) (Result, error) {
 	if err := q.check(); err != nil {
 		return Result{}, err
 	}
+
 	s, err := openSources(ctx, &q)
 	defer s.close()
 	if err != nil {
@@ -106,10 +107,12 @@ func Run(ctx context.Context, q Request) (Result, error) {
 	if err := restore.CheckEmpty(q.Node.Dir); q.DryRun && err != nil {
 		s.notes = append(s.notes, "the restore would be refused: "+err.Error())
 	}
+
 	p, err := newPlan(ctx, s)
 	if err != nil {
 		return Result{}, err
 	}
+
 	r := p.result()
 	r.Notes = append(r.Notes, carry.ClusterNotes(property.WholeCluster, p.view)...)
 	if r.HasLoss() && !q.AcceptLoss {
@@ -117,12 +120,14 @@ func Run(ctx context.Context, q Request) (Result, error) {
 	} else if q.DryRun {
 		return r, nil
 	}
+
 	q.Node.BumpRevision, q.Node.BumpTime = 0, time.Now()
 	restored, err := restore.RunFrom(q.Node, newStream(ctx, p, &q))
 	r = p.result()
 	if restored.Notes != "" {
 		r.Notes = append(r.Notes, strings.Split(restored.Notes, "\n")...)
 	}
+
 	r.Restored = restored
 	if revisions.Long(restored.Revision) {
 		r.Notes = append(r.Notes, revisions.Warning)

@@ -47,7 +47,12 @@ type lostCluster struct {
 
 func simulate(t *testing.T, test func(*testing.T, *lostCluster)) {
 	testenv.Bubble(t, func(t *testing.T) {
-		c := &lostCluster{Cluster: etcdtest.Simulate(t, etcdtest.Options{Nodes: 3}), t: t, bucket: t.TempDir(), dirs: map[flotilla.NodeID]string{}}
+		c := &lostCluster{
+			Cluster: etcdtest.Simulate(t, etcdtest.Options{Nodes: 3}),
+			t:       t,
+			bucket:  t.TempDir(),
+			dirs:    map[flotilla.NodeID]string{},
+		}
 		for _, id := range c.Running() {
 			c.dirs[id] = c.Node(id).Dir
 		}
@@ -62,7 +67,10 @@ func (c *lostCluster) ship() { _ = syncutil.Sleep(c.t.Context(), 11*time.Second)
 
 func (c *lostCluster) put(node flotilla.NodeID, keyspace, value string) int64 {
 	c.t.Helper()
-	r, err := etcdserverpb.NewKVClient(c.Dial(node, keyspace)).Put(c.t.Context(), &etcdserverpb.PutRequest{Key: []byte("k"), Value: []byte(value)})
+	r, err := etcdserverpb.NewKVClient(c.Dial(node, keyspace)).Put(
+		c.t.Context(),
+		&etcdserverpb.PutRequest{Key: []byte("k"), Value: []byte(value)},
+	)
 	must(c.t, err)
 	return r.Header.Revision
 }
@@ -89,7 +97,12 @@ func (c *lostCluster) try(ctx context.Context, q clusterrestore.Request) (cluste
 	must(c.t, err)
 	credentials, err := bundle.Credentials()
 	must(c.t, err)
-	q.Node = restore.Config{Dir: c.t.TempDir(), NodeID: 1, Nodes: map[flotilla.NodeID]string{1: "127.0.0.1:1"}, TLS: pki.NewSource(credentials)}
+	q.Node = restore.Config{
+		Dir:    c.t.TempDir(),
+		NodeID: 1,
+		Nodes:  map[flotilla.NodeID]string{1: "127.0.0.1:1"},
+		TLS:    pki.NewSource(credentials),
+	}
 	r, err := clusterrestore.Run(ctx, q)
 	if left, _ := os.ReadDir(q.Node.Dir); len(left) > 0 && (err != nil || q.DryRun) {
 		c.t.Errorf("after %v, the directory has %v", err, left)
@@ -115,7 +128,10 @@ func (c *lostCluster) restore(q clusterrestore.Request) (restored *etcdtest.Clus
 // expect checks the key of a keyspace, and that its revision is above one.
 func expect(t *testing.T, c *etcdtest.Cluster, keyspace, value string, above int64) {
 	t.Helper()
-	r, err := etcdserverpb.NewKVClient(c.Dial(1, keyspace)).Range(t.Context(), &etcdserverpb.RangeRequest{Key: []byte("k")})
+	r, err := etcdserverpb.NewKVClient(c.Dial(1, keyspace)).Range(
+		t.Context(),
+		&etcdserverpb.RangeRequest{Key: []byte("k")},
+	)
 	if err != nil || len(r.Kvs) != 1 || string(r.Kvs[0].Value) != value || r.Header.Revision <= above {
 		t.Errorf("keyspace %s has %v, %v; want %q above revision %d", keyspace, r, err, value, above)
 	}
@@ -148,6 +164,7 @@ func TestEachKeyspaceComesFromItsNewestSource(t *testing.T) {
 			_, _ = stale.Put(ctx, &etcdserverpb.PutRequest{Key: []byte("k"), Value: []byte("never acknowledged")})
 			cancel()
 		}
+
 		c.Kill(cutOff)
 		before := filepath.Join(t.TempDir(), "before")
 		must(t, os.CopyFS(before, os.DirFS(c.bucket+".away")))
@@ -155,6 +172,7 @@ func TestEachKeyspaceComesFromItsNewestSource(t *testing.T) {
 		if !errors.Is(err, clusterrestore.ErrBackup) {
 			t.Errorf("without its backup: %v", err)
 		}
+
 		must(t, os.Rename(c.bucket+".away", c.bucket))
 		c.ship()
 		revision := c.put(other, "default", "new")
@@ -167,10 +185,12 @@ func TestEachKeyspaceComesFromItsNewestSource(t *testing.T) {
 		for _, keyspace := range []string{"default", "unshipped", "later"} {
 			expect(t, restored, keyspace, "new", revision+1e9)
 		}
+
 		g := groupOf(r, "default")
 		if g.From != c.bucket || !strings.Contains(g.Lacks, "not known to be committed") {
 			t.Errorf("default is described as %+v", g)
 		}
+
 		for restored.Join(); len(restored.Running()) < 3; {
 			restored.Join()
 		}
@@ -212,18 +232,23 @@ func TestDamageIsAvoidedOrNeedsConsent(t *testing.T) {
 		}
 
 		q := clusterrestore.Request{From: []string{c.bucket}}
-		if r, err := c.try(t.Context(), q); !errors.Is(err, clusterrestore.ErrLoss) || !groupOf(r, "default").Lost || groupOf(r, "intact").Lost {
+		if r, err := c.try(t.Context(), q); !errors.Is(err, clusterrestore.ErrLoss) ||
+			!groupOf(r, "default").Lost ||
+			groupOf(r, "intact").Lost {
 			t.Errorf("from the damaged backup: %+v, %v", r.Groups, err)
 		}
+
 		q.AcceptLoss = true
 		restored, _ := c.restore(q)
 		if _, made := restored.Node(1).Host.View().Keyspace("default"); made {
 			t.Error("a keyspace of which nothing is left was made empty")
 		}
+
 		missing := restored.Node(1).Host.View().Missing()
 		if len(missing) != 2 || missing[0].Name != "backup" || missing[1].Keyspace != "default" {
 			t.Errorf("status reports as missing: %v", missing)
 		}
+
 		expect(t, restored, "intact", "v", 0)
 
 		q.From = append(q.From, c.dirs[lagging])
@@ -232,11 +257,15 @@ func TestDamageIsAvoidedOrNeedsConsent(t *testing.T) {
 		if !groupOf(r, "default").Lost {
 			t.Errorf("the older state from the directory counts as whole: %+v", r.Groups)
 		}
+
 		restored, _ = c.restore(clusterrestore.Request{From: []string{c.bucket, c.dirs[leader]}})
 		expect(t, restored, "default", "damaged", 0)
 
 		must(t, os.Truncate(packs[len(packs)-1], 10))
-		if r, err := c.try(t.Context(), clusterrestore.Request{From: []string{c.bucket}, DryRun: true}); !errors.Is(err, clusterrestore.ErrLoss) {
+		if r, err := c.try(t.Context(), clusterrestore.Request{
+			From:   []string{c.bucket},
+			DryRun: true,
+		}); !errors.Is(err, clusterrestore.ErrLoss) {
 			t.Errorf("with a pack that has lost its index: %+v, %v", r, err)
 		}
 	})
@@ -251,12 +280,18 @@ func TestEarlierMomentGoesOnAboveAllRevisions(t *testing.T) {
 		reader, err := backup.Open(t.Context(), backup.Source{Location: bucket.Location{URL: c.bucket}})
 		must(t, err)
 		defer reader.Close()
+
 		state, err := reader.Restore(t.Context(), "default", backup.Moment{})
 		must(t, err)
 		var stream strings.Builder
 		_, err = state.WriteTo(&stream)
 		must(t, errors.Join(err, state.Close()))
-		_, err = c.Client().RestoreKeyspace(t.Context(), "default", strings.NewReader(stream.String()), client.RestoreOptions{State: true, Replace: true, Bump: 5e13})
+		_, err = c.Client().RestoreKeyspace(
+			t.Context(),
+			"default",
+			strings.NewReader(stream.String()),
+			client.RestoreOptions{State: true, Replace: true, Bump: 5e13},
+		)
 		must(t, err)
 		c.ship()
 		highest := c.put(1, "default", "late")
@@ -318,7 +353,10 @@ func TestEncryptedBackupNeedsItsKey(t *testing.T) {
 	simulate(t, func(t *testing.T, c *lostCluster) {
 		key, err := age.GenerateX25519Identity()
 		must(t, err)
-		must(t, c.Client().ConfigureBackup(t.Context(), catalog.Backup{To: c.bucket, Recipients: []string{key.Recipient().String()}}))
+		must(t, c.Client().ConfigureBackup(t.Context(), catalog.Backup{
+			To:         c.bucket,
+			Recipients: []string{key.Recipient().String()},
+		}))
 		c.put(1, "default", "secret")
 		c.ship()
 		c.lose()
@@ -327,7 +365,11 @@ func TestEncryptedBackupNeedsItsKey(t *testing.T) {
 		if !errors.Is(err, clusterrestore.ErrBackup) || !errors.Is(err, backup.ErrKey) {
 			t.Errorf("without the key: %v", err)
 		}
-		q = clusterrestore.Request{From: []string{c.bucket}, Backup: backup.Source{IdentityFiles: []string{filepath.Join(t.TempDir(), "key")}}}
+
+		q = clusterrestore.Request{
+			From:   []string{c.bucket},
+			Backup: backup.Source{IdentityFiles: []string{filepath.Join(t.TempDir(), "key")}},
+		}
 		must(t, os.WriteFile(q.Backup.IdentityFiles[0], []byte(key.String()), 0o600))
 		restored, r := c.restore(q)
 		expect(t, restored, "default", "secret", 0)

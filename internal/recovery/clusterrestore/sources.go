@@ -40,6 +40,7 @@ func sortPlaces(from []string) (p places, _ error) {
 			p.backups = append(p.backups, place)
 			continue
 		}
+
 		has := func(name string) bool {
 			_, err := os.Lstat(filepath.Join(place, name))
 			return err == nil
@@ -50,17 +51,21 @@ func sortPlaces(from []string) (p places, _ error) {
 		case info.Mode().IsRegular():
 			p.files = append(p.files, place)
 		case !info.IsDir():
-			return p, usagef("%s is neither a file nor a directory: an archive is read twice, so save it to a file first", place)
+			return p, usagef("%s is neither a file nor a directory: an archive is read twice, so save it to a file first",
+				place)
 		case has("catalog.db"):
 			p.dirs = append(p.dirs, place)
 		case has("log") || has("snap"):
-			return p, usagef("%s looks like a data directory, but cannot be used without its catalog.db: leave it out", place)
+			return p, usagef("%s looks like a data directory, but cannot be used without its catalog.db: leave it out",
+				place)
 		default:
 			p.backups = append(p.backups, place)
 		}
 	}
+
 	if len(p.backups) > 1 {
-		return p, usagef("neither %s nor %s is a data directory or an archive, and only one source can be a backup", p.backups[0], p.backups[1])
+		return p, usagef("neither %s nor %s is a data directory or an archive, and only one source can be a backup",
+			p.backups[0], p.backups[1])
 	}
 	return p, nil
 }
@@ -82,6 +87,7 @@ func openSources(ctx context.Context, q *Request) (*sources, error) {
 			return s, err
 		}
 	}
+
 	for _, path := range p.files {
 		if err := s.add(openFile(ctx, path)); err != nil {
 			return s, err
@@ -95,10 +101,15 @@ func openSources(ctx context.Context, q *Request) (*sources, error) {
 
 func openDirectories(ctx context.Context, dirs []string) (*saved.Cluster, error) {
 	machines := &Machines{}
-	c, err := salvage.Open(ctx, salvage.Config{Dirs: dirs, NewMachine: machines.Next, Kept: KeyspaceFiles})
+	c, err := salvage.Open(ctx, salvage.Config{
+		Dirs:       dirs,
+		NewMachine: machines.Next,
+		Kept:       KeyspaceFiles,
+	})
 	if err != nil {
 		return nil, err
 	}
+
 	closeFiles := c.Close
 	c.Begin, c.Close = func(scratch string) { machines.Parent = scratch }, func() {
 		machines.Discard()
@@ -133,7 +144,8 @@ func (s *sources) add(c *saved.Cluster, err error) error {
 	case c.ID != first.ID:
 		return fmt.Errorf("%w: %s is of cluster %s, and %s of cluster %s", ErrMismatch, a, first.ID, b, c.ID)
 	case !shareDisk(first.Catalog, c.Catalog):
-		return fmt.Errorf("%w: %s and %s have no node's disk in common, so the cluster may have been bootstrapped again between them", ErrMismatch, a, b)
+		return fmt.Errorf("%w: %s and %s have no node's disk in common, so the cluster may have been bootstrapped again between them",
+			ErrMismatch, a, b)
 	}
 	return nil
 }

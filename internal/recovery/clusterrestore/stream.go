@@ -61,6 +61,7 @@ func (s *stream) Each(scratch string, write func(saved.Snapshot) error) error {
 			source.Begin(scratch)
 		}
 	}
+
 	for done, c := range s.choices {
 		if err := context.Cause(s.ctx); err != nil {
 			return err
@@ -78,6 +79,7 @@ func (s *stream) Each(scratch string, write func(saved.Snapshot) error) error {
 			return err
 		}
 	}
+
 	if r := s.result(); r.HasLoss() && !s.request.AcceptLoss {
 		return ErrLoss
 	}
@@ -94,6 +96,7 @@ func (s *stream) open(c *choice) (saved.State, error) {
 		} else if err != nil {
 			return state, err
 		}
+
 		s.notes = append(s.notes, state.Notes...)
 		if state.Fault != "" {
 			best.Position, best.Fault = state.Position, state.Fault
@@ -131,7 +134,11 @@ func (s *stream) pass(c *choice, state saved.State, write func(saved.Snapshot) e
 		return guard.Catch(func() error { return state.Write(counted) })
 	}, func(body io.Reader) error {
 		return write(saved.Snapshot{
-			Group: c.group.ID, Index: max(state.Index, 1), Term: max(state.Term, 1), Body: untilDone{s.ctx, body}, History: s.history[c.group.Name],
+			Group:   c.group.ID,
+			Index:   max(state.Index, 1),
+			Term:    max(state.Term, 1),
+			Body:    untilDone{s.ctx, body},
+			History: s.history[c.group.Name],
 		})
 	})
 }

@@ -42,7 +42,12 @@ type Bucket struct {
 // NewBackup returns the backup of a cluster. It is read only if a node says that it has more than the survivors.
 func NewBackup(c *client.Client, o BackupOptions) *Bucket {
 	o.Timeout = cmp.Or(o.Timeout, time.Minute)
-	return &Bucket{cluster: c, options: o, readers: map[string]*backup.Reader{}, deleted: map[string]bool{}}
+	return &Bucket{
+		cluster: c,
+		options: o,
+		readers: map[string]*backup.Reader{},
+		deleted: map[string]bool{},
+	}
 }
 
 // Close frees the connections to the bucket.
@@ -129,9 +134,11 @@ func copiesOf(groups []*ops.GroupRecovery) (copies []ops.BackupCopy) {
 func (b *Bucket) Check(ctx context.Context, groups []*ops.GroupRecovery) (notes []string, _ error) {
 	for _, g := range groups {
 		if g.Backup.Doubt != "" {
-			g.Problem = g.Backup.Describe() + "; move that object away, or go on with --without-backup, which leaves the backup as it is"
+			g.Problem = g.Backup.Describe() +
+				"; move that object away, or go on with --without-backup, which leaves the backup as it is"
 		}
 	}
+
 	for life, some := range keyspacesByLife(groups) {
 		var problems []error
 		r, err := b.reader(ctx, life)
@@ -150,6 +157,7 @@ func (b *Bucket) Check(ctx context.Context, groups []*ops.GroupRecovery) (notes 
 			}
 		}
 	}
+
 	notes, err := b.planRestrictions(ctx)
 	if err != nil && ctx.Err() == nil {
 		notes = append(notes, err.Error())
@@ -186,7 +194,11 @@ func (b *Bucket) Restore(ctx context.Context, groups []*ops.GroupRecovery) (note
 			}
 			continue
 		}
-		saved := &savedTerms{turn: make(chan struct{}, 1), open: func() (*backup.Reader, error) { return b.open(ctx, life) }}
+
+		saved := &savedTerms{
+			turn: make(chan struct{}, 1),
+			open: func() (*backup.Reader, error) { return b.open(ctx, life) },
+		}
 		said := make([][]string, len(some))
 		problems := r.RestoreCopies(ctx, copiesOf(some), func(i int, s *backup.State, bump int64) (err error) {
 			said[i], err = b.restoreKeyspace(ctx, some[i], s, savedKeyspace{saved, bump})
@@ -203,6 +215,7 @@ func (b *Bucket) Restore(ctx context.Context, groups []*ops.GroupRecovery) (note
 			}
 		}
 	}
+
 	for _, g := range groups {
 		if g.Keyspace == "" && g.Problem == "" && !g.Done {
 			b.restoreGroup(ctx, g)
@@ -223,20 +236,31 @@ func (b *Bucket) restoreGroup(ctx context.Context, g *ops.GroupRecovery) {
 	if err != nil && unread != nil {
 		leaveUndecided(g, unread)
 	} else if err != nil {
-		g.Problem = fmt.Sprintf("%s, but this has failed: %.400v; --without-backup goes on without it, and leaves it in the backup", g.Backup.Describe(), err)
+		g.Problem = fmt.Sprintf("%s, but this has failed: %.400v; --without-backup goes on without it, and leaves it in the backup",
+			g.Backup.Describe(), err)
 	}
 }
 
 // restoreKeyspace gives the keyspace's name to a new group with the state s, and removes the old group, of which s has all that was committed.
-func (b *Bucket) restoreKeyspace(ctx context.Context, g *ops.GroupRecovery, s *backup.State, saved keyspacerestore.Backup) ([]string, error) {
-	if g.Keyspace != g.Backup.Name { // a restore has replaced it already, perhaps that of a command which was interrupted
-		note := fmt.Sprintf("it had been replaced, and is removed; life %s of the backup has it as %s, up to revision %d", g.Backup.Life, g.Backup.Name, s.Revision)
-		err := b.call(ctx, func(ctx context.Context) error { return b.cluster.ForceDeleteKeyspace(ctx, g.Keyspace) })
+func (b *Bucket) restoreKeyspace(
+	ctx context.Context,
+	g *ops.GroupRecovery,
+	s *backup.State,
+	saved keyspacerestore.Backup,
+) ([]string, error) {
+	// a restore has replaced it already, perhaps that of a command which was interrupted
+	if g.Keyspace != g.Backup.Name {
+		note := fmt.Sprintf("it had been replaced, and is removed; life %s of the backup has it as %s, up to revision %d",
+			g.Backup.Life, g.Backup.Name, s.Revision)
+		err := b.call(ctx, func(ctx context.Context) error {
+			return b.cluster.ForceDeleteKeyspace(ctx, g.Keyspace)
+		})
 		if err != nil {
 			return nil, err
 		}
 		return []string{note}, nil
 	}
+
 	var result keyspacerestore.Result
 	write := func(w io.Writer) error {
 		_, err := s.WriteTo(w)
@@ -244,11 +268,14 @@ func (b *Bucket) restoreKeyspace(ctx context.Context, g *ops.GroupRecovery, s *b
 	}
 	err := byteio.Pipe(write, func(data io.Reader) (err error) {
 		result, err = keyspacerestore.Keyspace(ctx, unsurveyed{b.cluster}, keyspacerestore.Request{
-			Name: g.Keyspace, Options: client.RestoreOptions{State: true, Replace: true, Recover: true}, Timeout: b.options.Timeout,
-			Source: keyspacerestore.FromBackup(saved, g.Keyspace, s, false),
+			Name:    g.Keyspace,
+			Options: client.RestoreOptions{State: true, Replace: true, Recover: true},
+			Timeout: b.options.Timeout,
+			Source:  keyspacerestore.FromBackup(saved, g.Keyspace, s, false),
 			// The operator has confirmed the plan, and the saved trust is later than all that the cluster knows.
-			Confirm: func(bool) error { return nil }, ConfirmAccess: func(backup.Terms) error { return nil },
-			Data: func() io.Reader { return data },
+			Confirm:       func(bool) error { return nil },
+			ConfirmAccess: func(backup.Terms) error { return nil },
+			Data:          func() io.Reader { return data },
 		})
 		return err
 	})

@@ -45,7 +45,12 @@ type lagging struct {
 // simulateLagging calls test once node 1 is cut off. The keyspaces default and shop then have one key.
 func simulateLagging(t *testing.T, settings catalog.Backup, before func(*lagging), test func(*testing.T, *lagging)) {
 	testenv.Bubble(t, func(t *testing.T) {
-		c := &lagging{Cluster: etcdtest.Simulate(t, etcdtest.Options{Nodes: 3}), t: t, bucket: t.TempDir(), revisions: map[string]int64{}}
+		c := &lagging{
+			Cluster:   etcdtest.Simulate(t, etcdtest.Options{Nodes: 3}),
+			t:         t,
+			bucket:    t.TempDir(),
+			revisions: map[string]int64{},
+		}
 		c.Create("shop")
 		c.admin, settings.To = c.Client(), c.bucket
 		testenv.Must(t, c.admin.ConfigureBackup(t.Context(), settings))
@@ -54,6 +59,7 @@ func simulateLagging(t *testing.T, settings catalog.Backup, before func(*lagging
 		if before != nil {
 			before(c)
 		}
+
 		c.wait(11)
 		c.Isolate(1)
 		c.wait(5)
@@ -91,13 +97,21 @@ func (c *lagging) recover(ctx context.Context, o disaster.BackupOptions, dryRun 
 	o.Source.TempDir = c.t.TempDir()
 	b := disaster.NewBackup(c.admin, o)
 	defer b.Close()
-	return disaster.Recover(ctx, c.admin, disaster.Request{Gone: []flotilla.NodeID{2, 3}, DryRun: dryRun, WithoutBackup: o.WithoutBackup, Backup: b})
+	return disaster.Recover(ctx, c.admin, disaster.Request{
+		Gone:          []flotilla.NodeID{2, 3},
+		DryRun:        dryRun,
+		WithoutBackup: o.WithoutBackup,
+		Backup:        b,
+	})
 }
 
 // expect checks the keys of a keyspace at the survivor, and that its revision has not fallen.
 func (c *lagging) expect(name string, want ...string) {
 	c.t.Helper()
-	r, err := pb.NewKVClient(c.Dial(1, name)).Range(c.t.Context(), &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}})
+	r, err := pb.NewKVClient(c.Dial(1, name)).Range(c.t.Context(), &pb.RangeRequest{
+		Key:      []byte{0},
+		RangeEnd: []byte{0},
+	})
 	testenv.Must(c.t, err)
 	var keys []string
 	for _, kv := range r.Kvs {
@@ -176,6 +190,7 @@ func TestRecoveryTakesWhatOnlyTheBackupHas(t *testing.T) {
 			must(err)
 			c.put(2, name, "late")
 		}
+
 		c.put(2, "shop", "late")
 		_, err := c.admin.Put(ctx, []byte("late"), []byte("v"))
 		must(err)
@@ -186,34 +201,53 @@ func TestRecoveryTakesWhatOnlyTheBackupHas(t *testing.T) {
 		must(err)
 		c.put(2, "mail", "restored")
 		c.wait(11)
-		must(errors.Join(c.admin.SetKeyspaceOpen(ctx, "shop", false), c.admin.DistrustAuthorities(ctx, "shop"), c.admin.Revoke(ctx, revoked),
-			c.admin.SetKeyspaceOpen(ctx, "newcomer", true), c.admin.SetKeyspaceOpen(ctx, "mail", true), c.admin.SetKeyspaceSuspended(ctx, "default", true),
-			c.admin.DeleteKeyspace(ctx, "brief"), c.admin.DeleteKeyspace(ctx, "doomed")))
+		must(errors.Join(
+			c.admin.SetKeyspaceOpen(ctx, "shop", false),
+			c.admin.DistrustAuthorities(ctx, "shop"),
+			c.admin.Revoke(ctx, revoked),
+			c.admin.SetKeyspaceOpen(ctx, "newcomer", true),
+			c.admin.SetKeyspaceOpen(ctx, "mail", true),
+			c.admin.SetKeyspaceSuspended(ctx, "default", true),
+			c.admin.DeleteKeyspace(ctx, "brief"),
+			c.admin.DeleteKeyspace(ctx, "doomed"),
+		))
 		c.loseOthers()
 
 		plan, err := c.recover(ctx, disaster.BackupOptions{}, true)
 		must(err)
 		r, err := c.recover(ctx, disaster.BackupOptions{}, false)
 		must(err)
-		want := []string{"default from survivor", "doomed from survivor", "mail from backup", "newcomer from backup", "shop from backup"}
+		want := []string{
+			"default from survivor", "doomed from survivor", "mail from backup", "newcomer from backup",
+			"shop from backup",
+		}
 		if !slices.Equal(sourcesOf(plan), want) || !slices.Equal(sourcesOf(r), want) {
 			t.Errorf("planned %q, and done %q", sourcesOf(plan), sourcesOf(r))
 		}
+
 		c.expect("shop", "early", "late")
 		c.expect("newcomer", "late")
 		c.expect("mail", "late", "restored")
 		c.expectKeyspaces("default", "doomed", "mail", "newcomer", "shop")
-		c.expectNotes(r, "the deletion of keyspace doomed", "the opening of keyspace mail", "keyspace brief was created and deleted")
+		c.expectNotes(r, "the deletion of keyspace doomed",
+			"the opening of keyspace mail", "keyspace brief was created and deleted")
 		if item, err := c.admin.Get(ctx, []byte("late")); err != nil || string(item.Value) != "v" {
 			t.Errorf("kv has %+v, %v", item, err)
 		}
+
 		view := c.Node(1).Host.View()
-		for name, want := range map[string]catalog.Access{"shop": {}, "mail": {}, "default": {Suspended: true}, "newcomer": {Open: true}} {
+		for name, want := range map[string]catalog.Access{
+			"shop":     {},
+			"mail":     {},
+			"default":  {Suspended: true},
+			"newcomer": {Open: true},
+		} {
 			id, _ := view.Keyspace(name)
 			if g, _ := view.FindGroup(id); !g.Access.Equal(want) {
 				t.Errorf("%s has the access %+v", name, g.Access)
 			}
 		}
+
 		if _, found := view.FindRevocation(revoked.Kind, revoked.Name); !found {
 			t.Error("the revocation is lost")
 		}
@@ -234,38 +268,53 @@ func TestRepeatWithTheKeyFindsTheEarlierLife(t *testing.T) {
 	testenv.Must(t, err)
 	keyFile := filepath.Join(t.TempDir(), "key")
 	testenv.Must(t, os.WriteFile(keyFile, []byte(key.String()), 0o600))
-	simulateLagging(t, catalog.Backup{Recipients: []string{key.Recipient().String()}, EverySeconds: 10}, nil, func(t *testing.T, c *lagging) {
-		_, err := c.admin.CreateKeyspace(t.Context(), "newcomer")
-		testenv.Must(t, err)
-		c.put(2, "newcomer", "late")
-		c.put(2, "shop", "late")
-		_, err = c.admin.Put(t.Context(), []byte("late"), []byte("v"))
-		testenv.Must(t, err)
-		c.loseOthers()
-		_, err = c.recover(t.Context(), disaster.BackupOptions{}, false)
-		e, ok := errors.AsType[*disaster.IncompleteError](err)
-		if !ok || len(e.Groups) != 3 || !strings.Contains(err.Error(), "--identity") {
-			t.Fatalf("without the key: %v", err)
-		}
-		c.expect("default", "early")
-		c.expectBackupFindings("backup_left_behind")
-		r, err := c.recover(t.Context(), disaster.BackupOptions{Source: backup.Source{IdentityFiles: []string{keyFile}}}, false)
-		if err != nil || len(r.Groups) != 3 || !r.Groups[0].Backup.Earlier {
-			t.Fatalf("with the key: %+v, %v", r.Groups, err)
-		}
-		if item, err := c.admin.Get(t.Context(), []byte("late")); err != nil || string(item.Value) != "v" {
-			t.Errorf("kv has %+v, %v", item, err)
-		}
-		c.expect("shop", "early", "late")
-		c.expect("newcomer", "late")
-		c.expectKeyspaces("default", "newcomer", "shop")
-		c.expectBackupFindings()
-		_, err = c.admin.RestoreKeyspace(t.Context(), "shop", nil, client.RestoreOptions{State: true, Replace: true, Recover: true})
-		if err == nil ||
-			!strings.Contains(err.Error(), "has all its voters") {
-			t.Errorf("a second recovery at the same time: %v", err)
-		}
-	})
+	simulateLagging(
+		t,
+		catalog.Backup{Recipients: []string{key.Recipient().String()}, EverySeconds: 10},
+		nil,
+		func(t *testing.T, c *lagging) {
+			_, err := c.admin.CreateKeyspace(t.Context(), "newcomer")
+			testenv.Must(t, err)
+			c.put(2, "newcomer", "late")
+			c.put(2, "shop", "late")
+			_, err = c.admin.Put(t.Context(), []byte("late"), []byte("v"))
+			testenv.Must(t, err)
+			c.loseOthers()
+			_, err = c.recover(t.Context(), disaster.BackupOptions{}, false)
+			e, ok := errors.AsType[*disaster.IncompleteError](err)
+			if !ok || len(e.Groups) != 3 || !strings.Contains(err.Error(), "--identity") {
+				t.Fatalf("without the key: %v", err)
+			}
+
+			c.expect("default", "early")
+			c.expectBackupFindings("backup_left_behind")
+			r, err := c.recover(
+				t.Context(),
+				disaster.BackupOptions{Source: backup.Source{IdentityFiles: []string{keyFile}}},
+				false,
+			)
+			if err != nil || len(r.Groups) != 3 || !r.Groups[0].Backup.Earlier {
+				t.Fatalf("with the key: %+v, %v", r.Groups, err)
+			}
+
+			if item, err := c.admin.Get(t.Context(), []byte("late")); err != nil || string(item.Value) != "v" {
+				t.Errorf("kv has %+v, %v", item, err)
+			}
+			c.expect("shop", "early", "late")
+			c.expect("newcomer", "late")
+			c.expectKeyspaces("default", "newcomer", "shop")
+			c.expectBackupFindings()
+			_, err = c.admin.RestoreKeyspace(t.Context(), "shop", nil, client.RestoreOptions{
+				State:   true,
+				Replace: true,
+				Recover: true,
+			})
+			if err == nil ||
+				!strings.Contains(err.Error(), "has all its voters") {
+				t.Errorf("a second recovery at the same time: %v", err)
+			}
+		},
+	)
 }
 
 // objects returns the content of the keyspaces' objects in the bucket, by path.
@@ -294,8 +343,11 @@ func TestGoingOnWithoutTheBackupLeavesItAsItIs(t *testing.T) {
 				repairBucket := func() error { return os.WriteFile(last, []byte(had[last]), 0o600) }
 				if fault == "away" {
 					breakBucket = func() error { return os.Rename(c.bucket, c.bucket+".away") }
-					repairBucket = func() error { return errors.Join(os.RemoveAll(c.bucket), os.Rename(c.bucket+".away", c.bucket)) }
+					repairBucket = func() error {
+						return errors.Join(os.RemoveAll(c.bucket), os.Rename(c.bucket+".away", c.bucket))
+					}
 				}
+
 				testenv.Must(t, breakBucket())
 				_, err := c.recover(t.Context(), disaster.BackupOptions{}, false)
 				e, ok := errors.AsType[*disaster.IncompleteError](err)
@@ -303,20 +355,27 @@ func TestGoingOnWithoutTheBackupLeavesItAsItIs(t *testing.T) {
 					fault == "away" && !errors.Is(err, disaster.ErrBackupUnreadable) {
 					t.Fatalf("it is not left to the operator: %v", err)
 				}
+
 				_, err = c.recover(t.Context(), disaster.BackupOptions{WithoutBackup: true}, false)
 				testenv.Must(t, errors.Join(err, repairBucket()))
 				c.expect("shop", "early")
 				c.put(1, "shop", "after")
 				c.wait(30)
 				life := c.Node(1).Host.View().Identity.ClusterID.String()
-				r, err := backup.Open(t.Context(), backup.Source{Location: bucket.Location{URL: c.bucket}, Life: life, TempDir: t.TempDir()})
+				r, err := backup.Open(t.Context(), backup.Source{
+					Location: bucket.Location{URL: c.bucket},
+					Life:     life,
+					TempDir:  t.TempDir(),
+				})
 				testenv.Must(t, err)
 				defer r.Close()
+
 				s, err := r.Restore(t.Context(), "shop", backup.Moment{})
 				testenv.Must(t, err)
 				defer s.Close()
 				if s.Revision != 3 || c.Node(1).Host.View().Backup().Life == "" {
-					t.Errorf("the first life has revision %d, and the present one is %q", s.Revision, c.Node(1).Host.View().Backup().Life)
+					t.Errorf("the first life has revision %d, and the present one is %q",
+						s.Revision, c.Node(1).Host.View().Backup().Life)
 				}
 			})
 		})
@@ -348,6 +407,7 @@ func TestInterruptedRestoresAreRepeated(t *testing.T) {
 			}
 			runs++
 		}
+
 		t.Log(runs, "runs")
 		for _, name := range names {
 			c.expect(name, "late")
@@ -382,10 +442,12 @@ func TestADrainedNodeSendsACopyToAnother(t *testing.T) {
 		only, err := client.Direct(s.NativeConfig(1, pki.AllRights()))
 		testenv.Must(t, err)
 		defer only.Close()
+
 		_, err = only.CopyKeyspace(testenv.Context(t, time.Second), "default", "copy", 0)
 		if !errors.Is(err, client.ErrUnavailable) {
 			t.Errorf("a client that knows only the drained node does not go on trying: %v", err)
 		}
+
 		_, err = admin.CopyKeyspace(s.ctx, "default", "copy", 0)
 		testenv.Must(t, err)
 		s.Kill(2)
@@ -409,7 +471,10 @@ func TestALifeThatBeganDuringAnOutageIsListedBeforeItHasObjects(t *testing.T) {
 		life := c.Node(1).Host.View().Backup().Life
 		_, err = os.Stat(filepath.Join(c.bucket, life, "packs"))
 		testenv.Must(t, err)
-		r, err := backup.Open(t.Context(), backup.Source{Location: bucket.Location{URL: c.bucket}, Life: backup.LatestLife})
+		r, err := backup.Open(t.Context(), backup.Source{
+			Location: bucket.Location{URL: c.bucket},
+			Life:     backup.LatestLife,
+		})
 		testenv.Must(t, err)
 		defer r.Close()
 		if r.Life() != life {

@@ -44,6 +44,7 @@ func (b *Bucket) findLostChanges(ctx context.Context) (changes []lostChange, _ e
 	if err == nil && len(review.LaterCatalogs) > 0 {
 		live, err = b.liveCatalog(ctx)
 	}
+
 	for i := 0; err == nil && i < len(review.LaterCatalogs); i++ {
 		var later *catalog.View
 		later, err = b.savedCatalog(ctx, review.LaterCatalogs[i])
@@ -53,7 +54,9 @@ func (b *Bucket) findLostChanges(ctx context.Context) (changes []lostChange, _ e
 	}
 	if err != nil && b.options.WithoutBackup {
 		b.unsettled = b.unsettled && review.Error == ""
-		return append(changes, lostChange{what: fmt.Sprintf("any revocation, suspension or withdrawal of trust that only the backup has (%v)", err)}), nil
+		return append(changes, lostChange{
+			what: fmt.Sprintf("any revocation, suspension or withdrawal of trust that only the backup has (%v)", err),
+		}), nil
 	} else if err != nil {
 		return changes, fmt.Errorf("the backup may have revocations, suspensions and withdrawals of trust that the survivors lack, but this has failed: %w; %s",
 			err, remedy(err))
@@ -85,14 +88,21 @@ func (b *Bucket) liveCatalog(ctx context.Context) (view *catalog.View, err error
 func (b *Bucket) lostRevocations(live, later *catalog.View) (changes []lostChange) {
 	for _, r := range later.Revocations() {
 		known, found := live.FindRevocation(r.Kind, r.Name)
-		if certauth.IsRecord(r) || r.Until < uint64(time.Now().Unix()) || found && (r.Kind != catalog.RevokedKeyspace || known.At >= r.At) {
+		if certauth.IsRecord(r) ||
+			r.Until < uint64(time.Now().Unix()) ||
+			found && (r.Kind != catalog.RevokedKeyspace || known.At >= r.At) {
 			continue
 		}
+
 		changes = append(changes, lostChange{"the revocation " + r.String(), func(ctx context.Context) error {
 			if r.Kind != catalog.RevokedKeyspace {
 				return b.cluster.Revoke(ctx, r)
 			}
-			_, err := ops.RepeatRevocation.Call(ctx, b.cluster, ops.RevocationRequest{Keyspace: r.Name, At: r.At, Until: r.Until})
+			_, err := ops.RepeatRevocation.Call(ctx, b.cluster, ops.RevocationRequest{
+				Keyspace: r.Name,
+				At:       r.At,
+				Until:    r.Until,
+			})
 			return err
 		}})
 	}
@@ -132,6 +142,7 @@ func (b *Bucket) lostGroupChanges(live, later *catalog.View) (changes []lostChan
 			name("the deletion of keyspace %s", g.Name)
 		}
 	}
+
 	for g := range later.Live() {
 		if _, known := live.FindGroup(g.ID); !known && g.Name == "" && !live.Swept(g.ID) {
 			name("the creation of group %d, which is not a keyspace", g.ID)
@@ -149,20 +160,34 @@ func (b *Bucket) lostAccessChanges(name string, live, later catalog.Access) (cha
 			changes = append(changes, lostChange{what + " keyspace " + name, repeat})
 		}
 	}
-	add(later.Suspended && !live.Suspended, "the suspension of", func(ctx context.Context) error { return b.cluster.SetKeyspaceSuspended(ctx, name, true) })
+	add(later.Suspended && !live.Suspended, "the suspension of", func(ctx context.Context) error {
+		return b.cluster.SetKeyspaceSuspended(ctx, name, true)
+	})
 	add(!later.Suspended && live.Suspended, "the resumption of", nil)
-	add(!later.Open && live.Open, "the closing of", func(ctx context.Context) error { return b.cluster.SetKeyspaceOpen(ctx, name, false) })
+	add(!later.Open && live.Open, "the closing of", func(ctx context.Context) error {
+		return b.cluster.SetKeyspaceOpen(ctx, name, false)
+	})
 	add(later.Open && !live.Open, "the opening of", nil)
 	for _, ca := range live.Authorities {
-		add(!slices.Contains(later.Authorities, ca), fmt.Sprintf("the end of the trust in the CA %.8x by", ca.Fingerprint()),
-			func(ctx context.Context) error { return b.cluster.DistrustAuthorities(ctx, name, ca.Fingerprint()) })
+		add(
+			!slices.Contains(later.Authorities, ca),
+			fmt.Sprintf("the end of the trust in the CA %.8x by", ca.Fingerprint()),
+			func(ctx context.Context) error {
+				return b.cluster.DistrustAuthorities(ctx, name, ca.Fingerprint())
+			},
+		)
 	}
+
 	for _, issuer := range live.Issuers {
-		add(!slices.Contains(later.Issuers, issuer), fmt.Sprintf("the end of the trust in cluster %s by", issuer.Cluster),
+		add(
+			!slices.Contains(later.Issuers, issuer),
+			fmt.Sprintf("the end of the trust in cluster %s by", issuer.Cluster),
 			func(ctx context.Context) error {
 				return b.cluster.DistrustAuthorities(ctx, name, issuer.CA.Fingerprint())
-			})
+			},
+		)
 	}
+
 	for _, issuer := range later.Issuers {
 		add(!slices.Contains(live.Issuers, issuer), fmt.Sprintf("the trust in cluster %s by", issuer.Cluster), nil)
 	}
@@ -214,20 +239,31 @@ func (b *Bucket) Finish(ctx context.Context) (notes []string, _ error) {
 	if err != nil {
 		return nil, err
 	}
+
 	for _, k := range review.Keyspaces {
 		how := fmt.Sprintf("`flotilla keyspace restore %s --life %s`", k.Name, k.Life)
 		switch {
 		case b.deleted[k.Name]:
-			notes = append(notes, fmt.Sprintf("keyspace %s was created and deleted on the gone nodes; if it is wanted, use %s", k.Name, how))
+			notes = append(notes, fmt.Sprintf(
+				"keyspace %s was created and deleted on the gone nodes; if it is wanted, use %s",
+				k.Name,
+				how,
+			))
 		case !k.Only:
-			notes = append(notes, fmt.Sprintf("keyspace %s goes on as the survivors have it, but the gone nodes had replaced it: %s; %s takes that",
-				k.Name, k.Describe(), how))
+			notes = append(notes, fmt.Sprintf(
+				"keyspace %s goes on as the survivors have it, but the gone nodes had replaced it: %s; %s takes that",
+				k.Name,
+				k.Describe(),
+				how,
+			))
 		case !b.options.WithoutBackup:
 			return notes, fmt.Errorf("keyspace %s is still only in the backup: repeat the command", k.Name)
 		default:
-			notes = append(notes, fmt.Sprintf("keyspace %s is only in the backup, up to revision %d; %s brings it back", k.Name, k.Revision, how))
+			notes = append(notes, fmt.Sprintf("keyspace %s is only in the backup, up to revision %d; %s brings it back",
+				k.Name, k.Revision, how))
 		}
 	}
+
 	if lives := review.Lives(); len(lives) > 0 {
 		err = b.call(ctx, func(ctx context.Context) error {
 			_, err := ops.SettleBackup.Call(ctx, b.cluster, ops.Lives{IDs: lives})

@@ -27,6 +27,7 @@ func TestASlowRestoreSparesAKeyspaceThatWasRecoveredMeanwhile(t *testing.T) {
 		r, err := backup.Open(ctx, backup.Source{Location: bucket.Location{URL: c.bucket}, TempDir: t.TempDir()})
 		testenv.Must(t, err)
 		defer r.Close()
+
 		s, err := r.Restore(ctx, "shop", backup.Moment{})
 		testenv.Must(t, err)
 		var saved bytes.Buffer
@@ -39,7 +40,11 @@ func TestASlowRestoreSparesAKeyspaceThatWasRecoveredMeanwhile(t *testing.T) {
 		defer from.Close()
 		restored := make(chan error, 1)
 		go func() {
-			_, err := c.admin.RestoreKeyspace(ctx, "shop", from, client.RestoreOptions{State: true, Replace: true, Recover: true})
+			_, err := c.admin.RestoreKeyspace(ctx, "shop", from, client.RestoreOptions{
+				State:   true,
+				Replace: true,
+				Recover: true,
+			})
 			restored <- err
 		}()
 		c.wait(3)
@@ -71,7 +76,11 @@ func TestARepeatedRestrictionNeedsConsent(t *testing.T) {
 		b := disaster.NewBackup(c.admin, disaster.BackupOptions{Source: backup.Source{TempDir: t.TempDir()}})
 		defer b.Close()
 		declined := errors.New("declined")
-		r, err := disaster.Recover(ctx, c.admin, disaster.Request{Gone: gone, Backup: b, Confirm: func(*disaster.Result) error { return declined }})
+		r, err := disaster.Recover(ctx, c.admin, disaster.Request{
+			Gone:    gone,
+			Backup:  b,
+			Confirm: func(*disaster.Result) error { return declined },
+		})
 		if !errors.Is(err, declined) || len(r.Groups) > 0 {
 			t.Errorf("%+v, %v", r, err)
 		}

@@ -25,8 +25,10 @@ func (r *run) plan(ctx context.Context) (err error) {
 		r.Done, r.KeptQuorum = true, true
 		return r.planGroups(ctx)
 	}
+
 	r.Recovery, err = call(ctx, r, ops.PlanRecovery, r.lost)
-	if errors.Is(err, client.ErrUsage) { // either all nodes run version 0.4, or the same error comes again
+	// either all nodes run version 0.4, or the same error comes again
+	if errors.Is(err, client.ErrUsage) {
 		r.lost.WithQuorum = false
 		r.Recovery, err = call(ctx, r, ops.PlanRecovery, r.lost)
 		if err == nil {
@@ -47,9 +49,16 @@ func (r *run) leaveGroups() {
 		if g.Keyspace == "" {
 			problem += "`flotilla group recover`"
 		} else {
-			problem += "`flotilla keyspace restore " + g.Keyspace + "`, from the backup or from `flotilla keyspace export --stale`"
+			problem += "`flotilla keyspace restore " + g.Keyspace +
+				"`, from the backup or from `flotilla keyspace export --stale`"
 		}
-		r.Groups = append(r.Groups, ops.GroupRecovery{Group: g.ID, Keyspace: g.Keyspace, Survivors: g.Survivors, From: ops.FromNothing, Problem: problem})
+		r.Groups = append(r.Groups, ops.GroupRecovery{
+			Group:     g.ID,
+			Keyspace:  g.Keyspace,
+			Survivors: g.Survivors,
+			From:      ops.FromNothing,
+			Problem:   problem,
+		})
 	}
 }
 
@@ -62,6 +71,7 @@ func (r *run) planGroups(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+
 		groups = append(groups, page.Groups...)
 		for _, g := range page.OnlyInBackup {
 			g.From = ops.FromBackup
@@ -74,17 +84,20 @@ func (r *run) planGroups(ctx context.Context) error {
 		if page.BackupError != "" {
 			r.BackupError = page.BackupError
 		}
+
 		r.needsLevel = r.needsLevel || page.Finalizes
 		q.After = page.Next
 		if page.Next == 0 {
 			break
 		}
 	}
+
 	r.Groups = groups
 	r.Finalizes = r.Finalizes || r.needsLevel
 	if err := r.checkBackup(ctx); err != nil {
 		return err
 	}
+
 	for i := range r.Groups {
 		g := &r.Groups[i]
 		if g.From == ops.FromEmpty && !r.request.AcceptEmpty {
@@ -100,12 +113,14 @@ func (r *run) planUndrain(ctx context.Context) error {
 	if len(r.from(ops.FromBackup))+len(r.from(ops.FromEmpty)) == 0 {
 		return nil
 	}
+
 	ctx, cancel := r.bounded(ctx)
 	defer cancel()
 	st, err := r.cluster.Status(ctx)
 	if err != nil {
 		return err
 	}
+
 	var drained []wire.NodeID
 	for _, n := range st.Nodes {
 		switch {
@@ -116,9 +131,13 @@ func (r *run) planUndrain(ctx context.Context) error {
 			drained = append(drained, n.ID)
 		}
 	}
+
 	r.drained = drained
 	for _, id := range drained {
-		r.note(fmt.Sprintf("the drain or removal of node %d ends, because no other survivor takes the replicas of the groups that are rebuilt", id))
+		r.note(
+			fmt.Sprintf("the drain or removal of node %d ends, because no other survivor takes the replicas of the groups that are rebuilt",
+				id),
+		)
 	}
 	return nil
 }

@@ -35,10 +35,15 @@ type run struct {
 // a refusal or that of q.Confirm, and nothing has changed. In every case the call may be repeated.
 func Recover(ctx context.Context, c Cluster, q Request) (Result, error) {
 	q.Timeout = cmp.Or(q.Timeout, time.Minute)
-	r := &run{cluster: c, request: q, lost: ops.LostNodes{Nodes: slices.Compact(slices.Sorted(slices.Values(q.Gone))), WithQuorum: true}}
+	r := &run{
+		cluster: c,
+		request: q,
+		lost:    ops.LostNodes{Nodes: slices.Compact(slices.Sorted(slices.Values(q.Gone))), WithQuorum: true},
+	}
 	if err := r.plan(ctx); err != nil || q.DryRun {
 		return r.Result, err
 	}
+
 	if err := r.checkReadable(); err != nil {
 		return r.Result, err
 	}
@@ -47,6 +52,7 @@ func Recover(ctx context.Context, c Cluster, q Request) (Result, error) {
 			return r.Result, err
 		}
 	}
+
 	err := r.carryOut(ctx)
 	if _, incomplete := errors.AsType[*IncompleteError](err); err != nil && !incomplete {
 		err = &BegunError{err}
@@ -59,7 +65,9 @@ func Recover(ctx context.Context, c Cluster, q Request) (Result, error) {
 func (r *run) changesSomething() bool {
 	return !r.Done || r.needsLevel ||
 		slices.ContainsFunc(r.Groups, func(g ops.GroupRecovery) bool { return g.Problem == "" }) ||
-		slices.ContainsFunc(r.Notes, func(note string) bool { return strings.HasPrefix(note, repeatedNote) })
+		slices.ContainsFunc(r.Notes, func(note string) bool {
+			return strings.HasPrefix(note, repeatedNote)
+		})
 }
 
 func (r *run) bounded(ctx context.Context) (context.Context, context.CancelFunc) {
@@ -81,15 +89,18 @@ func (r *run) carryOut(ctx context.Context) error {
 			return err
 		}
 	}
+
 	crashpoint.Here(crashpoint.RecoverCatalog)
 	if !r.lost.WithQuorum {
 		return r.incomplete()
 	}
 	if r.needsLevel {
-		if err := r.finalize(ctx); err != nil { // the groups of kv do without it, and the nodes refuse the keyspaces
+		// the groups of kv do without it, and the nodes refuse the keyspaces
+		if err := r.finalize(ctx); err != nil {
 			r.note("finalizing the upgrade has failed: " + err.Error())
 		}
 	}
+
 	r.undrain(ctx)
 	backup := r.request.Backup
 	var restricted error
@@ -98,6 +109,7 @@ func (r *run) carryOut(ctx context.Context) error {
 		notes, restricted = backup.Restrict(ctx)
 		r.note(notes...)
 	}
+
 	r.recoverGroups(ctx)
 	crashpoint.Here(crashpoint.RecoverGroups)
 	if err := cmp.Or(context.Cause(ctx), r.incomplete(), restricted); err != nil || backup == nil {
@@ -158,6 +170,7 @@ func (r *run) recoverGroups(ctx context.Context) {
 	for batch := range slices.Chunk(inPlace, ops.MaxGroupsPerRequest) {
 		running.Go(func() { r.rescue(ctx, batch) })
 	}
+
 	running.Go(func() {
 		for _, g := range emptied {
 			reply, err := call(ctx, r, ops.RecoverGroup, ops.LostGroup{Group: g.Group, AcceptEmpty: true})
@@ -170,16 +183,21 @@ func (r *run) recoverGroups(ctx context.Context) {
 	if len(restored) > 0 {
 		r.note(r.request.Backup.Restore(ctx, restored)...)
 	}
+
 	running.Wait()
 	back := map[wire.GroupID]bool{}
 	for _, g := range r.Groups {
 		back[g.Group] = g.Done
 	}
+
 	before := len(r.WithoutQuorum)
-	r.WithoutQuorum = slices.DeleteFunc(r.WithoutQuorum, func(g ops.GroupWithoutQuorum) bool { return back[g.ID] })
+	r.WithoutQuorum = slices.DeleteFunc(r.WithoutQuorum, func(g ops.GroupWithoutQuorum) bool {
+		return back[g.ID]
+	})
 	if len(r.WithoutQuorum) == 0 {
 		r.WithoutQuorum = nil
 	}
+
 	r.Serving += uint64(before - len(r.WithoutQuorum))
 	if r.incomplete() == nil {
 		r.Serving = r.Serving + r.MoreWithoutQuorum
@@ -193,18 +211,21 @@ func (r *run) rescue(ctx context.Context, groups []*ops.GroupRecovery) {
 	for _, g := range groups {
 		waiting[g.Group] = g
 	}
+
 	problem := "its recovery has begun, and goes on when you repeat the command"
 	for progress := time.Now(); len(waiting) > 0 && time.Since(progress) < r.request.Timeout; {
 		q := ops.LostGroups{WithoutBackup: r.request.WithoutBackup}
 		for id := range waiting {
 			q.Groups = append(q.Groups, id)
 		}
+
 		slices.Sort(q.Groups)
 		reply, err := call(ctx, r, ops.RecoverGroups, q)
 		if err != nil {
 			problem = fmt.Sprintf("%s (%v)", problem, err)
 			break
 		}
+
 		for _, now := range reply.Groups {
 			if g := waiting[now.Group]; g != nil {
 				g.Done = now.Done
@@ -223,7 +244,9 @@ func (r *run) rescue(ctx context.Context, groups []*ops.GroupRecovery) {
 }
 
 func (r *run) incomplete() error {
-	left := slices.DeleteFunc(slices.Clone(r.Groups), func(g ops.GroupRecovery) bool { return g.Done })
+	left := slices.DeleteFunc(slices.Clone(r.Groups), func(g ops.GroupRecovery) bool {
+		return g.Done
+	})
 	if len(left) == 0 {
 		return nil
 	}

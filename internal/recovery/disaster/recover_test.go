@@ -129,7 +129,9 @@ func (s *site) awaitHealthy() {
 	c := s.Client()
 	s.until("a healthy status", func(ctx context.Context) error {
 		st, err := c.Survey(ctx)
-		if err == nil && (st.Verdict != protocol.Healthy || slices.ContainsFunc(st.Groups, func(g protocol.GroupStatus) bool { return len(g.Voters) < 3 })) {
+		if err == nil &&
+			(st.Verdict != protocol.Healthy ||
+				slices.ContainsFunc(st.Groups, func(g protocol.GroupStatus) bool { return len(g.Voters) < 3 })) {
 			err = fmt.Errorf("%s: %+v", st.Verdict, st.Findings)
 		}
 		return err
@@ -150,7 +152,8 @@ func TestOneCommandBringsEveryTenantBackAfterAColdStart(t *testing.T) {
 		_, err = admin.Put(s.ctx, []byte("kept"), nil)
 		testenv.Must(t, err)
 		before := s.put(2, "default", "kept")
-		time.Sleep(5 * time.Second) // a replica that falls asleep stores its commit index, without which it serves no read after a crash
+		// a replica that falls asleep stores its commit index, without which it serves no read after a crash
+		time.Sleep(5 * time.Second)
 		q := s.lose(1, 2, 3)
 		s.Restart(1)
 		q.Gone = q.Gone[1:]
@@ -184,16 +187,19 @@ func TestOneCommandBringsEveryTenantBackAfterAColdStart(t *testing.T) {
 		if err != declined || plan.Done || len(plan.Groups) != 4 || s.Node(1).Host.View().Recovery().Index != 0 {
 			t.Fatalf("the plan is %+v, and without consent: %v", plan, err)
 		}
+
 		for _, g := range plan.Groups {
 			if g.From != ops.FromSurvivor || g.Source != 1 || g.Done || g.Follows != (g.Keyspace == "standby") {
 				t.Errorf("in the plan: %+v", g)
 			}
 		}
+
 		q.Confirm = nil
 		r := s.recover(q)
 		if !r.Done || r.KeptQuorum || len(r.Groups) != 4 || len(r.WithoutQuorum) > 0 || r.Serving != 4 {
 			t.Errorf("the result is %+v", r)
 		}
+
 		after := s.expectKey(1, "default", "kept")
 		q.Confirm = func(*disaster.Result) error { return declined }
 		again := s.recover(q)
@@ -203,6 +209,7 @@ func TestOneCommandBringsEveryTenantBackAfterAColdStart(t *testing.T) {
 		if written := origin.put(1, "default", "followed"); s.expectKey(1, "standby", "followed") != written {
 			t.Errorf("the standby is not at the source's revision %d", written)
 		}
+
 		if view := s.Node(1).Host.View(); !view.IsSuspended(s.groupOf("paused")) {
 			t.Error("the suspension has ended")
 		}
@@ -247,7 +254,11 @@ func TestTenantsThatKeptTheirQuorumSeeNoFailure(t *testing.T) {
 	for name, c := range map[string]struct {
 		gone    []flotilla.NodeID
 		removed bool
-	}{"two": {gone: []flotilla.NodeID{4, 5}}, "two, removed": {[]flotilla.NodeID{4, 5}, true}, "three": {gone: []flotilla.NodeID{3, 4, 5}}} {
+	}{
+		"two":          {gone: []flotilla.NodeID{4, 5}},
+		"two, removed": {[]flotilla.NodeID{4, 5}, true},
+		"three":        {gone: []flotilla.NodeID{3, 4, 5}},
+	} {
 		t.Run(name, func(t *testing.T) {
 			onSite(t, 5, 0, func(t *testing.T, s *site) { loseSomeOfFive(t, s, c.gone, c.removed) })
 		})
@@ -262,11 +273,14 @@ func loseSomeOfFive(t *testing.T, s *site, gone []flotilla.NodeID, removed bool)
 		s.put(1, name, "kept")
 		left[name] = 0
 	}
+
 	s.awaitHealthy()
 	var kept []string
 	for name := range left {
 		g, _ := s.Node(1).Host.View().FindGroup(s.groupOf(name))
-		left[name] = len(slices.DeleteFunc(slices.Clone(g.Members.Voters), func(n flotilla.NodeID) bool { return slices.Contains(gone, n) }))
+		left[name] = len(slices.DeleteFunc(slices.Clone(g.Members.Voters), func(n flotilla.NodeID) bool {
+			return slices.Contains(gone, n)
+		}))
 		if left[name] > 1 {
 			kept = append(kept, name)
 		}
@@ -274,11 +288,13 @@ func loseSomeOfFive(t *testing.T, s *site, gone []flotilla.NodeID, removed bool)
 	if len(kept) == 0 || len(kept) == len(left) {
 		t.Fatalf("the tenants have so many voters left: %v", left)
 	}
+
 	q := s.lose(gone...)
 	time.Sleep(5 * time.Second) // for the elections
 	for i := 0; removed && i < len(gone); i++ {
 		testenv.Must(t, s.Client().ForceRemoveNode(s.ctx, gone[i]))
 	}
+
 	stop := s.writeWithoutFailure(kept)
 	q.AcceptEmpty = true
 	r, err := disaster.Recover(s.ctx, s.Client(), q)
@@ -293,6 +309,7 @@ func loseSomeOfFive(t *testing.T, s *site, gone []flotilla.NodeID, removed bool)
 	} else {
 		testenv.Must(t, err)
 	}
+
 	for name, voters := range left {
 		if slices.Contains(lost, name) != (voters == 0) {
 			t.Errorf("%s had %d voters left, and these are not back: %v", name, voters, lost)
@@ -300,6 +317,7 @@ func loseSomeOfFive(t *testing.T, s *site, gone []flotilla.NodeID, removed bool)
 			t.Errorf("%s had %d voters left, and is at revision %d", name, voters, s.expectKey(2, name, "kept"))
 		}
 	}
+
 	recorded, hadQuorum := s.Node(1).Host.View().Recovery(), len(gone) == 2
 	if r.KeptQuorum != hadQuorum || !slices.Equal(recorded.Gone, gone) || (len(recorded.Forks) == 0) != hadQuorum {
 		t.Errorf("the result is %+v, and the catalog has %+v", r.Recovery, recorded)
@@ -326,6 +344,7 @@ func (s *site) writeWithoutFailure(keyspaces []string) (stop func()) {
 			})
 		}
 	}
+
 	return func() {
 		cancel()
 		writers.Wait()
@@ -338,9 +357,11 @@ func TestAHalfUpgradedClusterGetsWhatItCanAndTheRestLater(t *testing.T) {
 		q := s.lose(2, 3)
 		r, err := disaster.Recover(s.ctx, s.Client(), q)
 		e, _ := errors.AsType[*disaster.IncompleteError](err)
-		if e == nil || !r.Done || len(e.Groups) != 1 || !strings.Contains(e.Error(), "keyspace default") || !strings.Contains(e.Error(), "upgrade them") {
+		if e == nil || !r.Done || len(e.Groups) != 1 || !strings.Contains(e.Error(), "keyspace default") ||
+			!strings.Contains(e.Error(), "upgrade them") {
 			t.Fatalf("%v: %+v", err, r)
 		}
+
 		_, err = s.Client().Put(s.ctx, []byte("kv"), nil)
 		testenv.Must(t, err)
 
@@ -372,6 +393,7 @@ func TestEveryMomentRestoresAfterARecovery(t *testing.T) {
 		reader, err := backup.Open(s.ctx, backup.Source{Location: bucket.Location{URL: place}})
 		testenv.Must(t, err)
 		defer reader.Close()
+
 		for revision, want := range map[int64]int64{0: last, before: before, first - 1: first - 1, first: first} {
 			state, err := reader.Restore(s.ctx, "default", backup.Moment{Revision: revision})
 			testenv.Must(t, err)
@@ -380,6 +402,7 @@ func TestEveryMomentRestoresAfterARecovery(t *testing.T) {
 				t.Errorf("--revision %d gives %d, want %d", revision, state.Revision, want)
 			}
 		}
+
 		state, err := reader.Restore(s.ctx, "default", backup.Moment{Revision: before + 5})
 		if !errors.Is(err, backup.ErrNoMoment) {
 			t.Errorf("a skipped revision gives %+v, %v", state, err)
@@ -392,7 +415,10 @@ func TestAKeyspaceThatIsLeftClosedComesFromTheBackup(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		var closed []string
 		s := &site{t: t, ctx: testenv.Context(t, 30*time.Minute)}
-		s.Cluster = etcdtest.Simulate(t, etcdtest.Options{Nodes: 3, Host: func(c *flotilla.Config) { c.LeaveClosed = closed }})
+		s.Cluster = etcdtest.Simulate(t, etcdtest.Options{
+			Nodes: 3,
+			Host:  func(c *flotilla.Config) { c.LeaveClosed = closed },
+		})
 		testenv.Must(t, s.Client().ConfigureBackup(s.ctx, catalog.Backup{To: t.TempDir()}))
 		before := s.put(1, "default", "kept")
 		time.Sleep(20 * time.Second)
@@ -401,6 +427,7 @@ func TestAKeyspaceThatIsLeftClosedComesFromTheBackup(t *testing.T) {
 		s.Restart(1)
 		saved := disaster.NewBackup(s.Client(), disaster.BackupOptions{})
 		defer saved.Close()
+
 		q.Backup = saved
 		r := s.recover(q)
 		if r.Groups[1].From != ops.FromBackup || s.expectKey(1, "default", "kept") <= before {

@@ -31,6 +31,7 @@ func TestAKeyspaceIsRecoveredAfterItsNodesHaveRejoinedEmpty(t *testing.T) {
 				voters = slices.Clone(g.Members.Voters)
 			}
 		}
+
 		s.expectKey(voters[0], "default", "kept")
 		join = []string{s.Node(voters[0]).Host.Addr()}
 		for _, id := range voters[1:] {
@@ -38,10 +39,12 @@ func TestAKeyspaceIsRecoveredAfterItsNodesHaveRejoinedEmpty(t *testing.T) {
 			s.Kill(id)
 			testenv.Must(t, os.RemoveAll(dir))
 		}
+
 		for _, id := range voters[1:] {
 			s.Restart(id)
 		}
-		time.Sleep(5 * time.Second) // the emptied nodes try to rejoin, and the survivor notices that its groups have no quorum
+		// the emptied nodes try to rejoin, and the survivor notices that its groups have no quorum
+		time.Sleep(5 * time.Second)
 		if r := s.recover(disaster.Request{}); len(r.Groups) == 0 {
 			t.Errorf("no group has needed a recovery: %+v", r)
 		}

@@ -77,6 +77,7 @@ func Keyspace(ctx context.Context, c Cluster, q Request) (r Result, err error) {
 		}
 		q.Options.Bump = max(q.Options.Bump, bump)
 	}
+
 	err = a.prepare(ctx, &q)
 	if err == nil {
 		a.announce(ctx)
@@ -122,6 +123,7 @@ func (a *applier) prepare(ctx context.Context, q *Request) error {
 	if q.DataOnly {
 		return a.prepareCopy(ctx, q)
 	}
+
 	if err := q.Confirm(false); err != nil || q.Source.terms == nil {
 		return err
 	}
@@ -133,6 +135,7 @@ func (a *applier) prepare(ctx context.Context, q *Request) error {
 	} else if err != nil {
 		return err
 	}
+
 	a.terms = terms
 	if terms.Access.Open || len(terms.Access.Authorities)+len(terms.Access.Issuers) > 0 {
 		a.denied = q.ConfirmAccess(terms)

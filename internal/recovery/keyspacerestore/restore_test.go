@@ -85,7 +85,9 @@ func (f *fake) Command(_ context.Context, name string, request []byte) ([]byte, 
 }
 
 func (f *fake) Survey(context.Context) (client.Status, error) {
-	return client.Status{Keyspaces: []protocol.KeyspaceStatus{{Name: "b", Revision: 99}, {Name: "a", Revision: f.live}}}, nil
+	return client.Status{
+		Keyspaces: []protocol.KeyspaceStatus{{Name: "b", Revision: 99}, {Name: "a", Revision: f.live}},
+	}, nil
 }
 
 func (f *fake) KeyspaceSettings(context.Context, string) (map[string]string, error) {
@@ -95,7 +97,12 @@ func (f *fake) KeyspaceSettings(context.Context, string) (map[string]string, err
 	return nil, nil
 }
 
-func (f *fake) RestoreKeyspace(_ context.Context, _ string, _ io.Reader, o client.RestoreOptions) (client.Imported, error) {
+func (f *fake) RestoreKeyspace(
+	_ context.Context,
+	_ string,
+	_ io.Reader,
+	o client.RestoreOptions,
+) (client.Imported, error) {
 	f.bump, f.missingAtData = o.Bump, f.missingNames()
 	return client.Imported{}, f.change("data")
 }
@@ -134,9 +141,13 @@ func (f *fake) RevisionBump(_ context.Context, _ string, saved, live int64) (int
 // request returns a restore of revision 3 that replaces keyspace "a", with everything confirmed.
 func (f *fake) request() Request {
 	return Request{
-		Name: "a", Options: client.RestoreOptions{Replace: true}, Timeout: time.Minute,
-		Source:  FromBackup(f, "a", &backup.State{Revision: 3}, false),
-		Confirm: func(bool) error { return nil }, ConfirmAccess: func(backup.Terms) error { return nil }, Data: func() io.Reader { return nil },
+		Name:          "a",
+		Options:       client.RestoreOptions{Replace: true},
+		Timeout:       time.Minute,
+		Source:        FromBackup(f, "a", &backup.State{Revision: 3}, false),
+		Confirm:       func(bool) error { return nil },
+		ConfirmAccess: func(backup.Terms) error { return nil },
+		Data:          func() io.Reader { return nil },
 	}
 }
 
@@ -158,6 +169,7 @@ func TestWhichSavedTermsReturn(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	trusted, declined := []catalog.Authority{catalog.Authority(ca.Certificate.Raw)}, errors.New("declined")
 	now := uint64(time.Now().Unix())
 	revocation := func(kind, name string, at uint64) catalog.Revocation {
@@ -181,11 +193,16 @@ func TestWhichSavedTermsReturn(t *testing.T) {
 		"a damaged catalog":     {func(f *fake, _ *Request) { f.termsErr = backup.ErrNoMoment }, "data", 1, false},
 		"an unreadable catalog": {func(f *fake, _ *Request) { f.termsErr = context.DeadlineExceeded }, "", 0, true},
 		"restore declined":      {func(_ *fake, q *Request) { q.Confirm = func(bool) error { return declined } }, "", 0, true},
-		"access declined":       {func(_ *fake, q *Request) { q.ConfirmAccess = func(backup.Terms) error { return declined } }, restricting, 2, false},
-		"a revocation fails":    {func(f *fake, _ *Request) { f.refused = "serial:1f" }, "serial:1f", 1, true},
-		"the data is refused":   {func(f *fake, _ *Request) { f.refused = "data" }, "serial:1f data", 0, true},
-		"suspending fails":      {func(f *fake, _ *Request) { f.refused = "suspend" }, restricting, 3, false},
-		"a shared CA":           {func(f *fake, _ *Request) { f.terms.Shared = trusted }, restricting + " open", 1, false},
+		"access declined": {
+			func(_ *fake, q *Request) { q.ConfirmAccess = func(backup.Terms) error { return declined } },
+			restricting,
+			2,
+			false,
+		},
+		"a revocation fails":  {func(f *fake, _ *Request) { f.refused = "serial:1f" }, "serial:1f", 1, true},
+		"the data is refused": {func(f *fake, _ *Request) { f.refused = "data" }, "serial:1f data", 0, true},
+		"suspending fails":    {func(f *fake, _ *Request) { f.refused = "suspend" }, restricting, 3, false},
+		"a shared CA":         {func(f *fake, _ *Request) { f.terms.Shared = trusted }, restricting + " open", 1, false},
 		"a shared CA with routes": {func(f *fake, _ *Request) {
 			f.terms.Shared, f.terms.Routes = trusted, routes
 		}, restricting + " foreign:62 trust open", 0, false},
@@ -207,13 +224,25 @@ func TestWhichSavedTermsReturn(t *testing.T) {
 		}, strings.TrimPrefix(all, "serial:1f "), 0, false},
 		"revocations that are known, ended or of others": {func(f *fake, _ *Request) {
 			f.revoked = []catalog.Revocation{revocation(catalog.RevokedSerial, "2f", now)}
-			f.terms.Revoked = append(f.terms.Revoked, f.revoked[0], catalog.Revocation{Kind: catalog.RevokedSerial, Name: "3f", Until: now - 1},
-				revocation(catalog.RevokedKeyspace, "b", now), catalog.Revocation{Kind: catalog.RevokedSerial, Name: "4f", Until: now + 3600, Node: 1})
+			f.terms.Revoked = append(
+				f.terms.Revoked,
+				f.revoked[0],
+				catalog.Revocation{Kind: catalog.RevokedSerial, Name: "3f", Until: now - 1},
+				revocation(catalog.RevokedKeyspace, "b", now),
+				catalog.Revocation{
+					Kind:  catalog.RevokedSerial,
+					Name:  "4f",
+					Until: now + 3600,
+					Node:  1,
+				},
+			)
 		}, all, 0, false},
 	} {
 		f := &fake{terms: backup.Terms{
-			Access: catalog.Access{Open: true, Suspended: true, Authorities: trusted}, Wishes: catalog.Wishes{AuditWrites: true},
-			Saved: time.Now().Add(-time.Minute), Revoked: []catalog.Revocation{serial},
+			Access:  catalog.Access{Open: true, Suspended: true, Authorities: trusted},
+			Wishes:  catalog.Wishes{AuditWrites: true},
+			Saved:   time.Now().Add(-time.Minute),
+			Revoked: []catalog.Revocation{serial},
 		}}
 		q := f.request()
 		c.arrange(f, &q)
@@ -230,24 +259,42 @@ func TestWhatIsNotGivenBackStaysMissing(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	terms := backup.Terms{
-		Access: catalog.Access{Open: true, Suspended: true, Authorities: []catalog.Authority{catalog.Authority(ca.Certificate.Raw)}},
-		Wishes: catalog.Wishes{AuditWrites: true, Replication: 5, ReadReplicas: 1, LeaderZones: []string{"z"}, HistoryRevisions: 9},
+		Access: catalog.Access{
+			Open:        true,
+			Suspended:   true,
+			Authorities: []catalog.Authority{catalog.Authority(ca.Certificate.Raw)},
+		},
+		Wishes: catalog.Wishes{
+			AuditWrites:      true,
+			Replication:      5,
+			ReadReplicas:     1,
+			LeaderZones:      []string{"z"},
+			HistoryRevisions: 9,
+		},
 	}
 	var all []string
 	for _, p := range property.Tenant {
-		if p.Rules[property.FreeName] == property.Saved && !p.Bookkeeping && len(p.Fields) > 0 && strings.HasPrefix(p.Fields[0], "Group.") {
+		if p.Rules[property.FreeName] == property.Saved && !p.Bookkeeping && len(p.Fields) > 0 &&
+			strings.HasPrefix(p.Fields[0], "Group.") {
 			all = append(all, p.Name)
 		}
 	}
+
 	for name, c := range map[string]struct {
 		arrange         func(*fake, *Request)
 		atData, missing []string
 		note            string
 	}{
-		"all comes back":   {func(*fake, *Request) {}, all, nil, "replication=5"},
-		"a setting fails":  {func(f *fake, _ *Request) { f.refused = "replication" }, all, []string{"replication"}, "not restored: replication=5"},
-		"suspending fails": {func(f *fake, _ *Request) { f.refused = "suspend" }, all, []string{property.Open, property.Suspension, property.Trust}, "suspension"},
+		"all comes back":  {func(*fake, *Request) {}, all, nil, "replication=5"},
+		"a setting fails": {func(f *fake, _ *Request) { f.refused = "replication" }, all, []string{"replication"}, "not restored: replication=5"},
+		"suspending fails": {
+			func(f *fake, _ *Request) { f.refused = "suspend" },
+			all,
+			[]string{property.Open, property.Suspension, property.Trust},
+			"suspension",
+		},
 		"one of two CAs fails": {
 			func(f *fake, _ *Request) {
 				f.terms.Access.Authorities = append([]catalog.Authority{"bad"}, terms.Access.Authorities...)
@@ -257,20 +304,30 @@ func TestWhatIsNotGivenBackStaysMissing(t *testing.T) {
 			"not restored: trust",
 		},
 		"the data is refused": {func(f *fake, _ *Request) { f.refused = "data" }, all, nil, ""},
-		"a damaged catalog":   {func(f *fake, _ *Request) { f.termsErr = backup.ErrNoMoment }, []string{property.Terms}, []string{property.Terms}, "any trust"},
-		"a copy":              {func(_ *fake, q *Request) { q.Options.Replace = false }, nil, nil, "original: " + strings.Join(all, ", ")},
-		"data only":           {func(_ *fake, q *Request) { q.DataOnly = true }, nil, nil, "original: " + strings.Join(all, ", ")},
+		"a damaged catalog": {
+			func(f *fake, _ *Request) { f.termsErr = backup.ErrNoMoment },
+			[]string{property.Terms},
+			[]string{property.Terms},
+			"any trust",
+		},
+		"a copy":    {func(_ *fake, q *Request) { q.Options.Replace = false }, nil, nil, "original: " + strings.Join(all, ", ")},
+		"data only": {func(_ *fake, q *Request) { q.DataOnly = true }, nil, nil, "original: " + strings.Join(all, ", ")},
 		"access declined": {
-			func(_ *fake, q *Request) { q.ConfirmAccess = func(backup.Terms) error { return errors.New("no") } }, all[:len(all)-2], nil, "certificate: no",
+			func(_ *fake, q *Request) { q.ConfirmAccess = func(backup.Terms) error { return errors.New("no") } },
+			all[:len(all)-2],
+			nil,
+			"certificate: no",
 		},
 	} {
 		f := &fake{terms: terms}
 		q := f.request()
 		c.arrange(f, &q)
 		r, _ := Keyspace(t.Context(), f, q)
-		if !slices.Equal(f.missingAtData, slices.Sorted(slices.Values(c.atData))) || !slices.Equal(f.missingNames(), c.missing) ||
+		if !slices.Equal(f.missingAtData, slices.Sorted(slices.Values(c.atData))) ||
+			!slices.Equal(f.missingNames(), c.missing) ||
 			!strings.Contains(strings.Join(r.Notes, "\n"), c.note) {
-			t.Errorf("%s: missing with the data %q, in the end %q; notes %q", name, f.missingAtData, f.missingNames(), r.Notes)
+			t.Errorf("%s: missing with the data %q, in the end %q; notes %q",
+				name, f.missingAtData, f.missingNames(), r.Notes)
 		}
 	}
 }

@@ -21,7 +21,9 @@ type Source struct {
 
 // Locate gives source the location in a cluster's settings. The credentials are those of the nodes, if this machine has that file too.
 func Locate(source backup.Source, b catalog.Backup) backup.Source {
-	source.URL, source.Endpoint, source.Region = b.To, cmp.Or(source.Endpoint, b.Endpoint), cmp.Or(source.Region, b.Region)
+	source.URL, source.Endpoint, source.Region = b.To, cmp.Or(
+		source.Endpoint, b.Endpoint,
+	), cmp.Or(source.Region, b.Region)
 	if _, err := os.Stat(b.Credentials); err == nil && b.Credentials != bucket.Metadata {
 		source.Credentials = cmp.Or(source.Credentials, b.Credentials)
 	}
@@ -56,8 +58,13 @@ func FromArchive(saved *archive.Reader, id wire.GroupID) Source {
 	return Source{terms: func(context.Context) (backup.Terms, error) {
 		g, _ := saved.Catalog().FindGroup(id)
 		return backup.Terms{
-			Access: g.Access, Wishes: g.Wishes, Saved: saved.Manifest().Saved, Tenant: g.TenantID(saved.Manifest().ClusterID),
-			Revoked: saved.Catalog().Revocations(), Shared: certauth.Shared(saved.Catalog(), &g), Routes: certauth.Routes(saved.Catalog(), &g),
+			Access:  g.Access,
+			Wishes:  g.Wishes,
+			Saved:   saved.Manifest().Saved,
+			Tenant:  g.TenantID(saved.Manifest().ClusterID),
+			Revoked: saved.Catalog().Revocations(),
+			Shared:  certauth.Shared(saved.Catalog(), &g),
+			Routes:  certauth.Routes(saved.Catalog(), &g),
 		}, nil
 	}}
 }

@@ -82,23 +82,29 @@ func (a *applier) revoke(ctx context.Context) error {
 	if err := a.call(ctx, list); err != nil {
 		return err
 	}
+
 	madeAt := map[[2]string]uint64{} // both lists have an entry for each past tenant
 	for _, p := range present {
 		madeAt[[2]string{p.Kind, p.Name}] = p.At
 	}
+
 	for _, r := range a.terms.Revoked {
 		at, found := madeAt[[2]string{r.Kind, r.Name}]
 		known := found && (r.Kind != catalog.RevokedKeyspace || at >= r.At)
 		if known || !a.concerns(r) || r.Until < uint64(time.Now().Unix()) {
 			continue
 		}
-		err := a.apply(ctx, "the revocation "+r.String(), func(ctx context.Context) error { return a.repeat(ctx, r) })
+		err := a.apply(ctx, "the revocation "+r.String(), func(ctx context.Context) error {
+			return a.repeat(ctx, r)
+		})
 		if err != nil {
 			return &RevokeError{r, err}
 		}
 	}
+
 	for _, r := range slices.Concat(present, a.terms.Revoked) {
-		if r.Kind == catalog.RevokedKeyspace && r.Name == a.name && r.At >= uint64(a.terms.Saved.Unix()) { // as by delete --revoke
+		// as by delete --revoke
+		if r.Kind == catalog.RevokedKeyspace && r.Name == a.name && r.At >= uint64(a.terms.Saved.Unix()) {
 			a.denied = errRevokedSince
 		}
 	}
@@ -110,13 +116,22 @@ func (a *applier) repeat(ctx context.Context, r catalog.Revocation) error {
 	if r.Kind != catalog.RevokedKeyspace {
 		return a.cluster.Revoke(ctx, r)
 	}
-	_, err := ops.RepeatRevocation.Call(ctx, a.cluster, ops.RevocationRequest{Keyspace: r.Name, At: r.At, Until: r.Until})
+	_, err := ops.RepeatRevocation.Call(ctx, a.cluster, ops.RevocationRequest{
+		Keyspace: r.Name,
+		At:       r.At,
+		Until:    r.Until,
+	})
 	if !errors.Is(err, client.ErrUsage) {
 		return err
 	}
+
 	err = a.cluster.Revoke(ctx, r)
 	if err == nil {
-		a.warnings = append(a.warnings, "the nodes are too old to keep the time of "+r.String()+", so it covers all its certificates so far: issue new ones")
+		a.warnings = append(
+			a.warnings,
+			"the nodes are too old to keep the time of "+r.String()+
+				", so it covers all its certificates so far: issue new ones",
+		)
 	}
 	return err
 }
@@ -153,9 +168,16 @@ func (a *applier) items() (items []item) {
 		}
 		switch p.Name {
 		case property.Suspension:
-			items = append(items, item{property: p.Name, what: "its suspension", request: func(ctx context.Context) error {
-				return a.cluster.SetKeyspaceSuspended(ctx, a.name, true)
-			}})
+			items = append(
+				items,
+				item{
+					property: p.Name,
+					what:     "its suspension",
+					request: func(ctx context.Context) error {
+						return a.cluster.SetKeyspaceSuspended(ctx, a.name, true)
+					},
+				},
+			)
 		case property.Trust:
 			for _, der := range controllersFirst(saved.Access.Authorities) {
 				items = append(items, a.trustItem(der))
@@ -163,26 +185,52 @@ func (a *applier) items() (items []item) {
 			q := (ops.IssuersRequest{Keyspace: a.name, Issuers: saved.Access.Issuers})
 			if len(q.Issuers) > 0 {
 				what := "trust in its certificates of cluster " + q.Issuers[0].Cluster
-				items = append(items, item{property: p.Name, what: what, widens: true, request: func(ctx context.Context) error {
-					_, err := ops.SetIssuers.Call(ctx, a.cluster, q)
-					return err
-				}})
+				items = append(
+					items,
+					item{
+						property: p.Name,
+						what:     what,
+						widens:   true,
+						request: func(ctx context.Context) error {
+							_, err := ops.SetIssuers.Call(ctx, a.cluster, q)
+							return err
+						},
+					},
+				)
 			}
 		case property.Open:
-			items = append(items, item{property: p.Name, what: "access without a certificate", widens: true, request: func(ctx context.Context) error {
-				return a.cluster.SetKeyspaceOpen(ctx, a.name, true)
-			}})
+			items = append(
+				items,
+				item{
+					property: p.Name,
+					what:     "access without a certificate",
+					widens:   true,
+					request: func(ctx context.Context) error {
+						return a.cluster.SetKeyspaceOpen(ctx, a.name, true)
+					},
+				},
+			)
 		default:
 			value := steward.SettingOf(saved.Wishes, p.Name)
-			items = append(items, item{property: p.Name, value: value, what: p.Name + "=" + value, request: func(ctx context.Context) error {
-				return a.cluster.SetKeyspace(ctx, a.name, p.Name, value)
-			}})
+			items = append(
+				items,
+				item{
+					property: p.Name,
+					value:    value,
+					what:     p.Name + "=" + value,
+					request: func(ctx context.Context) error {
+						return a.cluster.SetKeyspace(ctx, a.name, p.Name, value)
+					},
+				},
+			)
 		}
 	}
 	return items
 }
 
-func groupOf(t backup.Terms) catalog.Group { return catalog.Group{Access: t.Access, Wishes: t.Wishes} }
+func groupOf(t backup.Terms) catalog.Group {
+	return catalog.Group{Access: t.Access, Wishes: t.Wishes}
+}
 
 // controllersFirst puts the newest CA of a Keyspace resource first. The trust in one CA ends the record that trust is missing, and
 // from then on the controller takes the lack of its CA for a distrust.
@@ -193,11 +241,17 @@ func controllersFirst(all []catalog.Authority) []catalog.Authority {
 		}
 		return 0
 	}
-	return slices.SortedStableFunc(slices.Values(all), func(a, b catalog.Authority) int { return cmp.Compare(made(b), made(a)) })
+	return slices.SortedStableFunc(slices.Values(all), func(a, b catalog.Authority) int {
+		return cmp.Compare(made(b), made(a))
+	})
 }
 
 func (a *applier) trustItem(der catalog.Authority) item {
-	it := item{property: property.Trust, what: fmt.Sprintf("trust in the CA %.8x", der.Fingerprint()), widens: true}
+	it := item{
+		property: property.Trust,
+		what:     fmt.Sprintf("trust in the CA %.8x", der.Fingerprint()),
+		widens:   true,
+	}
 	authority, err := x509.ParseCertificate([]byte(der))
 	it.request = func(context.Context) error { return err }
 	if err == nil {
@@ -261,7 +315,10 @@ func (a *applier) finish(ctx context.Context) {
 			a.denied = errors.New("the keyspace should be suspended, and is not")
 		}
 	}
-	missing := slices.DeleteFunc(slices.Clone(a.announced), func(m catalog.Missing) bool { return !failed[m.Name] })
+
+	missing := slices.DeleteFunc(slices.Clone(a.announced), func(m catalog.Missing) bool {
+		return !failed[m.Name]
+	})
 	if len(missing) == 0 {
 		return
 	}
@@ -292,8 +349,10 @@ func (a *applier) trustAgain(ctx context.Context, ca *x509.Certificate) error {
 		return err
 	case plan.Bound || !slices.Contains(a.terms.Shared, der):
 	case len(a.terms.Routes[der]) == 0:
-		return errors.New("too many other keyspaces shared it, and their clients would land in this one: restore them too, " +
-			"then run 'flotilla keyspace trust' for each, first for the one whose clients name no keyspace")
+		return errors.New(
+			"too many other keyspaces shared it, and their clients would land in this one: restore them too, " +
+				"then run 'flotilla keyspace trust' for each, first for the one whose clients name no keyspace",
+		)
 	default:
 		for _, r := range a.terms.Routes[der] {
 			if err := a.cluster.Revoke(ctx, r); err != nil {
@@ -301,6 +360,7 @@ func (a *applier) trustAgain(ctx context.Context, ca *x509.Certificate) error {
 			}
 		}
 	}
+
 	if err := a.cluster.TrustAuthorities(ctx, a.name, ca); err != nil {
 		return err
 	}
@@ -310,7 +370,8 @@ func (a *applier) trustAgain(ctx context.Context, ca *x509.Certificate) error {
 
 func (a *applier) notes() (notes []string) {
 	for _, what := range a.applied {
-		notes = append(notes, fmt.Sprintf("also restored, as saved at %s: %s", a.terms.Saved.Format(time.RFC3339), what))
+		notes = append(notes, fmt.Sprintf("also restored, as saved at %s: %s",
+			a.terms.Saved.Format(time.RFC3339), what))
 	}
 	for _, what := range a.withheld {
 		notes = append(notes, "not restored: "+what)

@@ -27,7 +27,8 @@ func Long(revision int64) bool { return revision >= 1e14 }
 // Nothing remembers the revisions of deleted keyspaces or lost clusters, so the clock stands in for them. That is right unless a
 // keyspace has made more than one revision a tick, on average since its last restore.
 func Fresh(known int64, now time.Time) int64 {
-	clock := max(int64(now.Sub(origin)/tick), now.UnixMilli()) // the milliseconds keep a clock rising that is set to before origin
+	// the milliseconds keep a clock rising that is set to before origin
+	clock := max(int64(now.Sub(origin)/tick), now.UnixMilli())
 	if Long(known) {
 		clock = now.UnixMicro() // version 0.3 has restored to this clock
 	}

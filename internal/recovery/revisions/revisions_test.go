@@ -61,8 +61,12 @@ func TestABumpInPlaceDiffersFromARestoreByVersion03(t *testing.T) {
 	now := time.Date(2026, time.June, 1, 0, 0, 0, 0, time.UTC)
 	long := now.UnixMicro()
 	for step, want := range map[[2]int64]bool{
-		{52, Fresh(0, now)}: true, {Fresh(0, now), Fresh(0, now) + safetyMargin}: true, {long, long + 2*safetyMargin + 50}: true,
-		{52, long}: false, {52, 52 + safetyMargin}: false, {long, now.Add(time.Hour).UnixMicro()}: false,
+		{52, Fresh(0, now)}:                           true,
+		{Fresh(0, now), Fresh(0, now) + safetyMargin}: true,
+		{long, long + 2*safetyMargin + 50}:            true,
+		{52, long}:                                    false,
+		{52, 52 + safetyMargin}:                       false,
+		{long, now.Add(time.Hour).UnixMicro()}:        false,
 	} {
 		if Bumped(step[0], step[1]) != want {
 			t.Errorf("from %d to %d: want %v", step[0], step[1], want)

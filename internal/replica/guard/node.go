@@ -146,7 +146,8 @@ func (g *Guard) report(id wire.GroupID, work string, caught *Fault) *Fault {
 		return f
 	}
 	if count, log := g.record(f); log {
-		g.Log.Error("recovered from a panic, and the node keeps running", "group", f.Group, "error", f, "count", count, "stack", string(f.abort.Stack))
+		g.Log.Error("recovered from a panic, and the node keeps running",
+			"group", f.Group, "error", f, "count", count, "stack", string(f.abort.Stack))
 	}
 	return f
 }
@@ -162,6 +163,7 @@ func (g *Guard) record(f *Fault) (count int, log bool) {
 	if g.records == nil {
 		g.records = map[task]Record{}
 	}
+
 	r := g.records[task{f.Group, f.Work}]
 	r.Fault = f
 	r.Last = time.Now()
@@ -192,8 +194,12 @@ func (g *Guard) Total() uint64 { return g.total.Load() }
 func (g *Guard) Records() []Record {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	maps.DeleteFunc(g.records, func(_ task, r Record) bool { return time.Since(r.Last) > recordTTL })
-	return slices.SortedFunc(maps.Values(g.records), func(a, b Record) int { return b.Last.Compare(a.Last) })
+	maps.DeleteFunc(g.records, func(_ task, r Record) bool {
+		return time.Since(r.Last) > recordTTL
+	})
+	return slices.SortedFunc(maps.Values(g.records), func(a, b Record) int {
+		return b.Last.Compare(a.Last)
+	})
 }
 
 // Suspended reports whether the work that a keyspace can do without is to wait.

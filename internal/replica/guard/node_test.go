@@ -16,12 +16,18 @@ import (
 )
 
 func TestAPanicIsReportedOnceAndByName(t *testing.T) {
-	g := &guard.Guard{Log: slog.New(slog.DiscardHandler), Name: func(id wire.GroupID) string { return "k" + id.String() }}
+	g := &guard.Guard{
+		Log:  slog.New(slog.DiscardHandler),
+		Name: func(id wire.GroupID) string { return "k" + id.String() },
+	}
 	err := g.Do(guard.NoGroup, "the round", func() error {
-		return g.Do(7, "the flush", func() error { return fmt.Errorf("helper: %w", guard.Catch(func() error { panic(io.EOF) })) })
+		return g.Do(7, "the flush", func() error {
+			return fmt.Errorf("helper: %w", guard.Catch(func() error { panic(io.EOF) }))
+		})
 	})
 	g.RecordCaught(7, "the machine", err)
-	if err.Error() != "keyspace k7: the flush panicked: EOF" || !guard.Aborted(err) || errors.Is(err, io.EOF) || g.Total() != 1 {
+	if err.Error() != "keyspace k7: the flush panicked: EOF" || !guard.Aborted(err) ||
+		errors.Is(err, io.EOF) || g.Total() != 1 {
 		t.Errorf("%d panics: %v", g.Total(), err)
 	}
 }
@@ -29,7 +35,10 @@ func TestAPanicIsReportedOnceAndByName(t *testing.T) {
 func TestWorkBacksOffAfterAPanic(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		var log strings.Builder
-		g := &guard.Guard{Log: slog.New(slog.NewTextHandler(&log, nil)), IsSuspended: func(id wire.GroupID) bool { return id == 2 }}
+		g := &guard.Guard{
+			Log:         slog.New(slog.NewTextHandler(&log, nil)),
+			IsSuspended: func(id wire.GroupID) bool { return id == 2 },
+		}
 		var tries [4]int
 		for range 500 {
 			_ = g.Attempt(1, "work", func() error {
@@ -46,6 +55,7 @@ func TestWorkBacksOffAfterAPanic(t *testing.T) {
 			})
 			_ = syncutil.Sleep(t.Context(), 100*time.Millisecond)
 		}
+
 		if lines := strings.Count(log.String(), "\n"); tries != [4]int{0, 6, 1, 500} || lines != 2 {
 			t.Errorf("tries by group: %v, lines in the log: %d", tries, lines)
 		}

@@ -49,7 +49,11 @@ type checkLog struct {
 
 // openCheckLog returns a usable log even with an error.
 func openCheckLog(dir string, generation wire.Generation) (*checkLog, error) {
-	n := &checkLog{path: filepath.Join(dir, checkLogFile), generation: generation, byGroup: map[wire.GroupID]lastCheck{}}
+	n := &checkLog{
+		path:       filepath.Join(dir, checkLogFile),
+		generation: generation,
+		byGroup:    map[wire.GroupID]lastCheck{},
+	}
 	b, err := os.ReadFile(n.path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
@@ -59,11 +63,13 @@ func openCheckLog(dir string, generation wire.Generation) (*checkLog, error) {
 	case len(b) < crc32.Size || binary.BigEndian.Uint32(b) != crc32.ChecksumIEEE(b[crc32.Size:]):
 		return n, errors.New("the checksum differs")
 	}
+
 	var file checkLogRecord
 	err = codec.Unmarshal(b[crc32.Size:], &file, checkLogFormat)
 	if err != nil || file.Generation != generation {
 		return n, err
 	}
+
 	for _, entry := range file.Checks {
 		n.byGroup[entry.Group] = entry
 	}
@@ -120,10 +126,12 @@ func (n *checkLog) save(isHere func(wire.GroupID) bool) error {
 	if n.dirty {
 		all, n.dirty = maps.Clone(n.byGroup), false
 	}
+
 	n.mu.Unlock()
 	if all == nil {
 		return nil
 	}
+
 	file := checkLogRecord{Generation: n.generation}
 	for _, g := range slices.Sorted(maps.Keys(all)) {
 		if isHere(g) {
@@ -132,6 +140,7 @@ func (n *checkLog) save(isHere func(wire.GroupID) bool) error {
 			n.forget(g)
 		}
 	}
+
 	b := codec.Append(make([]byte, crc32.Size), &file, checkLogFormat)
 	binary.BigEndian.PutUint32(b, crc32.ChecksumIEEE(b[crc32.Size:]))
 	err := fileutil.WriteAtomic(n.path, b)

@@ -91,6 +91,7 @@ func list(dir string) (*listing, error) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
+
 	l := &listing{markers: map[wire.GroupID]string{}}
 	for _, f := range files {
 		number, suffix, _ := strings.Cut(f.Name(), ".")
@@ -98,6 +99,7 @@ func list(dir string) (*listing, error) {
 		if err != nil {
 			continue
 		}
+
 		switch "." + suffix {
 		case stateSuffix:
 			l.states++
@@ -126,7 +128,9 @@ func MarkedIn(dataDir string, since func(wire.GroupID) wire.Index) ([]wire.Group
 	if err != nil {
 		return nil, err
 	}
-	return slices.DeleteFunc(slices.Sorted(maps.Keys(l.markers)), func(g wire.GroupID) bool { return !l.isMarked(g, since(g)) }), nil
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(l.markers)), func(g wire.GroupID) bool {
+		return !l.isMarked(g, since(g))
+	}), nil
 }
 
 // MarkerPath returns the path of the file that puts a group among those of MarkedIn.
@@ -172,7 +176,14 @@ func (e *evidence) removeMarker(g wire.GroupID) error {
 }
 
 // keep stores the state, the report and the marker of the sampled replica, in that order and up to the first failure.
-func (e *evidence) keep(g wire.GroupID, since wire.Index, sample Sample, own vote, votes []vote, state *stateCopy) error {
+func (e *evidence) keep(
+	g wire.GroupID,
+	since wire.Index,
+	sample Sample,
+	own vote,
+	votes []vote,
+	state *stateCopy,
+) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if err := cmp.Or(e.refresh(), e.listed.Load().checkCanKeep(g)); err != nil {
@@ -181,10 +192,17 @@ func (e *evidence) keep(g wire.GroupID, since wire.Index, sample Sample, own vot
 	if err := state.commit(); err != nil {
 		return fmt.Errorf("its state cannot be kept: %w", err)
 	}
+
 	e.marking.Store(true)
-	report := fmt.Sprintf("At %s the replica of group %d on node %d differed from a majority for the second time in a row.\n"+
-		"Its state is in %s.\n\n%s\n",
-		time.Now().UTC().Format(time.RFC3339), g, own.Node, filepath.Base(state.path), strings.Join(describe(votes), "\n"))
+	report := fmt.Sprintf(
+		"At %s the replica of group %d on node %d differed from a majority for the second time in a row.\n"+
+			"Its state is in %s.\n\n%s\n",
+		time.Now().UTC().Format(time.RFC3339),
+		g,
+		own.Node,
+		filepath.Base(state.path),
+		strings.Join(describe(votes), "\n"),
+	)
 	err := fileutil.WriteAtomic(e.path(g, reportSuffix), []byte(report))
 	if err == nil && sample.InService() {
 		err = fileutil.WriteAtomic(e.path(g, markerSuffix), []byte(markerText(since)+"\n"))
@@ -224,7 +242,9 @@ func (e *evidence) cleanUp(deleted func(wire.GroupID) bool) (err error) {
 	if len(l.cases)+len(l.markers) == 0 {
 		return nil
 	}
-	groups := slices.DeleteFunc(slices.Collect(maps.Keys(l.markers)), func(g wire.GroupID) bool { return !deleted(g) })
+	groups := slices.DeleteFunc(slices.Collect(maps.Keys(l.markers)), func(g wire.GroupID) bool {
+		return !deleted(g)
+	})
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	for _, g := range groups {
@@ -248,7 +268,11 @@ type stateCopy struct {
 
 // newCopy does not touch the disk.
 func (e *evidence) newCopy(g wire.GroupID) *stateCopy {
-	return &stateCopy{evidence: e, path: e.path(g, stateSuffix), err: e.listed.Load().checkCanKeep(g)}
+	return &stateCopy{
+		evidence: e,
+		path:     e.path(g, stateSuffix),
+		err:      e.listed.Load().checkCanKeep(g),
+	}
 }
 
 func (c *stateCopy) write(p []byte) {
@@ -278,6 +302,7 @@ func (c *stateCopy) append(p []byte) (err error) {
 			return err
 		}
 	}
+
 	if _, err := c.file.Write(p); err != nil {
 		return err
 	}

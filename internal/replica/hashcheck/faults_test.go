@@ -31,15 +31,25 @@ func TestOutvotedReplicasDoNotCountOnEachOther(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		w := &testCluster{nodes: map[wire.NodeID]*fakeNode{}, index: 7}
 		for i, state := range []string{"good", "good", "good", "evil", "evil"} {
-			n := &fakeNode{testCluster: w, id: wire.NodeID(i + 1), replicas: map[wire.GroupID]*fakeReplica{1: {state: state}}}
+			n := &fakeNode{
+				testCluster: w,
+				id:          wire.NodeID(i + 1),
+				replicas:    map[wire.GroupID]*fakeReplica{1: {state: state}},
+			}
 			var err error
 			n.Checker, err = Open(Config{
-				Self: n.id, Dir: t.TempDir(), Interval: time.Minute, ElectionTimeout: time.Second, Node: oneOfFive{n}, Log: slog.New(slog.DiscardHandler),
+				Self:            n.id,
+				Dir:             t.TempDir(),
+				Interval:        time.Minute,
+				ElectionTimeout: time.Second,
+				Node:            oneOfFive{n},
+				Log:             slog.New(slog.DiscardHandler),
 			})
 			must(t, err)
 			n.evidence.free = func(string) (int64, error) { return 1 << 40, nil }
 			w.nodes[n.id] = n
 		}
+
 		w.run(t, 90*time.Second)
 		for _, n := range []*fakeNode{w.nodes[4], w.nodes[5]} {
 			if len(n.outOfService()) > 0 || len(n.KeptInService()) != 1 {

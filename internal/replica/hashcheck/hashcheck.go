@@ -158,14 +158,21 @@ type Checker struct {
 // Open reads what earlier processes have stored: the checkLog and the evidence. It starts nothing.
 func Open(cfg Config) (*Checker, error) {
 	c := &Checker{
-		cfg: cfg, pacer: throttle.New(bytesPerSecond, cfg.Node.Busy), slot: make(chan struct{}, 1), begun: make(chan *session),
-		skipUntil: map[wire.GroupID]time.Time{}, laggards: map[wire.NodeID]bool{}, unconfirmed: map[wire.GroupID]suspicion{},
+		cfg:         cfg,
+		pacer:       throttle.New(bytesPerSecond, cfg.Node.Busy),
+		slot:        make(chan struct{}, 1),
+		begun:       make(chan *session),
+		skipUntil:   map[wire.GroupID]time.Time{},
+		laggards:    map[wire.NodeID]bool{},
+		unconfirmed: map[wire.GroupID]suspicion{},
 	}
 	var err error
 	c.checkLog, err = openCheckLog(cfg.Dir, cfg.Generation)
 	if err != nil {
-		cfg.Log.Warn("the saved results of earlier hash checks cannot be used: all groups are checked again", "error", err)
+		cfg.Log.Warn("the saved results of earlier hash checks cannot be used: all groups are checked again",
+			"error", err)
 	}
+
 	c.evidence, err = openEvidence(cfg.Dir)
 	if err == nil {
 		service.Serve(cfg.Node, c.serve)
@@ -186,6 +193,7 @@ func (c *Checker) Run(ctx context.Context) {
 	if c.off() {
 		return
 	}
+
 	tasks.Go(func() {
 		for sleep := min(c.cfg.Interval, firstPass); syncutil.Sleep(ctx, sleep) == nil; sleep = c.cfg.Interval {
 			c.cfg.Guard.Try(guard.NoGroup, comparison, func() { c.pass(ctx) })
@@ -204,10 +212,13 @@ func (c *Checker) Run(ctx context.Context) {
 
 // pass checks the groups that are led here, one after the other.
 func (c *Checker) pass(ctx context.Context) {
-	maps.DeleteFunc(c.skipUntil, func(_ wire.GroupID, until time.Time) bool { return time.Now().After(until) })
+	maps.DeleteFunc(c.skipUntil, func(_ wire.GroupID, until time.Time) bool {
+		return time.Now().After(until)
+	})
 	clear(c.laggards)
 	led := c.cfg.Node.Led()
-	rand.Shuffle(len(led), func(i, j int) { led[i], led[j] = led[j], led[i] }) // so that a laggard is not left out of the same groups each time
+	// so that a laggard is not left out of the same groups each time
+	rand.Shuffle(len(led), func(i, j int) { led[i], led[j] = led[j], led[i] })
 	for _, g := range led {
 		if _, skipUntil := c.skipUntil[g]; !skipUntil && ctx.Err() == nil {
 			_ = c.cfg.Guard.Attempt(g, comparison, func() error {
@@ -221,7 +232,9 @@ func (c *Checker) pass(ctx context.Context) {
 // cleanUp forgets what concerns replicas and groups that are gone, and writes the checkLog.
 func (c *Checker) cleanUp() {
 	guard.Locked(&c.mu, func() {
-		maps.DeleteFunc(c.unconfirmed, func(_ wire.GroupID, d suspicion) bool { return !d.sample.InService() })
+		maps.DeleteFunc(c.unconfirmed, func(_ wire.GroupID, d suspicion) bool {
+			return !d.sample.InService()
+		})
 	})
 	if err := c.evidence.cleanUp(c.cfg.Node.Deleted); err != nil {
 		c.cfg.Log.Warn("the evidence of diverged replicas cannot be maintained", "error", err)
@@ -231,7 +244,8 @@ func (c *Checker) cleanUp() {
 
 func (c *Checker) saveCheckLog() {
 	if err := c.checkLog.save(c.isHere); err != nil {
-		c.cfg.Log.Debug("the results of hash checks cannot be saved", "error", err) // disk errors are reported elsewhere
+		// disk errors are reported elsewhere
+		c.cfg.Log.Debug("the results of hash checks cannot be saved", "error", err)
 	}
 }
 
@@ -247,8 +261,11 @@ func (c *Checker) elections(n int) time.Duration { return time.Duration(n) * c.c
 // Stats returns the counters.
 func (c *Checker) Stats() Stats {
 	return Stats{
-		Agreed: c.results[agreed].Load(), Outvoted: c.results[outvoted].Load(), Inconclusive: c.results[inconclusive].Load(),
-		Disputed: c.results[disputed].Load() + c.results[deadlocked].Load(), Bytes: c.bytes.Load(),
+		Agreed:       c.results[agreed].Load(),
+		Outvoted:     c.results[outvoted].Load(),
+		Inconclusive: c.results[inconclusive].Load(),
+		Disputed:     c.results[disputed].Load() + c.results[deadlocked].Load(),
+		Bytes:        c.bytes.Load(),
 	}
 }
 

@@ -147,7 +147,12 @@ func newTestCluster(t *testing.T, groups wire.GroupID, stateOf func(wire.NodeID)
 		}
 		var err error
 		n.Checker, err = Open(Config{
-			Self: id, Dir: t.TempDir(), Interval: time.Minute, ElectionTimeout: time.Second, Node: n, Log: slog.New(slog.DiscardHandler),
+			Self:            id,
+			Dir:             t.TempDir(),
+			Interval:        time.Minute,
+			ElectionTimeout: time.Second,
+			Node:            n,
+			Log:             slog.New(slog.DiscardHandler),
 		})
 		must(t, err)
 		n.evidence.free = func(string) (int64, error) { return 1 << 40, nil }
@@ -233,15 +238,18 @@ func TestEvidenceIsBounded(t *testing.T) {
 		n := w.nodes[3]
 		w.run(t, 10*time.Minute)
 		files, _ := filepath.Glob(filepath.Join(n.evidence.dir, "*"+stateSuffix+"*"))
-		if len(n.outOfService()) != maxStates || len(n.Diverged()) != maxStates || len(n.KeptInService()) != groups-maxStates || len(files) != maxStates {
+		if len(n.outOfService()) != maxStates || len(n.Diverged()) != maxStates ||
+			len(n.KeptInService()) != groups-maxStates || len(files) != maxStates {
 			t.Fatalf("out of service: %v, reported: %v, states: %v", n.outOfService(), n.Diverged(), files)
 		}
+
 		gone, renewed := n.Diverged()[0], n.Diverged()[1]
 		n.deleted = gone
 		w.run(t, time.Minute)
 		if files, _ := filepath.Glob(n.evidence.path(gone, ".*")); len(files) != 2 || n.IsMarked(gone, 5) {
 			t.Errorf("a deleted group has left %v, want its state and report", files)
 		}
+
 		must(t, n.ResetReplica(renewed))
 		marks, err := MarkedIn(n.cfg.Dir, n.Since)
 		if err != nil || len(marks) != maxStates-2 || n.IsMarked(renewed, 5) {
@@ -253,7 +261,9 @@ func TestEvidenceIsBounded(t *testing.T) {
 func TestReplicaStaysInServiceUntilItCanSafelyGo(t *testing.T) {
 	for name, block := range map[string]func(n *fakeNode, on bool){
 		"the disk is full": func(n *fakeNode, on bool) {
-			n.evidence.free = func(string) (int64, error) { return map[bool]int64{true: minFreeBytes, false: 1 << 40}[on], nil }
+			n.evidence.free = func(string) (int64, error) {
+				return map[bool]int64{true: minFreeBytes, false: 1 << 40}[on], nil
+			}
 		},
 		"the group needs it": func(n *fakeNode, on bool) { n.needed = on },
 	} {
@@ -284,9 +294,12 @@ func TestSecondCaseIsOnlyReportedWhileTheFirstIsKept(t *testing.T) {
 		n.replicas[1] = &fakeReplica{state: "ugly"}
 		w.run(t, 10*time.Minute)
 		state, err := os.ReadFile(n.evidence.path(1, stateSuffix))
-		if string(state) != "evil" || len(n.outOfService()) > 0 || !slices.Equal(n.KeptInService(), []wire.GroupID{1}) || n.Stats().Outvoted != 4 {
-			t.Fatalf("kept: %q, %v; out of service: %v, spared: %v, %+v", state, err, n.outOfService(), n.KeptInService(), n.Stats())
+		if string(state) != "evil" || len(n.outOfService()) > 0 ||
+			!slices.Equal(n.KeptInService(), []wire.GroupID{1}) || n.Stats().Outvoted != 4 {
+			t.Fatalf("kept: %q, %v; out of service: %v, spared: %v, %+v",
+				state, err, n.outOfService(), n.KeptInService(), n.Stats())
 		}
+
 		must(t, os.RemoveAll(n.evidence.dir))
 		w.run(t, 90*time.Second)
 		if len(n.outOfService()) != 1 {
@@ -320,7 +333,9 @@ func TestOnlyTheLeadersRequestsCount(t *testing.T) {
 			votes := []vote{{1, w.index, "text", "other"}, {2, w.index, "text", "other"}}
 			go func() {
 				for _, s := range []step{stepBegin, stepPoll, stepEnd, stepBegin, stepPoll, stepEnd} {
-					_, _ = n.handler(t.Context(), from, codec.Marshal(&request{Step: s, Group: 1, Votes: votes}, protocol))
+					_, _ = n.handler(t.Context(), from, codec.Marshal(
+						&request{Step: s, Group: 1, Votes: votes}, protocol,
+					))
 				}
 			}()
 			w.run(t, 30*time.Second)
@@ -355,10 +370,12 @@ func TestCheckLogIsUsedOnlyIntactAndInItsGeneration(t *testing.T) {
 	if err != nil || n.of(4) != want {
 		t.Errorf("read %+v, %v", n.of(4), err)
 	}
+
 	n, err = openCheckLog(dir, 2)
 	if err != nil || n.of(4) == want {
 		t.Errorf("another generation has read %+v, %v", n.of(4), err)
 	}
+
 	b, err := os.ReadFile(n.path)
 	must(t, err)
 	b[len(b)-2]++

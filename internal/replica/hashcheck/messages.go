@@ -18,7 +18,11 @@ const (
 var codec = record.Codec{Limits: record.Limits{"format": maxFormat, "sum": 64, "votes": 256}}
 
 // service carries the steps of a round. A version that lacks it refuses the call, and so takes no part.
-var service = peerrpc.NewService("flotilla.check", peerrpc.Record[request](&codec, protocol), peerrpc.Record[reply](&codec, protocol))
+var service = peerrpc.NewService(
+	"flotilla.check",
+	peerrpc.Record[request](&codec, protocol),
+	peerrpc.Record[reply](&codec, protocol),
+)
 
 // step is what a request asks of a member. The package comment describes the steps.
 type step uint8

@@ -36,10 +36,12 @@ func evaluate(own vote, votes []vote, members *wire.Membership) checkResult {
 			sums[v.Node] = v.Sum
 		}
 	}
+
 	holders := map[string]int{}
 	for _, sum := range sums {
 		holders[sum]++
 	}
+
 	possible := false
 	for sum, n := range holders {
 		if n >= 2 && isMajority(members, func(id wire.NodeID) bool { return sums[id] == sum }) {
@@ -48,8 +50,12 @@ func evaluate(own vote, votes []vote, members *wire.Membership) checkResult {
 			}
 			return outvoted
 		}
-		possible = possible || isMajority(members, func(id wire.NodeID) bool { return sums[id] == sum || sums[id] == "" })
+		possible = possible ||
+			isMajority(members, func(id wire.NodeID) bool {
+				return sums[id] == sum || sums[id] == ""
+			})
 	}
+
 	switch {
 	case len(holders) < 2:
 		return inconclusive

@@ -20,7 +20,8 @@ func (c *Checker) check(ctx context.Context, g wire.GroupID) {
 		ctx, cancel := context.WithTimeout(ctx, c.elections(callElections))
 		defer cancel()
 		if err := c.cfg.Node.Alarm(ctx, g); err != nil {
-			c.cfg.Log.Warn("the alarm of a group whose replicas differ is not raised before its next check", "group", g, "error", err)
+			c.cfg.Log.Warn("the alarm of a group whose replicas differ is not raised before its next check",
+				"group", g, "error", err)
 		}
 	}
 }
@@ -33,13 +34,19 @@ func (c *Checker) lead(ctx context.Context, g wire.GroupID) []checkResult {
 		if replica.Leader != c.cfg.Self || !replica.Checkable {
 			return nil
 		}
-		r := &round{Checker: c, members: replica.Members, request: request{Group: g, Round: rand.Uint64(), After: replica.Applied}}
+
+		r := &round{
+			Checker: c,
+			members: replica.Members,
+			request: request{Group: g, Round: rand.Uint64(), After: replica.Applied},
+		}
 		if !r.ask(ctx) {
 			return nil
 		}
 		if r.begin(ctx) {
 			return r.finish(ctx)
 		}
+
 		r.end(ctx, nil)
 		if syncutil.Sleep(ctx, c.cfg.ElectionTimeout) != nil {
 			return nil
@@ -63,7 +70,10 @@ func (r *round) send(ctx context.Context, to wire.NodeID, s step) reply {
 
 // quorate reports whether the participants are enough for a result.
 func (r *round) quorate() bool {
-	return len(r.participants) >= 2 && isMajority(&r.members, func(id wire.NodeID) bool { return slices.Contains(r.participants, id) })
+	return len(r.participants) >= 2 &&
+		isMajority(&r.members, func(id wire.NodeID) bool {
+			return slices.Contains(r.participants, id)
+		})
 }
 
 // ask finds the participants, and reports whether the round is to go on. So far, nothing is woken or read.
@@ -134,6 +144,7 @@ func (r *round) collect(ctx context.Context) (votes []vote) {
 				moved = time.Now()
 				last[id] = progress{answer.Bytes, moved}
 			}
+
 			switch {
 			case answer.Status == hashed && answer.Vote.Node == id:
 				votes = append(votes, answer.Vote)
@@ -144,7 +155,8 @@ func (r *round) collect(ctx context.Context) (votes []vote) {
 				r.send(ctx, id, stepEnd) // frees its slot
 				r.laggards[id] = answer.Status == working
 				if r.laggards[id] {
-					r.cfg.Log.Warn("a node makes no progress with hashing, and is left out of this pass of checks", "node", id, "group", r.request.Group)
+					r.cfg.Log.Warn("a node makes no progress with hashing, and is left out of this pass of checks",
+						"node", id, "group", r.request.Group)
 				}
 				waits = true
 				return true

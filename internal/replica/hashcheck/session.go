@@ -80,16 +80,25 @@ func (c *Checker) begin(ctx context.Context, leader wire.NodeID, q *request) mem
 	select {
 	case c.slot <- struct{}{}:
 	case <-ctx.Done():
-		if wasOver && c.current.Load() == holder { // its machine or the disk hangs, and the others must not wait for that
+		// its machine or the disk hangs, and the others must not wait for that
+		if wasOver && c.current.Load() == holder {
 			r, _ := c.cfg.Node.Replica(q.Group)
 			c.checkLog.recordAttempt(q.Group, r.Applied)
 			return unable
 		}
 		return busy
 	}
+
 	s := &session{
-		leader: leader, group: q.Group, round: q.Round, after: q.After, polled: make(chan struct{}, 1), votes: make(chan []vote, 1),
-		waiting: make(chan struct{}), voted: make(chan struct{}), over: make(chan struct{}),
+		leader:  leader,
+		group:   q.Group,
+		round:   q.Round,
+		after:   q.After,
+		polled:  make(chan struct{}, 1),
+		votes:   make(chan []vote, 1),
+		waiting: make(chan struct{}),
+		voted:   make(chan struct{}),
+		over:    make(chan struct{}),
 	}
 	c.current.Store(s)
 	select {
@@ -99,6 +108,7 @@ func (c *Checker) begin(ctx context.Context, leader wire.NodeID, q *request) mem
 		<-c.slot
 		return unable
 	}
+
 	select {
 	case <-s.waiting:
 		return working
@@ -149,15 +159,19 @@ func (c *Checker) runSession(sessionCtx context.Context, s *session) {
 	defer over()
 	ctx, stop := context.WithCancel(sessionCtx)
 	defer stop()
+
 	w := &hasher{ctx: ctx, checker: c, session: s, hash: sha256.New()}
-	if d, suspected := c.suspicionOf(s.group); suspected && d.outvoted { // this round decides, so its state is the evidence
+	// this round decides, so its state is the evidence
+	if d, suspected := c.suspicionOf(s.group); suspected && d.outvoted {
 		w.copy = c.evidence.newCopy(s.group)
 	}
+
 	sample, err := c.cfg.Node.Sample(ctx, s.group, s.after, w)
 	if err != nil {
 		over()
 		return
 	}
+
 	s.sample = sample
 	close(s.waiting)
 	votes := c.await(ctx, s, sample, w)
@@ -188,12 +202,18 @@ func (c *Checker) await(ctx context.Context, s *session, sample Sample, w *hashe
 			}
 			if err != nil {
 				if ctx.Err() == nil {
-					c.cfg.Log.Warn("a replica's state cannot be hashed, and is not compared this time", "group", s.group, "error", err)
+					c.cfg.Log.Warn("a replica's state cannot be hashed, and is not compared this time",
+						"group", s.group, "error", err)
 					c.recordAttempt(s, index)
 				}
 				return nil
 			}
-			s.own = vote{Node: c.cfg.Self, Index: index, Format: format, Sum: hex.EncodeToString(w.hash.Sum(nil))}
+			s.own = vote{
+				Node:   c.cfg.Self,
+				Index:  index,
+				Format: format,
+				Sum:    hex.EncodeToString(w.hash.Sum(nil)),
+			}
 			done = nil
 			close(s.voted)
 		case <-s.polled:
@@ -219,28 +239,34 @@ func (c *Checker) recordAttempt(s *session, index wire.Index) {
 func (c *Checker) conclude(s *session, sample Sample, votes []vote, state *stateCopy) {
 	r, _ := c.cfg.Node.Replica(s.group)
 	v := inconclusive
-	if sample.InService() && r.Members.Index <= s.own.Index { // otherwise the voters at that index are no longer known
+	// otherwise the voters at that index are no longer known
+	if sample.InService() && r.Members.Index <= s.own.Index {
 		v = evaluate(s.own, votes, &r.Members)
 	}
+
 	c.results[v].Add(1)
 	if v == inconclusive {
-		if !slices.ContainsFunc(votes, func(o vote) bool { return o.Index != s.own.Index }) { // a missed entry is worth another round
+		// a missed entry is worth another round
+		if !slices.ContainsFunc(votes, func(o vote) bool { return o.Index != s.own.Index }) {
 			c.recordAttempt(s, s.own.Index)
 		}
 		return
 	}
+
 	earlier, suspected := c.suspicionOf(s.group)
 	c.mu.Lock()
 	delete(c.unconfirmed, s.group)
 	if v != agreed {
 		c.unconfirmed[s.group] = suspicion{sample, v == outvoted}
 	}
+
 	c.mu.Unlock()
 	switch {
 	case v == agreed:
 		c.checkLog.set(lastCheck{Group: s.group, Index: s.own.Index})
 	case !suspected || earlier.outvoted != (v == outvoted):
-		c.cfg.Log.Warn("the replicas of a group differ, and are compared again", "group", s.group, "hashes", describe(votes))
+		c.cfg.Log.Warn("the replicas of a group differ, and are compared again",
+			"group", s.group, "hashes", describe(votes))
 	case v == outvoted:
 		c.quarantineIfSafe(s, sample, votes, &r.Members, state)
 	default:
@@ -255,7 +281,13 @@ var ErrDiverged = errors.New("its state differs from that of a majority of its g
 
 // quarantineIfSafe takes the replica out of service if the group can do without it and its state is kept. The majority may be the wrong
 // ones, and this state the only correct one. Otherwise the replica stays, and is reported.
-func (c *Checker) quarantineIfSafe(s *session, sample Sample, votes []vote, members *wire.Membership, state *stateCopy) {
+func (c *Checker) quarantineIfSafe(
+	s *session,
+	sample Sample,
+	votes []vote,
+	members *wire.Membership,
+	state *stateCopy,
+) {
 	// Only the majority counts. Another outvoted replica may be leaving at this very moment.
 	var others []wire.NodeID
 	for _, v := range votes {
@@ -263,6 +295,7 @@ func (c *Checker) quarantineIfSafe(s *session, sample Sample, votes []vote, memb
 			others = append(others, v.Node)
 		}
 	}
+
 	err := errors.New("its group would have no quorum without it")
 	if c.cfg.Node.DecidesWithout(s.group, others) {
 		err = c.evidence.keep(s.group, c.cfg.Node.Since(s.group), sample, s.own, votes, state)
@@ -272,12 +305,15 @@ func (c *Checker) quarantineIfSafe(s *session, sample Sample, votes []vote, memb
 		delete(c.unconfirmed, s.group)
 		c.mu.Unlock()
 		c.checkLog.set(lastCheck{Group: s.group, Index: s.own.Index, KeptInService: true})
-		c.cfg.Log.Error("a replica differs from a majority of its group, but stays in service", "group", s.group, "why", err,
+		c.cfg.Log.Error("a replica differs from a majority of its group, but stays in service",
+			"group", s.group, "why", err,
 			"hashes", describe(votes), "next", "see docs/reference/recovery.md#replicas-that-differ")
 		return
 	}
+
 	c.checkLog.forget(s.group) // it is no longer KeptInService
-	c.cfg.Log.Error("a replica differs from a majority of its group, and is rebuilt", "group", s.group, "hashes", describe(votes),
+	c.cfg.Log.Error("a replica differs from a majority of its group, and is rebuilt",
+		"group", s.group, "hashes", describe(votes),
 		"evidence", c.evidence.path(s.group, reportSuffix))
 	c.cfg.Node.QuarantineDiverged(sample, fmt.Errorf("%w at index %d", ErrDiverged, s.own.Index))
 }

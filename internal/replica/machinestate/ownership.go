@@ -86,12 +86,14 @@ func (r Ownership) Copy(id wire.GroupID, state io.WriterTo) (path string, size i
 	}
 	defer os.Remove(f.Name())
 	defer f.Close() // in case WriteTo panics
+
 	hash := sha256.New()
 	w := bufio.NewWriter(io.MultiWriter(f, hash))
 	size, err = state.WriteTo(w)
 	if err := errors.Join(err, w.Flush()); err != nil {
 		return "", 0, err
 	}
+
 	path = filepath.Join(r.dir, fmt.Sprintf("found-%x", hash.Sum(nil)[:16]))
 	if _, err := os.Stat(path); err == nil && r.Has(id) { // an idle group comes here at every start
 		return path, size, nil

@@ -38,6 +38,7 @@ func TestRestoreNotesAreReadBack(t *testing.T) {
 		want[id] = multiraft.RestoreNote{Index: wire.Index(10 * id), Term: wire.Term(id + 1), Partial: id == 3}
 		must(t, f.Store(id, want[id]))
 	}
+
 	delete(want, 2)
 	delete(want, 4)
 	if got := start(7); !maps.Equal(got, want) {
@@ -46,6 +47,7 @@ func TestRestoreNotesAreReadBack(t *testing.T) {
 	if got := start(8); len(got) != 0 {
 		t.Errorf("a directory that was emptied uses %v", got)
 	}
+
 	b, err := os.ReadFile(f.path)
 	must(t, err)
 	b[len(b)-2] ^= 1 // a term

@@ -86,7 +86,9 @@ func (r *Reclaimer) Run(ctx context.Context) {
 			r.dropDead(ctx)
 			r.shrinkKeyspaces(ctx, sizes)
 		}
-		backoff = min(max(reclaimInterval, reclaimBackoffFactor*time.Since(began)), maxReclaimBackoff).Round(ticks.Interval)
+		backoff = min(
+			max(reclaimInterval, reclaimBackoffFactor*time.Since(began)), maxReclaimBackoff,
+		).Round(ticks.Interval)
 	}
 }
 
@@ -126,6 +128,7 @@ func (r *Reclaimer) shrinkKeyspaces(ctx context.Context, sizes map[wire.GroupID]
 		if saving < max(minSaving, size/savingShare) {
 			continue
 		}
+
 		timed, cancel := context.WithTimeout(ctx, snapshotTimeout+time.Duration(size/slowestSnapshot)*time.Second)
 		// A reference replaces a file only if something has been applied since, and a keyspace that is idle applies nothing.
 		if s, _ := r.Engine.GroupStatus(id); useReference && s.Applied == file.Index {

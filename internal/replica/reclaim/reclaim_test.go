@@ -26,6 +26,7 @@ func TestQuietLogIsShrunk(t *testing.T) {
 		log, err := logstore.Open(logstore.Options{Dir: dir, RotateBytes: 8 * dead})
 		must(t, err)
 		defer log.Close()
+
 		snapshots, err := snapshotstream.Open(snapshotstream.Config{Dir: t.TempDir()})
 		must(t, err)
 		for _, u := range []wire.LogUpdate{
@@ -36,6 +37,7 @@ func TestQuietLogIsShrunk(t *testing.T) {
 			u.Group = 1
 			must(t, log.Commit([]wire.LogUpdate{u}))
 		}
+
 		r := &Reclaimer{
 			Dir: dir, Log: log, Snapshots: snapshots, SizesIfLowOnSpace: func() map[wire.GroupID]int64 { return nil },
 			Reverted: func() error { return nil }, Deleted: func(wire.GroupID) bool { return true },
@@ -44,6 +46,7 @@ func TestQuietLogIsShrunk(t *testing.T) {
 		if log.Stats().FileBytes < dead {
 			t.Error("a busy log is shrunk")
 		}
+
 		ctx, cancel := context.WithTimeout(t.Context(), tidyInterval+time.Second)
 		defer cancel()
 		r.Run(ctx)

@@ -20,6 +20,11 @@ func Damaged(err error) bool {
 	}
 	var record *logstore.CorruptionError
 	var known *logstore.QuarantineError
-	return errors.As(err, &record) || errors.As(err, &known) || errors.Is(err, snapshotstream.ErrCorrupt) || errors.Is(err, raft.ErrInconsistent) ||
-		errors.Is(err, ErrDamaged) || errors.Is(err, multiraft.ErrLogUnread) || multiraft.Outvoted(err)
+	return errors.As(err, &record) ||
+		errors.As(err, &known) ||
+		errors.Is(err, snapshotstream.ErrCorrupt) ||
+		errors.Is(err, raft.ErrInconsistent) ||
+		errors.Is(err, ErrDamaged) ||
+		errors.Is(err, multiraft.ErrLogUnread) ||
+		multiraft.Outvoted(err)
 }

@@ -100,14 +100,19 @@ func (d *Directory) watchStarts(ctx context.Context) {
 	case <-ctx.Done():
 		return
 	}
+
 	why := d.Starts.Err()
 	dialed := d.Node.Withdraw(why.Error())
-	d.Log.Error("this node's data contradicts what it stored before: it stops participating, and rejoins when the others agree", "error", why)
+	d.Log.Error("this node's data contradicts what it stored before: it stops participating, and rejoins when the others agree",
+		"error", why)
 	d.Node.QuarantineAll(why)
 	select {
 	case <-dialed:
 		if err := d.Node.Rejoin(ctx); err != nil && ctx.Err() == nil {
-			d.Node.Fail(errors.Join(why, &birth.UnsafeError{What: err.Error(), Next: "start the node with an empty directory to rejoin"}))
+			d.Node.Fail(errors.Join(why, &birth.UnsafeError{
+				What: err.Error(),
+				Next: "start the node with an empty directory to rejoin",
+			}))
 		}
 	case <-time.After(dialWait + dialElections*d.ElectionTimeout):
 		d.Node.Fail(errors.Join(why, &birth.UnsafeError{

@@ -19,7 +19,8 @@ func (r *Repairer) MayRefer(id wire.GroupID) bool {
 	view := r.cfg.Catalog.View()
 	entry := r.cfg.Catalog.Entry(id)
 	return r.cfg.Catalog.IsKeyspace(id) && len(entry.Voters) > 1 &&
-		(view.Upgraded || len(view.Doubtful(func(n catalog.Node) bool { return n.Upgraded })) == 0) // no node fails that test
+		// no node fails that test
+		(view.Upgraded || len(view.Doubtful(func(n catalog.Node) bool { return n.Upgraded })) == 0)
 }
 
 // Fetching returns the groups whose replica here has lost its state and expects that of a peer, in order.
@@ -53,6 +54,7 @@ func (r *Repairer) fetchState(ctx context.Context, id wire.GroupID) (attempt fai
 		r.stateTransfers.expect(id)
 		return attempt, nil
 	}
+
 	began := time.Now()
 	first, _ := r.cfg.LogBounds(id)
 	partBefore, bytesBefore, _ := r.cfg.Staged(id)
@@ -65,7 +67,13 @@ func (r *Repairer) fetchState(ctx context.Context, id wire.GroupID) (attempt fai
 		if has { // the others are asked all the same, because their refusals say why
 			r.stateTransfers.recordRequest(id, r.cfg.ElectionTimeout)
 		}
-		err := r.fetchStateFrom(ctx, &stateTransfer{group: id, peer: peer, minIndex: first - 1, arrived: make(chan struct{}, 1)})
+
+		err := r.fetchStateFrom(ctx, &stateTransfer{
+			group:    id,
+			peer:     peer,
+			minIndex: first - 1,
+			arrived:  make(chan struct{}, 1),
+		})
 		if err == nil {
 			r.cfg.Log.Info("a replica has fetched the state of a peer", "group", id, "peer", peer)
 			return attempt, nil
@@ -74,6 +82,7 @@ func (r *Repairer) fetchState(ctx context.Context, id wire.GroupID) (attempt fai
 		attempt.found = attempt.found || has && wire.CodeOf(err) != wire.CodeConflict
 		failures = append(failures, fmt.Errorf("node %d: %w", peer, err))
 	}
+
 	// An offer alone is no progress: this node may have refused it for lack of space, and will do so again.
 	part, bytes, _ := r.cfg.Staged(id)
 	attempt.took = time.Since(began)
@@ -99,7 +108,8 @@ func (r *Repairer) fetchStateFrom(ctx context.Context, x *stateTransfer) error {
 	if _, err := stateService.Call(ctx, r.cfg.Peers, x.peer, stateRequest{x.group, x.minIndex}); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, r.cfg.ElectionTimeout) // the courier notifies the sender first
+	// the courier notifies the sender first
+	ctx, cancel := context.WithTimeout(ctx, r.cfg.ElectionTimeout)
 	defer cancel()
 	select {
 	case <-x.arrived:

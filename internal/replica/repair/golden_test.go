@@ -9,8 +9,24 @@ import (
 )
 
 func TestGoldenServices(t *testing.T) {
-	peerrpctest.Golden(t, stateService, "flotilla.lend", stateRequest{Group: 300, MinIndex: 1 << 40}, "92cd012ccf0000010000000000", peerrpc.None{}, "")
-	peerrpctest.Golden(t, chunkService, "flotilla.mend", chunkRequest{Group: 300, Request: []byte{7}}, "92cd012cc40107", []byte{8}, "08")
+	peerrpctest.Golden(
+		t,
+		stateService,
+		"flotilla.lend",
+		stateRequest{Group: 300, MinIndex: 1 << 40},
+		"92cd012ccf0000010000000000",
+		peerrpc.None{},
+		"",
+	)
+	peerrpctest.Golden(
+		t,
+		chunkService,
+		"flotilla.mend",
+		chunkRequest{Group: 300, Request: []byte{7}},
+		"92cd012cc40107",
+		[]byte{8},
+		"08",
+	)
 	peerrpctest.Golden(t, copyService, "flotilla.copy", 300, "cd012c", peerrpc.None{}, "")
 }
 

@@ -39,8 +39,10 @@ func (r *Repairer) PrepareLastVoter(ctx context.Context, id wire.GroupID, set wi
 	if len(voters) != 1 || len(s.Members.Voters) == 1 || !r.cfg.Catalog.IsKeyspace(id) {
 		return nil
 	}
+
 	view := r.cfg.Catalog.View()
-	if last, _ := view.Topology.Find(voters[0]); last.Generation != 0 && !last.Upgraded && !view.Upgraded { // version 0.2 always writes copies
+	// version 0.2 always writes copies
+	if last, _ := view.Topology.Find(voters[0]); last.Generation != 0 && !last.Upgraded && !view.Upgraded {
 		return nil
 	}
 	if _, err := copyService.Call(ctx, r.cfg.Peers, voters[0], id); err != nil {
@@ -55,14 +57,20 @@ func (r *Repairer) serveCopy(ctx context.Context, _ wire.NodeID, id wire.GroupID
 	if c == nil {
 		return none, &wire.Error{Code: wire.CodeStopped, Group: id}
 	}
+
 	select {
 	case <-c.done:
 	case <-ctx.Done():
 		return none, &wire.Error{Code: wire.CodeTimeout, Group: id, Cause: context.Cause(ctx)}
 	}
+
 	// A later copy than the one that was read has only just been written or received. An earlier one is unread.
 	if at, ok := r.ownCopy(id); c.err == nil && (!ok || at < c.index) {
-		return none, &wire.Error{Code: wire.CodeStorage, Group: id, Detail: "the copy that was checked is gone"}
+		return none, &wire.Error{
+			Code:   wire.CodeStorage,
+			Group:  id,
+			Detail: "the copy that was checked is gone",
+		}
 	}
 	return none, c.err
 }
@@ -95,6 +103,7 @@ func (r *Repairer) beginCopyCheck(id wire.GroupID) *copyCheck {
 	if all.of == nil {
 		all.of, all.pacer = map[wire.GroupID]*copyCheck{}, throttle.NewAdaptive(r.cfg.Rate, r.cfg.Busy)
 	}
+
 	if c := all.of[id]; c != nil {
 		return c
 	}
@@ -129,13 +138,15 @@ func (c *copyChecks) close() {
 // without it.
 func (r *Repairer) checkCopy(ctx context.Context, id wire.GroupID, pacer *throttle.Pacer) (wire.Index, error) {
 	at, ok := r.ownCopy(id)
-	if _, newer := r.cfg.SnapshotReader.Referred(id); !ok || newer != nil { // a newer reference is about to shorten the log
+	// a newer reference is about to shorten the log
+	if _, newer := r.cfg.SnapshotReader.Referred(id); !ok || newer != nil {
 		s, err := r.cfg.Snapshots.MakeSnapshot(ctx, id)
 		return s.Index, err
 	}
 	if at == 0 {
 		return 0, nil
 	}
+
 	err := r.cfg.SnapshotReader.Load(id, at, func(state io.Reader) (err error) {
 		for err == nil {
 			var n int64
@@ -150,8 +161,14 @@ func (r *Repairer) checkCopy(ctx context.Context, id wire.GroupID, pacer *thrott
 	if err == nil {
 		return at, nil
 	}
+
 	if ctx.Err() == nil { // the caller may have left
 		r.cfg.Log.Warn("the copy of a keyspace's last voter cannot be read", "group", id, "index", at, "error", err)
 	}
-	return 0, &wire.Error{Code: wire.CodeStorage, Group: id, Cause: err, Detail: "its copy cannot be read"}
+	return 0, &wire.Error{
+		Code:   wire.CodeStorage,
+		Group:  id,
+		Cause:  err,
+		Detail: "its copy cannot be read",
+	}
 }

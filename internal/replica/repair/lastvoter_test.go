@@ -41,7 +41,9 @@ func TestLastVoterIsCheckedUnlessItIsKnownToBeOld(t *testing.T) {
 	} {
 		w := &twoVoters{view: catalog.View{Topology: catalog.Topology{Nodes: []catalog.Node{last}}}}
 		r := &Repairer{cfg: Config{Replicas: w, Catalog: w, Peers: w}}
-		err := r.PrepareLastVoter(t.Context(), 3, wire.ChangeSet{Changes: []wire.Change{{Kind: wire.ChangeRemove, Node: 1}}})
+		err := r.PrepareLastVoter(t.Context(), 3, wire.ChangeSet{
+			Changes: []wire.Change{{Kind: wire.ChangeRemove, Node: 1}},
+		})
 		if !errors.Is(err, want) {
 			t.Errorf("%+v: got %v, want %v", last, err, want)
 		}

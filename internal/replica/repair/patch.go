@@ -37,8 +37,13 @@ func (r *Repairer) serveChunk(ctx context.Context, _ wire.NodeID, q chunkRequest
 	case !here || r.cfg.Files == nil:
 		return nil, &wire.Error{Code: wire.CodeUnknownGroup, Group: q.Group}
 	case r.cfg.Node.Differs(q.Group) || multiraft.Outvoted(s.Err):
-		return nil, &wire.Error{Code: wire.CodeConflict, Group: q.Group, Detail: "its replica was found to differ from another"}
+		return nil, &wire.Error{
+			Code:   wire.CodeConflict,
+			Group:  q.Group,
+			Detail: "its replica was found to differ from another",
+		}
 	}
+
 	select {
 	case r.chunkRequests <- struct{}{}:
 		defer func() { <-r.chunkRequests }()
@@ -68,7 +73,11 @@ func (r *reopener) recoverState(ctx context.Context, id wire.GroupID) (attempt f
 }
 
 // repairFile tries one method of repairapi.FileRepairer.
-func (r *reopener) repairFile(ctx context.Context, id wire.GroupID, method func(repairapi.FileRepairer, repairapi.Job) error) (took time.Duration, _ error) {
+func (r *reopener) repairFile(
+	ctx context.Context,
+	id wire.GroupID,
+	method func(repairapi.FileRepairer, repairapi.Job) error,
+) (took time.Duration, _ error) {
 	if r.cfg.Files == nil || !r.cfg.Catalog.IsKeyspace(id) {
 		return 0, repairapi.ErrNoUsableFile
 	}
@@ -78,15 +87,21 @@ func (r *reopener) repairFile(ctx context.Context, id wire.GroupID, method func(
 	first, _ := r.cfg.LogBounds(id)
 	announce := sync.OnceFunc(func() { r.stateTransfers.beginRepair(id, r.cfg.ElectionTimeout) })
 	defer r.stateTransfers.endRepair(id)
-	job := repairapi.Job{Group: id, Least: max(first, 1) - 1, Since: entry.ReplicaSince(r.cfg.Self), Wait: func(bytes int) error {
-		announce()
-		unpaced += bytes
-		if unpaced < repairStep {
-			return context.Cause(ctx)
-		}
-		bytes, unpaced = unpaced, 0
-		return cmp.Or(context.Cause(ctx), r.pacer.Wait(ctx, bytes))
-	}}
+
+	job := repairapi.Job{
+		Group: id,
+		Least: max(first, 1) - 1,
+		Since: entry.ReplicaSince(r.cfg.Self),
+		Wait: func(bytes int) error {
+			announce()
+			unpaced += bytes
+			if unpaced < repairStep {
+				return context.Cause(ctx)
+			}
+			bytes, unpaced = unpaced, 0
+			return cmp.Or(context.Cause(ctx), r.pacer.Wait(ctx, bytes))
+		},
+	}
 	for _, peer := range entry.Members.Members() {
 		if peer != r.cfg.Self {
 			job.Peers = append(job.Peers, r.chunkFetcher(ctx, peer, id))

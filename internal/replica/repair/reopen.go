@@ -58,7 +58,10 @@ type reopener struct {
 // Run restarts replicas until ctx ends, and then waits for the attempts under way. Call it once.
 func (r *Repairer) Run(ctx context.Context) {
 	o := &reopener{
-		Repairer: r, pacer: throttle.NewAdaptive(r.cfg.Rate, r.cfg.Busy), records: map[wire.GroupID]*reopenState{}, ended: make(chan reopenResult, maxReopening),
+		Repairer: r,
+		pacer:    throttle.NewAdaptive(r.cfg.Rate, r.cfg.Busy),
+		records:  map[wire.GroupID]*reopenState{},
+		ended:    make(chan reopenResult, maxReopening),
 	}
 	o.run(ctx)
 	o.attempts.Wait()
@@ -69,6 +72,7 @@ func (r *reopener) run(ctx context.Context) {
 	defer poll.Stop()
 	feed := r.cfg.Replicas.Follow()
 	defer feed.Close()
+
 	for {
 		var ticks <-chan time.Time
 		if len(r.records) > 0 {
@@ -102,7 +106,9 @@ func (r *reopener) trackFailed(changed []wire.GroupID) {
 // replace it, and a file that it has set aside may read well later.
 func (r *reopener) isRetryable(id wire.GroupID, why error) bool {
 	return multiraft.Passing(why) || // a transient fault
-		errors.Is(why, raft.ErrInconsistent) && r.cfg.Catalog.IsKeyspace(id) && len(r.cfg.Catalog.Entry(id).Members.Members()) == 1
+		errors.Is(why, raft.ErrInconsistent) &&
+			r.cfg.Catalog.IsKeyspace(id) &&
+			len(r.cfg.Catalog.Entry(id).Members.Members()) == 1
 }
 
 func (r *reopener) maxBackoff() time.Duration { return reopenElections * r.cfg.ElectionTimeout }
@@ -136,13 +142,16 @@ func (r *reopener) startDue(ctx context.Context) {
 		if r.running == maxReopening {
 			return
 		}
+
 		record.failures++
 		if !errors.Is(s.Err, syscall.EIO) && !errors.Is(s.Err, multiraft.ErrNoState) {
 			record.failures = 0
 		}
+
 		record.running = true
 		r.running++
-		markDamaged := record.failures > maxFailedAttempts && r.cfg.Catalog.View().DecidesWithout(r.cfg.Catalog.Entry(id), r.cfg.Self, r.cfg.Peers.Connected)
+		markDamaged := record.failures > maxFailedAttempts &&
+			r.cfg.Catalog.View().DecidesWithout(r.cfg.Catalog.Entry(id), r.cfg.Self, r.cfg.Peers.Connected)
 		r.attempts.Go(func() {
 			end := reopenResult{id: id}
 			end.panicked = r.cfg.Guard.Persist(id, "the repair", func() error {
@@ -165,7 +174,9 @@ func (r *reopener) attempt(ctx context.Context, id wire.GroupID, why error, mark
 		fetch, err := r.recoverState(ctx, id)
 		markDamaged = markDamaged && err != nil && r.ledElsewhere(ctx, id)
 		if err != nil && !markDamaged {
-			next := adviceAfterFailedFetch(r.cfg.Replicas.DiskErr(), fetch.found || !r.stateTransfers.hasFetchFailed(id))
+			next := adviceAfterFailedFetch(
+				r.cfg.Replicas.DiskErr(), fetch.found || !r.stateTransfers.hasFetchFailed(id),
+			)
 			if ctx.Err() == nil {
 				r.cfg.Log.Warn("a replica has lost its state, and cannot get it back yet", "group", id, "error", err,
 					"cause", "the keyspace's file was missing or damaged", "next", next)
@@ -173,13 +184,15 @@ func (r *reopener) attempt(ctx context.Context, id wire.GroupID, why error, mark
 			return reopenResult{id: id, backoff: fetch.backoff}
 		}
 	} else {
-		var err error // the replica's own snapshot may be unreadable, or need space that its damaged file has
+		// the replica's own snapshot may be unreadable, or need space that its damaged file has
+		var err error
 		patching, err = r.repairFile(ctx, id, repairapi.FileRepairer.Patch)
 		if err != nil && !multiraft.Passing(why) {
 			return reopenResult{id: id, backoff: backoffFactor * patching}
 		}
 		newMachine, markDamaged = err != repairapi.ErrNoUsableFile, markDamaged && err != nil && r.ledElsewhere(ctx, id)
 	}
+
 	began := time.Now()
 	err := r.cfg.Replicas.RestartGroup(ctx, id, multiraft.Restart{
 		Config: func(intact *multiraft.GroupConfig) (c multiraft.GroupConfig) {
@@ -190,15 +203,18 @@ func (r *reopener) attempt(ctx context.Context, id wire.GroupID, why error, mark
 			}
 			c.Campaign = false
 			if markDamaged {
-				c.Fault = fmt.Errorf("%w: it cannot be repaired locally: %s", ErrDamaged, why) // without the cause, which would count as transient
+				// without the cause, which would count as transient
+				c.Fault = fmt.Errorf("%w: it cannot be repaired locally: %s", ErrDamaged, why)
 			}
 			return c
 		},
 		Pace: func(bytes int) error { return cmp.Or(context.Cause(ctx), r.pacer.Wait(ctx, bytes)) },
 	})
-	if reverted := r.cfg.Node.Reverted(); reverted != nil { // Rejoiner.QuarantineAll may have met the earlier replica
+	// Rejoiner.QuarantineAll may have met the earlier replica
+	if reverted := r.cfg.Node.Reverted(); reverted != nil {
 		r.cfg.Replicas.Quarantine(id, reverted)
 	}
+
 	if s, here := r.cfg.Replicas.GroupStatus(id); err == nil && here && s.Err == nil {
 		r.cfg.Log.Info("a replica is back in service", "group", id, "applied", s.Applied)
 	}

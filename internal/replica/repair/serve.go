@@ -28,12 +28,20 @@ type stateRequest struct {
 // stateService sends the caller a snapshot by an ordinary transfer, and replies once the caller has it.
 var stateService = peerrpc.NewService("flotilla.lend", peerrpc.Record[stateRequest](new(record.Codec)), peerrpc.Empty)
 
-func (r *Repairer) handleStateRequest(ctx context.Context, from wire.NodeID, q stateRequest) (none peerrpc.None, _ error) {
+func (r *Repairer) handleStateRequest(
+	ctx context.Context,
+	from wire.NodeID,
+	q stateRequest,
+) (none peerrpc.None, _ error) {
 	if from == r.cfg.Self {
 		return none, &wire.Error{Code: wire.CodeBadRequest, Group: q.Group}
 	}
 	if r.cfg.Node.Differs(q.Group) { // a copy would give its state a second vote
-		return none, &wire.Error{Code: wire.CodeConflict, Group: q.Group, Detail: "its replica was found to differ from another"}
+		return none, &wire.Error{
+			Code:   wire.CodeConflict,
+			Group:  q.Group,
+			Detail: "its replica was found to differ from another",
+		}
 	}
 	return none, r.serveState(ctx, &stateTransfer{group: q.Group, peer: from, minIndex: q.MinIndex})
 }
@@ -44,26 +52,47 @@ func (r *Repairer) serveState(ctx context.Context, x *stateTransfer) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	timeout := transferElections * r.cfg.ElectionTimeout
-	silence := time.AfterFunc(timeout, func() { cancel(errors.New("its snapshot makes no progress")) })
+	silence := time.AfterFunc(timeout, func() {
+		cancel(errors.New("its snapshot makes no progress"))
+	})
 	defer silence.Stop()
+
 	s, err := r.cfg.Snapshots.MakeAnySnapshot(ctx, x.group)
 	if err != nil {
 		return err
 	}
 	if s.Index < x.minIndex {
-		return &wire.Error{Code: wire.CodeNotApplied, Group: x.group, Detail: fmt.Sprintf("its replica has applied %d, and %d is needed", s.Index, x.minIndex)}
+		return &wire.Error{
+			Code:   wire.CodeNotApplied,
+			Group:  x.group,
+			Detail: fmt.Sprintf("its replica has applied %d, and %d is needed", s.Index, x.minIndex),
+		}
 	}
+
 	_, size, _ := r.cfg.SnapshotReader.Newest(x.group)
 	if _, source := r.cfg.SnapshotReader.Referred(x.group); source != nil {
 		size = source.Size()
 	}
-	timeout += time.Duration(size/slowestSnapshot) * time.Second // the receiver verifies the whole at the end
+
+	// the receiver verifies the whole at the end
+	timeout += time.Duration(size/slowestSnapshot) * time.Second
 	defer r.stateTransfers.add(x)()
-	r.cfg.Log.Info("a replica sends its state to a peer, and may first have to read all of it", "group", x.group, "peer", x.peer, "bytes", size)
+	r.cfg.Log.Info("a replica sends its state to a peer, and may first have to read all of it",
+		"group", x.group, "peer", x.peer, "bytes", size)
 	// No Raft core sees this message, so its term need only be a valid one.
-	m := wire.Message{Type: wire.MsgSnapshot, Group: x.group, From: r.cfg.Self, To: x.peer, Term: s.Term, Index: s.Index, LogTerm: s.Term}
+	m := wire.Message{
+		Type:    wire.MsgSnapshot,
+		Group:   x.group,
+		From:    r.cfg.Self,
+		To:      x.peer,
+		Term:    s.Term,
+		Index:   s.Index,
+		LogTerm: s.Term,
+	}
 	sent := make(chan error, 1)
-	r.cfg.Send(ctx, m, x.minIndex, func() { silence.Reset(timeout) }, func(err error) { sent <- err })
+	r.cfg.Send(ctx, m, x.minIndex, func() { silence.Reset(timeout) }, func(err error) {
+		sent <- err
+	})
 	select {
 	case err := <-sent:
 		return err

@@ -23,7 +23,12 @@ func TestWaitsThatBringNothingStopCounting(t *testing.T) {
 			return during, !l.hasFetchFailed(1)
 		}
 		for i, c := range []struct{ progressed, during, after bool }{
-			{false, true, true}, {false, true, true}, {false, true, true}, {false, false, false}, {true, false, true}, {false, true, true},
+			{false, true, true},
+			{false, true, true},
+			{false, true, true},
+			{false, false, false},
+			{true, false, true},
+			{false, true, true},
 		} {
 			if during, after := attempt(c.progressed); during != c.during || after != c.after {
 				t.Errorf("attempt %d: expected during it %v and after it %v, want %+v", i+1, during, after, c)
@@ -35,7 +40,12 @@ func TestWaitsThatBringNothingStopCounting(t *testing.T) {
 func TestBackoffAfterAFailedFetch(t *testing.T) {
 	var l stateTransfers
 	for i, c := range []struct{ took, backoff time.Duration }{
-		{time.Minute, 0}, {time.Second, 0}, {time.Minute, 0}, {time.Minute, 3 * time.Minute}, {time.Second, 0}, {time.Hour, 5 * time.Minute},
+		{time.Minute, 0},
+		{time.Second, 0},
+		{time.Minute, 0},
+		{time.Minute, 3 * time.Minute},
+		{time.Second, 0},
+		{time.Hour, 5 * time.Minute},
 	} {
 		if backoff := l.fail(1, failedFetch{took: c.took}, time.Second); backoff != c.backoff {
 			t.Errorf("attempt %d took %v: a backoff of %v, want %v", i+1, c.took, backoff, c.backoff)

@@ -129,16 +129,24 @@ func (s *Scrubber) Pass(ctx context.Context) {
 	if log.Renewed {
 		s.cfg.Events(LogRenewed{})
 	}
+
 	for _, path := range log.Refreshed {
 		s.logs.Add(1)
 		s.cfg.Events(FileMended{File: path})
 	}
+
 	catalogs, catalogErr := s.scrubCatalog(ctx)
 	snaps, err2 := s.cfg.Snapshots.Scrub(ctx, s.pacer.Wait)
 	for _, d := range snaps.Damaged {
 		s.snapshots.Add(1)
-		s.cfg.Events(SnapshotDamaged{Group: d.Header.Group, Index: d.Header.Index, Err: d.Err, Remade: s.cfg.Remake(ctx, d.Header.Group)})
+		s.cfg.Events(SnapshotDamaged{
+			Group:  d.Header.Group,
+			Index:  d.Header.Index,
+			Err:    d.Err,
+			Remade: s.cfg.Remake(ctx, d.Header.Group),
+		})
 	}
+
 	bytes, files, err3 := s.scrubKeyspaces(ctx)
 	bytes += log.Bytes + snaps.Bytes
 	s.bytes.Add(uint64(bytes))
@@ -149,6 +157,7 @@ func (s *Scrubber) Pass(ctx context.Context) {
 		}
 		return
 	}
+
 	s.passes.Add(1)
 	s.last.Store(time.Now().UnixNano())
 	s.cfg.Events(Passed{
@@ -183,8 +192,13 @@ func (s *Scrubber) scrubKeyspaces(ctx context.Context) (bytes int64, damaged int
 // Stats returns the present counts.
 func (s *Scrubber) Stats() Stats {
 	st := Stats{
-		Passes: s.passes.Load(), Failed: s.failed.Load(), Bytes: s.bytes.Load(), DamagedLogs: s.logs.Load(), DamagedSnapshots: s.snapshots.Load(),
-		DamagedKeyspaces: s.keyspaces.Load(), DamagedCatalogs: s.catalogs.Load(),
+		Passes:           s.passes.Load(),
+		Failed:           s.failed.Load(),
+		Bytes:            s.bytes.Load(),
+		DamagedLogs:      s.logs.Load(),
+		DamagedSnapshots: s.snapshots.Load(),
+		DamagedKeyspaces: s.keyspaces.Load(),
+		DamagedCatalogs:  s.catalogs.Load(),
 	}
 	if at := s.last.Load(); at != 0 {
 		st.Last = time.Unix(0, at)

@@ -29,17 +29,38 @@ type fixture struct {
 func newFixture(t *testing.T, dir string) *fixture {
 	t.Helper()
 	s := &fixture{dir: dir}
-	log, err := logstore.Open(logstore.Options{Dir: filepath.Join(s.dir, "log"), ReserveBytes: -1, RotateBytes: 64 << 10})
+	log, err := logstore.Open(logstore.Options{
+		Dir:          filepath.Join(s.dir, "log"),
+		ReserveBytes: -1,
+		RotateBytes:  64 << 10,
+	})
 	must(t, err)
 	t.Cleanup(func() { log.Close() })
 	for g := range wire.GroupID(2) {
-		u := wire.LogUpdate{Group: g, Create: true, Membership: wire.Membership{Voters: []wire.NodeID{1}}, SetHardState: true, HardState: wire.HardState{Term: 1}}
-		u.Entries = []wire.Entry{{Term: 1, Index: 1, Kind: wire.EntryData, Data: []byte("an entry of group " + g.String())}}
+		u := wire.LogUpdate{
+			Group:        g,
+			Create:       true,
+			Membership:   wire.Membership{Voters: []wire.NodeID{1}},
+			SetHardState: true,
+			HardState:    wire.HardState{Term: 1},
+		}
+		u.Entries = []wire.Entry{{
+			Term:  1,
+			Index: 1,
+			Kind:  wire.EntryData,
+			Data:  []byte("an entry of group " + g.String()),
+		}}
 		must(t, log.Commit([]wire.LogUpdate{u}))
 	}
+
 	snaps, err := snapshotstream.Open(snapshotstream.Config{Dir: s.dir, ReserveBytes: 1})
 	must(t, err)
-	w, err := snaps.Create(snapshotstream.State{Group: 1, Index: 1, Term: 1, Membership: wire.Membership{Voters: []wire.NodeID{1}}})
+	w, err := snaps.Create(snapshotstream.State{
+		Group:      1,
+		Index:      1,
+		Term:       1,
+		Membership: wire.Membership{Voters: []wire.NodeID{1}},
+	})
 	must(t, err)
 	_, err = w.Write([]byte("a state"))
 	must(t, err)
@@ -64,6 +85,7 @@ func (s *fixture) corrupt(t *testing.T, pattern, text string) {
 	if err != nil || len(names) == 0 {
 		t.Fatalf("%s: %v, %v", pattern, names, err)
 	}
+
 	for _, name := range names {
 		f, err := os.OpenFile(name, os.O_RDWR, 0)
 		must(t, err)
@@ -84,9 +106,11 @@ func TestPass(t *testing.T) {
 	s := newFixture(t, t.TempDir())
 	s.Pass(t.Context())
 	p, ok := s.events[0].(Passed)
-	if !ok || len(s.events) != 1 || p.Damaged != 0 || p.Snapshots != 1 || p.Bytes == 0 || len(s.damaged)+len(s.remade) != 0 {
+	if !ok || len(s.events) != 1 || p.Damaged != 0 || p.Snapshots != 1 || p.Bytes == 0 ||
+		len(s.damaged)+len(s.remade) != 0 {
 		t.Fatalf("intact files: %+v, %v, %v", s.events, s.damaged, s.remade)
 	}
+
 	s.corrupt(t, "log/g-*.db", "an entry of group 1")
 	s.corrupt(t, "snap/1/*", "a state")
 	s.Pass(t.Context())
@@ -94,10 +118,13 @@ func TestPass(t *testing.T) {
 	if len(s.damaged) != 1 || s.damaged[0] != 1 || len(s.remade) != 1 || s.remade[0] != 1 {
 		t.Errorf("damaged %v, remade %v", s.damaged, s.remade)
 	}
+
 	st := s.Stats()
-	if st.Passes != 3 || st.Failed != 0 || st.DamagedLogs != 1 || st.DamagedSnapshots != 1 || st.Last.IsZero() || st.Bytes == 0 {
+	if st.Passes != 3 || st.Failed != 0 || st.DamagedLogs != 1 || st.DamagedSnapshots != 1 ||
+		st.Last.IsZero() || st.Bytes == 0 {
 		t.Errorf("%+v", st)
 	}
+
 	must(t, s.cfg.Log.Close())
 	s.Pass(t.Context())
 	f, ok := s.events[len(s.events)-1].(PassFailed)

@@ -37,15 +37,18 @@ func (l *largeFiles) first(f *ops.BundleFile, compressed []byte) {
 		f.Gzip = compressed
 		return
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.bytes+len(compressed) > MaxCachedBytes {
-		f.Problem = fmt.Sprintf("it has %d bytes when compressed, and %d of the node's %d bytes for large files are free", len(compressed), MaxCachedBytes-l.bytes, MaxCachedBytes)
+		f.Problem = fmt.Sprintf("it has %d bytes when compressed, and %d of the node's %d bytes for large files are free",
+			len(compressed), MaxCachedBytes-l.bytes, MaxCachedBytes)
 		return
 	}
 	if l.byHandle == nil {
 		l.byHandle = map[uint32]cachedFile{}
 	}
+
 	var handle uint32 // random, so that one from before a restart finds no other file
 	for handle == 0 || l.byHandle[handle].compressed != nil {
 		handle = rand.Uint32()

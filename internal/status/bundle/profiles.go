@@ -16,7 +16,10 @@ import (
 const MaxProfile = 20 * time.Second
 
 // recorded are the files that take time to make.
-var recorded = map[string]func(context.Context, time.Duration) ([]byte, error){"cpu.pprof": recordCPU, "mutex.pprof": recordMutex}
+var recorded = map[string]func(context.Context, time.Duration) ([]byte, error){
+	"cpu.pprof":   recordCPU,
+	"mutex.pprof": recordMutex,
+}
 
 // recordings is a package variable because a process has one profiler, which the nodes of `flotilla dev` must share.
 var recordings singleflight.Group

@@ -21,7 +21,8 @@ const (
 
 // textAttributes are those whose text is kept, after Redact. Of any other only numbers are, so a new log line cannot leak by default.
 var textAttributes = []string{
-	"addr", "address", "because", "cause", "direction", "error", "file", "flags", "from", "keyspace", "listen", "method", "next", "path", "reason",
+	"addr", "address", "because", "cause", "direction", "error", "file", "flags", "from", "keyspace",
+	"listen", "method", "next", "path", "reason",
 	"spent", "state", "url", "version", "why", "zone", "compaction", "leader_zones", "oldest_version", "problem",
 }
 
@@ -85,7 +86,9 @@ type recording struct {
 	attributes []string
 }
 
-func (recording) Enabled(_ context.Context, level slog.Level) bool { return level >= slog.LevelInfo }
+func (recording) Enabled(_ context.Context, level slog.Level) bool {
+	return level >= slog.LevelInfo
+}
 
 func (h recording) WithGroup(name string) slog.Handler {
 	h.group += name + "."
@@ -98,7 +101,12 @@ func (h recording) WithAttrs(attrs []slog.Attr) slog.Handler {
 }
 
 func (h recording) Handle(_ context.Context, r slog.Record) error {
-	l := Line{Time: r.Time.UTC(), Level: r.Level, Message: cut(Redact(r.Message), maxText), Attributes: slices.Clip(h.attributes)}
+	l := Line{
+		Time:       r.Time.UTC(),
+		Level:      r.Level,
+		Message:    cut(Redact(r.Message), maxText),
+		Attributes: slices.Clip(h.attributes),
+	}
 	for a := range r.Attrs {
 		l.Attributes = appendAttributes(l.Attributes, h.group, a)
 	}
@@ -125,7 +133,11 @@ func appendAttributes(list []string, group string, attrs ...slog.Attr) []string 
 
 // isNumeric reports whether v is a number, a truth value or a list of ids.
 func isNumeric(v reflect.Value) bool {
-	return v.CanInt() || v.CanUint() || v.CanFloat() || v.Kind() == reflect.Bool || v.Kind() == reflect.Slice && v.Type().Elem().Kind() == reflect.Uint64
+	return v.CanInt() ||
+		v.CanUint() ||
+		v.CanFloat() ||
+		v.Kind() == reflect.Bool ||
+		v.Kind() == reflect.Slice && v.Type().Elem().Kind() == reflect.Uint64
 }
 
 func cut(text string, limit int) string {

@@ -21,7 +21,8 @@ var redactions = []struct {
 	{"damaged at", regexp.MustCompile(`(?s)(the file is damaged at ).*`), "${1}" + redacted},
 	{"-KEY-", regexp.MustCompile(`AGE-SECRET-KEY-\S*`), redacted},
 	{"-----BEGIN", regexp.MustCompile(`(?s)-----BEGIN.*`), redacted},
-	{`.md, "`, regexp.MustCompile(`(\(docs/[\w/-]+\.md, )"([\w ,'-]+)"\)`), "$1'$2')"}, // a heading of the manual stays
+	// a heading of the manual stays
+	{`.md, "`, regexp.MustCompile(`(\(docs/[\w/-]+\.md, )"([\w ,'-]+)"\)`), "$1'$2')"},
 	{`"`, regexp.MustCompile(`(?s)"(?:[^"\\]|\\.?)*(?:"|$)`), redacted},
 	{"@", regexp.MustCompile(`(\w+://)\S*@|[^\s/:]+:\S*@`), "${1}" + redacted + "@"},
 	{"://", regexp.MustCompile(`(://[^\s?]*\?)\S+`), "${1}" + redacted},
@@ -46,12 +47,14 @@ func RedactedJSON(v any) ([]byte, error) {
 		if start < 0 {
 			return append(append(out, rest...), '\n'), nil
 		}
+
 		end := start + 1
 		for ; rest[end] != '"'; end++ {
 			if rest[end] == '\\' {
 				end++
 			}
 		}
+
 		literal := rest[start : end+1]
 		if bytes.ContainsAny(literal, ` :\-`) { // most are names of fields
 			var text string

@@ -27,7 +27,11 @@ import (
 var (
 	codec = record.Codec{SkipUnknown: true}
 	// fileService lets a node answer for a peer that the operator's machine cannot reach.
-	fileService = peerrpc.NewService("flotilla.bundle", peerrpc.Record[ops.BundleRequest](&codec), peerrpc.Record[ops.BundleFile](&codec))
+	fileService = peerrpc.NewService(
+		"flotilla.bundle",
+		peerrpc.Record[ops.BundleRequest](&codec),
+		peerrpc.Record[ops.BundleFile](&codec),
+	)
 )
 
 // Source makes the files of one node. It is safe for concurrent use.
@@ -42,21 +46,32 @@ type Source struct {
 
 // NewSource returns the source of a node, which also serves its peers. Each of documents becomes NAME.json. metrics may be nil.
 // Recordings end with ctx.
-func NewSource(ctx context.Context, host *flotilla.Host, metrics prometheus.Gatherer, documents map[string]func() any) *Source {
+func NewSource(
+	ctx context.Context,
+	host *flotilla.Host,
+	metrics prometheus.Gatherer,
+	documents map[string]func() any,
+) *Source {
 	started := time.Now().UTC()
 	s := &Source{ctx: ctx, host: host, files: map[string]func() ([]byte, error){
 		"goroutines.txt": profile("goroutine", 1), "heap.pprof": profile("heap", 0),
 		"settings.json": func() ([]byte, error) { return RedactedJSON(settingsOf(host.View())) },
 		"process.json": func() ([]byte, error) {
 			return RedactedJSON(map[string]any{
-				"time": time.Now().UTC(), "started": started, "go": runtime.Version(), "os": runtime.GOOS, "arch": runtime.GOARCH,
-				"cpus": runtime.NumCPU(), "gomaxprocs": runtime.GOMAXPROCS(0),
+				"time":       time.Now().UTC(),
+				"started":    started,
+				"go":         runtime.Version(),
+				"os":         runtime.GOOS,
+				"arch":       runtime.GOARCH,
+				"cpus":       runtime.NumCPU(),
+				"gomaxprocs": runtime.GOMAXPROCS(0),
 			})
 		},
 	}}
 	if metrics != nil {
 		s.files["metrics.txt"] = func() ([]byte, error) { return metricsText(metrics) }
 	}
+
 	for name, document := range documents {
 		s.files[name+".json"] = func() ([]byte, error) { return RedactedJSON(document()) }
 	}
@@ -93,6 +108,7 @@ func (s *Source) answerLocally(ctx context.Context, q ops.BundleRequest) ops.Bun
 		}
 		return f
 	}
+
 	write, shared := s.files[q.File], &s.inFlight
 	if record := recorded[q.File]; record != nil {
 		length := min(time.Duration(q.ProfileMS)*time.Millisecond, MaxProfile)
@@ -103,6 +119,7 @@ func (s *Source) answerLocally(ctx context.Context, q ops.BundleRequest) ops.Bun
 		f.Problem = "the node has no such file"
 		return f
 	}
+
 	select {
 	case result := <-shared.DoChan(q.File, func() (any, error) { return compress(write) }):
 		s.large.first(&f, result.Val.([]byte))
@@ -153,12 +170,19 @@ func settingsOf(v *catalog.View) map[string]any {
 	keyspaces := map[string]keyspace{}
 	for g := range v.Live() {
 		if g.Name != "" {
-			keyspaces[g.Name] = keyspace{steward.SettingsOf(v, g), len(g.Access.Authorities), g.Access.Open, g.Access.Suspended}
+			keyspaces[g.Name] = keyspace{
+				steward.SettingsOf(v, g), len(g.Access.Authorities), g.Access.Open, g.Access.Suspended,
+			}
 		}
 	}
+
 	meta, _ := v.FindGroup(wire.MetadataGroup)
 	return map[string]any{
-		"applied_index": v.Applied, "upgrade_level": v.Level(), "cluster": steward.SettingsOf(v, &meta), "backup": v.Backup(), "keyspaces": keyspaces,
-		"standby": v.Standby(),
+		"applied_index": v.Applied,
+		"upgrade_level": v.Level(),
+		"cluster":       steward.SettingsOf(v, &meta),
+		"backup":        v.Backup(),
+		"keyspaces":     keyspaces,
+		"standby":       v.Standby(),
 	}
 }

@@ -71,13 +71,23 @@ func Of(st *protocol.Status) Overview {
 	for _, d := range f.drafts {
 		f.describe(d)
 	}
+
 	slices.SortStableFunc(f.drafts, func(a, b *draft) int {
-		return cmp.Or(urgency(a.Level)-urgency(b.Level), len(b.stopped())-len(a.stopped()), findings.Rank(a.Code)-findings.Rank(b.Code))
+		return cmp.Or(
+			urgency(a.Level)-urgency(b.Level),
+			len(b.stopped())-len(a.stopped()),
+			findings.Rank(a.Code)-findings.Rank(b.Code),
+		)
 	})
-	o := Overview{KeyspacesInUse: st.KeyspaceTotals.Count, KeyspacesAvailable: st.KeyspaceTotals.Count, Causes: []Cause{}}
+	o := Overview{
+		KeyspacesInUse:     st.KeyspaceTotals.Count,
+		KeyspacesAvailable: st.KeyspaceTotals.Count,
+		Causes:             []Cause{},
+	}
 	for _, d := range f.drafts {
 		o.Causes = append(o.Causes, d.Cause)
 	}
+
 	for _, k := range st.Keyspaces {
 		switch obstacle := serving.Check(k); {
 		case catalog.IsReplaced(k.Name, k.Group):
@@ -128,7 +138,9 @@ func (f *folder) begin(c Cause) *draft {
 
 // report makes x a cause. Findings that differ only in their nodes and figures share one.
 func (f *folder) report(x protocol.Finding) *draft {
-	d := f.find(func(d *draft) bool { return d.Code == x.Code && withoutNumbers(d.Next) == withoutNumbers(x.Next) })
+	d := f.find(func(d *draft) bool {
+		return d.Code == x.Code && withoutNumbers(d.Next) == withoutNumbers(x.Next)
+	})
 	if d == nil {
 		d = f.begin(Cause{Level: x.Level, Code: x.Code, Text: x.Text, Next: x.Next})
 	}

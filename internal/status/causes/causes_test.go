@@ -45,7 +45,8 @@ func TestCauses(t *testing.T) {
 		"a consequence on the same node": {found{on(2, findings.NodeFailed), on(2, findings.Disk), on(2, findings.DiskLow)}, []string{"disk 3"}},
 		"but not on another":             {found{on(1, findings.NodeFailed), on(2, findings.Disk)}, []string{"node_failed 1", "disk 1"}},
 		"a slow disk explains no damage": {
-			found{on(2, findings.DiskSlow), on(2, findings.ReplicaOutOfService)}, []string{"disk_slow 1", "replica_out_of_service 1"},
+			found{on(2, findings.DiskSlow), on(2, findings.ReplicaOutOfService)},
+			[]string{"disk_slow 1", "replica_out_of_service 1"},
 		},
 		"a consequence anywhere": {found{on(1, findings.BackupBehind), on(2, findings.BackupFailing), on(3, findings.BackupFailing)}, []string{"backup_failing 3"}},
 		"a rolling upgrade":      {found{on(0, findings.UpgradePending), on(0, findings.Versions)}, []string{"versions 2"}},
@@ -54,7 +55,8 @@ func TestCauses(t *testing.T) {
 			[]string{"keyspace_full 1", "checks_off 1", "of_another_version 1"},
 		},
 		"a foreign node that the survey also calls down": {
-			found{on(3, findings.NodeForeign), emit.Finding(findings.NodeDown, "no contact with node 3", "act")}, []string{"node_foreign 2"},
+			found{on(3, findings.NodeForeign), emit.Finding(findings.NodeDown, "no contact with node 3", "act")},
+			[]string{"node_foreign 2"},
 		},
 		"different steps stay apart": {
 			found{emit.Finding(findings.LimitNear, "a", "remove nodes"), emit.Finding(findings.LimitNear, "b", "delete keyspaces")},
@@ -74,7 +76,9 @@ func TestCauses(t *testing.T) {
 // An embedder or a node of another version may word a finding in any way.
 func TestFindingWithoutANodeKeepsItsText(t *testing.T) {
 	for _, kind := range findings.Table {
-		got := Of(&protocol.Status{Findings: []protocol.Finding{emit.Finding(kind, "something is wrong", "act")}}).Causes
+		got := Of(&protocol.Status{
+			Findings: []protocol.Finding{emit.Finding(kind, "something is wrong", "act")},
+		}).Causes
 		if len(got) != 1 || got[0].Text != "Something is wrong" || got[0].Next != "act" {
 			t.Errorf("%s: got %+v", kind.Code, got)
 		}

@@ -53,9 +53,12 @@ const affected = "affected"
 
 // kindOfReplica has the finding that reports a replica in each state.
 var kindOfReplica = map[string]*findings.Kind{
-	protocol.ReplicaDown: findings.NodeDown, protocol.ReplicaUnknown: findings.NodeSilent, protocol.ReplicaEmpty: findings.Rebuilding,
-	protocol.ReplicaOutOfService: findings.ReplicaOutOfService, protocol.ReplicaStuck: findings.ReplicaStuck,
-	protocol.ReplicaLagging: findings.ReplicaLagging,
+	protocol.ReplicaDown:         findings.NodeDown,
+	protocol.ReplicaUnknown:      findings.NodeSilent,
+	protocol.ReplicaEmpty:        findings.Rebuilding,
+	protocol.ReplicaOutOfService: findings.ReplicaOutOfService,
+	protocol.ReplicaStuck:        findings.ReplicaStuck,
+	protocol.ReplicaLagging:      findings.ReplicaLagging,
 }
 
 // foldGroups gives each group in trouble to its cause, and the findings about groups with them.
@@ -66,6 +69,7 @@ func (f *folder) foldGroups() {
 	for _, x := range slices.Concat(f.take(findings.MajorityRemoved), f.take(findings.MajorityOutOfService)) {
 		f.report(x)
 	}
+
 	unexplained := map[string][]*protocol.GroupStatus{}
 	for i := range f.st.Groups {
 		g := &f.st.Groups[i]
@@ -85,12 +89,14 @@ func (f *folder) foldGroups() {
 			}
 		}
 	}
+
 	for _, e := range effects {
 		f.foldState(e, unexplained[e.state])
 	}
 	if d := f.find(func(d *draft) bool { return slices.ContainsFunc(d.stopped(), isMetadata) }); d != nil {
 		d.fold(f.take(findings.CatalogWithoutMajority)...)
 	}
+
 	// If the replicas that are out of service are just those of the lost quorum, the two are one cause.
 	lost := f.ofKind(findings.MajorityOutOfService)
 	replicas := f.ofKind(findings.ReplicaOutOfService)
@@ -116,19 +122,28 @@ func (f *folder) foldState(e effect, unexplained []*protocol.GroupStatus) {
 		}
 		return
 	}
-	d := f.begin(Cause{Level: e.kind.Level, Code: e.kind.Code, Text: e.alone.about(f.tenants(unexplained))})
+
+	d := f.begin(Cause{
+		Level: e.kind.Level,
+		Code:  e.kind.Code,
+		Text:  e.alone.about(f.tenants(unexplained)),
+	})
 	d.groups[e.state] = unexplained
 	for _, x := range f.take(e.kind) {
 		d.fold(x)
 		d.Next = x.Next
 	}
+
 	switch {
-	case e.state == protocol.GroupLeaderless && explained != nil: // the finding's step is for the other groups
+	case e.state == protocol.GroupLeaderless && explained != nil:
+		// the finding's step is for the other groups
 		d.Next = "check the logs of their nodes, and the network between them"
 	case e.state != protocol.GroupShort:
 	case !slices.ContainsFunc(unexplained, func(g *protocol.GroupStatus) bool { return !g.Moving }):
 		d.Next = "wait until the new replicas have caught up, and stop no node meanwhile"
-	case slices.ContainsFunc(f.st.Nodes, func(n protocol.NodeStatus) bool { return n.State == catalog.NodeDraining.String() }):
+	case slices.ContainsFunc(f.st.Nodes, func(n protocol.NodeStatus) bool {
+		return n.State == catalog.NodeDraining.String()
+	}):
 		d.Next = "add a node, or end the drain with `flotilla member drain ID --undo`"
 	}
 }
@@ -172,7 +187,9 @@ func (f *folder) causeOf(g *protocol.GroupStatus, replicas []protocol.ReplicaSta
 	}
 	quorumWithout := func(states ...string) bool {
 		return voters.Count(g.Voters, func(id wire.NodeID) voters.Facts {
-			out := func(r protocol.ReplicaStatus) bool { return r.Node == id && slices.Contains(states, r.State) }
+			out := func(r protocol.ReplicaStatus) bool {
+				return r.Node == id && slices.Contains(states, r.State)
+			}
 			return voters.Facts{OutOfService: slices.ContainsFunc(replicas, out)}
 		}).HasQuorum()
 	}
@@ -182,7 +199,9 @@ func (f *folder) causeOf(g *protocol.GroupStatus, replicas []protocol.ReplicaSta
 		switch d := blame(down, out); {
 		case survey.MajorityRemoved(f.st, g):
 			return f.ofKind(findings.MajorityRemoved)
-		case !quorumWithout(out) && f.ofKind(findings.MajorityOutOfService) != nil && blame(out) == f.ofKind(findings.ReplicaOutOfService):
+		case !quorumWithout(out) &&
+			f.ofKind(findings.MajorityOutOfService) != nil &&
+			blame(out) == f.ofKind(findings.ReplicaOutOfService):
 			return f.ofKind(findings.MajorityOutOfService)
 		case !quorumWithout(empty): // no step of another cause brings back what was wiped
 			return nil

@@ -20,9 +20,13 @@ type nodeFault struct {
 }
 
 var (
-	ofReplicas = kinds{findings.ReplicaOutOfService, findings.ReplicaStuck, findings.ReplicaLagging, findings.Rebuilding}
-	ofAbsence  = slices.Concat(ofReplicas, kinds{findings.NodeDown, findings.NodeSilent, findings.LinkDown, findings.NodeFlapping})
-	ofDisk     = kinds{findings.NodeFailed, findings.DiskLow, findings.DiskFilling, findings.DiskSlow}
+	ofReplicas = kinds{
+		findings.ReplicaOutOfService, findings.ReplicaStuck, findings.ReplicaLagging, findings.Rebuilding,
+	}
+	ofAbsence = slices.Concat(ofReplicas, kinds{
+		findings.NodeDown, findings.NodeSilent, findings.LinkDown, findings.NodeFlapping,
+	})
+	ofDisk = kinds{findings.NodeFailed, findings.DiskLow, findings.DiskFilling, findings.DiskSlow}
 )
 
 // nodeFaults has each fault before those that it explains.
@@ -66,6 +70,7 @@ func (f *folder) foldNodeFaults() {
 			}
 		}
 	}
+
 	f.left = slices.DeleteFunc(f.left, func(x protocol.Finding) bool {
 		d := f.explain(x.Code, nodesOf(x)...)
 		if d != nil {
@@ -77,9 +82,11 @@ func (f *folder) foldNodeFaults() {
 
 // foldFirstStart reports whether a new cluster waits for its founders. Then that explains all that is absent or without a leader.
 func (f *folder) foldFirstStart() bool {
-	if f.st.Summary.GroupsLed > 0 { // the cluster runs, and has troubles of its own beside the node that waits
+	// the cluster runs, and has troubles of its own beside the node that waits
+	if f.st.Summary.GroupsLed > 0 {
 		return false
 	}
+
 	var d *draft
 	for _, x := range f.take(findings.FoundersAwaited) {
 		d = f.report(x)
@@ -87,10 +94,14 @@ func (f *folder) foldFirstStart() bool {
 	if d == nil {
 		return false
 	}
+
 	d.nodes, d.reports = nil, 1 // the nodes that wait are not at fault
-	for _, kind := range slices.Concat(ofAbsence, kinds{findings.NodeListed, findings.CatalogWithoutMajority, findings.UpgradePending}) {
+	for _, kind := range slices.Concat(ofAbsence, kinds{
+		findings.NodeListed, findings.CatalogWithoutMajority, findings.UpgradePending,
+	}) {
 		d.fold(f.take(kind)...)
 	}
+
 	for _, e := range effects {
 		d.fold(f.take(e.kind)...)
 	}
@@ -114,8 +125,16 @@ func (f *folder) foldDown(fault *nodeFault) {
 		}
 		return
 	}
-	start := sentence{"start %s; if it is running, check its network", "start %s; if they are running, check the network"}
-	d := f.begin(Cause{Level: fault.kind.Level, Code: fault.kind.Code, Next: start.about(nodeList(down), len(down))})
+
+	start := sentence{
+		"start %s; if it is running, check its network",
+		"start %s; if they are running, check the network",
+	}
+	d := f.begin(Cause{
+		Level: fault.kind.Level,
+		Code:  fault.kind.Code,
+		Next:  start.about(nodeList(down), len(down)),
+	})
 	d.fault, d.nodes = fault, down
 	d.fold(f.take(fault.kind)...)
 }
@@ -123,8 +142,14 @@ func (f *folder) foldDown(fault *nodeFault) {
 // explain returns the cause that accounts for a finding with this code about one of the nodes, or nil.
 func (f *folder) explain(code string, nodes ...wire.NodeID) *draft {
 	return f.find(func(d *draft) bool {
-		return d.fault != nil && slices.ContainsFunc(nodes, func(id wire.NodeID) bool { return slices.Contains(d.nodes, id) }) &&
-			(d.Code == code || slices.ContainsFunc(d.fault.explains, func(k *findings.Kind) bool { return k.Code == code }))
+		return d.fault != nil &&
+			slices.ContainsFunc(nodes, func(id wire.NodeID) bool {
+				return slices.Contains(d.nodes, id)
+			}) &&
+			(d.Code == code ||
+				slices.ContainsFunc(d.fault.explains, func(k *findings.Kind) bool {
+					return k.Code == code
+				}))
 	})
 }
 

@@ -47,6 +47,7 @@ func (f *folder) describe(d *draft) {
 	if d.fault != nil {
 		d.Text += f.effectOf(d)
 	}
+
 	if stopped := d.stopped(); len(stopped) > 0 {
 		d.raise(protocol.LevelOutage)
 		if d.Detail == "" && slices.ContainsFunc(stopped, isMetadata) && !f.hasAllKeyspaces(stopped) {
@@ -92,7 +93,9 @@ func (f *folder) isKeyspace(g *protocol.GroupStatus) bool {
 }
 
 func (f *folder) hasAllKeyspaces(groups []*protocol.GroupStatus) bool {
-	keyspaces := slices.DeleteFunc(slices.Clone(groups), func(g *protocol.GroupStatus) bool { return !f.isKeyspace(g) })
+	keyspaces := slices.DeleteFunc(slices.Clone(groups), func(g *protocol.GroupStatus) bool {
+		return !f.isKeyspace(g)
+	})
 	return len(keyspaces) > 0 && int64(len(keyspaces)) >= f.st.KeyspaceTotals.Count
 }
 
@@ -110,6 +113,7 @@ func (f *folder) tenants(groups []*protocol.GroupStatus) (text string, count int
 			}
 		}
 	}
+
 	slices.Sort(names)
 	text = list("keyspace", names, count)
 	switch {
@@ -133,7 +137,9 @@ func list(noun string, names []string, count int) string {
 }
 
 func fits(names []string, count int) bool {
-	return count > 0 && len(names) == count && (count == 1 || count <= maxListed && len(strings.Join(names, ", ")) <= maxListBytes)
+	return count > 0 &&
+		len(names) == count &&
+		(count == 1 || count <= maxListed && len(strings.Join(names, ", ")) <= maxListBytes)
 }
 
 // listWithExamples is like list, but follows a number with the first names.
@@ -196,7 +202,8 @@ func (f *folder) shorten(text string) string {
 	rewrite(keyspacesInText, func(listed string, more int) string {
 		names, rest := strings.Split(listed, ", "), ""
 		last := names[len(names)-1]
-		if more == 0 && !slices.ContainsFunc(f.st.Keyspaces, func(k protocol.KeyspaceStatus) bool { return k.Name == last }) {
+		if more == 0 &&
+			!slices.ContainsFunc(f.st.Keyspaces, func(k protocol.KeyspaceStatus) bool { return k.Name == last }) {
 			names, rest = names[:len(names)-1], ", "+last // the sentence goes on after a comma
 		}
 		return listWithExamples("keyspace", names, len(names)+more) + rest
@@ -210,6 +217,7 @@ func (f *folder) shorten(text string) string {
 				others = append(others, m[1])
 			}
 		}
+
 		switch {
 		case more > 0: // the text does not say how many of them are keyspaces
 			return Count(len(names)+len(others)+more, "group")
@@ -218,7 +226,8 @@ func (f *folder) shorten(text string) string {
 		case len(others) == 0:
 			return listWithExamples("keyspace", names, len(names))
 		}
-		return listWithExamples("keyspace", names, len(names)) + " and " + listWithExamples("group", others, len(others))
+		return listWithExamples("keyspace", names, len(names)) + " and " +
+			listWithExamples("group", others, len(others))
 	})
 	return text
 }

@@ -28,8 +28,13 @@ func (u *Use) overdue() bool { return time.Now().After(u.WarningBegins()) }
 
 func (u *Use) certificate(connections int64) Certificate {
 	return Certificate{
-		Keyspace: u.Keyspace, Name: u.Name, Serial: u.Serial, Host: u.Host, EndsUnixMS: u.Ends.UnixMilli(),
-		Connections: connections, Overdue: u.overdue(),
+		Keyspace:    u.Keyspace,
+		Name:        u.Name,
+		Serial:      u.Serial,
+		Host:        u.Host,
+		EndsUnixMS:  u.Ends.UnixMilli(),
+		Connections: connections,
+		Overdue:     u.overdue(),
 	}
 }
 
@@ -64,6 +69,7 @@ func (c *Certificates) Closed(u Use) {
 	if !expiresSoon(u.Ends) {
 		return
 	}
+
 	c.expire(u.Keyspace)
 	for _, old := range c.closed[u.Keyspace] {
 		if old.Serial == u.Serial && old.Host == u.Host && old.Ends.Equal(u.Ends) {
@@ -71,8 +77,10 @@ func (c *Certificates) Closed(u Use) {
 			return
 		}
 	}
+
 	ofNode, ofOne := maxClosed, maxClosedOfOne
-	if !u.overdue() { // healthy short-lived certificates must leave space for those that need an alert
+	// healthy short-lived certificates must leave space for those that need an alert
+	if !u.overdue() {
 		ofNode, ofOne = ofNode/2, ofOne/2
 	}
 	if c.count < ofNode && len(c.closed[u.Keyspace]) < ofOne {
@@ -112,6 +120,7 @@ func (c *Certificates) Expiring(open []Use) (list []Certificate) {
 			list = append(list, u.certificate(1))
 		}
 	}
+
 	for keyspace := range c.closed {
 		c.expire(keyspace)
 		for _, old := range c.closed[keyspace] {
@@ -125,7 +134,11 @@ func (c *Certificates) Expiring(open []Use) (list []Certificate) {
 
 func (c *Certificates) recordRenewal(u *Use) {
 	for _, old := range c.closed[u.Keyspace] {
-		if old.renewed.IsZero() && old.Name == u.Name && old.Host == u.Host && u.Ends.After(old.Ends) && u.Connected.After(old.Connected) {
+		if old.renewed.IsZero() &&
+			old.Name == u.Name &&
+			old.Host == u.Host &&
+			u.Ends.After(old.Ends) &&
+			u.Connected.After(old.Connected) {
 			old.renewed = u.Connected
 		}
 	}
@@ -133,7 +146,9 @@ func (c *Certificates) recordRenewal(u *Use) {
 
 func (c *Certificates) expire(keyspace string) {
 	was := c.closed[keyspace]
-	left := slices.DeleteFunc(was, func(old *closedUse) bool { return time.Since(old.lastSeen) > closedRetention })
+	left := slices.DeleteFunc(was, func(old *closedUse) bool {
+		return time.Since(old.lastSeen) > closedRetention
+	})
 	c.count -= len(was) - len(left)
 	if len(left) == 0 {
 		delete(c.closed, keyspace)

@@ -15,7 +15,15 @@ const day = 24 * time.Hour
 func connect(serial string, lifetime, left time.Duration) Use {
 	time.Sleep(time.Second)
 	ends := time.Now().Truncate(day).Add(left)
-	return Use{Keyspace: "a", Name: "app", Serial: serial, Host: "host", Issued: ends.Add(-lifetime), Ends: ends, Connected: time.Now()}
+	return Use{
+		Keyspace:  "a",
+		Name:      "app",
+		Serial:    serial,
+		Host:      "host",
+		Issued:    ends.Add(-lifetime),
+		Ends:      ends,
+		Connected: time.Now(),
+	}
 }
 
 func wantListed(t *testing.T, c *Certificates, want string, open ...Use) {

@@ -91,6 +91,7 @@ func findRange(ranges []rangeCount, key, end []byte) *rangeCount {
 			lightest = r
 		}
 	}
+
 	*lightest = rangeCount{weight: lightest.weight}
 	lightest.key.set(key)
 	lightest.end.set(end)
@@ -138,12 +139,21 @@ func total(ring *[minutes]Counts) (sum Counts) {
 
 // report describes c. window is the time that the rings cover.
 func (c *client) report(now time.Time, window time.Duration) Client {
-	out := Client{Identity: c.peer.identityWith(string(c.login.bytes())), Counts: total(&c.counts), Port: c.port.port}
+	out := Client{
+		Identity: c.peer.identityWith(string(c.login.bytes())),
+		Counts:   total(&c.counts),
+		Port:     c.port.port,
+	}
 	out.Seconds = max(1, int64(min(window, now.Sub(c.since)).Round(time.Second)/time.Second))
 	for r := range c.ranges {
 		// A key that was read once among many gets is merely the latest.
 		if times, keys := r.totals(); times > 1 || times == 1 && (r.end.size > 0 || out.Gets == 1) {
-			out.Reads = append(out.Reads, Read{Range: rangeText(r.key.bytes(), r.end.bytes()), Times: times, Keys: keys, Port: r.port.port})
+			out.Reads = append(out.Reads, Read{
+				Range: rangeText(r.key.bytes(), r.end.bytes()),
+				Times: times,
+				Keys:  keys,
+				Port:  r.port.port,
+			})
 		}
 	}
 	return out

@@ -58,13 +58,16 @@ func (r *Report) merge(node wire.NodeID, part *Report) {
 	}
 	r.Others.add(&part.Others)
 	for _, c := range part.Clients {
-		i := slices.IndexFunc(r.Clients, func(known Client) bool { return known.Identity == c.Identity })
+		i := slices.IndexFunc(r.Clients, func(known Client) bool {
+			return known.Identity == c.Identity
+		})
 		if i < 0 {
 			i = len(r.Clients)
 			r.Clients = append(r.Clients, Client{Identity: c.Identity})
 		}
 		r.Clients[i].merge(node, &c)
 	}
+
 	for _, s := range part.Slow {
 		s.Node = node
 		r.Slow = append(r.Slow, s)
@@ -97,22 +100,30 @@ func (c *Client) merge(node wire.NodeID, part *Client) {
 func (r *Report) trim() {
 	byLoad := func(a, b Client) int { return cmp.Compare(b.load(), a.load()) }
 	if len(r.Clients) > shownClients {
-		slices.SortStableFunc(r.Clients, func(a, b Client) int { return cmp.Or(cmp.Compare(b.Lists, a.Lists), byLoad(a, b)) })
+		slices.SortStableFunc(r.Clients, func(a, b Client) int {
+			return cmp.Or(cmp.Compare(b.Lists, a.Lists), byLoad(a, b))
+		})
 		slices.SortStableFunc(r.Clients[shownListers:], byLoad)
 		for _, c := range r.Clients[shownClients:] {
 			r.Others.add(&c.Counts)
 		}
 		r.Clients = r.Clients[:shownClients]
 	}
+
 	slices.SortStableFunc(r.Clients, byLoad)
 	for i := range r.Clients {
 		c := &r.Clients[i]
-		slices.SortStableFunc(c.Reads, func(a, b Read) int { return cmp.Compare(readLoad(b.Times, b.Keys), readLoad(a.Times, a.Keys)) })
+		slices.SortStableFunc(c.Reads, func(a, b Read) int {
+			return cmp.Compare(readLoad(b.Times, b.Keys), readLoad(a.Times, a.Keys))
+		})
 		c.Reads = c.Reads[:min(len(c.Reads), shownReads)]
 	}
+
 	newestFirst := func(a, b SlowRequest) int { return cmp.Compare(b.UnixMS, a.UnixMS) }
 	if len(r.Slow) > maxSlow {
-		slices.SortStableFunc(r.Slow, func(a, b SlowRequest) int { return cmp.Compare(b.TookUS, a.TookUS) })
+		slices.SortStableFunc(r.Slow, func(a, b SlowRequest) int {
+			return cmp.Compare(b.TookUS, a.TookUS)
+		})
 		slices.SortStableFunc(r.Slow[keptSlowest:], newestFirst)
 		r.Slow = r.Slow[:maxSlow]
 	}
@@ -138,7 +149,11 @@ func readLoad(times, keys int64) int64 { return (&Counts{Gets: times, Keys: keys
 // mergeCertificates lists each certificate once for each keyspace, the earliest to expire first.
 func mergeCertificates(list []Certificate) (merged []Certificate) {
 	order := func(a, b Certificate) int {
-		return cmp.Or(cmp.Compare(a.EndsUnixMS, b.EndsUnixMS), cmp.Compare(a.Keyspace, b.Keyspace), cmp.Compare(a.Serial, b.Serial))
+		return cmp.Or(
+			cmp.Compare(a.EndsUnixMS, b.EndsUnixMS),
+			cmp.Compare(a.Keyspace, b.Keyspace),
+			cmp.Compare(a.Serial, b.Serial),
+		)
 	}
 	slices.SortFunc(list, func(a, b Certificate) int {
 		return cmp.Or(order(a, b), cmp.Compare(b.Connections, a.Connections), cmp.Compare(a.Host, b.Host))

@@ -33,7 +33,10 @@ func (u Usage) Bytes() int64 { return u.LiveBytes + u.HistoryBytes }
 
 // Add adds other to u.
 func (u *Usage) Add(other Usage) {
-	*u = Usage{u.Keys + other.Keys, u.LiveBytes + other.LiveBytes, u.Versions + other.Versions, u.HistoryBytes + other.HistoryBytes}
+	*u = Usage{
+		u.Keys + other.Keys, u.LiveBytes + other.LiveBytes, u.Versions + other.Versions,
+		u.HistoryBytes + other.HistoryBytes,
+	}
 }
 
 // PrefixRow is the usage of all keys that begin with Prefix or, with SingleKey, of that key alone.
@@ -132,8 +135,15 @@ func (f *PrefixFinder) leave(length int) {
 // Only a name that is longer than its parent's stands for the same keys as n.
 func (f *PrefixFinder) partsOf(n prefixNode, parentLength int) []part {
 	if n.length > len(f.last) {
-		return []part{{PrefixRow: PrefixRow{Prefix: bytes.Clone(f.last), SingleKey: len(f.last) < MaxLength, Usage: n.Usage}}}
+		return []part{{
+			PrefixRow: PrefixRow{
+				Prefix:    bytes.Clone(f.last),
+				SingleKey: len(f.last) < MaxLength,
+				Usage:     n.Usage,
+			},
+		}}
 	}
+
 	end := bytes.LastIndexAny(f.last[:n.length], separators) + 1
 	if end <= 1 { // a leading slash separates nothing
 		end = f.wordEnd(n, parentLength)
@@ -155,6 +165,7 @@ func (f *PrefixFinder) wordEnd(n prefixNode, parentLength int) int {
 	if named*2 > n.Bytes() { // "/re" adds nothing to /registry/ and /reports/
 		return 0
 	}
+
 	end := cmp.Or(len(bytes.TrimRight(f.last[:n.length], "0123456789")), n.length)
 	for end < len(f.last) && !utf8.RuneStart(f.last[end]) && utf8.Valid(f.last) {
 		end--

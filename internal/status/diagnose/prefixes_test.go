@@ -41,13 +41,18 @@ func TestRowsHaveAUsefulDepthAndExactSums(t *testing.T) {
 				sizes[key], total = int64(k.size), total+k.size
 			}
 		}
+
 		f := NewPrefixFinder(int64(total))
 		for _, key := range slices.Sorted(maps.Keys(sizes)) {
 			f.Add([]byte(key), Usage{Keys: 1, LiveBytes: sizes[key]})
 		}
+
 		var got []string
 		for _, r := range f.Rows() {
-			got = append(got, strings.Repeat(">", int(r.Depth))+string(r.Prefix)+map[bool]string{true: "$"}[r.SingleKey])
+			got = append(
+				got,
+				strings.Repeat(">", int(r.Depth))+string(r.Prefix)+map[bool]string{true: "$"}[r.SingleKey],
+			)
 			var want Usage
 			for key, size := range sizes {
 				if key == string(r.Prefix) || !r.SingleKey && strings.HasPrefix(key, string(r.Prefix)) {

@@ -46,13 +46,19 @@ type Recorder struct {
 // NewRecorder returns a Recorder. The caller must call Run.
 func NewRecorder(cfg Config) *Recorder {
 	return &Recorder{
-		cfg: cfg, started: time.Now(), seed: maphash.MakeSeed(), logLines: rate.NewLimiter(rate.Every(nodeLogInterval), nodeLogBurst),
-		registered: make(chan struct{}, 1), tables: map[*Table]struct{}{},
+		cfg:        cfg,
+		started:    time.Now(),
+		seed:       maphash.MakeSeed(),
+		logLines:   rate.NewLimiter(rate.Every(nodeLogInterval), nodeLogBurst),
+		registered: make(chan struct{}, 1),
+		tables:     map[*Table]struct{}{},
 	}
 }
 
 // NewTable returns an empty table for a keyspace. It needs no closing.
-func (r *Recorder) NewTable(keyspace string) *Table { return &Table{recorder: r, keyspace: keyspace} }
+func (r *Recorder) NewTable(keyspace string) *Table {
+	return &Table{recorder: r, keyspace: keyspace}
+}
 
 // SlowRequests returns how many there have been, whether they were kept and logged or not.
 func (r *Recorder) SlowRequests() int64 { return r.slow.Load() }
@@ -101,7 +107,9 @@ func (r *Recorder) unregister(t *Table) {
 	delete(r.tables, t)
 }
 
-func (r *Recorder) minuteOf(t time.Time) int64 { return int64(max(t.Sub(r.started), 0) / time.Minute) }
+func (r *Recorder) minuteOf(t time.Time) int64 {
+	return int64(max(t.Sub(r.started), 0) / time.Minute)
+}
 
 // take counts more bytes for a table that has reserved some already, if they fit. The budget cannot refuse them, because the records are
 // needed most when a client has used it up.

@@ -84,7 +84,8 @@ func (c *Counts) Requests() int64 { return c.Gets + c.Lists + c.Writes + c.Watch
 // load estimates the CPU time of the requests in microseconds. Their duration would rank badly: cheap writes that wait for a
 // disk together take longer than the list that keeps a core busy.
 func (c *Counts) load() int64 {
-	return 25*c.Requests() + 75*c.Lists + 500*c.Connects + max(c.Keys, c.ExecutionUS) + (c.SentBytes+c.ReceivedBytes)/256
+	return 25*c.Requests() + 75*c.Lists + 500*c.Connects + max(c.Keys, c.ExecutionUS) +
+		(c.SentBytes+c.ReceivedBytes)/256
 }
 
 func (c *Counts) add(d *Counts) {

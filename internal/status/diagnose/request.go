@@ -21,7 +21,12 @@ type Peer struct {
 
 // NewPeer returns the Peer of a connection. The User of id is the name of its certificate.
 func (r *Recorder) NewPeer(id Identity, port uint16) *Peer {
-	id = Identity{User: printable(id.User), Host: id.Host, Serial: printable(id.Serial), Agent: printable(id.Agent)}
+	id = Identity{
+		User:   printable(id.User),
+		Host:   id.Host,
+		Serial: printable(id.Serial),
+		Agent:  printable(id.Agent),
+	}
 	return &Peer{identity: id, port: port, seed: r.seed, hash: maphash.Comparable(r.seed, id)}
 }
 

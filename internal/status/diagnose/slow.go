@@ -32,7 +32,13 @@ func (t *Table) Slow(r *Request, timing *Timing, failure string) {
 
 // keepSlow reports whether the request is to be logged, and how many were not since the keyspace's last line.
 func (t *Table) keepSlow(r *Request, timing *Timing, failure string) (skipped int64, logs bool) {
-	key := slowKey{t.recorder.minuteOf(r.Ended), r.clientHash(), maphash.Bytes(t.recorder.seed, clipped(r.End)), r.Method, failure}
+	key := slowKey{
+		t.recorder.minuteOf(r.Ended),
+		r.clientHash(),
+		maphash.Bytes(t.recorder.seed, clipped(r.End)),
+		r.Method,
+		failure,
+	}
 	took := timing.Total()
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -61,8 +67,12 @@ func (t *Table) findSlow(key slowKey) *slowRecord {
 			return nil
 		}
 		slowest := slices.Clone(all.slow)
-		slices.SortFunc(slowest, func(a, b *slowRecord) int { return cmp.Compare(b.TookUS, a.TookUS) })
-		oldest := slices.IndexFunc(all.slow, func(s *slowRecord) bool { return !slices.Contains(slowest[:min(keptSlowest, n-1)], s) })
+		slices.SortFunc(slowest, func(a, b *slowRecord) int {
+			return cmp.Compare(b.TookUS, a.TookUS)
+		})
+		oldest := slices.IndexFunc(all.slow, func(s *slowRecord) bool {
+			return !slices.Contains(slowest[:min(keptSlowest, n-1)], s)
+		})
 		all.slow = slices.Delete(all.slow, oldest, oldest+1)
 	}
 	s := &slowRecord{slowKey: key}
@@ -72,8 +82,16 @@ func (t *Table) findSlow(key slowKey) *slowRecord {
 
 func describe(r *Request, timing *Timing, failure string) SlowRequest {
 	return SlowRequest{
-		UnixMS: r.Ended.UnixMilli(), Identity: r.Peer.identityWith(r.Login), Port: r.Peer.port, Method: r.Method, Range: rangeText(r.Key, r.End),
-		Keys: r.Keys, SentBytes: r.SentBytes, TookUS: timing.Total().Microseconds(), Spent: timing.spans(), Error: failure,
+		UnixMS:    r.Ended.UnixMilli(),
+		Identity:  r.Peer.identityWith(r.Login),
+		Port:      r.Peer.port,
+		Method:    r.Method,
+		Range:     rangeText(r.Key, r.End),
+		Keys:      r.Keys,
+		SentBytes: r.SentBytes,
+		TookUS:    timing.Total().Microseconds(),
+		Spent:     timing.spans(),
+		Error:     failure,
 	}
 }
 
@@ -82,12 +100,17 @@ func (t *Table) writeLine(s SlowRequest, skipped int64) {
 	if cfg.LogNoKeys {
 		s.Range = ""
 	}
-	line := []any{"keyspace", t.keyspace, "method", s.Method, "took", rounded(s.TookUS), "spent", s.Breakdown(), "address", s.Address(s.Port)}
+
+	line := []any{
+		"keyspace", t.keyspace, "method", s.Method, "took", rounded(s.TookUS), "spent", s.Breakdown(),
+		"address", s.Address(s.Port),
+	}
 	for _, field := range [][2]string{{"user", s.User}, {"agent", s.Agent}, {"range", s.Range}, {"error", s.Error}} {
 		if field[1] != "" {
 			line = append(line, field[0], field[1])
 		}
 	}
+
 	line = append(line, "keys_read", s.Keys, "sent_bytes", s.SentBytes)
 	if skipped > 0 {
 		line = append(line, "not_logged", skipped)

@@ -119,19 +119,24 @@ func (t *Table) advance(now time.Time) {
 	if minute <= all.minute {
 		return
 	}
+
 	for m := max(all.minute, minute-minutes) + 1; m <= minute; m++ {
 		all.others[m%minutes] = Counts{}
 		for _, c := range all.clients {
 			c.beginMinute(int(m % minutes))
 		}
 	}
+
 	all.minute = minute
 	for i := range all.clients {
 		sum := total(&all.clients[i].counts)
 		all.clients[i].weight = sum.load() + listWeight*sum.Lists
 	}
+
 	all.clients = slices.DeleteFunc(all.clients, func(c ranked) bool { return c.weight == 0 })
-	all.slow = slices.DeleteFunc(all.slow, func(s *slowRecord) bool { return minute-s.minute > int64(slowRetention/time.Minute) })
+	all.slow = slices.DeleteFunc(all.slow, func(s *slowRecord) bool {
+		return minute-s.minute > int64(slowRetention/time.Minute)
+	})
 	t.shrinkTo(int64(tableMemory + len(all.clients)*clientMemory + len(all.slow)*slowMemory))
 }
 

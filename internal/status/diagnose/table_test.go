@@ -24,7 +24,11 @@ type node struct {
 
 func newNode(ctx context.Context, maxBytes int64) *node {
 	n := &node{memory: budget.New(1 << 30).Account()}
-	n.Recorder = NewRecorder(Config{Memory: n.memory.Reservation(), MaxBytes: maxBytes, Log: slog.New(slog.NewTextHandler(&n.log, nil))})
+	n.Recorder = NewRecorder(Config{
+		Memory:   n.memory.Reservation(),
+		MaxBytes: maxBytes,
+		Log:      slog.New(slog.NewTextHandler(&n.log, nil)),
+	})
 	go n.Run(ctx)
 	return n
 }
@@ -41,7 +45,14 @@ func put(p *Peer) *Request {
 }
 
 func list(p *Peer, key, end string) *Request {
-	return &Request{Peer: p, Method: "Range", Key: []byte(key), End: []byte(end), Counts: Counts{Lists: 1, Keys: 3}, Ended: time.Now()}
+	return &Request{
+		Peer:   p,
+		Method: "Range",
+		Key:    []byte(key),
+		End:    []byte(end),
+		Counts: Counts{Lists: 1, Keys: 3},
+		Ended:  time.Now(),
+	}
 }
 
 func shown(t *Table) Report {
@@ -63,10 +74,12 @@ func TestACheapListerStandsOutAmongManyWriters(t *testing.T) {
 				table.Count(put(peers[i%writers]))
 			}
 		}
+
 		r := shown(table)
 		if !slices.ContainsFunc(r.Clients, func(c Client) bool { return c.User == "lister" && c.Lists >= lists-1 }) {
 			t.Errorf("among %d writers the lister is lost: %+v", writers, r.Clients)
 		}
+
 		sum := r.Others.Requests()
 		for _, c := range r.Clients {
 			sum += c.Requests()
@@ -85,9 +98,15 @@ func TestPagesCountAsOneRangeWithThePortOfTheirReader(t *testing.T) {
 	for i := range 30 {
 		table.Count(list(lister, []string{"/pods/m", "/pods/x", "/pods/"}[i%3], "/pods0"))
 		for j := range 20 {
-			table.Count(&Request{Peer: writer, Key: fmt.Append(nil, i, j), Counts: Counts{Gets: 1, Keys: 1}, Ended: time.Now()})
+			table.Count(&Request{
+				Peer:   writer,
+				Key:    fmt.Append(nil, i, j),
+				Counts: Counts{Gets: 1, Keys: 1},
+				Ended:  time.Now(),
+			})
 		}
 	}
+
 	c := shown(table).Clients[0]
 	want := []Read{{`prefix "/pods/"`, 30, 90, 2}}
 	if !slices.Equal(c.Reads, want) || c.Port != 1 || c.Connects != 2 {
@@ -113,6 +132,7 @@ func TestMemoryIsBoundedSharedAndReleased(t *testing.T) {
 				t.Errorf("%d large keyspaces leave the next one no memory", i)
 			}
 		}
+
 		if used := n.memory.Used(); used > limit || used < limit/2 {
 			t.Errorf("%d bytes are counted, with a limit of %d", used, limit)
 		}
@@ -120,6 +140,7 @@ func TestMemoryIsBoundedSharedAndReleased(t *testing.T) {
 		if used := n.memory.Used(); used != tableMemory+slowMemory || len(first.Report().Slow) != 1 {
 			t.Errorf("%d bytes are counted, want only the slow request", used)
 		}
+
 		time.Sleep(slowRetention)
 		if n.memory.Used() != 0 || n.dropExpired() {
 			t.Errorf("idle keyspaces hold %d bytes, or are still visited", n.memory.Used())
@@ -154,14 +175,18 @@ func TestAFloodOfSlowRequestsHidesNeitherItsCauseNorOtherKeyspaces(t *testing.T)
 		table.Slow(list(peers[0], "\x00", "\x00"), &Timing{Execution: 5 * time.Second, Quorum: time.Second}, "")
 		flood(table)
 		slow := table.Report().Slow
-		if len(slow) != maxSlow || slow[maxSlow-1].Similar != 1 || !slices.ContainsFunc(slow, func(s SlowRequest) bool { return s.Range == "all keys" }) {
+		if len(slow) != maxSlow ||
+			slow[maxSlow-1].Similar != 1 ||
+			!slices.ContainsFunc(slow, func(s SlowRequest) bool { return s.Range == "all keys" }) {
 			t.Errorf("kept %+v", slow)
 		}
+
 		const cause = `took=6s spent="execution 5s, quorum 1s" address=host0:1000 user=app range="all keys" keys_read=3 sent_bytes=0 not_logged=75`
 		log := n.log.String()
 		if strings.Count(log, "\n") != keyspaceLogBurst+1 || !strings.Contains(log, cause) {
 			t.Errorf("logged %s", log)
 		}
+
 		for range 30 {
 			flood(n.NewTable("noisy"))
 		}

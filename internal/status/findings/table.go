@@ -46,15 +46,17 @@ var (
 
 // Warnings leave the overall health "healthy".
 var (
-	KeyspaceFull           = warning("keyspace_full", "FlotillaKeyspaceFull")
-	LinkDiverged           = warning("link_diverged", "FlotillaLinkDiverged")
-	SourceDisarmed         = warning("source_disarmed", "FlotillaSourceDisarmed")
-	SourceStillFenced      = warning("source_still_fenced", "FlotillaSourceStillFenced")
-	BackupFailing          = warning("backup_failing", "FlotillaBackupFailing")
-	BackupIncomplete       = warning("backup_incomplete", "FlotillaBackupLostObjects")
-	BackupBehind           = warning("backup_behind", "FlotillaBackupBehind")
-	DiskLow                = warning("disk_low", "FlotillaDiskLow")
-	CertificateExpiring    = warning("certificate_expiring", "FlotillaCertificateEnding", "FlotillaCertificateEndingNow")
+	KeyspaceFull        = warning("keyspace_full", "FlotillaKeyspaceFull")
+	LinkDiverged        = warning("link_diverged", "FlotillaLinkDiverged")
+	SourceDisarmed      = warning("source_disarmed", "FlotillaSourceDisarmed")
+	SourceStillFenced   = warning("source_still_fenced", "FlotillaSourceStillFenced")
+	BackupFailing       = warning("backup_failing", "FlotillaBackupFailing")
+	BackupIncomplete    = warning("backup_incomplete", "FlotillaBackupLostObjects")
+	BackupBehind        = warning("backup_behind", "FlotillaBackupBehind")
+	DiskLow             = warning("disk_low", "FlotillaDiskLow")
+	CertificateExpiring = warning(
+		"certificate_expiring", "FlotillaCertificateEnding", "FlotillaCertificateEndingNow",
+	)
 	KeyspaceSuspended      = warning("keyspace_suspended")
 	KeyspaceFenced         = warning("keyspace_fenced")
 	KeyspaceFilling        = warning("keyspace_filling", "FlotillaKeyspaceFilling")

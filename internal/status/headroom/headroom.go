@@ -49,17 +49,20 @@ func OfCluster(v *catalog.View, now time.Time) []Limit {
 	freeRevocations := unrevoke
 	freeGroups := "delete keyspaces or groups, or move tenants to another cluster; a restore needs a free one"
 	if v.Level() < level.Version05 {
-		freeRevocations = "run `" + level.FinalizeCommand + "`, after which those of keyspaces no longer count; or " + unrevoke
+		freeRevocations = "run `" + level.FinalizeCommand +
+			"`, after which those of keyspaces no longer count; or " + unrevoke
 	}
 	if !v.UsesKeyspaces {
 		freeGroups = "deleted groups count until the cluster has had a keyspace: create one with `flotilla keyspace create`, and delete it"
 	}
+
 	nodes := catalog.Fill{Limit: steward.MaxNodes}
 	for _, n := range v.Topology.Nodes {
 		if n.State != catalog.NodeRemoved {
 			nodes.Used++
 		}
 	}
+
 	cas := catalog.Fill{Limit: catalog.MaxAuthorities}
 	trusting := ""
 	for g := range v.Live() {
@@ -67,31 +70,48 @@ func OfCluster(v *catalog.View, now time.Time) []Limit {
 			cas.Used, trusting = n, g.Name
 		}
 	}
+
 	return []Limit{
 		count("revocations", u.Revocations, "revocations and bindings of CAs", freeRevocations),
 		size("revoked_names", u.RevokedNames, "the revocations of keyspaces", unrevoke),
 		count("groups", u.Groups, "keyspaces and other groups", freeGroups),
 		count("nodes", nodes, "nodes", "remove those that are not needed with `flotilla member remove`; a replacement needs a free place, or the id of the old node"),
-		count("node_ids", u.NodeIDs, "node ids, which removed nodes keep", "give a new machine the id of the one that it replaces; "+newCluster),
+		count("node_ids", u.NodeIDs, "node ids, which removed nodes keep",
+			"give a new machine the id of the one that it replaces; "+newCluster),
 		count("lost_nodes", u.GoneNodes, "nodes that recoveries can shut out", newCluster),
-		size("trusted_cas", u.Trust, "the CAs that all keyspaces trust", "drop those that are no longer used with `flotilla keyspace distrust`"),
-		count("keyspace_cas", cas, "CAs that keyspace "+trusting+" can trust", "drop those that are no longer used with `flotilla keyspace distrust "+trusting+"`"),
+		size("trusted_cas", u.Trust, "the CAs that all keyspaces trust",
+			"drop those that are no longer used with `flotilla keyspace distrust`"),
+		count(
+			"keyspace_cas",
+			cas,
+			"CAs that keyspace "+trusting+" can trust",
+			"drop those that are no longer used with `flotilla keyspace distrust "+trusting+"`",
+		),
 		count("join_tokens", u.Tokens, "join tokens", "stop what asks for them; each expires after ten minutes"),
-		count("missing", u.Missing, "records of what restores have not brought back", "follow the findings protection_missing"),
+		count("missing", u.Missing, "records of what restores have not brought back",
+			"follow the findings protection_missing"),
 	}
 }
 
 // OfUsers returns the limit on the users and roles of a keyspace that has that many bytes of them.
 func OfUsers(keyspace string, bytes int64) Limit {
-	return size("keyspace_users", catalog.Fill{Used: int(bytes), Limit: state.MaxAuth}, "the users and roles of keyspace "+keyspace,
-		"have the tenant delete users, roles or permissions that it no longer needs")
+	return size(
+		"keyspace_users",
+		catalog.Fill{Used: int(bytes), Limit: state.MaxAuth},
+		"the users and roles of keyspace "+keyspace,
+		"have the tenant delete users, roles or permissions that it no longer needs",
+	)
 }
 
 // Findings returns one for each limit that is near. The text names no node, so that a survey has it once.
 func Findings(limits ...Limit) (list []protocol.Finding) {
 	for _, l := range limits {
 		if percent := 100 * int64(l.Used) / int64(l.Limit); percent >= nearPercent {
-			list = append(list, emit.Finding(findings.LimitNear, fmt.Sprintf("%d%% of a fixed limit is used: %s", percent, l.what), l.next))
+			list = append(list, emit.Finding(
+				findings.LimitNear,
+				fmt.Sprintf("%d%% of a fixed limit is used: %s", percent, l.what),
+				l.next,
+			))
 		}
 	}
 	return list

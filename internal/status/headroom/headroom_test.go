@@ -38,7 +38,11 @@ func TestEachLimitIsAFindingFrom80Percent(t *testing.T) {
 		"trusted_cas": {3355444, func(v *catalog.View, n int) {
 			v.Groups[1].Access.Authorities = []catalog.Authority{catalog.Authority(strings.Repeat("c", n))}
 		}, "4 MiB for the CAs"},
-		"keyspace_cas": {13, func(v *catalog.View, n int) { v.Groups[1].Access.Authorities = make([]catalog.Authority, n) }, "16 CAs that keyspace a"},
+		"keyspace_cas": {
+			13,
+			func(v *catalog.View, n int) { v.Groups[1].Access.Authorities = make([]catalog.Authority, n) },
+			"16 CAs that keyspace a",
+		},
 		"join_tokens": {52, func(v *catalog.View, n int) {
 			v.Tokens = append(filled(n, catalog.Token{Expires: future}), catalog.Token{})
 		}, "64 join tokens"},
@@ -60,6 +64,7 @@ func TestEachLimitIsAFindingFrom80Percent(t *testing.T) {
 			t.Errorf("%s at %d: %+v", l.label, c.near, got)
 		}
 	}
+
 	got := Findings(OfUsers("a", state.MaxAuth/2), OfUsers("b", state.MaxAuth))
 	if len(got) != 1 || got[0].Text != "100% of a fixed limit is used: 16 MiB for the users and roles of keyspace b" {
 		t.Errorf("users: %+v", got)
@@ -68,7 +73,13 @@ func TestEachLimitIsAFindingFrom80Percent(t *testing.T) {
 
 func TestFullRevocationsNameTheUpgradeUntilItIsFinalized(t *testing.T) {
 	for _, at := range []level.Level{level.Numbered, level.Version05} {
-		v := &catalog.View{Groups: []catalog.Group{{Access: catalog.Access{Revoked: filled(9000, catalog.Revocation{Until: 1 << 40})}}}, Upgraded: true, Finalized: at}
+		v := &catalog.View{
+			Groups: []catalog.Group{{
+				Access: catalog.Access{Revoked: filled(9000, catalog.Revocation{Until: 1 << 40})},
+			}},
+			Upgraded:  true,
+			Finalized: at,
+		}
 		next := Findings(OfCluster(v, now)...)[0].Next
 		if strings.Contains(next, level.FinalizeCommand) != (at < level.Version05) {
 			t.Errorf("at level %d: %s", at, next)

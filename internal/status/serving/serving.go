@@ -34,13 +34,34 @@ const (
 var (
 	None = Obstacle{}
 
-	NoQuorum   = Obstacle{Reason: "NoQuorum", Text: "has no leader, because too many of its replicas are down, damaged or left closed", Next: seeStatus}
-	Stuck      = Obstacle{Reason: "Stuck", Text: "has a leader that makes no progress", Next: "see the leader's log, and check its disk"}
-	Unreported = Obstacle{Reason: "Starting", Text: "has no replica that has reported", Next: "if this lasts, " + seeStatus}
-	Electing   = Obstacle{Reason: "Starting", Text: "is electing a leader", Next: "if this lasts, " + seeStatus, Brief: true}
+	NoQuorum = Obstacle{
+		Reason: "NoQuorum",
+		Text:   "has no leader, because too many of its replicas are down, damaged or left closed",
+		Next:   seeStatus,
+	}
+	Stuck = Obstacle{
+		Reason: "Stuck",
+		Text:   "has a leader that makes no progress",
+		Next:   "see the leader's log, and check its disk",
+	}
+	Unreported = Obstacle{
+		Reason: "Starting",
+		Text:   "has no replica that has reported",
+		Next:   "if this lasts, " + seeStatus,
+	}
+	Electing = Obstacle{
+		Reason: "Starting",
+		Text:   "is electing a leader",
+		Next:   "if this lasts, " + seeStatus,
+		Brief:  true,
+	}
 
-	Suspended = Obstacle{Reason: "Suspended", Text: "is suspended", Next: "`flotilla keyspace resume NAME` lets its clients in again"}
-	Fenced    = Obstacle{
+	Suspended = Obstacle{
+		Reason: "Suspended",
+		Text:   "is suspended",
+		Next:   "`flotilla keyspace resume NAME` lets its clients in again",
+	}
+	Fenced = Obstacle{
 		Reason: "Fenced", Text: "refuses writes, because another has taken over from it",
 		Next: "send the clients to the keyspace that has taken over; then follow that with `flotilla keyspace follow NAME --from URLS`, or delete this one",
 	}
@@ -48,22 +69,44 @@ var (
 		Reason: "Alarm", Text: "refuses writes because of an alarm",
 		Next: "see `etcdctl alarm list`; for CORRUPT, `flotilla status` names the replicas that differ; `etcdctl alarm disarm` ends a NOSPACE that a client has raised",
 	}
-	Full      = Obstacle{Reason: "Full", Text: "has reached its quota, and refuses puts with `database space exceeded`", Next: FreeQuota}
-	DisksFull = Obstacle{Reason: "DisksFull", Text: "refuses puts, because the disks of its nodes are nearly full", Next: FreeDisks}
+	Full = Obstacle{
+		Reason: "Full",
+		Text:   "has reached its quota, and refuses puts with `database space exceeded`",
+		Next:   FreeQuota,
+	}
+	DisksFull = Obstacle{
+		Reason: "DisksFull",
+		Text:   "refuses puts, because the disks of its nodes are nearly full",
+		Next:   FreeDisks,
+	}
 
 	Copying   = Obstacle{Reason: "Following", Text: "has no copy of its source yet", Next: seeLink}
 	Following = Obstacle{
 		Reason: "Following", Text: "follows a source, and refuses writes",
 		Next: "let clients in with `flotilla keyspace follow NAME --forward`, or take over with `flotilla keyspace switch NAME`",
 	}
-	Switching     = Obstacle{Reason: "Following", Text: "is taking over from its source", Next: seeLink, Brief: true}
-	Diverged      = Obstacle{Reason: "SourceFailing", Text: "differs from its source, and serves nothing", Next: seeLink}
-	SourceFailing = Obstacle{Reason: "SourceFailing", Text: "forwards to a source that it cannot use or keep up with", Next: seeLink}
+	Switching = Obstacle{
+		Reason: "Following",
+		Text:   "is taking over from its source",
+		Next:   seeLink,
+		Brief:  true,
+	}
+	Diverged = Obstacle{
+		Reason: "SourceFailing",
+		Text:   "differs from its source, and serves nothing",
+		Next:   seeLink,
+	}
+	SourceFailing = Obstacle{
+		Reason: "SourceFailing",
+		Text:   "forwards to a source that it cannot use or keep up with",
+		Next:   seeLink,
+	}
 )
 
 // stopForwarding has the problems of a link with which forwarded requests fail.
 var stopForwarding = []*findings.Kind{
-	findings.SourceUnreachable, findings.SourceCredentials, findings.SourceSuspended, findings.SourceRestored, findings.SourceReplaced,
+	findings.SourceUnreachable, findings.SourceCredentials, findings.SourceSuspended,
+	findings.SourceRestored, findings.SourceReplaced,
 	findings.SourceStillFenced, findings.LinkQuota, findings.LinkBehind,
 }
 
@@ -83,6 +126,7 @@ func Check(k protocol.KeyspaceStatus) Obstacle {
 	case protocol.GroupAlarmed:
 		return Alarmed
 	}
+
 	link := checkLink(k.Link)
 	switch {
 	case link != None && !link.Brief:
@@ -101,7 +145,9 @@ func Check(k protocol.KeyspaceStatus) Obstacle {
 
 func checkLink(l *protocol.KeyspaceLink) Obstacle {
 	stops := func(p protocol.LinkProblem) bool {
-		return slices.ContainsFunc(stopForwarding, func(kind *findings.Kind) bool { return kind.Code == p.Code })
+		return slices.ContainsFunc(stopForwarding, func(kind *findings.Kind) bool {
+			return kind.Code == p.Code
+		})
 	}
 	switch {
 	case l == nil || l.State == linkwire.Switched.String():

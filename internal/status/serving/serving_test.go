@@ -11,7 +11,11 @@ func TestCheck(t *testing.T) {
 	in := func(state string) status { return status{State: state, Measured: true, SizeBytes: 9, QuotaBytes: 10} }
 	linked := func(group, state string, forward bool, problem string) status {
 		k := in(group)
-		k.Link = &protocol.KeyspaceLink{State: state, Forward: forward, Problems: []protocol.LinkProblem{{Code: problem}}}
+		k.Link = &protocol.KeyspaceLink{
+			State:    state,
+			Forward:  forward,
+			Problems: []protocol.LinkProblem{{Code: problem}},
+		}
 		return k
 	}
 	for _, c := range []struct {

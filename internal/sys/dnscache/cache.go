@@ -158,7 +158,9 @@ func (cache *Cache) candidates(name string) (addrs []*net.UDPAddr, fromDNS int) 
 }
 
 func contains(addrs []*net.UDPAddr, a *net.UDPAddr) bool {
-	return slices.ContainsFunc(addrs, func(cache *net.UDPAddr) bool { return a.String() == cache.String() })
+	return slices.ContainsFunc(addrs, func(cache *net.UDPAddr) bool {
+		return a.String() == cache.String()
+	})
 }
 
 // startLookUp returns the look-up of name that is under way, or begins one. It outlives its caller, so a late answer serves the next dial.
@@ -189,6 +191,7 @@ func (cache *Cache) resolveName(ctx context.Context, q *query, local net.Addr, n
 	if resolve == nil {
 		resolve = Resolve
 	}
+
 	addrs, err := resolve(ctx, local, name)
 	cache.edit(name, func(p *record) {
 		p.query, q.err = nil, err

@@ -30,12 +30,15 @@ func Dial[C any](ctx context.Context, cache *Cache, local net.Addr, addr string,
 		}
 		return Race(ctx, addrs, dial, discard)
 	}
+
 	q := cache.startLookUp(local, addr)
 	q.wait(ctx, cache.Patience)
 	addrs, fromDNS := cache.candidates(addr)
 	hasMoved := func() bool {
 		now, n := cache.candidates(addr)
-		return slices.ContainsFunc(now[:n], func(a *net.UDPAddr) bool { return !contains(addrs, a) })
+		return slices.ContainsFunc(now[:n], func(a *net.UDPAddr) bool {
+			return !contains(addrs, a)
+		})
 	}
 	early, cancel := context.WithCancel(ctx)
 	var watching sync.WaitGroup
@@ -50,6 +53,7 @@ func Dial[C any](ctx context.Context, cache *Cache, local net.Addr, addr string,
 	if err == nil || answered(err) && !hasMoved() {
 		return c, err
 	}
+
 	ended := q.wait(ctx, lookUpTimeout)
 	switch {
 	case hasMoved():
@@ -81,7 +85,12 @@ func raceKnown[C any](ctx context.Context, addrs []*net.UDPAddr, fromDNS int,
 
 // Listen calls listen, such as net.Listen, with the first address of HOST:PORT. If the name servers give none in time, it tries the
 // address at which the last call has listened.
-func Listen[L any](ctx context.Context, cache *Cache, network, addr string, listen func(network, addr string) (L, error)) (l L, err error) {
+func Listen[L any](
+	ctx context.Context,
+	cache *Cache,
+	network, addr string,
+	listen func(network, addr string) (L, error),
+) (l L, err error) {
 	if !IsName(addr) {
 		return listen(network, addr)
 	}
@@ -97,10 +106,16 @@ func Listen[L any](ctx context.Context, cache *Cache, network, addr string, list
 	if !q.wait(ctx, lookUpTimeout) {
 		return l, fmt.Errorf("look up %s: %w", addr, cmp.Or(ctx.Err(), context.DeadlineExceeded))
 	}
+
 	addrs, fromDNS := cache.candidates(addr)
 	if q.err != nil || fromDNS == 0 {
-		return l, &net.OpError{Op: "listen", Net: network, Err: cmp.Or(q.err, errors.New("the name has no address"))}
+		return l, &net.OpError{
+			Op:  "listen",
+			Net: network,
+			Err: cmp.Or(q.err, errors.New("the name has no address")),
+		}
 	}
+
 	l, err = listen(network, addrs[0].String())
 	if err == nil {
 		cache.Reached(addr, addrs[0])

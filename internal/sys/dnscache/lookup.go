@@ -28,6 +28,7 @@ func lookUp(ctx context.Context, family, host string) ([]netip.Addr, error) {
 	defer asking.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	system := net.DefaultResolver
 	found := make(chan []netip.Addr, maxServers)
 	for skip := 1; skip < maxServers; skip++ {
@@ -41,6 +42,7 @@ func lookUp(ctx context.Context, family, host string) ([]netip.Addr, error) {
 			}
 		})
 	}
+
 	ips, err := system.LookupNetIP(ctx, family, host)
 	if err != nil && len(found) > 0 {
 		return <-found, nil
@@ -60,13 +62,16 @@ func skipping(system *net.Resolver, n int) *net.Resolver {
 		}
 		return slices.Contains(skipped, server)
 	}
-	return &net.Resolver{PreferGo: true, Dial: func(ctx context.Context, network, server string) (net.Conn, error) {
-		switch {
-		case skips(server):
-			return nil, errSkipped
-		case system.Dial != nil:
-			return system.Dial(ctx, network, server)
-		}
-		return new(net.Dialer).DialContext(ctx, network, server)
-	}}
+	return &net.Resolver{
+		PreferGo: true,
+		Dial: func(ctx context.Context, network, server string) (net.Conn, error) {
+			switch {
+			case skips(server):
+				return nil, errSkipped
+			case system.Dial != nil:
+				return system.Dial(ctx, network, server)
+			}
+			return new(net.Dialer).DialContext(ctx, network, server)
+		},
+	}
 }

@@ -24,10 +24,12 @@ func Resolve(ctx context.Context, local net.Addr, addr string) ([]*net.UDPAddr, 
 	if err != nil {
 		return nil, err
 	}
+
 	port, err := net.DefaultResolver.LookupPort(ctx, "udp", service)
 	if err != nil {
 		return nil, err
 	}
+
 	ip, err := netip.ParseAddr(cmp.Or(host, "0.0.0.0"))
 	ips := []netip.Addr{ip}
 	if err != nil {
@@ -36,7 +38,10 @@ func Resolve(ctx context.Context, local net.Addr, addr string) ([]*net.UDPAddr, 
 			return nil, err
 		}
 	}
-	slices.SortStableFunc(ips, func(a, cache netip.Addr) int { return a.Unmap().BitLen() - cache.Unmap().BitLen() })
+
+	slices.SortStableFunc(ips, func(a, cache netip.Addr) int {
+		return a.Unmap().BitLen() - cache.Unmap().BitLen()
+	})
 	var addrs []*net.UDPAddr
 	for _, ip := range ips {
 		addrs = append(addrs, net.UDPAddrFromAddrPort(netip.AddrPortFrom(ip.Unmap(), uint16(port))))
@@ -58,11 +63,17 @@ func family(local net.Addr) string {
 
 // Race dials addrs, which must not be empty, and returns the first connection made. Later ones go to discard. An attempt begins when
 // another fails or has had its head start, and all begin in the first half of ctx's time. All have ended when Race returns.
-func Race[C any](ctx context.Context, addrs []*net.UDPAddr, dial func(context.Context, *net.UDPAddr) (C, error), discard func(C)) (C, error) {
+func Race[C any](
+	ctx context.Context,
+	addrs []*net.UDPAddr,
+	dial func(context.Context, *net.UDPAddr) (C, error),
+	discard func(C),
+) (C, error) {
 	gap := headStart
 	if deadline, ok := ctx.Deadline(); ok {
 		gap = min(gap, time.Until(deadline)/time.Duration(2*len(addrs)))
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	conns := make([]C, len(addrs))
@@ -78,6 +89,7 @@ func Race[C any](ctx context.Context, addrs []*net.UDPAddr, dial func(context.Co
 			}()
 			begun, next = i+1, time.After(gap)
 		}
+
 		select {
 		case <-next:
 		case i := <-ended:
@@ -90,6 +102,7 @@ func Race[C any](ctx context.Context, addrs []*net.UDPAddr, dial func(context.Co
 			}
 		}
 	}
+
 	if winner < 0 {
 		winner = max(0, slices.IndexFunc(errs, answered))
 	}

@@ -11,13 +11,16 @@ import (
 )
 
 func TestResolvesAsTheSystemDoes(t *testing.T) {
-	for _, addr := range []string{"127.0.0.1:7400", "[::1]:7400", "[::ffff:127.0.0.1]:7400", "localhost:7400", "localhost:https", ":7400"} {
+	for _, addr := range []string{
+		"127.0.0.1:7400", "[::1]:7400", "[::ffff:127.0.0.1]:7400", "localhost:7400", "localhost:https", ":7400",
+	} {
 		want, none := net.ResolveUDPAddr("udp", addr)
 		got, err := Resolve(t.Context(), nil, addr)
 		if none != nil && err != nil {
 			continue // this system does not know the name
 		}
-		if none != nil || err != nil || got[0].Port != want.Port || !got[0].IP.Equal(want.IP) && !(got[0].IP.IsUnspecified() && want.IP == nil) {
+		if none != nil || err != nil || got[0].Port != want.Port ||
+			!got[0].IP.Equal(want.IP) && !(got[0].IP.IsUnspecified() && want.IP == nil) {
 			t.Errorf("%s is %v, want %v: %v", addr, got, want, err)
 		}
 	}
@@ -31,7 +34,8 @@ func TestResolvesAsTheSystemDoes(t *testing.T) {
 func TestRace(t *testing.T) {
 	refused := errors.New("refused")
 	for _, c := range []struct {
-		hosts             string // each is good, silent, refusing, or late: it connects as it is cancelled
+		// each is good, silent, refusing, or late: it connects as it is cancelled
+		hosts             string
 		winner, discarded int
 		err               error
 	}{
@@ -47,6 +51,7 @@ func TestRace(t *testing.T) {
 			for i := range c.hosts {
 				addrs = append(addrs, &net.UDPAddr{Port: i})
 			}
+
 			ctx := testenv.Context(t, 700*time.Millisecond)
 			discarded := 0
 			winner, err := Race(ctx, addrs, func(ctx context.Context, a *net.UDPAddr) (int, error) {

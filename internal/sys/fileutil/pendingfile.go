@@ -28,12 +28,18 @@ func CreatePending(path string, replace bool) (*PendingFile, error) {
 	case err == nil && !replace:
 		return nil, fmt.Errorf("save to %s: %w", path, fs.ErrExist)
 	case err == nil && !replaceable(there.Mode()):
-		return nil, &fs.PathError{Op: "save to", Path: path, Err: errors.New("neither a file nor a link: it is not replaced")}
+		return nil, &fs.PathError{
+			Op:   "save to",
+			Path: path,
+			Err:  errors.New("neither a file nor a link: it is not replaced"),
+		}
 	}
+
 	f := &PendingFile{path: path, replace: replace}
 	if err := os.Remove(f.tmp()); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("save to %s: %w", path, err)
 	}
+
 	f.File, err = os.OpenFile(f.tmp(), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("save to %s: %w", path, err)

@@ -122,7 +122,8 @@ func (l *limiter) watch(next http.Handler) http.Handler {
 		var since time.Time
 		if r.ContentLength != 0 {
 			since = time.Now()
-			r = r.WithContext(r.Context()) // a copy, because the server inspects the original's body
+			// a copy, because the server inspects the original's body
+			r = r.WithContext(r.Context())
 			r.Body = &body{r.Body, func() { l.setWaiting(c, time.Time{}) }}
 		}
 		if l.setWaiting(c, since) {

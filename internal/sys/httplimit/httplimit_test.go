@@ -47,7 +47,13 @@ func TestWhichConnectionIsDisplaced(t *testing.T) {
 		get  = "GET / HTTP/1.1\r\nHost: a\r\n\r\n"
 		slow = "PUT /slow HTTP/1.1\r\nHost: a\r\nContent-Length: 2\r\n\r\nab"
 	)
-	for name, text := range map[string]string{"silent": "", "kept alive": get, "half a header": get[:9], "half a body": slow[:len(slow)-1], "busy": slow} {
+	for name, text := range map[string]string{
+		"silent":        "",
+		"kept alive":    get,
+		"half a header": get[:9],
+		"half a body":   slow[:len(slow)-1],
+		"busy":          slow,
+	} {
 		testenv.Bubble(t, func(t *testing.T) {
 			s := &http.Server{Handler: http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 				if _, err := io.ReadAll(r.Body); err == nil && r.URL.Path == "/slow" {
@@ -58,6 +64,7 @@ func TestWhichConnectionIsDisplaced(t *testing.T) {
 			p := make(pipes)
 			go func() { _ = s.Serve(p) }()
 			defer s.Close()
+
 			first, busy := p.send(text), p.send(slow)
 			began := time.Now()
 			served := strings.Contains(<-p.send(get), "200 OK")
@@ -89,6 +96,7 @@ func TestDisplacedRequestEnds(t *testing.T) {
 		p := make(pipes)
 		go func() { _ = s.Serve(p) }()
 		defer s.Close()
+
 		for range cap(running) {
 			p.send("PUT / HTTP/1.1\r\nHost: a\r\nContent-Length: 2\r\n\r\na")
 			time.Sleep(2 * grace)

@@ -13,7 +13,12 @@ import (
 //
 // exclude, if not nil, keeps the file's writers out until release is called. That is needed only for a chunk that seems to differ.
 // wait is called with the size of each chunk, and may sleep.
-func RefreshFile(path string, size int64, exclude func() (release func()), wait func(bytes int) error) (rewritten bool, _ error) {
+func RefreshFile(
+	path string,
+	size int64,
+	exclude func() (release func()),
+	wait func(bytes int) error,
+) (rewritten bool, _ error) {
 	file, err := os.Open(path)
 	if errors.Is(err, os.ErrNotExist) {
 		return false, nil
@@ -21,10 +26,12 @@ func RefreshFile(path string, size int64, exclude func() (release func()), wait 
 		return false, err
 	}
 	defer file.Close()
+
 	info, err := file.Stat()
 	if err != nil {
 		return false, err
 	}
+
 	size = min(size, info.Size())
 	r := NewUncachedReader(file, path)
 	cached := make([]byte, min(size, chunkBytes))
@@ -39,6 +46,7 @@ func RefreshFile(path string, size int64, exclude func() (release func()), wait 
 			differs, err = r.Refresh(at, n)
 			release()
 		}
+
 		rewritten = rewritten || differs
 		if err == nil {
 			err = wait(n)
@@ -57,6 +65,7 @@ func (r *UncachedReader) Refresh(offset int64, n int) (rewritten bool, _ error) 
 	if differs, err := r.differs(cached, offset); !differs {
 		return false, err
 	}
+
 	// A sync through the owner's descriptor could take a write error away from the owner's next sync.
 	file, err := r.checkSameFile(os.OpenFile(r.path, os.O_WRONLY, 0))
 	if errors.Is(err, errReplaced) {
@@ -65,6 +74,7 @@ func (r *UncachedReader) Refresh(offset int64, n int) (rewritten bool, _ error) 
 		return false, err
 	}
 	defer file.Close()
+
 	for at, end := offset, offset+int64(n); at < end; {
 		block := cached[:min(end-at, blockBytes-at%blockBytes)]
 		differs, err := r.differs(block, at)

@@ -62,6 +62,7 @@ func (r *UncachedReader) readDirect(b []byte, offset int64) (done int, _ error) 
 		return 0, err
 	}
 	defer direct.Close()
+
 	for done < len(b) {
 		at := offset + int64(done)
 		skip := int(at % blockBytes)

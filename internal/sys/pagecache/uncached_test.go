@@ -61,7 +61,8 @@ func TestCorruptionBelowTheCacheIsSeenAndRewritten(t *testing.T) {
 		exclude := func() func() { return func() { excluded = true } }
 		rewritten, err := RefreshFile(f.Name(), math.MaxInt64, exclude, func(int) error { return nil })
 		if err != nil || rewritten != want || excluded != want || left() != 0 {
-			t.Fatalf("rewritten %v and writers excluded %v, want %v; %d bits left, %v", rewritten, excluded, want, left(), err)
+			t.Fatalf("rewritten %v and writers excluded %v, want %v; %d bits left, %v",
+				rewritten, excluded, want, left(), err)
 		}
 	}
 }

@@ -8,7 +8,9 @@ import (
 
 // start must not use the flags that wait: they would take a write error away from the next sync.
 func start(f *os.File, offset, length int64) {
-	advise(f, func(fd int) error { return unix.SyncFileRange(fd, offset, length, unix.SYNC_FILE_RANGE_WRITE) })
+	advise(f, func(fd int) error {
+		return unix.SyncFileRange(fd, offset, length, unix.SYNC_FILE_RANGE_WRITE)
+	})
 }
 
 // Evict takes a range of synced bytes out of the page cache. A length of 0 reaches to the end.

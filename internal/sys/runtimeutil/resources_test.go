@@ -16,10 +16,13 @@ func TestMemoryIsTheLowestLimit(t *testing.T) {
 		"no cgroup":  {want: 3 * gib / 2},
 		"GOMEMLIMIT": {goLimit: gib / 4, want: gib / 4},
 		"version 2, limited above": {want: gib, files: map[string]string{
-			"proc/self/cgroup": "0::/a/b\n", "sys/fs/cgroup/a/b/memory.max": "max\n", "sys/fs/cgroup/a/memory.max": "1073741824\n",
+			"proc/self/cgroup":             "0::/a/b\n",
+			"sys/fs/cgroup/a/b/memory.max": "max\n",
+			"sys/fs/cgroup/a/memory.max":   "1073741824\n",
 		}},
 		"version 1, in a container": {want: gib, files: map[string]string{
-			"proc/self/cgroup": "5:cpu,cpuacct:/x\n4:memory:/docker/x\n", "sys/fs/cgroup/memory/memory.limit_in_bytes": "1073741824\n",
+			"proc/self/cgroup":                           "5:cpu,cpuacct:/x\n4:memory:/docker/x\n",
+			"sys/fs/cgroup/memory/memory.limit_in_bytes": "1073741824\n",
 		}},
 		"version 1, unlimited": {want: 3 * gib / 2, files: map[string]string{
 			"proc/self/cgroup": "4:memory:/\n", "sys/fs/cgroup/memory/memory.limit_in_bytes": "9223372036854771712\n",
@@ -42,9 +45,10 @@ func TestCPUSaturation(t *testing.T) {
 	const ms = time.Millisecond
 	var before reading
 	for now, want := range map[reading]bool{
-		{own: 100 * ms, idle: 100 * ms}:               false,
-		{own: 20 * ms, idle: 20 * ms}:                 true, // other processes take the rest
-		{own: 190 * ms, idle: 5000 * ms}:              true, // a large machine, of which this process has two
+		{own: 100 * ms, idle: 100 * ms}: false,
+		{own: 20 * ms, idle: 20 * ms}:   true, // other processes take the rest
+		// a large machine, of which this process has two
+		{own: 190 * ms, idle: 5000 * ms}:              true,
 		{own: 100 * ms, idle: -1}:                     false,
 		{own: 10 * ms, idle: 5000 * ms, throttled: 1}: true,
 	} {

@@ -23,7 +23,13 @@ func (a *sockaddr) scope() []byte { return a[24:] }
 func header(peer *sockaddr, buffer *unix.Iovec, data, oob []byte) unix.Msghdr {
 	buffer.Base = unsafe.SliceData(data)
 	buffer.SetLen(len(data))
-	h := unix.Msghdr{Name: &peer[0], Namelen: uint32(len(peer)), Iov: buffer, Iovlen: 1, Control: unsafe.SliceData(oob)}
+	h := unix.Msghdr{
+		Name:    &peer[0],
+		Namelen: uint32(len(peer)),
+		Iov:     buffer,
+		Iovlen:  1,
+		Control: unsafe.SliceData(oob),
+	}
 	h.SetControllen(len(oob))
 	return h
 }

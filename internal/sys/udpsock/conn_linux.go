@@ -66,15 +66,19 @@ func (c *Conn) takeOver(udp *net.UDPConn) (ok bool) {
 	if err != nil {
 		return false
 	}
+
 	epoll, err := unix.EpollCreate1(unix.EPOLL_CLOEXEC)
 	if err != nil {
 		return false
 	}
+
 	err = unix.SetNonblock(epoll, true)
 	c.epollFile = newDescriptor(epoll, "epoll")
-	if err != nil || c.SetReadDeadline(time.Time{}) != nil { // only a file in Go's poller has deadlines
+	// only a file in Go's poller has deadlines
+	if err != nil || c.SetReadDeadline(time.Time{}) != nil {
 		return false
 	}
+
 	_ = raw.Control(func(original uintptr) {
 		fd, err := unix.FcntlInt(original, unix.F_DUPFD_CLOEXEC, 0)
 		if err != nil {
@@ -82,7 +86,9 @@ func (c *Conn) takeOver(udp *net.UDPConn) (ok bool) {
 		}
 		c.family, err = unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_DOMAIN)
 		input := unix.EpollEvent{Events: unix.EPOLLIN | unix.EPOLLET}
-		ok = err == nil && unix.EpollCtl(epoll, unix.EPOLL_CTL_ADD, fd, &input) == nil && unix.SetNonblock(fd, false) == nil
+		ok = err == nil &&
+			unix.EpollCtl(epoll, unix.EPOLL_CTL_ADD, fd, &input) == nil &&
+			unix.SetNonblock(fd, false) == nil
 		c.socket, c.reader.socket = newDescriptor(fd, "udp"), uintptr(fd)
 		c.socket.raw = awaitedConn{c.socket.raw, &c.calls}
 	})
@@ -142,7 +148,9 @@ func (c *Conn) SetWriteBuffer(bytes int) error { return c.setOption(unix.SO_SNDB
 
 func (c *Conn) setOption(option, value int) error {
 	var refused error
-	err := c.socket.raw.Control(func(fd uintptr) { refused = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, option, value) })
+	err := c.socket.raw.Control(func(fd uintptr) {
+		refused = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, option, value)
+	})
 	return c.failure("set", nil, cmp.Or(err, os.NewSyscallError("setsockopt", refused)))
 }
 

@@ -38,6 +38,7 @@ func TestEcho(t *testing.T) {
 			var echo sync.WaitGroup
 			defer echo.Wait()
 			defer far.Close()
+
 			echo.Go(func() {
 				ms := make([]ipv4.Message, maxBatch+1)
 				for i := range ms {
@@ -78,11 +79,13 @@ func TestErrorsAreThoseOfPackageNet(t *testing.T) {
 	if !ok || call.Syscall != "sendmsg" || !errors.Is(err, unix.EMSGSIZE) {
 		t.Errorf("too large: %v", err)
 	}
+
 	for _, to := range []net.Addr{nil, &net.UDPAddr{IP: net.IPv6loopback, Port: c.LocalAddr().(*net.UDPAddr).Port}} {
 		if _, err := c.WriteTo(nil, to); err == nil {
 			t.Errorf("sent to %v", to)
 		}
 	}
+
 	expect := func(want error) {
 		t.Helper()
 		_, _, read := c.ReadFrom(nil)
@@ -99,7 +102,11 @@ func TestErrorsAreThoseOfPackageNet(t *testing.T) {
 
 func TestAddressesSurviveTheKernelsForm(t *testing.T) {
 	c, linkLocal := &Conn{family: unix.AF_INET6}, net.ParseIP("fe80::1")
-	for _, addr := range []*net.UDPAddr{{IP: net.IP{192, 0, 2, 1}, Port: 7400}, {IP: linkLocal, Zone: "lo"}, {IP: linkLocal, Zone: "999999"}} {
+	for _, addr := range []*net.UDPAddr{
+		{IP: net.IP{192, 0, 2, 1}, Port: 7400},
+		{IP: linkLocal, Zone: "lo"},
+		{IP: linkLocal, Zone: "999999"},
+	} {
 		var raw sockaddr
 		if err := c.encode(&raw, addr); err != nil || c.decode(&raw).String() != addr.String() {
 			t.Errorf("%v became %v, %v", addr, c.decode(&raw), err)
@@ -112,6 +119,7 @@ func TestNoPollerAsksWhetherItCanWrite(t *testing.T) {
 	if err := unix.Fstat(int(listen(t, "127.0.0.1:0").reader.socket), &socket); err != nil {
 		t.Fatal(err)
 	}
+
 	watch := regexp.MustCompile(fmt.Sprintf(`events: +(\w+) .* ino:%x `, socket.Ino))
 	found := false
 	files, _ := filepath.Glob("/proc/self/fdinfo/*")

@@ -65,7 +65,16 @@ func (c *Conn) tryRead(epoll uintptr) bool {
 			r.drained = false // the next call follows a wake-up
 			return false
 		}
-		n, _, errno := unix.RawSyscall6(unix.SYS_RECVMMSG, r.socket, uintptr(unsafe.Pointer(&r.headers)), uintptr(r.wanted), uintptr(r.flags), 0, 0)
+
+		n, _, errno := unix.RawSyscall6(
+			unix.SYS_RECVMMSG,
+			r.socket,
+			uintptr(unsafe.Pointer(&r.headers)),
+			uintptr(r.wanted),
+			uintptr(r.flags),
+			0,
+			0,
+		)
 		switch errno {
 		case 0:
 			r.got, r.err, r.drained = int(n), nil, int(n) < r.wanted

@@ -53,7 +53,8 @@ func (c *Conn) WriteMsgUDP(b, oob []byte, to *net.UDPAddr) (n, oobn int, err err
 func (w *write) send(socket uintptr) {
 	_, _, w.errno = unix.RawSyscall(unix.SYS_SENDMSG, socket, uintptr(unsafe.Pointer(&w.header)), unix.MSG_DONTWAIT)
 	if w.errno == unix.EAGAIN {
-		_, _ = unix.Poll([]unix.PollFd{{Fd: int32(socket), Events: unix.POLLOUT}}, fullPollMillis) // the next try shows it
+		// the next try shows it
+		_, _ = unix.Poll([]unix.PollFd{{Fd: int32(socket), Events: unix.POLLOUT}}, fullPollMillis)
 	}
 }
 

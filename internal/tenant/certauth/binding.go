@@ -76,7 +76,9 @@ func (b Binding) Merge(other Binding) Binding {
 func (b Binding) HasHome() bool { return b.home != "" }
 
 // LeadsTo reports whether the keyspace of this name is the home.
-func (b Binding) LeadsTo(keyspace string) bool { return b.home != "" && b.home == shorten(keyspace) }
+func (b Binding) LeadsTo(keyspace string) bool {
+	return b.home != "" && b.home == shorten(keyspace)
+}
 
 // shorten fits a keyspace's name into the note of a revocation. The end of a long name is replaced by a hash.
 func shorten(name string) string {

@@ -55,7 +55,8 @@ func (c *Contact) Err() error {
 	if c == nil || !c.overdue.Load() || c.Limit == 0 && !c.View().AfterVersion02() {
 		return nil
 	}
-	return fmt.Errorf("this node has had no contact with the cluster for %v, so it cannot authorize clients: use another node", c.limit())
+	return fmt.Errorf("this node has had no contact with the cluster for %v, so it cannot authorize clients: use another node",
+		c.limit())
 }
 
 // Run confirms the catalog again and again until ctx ends. The limit first counts from this call.
@@ -67,6 +68,7 @@ func (c *Contact) Run(ctx context.Context) {
 	if c.Limit == 0 && c.Relax != nil {
 		ctx = c.Relax(ctx)
 	}
+
 	timer := time.AfterFunc(limit, func() {
 		c.overdue.Store(true)
 		if c.OnLoss != nil && c.Err() != nil {
@@ -74,6 +76,7 @@ func (c *Contact) Run(ctx context.Context) {
 		}
 	})
 	defer timer.Stop()
+
 	for delay := limit / probesPerLimit; syncutil.Sleep(ctx, delay) == nil; {
 		began := time.Now() // a change that is acknowledged during the probe may be missing
 		probe, cancel := context.WithTimeout(ctx, min(limit/2, probeTimeout))

@@ -28,7 +28,9 @@ func BeforeDelete(v *catalog.View, g *catalog.Group) []catalog.Change {
 	if !inUse || g.Until != 0 { // a keyspace that a restore has set aside is not in use
 		return nil
 	}
-	others := slices.DeleteFunc(slices.Clone(records(v, deletedPrefix)), func(r catalog.Revocation) bool { return r.Until < inUseRank })
+	others := slices.DeleteFunc(slices.Clone(records(v, deletedPrefix)), func(r catalog.Revocation) bool {
+		return r.Until < inUseRank
+	})
 	b := Binding{home: shorten(g.Name), rank: inUseRank + v.Topology.Version}
 	return append(dropOldest(others), catalog.Revoke{Revocation: nextRecord(deletedKey(g.Name), b)})
 }

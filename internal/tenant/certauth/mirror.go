@@ -28,11 +28,13 @@ func Bindings(v *catalog.View) (all []Bound) {
 			bindings[ids[der]] = bindings[ids[der]].Merge(Inherited([]string{g.Name}))
 		}
 	}
+
 	delete(bindings, "")
 	for _, r := range records(v, caPrefix) {
 		id := ID(r.Name[len(caPrefix):generationAt])
 		bindings[id], _ = Find(v, id)
 	}
+
 	for _, id := range slices.Sorted(maps.Keys(bindings)) {
 		all = append(all, Bound{id, bindings[id].home, bindings[id].rank})
 	}
@@ -67,7 +69,9 @@ type Mirror struct {
 // Changes returns what makes v agree with m. What takes access away comes first, and of that the newest. So a certificate that has
 // just leaked does not wait for those of all past tenants.
 func (m Mirror) Changes(v *catalog.View) (changes []catalog.Change) {
-	concerns := func(r catalog.Revocation) bool { return r.Kind != catalog.RevokedKeyspace || m.Copies(r.Name) }
+	concerns := func(r catalog.Revocation) bool {
+		return r.Kind != catalog.RevokedKeyspace || m.Copies(r.Name)
+	}
 	// Both lists have an entry for each past tenant, so one that is here already must cost no more than a search.
 	here := Revocations(v.Revocations())
 	listed := make([]bool, len(here))
@@ -82,20 +86,26 @@ func (m Mirror) Changes(v *catalog.View) (changes []catalog.Change) {
 		if r.Origin == m.Self || r.Until < now {
 			continue
 		}
+
 		madeThere := r.Origin == 0
 		if madeThere {
 			r.Origin = m.Source
 		}
+
 		adopted := madeThere && old.Origin != 0 && old.Origin != m.Source
 		differs := !found || adopted || r.Until > old.Until || r.Kind == catalog.RevokedKeyspace && r.At > old.At
 		if differs && r.Validate() == nil && !IsRecord(r) && concerns(r) {
 			lacking[r.String()] = r
 		}
 	}
-	newestFirst := func(a, b catalog.Revocation) int { return cmp.Or(cmp.Compare(b.At, a.At), cmp.Compare(a.Name, b.Name)) }
+
+	newestFirst := func(a, b catalog.Revocation) int {
+		return cmp.Or(cmp.Compare(b.At, a.At), cmp.Compare(a.Name, b.Name))
+	}
 	for _, r := range slices.SortedFunc(maps.Values(lacking), newestFirst) {
 		changes = append(changes, catalog.Revoke{Revocation: r})
 	}
+
 	room := maxEager - len(records(v, deletedPrefix)) // revocations must still fit
 	for _, name := range m.Reserved {
 		if _, revoked := here.Find(catalog.RevokedKeyspace, name); revoked || room <= 0 {
@@ -105,19 +115,22 @@ func (m Mirror) Changes(v *catalog.View) (changes []catalog.Change) {
 		if copied {
 			continue
 		}
-		if b, found := find(v, deletedKey(name)); !found && !IsKeyspaceName(v, name) { // an operator may have had it forgotten
+		// an operator may have had it forgotten
+		if b, found := find(v, deletedKey(name)); !found && !IsKeyspaceName(v, name) {
 			room--
 			b.home = shorten(name)
 			b.rank = inheritedRank + v.Topology.Version
 			changes = append(changes, store(v, deletedKey(name), b)...)
 		}
 	}
+
 	for _, want := range m.Bindings {
 		if b, found := Find(v, want.CA); !found || b.home != want.Home || b.rank != want.Rank {
 			b.home, b.rank = want.Home, want.Rank
 			changes = append(changes, store(v, caPrefix+string(want.CA), b)...)
 		}
 	}
+
 	for i, r := range here {
 		if r.Origin == m.Source && !listed[i] && concerns(r) {
 			changes = append(append(changes, BeforeUnrevoke(v, r)...), catalog.Unrevoke{Kind: r.Kind, Name: r.Name})

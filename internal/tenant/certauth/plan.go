@@ -74,9 +74,13 @@ func Routes(v *catalog.View, g *catalog.Group) (routes map[catalog.Authority][]c
 		} else if routes == nil {
 			routes = map[catalog.Authority][]catalog.Revocation{}
 		}
+
 		for _, name := range trusting {
 			if name != g.Name {
-				routes[der] = append(routes[der], nextRecord(deletedKey(name), Binding{home: shorten(name), rank: inheritedRank}))
+				routes[der] = append(routes[der], nextRecord(deletedKey(name), Binding{
+					home: shorten(name),
+					rank: inheritedRank,
+				}))
 			}
 		}
 		b.generation = 0
@@ -135,7 +139,9 @@ func BeforeUnrevoke(v *catalog.View, r catalog.Revocation) []catalog.Change {
 		return nil
 	}
 	b := Binding{home: shorten(r.Name), rank: inheritedRank + v.Topology.Version}
-	remembered := slices.DeleteFunc(slices.Clone(records(v, deletedPrefix)), func(r catalog.Revocation) bool { return r.Note == "" || r.Until >= inUseRank })
+	remembered := slices.DeleteFunc(slices.Clone(records(v, deletedPrefix)), func(r catalog.Revocation) bool {
+		return r.Note == "" || r.Until >= inUseRank
+	})
 	return append(dropOldest(remembered), store(v, deletedKey(r.Name), b)...)
 }
 
@@ -157,7 +163,8 @@ func BeforeDistrust(v *catalog.View, g *catalog.Group) []catalog.Change {
 		changes = append(changes, pruneUnused(v)...)
 	}
 	for _, der := range g.Access.Authorities {
-		if ca, err := x509.ParseCertificate([]byte(der)); err == nil { // one that cannot be read has no clients
+		// one that cannot be read has no clients
+		if ca, err := x509.ParseCertificate([]byte(der)); err == nil {
 			changes = append(changes, storeInherited(v, ca)...)
 		}
 	}
@@ -176,11 +183,15 @@ func pruneUnused(v *catalog.View) []catalog.Change {
 			trusted[idOfDER(der)] = true
 		}
 	}
-	return dropOldest(slices.DeleteFunc(slices.Clone(all), func(r catalog.Revocation) bool { return trusted[ID(r.Name[len(caPrefix):generationAt])] }))
+	return dropOldest(slices.DeleteFunc(slices.Clone(all), func(r catalog.Revocation) bool {
+		return trusted[ID(r.Name[len(caPrefix):generationAt])]
+	}))
 }
 
 func dropOldest(unused []catalog.Revocation) []catalog.Change {
-	slices.SortStableFunc(unused, func(a, b catalog.Revocation) int { return cmp.Compare(a.Until, b.Until) })
+	slices.SortStableFunc(unused, func(a, b catalog.Revocation) int {
+		return cmp.Compare(a.Until, b.Until)
+	})
 	return drop(unused[:max(len(unused)-maxUnused, 0)])
 }
 
@@ -195,11 +206,15 @@ func Warnings(v *catalog.View, keyspace string, ca *x509.Certificate, move bool)
 		if len(trusting) > 1 {
 			others += fmt.Sprintf(" and %d more", len(trusting)-1)
 		}
-		warn("all %s can then reach %s as well as %s, and are refused under a wildcard host name that is no keyspace's", clients, keyspace, others)
+		warn("all %s can then reach %s as well as %s, and are refused under a wildcard host name that is no keyspace's",
+			clients, keyspace, others)
 	}
-	if parent, found := Find(v, IssuerOf(ca)); found && b.rank == 0 { // the parent's binding is older, so it wins
+
+	// the parent's binding is older, so it wins
+	if parent, found := Find(v, IssuerOf(ca)); found && b.rank == 0 {
 		b = parent
 	}
+
 	switch {
 	case b.rank == 0 || b.LeadsTo(keyspace):
 	case move && b.home != "":

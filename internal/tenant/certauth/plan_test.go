@@ -15,13 +15,22 @@ func TestOnlyTheOldestUnusedBindingsAreDropped(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	record := func(id ID, rank int) catalog.Revocation {
-		return store(&catalog.View{}, caPrefix+string(id), Binding{home: "a", rank: uint64(rank)})[0].(catalog.Revoke).Revocation
+		return store(
+			&catalog.View{},
+			caPrefix+string(id),
+			Binding{home: "a", rank: uint64(rank)},
+		)[0].(catalog.Revoke).Revocation
 	}
-	all := []catalog.Revocation{{Kind: catalog.RevokedForeign, Name: strings.Repeat("7", 64)}, record(IDOf(ca.Certificate), 1)}
+	all := []catalog.Revocation{
+		{Kind: catalog.RevokedForeign, Name: strings.Repeat("7", 64)},
+		record(IDOf(ca.Certificate), 1),
+	}
 	for i := range maxUnused + 1 {
 		all = append(all, record(hash(fmt.Append(nil, i)), 2+i))
 	}
+
 	want := drop(all[2:3])
 	slices.SortFunc(all, func(a, b catalog.Revocation) int { return strings.Compare(a.Name, b.Name) })
 	var v catalog.View

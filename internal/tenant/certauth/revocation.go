@@ -46,7 +46,9 @@ func CheckRevoked(view *catalog.View, c *x509.Certificate) error {
 }
 
 // IsRevoked is CheckRevoked for the revocations that a client has been told.
-func IsRevoked(list Revocations, c *x509.Certificate) bool { return checkRevoked(list.Find, c) != nil }
+func IsRevoked(list Revocations, c *x509.Certificate) bool {
+	return checkRevoked(list.Find, c) != nil
+}
 
 // Revocations is a list that is sorted by kind and name, as a node reports it.
 type Revocations []catalog.Revocation
@@ -67,7 +69,8 @@ func checkRevoked(find func(kind, name string) (catalog.Revocation, bool), c *x5
 	if _, rights, err := pki.RightsOf(c); err == nil && rights.Keyspace != "" {
 		r, found := find(catalog.RevokedKeyspace, rights.Keyspace)
 		if found && pki.IssuedAt(c).Unix() <= int64(r.At) {
-			return fmt.Errorf("the certificates of keyspace %s were revoked on %s, and that of serial %s is older", r.Name, date(r.At), c.SerialNumber.Text(16))
+			return fmt.Errorf("the certificates of keyspace %s were revoked on %s, and that of serial %s is older",
+				r.Name, date(r.At), c.SerialNumber.Text(16))
 		}
 	}
 	return nil

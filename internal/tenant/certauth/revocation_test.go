@@ -41,7 +41,8 @@ func TestAbridgedListKeepsWhatIsInUse(t *testing.T) {
 	}
 	list[0].Name, list[1].Kind, list[len(list)-1].Kind = "live", catalog.RevokedForeign, catalog.RevokedSerial
 	got := Abridge(&catalog.View{Names: []catalog.Keyspace{{Name: "live"}}}, list)
-	if len(got) != catalog.MaxRevocations || got[0].Name != "live" || got[1].Kind != catalog.RevokedForeign || got[len(got)-1].Kind != catalog.RevokedSerial {
+	if len(got) != catalog.MaxRevocations || got[0].Name != "live" || got[1].Kind != catalog.RevokedForeign ||
+		got[len(got)-1].Kind != catalog.RevokedSerial {
 		t.Errorf("%d are left, from %v to %v", len(got), got[:2], got[len(got)-1])
 	}
 }
@@ -49,7 +50,13 @@ func TestAbridgedListKeepsWhatIsInUse(t *testing.T) {
 func TestAStandbyCopiesTheNewestRevocationFirst(t *testing.T) {
 	past := catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: "past", At: 1, Until: 1 << 40, Origin: 7}
 	leaked := catalog.Revocation{Kind: catalog.RevokedSerial, Name: "1f", At: 2, Until: 1 << 40, Origin: 7}
-	m := Mirror{Source: 7, Self: 9, Revocations: []catalog.Revocation{past, leaked}, Copies: func(string) bool { return true }, Reserved: []string{"past"}}
+	m := Mirror{
+		Source:      7,
+		Self:        9,
+		Revocations: []catalog.Revocation{past, leaked},
+		Copies:      func(string) bool { return true },
+		Reserved:    []string{"past"},
+	}
 	got := m.Changes(finalizedWith(t))
 	if !slices.Equal(got, []catalog.Change{catalog.Revoke{Revocation: leaked}, catalog.Revoke{Revocation: past}}) {
 		t.Errorf("the changes are %+v", got)
@@ -65,13 +72,20 @@ func TestAPastTenantCostsAStandbyOneAllocation(t *testing.T) {
 	m := Mirror{Source: 7, Self: 9, Copies: func(string) bool { return true }}
 	for i := range tenants {
 		name := "past-" + strconv.Itoa(i)
-		m.Revocations = append(m.Revocations, catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: name, Until: 1 << 40, Origin: 7})
+		m.Revocations = append(m.Revocations, catalog.Revocation{
+			Kind:   catalog.RevokedKeyspace,
+			Name:   name,
+			Until:  1 << 40,
+			Origin: 7,
+		})
 		m.Reserved = append(m.Reserved, name)
 	}
+
 	v := finalizedWith(t, m.Revocations...)
 	if n := testing.AllocsPerRun(1, func() { m.Changes(v) }); n > tenants*3/2 {
 		t.Errorf("a pass makes %v allocations for %d past tenants", n, tenants)
 	}
+
 	m.Revocations = m.Revocations[1:]
 	want := catalog.Unrevoke{Kind: catalog.RevokedKeyspace, Name: "past-0"}
 	if got := m.Changes(v); len(got) != 2 || got[1] != want {
@@ -83,7 +97,9 @@ func TestARevocationHitsOnlyItsCertificates(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		ca, _ := pki.CreateCA("test")
 		issue := func(keyspace string) *x509.Certificate {
-			b, err := ca.IssueClientWithRights("test", pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: keyspace}, time.Hour)
+			b, err := ca.IssueClientWithRights(
+				"test", pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: keyspace}, time.Hour,
+			)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -92,13 +108,24 @@ func TestARevocationHitsOnlyItsCertificates(t *testing.T) {
 		old := issue("a")
 		other := issue("b")
 		byName := catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: "a", At: uint64(time.Now().Unix())}
-		otherTool := &x509.Certificate{SerialNumber: big.NewInt(7), URIs: old.URIs, NotBefore: time.Now()} // it is not backdated
+		// it is not backdated
+		otherTool := &x509.Certificate{SerialNumber: big.NewInt(7), URIs: old.URIs, NotBefore: time.Now()}
 		foreign := &x509.Certificate{SerialNumber: old.SerialNumber, RawTBSCertificate: []byte("x")}
 		twin := &x509.Certificate{SerialNumber: old.SerialNumber, RawTBSCertificate: []byte("y")}
 		time.Sleep(time.Second)
-		all := map[string]*x509.Certificate{"old": old, "new": issue("a"), "other": other, "tool": otherTool, "foreign": foreign, "twin": twin, "none": nil}
+		all := map[string]*x509.Certificate{
+			"old":     old,
+			"new":     issue("a"),
+			"other":   other,
+			"tool":    otherTool,
+			"foreign": foreign,
+			"twin":    twin,
+			"none":    nil,
+		}
 		for r, hit := range map[catalog.Revocation]map[string]bool{
-			RevocationOf(old): {"old": true}, RevocationOf(foreign): {"foreign": true}, byName: {"old": true, "tool": true},
+			RevocationOf(old):     {"old": true},
+			RevocationOf(foreign): {"foreign": true},
+			byName:                {"old": true, "tool": true},
 		} {
 			list, err := DecodeRevocations(EncodeRevocations(r))
 			if err != nil || r.Validate() != nil {
@@ -120,7 +147,8 @@ func TestANodeWithoutUpdatesStopsWithinTheLimit(t *testing.T) {
 		var cut, upgraded atomic.Bool
 		var losses atomic.Int32
 		c := &Contact{
-			View: func() *catalog.View { return &catalog.View{Upgraded: upgraded.Load()} }, OnLoss: func() { losses.Add(1) },
+			View:   func() *catalog.View { return &catalog.View{Upgraded: upgraded.Load()} },
+			OnLoss: func() { losses.Add(1) },
 			CatchUp: func(ctx context.Context) error {
 				if !cut.Load() {
 					return nil

@@ -23,14 +23,17 @@ const (
 
 // IsRecord reports whether r belongs to this package, and so revokes nothing.
 func IsRecord(r catalog.Revocation) bool {
-	return r.Kind == catalog.RevokedForeign && (strings.HasPrefix(r.Name, caPrefix) || strings.HasPrefix(r.Name, deletedPrefix))
+	return r.Kind == catalog.RevokedForeign &&
+		(strings.HasPrefix(r.Name, caPrefix) || strings.HasPrefix(r.Name, deletedPrefix))
 }
 
 // records returns those whose names begin with prefix, sorted by name. The slice is part of the view.
 func records(v *catalog.View, prefix string) []catalog.Revocation {
 	all := v.ClusterAccess().Revoked // the foreign ones come first
 	from := func(name string) int {
-		return sort.Search(len(all), func(i int) bool { return all[i].Kind != catalog.RevokedForeign || all[i].Name >= name })
+		return sort.Search(len(all), func(i int) bool {
+			return all[i].Kind != catalog.RevokedForeign || all[i].Name >= name
+		})
 	}
 	return all[from(prefix):from(prefix+"g")] // g sorts after every hexadecimal digit
 }
@@ -54,7 +57,12 @@ func store(v *catalog.View, key string, b Binding) []catalog.Change {
 }
 
 func nextRecord(key string, b Binding) catalog.Revocation {
-	return catalog.Revocation{Kind: catalog.RevokedForeign, Name: fmt.Sprintf("%s%016x", key, b.generation+1), Until: b.rank, Note: b.home}
+	return catalog.Revocation{
+		Kind:  catalog.RevokedForeign,
+		Name:  fmt.Sprintf("%s%016x", key, b.generation+1),
+		Until: b.rank,
+		Note:  b.home,
+	}
 }
 
 func drop(all []catalog.Revocation) (changes []catalog.Change) {
@@ -80,6 +88,7 @@ func IsKeyspaceName(v *catalog.View, name string) bool {
 
 // WasDeleted reports whether the catalog remembers deleting a keyspace that had a free name.
 func WasDeleted(v *catalog.View, name string) bool {
-	_, revoked := v.FindRevocation(catalog.RevokedKeyspace, name) // a revocation takes the name off the list of HadTenant
+	// a revocation takes the name off the list of HadTenant
+	_, revoked := v.FindRevocation(catalog.RevokedKeyspace, name)
 	return revoked || v.HadTenant(name)
 }

@@ -49,7 +49,11 @@ type Scheduler struct {
 // New returns the scheduler of a node with that many processors. saturated reports whether they were saturated since its
 // last call. Its calls do not overlap.
 func New(processors int, saturated func() bool) *Scheduler {
-	s := &Scheduler{floor: perProcessor * int64(max(processors, 2)), saturated: saturated, started: time.Now()}
+	s := &Scheduler{
+		floor:     perProcessor * int64(max(processors, 2)),
+		saturated: saturated,
+		started:   time.Now(),
+	}
 	s.window.Store(open)
 	return s
 }

@@ -27,6 +27,7 @@ func underWay(t *testing.T, saturated, neighbour bool) (average int64) {
 				}
 			})
 		}
+
 		for i := range 30 {
 			if i == 20 {
 				done.Store(0)
@@ -43,6 +44,7 @@ func underWay(t *testing.T, saturated, neighbour bool) (average int64) {
 			}
 			time.Sleep(100*time.Millisecond + time.Microsecond)
 		}
+
 		average = done.Load() / 100
 		stop()
 		clients.Wait()
@@ -79,6 +81,7 @@ func TestLongWorkSleepsUnderContention(t *testing.T) {
 					}
 				})
 			}
+
 			for range 2 {
 				quiet.Touch()
 				slices.Store(0)

@@ -37,6 +37,7 @@ func (l *waitQueue) enter(ctx context.Context, b bound, weight int64) error {
 		l.mu.Unlock()
 		return nil
 	}
+
 	w := &waiter{weight, make(chan struct{})}
 	began := time.Now()
 	element := l.waiting.PushBack(w)
@@ -49,6 +50,7 @@ func (l *waitQueue) enter(ctx context.Context, b bound, weight int64) error {
 		}
 	case <-ctx.Done():
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	wasNext := true
@@ -59,6 +61,7 @@ func (l *waitQueue) enter(ctx context.Context, b bound, weight int64) error {
 		wasNext = element == l.waiting.Front()
 		l.waiting.Remove(element)
 	}
+
 	if until := time.Now().Add(time.Since(began) / 2); wasNext && until.After(l.newestUntil) {
 		l.newestUntil = until
 	}

@@ -34,10 +34,12 @@ func TestAnOverloadedGateWorksForCallersWhoStay(t *testing.T) {
 					}
 				})
 			}
+
 			callers.Wait()
 			got, possible := answered.Load(), int64(period/work)
 			if got < possible*9/10 || !gate.TryAcquire(1) {
-				t.Errorf("with a caller every %v, %d of a possible %d got an answer, and %d still run", between, got, possible, gate.running)
+				t.Errorf("with a caller every %v, %d of a possible %d got an answer, and %d still run",
+					between, got, possible, gate.running)
 			}
 		})
 	}
@@ -60,6 +62,7 @@ func TestACallerWithAShortTimeoutDoesNotChangeTheOrder(t *testing.T) {
 			})
 			synctest.Wait()
 		}
+
 		time.Sleep(time.Second + time.Millisecond)
 		gate.Release(1)
 		callers.Wait()

@@ -50,6 +50,7 @@ func measure(from io.Reader) (file int64) {
 	if err != nil {
 		return 0
 	}
+
 	compacted := r.Head().Compacted
 	_ = r.Each(func(state.Lease) error {
 		file += Entry

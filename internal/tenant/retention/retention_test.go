@@ -9,9 +9,32 @@ import (
 
 func TestValuesAreStoredAndShownAsTheyAreRead(t *testing.T) {
 	for value, want := range map[string]string{
-		"off": "off", "1h": "1h", "90m": "1h30m", "10s": "10s", "1d": "24h", "168h": "7d", "3650d": "3650d", "1": "1", "10000": "10000",
-		"1 revision": "1", "24revs": "24", "10000 Revisions": "10000", "0 revisions": "", "1h revisions": "", "revisions": "",
-		"": "", "0": "", "0s": "", "-1": "", "-1h": "", "1500ms": "", "3651d": "", "99999999d": "", "d": "", "none": "", "1000000000001": "",
+		"off":             "off",
+		"1h":              "1h",
+		"90m":             "1h30m",
+		"10s":             "10s",
+		"1d":              "24h",
+		"168h":            "7d",
+		"3650d":           "3650d",
+		"1":               "1",
+		"10000":           "10000",
+		"1 revision":      "1",
+		"24revs":          "24",
+		"10000 Revisions": "10000",
+		"0 revisions":     "",
+		"1h revisions":    "",
+		"revisions":       "",
+		"":                "",
+		"0":               "",
+		"0s":              "",
+		"-1":              "",
+		"-1h":             "",
+		"1500ms":          "",
+		"3651d":           "",
+		"99999999d":       "",
+		"d":               "",
+		"none":            "",
+		"1000000000001":   "",
 	} {
 		got := ""
 		if p, err := Parse(value); err == nil {

@@ -10,14 +10,16 @@ type Point string
 
 // The steps of receiving and installing a snapshot; see snapshotstream/DESIGN.md.
 const (
-	ReceiveBegun    Point = "receive-begun"    // the partial file and its mark exist, with no chunk yet
+	// the partial file and its mark exist, with no chunk yet
+	ReceiveBegun    Point = "receive-begun"
 	ReceiveChunk    Point = "receive-chunk"    // a chunk is written, but its window is not marked
 	ReceiveMarked   Point = "receive-marked"   // a window is durable and marked
 	ReceiveVerified Point = "receive-verified" // the file is verified, but not sealed
 	ReceiveSealed   Point = "receive-sealed"   // the file is sealed, but not renamed
 	ReceiveRenamed  Point = "receive-renamed"  // the file is renamed, but no directory is synced
 	ReceiveHeld     Point = "receive-held"     // the file is durable, and its mark still exists
-	InstallBegun    Point = "install-begun"    // the core knows of the snapshot, the machine does not
+	// the core knows of the snapshot, the machine does not
+	InstallBegun    Point = "install-begun"
 	InstallRestored Point = "install-restored" // the machine is restored, but the log is not reset
 	InstallMoved    Point = "install-moved"    // the log is reset, but that is not reported yet
 )
@@ -26,15 +28,18 @@ const (
 const (
 	JournalWritten Point = "journal-written" // a record is written, but not synced
 	JournalSynced  Point = "journal-synced"  // the record is durable, and nobody has been told
-	JournalFed     Point = "journal-fed"     // bbolt has the backlog, and the journal has not released it
+	// bbolt has the backlog, and the journal has not released it
+	JournalFed Point = "journal-fed"
 )
 
 // The steps of writing a keyspace's file; see package mvcc. A sweep passes those of a flush too, and a first flush those of a rewrite.
 const (
-	FlushMerged      Point = "flush-merged"      // the new nodes are written, but not synced
-	FlushHeader      Point = "flush-header"      // the header is written, but not synced
-	FlushCommitted   Point = "flush-committed"   // the file has the changes, and memory has them still
-	SweepPlanned     Point = "sweep-planned"     // the file has the compaction, and a slice is about to be removed
+	FlushMerged Point = "flush-merged" // the new nodes are written, but not synced
+	FlushHeader Point = "flush-header" // the header is written, but not synced
+	// the file has the changes, and memory has them still
+	FlushCommitted Point = "flush-committed"
+	// the file has the compaction, and a slice is about to be removed
+	SweepPlanned     Point = "sweep-planned"
 	SweepCommitted   Point = "sweep-committed"   // the slice is removed
 	RewriteCopied    Point = "rewrite-copied"    // a slice is in the new file, which has no header
 	RewriteCommitted Point = "rewrite-committed" // the new file is complete, but not renamed
@@ -45,46 +50,66 @@ const (
 const (
 	ImportStaged   Point = "import-staged"   // the state is on the disk, and belongs to no group
 	ImportReserved Point = "import-reserved" // the catalog has given it an id
-	ImportMade     Point = "import-made"     // its first replica leads, but the group is not announced
-	ImportEnded    Point = "import-ended"    // the group exists, on this disk alone
+	// its first replica leads, but the group is not announced
+	ImportMade  Point = "import-made"
+	ImportEnded Point = "import-ended" // the group exists, on this disk alone
 )
 
 // The steps of switching a keyspace from its source; see docs/internals/adr/0040-following-a-source.md.
 const (
-	SwitchRenewed    Point = "switch-renewed"    // the source's leases are renewed, and nothing is committed
-	SwitchBegun      Point = "switch-begun"      // the attempt is committed, but the source is not fenced
-	SwitchFenced     Point = "switch-fenced"     // the source is fenced, and its last revision is not read
+	// the source's leases are renewed, and nothing is committed
+	SwitchRenewed Point = "switch-renewed"
+	// the attempt is committed, but the source is not fenced
+	SwitchBegun Point = "switch-begun"
+	// the source is fenced, and its last revision is not read
+	SwitchFenced     Point = "switch-fenced"
 	SwitchDrained    Point = "switch-drained"    // the keyspace has that revision
 	SwitchReconciled Point = "switch-reconciled" // it has the source's leases too
-	SwitchRechecked  Point = "switch-rechecked"  // the fence was seen again, and the commit is not proposed
-	SwitchCommitted  Point = "switch-committed"  // the keyspace takes writes, and nobody has been told
-	SwitchAborted    Point = "switch-aborted"    // the abort is committed, but the source is still fenced
-	SwitchLifted     Point = "switch-lifted"     // the fence is lifted, but the keyspace has not recorded that
+	// the fence was seen again, and the commit is not proposed
+	SwitchRechecked Point = "switch-rechecked"
+	// the keyspace takes writes, and nobody has been told
+	SwitchCommitted Point = "switch-committed"
+	// the abort is committed, but the source is still fenced
+	SwitchAborted Point = "switch-aborted"
+	// the fence is lifted, but the keyspace has not recorded that
+	SwitchLifted Point = "switch-lifted"
 )
 
 // The steps of a recovery from the loss of nodes, at a survivor; see package recovery.
 const (
-	RecoveryShutOut     Point = "recovery-shut-out"     // the lost nodes are stored as gone, and nobody has been told
-	RecoveryOrdered     Point = "recovery-ordered"      // the election of group 0 has begun
-	RecoveryRemoved     Point = "recovery-removed"      // the lost nodes are removed in memory, and still are voters
-	RecoveryCatalogBack Point = "recovery-catalog-back" // group 0 works, and the command has not been told
-	RescueOrdered       Point = "rescue-ordered"        // the election of a data group has begun
-	RescueBumped        Point = "rescue-bumped"         // a keyspace's bump is committed, and the lost nodes still are its voters
-	RescueLed           Point = "rescue-led"            // the survivors are a group's majority, and may not have stored that
-	RescueSucceeded     Point = "rescue-succeeded"      // a keyspace from the backup has its name, and the old group is not deleted
-	RescueEnded         Point = "rescue-ended"          // one group is back, and the command has not been told
+	// the lost nodes are stored as gone, and nobody has been told
+	RecoveryShutOut Point = "recovery-shut-out"
+	RecoveryOrdered Point = "recovery-ordered" // the election of group 0 has begun
+	// the lost nodes are removed in memory, and still are voters
+	RecoveryRemoved Point = "recovery-removed"
+	// group 0 works, and the command has not been told
+	RecoveryCatalogBack Point = "recovery-catalog-back"
+	RescueOrdered       Point = "rescue-ordered" // the election of a data group has begun
+	// a keyspace's bump is committed, and the lost nodes still are its voters
+	RescueBumped Point = "rescue-bumped"
+	// the survivors are a group's majority, and may not have stored that
+	RescueLed Point = "rescue-led"
+	// a keyspace from the backup has its name, and the old group is not deleted
+	RescueSucceeded Point = "rescue-succeeded"
+	// one group is back, and the command has not been told
+	RescueEnded Point = "rescue-ended"
 )
 
 // The steps of the command that directs a recovery; see package disaster.
 const (
-	RecoverCatalog  Point = "recover-catalog"  // group 0 is back, and no data group
-	RecoverRestored Point = "recover-restored" // one keyspace is restored from the backup, and others are under way
-	RecoverGroups   Point = "recover-groups"   // all groups are back, and the backup has not been told
+	RecoverCatalog Point = "recover-catalog" // group 0 is back, and no data group
+	// one keyspace is restored from the backup, and others are under way
+	RecoverRestored Point = "recover-restored"
+	// all groups are back, and the backup has not been told
+	RecoverGroups Point = "recover-groups"
 )
 
 // RecoveryAtNode returns the points that survivors pass when they recover group 0, one keyspace in place and one from the backup.
 func RecoveryAtNode() []Point {
-	return []Point{RecoveryShutOut, RecoveryOrdered, RecoveryRemoved, RecoveryCatalogBack, RescueOrdered, RescueBumped, RescueLed, RescueSucceeded, RescueEnded}
+	return []Point{
+		RecoveryShutOut, RecoveryOrdered, RecoveryRemoved, RecoveryCatalogBack, RescueOrdered, RescueBumped,
+		RescueLed, RescueSucceeded, RescueEnded,
+	}
 }
 
 // RecoveryAtCommand returns the points that the command passes, in their order.
@@ -92,7 +117,9 @@ func RecoveryAtCommand() []Point { return []Point{RecoverCatalog, RecoverRestore
 
 // Switch returns the points that a successful switch passes, in their order.
 func Switch() []Point {
-	return []Point{SwitchRenewed, SwitchBegun, SwitchFenced, SwitchDrained, SwitchReconciled, SwitchRechecked, SwitchCommitted}
+	return []Point{
+		SwitchRenewed, SwitchBegun, SwitchFenced, SwitchDrained, SwitchReconciled, SwitchRechecked, SwitchCommitted,
+	}
 }
 
 // Stop, appended to the name of a point, makes the process stop there once, until it gets SIGCONT.

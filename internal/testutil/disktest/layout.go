@@ -35,7 +35,10 @@ func ReadLayout(file []byte) *Layout {
 	if binary.BigEndian.Uint64(file[headerBytes+9:]) > binary.BigEndian.Uint64(file[9:]) {
 		at = headerBytes
 	}
-	l := &Layout{Header: Span{at, at + noteAt + int(binary.BigEndian.Uint16(file[at+noteAt-2:]))}, Entries: map[string]Span{}}
+	l := &Layout{
+		Header:  Span{at, at + noteAt + int(binary.BigEndian.Uint16(file[at+noteAt-2:]))},
+		Entries: map[string]Span{},
+	}
 	l.add(file, file[at+17:])
 	return l
 }
@@ -49,6 +52,7 @@ func (l *Layout) add(file, ref []byte) {
 	} else {
 		l.Branches = append(l.Branches, node)
 	}
+
 	offset := func(i int) int { return at + int(binary.BigEndian.Uint32(file[at+3+4*i:])) }
 	for i := range int(binary.BigEndian.Uint16(file[at+1:])) {
 		entry := Span{offset(i), offset(i + 1)}

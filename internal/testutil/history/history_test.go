@@ -85,7 +85,12 @@ func TestCheckRejectsBadHistoriesOfEtcd(t *testing.T) {
 		{"wrong previous value", ErrNotLinearizable, Op{Kind: Put, Value: "c", Found: "a", Revision: 6}},
 		{"wrong branch", ErrNotLinearizable, Op{Kind: PutIfValue, Value: "c", IfValue: "a", Found: "b", Revision: 6}},
 	} {
-		ops := []Op{put("a", 2), {Kind: PutIfValue, Value: "b", IfValue: "a", Outcome: Unknown, Revision: 3}, get("b", 5), c.last}
+		ops := []Op{
+			put("a", 2),
+			{Kind: PutIfValue, Value: "b", IfValue: "a", Outcome: Unknown, Revision: 3},
+			get("b", 5),
+			c.last,
+		}
 		for i := range ops {
 			ops[i].Etcd = true
 		}
@@ -94,7 +99,13 @@ func TestCheckRejectsBadHistoriesOfEtcd(t *testing.T) {
 }
 
 func TestUndecidedHistoryFails(t *testing.T) {
-	ops := append(slices.Repeat([]Op{get("", 0)}, 60), Op{Kind: Get, Begin: 2, End: 3, Found: "never written", Revision: 1})
+	ops := append(slices.Repeat([]Op{get("", 0)}, 60), Op{
+		Kind:     Get,
+		Begin:    2,
+		End:      3,
+		Found:    "never written",
+		Revision: 1,
+	})
 	if err := Check(ops, 50*time.Millisecond).Err; !errors.Is(err, ErrUndecided) {
 		t.Errorf("got %v", err)
 	}
@@ -137,7 +148,12 @@ func TestWriteLogAllowsOnlyTheAnnouncedLoss(t *testing.T) {
 		late(OK, 5)
 		l.Put("next", "v")(OK, 100)
 		time.Sleep(time.Second) // the reads begin after the writes
-		for key, mayBeMissing := range map[string]bool{"final": false, "lost": true, "acknowledged late": true, "next": false} {
+		for key, mayBeMissing := range map[string]bool{
+			"final":             false,
+			"lost":              true,
+			"acknowledged late": true,
+			"next":              false,
+		} {
 			if err := l.CheckRead(time.Now(), key, Item{}); (err == nil) != mayBeMissing {
 				t.Errorf("key %s is missing: %v", key, err)
 			}

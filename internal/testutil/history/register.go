@@ -40,11 +40,12 @@ type Kind string
 
 // The kinds of operations.
 const (
-	Get           Kind = "get"
-	Put           Kind = "put"
-	PutIfRevision Kind = "put if revision" // the key must have IfRevision; 0 means that it must not exist
-	PutIfValue    Kind = "put if value"    // the key must hold IfValue
-	Delete        Kind = "delete"          // in kv, the key must exist
+	Get Kind = "get"
+	Put Kind = "put"
+	// the key must have IfRevision; 0 means that it must not exist
+	PutIfRevision Kind = "put if revision"
+	PutIfValue    Kind = "put if value" // the key must hold IfValue
+	Delete        Kind = "delete"       // in kv, the key must exist
 )
 
 // Op is one request for a key, with its answer.
@@ -89,6 +90,7 @@ func Check(ops []Op, timeout time.Duration) (r Result) {
 	for _, op := range ops {
 		byKey[op.Key] = append(byKey[op.Key], op)
 	}
+
 	for _, key := range slices.Sorted(maps.Keys(byKey)) {
 		resolved, err := resolve(byKey[key])
 		if err == nil {
@@ -128,6 +130,7 @@ func resolve(ops []Op) (resolved []porcupine.Operation, _ error) {
 			firstRead[op.Found] = op
 		}
 	}
+
 	for _, op := range ops {
 		read, wasRead := firstRead[op.Value]
 		switch {
@@ -144,7 +147,13 @@ func resolve(ops []Op) (resolved []porcupine.Operation, _ error) {
 		default:
 			continue
 		}
-		resolved = append(resolved, porcupine.Operation{ClientId: op.Client, Input: op, Call: int64(op.Begin), Return: int64(op.End)})
+
+		resolved = append(resolved, porcupine.Operation{
+			ClientId: op.Client,
+			Input:    op,
+			Call:     int64(op.Begin),
+			Return:   int64(op.End),
+		})
 	}
 	return resolved, nil
 }

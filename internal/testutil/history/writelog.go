@@ -44,6 +44,7 @@ func (l *WriteLog) Put(key, value string) (done func(o Outcome, revision int64))
 	if l.keys == nil {
 		l.keys = map[string][]*Write{}
 	}
+
 	l.keys[key] = append(l.keys[key], w)
 	return func(o Outcome, revision int64) {
 		l.mu.Lock()
@@ -66,14 +67,19 @@ func (l *WriteLog) Lose(final, next int64) {
 }
 
 func (l *WriteLog) isLost(revision int64) bool {
-	return slices.ContainsFunc(l.lost, func(span [2]int64) bool { return span[0] < revision && revision < span[1] })
+	return slices.ContainsFunc(l.lost, func(span [2]int64) bool {
+		return span[0] < revision && revision < span[1]
+	})
 }
 
 // newestBefore returns the index of the write with the highest revision among those acknowledged before t and not lost, or -1.
 func (l *WriteLog) newestBefore(key string, t time.Time) int {
 	writes, newest := l.keys[key], -1
 	for i, w := range writes {
-		if w.Outcome == OK && w.End.Before(t) && !l.isLost(w.Revision) && (newest < 0 || w.Revision > writes[newest].Revision) {
+		if w.Outcome == OK &&
+			w.End.Before(t) &&
+			!l.isLost(w.Revision) &&
+			(newest < 0 || w.Revision > writes[newest].Revision) {
 			newest = i
 		}
 	}
@@ -115,7 +121,8 @@ func (l *WriteLog) CheckRead(began time.Time, key string, found Item) error {
 	switch {
 	case newest >= 0 && found.Revision < writes[newest].Revision:
 		w := writes[newest]
-		err = fmt.Errorf("%q was acknowledged at revision %d, %v before the read", w.Value, w.Revision, began.Sub(w.End))
+		err = fmt.Errorf("%q was acknowledged at revision %d, %v before the read",
+			w.Value, w.Revision, began.Sub(w.End))
 	case found == Item{}:
 		return nil
 	case source < 0:

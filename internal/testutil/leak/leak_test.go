@@ -75,6 +75,7 @@ func TestOpenFileIsFound(t *testing.T) {
 	}
 	first := open()
 	defer first.Close()
+
 	before := Open(t)
 	before.Check(t)
 	second := open()
@@ -83,6 +84,7 @@ func TestOpenFileIsFound(t *testing.T) {
 	if want := path + " is still open, by 1 descriptors"; v.text != want {
 		t.Errorf("told %q, want %q", v.text, want)
 	}
+
 	if err := second.Close(); err != nil {
 		t.Fatal(err)
 	}

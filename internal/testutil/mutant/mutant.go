@@ -34,7 +34,15 @@ type Edit struct {
 // All returns the faults of all tables.
 func All() []Mutant {
 	return slices.Concat(
-		coreFaults, logstoreFaults, catalogFaults, placementFaults, transportFaults, snapshotsFaults, multiraftFaults, sleepFaults, serviceFaults,
+		coreFaults,
+		logstoreFaults,
+		catalogFaults,
+		placementFaults,
+		transportFaults,
+		snapshotsFaults,
+		multiraftFaults,
+		sleepFaults,
+		serviceFaults,
 		backupFaults,
 		keyspaceFaults,
 	)

@@ -36,9 +36,12 @@ func (e Edit) apply(module fs.FS, patched map[string]string, name Name) error {
 	if n := strings.Count(string(source), e.Clean); n != 1 {
 		return fmt.Errorf("%s holds %q %d times, want once", e.File, e.Clean, n)
 	}
+
 	text, begun := patched[e.File]
 	if !begun {
-		text = packageClause.ReplaceAllString(string(source), `$0; import mutant "flotilla/internal/testutil/mutant/active"`)
+		text = packageClause.ReplaceAllString(
+			string(source), `$0; import mutant "flotilla/internal/testutil/mutant/active"`,
+		)
 	}
 	if strings.Count(text, e.Clean) != 1 {
 		return fmt.Errorf("an earlier row changes or repeats %q in %s: choose another clean text", e.Clean, e.File)

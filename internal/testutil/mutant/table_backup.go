@@ -14,7 +14,8 @@ var backupFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "backup-not-compared", Breaks: "a recovery takes the survivors although the backup has more",
+		Name:   "backup-not-compared",
+		Breaks: "a recovery takes the survivors although the backup has more",
 		Killer: "server/backup TestBackupIsComparedWithTheSurvivor",
 		Edits: []Edit{{
 			"server/backup/compare.go",
@@ -23,7 +24,8 @@ var backupFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "lagging-survivor-preferred", Breaks: "a recovery knows that the backup has more, and takes the survivor",
+		Name:   "lagging-survivor-preferred",
+		Breaks: "a recovery knows that the backup has more, and takes the survivor",
 		Killer: "server/etcd TestCrossings",
 		Edits: []Edit{{
 			"internal/recovery/groupplan.go",
@@ -32,7 +34,8 @@ var backupFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "stale-replica-shipped", Breaks: "a replica without a quorum gives a new life of the backup its first base",
+		Name:   "stale-replica-shipped",
+		Breaks: "a replica without a quorum gives a new life of the backup its first base",
 		Killer: "server/backup TestBackupIsComparedWithTheSurvivor",
 		Edits: []Edit{{
 			"server/backup/pack.go",
@@ -68,7 +71,8 @@ var backupFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "needed-base-expires", Breaks: "the retention removes the base that kept moments need",
+		Name:   "needed-base-expires",
+		Breaks: "the retention removes the base that kept moments need",
 		Killer: "server/backup TestRetention",
 		Edits: []Edit{{
 			"server/backup/retention.go",
@@ -77,7 +81,8 @@ var backupFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "late-times-shipped", Breaks: "a command counts from when the node that ships it has applied it",
+		Name:   "late-times-shipped",
+		Breaks: "a command counts from when the node that ships it has applied it",
 		Killer: "server/backup TestLateReplicaShipsTheRealTimes",
 		Edits: []Edit{{
 			"server/backup/tracker.go",
@@ -106,7 +111,8 @@ var backupFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "restore-below-backup", Breaks: "a restored keyspace repeats revisions that the backup has",
+		Name:   "restore-below-backup",
+		Breaks: "a restored keyspace repeats revisions that the backup has",
 		Killer: "internal/recovery/keyspacerestore TestRestoredRevisionRisesAboveTheBackup",
 		Edits: []Edit{{
 			"internal/recovery/keyspacerestore/restore.go",
@@ -115,7 +121,8 @@ var backupFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "denied-trust-returns", Breaks: "a restore lets clients in again although that was denied",
+		Name:   "denied-trust-returns",
+		Breaks: "a restore lets clients in again although that was denied",
 		Killer: "internal/recovery/keyspacerestore TestWhichSavedTermsReturn",
 		Edits: []Edit{{
 			"internal/recovery/keyspacerestore/terms.go",

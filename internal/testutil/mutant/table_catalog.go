@@ -14,7 +14,9 @@ var catalogFaults = []Mutant{
 	{
 		Name: "write-all-groups", Breaks: "each change writes the records of all groups",
 		Killer: "catalog TestOnlyChangedGroupsAreWritten",
-		Edits:  []Edit{{"catalog/table.go", "if was.Format < currentFormat {", "if FAULT || was.Format < currentFormat {"}},
+		Edits: []Edit{
+			{"catalog/table.go", "if was.Format < currentFormat {", "if FAULT || was.Format < currentFormat {"},
+		},
 	},
 	{
 		Name: "groups-unsealed", Breaks: "opens a catalog with a missing or outdated group",
@@ -72,7 +74,8 @@ var catalogFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "forget-lost", Breaks: "takes any report for the proof that a lost replica was removed",
+		Name:   "forget-lost",
+		Breaks: "takes any report for the proof that a lost replica was removed",
 		Killer: "catalog TestReadmittedNodeHasLostItsReplicas",
 		Edits: []Edit{{
 			"catalog/group.go",
@@ -99,7 +102,8 @@ var catalogFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "admit-with-replicas", Breaks: "admits another disk of a node as if it held the replicas of the first",
+		Name:   "admit-with-replicas",
+		Breaks: "admits another disk of a node as if it held the replicas of the first",
 		Killer: "catalog TestReadmittedNodeHasLostItsReplicas",
 		Edits: []Edit{{
 			"catalog/import.go",
@@ -184,7 +188,8 @@ var catalogFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "change-unreported", Breaks: "changes a membership before the last change was reported",
+		Name:   "change-unreported",
+		Breaks: "changes a membership before the last change was reported",
 		Killer: "catalog/placement TestNext",
 		Edits: []Edit{{
 			"catalog/placement/next.go",
@@ -193,7 +198,8 @@ var catalogFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "replica-before-report", Breaks: "makes replicas where they are wanted, not where they were reported",
+		Name:   "replica-before-report",
+		Breaks: "makes replicas where they are wanted, not where they were reported",
 		Killer: "catalog/placement TestReplicas",
 		Edits: []Edit{{
 			"catalog/placement/replicas.go",
@@ -211,7 +217,8 @@ var catalogFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "add-before-ended", Breaks: "adds a node again whose first replica may still be there",
+		Name:   "add-before-ended",
+		Breaks: "adds a node again whose first replica may still be there",
 		Killer: "catalog/placement TestAddedAgainBeforeItWasDestroyed",
 		Edits: []Edit{{
 			"catalog/placement/next.go",
@@ -238,7 +245,8 @@ var catalogFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "drop-quorum", Breaks: "removes a voter that is alive although the others do not decide",
+		Name:   "drop-quorum",
+		Breaks: "removes a voter that is alive although the others do not decide",
 		Killer: "catalog/placement TestNext",
 		Edits: []Edit{{
 			"catalog/placement/next.go",
@@ -292,7 +300,8 @@ var catalogFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "forget-before-tombstone", Breaks: "removes what an import has made so far before it is known to be taken back",
+		Name:   "forget-before-tombstone",
+		Breaks: "removes what an import has made so far before it is known to be taken back",
 		Killer: "catalog/placement TestImports",
 		Edits: []Edit{{
 			"catalog/placement/imports.go",
@@ -310,7 +319,8 @@ var catalogFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "ignore-unknown-start", Breaks: "ignores a start that a peer has seen and this directory has not made",
+		Name:   "ignore-unknown-start",
+		Breaks: "ignores a start that a peer has seen and this directory has not made",
 		Killer: "integration/hostsim TestRevertedDisks",
 		Edits: []Edit{{
 			"catalog/starts/record.go",
@@ -319,7 +329,8 @@ var catalogFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "ignore-seen-commits", Breaks: "ignores commits that a peer has seen and this directory lacks",
+		Name:   "ignore-seen-commits",
+		Breaks: "ignores commits that a peer has seen and this directory lacks",
 		Killer: "integration/hostsim TestRevertedDisks",
 		Edits: []Edit{{
 			"catalog/starts/record.go",
@@ -328,7 +339,8 @@ var catalogFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "skip-await-gone", Breaks: "refuses a join without waiting for the connection of a killed process to end",
+		Name:   "skip-await-gone",
+		Breaks: "refuses a join without waiting for the connection of a killed process to end",
 		Killer: "integration/library TestJoinRightAfterAKill",
 		Edits: []Edit{{
 			"catalog/steward/admit.go",
@@ -337,7 +349,8 @@ var catalogFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "register-stale-address", Breaks: "registers the address that it had before it was moved",
+		Name:   "register-stale-address",
+		Breaks: "registers the address that it had before it was moved",
 		Killer: "integration/library TestMoveIsNotUndone",
 		Edits: []Edit{{
 			"catalog/birth/register.go",

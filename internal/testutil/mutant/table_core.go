@@ -75,8 +75,10 @@ var coreFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "believe-heartbeat", Breaks: "believes a heartbeat's commit index beyond what was compared",
-		Killer: "raft TestTranscripts/verified_index", Also: ByComparison,
+		Name:   "believe-heartbeat",
+		Breaks: "believes a heartbeat's commit index beyond what was compared",
+		Killer: "raft TestTranscripts/verified_index",
+		Also:   ByComparison,
 		Edits: []Edit{{
 			"raft/follower.go",
 			"min(m.Commit, c.verified)",
@@ -84,8 +86,10 @@ var coreFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "install-in-parts", Breaks: "an installed snapshot's membership reaches the disk later than its log",
-		Killer: "raft TestInstall", Also: ByComparison,
+		Name:   "install-in-parts",
+		Breaks: "an installed snapshot's membership reaches the disk later than its log",
+		Killer: "raft TestInstall",
+		Also:   ByComparison,
 		Edits: []Edit{{
 			"raft/persistence.go",
 			"if c.persist.membership {",
@@ -93,7 +97,8 @@ var coreFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "apply-while-installing", Breaks: "hands out entries while a snapshot is being installed",
+		Name:   "apply-while-installing",
+		Breaks: "hands out entries while a snapshot is being installed",
 		Killer: "raft TestNothingHappensDuringInstall",
 		Edits: []Edit{{
 			"raft/apply.go",
@@ -102,7 +107,8 @@ var coreFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "held-ack-after-install", Breaks: "says after an installation what was about to be said of the old log",
+		Name:   "held-ack-after-install",
+		Breaks: "says after an installation what was about to be said of the old log",
 		Killer: "raft TestHeldAcknowledgementIsVoidAfterInstall",
 		Edits: []Edit{{
 			"raft/install.go",
@@ -138,8 +144,10 @@ var coreFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "elect-by-incoming", Breaks: "elects a leader by the incoming half of a joint configuration",
-		Killer: "raft TestJointElectionNeedsBothHalves", Also: ByComparison,
+		Name:   "elect-by-incoming",
+		Breaks: "elects a leader by the incoming half of a joint configuration",
+		Killer: "raft TestJointElectionNeedsBothHalves",
+		Also:   ByComparison,
 		Edits: []Edit{{
 			"raft/candidate.go",
 			"c.membership.Outgoing) {",
@@ -165,7 +173,8 @@ var coreFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "take-late-ack", Breaks: "takes the late answer of a replica that was removed for one of the rebuilt replica",
+		Name:   "take-late-ack",
+		Breaks: "takes the late answer of a replica that was removed for one of the rebuilt replica",
 		Killer: "raft TestLateReplyOfAnEarlierIncarnation",
 		Edits: []Edit{{
 			"raft/replicate.go",
@@ -174,7 +183,8 @@ var coreFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "stand-before-since", Breaks: "stands for election before it knows that it was made a member again",
+		Name:   "stand-before-since",
+		Breaks: "stands for election before it knows that it was made a member again",
 		Killer: "raft TestRebuiltReplicaDoesNotElectItself",
 		Edits: []Edit{{
 			"raft/candidate.go",
@@ -183,7 +193,8 @@ var coreFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "help-before-since", Breaks: "a rebuilt replica helps leaders and candidates that do not know that it was rebuilt",
+		Name:   "help-before-since",
+		Breaks: "a rebuilt replica helps leaders and candidates that do not know that it was rebuilt",
 		Killer: "raft TestOldLeaderIsNotHelpedByARebuiltReplica",
 		Edits: []Edit{{
 			"raft/rebuilt.go",
@@ -255,18 +266,27 @@ var coreFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "read-counts-rebuilt-asker", Breaks: "lets a rebuilt replica confirm its own read at a deposed leader",
+		Name:   "read-counts-rebuilt-asker",
+		Breaks: "lets a rebuilt replica confirm its own read at a deposed leader",
 		Killer: "raft TestOldLeaderIsNotHelpedByARebuiltReplica",
-		Edits:  []Edit{{"raft/read.go", "m.SetSenderCounts(c.mayHelpLeader())", "m.SetSenderCounts(FAULT || c.mayHelpLeader())"}},
+		Edits: []Edit{
+			{"raft/read.go", "m.SetSenderCounts(c.mayHelpLeader())", "m.SetSenderCounts(FAULT || c.mayHelpLeader())"},
+		},
 	},
 	{
-		Name: "read-counts-any-asker", Breaks: "answers a follower's read at once, although the two are no quorum",
-		Killer: "raft TestAskerCountsTowardsItsRead", Also: ByComparison,
-		Edits: []Edit{{"raft/read.go", "if !c.confirmRead(req) {", "if FAULT && req.counts { c.finishRead(req, req.index, nil) } else if !c.confirmRead(req) {"}},
+		Name:   "read-counts-any-asker",
+		Breaks: "answers a follower's read at once, although the two are no quorum",
+		Killer: "raft TestAskerCountsTowardsItsRead",
+		Also:   ByComparison,
+		Edits: []Edit{
+			{"raft/read.go", "if !c.confirmRead(req) {", "if FAULT && req.counts { c.finishRead(req, req.index, nil) } else if !c.confirmRead(req) {"},
+		},
 	},
 	{
-		Name: "read-request-confirms-others", Breaks: "takes a follower's request, however old, for its answer to the latest round",
-		Killer: "raft TestTranscripts/late_read_request", Also: ByComparison,
+		Name:   "read-request-confirms-others",
+		Breaks: "takes a follower's request, however old, for its answer to the latest round",
+		Killer: "raft TestTranscripts/late_read_request",
+		Also:   ByComparison,
 		Edits: []Edit{{
 			"raft/read.go",
 			"func (c *Core) handleReadIndex(m wire.Message) error {",
@@ -292,7 +312,8 @@ var coreFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "keep-conflicting-suffix", Breaks: "keeps a suffix that conflicts with an installed snapshot",
+		Name:   "keep-conflicting-suffix",
+		Breaks: "keeps a suffix that conflicts with an installed snapshot",
 		Killer: "raft TestInstall",
 		Edits: []Edit{{
 			"raft/install.go",
@@ -310,7 +331,8 @@ var coreFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "compact-membership", Breaks: "lets go of a change of the membership that the disk has nowhere else",
+		Name:   "compact-membership",
+		Breaks: "lets go of a change of the membership that the disk has nowhere else",
 		Killer: "raft TestCompactionCarriesTheMembership",
 		Edits: []Edit{{
 			"raft/compact.go",
@@ -328,8 +350,10 @@ var coreFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "needless-snapshot", Breaks: "sends a snapshot on to a node that gets along by the log",
-		Killer: "raft TestOnlyTheFollowerEndsASnapshot", Also: ByComparison,
+		Name:   "needless-snapshot",
+		Breaks: "sends a snapshot on to a node that gets along by the log",
+		Killer: "raft TestOnlyTheFollowerEndsASnapshot",
+		Also:   ByComparison,
 		Edits: []Edit{{
 			"raft/snapshot.go",
 			"if i+1 >= c.log.first()",
@@ -337,8 +361,10 @@ var coreFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "ack-snapshot-before-disk", Breaks: "acknowledges a snapshot before the log has moved on disk",
-		Killer: "raft TestInstall", Also: ByComparison,
+		Name:   "ack-snapshot-before-disk",
+		Breaks: "acknowledges a snapshot before the log has moved on disk",
+		Killer: "raft TestInstall",
+		Also:   ByComparison,
 		Edits: []Edit{{
 			"raft/log.go",
 			"l.durable, l.submitted = 0, i",
@@ -364,8 +390,10 @@ var coreFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "elect-by-outgoing", Breaks: "elects a leader by the outgoing half of a joint configuration",
-		Killer: "raft TestJointElectionNeedsBothHalves", Also: ByComparison,
+		Name:   "elect-by-outgoing",
+		Breaks: "elects a leader by the outgoing half of a joint configuration",
+		Killer: "raft TestJointElectionNeedsBothHalves",
+		Also:   ByComparison,
 		Edits: []Edit{{
 			"raft/candidate.go",
 			"Verdict(c.membership.Voters,",
@@ -373,8 +401,10 @@ var coreFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "ask-incoming-only", Breaks: "asks the incoming half of a joint configuration alone for votes",
-		Killer: "raft TestJointElectionNeedsBothHalves", Also: ByComparison,
+		Name:   "ask-incoming-only",
+		Breaks: "asks the incoming half of a joint configuration alone for votes",
+		Killer: "raft TestJointElectionNeedsBothHalves",
+		Also:   ByComparison,
 		Edits: []Edit{{
 			"raft/candidate.go",
 			"c.term + 1\n\tfor _, n := range c.membership.AllVoters()",
@@ -391,8 +421,10 @@ var coreFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "leave-during-transfer", Breaks: "leaves a joint configuration while leadership is handed over",
-		Killer: "raft TestNewLeaderLeaves", Also: ByComparison,
+		Name:   "leave-during-transfer",
+		Breaks: "leaves a joint configuration while leadership is handed over",
+		Killer: "raft TestNewLeaderLeaves",
+		Also:   ByComparison,
 		Edits: []Edit{{
 			"raft/change.go",
 			"&& c.lead.transfer.to == wire.NoNode",
@@ -400,8 +432,10 @@ var coreFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "change-before-own-commit", Breaks: "proposes a change before an entry of its term is committed",
-		Killer: "raft TestOneChangeAtATime", Also: ByComparison,
+		Name:   "change-before-own-commit",
+		Breaks: "proposes a change before an entry of its term is committed",
+		Killer: "raft TestOneChangeAtATime",
+		Also:   ByComparison,
 		Edits: []Edit{{
 			"raft/change.go",
 			"case c.commit < c.lead.termStart:",
@@ -436,7 +470,8 @@ var coreFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "sleep-unconfirmed", Breaks: "puts a group to sleep in which a member may not know what is committed",
+		Name:   "sleep-unconfirmed",
+		Breaks: "puts a group to sleep in which a member may not know what is committed",
 		Killer: "raft TestCanSleep",
 		Edits: []Edit{{
 			"raft/sleep.go",
@@ -445,13 +480,19 @@ var coreFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "succession-splits-votes", Breaks: "lets the survivors of a dead leader all stand at once",
+		Name:   "succession-splits-votes",
+		Breaks: "lets the survivors of a dead leader all stand at once",
 		Killer: "raft TestSuccessionNeedsNoTick",
-		Edits:  []Edit{{"raft/succession.go", "if c.expediteTicks == 0 || c.role != PreCandidate", "if FAULT || c.expediteTicks == 0 || c.role != PreCandidate"}},
+		Edits: []Edit{
+			{"raft/succession.go", "if c.expediteTicks == 0 || c.role != PreCandidate", "if FAULT || c.expediteTicks == 0 || c.role != PreCandidate"},
+		},
 	},
 	{
-		Name: "succession-without-asking", Breaks: "deposes a leader that one follower takes for dead",
+		Name:   "succession-without-asking",
+		Breaks: "deposes a leader that one follower takes for dead",
 		Killer: "raft TestFalseDeathDeposesNobody",
-		Edits:  []Edit{{"raft/succession.go", "c.campaign(byTimeout)\n\treturn true", "if FAULT { c.campaign(byTransfer) } else { c.campaign(byTimeout) }\n\treturn true"}},
+		Edits: []Edit{
+			{"raft/succession.go", "c.campaign(byTimeout)\n\treturn true", "if FAULT { c.campaign(byTransfer) } else { c.campaign(byTimeout) }\n\treturn true"},
+		},
 	},
 }

@@ -3,7 +3,8 @@ package mutant
 // keyspaceFaults are what the simulator's checkers of revisions, watches and leases must find.
 var keyspaceFaults = []Mutant{
 	{
-		Name: "keyspace-revision-without-change", Breaks: "makes a revision of a transaction that changes nothing",
+		Name:   "keyspace-revision-without-change",
+		Breaks: "makes a revision of a transaction that changes nothing",
 		Killer: "integration/hostsim TestKeyspaces",
 		Edits: []Edit{{
 			"mvcc/apply.go",
@@ -13,7 +14,8 @@ var keyspaceFaults = []Mutant{
 	},
 	{
 		// It strikes once in a process. So it hits one replica of a simulated cluster, or the one real node that runs with it.
-		Name: "keyspace-diverging-apply", Breaks: "stores another value for four early puts, each on one replica",
+		Name:   "keyspace-diverging-apply",
+		Breaks: "stores another value for four early puts, each on one replica",
 		Killer: "integration/library TestHealthyReplicasAreNeverMarkedDiverged",
 		Edits: []Edit{{
 			"mvcc/draft.go",
@@ -26,7 +28,8 @@ var keyspaceFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "keyspace-recovered-without-bump", Breaks: "lets a keyspace that is recovered in place go on at the revision of its survivor",
+		Name:   "keyspace-recovered-without-bump",
+		Breaks: "lets a keyspace that is recovered in place go on at the revision of its survivor",
 		Killer: "integration/hostsim TestDataDisaster",
 		Edits: []Edit{{
 			"internal/recovery/datagroup.go",
@@ -53,7 +56,8 @@ var keyspaceFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "keyspace-leap-too-far", Breaks: "leaps to the latest version of a key, over the earlier ones",
+		Name:   "keyspace-leap-too-far",
+		Breaks: "leaps to the latest version of a key, over the earlier ones",
 		Killer: "mvcc TestLeapingWatchGetsWhatAWalkGets",
 		Edits: []Edit{{
 			"mvcc/leap.go",
@@ -62,7 +66,8 @@ var keyspaceFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "keyspace-leap-takes-others", Breaks: "takes a watch along on a leap that was planned without it",
+		Name:   "keyspace-leap-takes-others",
+		Breaks: "takes a watch along on a leap that was planned without it",
 		Killer: "mvcc/watch TestNoGapAndNoRepetition",
 		Edits: []Edit{{
 			"mvcc/watch/leap.go",
@@ -71,7 +76,8 @@ var keyspaceFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "keyspace-sieve-spares-latecomer", Breaks: "skips a large revision for a watch that became live while it was read",
+		Name:   "keyspace-sieve-spares-latecomer",
+		Breaks: "skips a large revision for a watch that became live while it was read",
 		Killer: "mvcc/watch TestNoGapAndNoRepetition",
 		Edits: []Edit{{
 			"mvcc/watch/large.go",
@@ -111,7 +117,8 @@ var keyspaceFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "keyspace-renewal-overruled", Breaks: "expires a lease that was renewed after the proposal",
+		Name:   "keyspace-renewal-overruled",
+		Breaks: "expires a lease that was renewed after the proposal",
 		Killer: "integration/hostsim TestKeyspaces",
 		Edits: []Edit{{
 			"mvcc/lease.go",
@@ -120,7 +127,8 @@ var keyspaceFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "keyspace-extension-overruled", Breaks: "renews a lease in memory although its expiry is proposed",
+		Name:   "keyspace-extension-overruled",
+		Breaks: "renews a lease in memory although its expiry is proposed",
 		Killer: "integration/hostsim TestKeyspaces",
 		Edits: []Edit{{
 			"mvcc/expiry/expiry.go",
@@ -129,7 +137,8 @@ var keyspaceFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "keyspace-extension-unconfirmed", Breaks: "renews a lease in memory without asking a majority",
+		Name:   "keyspace-extension-unconfirmed",
+		Breaks: "renews a lease in memory without asking a majority",
 		Killer: "server/etcd TestLeaderWithoutAMajorityRenewsNothing",
 		Edits: []Edit{{
 			"server/keyspaces/renewal.go",
@@ -147,7 +156,8 @@ var keyspaceFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "keyspace-leases-forgotten", Breaks: "never expires the leases that a start finds in the file",
+		Name:   "keyspace-leases-forgotten",
+		Breaks: "never expires the leases that a start finds in the file",
 		Killer: "integration/hostsim TestKeyspaces",
 		Edits: []Edit{{
 			"mvcc/expiry/expiry.go",
@@ -156,7 +166,8 @@ var keyspaceFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "keyspace-deleted-host-ignored", Breaks: "leads clients that dial a deleted keyspace to another that trusts their CA",
+		Name:   "keyspace-deleted-host-ignored",
+		Breaks: "leads clients that dial a deleted keyspace to another that trusts their CA",
 		Killer: "server/etcd TestClientsKeepTheirKeyspaceAndRights",
 		Edits: []Edit{{
 			"server/etcd/selection.go",
@@ -165,7 +176,8 @@ var keyspaceFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "keyspace-binding-ignored", Breaks: "leads clients that name no keyspace to whichever trusts their CA now",
+		Name:   "keyspace-binding-ignored",
+		Breaks: "leads clients that name no keyspace to whichever trusts their CA now",
 		Killer: "server/etcd TestTrustFromBeforeBindingsLeadsWhereItDid",
 		Edits: []Edit{{
 			"server/etcd/trust.go",
@@ -183,7 +195,8 @@ var keyspaceFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "link-read-before-barrier", Breaks: "answers a linearizable read before the copy has the source's revision",
+		Name:   "link-read-before-barrier",
+		Breaks: "answers a linearizable read before the copy has the source's revision",
 		Killer: "mvcc TestWhatALinkedKeyspaceRefuses",
 		Edits: []Edit{{
 			"mvcc/link.go",
@@ -192,7 +205,8 @@ var keyspaceFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "link-commit-at-any-revision", Breaks: "switches although the copy is not at the source's last revision",
+		Name:   "link-commit-at-any-revision",
+		Breaks: "switches although the copy is not at the source's last revision",
 		Killer: "mvcc TestALinkChangesOnlyFromTheExpectedState",
 		Edits: []Edit{{
 			"internal/link/linkwire/change.go",
@@ -237,7 +251,8 @@ var keyspaceFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "fenced-called-ok", Breaks: "calls a keyspace ok although another has taken over from it",
+		Name:   "fenced-called-ok",
+		Breaks: "calls a keyspace ok although another has taken over from it",
 		Killer: "server/survey TestFencedKeyspaceIsNotCalledOK",
 		Edits: []Edit{{
 			"server/survey/keyspaces.go",

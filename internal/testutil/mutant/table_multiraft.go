@@ -21,7 +21,8 @@ var multiraftFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "tell-before-sync", Breaks: "tells cores that a batch is durable before it is written",
+		Name:   "tell-before-sync",
+		Breaks: "tells cores that a batch is durable before it is written",
 		Killer: "raft/multiraft TestCloseWithHungDisk",
 		Edits: []Edit{{
 			"raft/multiraft/logwriter.go",
@@ -66,7 +67,8 @@ var multiraftFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "open-founding-gate", Breaks: "takes messages while it still waits for the other founders",
+		Name:   "open-founding-gate",
+		Breaks: "takes messages while it still waits for the other founders",
 		Killer: "integration/library TestEmptyMajorityFoundsNothing",
 		Edits: []Edit{{
 			"identity.go",

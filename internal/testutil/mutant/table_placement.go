@@ -77,7 +77,9 @@ var placementFaults = []Mutant{
 	{
 		Name: "chance-moves", Breaks: "random differences in few requests move groups",
 		Killer: "catalog/placement TestNoiseMovesNothing",
-		Edits:  []Edit{{"catalog/placement/rebalance.go", "float64(high-low) > noise", "(FAULT || float64(high-low) > noise)"}},
+		Edits: []Edit{
+			{"catalog/placement/rebalance.go", "float64(high-low) > noise", "(FAULT || float64(high-low) > noise)"},
+		},
 	},
 	{
 		Name: "shifts-not-told", Breaks: "the next leader of group 0 undoes the moves for load",

@@ -30,7 +30,8 @@ var serviceFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "status-without-majority", Breaks: "shows a group as led although most of its voters are down",
+		Name:   "status-without-majority",
+		Breaks: "shows a group as led although most of its voters are down",
 		Killer: "server/survey TestMerge",
 		Edits: []Edit{{
 			"server/survey/group.go",

@@ -12,8 +12,10 @@ var sleepFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "sleep-beacon-outlives-leader", Breaks: "raises no wake-up for a replica that leaves service",
-		Killer: "raft/multiraft TestSleepersNoticeThatTheLeaderIsGone", Also: ByHosts,
+		Name:   "sleep-beacon-outlives-leader",
+		Breaks: "raises no wake-up for a replica that leaves service",
+		Killer: "raft/multiraft TestSleepersNoticeThatTheLeaderIsGone",
+		Also:   ByHosts,
 		Edits: []Edit{{
 			"raft/multiraft/group.go",
 			"if g.sleep.slept {",
@@ -52,7 +54,8 @@ var sleepFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "sleep-return-unnoticed", Breaks: "lets a leader sleep on when an absent follower is back",
+		Name:   "sleep-return-unnoticed",
+		Breaks: "lets a leader sleep on when an absent follower is back",
 		Killer: "raft/multiraft TestLossOfAFollowersNode",
 		Edits: []Edit{{
 			"raft/multiraft/beacon.go",

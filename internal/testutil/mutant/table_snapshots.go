@@ -12,7 +12,8 @@ var snapshotsFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "publish-unsynced", Breaks: "installs a snapshot in pieces: its name is durable before its bytes are",
+		Name:   "publish-unsynced",
+		Breaks: "installs a snapshot in pieces: its name is durable before its bytes are",
 		Killer: "snapshotstream TestPowerCutWhileMaking",
 		Edits: []Edit{{
 			"snapshotstream/draft.go",
@@ -30,7 +31,8 @@ var snapshotsFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "mark-unsynced", Breaks: "notes bytes of a snapshot as received before they are durable",
+		Name:   "mark-unsynced",
+		Breaks: "notes bytes of a snapshot as received before they are durable",
 		Killer: "snapshotstream TestPowerCutWhileReceiving",
 		Edits: []Edit{{
 			"snapshotstream/staging.go",
@@ -57,7 +59,8 @@ var snapshotsFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "last-voter-without-copy", Breaks: "removes a keyspace's other voters before the last one has a copy",
+		Name:   "last-voter-without-copy",
+		Breaks: "removes a keyspace's other voters before the last one has a copy",
 		Killer: "integration/library TestFewerVotersLoseNoKeyToOneCorruptFile",
 		Edits: []Edit{{
 			"internal/replica/repair/lastvoter.go",
@@ -66,7 +69,8 @@ var snapshotsFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "repair-needs-majority", Breaks: "repairs a keyspace's file only if the other replicas are a majority",
+		Name:   "repair-needs-majority",
+		Breaks: "repairs a keyspace's file only if the other replicas are a majority",
 		Killer: "integration/library TestOneIntactReplicaRepairsTheOthers",
 		Edits: []Edit{{
 			"raft/multiraft/startup.go",
@@ -75,7 +79,8 @@ var snapshotsFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "lapsed-reference-prunes", Breaks: "removes a fetched snapshot for the sake of a state that is lost",
+		Name:   "lapsed-reference-prunes",
+		Breaks: "removes a fetched snapshot for the sake of a state that is lost",
 		Killer: "snapshotstream TestReferenceReplacesOlderFiles",
 		Edits: []Edit{{
 			"snapshotstream/store.go",

@@ -21,7 +21,8 @@ var transportFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "stamp-when-queued", Breaks: "stamps a frame when it is queued, not when it is written",
+		Name:   "stamp-when-queued",
+		Breaks: "stamps a frame when it is queued, not when it is written",
 		Killer: "quictransport TestEpochIsStampedAtWriteTime",
 		Edits: []Edit{{
 			"quictransport/appends.go",
@@ -70,7 +71,8 @@ var transportFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "believe-closed-port", Breaks: "takes a peer that answers for dead because of an ICMP error",
+		Name:   "believe-closed-port",
+		Breaks: "takes a peer that answers for dead because of an ICMP error",
 		Killer: "quictransport TestFalseReportsOfAClosedPort",
 		Edits:  []Edit{{"quictransport/deadpeer.go", "if !c.probe() {", "if FAULT || !c.probe() {"}},
 	},

@@ -10,7 +10,15 @@ import (
 )
 
 // Golden fails t unless s has this name, and writes and reads request and reply as the given bytes, which are in hexadecimal.
-func Golden[Q, R any](t *testing.T, s peerrpc.Service[Q, R], name string, request Q, requestHex string, reply R, replyHex string) {
+func Golden[Q, R any](
+	t *testing.T,
+	s peerrpc.Service[Q, R],
+	name string,
+	request Q,
+	requestHex string,
+	reply R,
+	replyHex string,
+) {
 	t.Helper()
 	if s.Name != name {
 		t.Errorf("the service %s is now called %s", name, s.Name)

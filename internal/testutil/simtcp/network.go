@@ -35,7 +35,13 @@ func (n *Network) Listen(addr string) (net.Listener, error) {
 	if err != nil {
 		return nil, fmt.Errorf("listen on simulated %s: %w", addr, err)
 	}
-	l := &listener{network: n, addr: net.TCPAddrFromAddrPort(parsed), conns: make(chan net.Conn), closed: make(chan struct{})}
+
+	l := &listener{
+		network: n,
+		addr:    net.TCPAddrFromAddrPort(parsed),
+		conns:   make(chan net.Conn),
+		closed:  make(chan struct{}),
+	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if l.addr.Port == 0 {

@@ -12,14 +12,17 @@ func TestSources(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	tagged, err := Sources(ProgramPackage, "crashpoints")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	root, err := filepath.Abs("../../..")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, c := range []struct {
 		path          string
 		plain, tagged bool

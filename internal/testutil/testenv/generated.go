@@ -19,10 +19,12 @@ func GeneratedPage(t testing.TB, page, text string) {
 			t.Fatal(err)
 		}
 	}
+
 	stored, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatalf("%v; run %s", err, command)
 	}
+
 	got := append(strings.Split(string(stored), "\n"), "(the end)")
 	want := append(strings.Split(text, "\n"), "(the end)")
 	for i := range min(len(got), len(want)) {

@@ -26,6 +26,7 @@ func Golden(t testing.TB, name string, written []byte) {
 		t.Errorf("%s was missing and is written now: check it and commit it (error: %v)", path, err)
 		return
 	}
+
 	want, badHex := hex.DecodeString(strings.Join(strings.Fields(string(text)), ""))
 	if err := errors.Join(err, badHex); err != nil {
 		t.Fatal(err)

@@ -45,7 +45,9 @@ func Strace(t testing.TB, env []string, options ...string) []byte {
 	out, err := exec.Command(strace, "-f", "-o", os.DevNull, "true").CombinedOutput()
 	Require(t, err == nil, "the right to trace processes: %v: %s", err, out)
 	trace := filepath.Join(t.TempDir(), "trace")
-	cmd := exec.Command(strace, slices.Concat([]string{"-f", "-o", trace}, options, []string{os.Args[0], "-test.run=^" + t.Name() + "$"})...)
+	cmd := exec.Command(strace, slices.Concat([]string{"-f", "-o", trace}, options, []string{
+		os.Args[0], "-test.run=^" + t.Name() + "$",
+	})...)
 	cmd.Env = append(os.Environ(), env...)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("the traced child: %v\n%s", err, out)

@@ -15,7 +15,10 @@ func (e *endings) Skip(args ...any)  { e.said = append(e.said, "skip: "+fmt.Spri
 func (e *endings) Fatal(args ...any) { e.said = append(e.said, "fail: "+fmt.Sprint(args...)) }
 
 func TestRequireSkipsForAUserAndFailsInTheGate(t *testing.T) {
-	for strict, want := range map[string]string{"": "skip: this test needs 2 disks", "1": "fail: this test needs 2 disks"} {
+	for strict, want := range map[string]string{
+		"":  "skip: this test needs 2 disks",
+		"1": "fail: this test needs 2 disks",
+	} {
 		t.Setenv(strictVariable, strict)
 		e := &endings{TB: t}
 		Require(e, true, "nothing")

@@ -109,7 +109,9 @@ func (a *Account) StarvesOthers() bool {
 	b := a.budget
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return slices.ContainsFunc(b.waiting, func(w *waiter) bool { return w.reservation.account.used < a.used })
+	return slices.ContainsFunc(b.waiting, func(w *waiter) bool {
+		return w.reservation.account.used < a.used
+	})
 }
 
 // fits reports whether the rule of the package lets r grow by n. The caller holds the lock.
@@ -120,7 +122,8 @@ func (r *Reservation) fits(n int64) bool {
 	case p.isLongLived():
 		own = a.usedFor[p] + n
 		mayUseReserve := p == Operator || own <= b.smallAccountLimit()
-		return a.fitsLongLived(p, n) && (own <= smallFactor*free || mayUseReserve && b.used+n <= b.parts(beforeCallParts))
+		return a.fitsLongLived(p, n) &&
+			(own <= smallFactor*free || mayUseReserve && b.used+n <= b.parts(beforeCallParts))
 	case p == Call && a.usedFor[Call]+n <= b.smallAccountLimit():
 		return b.used+n <= b.limit
 	case own <= b.smallAccountLimit():
@@ -222,12 +225,17 @@ func (e *Error) Final() bool { return e.Needed > e.Max }
 func (e *Error) Error() string {
 	const mib = 1 << 20
 	if e.Final() {
-		return fmt.Sprintf("the request needs at least %d MiB of memory, and the node's memory budget (--memory) allows one keyspace %d MiB: "+
-			"ask for fewer keys at a time", (e.Needed+mib-1)/mib, e.Max/mib)
+		return fmt.Sprintf(
+			"the request needs at least %d MiB of memory, and the node's memory budget (--memory) allows one keyspace %d MiB: "+
+				"ask for fewer keys at a time",
+			(e.Needed+mib-1)/mib,
+			e.Max/mib,
+		)
 	}
 	usedMiB := float64(e.Used) / mib
 	if e.NodeFull {
-		return fmt.Sprintf("the node's memory budget (--memory) is full, and this keyspace holds %.1f MiB of it: try again, or at another node", usedMiB)
+		return fmt.Sprintf("the node's memory budget (--memory) is full, and this keyspace holds %.1f MiB of it: try again, or at another node",
+			usedMiB)
 	}
 	return fmt.Sprintf("the keyspace's share of the node's memory budget (--memory) is in use, with %.1f MiB: "+
 		"try again, or close watches and connections", usedMiB)

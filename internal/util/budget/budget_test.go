@@ -25,12 +25,14 @@ func TestEachAccountLeavesMemoryForTheNext(t *testing.T) {
 	if large, half := len(fill(first, mib)), len(fill(second, mib)); large != 224 || half != 112 {
 		t.Errorf("two accounts get %d and %d MiB, want half of 448 and half of the rest", large, half)
 	}
+
 	b = New(512 * mib)
 	lister := b.Account()
 	fill(lister, mib)
 	if lister.Reservation().TryTake(Small) != nil {
 		t.Error("an account that is full of large holds gets no small one")
 	}
+
 	for range 20 {
 		fill(b.Account(), Small)
 	}
@@ -52,11 +54,13 @@ func TestLargeReservationsWaitInOrder(t *testing.T) {
 			}()
 			synctest.Wait()
 		}
+
 		reservations[0].Close()
 		synctest.Wait()
 		if len(got) != 0 {
 			t.Fatalf("a reservation of %d bytes has jumped the queue", <-got)
 		}
+
 		reservations[1].Close()
 		synctest.Wait()
 		if len(got) != 2 || b.Used() != 220*mib {
@@ -73,6 +77,7 @@ func TestTakeFailsIfTooLargeCanceledOrClosed(t *testing.T) {
 		if e == nil || !e.Final() {
 			t.Fatalf("more than can ever be: %v", e)
 		}
+
 		fill(a, a.MaxReservation())
 		ctx, leave := context.WithCancel(t.Context())
 		closing, refused := other.Reservation(), make(chan error)
@@ -82,6 +87,7 @@ func TestTakeFailsIfTooLargeCanceledOrClosed(t *testing.T) {
 		if !a.StarvesOthers() || other.StarvesOthers() {
 			t.Error("the wrong account is said to crowd the other")
 		}
+
 		leave()
 		closing.Close()
 		for range 2 {

@@ -56,7 +56,9 @@ func (a *Account) inFlight() int64 { return a.usedFor[Work] + a.usedFor[Call] }
 // fitsLongLived reports whether a may reserve n more bytes for the long-lived purpose p. The caller holds the lock.
 func (a *Account) fitsLongLived(p Purpose, n int64) bool {
 	b, own := a.budget, a.usedFor[p]+n
-	free := b.parts([purposes]int64{Waiting: waitingParts, Session: sessionParts, Operator: operatorParts}[p]) - b.longLived - n
+	free := b.parts(
+		[purposes]int64{Waiting: waitingParts, Session: sessionParts, Operator: operatorParts}[p],
+	) - b.longLived - n
 	if p == Operator && own <= b.shared()/3*2 || p == Session && own <= firstSession {
 		return free >= 0
 	}

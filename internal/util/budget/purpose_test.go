@@ -58,10 +58,12 @@ func TestAShortageNamesItsCauseAndEnds(t *testing.T) {
 		if !strings.Contains(err.Error(), "keyspace's share") || first.Shortage() != ShareFull {
 			t.Errorf("the only holder gets %q, and has shortage %d", err, first.Shortage())
 		}
+
 		err = fillFor(second, Waiting)
 		if !strings.Contains(err.Error(), "is full") || second.Shortage() != NodeFull {
 			t.Errorf("a smaller holder gets %q, and has shortage %d", err, second.Shortage())
 		}
+
 		debt := first.Reservation()
 		debt.Count(b.Limit())
 		_ = fillFor(quiet, Call)
@@ -69,6 +71,7 @@ func TestAShortageNamesItsCauseAndEnds(t *testing.T) {
 		if quiet.Shortage() != NodeFull {
 			t.Error("a refused call is no shortage")
 		}
+
 		time.Sleep(refusalTTL)
 		if quiet.Shortage() != NoShortage {
 			t.Error("the shortage does not end")

@@ -37,7 +37,9 @@ func (r *Reservation) open() bool { return r.state.Or(everUsed)&closed == 0 }
 func (a *Account) Reservation() *Reservation { return a.ReservationFor(Work) }
 
 // ReservationFor returns an empty reservation on a.
-func (a *Account) ReservationFor(p Purpose) *Reservation { return &Reservation{account: a, purpose: p} }
+func (a *Account) ReservationFor(p Purpose) *Reservation {
+	return &Reservation{account: a, purpose: p}
+}
 
 // Account returns the account that r counts in.
 func (r *Reservation) Account() *Account { return r.account }
@@ -114,7 +116,12 @@ func (r *Reservation) takeNow(n int64) bool {
 
 func (r *Reservation) refusal(n int64) *Error {
 	a := r.account
-	e := &Error{Needed: r.size + n, Max: a.MaxReservation(), Used: a.used, NodeFull: a.cause(n) == NodeFull}
+	e := &Error{
+		Needed:   r.size + n,
+		Max:      a.MaxReservation(),
+		Used:     a.used,
+		NodeFull: a.cause(n) == NodeFull,
+	}
 	if r.purpose.isLongLived() { // the reservation is the sum of many requests
 		e.Needed = n
 	}
@@ -130,21 +137,25 @@ func (r *Reservation) Take(ctx context.Context, n int64) error {
 	if r.takeNow(n) {
 		return nil
 	}
+
 	refusal := r.refusal(n)
 	if !r.open() || refusal.Final() {
 		return refusal
 	}
+
 	w := &waiter{reservation: r, bytes: n, large: !r.small(n), done: make(chan struct{})}
 	b.waiting = append(b.waiting, w)
 	if w.large {
 		r.account.queued++
 	}
+
 	began := time.Now()
 	b.mu.Unlock()
 	select {
 	case <-w.done:
 	case <-ctx.Done():
 	}
+
 	b.mu.Lock()
 	if i := slices.Index(b.waiting, w); i >= 0 {
 		b.waiting = slices.Delete(b.waiting, i, i+1)
@@ -225,7 +236,9 @@ func (c *reservationContext) Value(key any) any {
 }
 
 // With returns a context that carries r to the code that builds or fetches the request's answer.
-func With(ctx context.Context, r *Reservation) context.Context { return &reservationContext{ctx, r, 1} }
+func With(ctx context.Context, r *Reservation) context.Context {
+	return &reservationContext{ctx, r, 1}
+}
 
 // WithCopy is With for an answer that will be copied, as into a reply to another node.
 func WithCopy(ctx context.Context, r *Reservation) context.Context {

@@ -30,7 +30,9 @@ type burst struct {
 // Write is the function Write for an event of a group. If too many groups had such an event lately, it logs at debug level, and a
 // later line counts these events. Group 0 is always logged at level.
 func (b *Bursts) Write(log *slog.Logger, level slog.Level, source string, group uint64, event any) {
-	if group != 0 && log.Enabled(context.Background(), level) && !b.admit(log, level, source, group, reflect.TypeOf(event)) {
+	if group != 0 &&
+		log.Enabled(context.Background(), level) &&
+		!b.admit(log, level, source, group, reflect.TypeOf(event)) {
 		level = slog.LevelDebug
 	}
 	Write(log, level, source, event)
@@ -42,9 +44,18 @@ func (b *Bursts) admit(log *slog.Logger, level slog.Level, source string, group 
 	w := b.open[kind]
 	if w == nil {
 		w = b.begin(kind, func(more int) {
-			log.Log(context.Background(), level, source+": "+words(kind.Name(), ' ')+" in more groups", "events", more, "within", burstWindow)
+			log.Log(
+				context.Background(),
+				level,
+				source+": "+words(kind.Name(), ' ')+" in more groups",
+				"events",
+				more,
+				"within",
+				burstWindow,
+			)
 		})
 	}
+
 	if len(w.named) < burstGroups {
 		w.named[group] = true
 	} else if !w.named[group] {

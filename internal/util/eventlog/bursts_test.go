@@ -18,7 +18,8 @@ func TestBurstsSumUpOnlyManyGroups(t *testing.T) {
 		log := slog.New(slog.NewTextHandler(&out, nil))
 		write := func(groups uint64) {
 			for g := range groups + 1 {
-				b.Write(log, slog.LevelWarn, "raft", groups-g, Moved{groups - g}) // group 0 comes last
+				// group 0 comes last
+				b.Write(log, slog.LevelWarn, "raft", groups-g, Moved{groups - g})
 			}
 		}
 		expect := func(lines int, last string) {

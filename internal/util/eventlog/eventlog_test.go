@@ -18,7 +18,11 @@ type diskFull struct {
 // Operators filter log lines by field, so each field of an event is one.
 func TestEachFieldIsAnAttribute(t *testing.T) {
 	var out bytes.Buffer
-	Write(slog.New(slog.NewTextHandler(&out, nil)), slog.LevelWarn, "log", diskFull{Group: 7, FreeBytes: 12, Err: errors.New("no space")})
+	Write(slog.New(slog.NewTextHandler(&out, nil)), slog.LevelWarn, "log", diskFull{
+		Group:     7,
+		FreeBytes: 12,
+		Err:       errors.New("no space"),
+	})
 	want := `level=WARN msg="log: disk full" group=7 free_bytes=12 error="no space"`
 	if !strings.Contains(out.String(), want) {
 		t.Errorf("logged %s want %s", out.String(), want)
@@ -47,7 +51,9 @@ func TestStructsAreGroups(t *testing.T) {
 		t.Errorf("logged %s want %s", text.String(), want)
 	}
 	Write(slog.New(slog.NewJSONHandler(&object, nil)), slog.LevelInfo, "raft", e)
-	if want := `"snapshot":{"index":7,"voters":[1,2]},"took":1000000000,"at":"1970-01-01T00:00:00Z"}`; !strings.Contains(object.String(), want) {
+	if want := `"snapshot":{"index":7,"voters":[1,2]},"took":1000000000,"at":"1970-01-01T00:00:00Z"}`; !strings.Contains(
+		object.String(), want,
+	) {
 		t.Errorf("logged %s want %s", object.String(), want)
 	}
 }

@@ -9,7 +9,9 @@ import (
 func TestLinesAboutAKeyspaceGetItsName(t *testing.T) {
 	type id uint64
 	var out strings.Builder
-	log := Naming(slog.New(slog.NewTextHandler(&out, nil)), func(g id) string { return map[id]string{7: "a"}[g] }).With("node", 1)
+	log := Naming(slog.New(slog.NewTextHandler(&out, nil)), func(g id) string {
+		return map[id]string{7: "a"}[g]
+	}).With("node", 1)
 	Write(log, slog.LevelInfo, "raft", struct{ Group id }{7})
 	log.Info("", "group", id(8), "other", id(7))
 	log.Info("", "group", id(7), "keyspace", "earlier")

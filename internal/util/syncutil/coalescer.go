@@ -42,6 +42,7 @@ func (c *Coalescer) Gather(queued func() int) {
 	if c.answered.Load() < 2 {
 		return
 	}
+
 	began, grew := time.Now(), time.Duration(0)
 	for range maxYields {
 		runtime.Gosched()

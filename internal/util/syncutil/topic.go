@@ -59,6 +59,7 @@ func (t *Topic[T]) Listen(ctx context.Context, queue int) iter.Seq2[T, int] {
 	if t.listeners == nil {
 		t.listeners = map[*listener[T]]struct{}{}
 	}
+
 	t.listeners[l] = struct{}{}
 	t.mu.Unlock()
 	leave := func() {

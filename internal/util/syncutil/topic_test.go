@@ -15,6 +15,7 @@ func TestEveryListenerGetsEveryValueInOrder(t *testing.T) {
 	for i := range 5 {
 		topic.Publish(i)
 	}
+
 	for name, received := range map[string]func(func(int, int) bool){"first": first, "second": second} {
 		var got []int
 		for v, missed := range received {
@@ -41,6 +42,7 @@ func TestSlowListenerLosesTheOldestAndLearnsIt(t *testing.T) {
 	for i := range 10 {
 		topic.Publish(i) // would block here, if it waited
 	}
+
 	var got []int
 	lost := 0
 	for v, missed := range received {
@@ -74,6 +76,7 @@ func TestEndOfContextEndsListening(t *testing.T) {
 		if n := <-done; n != 1 {
 			t.Errorf("heard %d, want 1", n)
 		}
+
 		synctest.Wait()
 		if n := len(topic.listeners); n != 0 {
 			t.Errorf("%d listeners are left, one of them never ranged over (%v)", n, never != nil)
@@ -100,6 +103,7 @@ func TestCloseEndsListening(t *testing.T) {
 		for v := range late { // values that were published before are still delivered
 			got = append(got, v)
 		}
+
 		for v := range topic.Listen(t.Context(), 4) {
 			t.Errorf("heard %d of a closed topic", v)
 		}

@@ -34,7 +34,15 @@ func AppendEscaped(dst, text []byte, keep string) []byte {
 
 // hidden reports whether r is a control character, a separator of lines, or a character without a shape of its own.
 func hidden(r rune) bool {
-	return unicode.In(r, unicode.Cc, unicode.Cf, unicode.Zl, unicode.Zp, unicode.Variation_Selector, unicode.Other_Default_Ignorable_Code_Point)
+	return unicode.In(
+		r,
+		unicode.Cc,
+		unicode.Cf,
+		unicode.Zl,
+		unicode.Zp,
+		unicode.Variation_Selector,
+		unicode.Other_Default_Ignorable_Code_Point,
+	)
 }
 
 // shapes reports whether r is ordinary spelling after previous. Emoji, Persian and the scripts of India need joiners.
@@ -42,5 +50,7 @@ func shapes(r, previous rune) bool {
 	const nonJoiner, joiner, emojiStyle = '\u200c', '\u200d', '\ufe0f'
 	emoji := previous > unicode.MaxLatin1 && unicode.IsSymbol(previous)
 	joining := '\u0600' <= previous && previous <= '\u0dff' // from Arabic to Sinhala
-	return r == emojiStyle && emoji || r == nonJoiner && joining || r == joiner && (joining || emoji || previous == emojiStyle)
+	return r == emojiStyle && emoji ||
+		r == nonJoiner && joining ||
+		r == joiner && (joining || emoji || previous == emojiStyle)
 }

@@ -9,11 +9,15 @@ import (
 // shares a part with it, like --port and --base-port.
 func Nearest(given string, known []string) string {
 	typo := min(max(2, len(given)/3)+1, len(given)) // at least one letter must stay
-	likely := slices.DeleteFunc(slices.Clone(known), func(k string) bool { return tooDistant(given, k) })
+	likely := slices.DeleteFunc(slices.Clone(known), func(k string) bool {
+		return tooDistant(given, k)
+	})
 	if word := closest(given, likely, typo); word != "" {
 		return word
 	}
-	related := slices.DeleteFunc(slices.Clone(known), func(k string) bool { return !partOf(given, k) && !partOf(k, given) })
+	related := slices.DeleteFunc(slices.Clone(known), func(k string) bool {
+		return !partOf(given, k) && !partOf(k, given)
+	})
 	return closest(given, related, len(given)+maxWord)
 }
 
@@ -49,6 +53,7 @@ func distance(a, b string) int {
 	for j := range row {
 		row[j] = j
 	}
+
 	for i := range len(a) {
 		diagonal := row[0]
 		row[0] = i + 1

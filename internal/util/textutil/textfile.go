@@ -31,6 +31,7 @@ func ReadAll(f io.Reader, limit int) (string, error) {
 	if len(raw) > limit {
 		return "", fmt.Errorf("it has more than %d bytes", limit)
 	}
+
 	text := string(raw)
 	switch {
 	case bytes.HasPrefix(raw, []byte{0xff, 0xfe}):

@@ -30,10 +30,12 @@ func ParseTime(text string, now time.Time) (time.Time, bool) {
 		return now.Add(-d), ok && d >= 0
 	}
 	if m := unixTime.FindStringSubmatch(text); m != nil {
-		seconds, _ := strconv.ParseInt(strings.TrimPrefix(m[1], "@"), 10, 64) // the pattern has checked both numbers
+		// the pattern has checked both numbers
+		seconds, _ := strconv.ParseInt(strings.TrimPrefix(m[1], "@"), 10, 64)
 		nanoseconds, _ := strconv.ParseInt((m[2] + m[3] + "000000000")[:9], 10, 64)
 		return time.Unix(seconds, nanoseconds), true
 	}
+
 	text = strings.Replace(namedOffset.ReplaceAllString(text, "$1"), " GMT", " UTC", 1)
 	layouts := []string{time.DateOnly, time.UnixDate}
 	for _, layout := range zonedLayouts {
@@ -41,6 +43,7 @@ func ParseTime(text string, now time.Time) (time.Time, bool) {
 			layouts = append(layouts, layout+zone)
 		}
 	}
+
 	for _, layout := range layouts {
 		if t, err := time.ParseInLocation(layout, text, now.Location()); err == nil {
 			// For a name that it does not know, package time makes up a zone with the offset 0.

@@ -14,9 +14,26 @@ var (
 	sizeForm = regexp.MustCompile(`^\+?((?:\d{1,30}(?:\.\d{0,30})?|\.\d{1,30})([eE][-+]?\d{1,2})?)\pZ*([A-Za-z]*)$`)
 	// sizeUnits may be written in any case.
 	sizeUnits = map[string]int64{
-		"": 1, "b": 1, "kb": 1e3, "mb": 1e6, "gb": 1e9, "tb": 1e12, "pb": 1e15, "eb": 1e18,
-		"kib": 1 << 10, "mib": 1 << 20, "gib": 1 << 30, "tib": 1 << 40, "pib": 1 << 50, "eib": 1 << 60,
-		"ki": 1 << 10, "mi": 1 << 20, "gi": 1 << 30, "ti": 1 << 40, "pi": 1 << 50, "ei": 1 << 60,
+		"":    1,
+		"b":   1,
+		"kb":  1e3,
+		"mb":  1e6,
+		"gb":  1e9,
+		"tb":  1e12,
+		"pb":  1e15,
+		"eb":  1e18,
+		"kib": 1 << 10,
+		"mib": 1 << 20,
+		"gib": 1 << 30,
+		"tib": 1 << 40,
+		"pib": 1 << 50,
+		"eib": 1 << 60,
+		"ki":  1 << 10,
+		"mi":  1 << 20,
+		"gi":  1 << 30,
+		"ti":  1 << 40,
+		"pi":  1 << 50,
+		"ei":  1 << 60,
 	}
 	// quantityUnits are the decimal suffixes of a Kubernetes quantity, in which case matters.
 	quantityUnits = map[string]int64{"k": 1e3, "M": 1e6, "G": 1e9, "T": 1e12, "P": 1e15, "E": 1e18}
@@ -30,13 +47,19 @@ func ParseSize(text string) (int64, bool) {
 	if m == nil {
 		return 0, false
 	}
+
 	number, exponent, name := m[1], m[2], m[3]
 	n, ok := new(big.Rat).SetString(number)
 	unit := cmp.Or(quantityUnits[name], sizeUnits[strings.ToLower(name)])
 	bits := strings.HasSuffix(name, "b") && name != strings.ToLower(name)
-	if !ok || unit == 0 || bits || exponent != "" && name != "" || unit == 1 && exponent == "" && strings.Contains(number, ".") {
+	if !ok ||
+		unit == 0 ||
+		bits ||
+		exponent != "" && name != "" ||
+		unit == 1 && exponent == "" && strings.Contains(number, ".") {
 		return 0, false
 	}
+
 	bytes, err := strconv.ParseInt(n.Mul(n, big.NewRat(unit, 1)).FloatString(0), 10, 64)
 	if err != nil {
 		return 0, false

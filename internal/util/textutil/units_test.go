@@ -20,15 +20,54 @@ func check[T comparable](t *testing.T, parse func(string) (T, bool), read map[st
 }
 
 func TestSize(t *testing.T) {
-	check(t, ParseSize, map[string]int64{"4096": 4096, "64MB": 64e6, "100KB": 1e5, "100kB": 1e5, "64mb": 64e6, "64Mi": 64 << 20, "1.5 GiB": 3 << 29, "1TiB": 1 << 40},
-		"", "MB", "64m", "8g", "64K", "64Mb", "65.536", "1,5GB", "-1", "1e3Gi", "1e99", "99999999999TiB")
+	check(
+		t,
+		ParseSize,
+		map[string]int64{
+			"4096":    4096,
+			"64MB":    64e6,
+			"100KB":   1e5,
+			"100kB":   1e5,
+			"64mb":    64e6,
+			"64Mi":    64 << 20,
+			"1.5 GiB": 3 << 29,
+			"1TiB":    1 << 40,
+		},
+		"",
+		"MB",
+		"64m",
+		"8g",
+		"64K",
+		"64Mb",
+		"65.536",
+		"1,5GB",
+		"-1",
+		"1e3Gi",
+		"1e99",
+		"99999999999TiB",
+	)
 	check(t, ParseSize, map[string]int64{
-		"8G": 8e9, "500M": 5e8, "2000k": 2e6, "1T": 1e12, "1.5Gi": 3 << 29, ".5G": 5e8, "010M": 1e7, "1e9": 1e9, "6.8719476736e+10": 64 << 30,
-		"100Pi": 100 << 50, "1E": 1e18, "1.1Gi": 1181116006,
+		"8G":               8e9,
+		"500M":             5e8,
+		"2000k":            2e6,
+		"1T":               1e12,
+		"1.5Gi":            3 << 29,
+		".5G":              5e8,
+		"010M":             1e7,
+		"1e9":              1e9,
+		"6.8719476736e+10": 64 << 30,
+		"100Pi":            100 << 50,
+		"1E":               1e18,
+		"1.1Gi":            1181116006,
 	})
 	for n, want := range map[int64][2]string{
-		0: {"0B", "0B"}, 4097: {"4097B", "4097B"}, 2e9: {"2GB", "1953125KiB"}, 15e8: {"1500MB", "1500000000B"}, 1e12: {"1TB", "976562500KiB"},
-		1000 << 20: {"1000MiB", "1000MiB"}, 1 << 40: {"1024GiB", "1024GiB"},
+		0:          {"0B", "0B"},
+		4097:       {"4097B", "4097B"},
+		2e9:        {"2GB", "1953125KiB"},
+		15e8:       {"1500MB", "1500000000B"},
+		1e12:       {"1TB", "976562500KiB"},
+		1000 << 20: {"1000MiB", "1000MiB"},
+		1 << 40:    {"1024GiB", "1024GiB"},
 	} {
 		got := [2]string{FormatSize(n), FormatBinarySize(n)}
 		if back, _ := ParseSize(got[0]); got != want || back != n {
@@ -39,8 +78,27 @@ func TestSize(t *testing.T) {
 
 func TestDuration(t *testing.T) {
 	const day = 24 * time.Hour
-	check(t, ParseDuration, map[string]time.Duration{"0": 0, "365d": 365 * day, "1y": 365 * day, "2w": 14 * day, "1d 12h": 36 * time.Hour, "0.5d": day / 2, "5 µs": 5000},
-		"", "10", "d", "1M", "1 0s", "1,5s", "1..5d", "1000y")
+	check(
+		t,
+		ParseDuration,
+		map[string]time.Duration{
+			"0":      0,
+			"365d":   365 * day,
+			"1y":     365 * day,
+			"2w":     14 * day,
+			"1d 12h": 36 * time.Hour,
+			"0.5d":   day / 2,
+			"5 µs":   5000,
+		},
+		"",
+		"10",
+		"d",
+		"1M",
+		"1 0s",
+		"1,5s",
+		"1..5d",
+		"1000y",
+	)
 }
 
 func TestBool(t *testing.T) {

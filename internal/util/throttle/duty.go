@@ -58,11 +58,13 @@ func (d *Duty) Record(ctx context.Context, n int) {
 	if !d.yield() {
 		return
 	}
+
 	d.lead = min(max(d.lead+time.Duration(n)*time.Second/minRate-worked, -maxLead), maxLead)
 	d.owed = min(d.owed+sleepFactor*worked, max(d.lead, 0))
 	if d.owed < sleepFactor*slice {
 		return
 	}
+
 	_ = syncutil.Sleep(ctx, d.owed) // the caller checks ctx itself
 	d.since = time.Now()
 	slept := d.since.Sub(now)

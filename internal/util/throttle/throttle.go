@@ -73,6 +73,7 @@ func (p *Pacer) reserve(n int, busy bool) time.Duration {
 	if regained := int(min(now.Sub(p.changed)/recovery, steps)); regained > 0 {
 		p.share, p.changed = min(p.share+regained, steps), now
 	}
+
 	switch {
 	case p.adaptive && busy:
 		p.share = 1

@@ -28,6 +28,7 @@ func TestPacer(t *testing.T) {
 		if got := took(t, p, 64, 1<<20); got != 63*time.Second/16 {
 			t.Errorf("64 MiB at 16 MiB/s, the last one not waited for: %v", got)
 		}
+
 		for i, step := range []struct {
 			after time.Duration
 			busy  bool
@@ -48,6 +49,7 @@ func TestPacer(t *testing.T) {
 				t.Errorf("step %d: %d bytes per second, want %d MiB", i, got, step.mib)
 			}
 		}
+
 		time.Sleep(time.Hour)
 		if got, want := took(t, p, 17, 1<<20), time.Second-burst; got != want {
 			t.Errorf("after a pause, 16 MiB in %v, want %v", got, want)

@@ -12,7 +12,10 @@ const ms = time.Millisecond
 
 func TestSleepsEndAlignedAndAreNeverLonger(t *testing.T) {
 	for period, want := range map[time.Duration][]time.Duration{
-		time.Second: {1100 * ms, 2100 * ms}, Interval: {200 * ms, 300 * ms}, 250 * ms: {255 * ms, 500 * ms}, 20 * ms: {140 * ms, 160 * ms},
+		time.Second: {1100 * ms, 2100 * ms},
+		Interval:    {200 * ms, 300 * ms},
+		250 * ms:    {255 * ms, 500 * ms},
+		20 * ms:     {140 * ms, 160 * ms},
 	} {
 		testenv.Bubble(t, func(t *testing.T) {
 			began := time.Now()

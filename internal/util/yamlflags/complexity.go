@@ -40,6 +40,7 @@ func checkComplexity(text string) error {
 	if indicators > maxIndicators {
 		return fmt.Errorf("%w: it has more than %d entries and comments", errTooComplex, maxIndicators)
 	}
+
 	if strings.Count(text, "%TAG") > maxTagDirectives || longTagDirective.MatchString(text) {
 		return fmt.Errorf("%w: remove its %%TAG directives", errTooComplex)
 	}

@@ -56,7 +56,8 @@ func Documents(name, text string) ([]*yaml.Node, error) {
 	if err == nil || errors.Is(err, errTooComplex) {
 		return documents, err
 	}
-	if documents, again := parse(name, respell(strings.Map(sanitize, text))); again == nil && !slices.ContainsFunc(documents, changesValues) {
+	if documents, again := parse(name, respell(strings.Map(sanitize, text))); again == nil &&
+		!slices.ContainsFunc(documents, changesValues) {
 		return documents, nil
 	}
 	return nil, err
@@ -169,6 +170,7 @@ func explain(name, text string, err error) error {
 			}
 		}
 	}
+
 	m := brokenBlock.FindString(err.Error())
 	switch {
 	case m == "":
@@ -176,7 +178,8 @@ func explain(name, text string, err error) error {
 	case len(text) > MaxBytes: // the search for the line would take too long
 		return fmt.Errorf("%s: %w: check the indentation in the block that begins there", name, err)
 	}
-	return fmt.Errorf("%s: line %d does not fit the lines above it: check its indentation and quotes (yaml: %s)", name, failingLine(text, err), m)
+	return fmt.Errorf("%s: line %d does not fit the lines above it: check its indentation and quotes (yaml: %s)",
+		name, failingLine(text, err), m)
 }
 
 // brokenBlock matches the errors for which the parser names the beginning of a list or mapping, and not the line that breaks it.
@@ -203,6 +206,7 @@ func (r *reader) document(body *yaml.Node) (line int, err error) {
 	if body.Kind != yaml.MappingNode {
 		return body.Line, errors.New("not a mapping")
 	}
+
 	seen := map[string]int{}
 	for pair := range slices.Chunk(body.Content, 2) {
 		key, value := pair[0], pair[1]
@@ -213,8 +217,11 @@ func (r *reader) document(body *yaml.Node) (line int, err error) {
 		if first, twice := seen[e.Key]; twice {
 			return e.Line, fmt.Errorf("%q is already set in line %d", e.Key, first)
 		}
+
 		seen[e.Key] = e.Line
-		e.Marked = value.Alias != nil || value.Anchor != "" || value.Style&(yaml.TaggedStyle|yaml.LiteralStyle|yaml.FoldedStyle) != 0
+		e.Marked = value.Alias != nil ||
+			value.Anchor != "" ||
+			value.Style&(yaml.TaggedStyle|yaml.LiteralStyle|yaml.FoldedStyle) != 0
 		e.Value, err = r.flatten(&e, value, 0)
 		if err != nil {
 			return e.Line, fmt.Errorf("%s: %w", e.Key, err)
@@ -251,6 +258,7 @@ func (r *reader) flatten(e *Entry, n *yaml.Node, depth int) (string, error) {
 	case n.Kind == yaml.ScalarNode:
 		return n.Value, nil
 	}
+
 	var b strings.Builder
 	for i, child := range n.Content {
 		part, err := r.flatten(e, child, depth+1)

@@ -59,7 +59,8 @@ func (a *arena) allocate(words int) address {
 		a.addChunk(words * wordBytes)
 	}
 	at := a.next
-	words = min(words, a.freeWords) // a chunk that is longer than maxChunk has addresses only for its beginning
+	// a chunk that is longer than maxChunk has addresses only for its beginning
+	words = min(words, a.freeWords)
 	a.next = at + address(words)
 	a.freeWords = a.freeWords - words
 	return at
@@ -72,7 +73,8 @@ func (a *arena) addChunk(minBytes int) {
 	if len(p.chunks) == maxChunks { // package mvcc flushes long before: see its maxFlushBytes
 		panic("tree: a layer has outgrown its addresses")
 	}
-	chunk := append([]byte(nil), make([]byte, max(minBytes, a.chunkBytes()))...) // unlike make, this tells what the allocator adds
+	// unlike make, this tells what the allocator adds
+	chunk := append([]byte(nil), make([]byte, max(minBytes, a.chunkBytes()))...)
 	p.chunks = a.list(p.chunks, chunk[:cap(chunk)])
 	a.next = address(len(p.chunks)) << offsetBits
 	a.freeWords = min(cap(chunk), maxChunk) / wordBytes

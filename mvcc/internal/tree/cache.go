@@ -18,7 +18,8 @@ type cache struct {
 	nodes map[ref]node // nil while empty; a change needs both mu and Pool.mu
 	index int          // in Pool.caches
 
-	bypassed atomic.Int64 // bytes of the leaves that were refused free space since the cache was last emptied
+	// bytes of the leaves that were refused free space since the cache was last emptied
+	bypassed atomic.Int64
 }
 
 func (c *cache) get(r ref) node {
@@ -45,6 +46,7 @@ func (p *Pool) addToCache(c *cache, r ref, n node) {
 		c.nodes, c.index = map[ref]node{}, len(p.caches)
 		p.caches = append(p.caches, c)
 	}
+
 	c.nodes[r] = n
 	c.mu.Unlock()
 	for p.cached.Add(n.memory()); p.cached.Load() > p.MaxCached; {

@@ -55,10 +55,12 @@ func TestTheCacheIsBoundedFairAndReleased(t *testing.T) {
 	if !large.File.CacheHasSpace() {
 		t.Error("writing the large file has filled the cache")
 	}
+
 	must(t, readAll(large))
 	if all, kept := p.cached.Load(), len(small.File.cache.nodes); all > p.MaxCached || kept != before {
 		t.Errorf("%d bytes are cached, and the small file keeps %d of %d nodes", all, kept, before)
 	}
+
 	small.File.Release()
 	small.File.CloseIfIdle()
 	large.File.Retire()
@@ -101,6 +103,7 @@ func TestFilesThatShareACacheReadWhatWasWritten(t *testing.T) {
 			}
 		})
 	}
+
 	all.Wait()
 	if p.cached.Load() != 0 || len(p.caches) != 0 {
 		t.Errorf("%d bytes are left in %d caches", p.cached.Load(), len(p.caches))

@@ -94,16 +94,19 @@ func (p *Pool) Load(path string) (v Version, metadata []byte, err error) {
 		return v, nil, err
 	}
 	defer fd.Close()
+
 	f := &File{pool: p, path: path}
 	f.end, err = fd.Seek(0, io.SeekEnd)
 	if err != nil {
 		return v, nil, err
 	}
+
 	f.kept = f.end
 	var headers [firstNode]byte
 	if _, err := fd.ReadAt(headers[:], 0); err != nil {
 		return v, nil, f.readError(ref{}, err)
 	}
+
 	for _, h := range [][]byte{headers[:headerBytes], headers[headerBytes:]} {
 		if !intactHeader(h) {
 			continue
@@ -113,13 +116,15 @@ func (p *Pool) Load(path string) (v Version, metadata []byte, err error) {
 			body, ok = bytes.CutPrefix(h[4:], []byte(magicNewer))
 		}
 		if !ok {
-			return v, nil, fmt.Errorf("%s has format %q, and this program reads up to %q: start a newer one", path, string(h[4:4+len(magic)]), magicNewer)
+			return v, nil, fmt.Errorf("%s has format %q, and this program reads up to %q: start a newer one",
+				path, string(h[4:4+len(magic)]), magicNewer)
 		}
 		if n, found, itsMetadata := decodeHeader(body); n > f.commits {
 			found.File = f
 			f.commits, v, metadata = n, found, itsMetadata
 		}
 	}
+
 	if v.File == nil || v.root.offset+int64(v.root.size) > f.end {
 		return Version{}, nil, f.damage(ref{}, errors.New("no intact header, or the file is truncated"))
 	}
@@ -144,6 +149,7 @@ func (v Version) commit(magic string, metadata []byte) error {
 	if err := v.SyncAndVerify(); err != nil {
 		return err
 	}
+
 	f.kept = f.end // even if the rest fails, the header may reach the disk
 	n := f.commits + 1
 	h := order.AppendUint64(append(make([]byte, 4, headerBytes), magic...), n)
@@ -153,6 +159,7 @@ func (v Version) commit(magic string, metadata []byte) error {
 	if _, err := f.fd.WriteAt(h, int64(n%2)*headerBytes); err != nil {
 		return err
 	}
+
 	crashpoint.Here(crashpoint.FlushHeader)
 	if err := f.Sync(); err != nil {
 		return err

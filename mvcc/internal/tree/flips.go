@@ -90,6 +90,7 @@ func correctHeader(h []byte) []byte {
 		if length > maxCorrectedMetadata {
 			continue
 		}
+
 		c := make([]byte, headerBytes)
 		copy(c, h[:metadataAt+length])
 		order.PutUint16(c[metadataAt-2:], uint16(length))
@@ -99,6 +100,7 @@ func correctHeader(h []byte) []byte {
 				delete(bits, effect)
 			}
 		}
+
 		for bit := range 32 { // those of the checksum itself
 			bits[1<<bit] = 8*(3-bit/8) + bit%8
 		}

@@ -67,6 +67,7 @@ func (m *memory) valueAt(item, watermark address) (value []byte, found bool) {
 	if change == 0 {
 		return nil, false
 	}
+
 	b := m.from(change)
 	start := uint32(updateWords * wordBytes)
 	word := uint32(0)
@@ -75,6 +76,7 @@ func (m *memory) valueAt(item, watermark address) (value []byte, found bool) {
 	} else {
 		word = wordOf(b, updateValue)
 	}
+
 	switch {
 	case word == valueDeleted:
 		return nil, true

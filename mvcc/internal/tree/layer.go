@@ -15,7 +15,8 @@ import (
 type Layer struct {
 	memory    *memory
 	watermark address
-	Bytes     int64 // the memory that it took up to its watermark, with what is overwritten, undone or not used yet
+	// the memory that it took up to its watermark, with what is overwritten, undone or not used yet
+	Bytes int64
 }
 
 // Undo is what rolls one change back.

@@ -73,6 +73,7 @@ func (m model) differs(l Layer, rng *rand.Rand) error {
 			return fmt.Errorf("key %.9q has %.20q (%t), want %.20q (%t)", key, got, found, want, there)
 		}
 	}
+
 	first := rng.IntN(modelKeys + 100)
 	from := fmt.Sprintf("%04d", first)
 	to := fmt.Sprintf("%04d", first+300)[:1+rng.IntN(4)]
@@ -118,10 +119,12 @@ func TestCopiesOfALayerNeverChange(t *testing.T) {
 			for range 1 + rng.IntN(16) {
 				next.change(&draft, rng)
 			}
+
 			must(t, next.differs(draft, rng))
 			if rng.IntN(6) == 0 {
 				continue // the draft is dropped
 			}
+
 			layer, want = draft, next
 			readers.Go(func() {
 				rng, given := rand.New(rand.NewPCG(seed, batch)), draft.Changes()
@@ -148,6 +151,7 @@ func TestOldValueOfAHotKeyIsFewStepsAway(t *testing.T) {
 		l.Set([]byte("hot"), fmt.Append(nil, i))
 		copies = append(copies, l)
 	}
+
 	_, item := l.memory.find([]byte("hot"))
 	newest := address(*l.memory.word(item + itemNewest))
 	// With the newer half of the chain cut, only a reader that jumps over it finds its value.
@@ -159,6 +163,7 @@ func TestOldValueOfAHotKeyIsFewStepsAway(t *testing.T) {
 			*previous, *jump = 0, 0
 		}
 	}
+
 	for i := range changes/2 - 1 {
 		if got, _ := copies[i].get([]byte("hot")); string(got) != fmt.Sprint(i) {
 			t.Fatalf("copy %d has %q", i, got)
@@ -168,7 +173,11 @@ func TestOldValueOfAHotKeyIsFewStepsAway(t *testing.T) {
 
 func TestLayerKnowsItsMemory(t *testing.T) {
 	for _, c := range []struct{ layers, changes, size, maxBytes int }{
-		{1000, 3, 20, 600}, {30, 300, 300, 300 * 420}, {1, 10_000, 20, 10_000 * 75}, {1, 100, 9000, 100 * 10_000}, {1, 1, 5 << 20, 5<<20 + 2*maxChunk},
+		{1000, 3, 20, 600},
+		{30, 300, 300, 300 * 420},
+		{1, 10_000, 20, 10_000 * 75},
+		{1, 100, 9000, 100 * 10_000},
+		{1, 1, 5 << 20, 5<<20 + 2*maxChunk},
 	} {
 		layers := make([]Layer, c.layers)
 		value := make([]byte, c.size)
@@ -186,6 +195,7 @@ func TestLayerKnowsItsMemory(t *testing.T) {
 			layers[i].Changes()
 			counted += layers[i].Bytes
 		}
+
 		taken := testenv.LiveHeap() - before
 		if layers[0].Bytes > int64(c.maxBytes) || taken > counted*21/20 || taken < counted*19/20 {
 			t.Errorf("%+v: a layer counts %d bytes, and takes %d", c, layers[0].Bytes, taken/int64(c.layers))
@@ -208,11 +218,13 @@ func TestNestedKeysAreSortedQuickly(t *testing.T) {
 	for n := keys; n > 0; n-- {
 		l.Set(longest[:n*step], nil)
 	}
+
 	before := spent()
 	changes := l.Changes()
 	if took := spent() - before; took > 2*time.Second || len(changes) != keys {
 		t.Fatalf("%d keys after %v of processor time", len(changes), took)
 	}
+
 	for i, c := range changes {
 		if len(c.Key) != (i+1)*step {
 			t.Fatalf("key %d has %d bytes", i, len(c.Key))

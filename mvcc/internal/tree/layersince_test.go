@@ -24,6 +24,7 @@ func TestSinceHasExactlyTheLaterChanges(t *testing.T) {
 		if round%2 == 0 { // then l gets a memory of its own
 			change(new(l))
 		}
+
 		change(&l)
 		middle := l
 		change(&l)
@@ -33,6 +34,7 @@ func TestSinceHasExactlyTheLaterChanges(t *testing.T) {
 				want.Set(e.Key, e.Value)
 			}
 		}
+
 		if got := l.Since(earlier).Changes(); !reflect.DeepEqual(got, want.Changes()) {
 			t.Fatalf("round %d: got %v, want %v", round, got, want.Changes())
 		}

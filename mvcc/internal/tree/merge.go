@@ -54,6 +54,7 @@ func (v Version) Append(entries iter.Seq2[[]byte, []byte]) (Version, error) {
 			break
 		}
 	}
+
 	if !begun {
 		return v, nil
 	}
@@ -137,6 +138,7 @@ func (b *builder) merge(r ref, buffer *window, changes []Entry) {
 	if b.err != nil {
 		return
 	}
+
 	b.live -= int64(r.size)
 	l := b.level(n.level())
 	l.cached = b.file.pool.forget(&b.file.cache, r)
@@ -144,6 +146,7 @@ func (b *builder) merge(r ref, buffer *window, changes []Entry) {
 		b.mergeLeaf(n, changes)
 		return
 	}
+
 	for i := 0; i < n.count(); {
 		changed := n.count()
 		if len(changes) > 0 {
@@ -157,6 +160,7 @@ func (b *builder) merge(r ref, buffer *window, changes []Entry) {
 			i = changed
 			continue
 		}
+
 		own := len(changes)
 		if i+1 < n.count() {
 			own = Below(changes, n.key(i+1))
@@ -219,7 +223,8 @@ func (b *builder) keep(n node, i, end int) {
 func (b *builder) add(level int, e Entry) {
 	switch pending := &b.level(level).pending; {
 	case e.Value == nil:
-	case level == 0 && len(e.Key)+len(e.Value) > maxPending: // it gets a leaf to itself, so it is copied only once
+	case level == 0 && len(e.Key)+len(e.Value) > maxPending:
+		// it gets a leaf to itself, so it is copied only once
 		b.emit(0, pending.count())
 		start := len(b.out)
 		b.out = appendLeaf(b.out, e)
@@ -281,7 +286,10 @@ func (b *builder) addToParent(start int) {
 func (b *builder) cacheIfHot(r ref, n node) {
 	p := b.file.pool
 	hot := p.Hot != nil && (n.level() > 0 || p.Hot(n.key(0)))
-	if hot && len(n) <= maxCacheNode && (b.live <= p.MaxCached/4 || b.levels[n.level()].cached) && b.file.CacheHasSpace() {
+	if hot &&
+		len(n) <= maxCacheNode &&
+		(b.live <= p.MaxCached/4 || b.levels[n.level()].cached) &&
+		b.file.CacheHasSpace() {
 		p.addToCache(&b.file.cache, r, slices.Clone(n))
 	}
 }
@@ -308,9 +316,10 @@ func (b *builder) finish() ref {
 // Batch gathers copies of entries for Merge, in memory that Reset keeps.
 type Batch struct {
 	Entries []Entry
-	chunks  [][]byte // hold the keys and values; the first used of them are in use, and the last of those has space
-	used    int
-	bytes   int
+	// hold the keys and values; the first used of them are in use, and the last of those has space
+	chunks [][]byte
+	used   int
+	bytes  int
 }
 
 // batchChunk is the size of a Batch's chunks. Its first ones are smaller, and a larger entry gets one of its own.
@@ -349,5 +358,7 @@ func (b *Batch) Bytes() int64 { return int64(b.bytes + entryOverhead*len(b.Entri
 func (b *Batch) Reset() {
 	clear(b.Entries)
 	b.Entries, b.used, b.bytes = b.Entries[:0], 0, 0
-	b.chunks = slices.DeleteFunc(b.chunks, func(chunk []byte) bool { return cap(chunk) > batchChunk })
+	b.chunks = slices.DeleteFunc(b.chunks, func(chunk []byte) bool {
+		return cap(chunk) > batchChunk
+	})
 }

@@ -22,12 +22,15 @@ func (m *memory) ordered(t *table, watermark address) (r runs) {
 	if known != nil {
 		r = *known
 	}
+
 	missing := t.items[len(r.long)+len(r.short) : t.count.Load()]
 	if len(missing) == 0 || missing[0] >= watermark {
 		return r
 	}
+
 	r.short = m.join(r.short, m.sorted(missing))
-	if n := int64(len(r.short)); n*n > 16*int64(len(r.long)) { // then a new item costs about as much copying in either run
+	// then a new item costs about as much copying in either run
+	if n := int64(len(r.short)); n*n > 16*int64(len(r.long)) {
 		r = runs{long: m.join(r.long, r.short)}
 	}
 	t.order.CompareAndSwap(known, new(r))
@@ -49,7 +52,8 @@ func (m *memory) join(a, b []address) []address {
 
 // sortable is an item with a prefix of the rest of its key, so that a comparison need not fetch the key.
 type sortable struct {
-	prefix uint64 // prefixBytes of the key, and in the last byte how many it has from there on, up to one more than that
+	// prefixBytes of the key, and in the last byte how many it has from there on, up to one more than that
+	prefix uint64
 	item   address
 }
 
@@ -78,21 +82,26 @@ func (m *memory) sort(list []sortable, skip, passes int) {
 	if len(list) < 2 {
 		return
 	} else if passes == 0 {
-		slices.SortFunc(list, func(a, b sortable) int { return bytes.Compare(m.key(a.item)[skip:], m.key(b.item)[skip:]) })
+		slices.SortFunc(list, func(a, b sortable) int {
+			return bytes.Compare(m.key(a.item)[skip:], m.key(b.item)[skip:])
+		})
 		return
 	}
+
 	common := m.key(list[0].item)[skip:]
 	for _, s := range list[1:] {
 		if key := m.key(s.item)[skip:]; !bytes.HasPrefix(key, common) {
 			common = common[:sharedBytes(key, common)]
 		}
 	}
+
 	skip += len(common)
 	for i, s := range list {
 		var prefix [prefixBytes + 1]byte
 		prefix[prefixBytes] = byte(copy(prefix[:], m.key(s.item)[skip:]))
 		list[i].prefix = binary.BigEndian.Uint64(prefix[:])
 	}
+
 	slices.SortFunc(list, func(a, b sortable) int { return cmp.Compare(a.prefix, b.prefix) })
 	for len(list) > 0 {
 		n := 1
@@ -198,6 +207,7 @@ func (o *overlay) next() (smallest Entry, found bool) {
 		smallest = lower.Entry
 		lower.next()
 	}
+
 	if sign <= 0 {
 		smallest = upper.Entry
 		upper.next()

@@ -31,7 +31,12 @@ type Donors struct {
 // are left. With a nil sync it repairs them in memory, for Scan. Otherwise it writes them to the file, and reads them back from
 // the disk. A patch has the checksum that the node's parent asks for, so a crash leaves the node repaired or still damaged.
 func (r *Salvager) Patch(w Donors, sync func(*os.File) error) (repaired, left int, err error) {
-	p := patcher{Salvager: r, donors: w, sync: sync, check: check{file: r.file, disk: pagecache.NewUncachedReader(r.file.fd, r.file.path)}}
+	p := patcher{
+		Salvager: r,
+		donors:   w,
+		sync:     sync,
+		check:    check{file: r.file, disk: pagecache.NewUncachedReader(r.file.fd, r.file.path)},
+	}
 	if r.root.size > 0 {
 		err = p.visit(nodeRange{ref: r.root, level: unknownLevel, end: []byte{0xff}})
 	}
@@ -53,11 +58,17 @@ func (p *patcher) visit(at nodeRange) error {
 	}
 	n, intact := p.fetch(at.ref)
 	children := p.children(at, n, intact)
-	if !intact && children == nil && at.size > 0 && at.level <= 0 && p.left < maxUnrepairedLeaves && p.bytes < maxPatchBytes {
+	if !intact &&
+		children == nil &&
+		at.size > 0 &&
+		at.level <= 0 &&
+		p.left < maxUnrepairedLeaves &&
+		p.bytes < maxPatchBytes {
 		if leaf := reconstructLeaf(at, bytes.Clone(n), p.donors); leaf != nil {
 			p.patches[at.ref] = leaf
 		}
 	}
+
 	if patch := p.patches[at.ref]; patch != nil {
 		p.repaired++
 		p.bytes += len(patch)
@@ -69,6 +80,7 @@ func (p *patcher) visit(at nodeRange) error {
 	} else if !intact {
 		p.left++
 	}
+
 	for _, child := range children {
 		if err := p.visit(child); err != nil {
 			return err
@@ -102,6 +114,7 @@ func (p *patcher) store() error {
 			return err
 		}
 	}
+
 	if err := p.sync(p.file.fd); err != nil {
 		return err
 	}

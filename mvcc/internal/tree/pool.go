@@ -8,11 +8,13 @@ import (
 
 // Pool is what the files of one node share: bounds on descriptors and on cached nodes.
 type Pool struct {
-	MaxOpen   int                   // beyond this many open files, a file is closed as soon as nobody holds it
-	MaxCached int64                 // bytes in the caches of all files
-	Hot       func(key []byte) bool // picks the leaves that Merge caches, by their first key; may be nil
-	Sync      func(*os.File) error  // (*os.File).Sync, except in tests
-	ReadBack  bool                  // see Version.SyncAndVerify
+	// beyond this many open files, a file is closed as soon as nobody holds it
+	MaxOpen   int
+	MaxCached int64 // bytes in the caches of all files
+	// picks the leaves that Merge caches, by their first key; may be nil
+	Hot      func(key []byte) bool
+	Sync     func(*os.File) error // (*os.File).Sync, except in tests
+	ReadBack bool                 // see Version.SyncAndVerify
 
 	// In a file with more than LargeFile live bytes, Merge may split a leaf into small ones if Scattered is true of its first key.
 	LargeFile int64

@@ -34,17 +34,24 @@ func (c *check) readBack(at ref, buffer *window) error {
 	if !c.file.isNew(at) {
 		return nil
 	}
-	if buffer != &c.leaves && c.leaves.has(at) { // a branch lies among the leaves, and has come from the disk with them
-		buffer.segment = segment{at.offset, append(buffer.data[:0], c.leaves.data[at.offset-c.leaves.offset:][:at.size]...)}
+	// a branch lies among the leaves, and has come from the disk with them
+	if buffer != &c.leaves && c.leaves.has(at) {
+		buffer.segment = segment{
+			at.offset,
+			append(buffer.data[:0], c.leaves.data[at.offset-c.leaves.offset:][:at.size]...),
+		}
 	}
+
 	n, err := c.fetch(at, buffer)
 	if err != nil || n.level() == 0 {
 		return err
 	}
+
 	below := &c.leaves
 	if n.level() > 1 {
 		below = new(window)
 	}
+
 	for i := 0; i < n.count() && err == nil; i++ {
 		if n.level() == 1 {
 			c.readRun(n, i)
@@ -61,6 +68,7 @@ func (c *check) readRun(branch node, i int) {
 	if !c.file.isNew(run) || w.has(run) {
 		return
 	}
+
 	for i++; i < branch.count() && run.size < maxRun; i++ {
 		next := branch.child(i)
 		if !c.file.isNew(next) {

@@ -65,6 +65,7 @@ func (r *Reader) find(key []byte, how caching) []byte {
 	if value, found := r.Sealed.get(key); found {
 		return value
 	}
+
 	leaf, buffer := &r.uncached, &r.buffer
 	if how == cacheAlways {
 		leaf, buffer = &r.got, nil
@@ -74,6 +75,7 @@ func (r *Reader) find(key []byte, how caching) []byte {
 		if !n.covers(key) {
 			n = r.node(r.Stored.root, nil)
 		}
+
 		for n != nil && n.level() > 0 {
 			i, _ := n.search(key)
 			r.parent = n
@@ -83,11 +85,13 @@ func (r *Reader) find(key []byte, how caching) []byte {
 				n = r.child(n, i, buffer)
 			}
 		}
+
 		*leaf = n
 		if n == nil {
 			return nil
 		}
 	}
+
 	if i, found := leaf.search(key); found {
 		_, value := leaf.entry(i)
 		return value
@@ -116,6 +120,7 @@ func (r *Reader) Scan(from, to []byte, yield func(key, value []byte) bool) {
 	if r.Once {
 		buffer = new(window)
 	}
+
 	layers := overlay{r.Recent.seek(from, to), r.Sealed.seek(from, to)}
 	emit := func(key, value []byte) bool {
 		return r.Err == nil && bytes.Compare(key, to) < 0 && (value == nil || yield(key, value))

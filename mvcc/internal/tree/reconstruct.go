@@ -28,6 +28,7 @@ func reconstructLeaf(p nodeRange, damaged node, w Donors) node {
 			own[string(e.Key)] = e.Value
 		}
 	}
+
 	for entries := range w.Fetch(p.first, p.end, int(p.size)) {
 		for _, e := range entries {
 			if e.within(p.first, p.end) {
@@ -40,6 +41,7 @@ func reconstructLeaf(p nodeRange, damaged node, w Donors) node {
 			}
 		}
 	}
+
 	for leaf, bits := range damaged.corrections(p.sum) {
 		if leaf.level() == 0 && leaf.plausible(bits, donated, w.Payload) {
 			return leaf
@@ -79,9 +81,10 @@ func (n node) plausible(bits []int, donated map[string][][]byte, payload func(En
 type preference int
 
 const (
-	preferMajority preference = iota // the one that most files have, and the own among equals; for a leaf that has lost entries
-	preferOwn                        // for donors that have another state
-	preferDonors                     // for a leaf that is mostly garbage
+	// the one that most files have, and the own among equals; for a leaf that has lost entries
+	preferMajority preference = iota
+	preferOwn                 // for donors that have another state
+	preferDonors              // for a leaf that is mostly garbage
 )
 
 // slot is a key with its candidate values, the likeliest first. A nil candidate says that the leaf lacks the key.
@@ -110,6 +113,7 @@ func newSlot(key, own []byte, donated [][]byte, payload func(Entry) int, prefer 
 		}
 		votes = append(votes, v)
 	}
+
 	switch {
 	case prefer == preferOwn:
 		all = [][]byte{own}
@@ -122,13 +126,17 @@ func newSlot(key, own []byte, donated [][]byte, payload func(Entry) int, prefer 
 	default:
 		all = [][]byte{majority(own, votes)}
 	}
+
 	all = slices.Concat(all, votes, [][]byte{own})
 	if len(donated) == 0 {
 		all = append(all, nil) // the key itself may be damaged
 	}
-	if len(votes) == 1 && payload(Entry{key, own}) > 0 { // two damaged copies of a record have no majority
+
+	// two damaged copies of a record have no majority
+	if len(votes) == 1 && payload(Entry{key, own}) > 0 {
 		all = append(all, blends(own, votes[0])...)
 	}
+
 	s := &slot{key: key}
 	for _, v := range append(all, donated...) {
 		if !slices.ContainsFunc(s.candidates, func(other []byte) bool { return sameCandidate(v, other) }) {
@@ -183,7 +191,13 @@ type search struct {
 	leaf          node
 }
 
-func newSearch(want ref, own map[string][]byte, donated map[string][][]byte, payload func(Entry) int, prefer preference) *search {
+func newSearch(
+	want ref,
+	own map[string][]byte,
+	donated map[string][][]byte,
+	payload func(Entry) int,
+	prefer preference,
+) *search {
 	s := &search{want: want, size: nodeHead + 4}
 	keys := slices.AppendSeq(slices.Collect(maps.Keys(own)), maps.Keys(donated))
 	slices.Sort(keys)
@@ -195,7 +209,9 @@ func newSearch(want ref, own map[string][]byte, donated map[string][][]byte, pay
 }
 
 func (s *search) run() node {
-	uncertain := slices.DeleteFunc(slices.Clone(s.slots), func(s *slot) bool { return len(s.candidates) == 1 })
+	uncertain := slices.DeleteFunc(slices.Clone(s.slots), func(s *slot) bool {
+		return len(s.candidates) == 1
+	})
 	for departures := range maxUncertainKeys + 1 {
 		if s.vary(uncertain, departures) {
 			return s.leaf

@@ -59,11 +59,19 @@ func OpenSalvagers(fd *os.File) (all []*Salvager, err error) {
 		} else if !hasMagic(h) {
 			return nil, errors.New(f.path + " has a format that this program does not read")
 		}
+
 		commit, v, metadata := decodeHeader(h[4+len(magic):])
 		all = append(all, &Salvager{
-			Metadata: metadata, Live: v.Live, file: f, root: v.root, commit: commit, branches: map[ref][]nodeRange{}, patches: map[ref]node{},
+			Metadata: metadata,
+			Live:     v.Live,
+			file:     f,
+			root:     v.root,
+			commit:   commit,
+			branches: map[ref][]nodeRange{},
+			patches:  map[ref]node{},
 		})
 	}
+
 	if len(all) == 0 {
 		return nil, f.damage(ref{}, cmp.Or(err, errors.New("no intact header")))
 	}
@@ -88,6 +96,7 @@ func (r *Salvager) Scan(from, to []byte, yield func(key, value []byte) bool) (re
 			resume = p.first
 			return false
 		}
+
 		hidden = !intact
 		if hidden {
 			if bytes.Compare(p.first, reached) > 0 {
@@ -95,6 +104,7 @@ func (r *Salvager) Scan(from, to []byte, yield func(key, value []byte) bool) (re
 			}
 			return true
 		}
+
 		for i, _ := n.search(from); i < n.count(); i++ {
 			key, value := n.entry(i)
 			if bytes.Compare(key, to) >= 0 {
@@ -121,7 +131,9 @@ func (r *Salvager) ScanUnverified(from, to []byte, yield func(key, value []byte)
 		if n == nil {
 			n, _ = r.read(p.hint, &r.leaves)
 		}
-		return !slices.ContainsFunc(n.guessEntries(), func(e Entry) bool { return e.within(from, to) && !yield(e.Key, e.Value) })
+		return !slices.ContainsFunc(n.guessEntries(), func(e Entry) bool {
+			return e.within(from, to) && !yield(e.Key, e.Value)
+		})
 	})
 }
 
@@ -141,12 +153,14 @@ func (r *Salvager) eachLeaf(from, to []byte, buffer *window, visit func(p nodeRa
 				return visit(p, n, intact)
 			}
 		}
+
 		start := 0
 		for i, c := range children {
 			if c.first != nil && bytes.Compare(c.first, from) <= 0 {
 				start = i
 			}
 		}
+
 		for _, c := range children[start:] {
 			if bytes.Compare(c.first, to) >= 0 || !descend(c) {
 				return false
@@ -198,6 +212,7 @@ func (r *Salvager) children(p nodeRange, n node, intact bool) (all []nodeRange) 
 			return nil
 		}
 	}
+
 	for i := 0; n != nil && i < n.count(); i++ {
 		all = append(all, nodeRange{ref: n.child(i), level: n.level() - 1, first: n.key(i)})
 	}
@@ -208,6 +223,7 @@ func (r *Salvager) children(p nodeRange, n node, intact bool) (all []nodeRange) 
 			end = c.first
 		}
 	}
+
 	r.branchBytes += int(p.size)
 	if r.branchBytes > maxBranchBytes {
 		clear(r.branches)
@@ -238,6 +254,7 @@ func (r *Salvager) provenChildren(p nodeRange, n node) (all []nodeRange, found i
 			found++
 		}
 	}
+
 	if found > 0 && n.offset(len(all)) != len(n) { // the count may be too low
 		all = append(all, nodeRange{})
 	}
@@ -290,13 +307,16 @@ func (n node) guessEntries() []Entry {
 	if len(n) < nodeHead+8 {
 		return nil
 	}
-	fits := func(count int) bool { return count > 0 && count < (len(n)-nodeHead)/4 && count <= maxPending }
+	fits := func(count int) bool {
+		return count > 0 && count < (len(n)-nodeHead)/4 && count <= maxPending
+	}
 	count := n.count()
 	if other := (n.offset(0)-nodeHead)/4 - 1; fits(other) && (!fits(count) || n.offset(other) == len(n)) {
 		count = other
 	} else if !fits(count) {
 		return nil
 	}
+
 	entries := make([]Entry, count)
 	for i := range entries {
 		begin, end := n.offset(i), n.offset(i+1)
@@ -320,5 +340,8 @@ func (n node) wellFormed() bool {
 		}
 		last = e.Key
 	}
-	return len(entries) > 0 && len(entries) == n.count() && n.offset(0) == nodeHead+4*(len(entries)+1) && n.offset(len(entries)) == len(n)
+	return len(entries) > 0 &&
+		len(entries) == n.count() &&
+		n.offset(0) == nodeHead+4*(len(entries)+1) &&
+		n.offset(len(entries)) == len(n)
 }

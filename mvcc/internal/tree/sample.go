@@ -21,9 +21,17 @@ func (r *Reader) Sample(table byte, count int, pause func(), yield func(key, val
 	size := float64(max(r.Stored.Live+r.Recent.Bytes+r.Sealed.Bytes, 1))
 	rng := rand.New(rand.NewPCG(1, 1)) // the same file gives the same estimate
 	s := sampler{
-		Reader: r, from: []byte{table}, to: []byte{table + 1}, pause: pause, yield: yield, rng: rng,
-		perByte: float64(count) / size, maxChance: sampleReadBytes / size, branchChance: maxFullBranchScan / size,
-		leaves: stratifier{rng: rng, next: rng.Float64()}, branches: stratifier{rng: rng, next: rng.Float64()},
+		Reader:       r,
+		from:         []byte{table},
+		to:           []byte{table + 1},
+		pause:        pause,
+		yield:        yield,
+		rng:          rng,
+		perByte:      float64(count) / size,
+		maxChance:    sampleReadBytes / size,
+		branchChance: maxFullBranchScan / size,
+		leaves:       stratifier{rng: rng, next: rng.Float64()},
+		branches:     stratifier{rng: rng, next: rng.Float64()},
 	}
 	s.descend(r.node(r.Stored.root, nil), 1)
 	layers := Reader{Map: Map{Recent: r.Recent, Sealed: r.Sealed}}
@@ -59,6 +67,7 @@ func (s *sampler) descend(n node, weight float64) {
 		s.pick(n, weight)
 		return
 	}
+
 	for i, _ := n.search(s.from); i < n.count() && bytes.Compare(n.key(i), s.to) < 0 && s.Err == nil; i++ {
 		child, drawn := n.child(i), 1.0
 		var buffer *window

@@ -64,12 +64,16 @@ func (m *memory) find(key []byte) (*table, address) {
 	if len(tables) == 0 || tables[0].name != tableName(key) {
 		return nil, 0
 	}
+
 	t := tables[0]
 	if t.index != nil {
 		return t, m.lookUp(t, key)
 	}
+
 	items := t.items[:t.count.Load()]
-	if len(items) == 0 || bytes.Compare(key, m.key(items[len(items)-1])) > 0 || bytes.Compare(key, m.key(items[0])) < 0 {
+	if len(items) == 0 ||
+		bytes.Compare(key, m.key(items[len(items)-1])) > 0 ||
+		bytes.Compare(key, m.key(items[0])) < 0 {
 		return t, 0
 	}
 	if i, found := m.search(items, key); found {
@@ -128,12 +132,14 @@ func (m *memory) set(key, value []byte) address {
 		t = &table{name: tableName(key), items: make([]address, minTable)}
 		m.enter(t)
 	}
+
 	n := int(t.count.Load())
 	indexed := t.index != nil || n > 0 && bytes.Compare(key, m.key(t.items[n-1])) < 0
 	if n == len(t.items) || indexed && t.index == nil {
 		t = m.successor(t, indexed)
 		m.enter(t)
 	}
+
 	item = m.newItem(key, value)
 	t.items[n] = item
 	t.count.Add(1)

@@ -22,7 +22,8 @@ func agree(t *testing.T, m Map, want map[string]string, from string) {
 	r.Scan([]byte(from), []byte{0xff}, func(key, value []byte) bool {
 		got = append(got, string(key))
 		v := r.Get(key)
-		if v == nil || string(v) != string(r.GetUncached(key)) || string(v) != string(value) || string(v) != want[string(key)] {
+		if v == nil || string(v) != string(r.GetUncached(key)) || string(v) != string(value) ||
+			string(v) != want[string(key)] {
 			t.Fatalf("key %.20q has %.20q and %.20q, want %.20q", key, value, v, want[string(key)])
 		}
 		return true
@@ -51,13 +52,16 @@ func TestTreeIsAnOrderedMap(t *testing.T) {
 	key := func(i int) string {
 		return fmt.Sprintf("%04d%s", i, strings.Repeat("k", 9000*(i%200/197)+i%150))
 	}
-	rng, pool, path := rand.New(rand.NewPCG(1, 2)), &Pool{Sync: func(*os.File) error { return nil }}, filepath.Join(t.TempDir(), "f")
+	rng, pool, path := rand.New(rand.NewPCG(1, 2)), &Pool{
+		Sync: func(*os.File) error { return nil },
+	}, filepath.Join(t.TempDir(), "f")
 	pool.MaxCached = 64 << 10
 	pool.Hot = func(key []byte) bool { return key[3]%2 == 0 }
 	pool.Scattered = func(key []byte) bool { return key[1]%2 == 0 }
 	empty, err := pool.Create(path)
 	must(t, err)
 	defer empty.File.Release()
+
 	m, want := Map{Stored: empty}, map[string]string{}
 	for round := range 80 {
 		old, oldWant := m, maps.Clone(want)
@@ -65,6 +69,7 @@ func TestTreeIsAnOrderedMap(t *testing.T) {
 		if round/4 == 10 {
 			n, step, deletes = keys, 1, true
 		}
+
 		for i := range n {
 			k := key((at + i*step) % keys)
 			m.Recent.Undo(m.Recent.Set([]byte(key(i)), []byte("taken back")))
@@ -76,6 +81,7 @@ func TestTreeIsAnOrderedMap(t *testing.T) {
 				m.Recent.Set([]byte(k), []byte(want[k]))
 			}
 		}
+
 		agree(t, m, want, key(rng.IntN(keys)))
 		if round%3 > 0 {
 			m.Stored, err = m.Stored.Merge(m.Sealed.Changes())
@@ -84,7 +90,9 @@ func TestTreeIsAnOrderedMap(t *testing.T) {
 			m.Sealed, m.Recent = m.Recent, Layer{}
 			loaded, metadata, err := pool.Load(path)
 			must(t, err)
-			if loaded.root != m.Stored.root || metadata[0] != byte(round) || loaded.Live != liveBytes(&Reader{Map: m}, loaded.root) {
+			if loaded.root != m.Stored.root ||
+				metadata[0] != byte(round) ||
+				loaded.Live != liveBytes(&Reader{Map: m}, loaded.root) {
 				t.Fatalf("round %d: loaded %+v with note %v, stored %+v", round, loaded, metadata, m.Stored)
 			}
 		}
@@ -99,6 +107,7 @@ func TestAppendedEntriesFollowTheOthers(t *testing.T) {
 	v, err := pool.Create(filepath.Join(t.TempDir(), "f"))
 	must(t, err)
 	defer v.File.Release()
+
 	want := map[string]string{}
 	for range 30 {
 		var key, value []byte

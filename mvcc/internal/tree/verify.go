@@ -70,11 +70,13 @@ func (c *check) node(at ref, from []byte, buffer *window) error {
 	if err != nil {
 		return err
 	}
+
 	c.bytes += int64(len(n))
 	if n.level() == 0 {
 		c.leaf = true
 		return nil
 	}
+
 	i, below := 0, &c.leaves
 	if from != nil {
 		i, _ = n.search(from)
@@ -82,6 +84,7 @@ func (c *check) node(at ref, from []byte, buffer *window) error {
 	if n.level() > 1 {
 		below = new(window)
 	}
+
 	for ; i < n.count() && c.next == nil; i, from = i+1, nil {
 		if c.leaf && c.bytes >= c.limit {
 			c.next = append([]byte{}, n.key(i)...)
@@ -107,6 +110,7 @@ func (c *check) fetch(at ref, buffer *window) (node, error) {
 		}
 		return nil, c.file.readError(at, cmp.Or(err, errChecksum))
 	}
+
 	n, err = c.file.fetch(at, new(window))
 	if err != nil {
 		return nil, err
@@ -145,7 +149,9 @@ func (v Version) CheckHeader() error {
 // RefreshHeaders makes sure that the disk has the headers, and not only the page cache. If writing them again does not help, the
 // file is damaged. Nobody may commit meanwhile.
 func (f *File) RefreshHeaders() error {
-	return f.readError(ref{}, f.recordRefresh(pagecache.RefreshFile(f.path, firstNode, nil, func(int) error { return nil })))
+	return f.readError(ref{}, f.recordRefresh(pagecache.RefreshFile(f.path, firstNode, nil, func(int) error {
+		return nil
+	})))
 }
 
 // Incoherent reports whether err is damage that a caller has found in intact nodes. No checksum shows it.

@@ -28,7 +28,9 @@ type segment struct {
 
 func (p *segment) end() int64 { return p.offset + int64(len(p.data)) }
 
-func (p *segment) has(r ref) bool { return r.offset >= p.offset && r.offset+int64(r.size) <= p.end() }
+func (p *segment) has(r ref) bool {
+	return r.offset >= p.offset && r.offset+int64(r.size) <= p.end()
+}
 
 // leadsTo reports whether r begins in p or soon after it.
 func (p *segment) leadsTo(r ref) bool { return r.offset >= p.offset && r.offset <= p.end()+maxSkip }

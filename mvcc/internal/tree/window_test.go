@@ -31,6 +31,7 @@ func TestWindowReadsAheadInTheLeavesOfSeveralMerges(t *testing.T) {
 	for i := range leaves {
 		read(i)
 	}
+
 	if f.reads > leaves/8 {
 		t.Errorf("%d reads for %d leaves", f.reads, leaves)
 	}

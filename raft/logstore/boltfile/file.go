@@ -59,7 +59,13 @@ func Open(f *os.File, path string) (*File, error) {
 	if err != nil {
 		return nil, fmt.Errorf("stat log file: %w", err)
 	}
-	return loaded(&File{file: f, path: path, size: info.Size(), pageSize: PageSize, maxPage: math.MaxInt64})
+	return loaded(&File{
+		file:     f,
+		path:     path,
+		size:     info.Size(),
+		pageSize: PageSize,
+		maxPage:  math.MaxInt64,
+	})
 }
 
 // Source holds the bytes of a File.
@@ -71,7 +77,13 @@ type Source interface {
 // OpenForeign is Open for a file of size bytes that another program wrote, with pages of pageSize, from 1 KiB to 1 MiB.
 // A page that is longer than maxPage with its overflow counts as damage.
 func OpenForeign(f Source, size, pageSize, maxPage int64) (*File, error) {
-	return loaded(&File{file: f, path: "the file", size: size, pageSize: pageSize, maxPage: maxPage})
+	return loaded(&File{
+		file:     f,
+		path:     "the file",
+		size:     size,
+		pageSize: pageSize,
+		maxPage:  maxPage,
+	})
 }
 
 func loaded(p *File) (*File, error) {
@@ -105,6 +117,7 @@ func (p *File) load() (err error) {
 			return err
 		}
 	}
+
 	newest := 0
 	if !valid[0] || valid[1] && metas[1].Tx > metas[0].Tx {
 		newest = 1
@@ -112,6 +125,7 @@ func (p *File) load() (err error) {
 	if !valid[newest] {
 		return p.corrupt("meta", "both meta pages are invalid")
 	}
+
 	p.meta, p.lostMeta = metas[newest], !valid[1-newest]
 	if need := int64(p.meta.Pages) * p.pageSize; p.meta.Pages > 1<<40 || p.size < need {
 		return p.corrupt("meta", fmt.Sprintf("file has %d bytes, its meta pages need %d", p.size, need))

@@ -67,10 +67,12 @@ func TestWalk(t *testing.T) {
 			if p.LostMeta() || p.LastTx() < uint64(n) {
 				t.Errorf("last transaction %d, lost meta %v", p.LastTx(), p.LostMeta())
 			}
+
 			root, ok, err := p.Bucket([]byte("j"))
 			if err != nil || !ok {
 				t.Fatal(ok, err)
 			}
+
 			i, located := 0, 0
 			use := func(k, v []byte, at Place) error {
 				again, err := p.Read(at.Off, at.N)
@@ -84,6 +86,7 @@ func TestWalk(t *testing.T) {
 			if err := (&Walker{Own: own, Use: use, Bad: bad}).Walk(root); err != nil || i != n {
 				t.Errorf("%d values of %d: %v", i, n, err)
 			}
+
 			locate := func([]byte, Place) { located++ }
 			if err := (&Walker{Own: own, Note: locate, Bad: bad}).Walk(root); err != nil || located != n {
 				t.Errorf("%d places of %d: %v", located, n, err)
@@ -129,6 +132,7 @@ func FuzzFile(f *testing.F) {
 		if errors.As(err, &d) {
 			return
 		}
+
 		must(t, err)
 		defer p.Close()
 		root, ok, err := p.Bucket([]byte("j"))
@@ -138,6 +142,7 @@ func FuzzFile(f *testing.F) {
 			}
 			return
 		}
+
 		w := Walker{
 			Own: own,
 			Use: func(_, v []byte, at Place) error {

@@ -27,15 +27,18 @@ func (p *File) page(id uint64, buf []byte) (Page, error) {
 	if int64(cap(buf)) < p.pageSize {
 		buf = make([]byte, p.pageSize)
 	}
+
 	pg.buf = buf[:p.pageSize]
 	if _, err := p.file.ReadAt(pg.buf, pg.start); err != nil {
 		return Page{}, fmt.Errorf("read page %d of %s: %w", id, p.path, err)
 	}
+
 	n := binary.NativeEndian
 	overflow := uint64(n.Uint32(pg.buf[12:]))
 	if n.Uint64(pg.buf) != id || id+overflow >= p.meta.Pages {
 		return Page{}, p.corrupt(pageKey(id), "page header is wrong")
 	}
+
 	pg.length += int64(overflow) * p.pageSize
 	if pg.length > p.maxPage {
 		return Page{}, p.corrupt(pageKey(id), "page is too long")
@@ -106,6 +109,7 @@ func (pg *Page) element(i int) (element, error) {
 	if err != nil {
 		return element{}, err
 	}
+
 	n := binary.NativeEndian
 	var e element
 	var pos, keyLen int64
@@ -116,6 +120,7 @@ func (pg *Page) element(i int) (element, error) {
 		pos, keyLen, e.n = int64(n.Uint32(b[4:])), int64(n.Uint32(b[8:])), int64(n.Uint32(b[12:]))
 		e.off = at + pos + keyLen
 	}
+
 	e.key, err = pg.bytes(at+pos, keyLen)
 	if err != nil {
 		return element{}, err
@@ -191,7 +196,14 @@ func (pg *Page) bucketRoot(e element) (Page, error) {
 	if id := binary.NativeEndian.Uint64(value); id != 0 {
 		return pg.p.page(id, nil)
 	}
-	inline := Page{p: pg.p, id: pg.id, start: pg.start + e.off + bucketHeader, inline: true, buf: value[bucketHeader:]}
+
+	inline := Page{
+		p:      pg.p,
+		id:     pg.id,
+		start:  pg.start + e.off + bucketHeader,
+		inline: true,
+		buf:    value[bucketHeader:],
+	}
 	inline.length = int64(len(inline.buf))
 	if inline.length < pageHeader {
 		return Page{}, pg.p.corrupt(pageKey(pg.id), "inline bucket is too short")

@@ -39,6 +39,7 @@ func (w *Walker) walk(pg Page, depth int) error {
 	if !pg.branch {
 		return w.leaf(pg)
 	}
+
 	var reuse []byte // the buffer of the previous child
 	for i := range pg.count {
 		e, err := pg.element(i)
@@ -81,10 +82,12 @@ func (w *Walker) visit(pg Page, i int) error {
 	if err != nil {
 		return err
 	}
+
 	leaf, blob, err := pg.blob(e, w.Own)
 	if err != nil {
 		return err
 	}
+
 	at := Place{leaf.start + blob.off, blob.n}
 	if w.Use == nil {
 		w.Note(e.key, at)
@@ -96,6 +99,7 @@ func (w *Walker) visit(pg Page, i int) error {
 			return err
 		}
 	}
+
 	value, err := leaf.bytes(blob.off, blob.n)
 	if err != nil {
 		return err

@@ -138,11 +138,13 @@ func TestTrace(t *testing.T) {
 		if _, err := traced.Scan(r.saved, skipped); err == nil {
 			t.Errorf("after %d records, nothing shows that the skipped one is missing", n)
 		}
+
 		for _, image := range []journal.Image{traced, {ID: id, Bytes: r.durable()}} {
 			if records, err := image.Scan(r.saved, skipped+1); err != nil || len(records) > 0 {
 				t.Errorf("after %d records, the trace reads as %v, error %v", n, records, err)
 			}
 		}
+
 		cursor, err := r.Append(skipped+1, make([]byte, 7900))
 		if err != nil {
 			t.Fatal(err)
@@ -150,11 +152,13 @@ func TestTrace(t *testing.T) {
 		if _, err := traced.Scan(cursor, skipped+2); err == nil {
 			t.Errorf("after %d records, the trace in an older copy passes for the record after it", n)
 		}
+
 		image := journal.Image{ID: id, Bytes: r.durable()}
 		records, err := image.Scan(r.saved, skipped+1)
 		if err != nil || len(records) != 1 || records[0].Len != 7900 {
 			t.Fatalf("after %d records, the next reads as %v, error %v", n, records, err)
 		}
+
 		clear(image.Bytes[records[0].Off:][:block])
 		if _, err := image.Scan(r.saved, skipped+1); err == nil {
 			t.Errorf("after %d records, damage to the next passes for a torn write", n)
@@ -177,6 +181,7 @@ func TestCorruptionIsNoTornTail(t *testing.T) {
 			}
 			image[at] ^= 1 << (at / sector % 8)
 		}
+
 		for at := 0; at < limit; at += sector {
 			for name, damage := range map[string]func([]byte) []byte{
 				"sector zeroed": func(b []byte) []byte {

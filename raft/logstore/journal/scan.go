@@ -59,8 +59,10 @@ func (m Image) Scan(after Cursor, next uint64) ([]Record, error) {
 		if !whole {
 			break
 		}
-		records, end = append(records, r), r.Off+Room(r.Len) // Room is the size of a record in the file
+		// Room is the size of a record in the file
+		records, end = append(records, r), r.Off+Room(r.Len)
 	}
+
 	switch newest, lastRecord := m.newest(); {
 	case newest > next:
 		return records, fmt.Errorf("record %d is missing, and %d was written after it", next, newest)

@@ -65,6 +65,7 @@ func (w *Writer) Append(seq uint64, data []byte) (Cursor, error) {
 	if err != nil {
 		return Cursor{}, err
 	}
+
 	w.err = w.write(off, seq, data)
 	if w.err == nil {
 		crashpoint.Here(crashpoint.JournalWritten)
@@ -122,6 +123,7 @@ func (w *Writer) allocate(n int64) (int64, error) {
 			return head, nil
 		}
 	}
+
 	need := head + n + BlockBytes
 	if need > w.size && need <= w.limit {
 		err := w.grow(min(w.limit, need+min(w.size, maxStepBytes)))
@@ -130,6 +132,7 @@ func (w *Writer) allocate(n int64) (int64, error) {
 			return 0, err
 		}
 	}
+
 	switch {
 	case need <= w.size:
 		return head, nil

@@ -65,6 +65,7 @@ func (m *Memory) Commit(batch []wire.LogUpdate) error {
 	case m.mu.closed:
 		return logstore.ErrClosed
 	}
+
 	if err := m.mu.visible.check(batch); err != nil {
 		return err
 	}
@@ -72,6 +73,7 @@ func (m *Memory) Commit(batch []wire.LogUpdate) error {
 		m.mu.failure = nil
 		return m.fail(f, batch)
 	}
+
 	m.mu.visible.apply(batch)
 	if m.mu.disk != nil {
 		m.mu.unsynced++
@@ -124,6 +126,7 @@ func (l *memLog) with(u *wire.LogUpdate) *memLog {
 	if l != nil {
 		*n = *l
 	}
+
 	s := &n.state
 	if u.Create || u.SetMembership {
 		s.Membership = u.Membership
@@ -139,9 +142,11 @@ func (l *memLog) with(u *wire.LogUpdate) *memLog {
 		s.Last = u.ResetTo
 		s.PrevTerm = u.ResetTerm
 	}
+
 	if len(u.Entries) > 0 {
 		keep := n.entries[:u.Entries[0].Index-s.First]
-		if len(keep) < len(n.entries) { // older copies share the memory: superseding must not write there
+		// older copies share the memory: superseding must not write there
+		if len(keep) < len(n.entries) {
 			keep = keep[:len(keep):len(keep)]
 		}
 		n.entries = append(keep, u.Entries...)
@@ -223,6 +228,7 @@ func (m *Memory) Entries(g wire.GroupID, dst []wire.Entry, lo, hi wire.Index, ma
 	case hi > l.state.Last+1:
 		return dst, wire.ErrUnavailable
 	}
+
 	used := 0
 	for i := lo; i < hi; i++ {
 		e := l.entries[i-l.state.First]

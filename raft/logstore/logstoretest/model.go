@@ -33,7 +33,11 @@ type modelGroup struct {
 
 // NewModel returns the model of an empty store.
 func NewModel(seed uint64) *Model {
-	return &Model{rng: rand.New(rand.NewPCG(seed, 1)), groups: map[wire.GroupID]*modelGroup{}, term: 1}
+	return &Model{
+		rng:    rand.New(rand.NewPCG(seed, 1)),
+		groups: map[wire.GroupID]*modelGroup{},
+		term:   1,
+	}
 }
 
 // Apply makes u part of the model.
@@ -43,8 +47,13 @@ func (m *Model) Apply(u wire.LogUpdate) {
 		return
 	}
 	if u.Create {
-		m.groups[u.Group] = &modelGroup{membership: u.Membership, first: 1, entries: map[wire.Index]wire.Entry{}}
+		m.groups[u.Group] = &modelGroup{
+			membership: u.Membership,
+			first:      1,
+			entries:    map[wire.Index]wire.Entry{},
+		}
 	}
+
 	g := m.groups[u.Group]
 	if u.SetHardState {
 		commit := g.hard.Commit
@@ -57,6 +66,7 @@ func (m *Model) Apply(u wire.LogUpdate) {
 		g.last = u.ResetTo
 		g.prevTerm = u.ResetTerm
 	}
+
 	for n, e := range u.Entries {
 		if n == 0 {
 			for i := e.Index; i <= g.last; i++ {
@@ -69,6 +79,7 @@ func (m *Model) Apply(u wire.LogUpdate) {
 	if u.SetMembership {
 		g.membership = u.Membership
 	}
+
 	for g.first <= u.CompactTo {
 		g.prevTerm = g.entries[g.first].Term
 		delete(g.entries, g.first)
@@ -98,6 +109,7 @@ func (m *Model) update(id wire.GroupID) wire.LogUpdate {
 		u.Drop = true
 		return u
 	}
+
 	g = &modelGroup{hard: g.hard, first: g.first, last: g.last}
 	if m.rng.IntN(60) == 0 {
 		m.reset(&u, g)
@@ -112,6 +124,7 @@ func (m *Model) update(id wire.GroupID) wire.LogUpdate {
 	if u.SetHardState && u.HardState.Vote == 0 && u.HardState.Term > 0 && m.rng.IntN(3) == 0 {
 		u.HardState.Vote = wire.NodeID(1 + m.rng.IntN(5))
 	}
+
 	if !u.SetMembership && m.rng.IntN(10) == 0 {
 		u.SetMembership, u.Membership = true, m.membership(wire.Index(m.rng.IntN(1000)))
 	}
@@ -144,11 +157,13 @@ func (m *Model) entries(u *wire.LogUpdate, g *modelGroup) {
 	if m.rng.IntN(10) == 0 {
 		m.term++
 	}
+
 	u.SetHardState = true
 	u.HardState = wire.HardState{Term: m.term, Commit: min(g.hard.Commit, from-1)}
 	if g.hard.Term == m.term {
 		u.HardState.Vote = g.hard.Vote
 	}
+
 	for i := range 1 + m.rng.IntN(6) {
 		e := wire.Entry{Term: m.term, Index: from + wire.Index(i), Kind: wire.EntryData}
 		switch m.rng.IntN(10) {
@@ -175,6 +190,7 @@ func (m *Model) membership(index wire.Index) wire.Membership {
 	if m.rng.IntN(2) == 0 {
 		kinds = 6 // a joint configuration
 	}
+
 	for id := wire.NodeID(2); id < 9; id++ {
 		switch m.rng.IntN(kinds) {
 		case 0:
@@ -196,7 +212,12 @@ func (m *Model) membership(index wire.Index) wire.Membership {
 
 func (g *modelGroup) state(id wire.GroupID) wire.GroupState {
 	return wire.GroupState{
-		Group: id, HardState: g.hard, Membership: g.membership, First: g.first, Last: g.last, PrevTerm: g.prevTerm,
+		Group:      id,
+		HardState:  g.hard,
+		Membership: g.membership,
+		First:      g.first,
+		Last:       g.last,
+		PrevTerm:   g.prevTerm,
 	}
 }
 
@@ -226,6 +247,7 @@ func (m *Model) Diff(s Store, skip func(wire.GroupState) bool) error {
 			return fmt.Errorf("group %d should not be there", st.Group)
 		}
 	}
+
 	for _, id := range slices.Sorted(maps.Keys(m.groups)) {
 		g := m.groups[id]
 		st, ok := got[id]
@@ -277,11 +299,13 @@ func (m *Model) compareSome(t testing.TB, s Store) {
 	if len(ids) == 0 {
 		return
 	}
+
 	id := ids[m.rng.IntN(len(ids))]
 	g := m.groups[id]
 	if g.last < g.first {
 		return
 	}
+
 	lo := g.first + wire.Index(m.rng.IntN(int(g.last-g.first)+1))
 	hi := lo + wire.Index(m.rng.IntN(int(g.last+1-lo)+1))
 	maxBytes := m.rng.IntN(30_000)

@@ -61,7 +61,9 @@ func Run(t *testing.T, fresh func(t *testing.T) *Harness) {
 	run("concurrent readers", testConcurrentReaders)
 	run("closed", testClosed)
 	for seed := range uint64(6) {
-		run(fmt.Sprintf("random/%d", seed), func(t *testing.T, s *storeUnderTest) { testRandom(t, s, seed) })
+		run(fmt.Sprintf("random/%d", seed), func(t *testing.T, s *storeUnderTest) {
+			testRandom(t, s, seed)
+		})
 	}
 }
 
@@ -102,6 +104,7 @@ func testRandom(t *testing.T, s *storeUnderTest, seed uint64) {
 	if testing.Short() {
 		steps = 100
 	}
+
 	for step := range steps {
 		must(t, s.Commit(m.Batch(7)))
 		m.compareSome(t, s)
@@ -139,13 +142,23 @@ func entries(first wire.Index, term wire.Term, sizes ...int) []wire.Entry {
 	var es []wire.Entry
 	for i, n := range sizes {
 		data := bytes.Repeat([]byte{byte(first) + byte(i)}, n)
-		es = append(es, wire.Entry{Term: term, Index: first + wire.Index(i), Kind: wire.EntryData, Data: data})
+		es = append(es, wire.Entry{
+			Term:  term,
+			Index: first + wire.Index(i),
+			Kind:  wire.EntryData,
+			Data:  data,
+		})
 	}
 	return es
 }
 
 func put(g wire.GroupID, es ...wire.Entry) wire.LogUpdate {
-	return wire.LogUpdate{Group: g, SetHardState: true, HardState: wire.HardState{Term: es[len(es)-1].Term}, Entries: es}
+	return wire.LogUpdate{
+		Group:        g,
+		SetHardState: true,
+		HardState:    wire.HardState{Term: es[len(es)-1].Term},
+		Entries:      es,
+	}
 }
 
 // testRules: each breach of wire.LogUpdate is refused as a whole, changes nothing, and does not halt.
@@ -153,40 +166,106 @@ func testRules(t *testing.T, s *storeUnderTest) {
 	s.commit(
 		create,
 		put(1, entries(1, 2, 10, 10, 10)...),
-		wire.LogUpdate{Group: 1, CompactTo: 1, SetHardState: true, HardState: wire.HardState{Term: 2, Vote: 3, Commit: 2}},
+		wire.LogUpdate{
+			Group:        1,
+			CompactTo:    1,
+			SetHardState: true,
+			HardState:    wire.HardState{Term: 2, Vote: 3, Commit: 2},
+		},
 	)
 	before := s.Groups()
 	hard := wire.HardState{Term: 2, Vote: 3}
 	for name, u := range map[string]wire.LogUpdate{
-		"create twice":        {Group: 1, Create: true, Membership: threeVoters},
-		"unknown group":       {Group: 2, CompactTo: 1},
-		"drop unknown":        {Group: 2, Drop: true},
-		"drop and more":       {Group: 1, Drop: true, CompactTo: 2},
-		"gap":                 {Group: 1, SetHardState: true, HardState: hard, Entries: entries(5, 2, 1)},
-		"hole inside":         {Group: 1, SetHardState: true, HardState: hard, Entries: append(entries(4, 2, 1), entries(6, 2, 1)...)},
-		"below first":         {Group: 1, SetHardState: true, HardState: hard, Entries: entries(1, 2, 1)},
-		"no hard state":       {Group: 1, Entries: entries(4, 2, 1)},
-		"entry above term":    {Group: 1, SetHardState: true, HardState: hard, Entries: entries(4, 3, 1)},
-		"entry without kind":  {Group: 1, SetHardState: true, HardState: hard, Entries: []wire.Entry{{Term: 2, Index: 4}}},
-		"too large":           {Group: 1, SetHardState: true, HardState: hard, Entries: entries(4, 2, wire.MaxEntryData+1)},
-		"term back":           {Group: 1, SetHardState: true, HardState: wire.HardState{Term: 1}},
-		"vote changed":        {Group: 1, SetHardState: true, HardState: wire.HardState{Term: 2, Vote: 1}},
-		"commit beyond last":  {Group: 1, SetHardState: true, HardState: wire.HardState{Term: 2, Vote: 3, Commit: 4}},
+		"create twice":  {Group: 1, Create: true, Membership: threeVoters},
+		"unknown group": {Group: 2, CompactTo: 1},
+		"drop unknown":  {Group: 2, Drop: true},
+		"drop and more": {Group: 1, Drop: true, CompactTo: 2},
+		"gap": {
+			Group:        1,
+			SetHardState: true,
+			HardState:    hard,
+			Entries:      entries(5, 2, 1),
+		},
+		"hole inside": {
+			Group:        1,
+			SetHardState: true,
+			HardState:    hard,
+			Entries:      append(entries(4, 2, 1), entries(6, 2, 1)...),
+		},
+		"below first": {
+			Group:        1,
+			SetHardState: true,
+			HardState:    hard,
+			Entries:      entries(1, 2, 1),
+		},
+		"no hard state": {Group: 1, Entries: entries(4, 2, 1)},
+		"entry above term": {
+			Group:        1,
+			SetHardState: true,
+			HardState:    hard,
+			Entries:      entries(4, 3, 1),
+		},
+		"entry without kind": {
+			Group:        1,
+			SetHardState: true,
+			HardState:    hard,
+			Entries:      []wire.Entry{{Term: 2, Index: 4}},
+		},
+		"too large": {
+			Group:        1,
+			SetHardState: true,
+			HardState:    hard,
+			Entries:      entries(4, 2, wire.MaxEntryData+1),
+		},
+		"term back": {Group: 1, SetHardState: true, HardState: wire.HardState{Term: 1}},
+		"vote changed": {
+			Group:        1,
+			SetHardState: true,
+			HardState:    wire.HardState{Term: 2, Vote: 1},
+		},
+		"commit beyond last": {
+			Group:        1,
+			SetHardState: true,
+			HardState:    wire.HardState{Term: 2, Vote: 3, Commit: 4},
+		},
 		"compact beyond last": {Group: 1, CompactTo: 4},
-		"unsorted voters":     {Group: 1, SetMembership: true, Membership: wire.Membership{Voters: []wire.NodeID{2, 1}}},
-		"outgoing learner":    {Group: 1, SetMembership: true, Membership: wire.Membership{Voters: []wire.NodeID{1}, Learners: []wire.NodeID{2}, Outgoing: []wire.NodeID{2}}},
-		"voter and learner":   {Group: 1, SetMembership: true, Membership: wire.Membership{Voters: []wire.NodeID{1}, Learners: []wire.NodeID{1}}},
+		"unsorted voters": {
+			Group:         1,
+			SetMembership: true,
+			Membership:    wire.Membership{Voters: []wire.NodeID{2, 1}},
+		},
+		"outgoing learner": {
+			Group:         1,
+			SetMembership: true,
+			Membership: wire.Membership{
+				Voters:   []wire.NodeID{1},
+				Learners: []wire.NodeID{2},
+				Outgoing: []wire.NodeID{2},
+			},
+		},
+		"voter and learner": {
+			Group:         1,
+			SetMembership: true,
+			Membership:    wire.Membership{Voters: []wire.NodeID{1}, Learners: []wire.NodeID{1}},
+		},
 	} {
 		good := wire.LogUpdate{Group: 9, Create: true, Membership: threeVoters}
 		s.refuses(name, good, u)
 	}
+
 	after := s.Groups()
 	if !slices.EqualFunc(before, after, func(a, b wire.GroupState) bool {
 		return a.Group == b.Group && a.HardState == b.HardState && a.First == b.First && a.Last == b.Last
 	}) {
 		t.Errorf("refused batches changed %+v to %+v", before, after)
 	}
-	s.commit(wire.LogUpdate{Group: 1, SetHardState: true, HardState: hard, Entries: entries(4, 2, 1)})
+
+	s.commit(wire.LogUpdate{
+		Group:        1,
+		SetHardState: true,
+		HardState:    hard,
+		Entries:      entries(4, 2, 1),
+	})
 	must(t, s.Commit(nil))
 }
 
@@ -198,6 +277,7 @@ func testReads(t *testing.T, s *storeUnderTest) {
 	if _, err := s.Term(1, 1); !errors.Is(err, wire.ErrUnavailable) {
 		t.Errorf("term of nothing: %v", err)
 	}
+
 	s.commit(create)
 	if first, last := s.Bounds(1); first != 1 || last != 0 {
 		t.Errorf("bounds of an empty log: %d, %d", first, last)
@@ -205,6 +285,7 @@ func testReads(t *testing.T, s *storeUnderTest) {
 	if term, err := s.Term(1, 0); term != 0 || err != nil {
 		t.Errorf("term before the log: %d, %v", term, err)
 	}
+
 	es := entries(1, 3, 100, 200, 300, 400, 500)
 	s.commit(put(1, es[:2]...))
 	s.commit(put(1, es[2:]...), wire.LogUpdate{Group: 1, CompactTo: 1})
@@ -236,13 +317,15 @@ func readTable(t *testing.T, s Store, es []wire.Entry) {
 		dst := make([]wire.Entry, 1, 10)
 		got, err := s.Entries(1, dst, c.lo, c.hi, c.bytes)
 		if !errors.Is(err, c.err) || len(got) != c.want+1 {
-			t.Errorf("[%d,%d) within %d: %d entries, %v; want %d, %v", c.lo, c.hi, c.bytes, len(got)-1, err, c.want, c.err)
+			t.Errorf("[%d,%d) within %d: %d entries, %v; want %d, %v",
+				c.lo, c.hi, c.bytes, len(got)-1, err, c.want, c.err)
 			continue
 		}
 		if err := sameEntries(es[c.lo-1:][:c.want], got[1:]); err != nil {
 			t.Errorf("[%d,%d): %v", c.lo, c.hi, err)
 		}
 	}
+
 	for i, want := range map[wire.Index]error{0: wire.ErrCompacted, 1: nil, 2: nil, 5: nil, 6: wire.ErrUnavailable} {
 		if term, err := s.Term(1, i); !errors.Is(err, want) || err == nil && term != 3 {
 			t.Errorf("term of %d: %d, %v; want %v", i, term, err, want)
@@ -270,11 +353,19 @@ func testSupersede(t *testing.T, s *storeUnderTest) {
 func testHardState(t *testing.T, s *storeUnderTest) {
 	s.commit(create)
 	s.commit(wire.LogUpdate{Group: 1, SetHardState: true, HardState: wire.HardState{Term: 5}})
-	s.commit(wire.LogUpdate{Group: 1, SetHardState: true, HardState: wire.HardState{Term: 5, Vote: 2}})
+	s.commit(wire.LogUpdate{
+		Group:        1,
+		SetHardState: true,
+		HardState:    wire.HardState{Term: 5, Vote: 2},
+	})
 	u := put(1, entries(1, 5, 1, 2, 3)...)
 	u.HardState = wire.HardState{Term: 6, Commit: 3}
 	s.commit(u)
-	s.commit(wire.LogUpdate{Group: 1, SetHardState: true, HardState: wire.HardState{Term: 7, Vote: 1, Commit: 2}})
+	s.commit(wire.LogUpdate{
+		Group:        1,
+		SetHardState: true,
+		HardState:    wire.HardState{Term: 7, Vote: 1, Commit: 2},
+	})
 	s.crash()
 	st, ok := s.State(1)
 	if want := (wire.HardState{Term: 7, Vote: 1, Commit: 3}); !ok || st.HardState != want {
@@ -284,7 +375,11 @@ func testHardState(t *testing.T, s *storeUnderTest) {
 
 func testMembership(t *testing.T, s *storeUnderTest) {
 	want := wire.Membership{
-		Index: 4, Voters: []wire.NodeID{1, 9}, Learners: []wire.NodeID{4}, Outgoing: []wire.NodeID{1, 2, 3}, Demoted: []wire.NodeID{3},
+		Index:    4,
+		Voters:   []wire.NodeID{1, 9},
+		Learners: []wire.NodeID{4},
+		Outgoing: []wire.NodeID{1, 2, 3},
+		Demoted:  []wire.NodeID{3},
 	}
 	s.commit(create)
 	s.commit(wire.LogUpdate{Group: 1, SetMembership: true, Membership: want})
@@ -310,6 +405,7 @@ func testCompactAll(t *testing.T, s *storeUnderTest) {
 			t.Errorf("term of the compacted end: %d, %v", term, err)
 		}
 	}
+
 	s.refuses("gap after compaction", put(1, entries(5, 2, 1)...))
 	s.commit(put(1, entries(4, 2, 1)...))
 	got, err := s.Entries(1, nil, 4, 5, 1)
@@ -321,8 +417,14 @@ func testCompactAll(t *testing.T, s *storeUnderTest) {
 // resetUpdate returns an update that resets group 1 to a snapshot.
 func resetUpdate(to wire.Index, term wire.Term, es ...wire.Entry) wire.LogUpdate {
 	return wire.LogUpdate{
-		Group: 1, SetHardState: true, HardState: wire.HardState{Term: max(term, 5), Commit: to}, ResetTo: to, ResetTerm: term,
-		Entries: es, SetMembership: true, Membership: wire.Membership{Index: to - 1, Voters: []wire.NodeID{1, 7}},
+		Group:         1,
+		SetHardState:  true,
+		HardState:     wire.HardState{Term: max(term, 5), Commit: to},
+		ResetTo:       to,
+		ResetTerm:     term,
+		Entries:       es,
+		SetMembership: true,
+		Membership:    wire.Membership{Index: to - 1, Voters: []wire.NodeID{1, 7}},
 	}
 }
 
@@ -330,7 +432,12 @@ func resetUpdate(to wire.Index, term wire.Term, es ...wire.Entry) wire.LogUpdate
 // middle of one that another leader made; the next entry follows it, and a later snapshot follows.
 func testReset(t *testing.T, s *storeUnderTest) {
 	s.commit(create, put(1, entries(1, 1, 1, 2, 3, 4)...))
-	for _, u := range []wire.LogUpdate{resetUpdate(3, 2), resetUpdate(10, 3), resetUpdate(20, 4, entries(21, 4, 7, 8)...), resetUpdate(21, 5)} {
+	for _, u := range []wire.LogUpdate{
+		resetUpdate(3, 2),
+		resetUpdate(10, 3),
+		resetUpdate(20, 4, entries(21, 4, 7, 8)...),
+		resetUpdate(21, 5),
+	} {
 		s.commit(u)
 		for range 2 {
 			checkReset(t, s, &u)
@@ -352,6 +459,7 @@ func checkReset(t *testing.T, s Store, u *wire.LogUpdate) {
 	if term, err := s.Term(1, u.ResetTo); term != u.ResetTerm || err != nil {
 		t.Errorf("term at %d: %d, %v", u.ResetTo, term, err)
 	}
+
 	if _, err := s.Term(1, u.ResetTo-1); !errors.Is(err, wire.ErrCompacted) {
 		t.Errorf("term before %d: %v", u.ResetTo, err)
 	}
@@ -375,17 +483,24 @@ func testResetRules(t *testing.T, s *storeUnderTest) {
 	behind, future := resetUpdate(9, 3), resetUpdate(9, 3)
 	behind.HardState.Commit, future.Membership.Index = 8, 10
 	for name, u := range map[string]wire.LogUpdate{
-		"without membership":     noMembership,
-		"without hard state":     noHardState,
-		"below commit":           resetUpdate(2, 1),
-		"commit below":           behind,
-		"membership above":       future,
-		"no term":                resetUpdate(9, 0),
-		"term above":             resetUpdate(9, 6),
-		"gap after":              resetUpdate(9, 3, entries(11, 3, 1)...),
-		"entry where it begins":  resetUpdate(9, 3, entries(9, 3, 1)...),
-		"together with a drop":   {Group: 1, Drop: true, ResetTo: 9},
-		"of a group not held":    {Group: 4, SetHardState: true, ResetTo: 9, ResetTerm: 1, SetMembership: true, Membership: threeVoters},
+		"without membership":    noMembership,
+		"without hard state":    noHardState,
+		"below commit":          resetUpdate(2, 1),
+		"commit below":          behind,
+		"membership above":      future,
+		"no term":               resetUpdate(9, 0),
+		"term above":            resetUpdate(9, 6),
+		"gap after":             resetUpdate(9, 3, entries(11, 3, 1)...),
+		"entry where it begins": resetUpdate(9, 3, entries(9, 3, 1)...),
+		"together with a drop":  {Group: 1, Drop: true, ResetTo: 9},
+		"of a group not held": {
+			Group:         4,
+			SetHardState:  true,
+			ResetTo:       9,
+			ResetTerm:     1,
+			SetMembership: true,
+			Membership:    threeVoters,
+		},
 		"beyond what is counted": resetUpdate(wire.MaxNumber, 3),
 	} {
 		if u.ResetTerm == 6 {
@@ -393,15 +508,22 @@ func testResetRules(t *testing.T, s *storeUnderTest) {
 		}
 		s.refuses(name, u)
 	}
+
 	st, _ := s.State(1)
 	if st.First != 1 || st.Last != 4 || st.HardState.Commit != 2 || len(st.Membership.Voters) != 3 {
 		t.Errorf("refused resets changed the group to %+v", st)
 	}
+
 	s.commit(wire.LogUpdate{Group: 1, CompactTo: 4})
 	s.refuses("reset to what is compacted", resetUpdate(4, 1))
 	s.commit(wire.LogUpdate{ // a replica that is made from a snapshot
-		Group: 2, Create: true, Membership: threeVoters, SetHardState: true, HardState: wire.HardState{Term: 7, Commit: 30},
-		ResetTo: 30, ResetTerm: 6,
+		Group:        2,
+		Create:       true,
+		Membership:   threeVoters,
+		SetHardState: true,
+		HardState:    wire.HardState{Term: 7, Commit: 30},
+		ResetTo:      30,
+		ResetTerm:    6,
 	})
 	if st, _ := s.State(2); st.First != 31 || st.Last != 30 || st.PrevTerm != 6 {
 		t.Errorf("made from a snapshot: %+v", st)
@@ -466,6 +588,7 @@ func testManyGroups(t *testing.T, s *storeUnderTest) {
 	for g := range wire.GroupID(n) {
 		batch = append(batch, wire.LogUpdate{Group: g, Create: true, Membership: threeVoters})
 	}
+
 	must(t, s.Commit(batch))
 	for turn := range wire.Index(5) {
 		batch = batch[:0]
@@ -474,6 +597,7 @@ func testManyGroups(t *testing.T, s *storeUnderTest) {
 		}
 		must(t, s.Commit(batch))
 	}
+
 	s.crash()
 	for g := range wire.GroupID(n) {
 		got, err := s.Entries(g, nil, 1, 6, 1<<20)
@@ -492,6 +616,7 @@ func testConcurrentReaders(t *testing.T, s *storeUnderTest) {
 	for r := range 2 {
 		wg.Go(func() { readUntil(t, s, rand.New(rand.NewPCG(uint64(r), 2)), done) })
 	}
+
 	term, last := wire.Term(1), wire.Index(0)
 	rng := rand.New(rand.NewPCG(5, 5))
 	for range 300 {
@@ -499,11 +624,18 @@ func testConcurrentReaders(t *testing.T, s *storeUnderTest) {
 		if first, _ := s.Bounds(1); last > first+5 && rng.IntN(5) == 0 {
 			from, term = last-2, term+1
 		}
+
 		var es []wire.Entry
 		for i := range wire.Index(1 + rng.IntN(5)) {
 			data := fmt.Appendf(nil, "%d/%d%s", from+i, term, bytes.Repeat([]byte{' '}, rng.IntN(3000)))
-			es = append(es, wire.Entry{Term: term, Index: from + i, Kind: wire.EntryData, Data: data})
+			es = append(es, wire.Entry{
+				Term:  term,
+				Index: from + i,
+				Kind:  wire.EntryData,
+				Data:  data,
+			})
 		}
+
 		last = from + wire.Index(len(es)) - 1
 		u := put(1, es...)
 		if rng.IntN(10) == 0 && last > 20 {
@@ -523,11 +655,13 @@ func readUntil(t *testing.T, s Store, rng *rand.Rand, done <-chan struct{}) {
 			return
 		default:
 		}
+
 		first, last := s.Bounds(1)
 		if last < first {
 			runtime.Gosched()
 			continue
 		}
+
 		lo := first + wire.Index(rng.IntN(int(last-first)+1))
 		es, err := s.Entries(1, dst[:0], lo, last+1, rng.IntN(20_000))
 		if errors.Is(err, wire.ErrCompacted) || errors.Is(err, wire.ErrUnavailable) {
@@ -537,6 +671,7 @@ func readUntil(t *testing.T, s Store, rng *rand.Rand, done <-chan struct{}) {
 			t.Errorf("read [%d,%d]: %v", lo, last, err)
 			return
 		}
+
 		for i, e := range es {
 			if e.Index != lo+wire.Index(i) || !bytes.HasPrefix(e.Data, fmt.Appendf(nil, "%d/%d", e.Index, e.Term)) {
 				t.Errorf("entry %d of term %d at place %d holds %.20q", e.Index, e.Term, lo+wire.Index(i), e.Data)

@@ -36,8 +36,12 @@ func checkSharedIndex(t *checkRun) {
 			other[i].Data = one[i].Data
 		}
 		if !t.distinguishes(one, other, perEntry) && t.distinguishes(one, other, 1) {
-			t.Fatalf("of %d commands with the same Index, only number %d has an effect. A node packs concurrent commands into one entry, "+
-				"and never repeats one: do not skip a command because its Index was seen, and do not use Index as a key", perEntry, kept+1)
+			t.Fatalf(
+				"of %d commands with the same Index, only number %d has an effect. A node packs concurrent commands into one entry, "+
+					"and never repeats one: do not skip a command because its Index was seen, and do not use Index as a key",
+				perEntry,
+				kept+1,
+			)
 		}
 	}
 }
@@ -69,7 +73,8 @@ func checkRestoreAtLaterIndex(t *checkRun) {
 		var at wire.Index
 		replica, at = t.Reopen(t.TB, replica)
 		if at != t.last {
-			t.Fatalf("reopened at %d after Restore was called with %d: store that index, and none that is part of the snapshot", at, t.last)
+			t.Fatalf("reopened at %d after Restore was called with %d: store that index, and none that is part of the snapshot",
+				at, t.last)
 		}
 	}
 	rest := t.next(followUpCommands)
@@ -84,6 +89,7 @@ func checkComparable(t *checkRun) {
 	if _, can := one.(multiraft.Comparable); !can {
 		return
 	}
+
 	other := t.machine(nil)
 	restored := t.restored(t.stateOf(one))
 	rest := t.next(followUpCommands)
@@ -104,6 +110,7 @@ func checkComparable(t *checkRun) {
 	if sample(one, later) != want {
 		t.Fatalf("the state of FreezeToCompare changes with later commands, or from call to call")
 	}
+
 	if sample(other, nil) != want {
 		t.Fatalf("FreezeToCompare gives another state after the same log in other batches")
 	}
@@ -150,6 +157,7 @@ func checkFrozenStays(t *checkRun) {
 		case err := <-written:
 			t.Fatalf("nothing was written: %v", err)
 		}
+
 		err := errors.Join(applyMeanwhile(m, t, timeout), unused.Close())
 		close(gate.resume)
 		t.must(errors.Join(err, <-written, frozen.Close()), "round %d", round)
@@ -203,7 +211,10 @@ func checkRestoredContinues(t *checkRun) {
 	rest := t.next(followUpCommands)
 	want := t.apply(m, rest)
 	end := t.stateOf(m)
-	for what, replica := range map[string]multiraft.Snapshotter{"one that was empty": empty, "one that was behind": behind} {
+	for what, replica := range map[string]multiraft.Snapshotter{
+		"one that was empty":  empty,
+		"one that was behind": behind,
+	} {
 		t.wantState(replica, state, "restored, %s", what)
 		t.must(sameResults(want, t.apply(replica, rest)), "restored, %s", what)
 		t.wantState(replica, end, "restored and gone on, %s", what)
@@ -223,17 +234,24 @@ func checkRestoreIsAtomic(t *checkRun) {
 	state := t.stateOf(ahead)
 	refused := func(what string, r io.Reader) {
 		if err := m.Restore(t.last, r); err == nil {
-			t.Fatalf("Restore took a state that %s: after the last record, read on until io.EOF and refuse anything else. "+
-				"The decoders of json and gob stop after a value, so call Decode once more", what)
+			t.Fatalf(
+				"Restore took a state that %s: after the last record, read on until io.EOF and refuse anything else. "+
+					"The decoders of json and gob stop after a value, so call Decode once more",
+				what,
+			)
 		}
 		t.wantState(m, before, "after a state that %s was refused", what)
 	}
-	for _, n := range sampleOffsets(len(bytes.TrimSuffix(state, []byte("\n")))) { // json.Encoder ends a whole value with a newline
+	// json.Encoder ends a whole value with a newline
+	for _, n := range sampleOffsets(len(bytes.TrimSuffix(state, []byte("\n")))) {
 		refused(fmt.Sprintf("is cut off at %d", n), bytes.NewReader(state[:n]))
 	}
+
 	refused("goes on", bytes.NewReader(append(bytes.Clone(state), 0)))
 	refused("goes on later", io.MultiReader(bytes.NewReader(state), bytes.NewReader([]byte{0xff})))
-	refused("ends in an error half way", io.MultiReader(bytes.NewReader(state[:len(state)/2]), iotest.ErrReader(errStream)))
+	refused("ends in an error half way", io.MultiReader(
+		bytes.NewReader(state[:len(state)/2]), iotest.ErrReader(errStream),
+	))
 	refused("ends in an error", io.MultiReader(bytes.NewReader(state), iotest.ErrReader(errStream)))
 	t.must(m.Restore(t.last, bytes.NewReader(state)), "the whole state, after all")
 	t.wantState(m, state, "the whole state, after all")

@@ -14,6 +14,7 @@ func checkReopen(t *checkRun) {
 	if at != 0 {
 		t.Fatalf("an empty machine has applied %d", at)
 	}
+
 	for range 4 {
 		cmds := t.next(historyCommands / 4)
 		want := t.apply(replica, cmds)
@@ -23,6 +24,7 @@ func checkReopen(t *checkRun) {
 		if at != t.last {
 			t.Fatalf("reopened at %d after everything up to %d was applied", at, t.last)
 		}
+
 		t.must(sameResults(want, got), "reopened at %d", at)
 		t.wantState(m, state, "reopened at %d", at)
 		other := t.restored(state)
@@ -56,13 +58,17 @@ func checkCrashes(t *checkRun) {
 			m = t.restored(was[t.last])
 			minIndex = t.last
 		}
+
 		found, at := t.Crash(t.TB, m)
 		state, ever := was[at]
 		if !ever || at < minIndex {
 			t.Fatalf("crashed at %d, durable up to %d: it says that it has applied %d", t.last, minIndex, at)
 		}
+
 		t.wantState(found, state, "crashed at %d, found at %d", t.last, at)
-		lost := slices.DeleteFunc(slices.Clone(log), func(c multiraft.Command) bool { return c.Index <= at })
+		lost := slices.DeleteFunc(slices.Clone(log), func(c multiraft.Command) bool {
+			return c.Index <= at
+		})
 		t.apply(found, lost)
 		t.wantState(found, was[t.last], "crashed at %d, found at %d and brought up to date", t.last, at)
 	}

@@ -128,7 +128,11 @@ func (t *checkRun) next(n int) []multiraft.Command {
 		if i == 0 || t.rng.IntN(2) == 0 {
 			t.last += 1 + wire.Index(t.rng.IntN(3)/2)
 		}
-		batch[i] = multiraft.Command{Index: t.last, Term: 1 + wire.Term(t.last/100), Data: t.command()}
+		batch[i] = multiraft.Command{
+			Index: t.last,
+			Term:  1 + wire.Term(t.last/100),
+			Data:  t.command(),
+		}
 	}
 	return batch
 }
@@ -171,6 +175,7 @@ func apply(m multiraft.StateMachine, cmds []multiraft.Command, maxCommands int) 
 		for n < len(cmds) && cmds[n].Index == cmds[n-1].Index {
 			n++
 		}
+
 		results, err := applyBatch(m, cmds[:n])
 		if err != nil {
 			return nil, fmt.Errorf("apply %d commands from %d on: %w", n, cmds[0].Index, err)
@@ -181,6 +186,7 @@ func apply(m multiraft.StateMachine, cmds []multiraft.Command, maxCommands int) 
 		if len(results) != n {
 			return nil, fmt.Errorf("%d results of %d commands", len(results), n)
 		}
+
 		for _, r := range results {
 			all = append(all, bytes.Clone(r))
 		}
@@ -246,5 +252,6 @@ func (t *checkRun) wantState(m multiraft.Snapshotter, want []byte, format string
 	for at < min(len(want), len(got)) && want[at] == got[at] {
 		at++
 	}
-	t.Fatalf("%s: the state has %d bytes instead of %d, and differs from byte %d on", fmt.Sprintf(format, args...), len(got), len(want), at)
+	t.Fatalf("%s: the state has %d bytes instead of %d, and differs from byte %d on",
+		fmt.Sprintf(format, args...), len(got), len(want), at)
 }

@@ -42,14 +42,17 @@ func (c *cells) Apply(batch []multiraft.Command) ([][]byte, error) {
 			c.fault == "keyed by index" && i+1 < len(batch) && batch[i+1].Index == cmd.Index {
 			continue
 		}
+
 		k, v := cmd.Data[0], cmd.Data[1]
 		if c.fault == "changes the command" {
 			cmd.Data[1] = 0
 		}
+
 		results[i] = []byte{c.set[k]}
 		if c.fault == "results of the batch" {
 			results[i] = []byte{byte(i)}
 		}
+
 		c.set[k] = v
 		if v == 0 {
 			delete(c.set, k)
@@ -58,6 +61,7 @@ func (c *cells) Apply(batch []multiraft.Command) ([][]byte, error) {
 			c.save(batch[len(batch)-1].Index)
 		}
 	}
+
 	if c.fault == "no results" { // which is allowed
 		results = nil
 	}
@@ -112,14 +116,17 @@ func (f *frozenCells) WriteTo(w io.Writer) (int64, error) {
 		f.c.lock.Lock()
 		defer f.c.lock.Unlock()
 	}
+
 	keys := slices.Sorted(maps.Keys(f.set))
 	if f.c.fault == "unordered" {
 		rand.Shuffle(len(keys), func(i, j int) { keys[i], keys[j] = keys[j], keys[i] })
 	}
+
 	var b []byte
 	if f.c.fault != "no end" {
 		b = binary.BigEndian.AppendUint16(b, uint16(len(keys)))
 	}
+
 	for _, k := range keys {
 		b = append(b, k, f.set[k])
 	}
@@ -147,12 +154,14 @@ func (c *cells) Restore(at wire.Index, state io.Reader) error {
 		clear(c.set)
 		next = c.set
 	}
+
 	if err := c.read(next, bufio.NewReader(state)); err != nil {
 		return err
 	}
 	if c.fault == "forgets on restore" {
 		maps.DeleteFunc(next, func(k, _ byte) bool { return k >= 250 })
 	}
+
 	c.set = next
 	if c.fault != "restored without a trace" {
 		c.save(at)
@@ -167,6 +176,7 @@ func (c *cells) read(into map[byte]byte, r *bufio.Reader) error {
 			return fmt.Errorf("head: %w", err)
 		}
 	}
+
 	last := -1
 	for n := int(binary.BigEndian.Uint16(head[:])); n > 0 || c.fault == "no end"; n-- {
 		var pair [2]byte
@@ -184,6 +194,7 @@ func (c *cells) read(into map[byte]byte, r *bufio.Reader) error {
 		last = int(pair[0])
 		into[pair[0]] = pair[1]
 	}
+
 	if c.fault == "stops early" {
 		return nil
 	}
@@ -278,6 +289,7 @@ func TestApplyThatWaits(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	g := &gate{Writer: &bytes.Buffer{}, begun: make(chan struct{}), resume: make(chan struct{})}
 	written := make(chan error, 1)
 	go func() { written <- write(f, g) }()
@@ -285,6 +297,7 @@ func TestApplyThatWaits(t *testing.T) {
 	if err := applyMeanwhile(m, s, 50*time.Millisecond); err == nil {
 		t.Error("nobody waited")
 	}
+
 	close(g.resume)
 	if err := <-written; err != nil {
 		t.Error(err)

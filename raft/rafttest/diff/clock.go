@@ -51,6 +51,7 @@ func (w *simulation) alignClock(p *pair, c *stimulus) {
 	if p.now.role == raft.Leader || *theirs == elapsed {
 		return
 	}
+
 	before := &p.before
 	switch {
 	case c.kind == doRestart:

@@ -19,10 +19,12 @@ func (w *simulation) compareState(p *pair) {
 		theirs.outgoing = ours.outgoing
 		theirs.demoted = ours.demoted
 	}
+
 	p.inStep = [maxNodes + 1]bool{}
 	for n, next := range p.before.next {
 		p.inStep[n] = next != 0 && next == p.theirNext[n]
 	}
+
 	p.theirNext = theirs.next
 	theirs.next = ours.next
 	if ours != theirs {
@@ -40,6 +42,7 @@ func (w *simulation) compareLogs(p *pair) {
 		w.failf(p, "logs end at %d and %d", len(a), len(b))
 		return
 	}
+
 	low := p.ours.firstChanged
 	if low == 0 || p.theirs.firstChanged != 0 && p.theirs.firstChanged < low {
 		low = p.theirs.firstChanged
@@ -47,6 +50,7 @@ func (w *simulation) compareLogs(p *pair) {
 	if low == 0 {
 		return
 	}
+
 	for i := low - 1; int(i) < len(a); i++ {
 		if !sameEntry(a[i], b[i]) {
 			w.failf(p, "logs differ at %d: %s, %s", i+1, entriesString(a[i:i+1]), entriesString(b[i:i+1]))
@@ -91,12 +95,14 @@ func (w *simulation) compareReads(p *pair, c *stimulus) {
 		r.done, r.refused, r.index = true, a.refused, a.index
 		w.tracef("        read %d: %d refused %v\n", a.read, a.index, a.refused)
 	}
+
 	for _, a := range p.out[sideTheirs].readResults {
 		r := p.asked[a.read]
 		if r == nil || r.theirsDone { // nil: asked before a restart
 			w.countDeparture(depReadTwice)
 			continue
 		}
+
 		r.theirsDone, r.theirsIndex = true, a.index
 		w.tracef("        read %d: reference %d\n", a.read, a.index)
 		switch {
@@ -110,6 +116,7 @@ func (w *simulation) compareReads(p *pair, c *stimulus) {
 			w.failf(p, "read %d is answered by the reference with %d, by ours not yet", a.read, a.index)
 		}
 	}
+
 	for _, a := range p.out[sideOurs].readResults {
 		switch r := p.asked[a.read]; {
 		case a.refused:
@@ -153,7 +160,10 @@ func panicLocation() string {
 	var out strings.Builder
 	shown := 0
 	for _, l := range lines {
-		if strings.Contains(l, "raft") && strings.HasPrefix(l, "\t") && !strings.Contains(l, "rafttest/diff") && shown < 6 {
+		if strings.Contains(l, "raft") &&
+			strings.HasPrefix(l, "\t") &&
+			!strings.Contains(l, "rafttest/diff") &&
+			shown < 6 {
 			out.WriteString("\n    at " + strings.TrimSpace(l))
 			shown++
 		}

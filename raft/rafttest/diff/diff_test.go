@@ -20,7 +20,8 @@ func TestSchedules(t *testing.T) {
 		t.Errorf("%d joint configurations, %d snapshots installed in %d steps", sum.joints, sum.installs, sum.steps)
 	}
 	if len(sum.counts) < 25 {
-		t.Errorf("%d kinds of departures in %d steps: schedules do not reach what they should", len(sum.counts), sum.steps)
+		t.Errorf("%d kinds of departures in %d steps: schedules do not reach what they should",
+			len(sum.counts), sum.steps)
 	}
 }
 

@@ -34,7 +34,8 @@ func play(out io.Writer, first uint64, schedules int, trace io.Writer) error {
 			shown = now
 			seconds := now.Sub(began).Seconds()
 			fmt.Fprintf(out, "%d schedules, %d compared steps, %.0f steps/s, %d joint configurations, %d snapshots installed, %d departures of %d kinds\n",
-				i+1, total.steps, float64(total.steps)/seconds, total.joints, total.installs, total.counts.sum(), len(total.counts))
+				i+1, total.steps, float64(total.steps)/seconds, total.joints, total.installs,
+				total.counts.sum(), len(total.counts))
 		}
 		if err != nil {
 			return err

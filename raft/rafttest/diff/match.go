@@ -15,11 +15,13 @@ func (w *simulation) compareMessages(p *pair, c *stimulus) {
 	if c.kind == doDeliver && c.m.typ == wire.MsgSnapshot && c.m.term == p.now.term && p.now.lead == c.m.from {
 		p.verified = max(p.verified, c.m.index)
 	}
+
 	for side := range p.out {
 		for i := range p.out[side].messages {
 			w.matchMessage(p, side, &p.out[side].messages[i])
 		}
 	}
+
 	w.explainAll(p, c)
 	for side := range p.unmatched {
 		if len(p.unmatched[side]) > 0 && !p.pending() && w.failure == nil {
@@ -61,6 +63,7 @@ func (w *simulation) sameRound(side int, m, o *message) bool {
 	if side == sideTheirs {
 		ours, theirs = o, m
 	}
+
 	switch {
 	case m.typ != wire.MsgHeartbeat && m.typ != wire.MsgHeartbeatReply, ours.position == theirs.position:
 		return true
@@ -113,7 +116,12 @@ func (w *simulation) explain(p *pair, c *stimulus, side int, m *unmatchedMessage
 		return explainHeartbeatReply(p, side, m)
 	case wire.MsgPreVoteReply:
 		return depEqualTermPreVote, p.takeOther(side, func(o unmatchedMessage) bool {
-			return o.typ == m.typ && o.to == m.to && o.stepNum == m.stepNum && o.reject != m.reject && o.term == m.term && m.term == p.now.term
+			return o.typ == m.typ &&
+				o.to == m.to &&
+				o.stepNum == m.stepNum &&
+				o.reject != m.reject &&
+				o.term == m.term &&
+				m.term == p.now.term
 		})
 	case wire.MsgAppendReply:
 		return explainAppendReply(p, side, m)
@@ -136,6 +144,7 @@ func (w *simulation) explainReadReply(p *pair, side int, m *message) (departure,
 		r := w.nodes[m.to].asked[m.read]
 		return depReadRefused, r == nil || r.refused || r.done
 	}
+
 	switch {
 	case m.reject:
 		p.endedEarly[m.read] = depReadRefused
@@ -165,8 +174,11 @@ func (p *pair) takeOther(side int, match func(unmatchedMessage) bool) bool {
 // commit index.
 func (w *simulation) explainAppend(p *pair, c *stimulus, side int, m *message) (departure, bool) {
 	log := p.ours.log
-	right := m.term == p.now.term && m.commit <= p.now.commit && (m.index == 0 || termAt(log, m.index) == m.logTerm) &&
-		int(m.index)+len(m.entries) <= len(log) && slices.EqualFunc(m.entries, log[m.index:][:len(m.entries)], sameEntry)
+	right := m.term == p.now.term &&
+		m.commit <= p.now.commit &&
+		(m.index == 0 || termAt(log, m.index) == m.logTerm) &&
+		int(m.index)+len(m.entries) <= len(log) &&
+		slices.EqualFunc(m.entries, log[m.index:][:len(m.entries)], sameEntry)
 	switch {
 	case !right:
 		return 0, false

@@ -61,10 +61,18 @@ func sameEntry(a, b wire.Entry) bool {
 }
 
 var typeNames = [...]string{
-	wire.MsgPreVote: "pre-vote", wire.MsgPreVoteReply: "pre-vote-reply", wire.MsgVote: "vote", wire.MsgVoteReply: "vote-reply",
-	wire.MsgAppend: "append", wire.MsgAppendReply: "append-reply", wire.MsgHeartbeat: "heartbeat",
-	wire.MsgHeartbeatReply: "heartbeat-reply", wire.MsgReadIndex: "read-index", wire.MsgReadIndexReply: "read-index-reply",
-	wire.MsgTimeoutNow: "timeout-now", wire.MsgSnapshot: "snapshot",
+	wire.MsgPreVote:        "pre-vote",
+	wire.MsgPreVoteReply:   "pre-vote-reply",
+	wire.MsgVote:           "vote",
+	wire.MsgVoteReply:      "vote-reply",
+	wire.MsgAppend:         "append",
+	wire.MsgAppendReply:    "append-reply",
+	wire.MsgHeartbeat:      "heartbeat",
+	wire.MsgHeartbeatReply: "heartbeat-reply",
+	wire.MsgReadIndex:      "read-index",
+	wire.MsgReadIndexReply: "read-index-reply",
+	wire.MsgTimeoutNow:     "timeout-now",
+	wire.MsgSnapshot:       "snapshot",
 }
 
 // String is the message on one line of a trace.
@@ -88,6 +96,7 @@ func (a *message) String() string {
 			fmt.Fprintf(&b, " %s %d", f.name, f.value)
 		}
 	}
+
 	if a.reject {
 		b.WriteString(" reject")
 	}
@@ -126,8 +135,17 @@ func entriesString(entries []wire.Entry) string {
 // fromOurs translates a message of our core. Read numbers are the caller's to fill in.
 func fromOurs(m *wire.Message) message {
 	c := message{
-		typ: m.Type, from: m.From, to: m.To, term: m.Term, index: m.Index, logTerm: m.LogTerm, commit: m.Commit,
-		hint: m.Hint, hintTerm: m.HintTerm, reject: m.Reject, entries: m.Entries,
+		typ:      m.Type,
+		from:     m.From,
+		to:       m.To,
+		term:     m.Term,
+		index:    m.Index,
+		logTerm:  m.LogTerm,
+		commit:   m.Commit,
+		hint:     m.Hint,
+		hintTerm: m.HintTerm,
+		reject:   m.Reject,
+		entries:  m.Entries,
 	}
 	switch m.Type {
 	case wire.MsgVote, wire.MsgPreVote, wire.MsgVoteReply, wire.MsgPreVoteReply:
@@ -146,9 +164,19 @@ func fromOurs(m *wire.Message) message {
 // toOurs is what our core is given for a message. context is that of a read, commit the sender's commit index.
 func (a *message) toOurs(context uint64, commit wire.Index) wire.Message {
 	m := wire.Message{
-		Group: group,
-		Type:  a.typ, From: a.from, To: a.to, Term: a.term, Index: a.index, LogTerm: a.logTerm, Commit: a.commit,
-		Hint: a.hint, HintTerm: a.hintTerm, Reject: a.reject, Entries: a.entries, Context: context,
+		Group:    group,
+		Type:     a.typ,
+		From:     a.from,
+		To:       a.to,
+		Term:     a.term,
+		Index:    a.index,
+		LogTerm:  a.logTerm,
+		Commit:   a.commit,
+		Hint:     a.hint,
+		HintTerm: a.hintTerm,
+		Reject:   a.reject,
+		Entries:  a.entries,
+		Context:  context,
 	}
 	switch a.typ {
 	case wire.MsgVote, wire.MsgPreVote, wire.MsgVoteReply, wire.MsgPreVoteReply:
@@ -167,10 +195,18 @@ func (a *message) toOurs(context uint64, commit wire.Index) wire.Message {
 }
 
 var toTheirTypes = [...]pb.MessageType{
-	wire.MsgPreVote: pb.MsgPreVote, wire.MsgPreVoteReply: pb.MsgPreVoteResp, wire.MsgVote: pb.MsgVote, wire.MsgVoteReply: pb.MsgVoteResp,
-	wire.MsgAppend: pb.MsgApp, wire.MsgAppendReply: pb.MsgAppResp, wire.MsgHeartbeat: pb.MsgHeartbeat,
-	wire.MsgHeartbeatReply: pb.MsgHeartbeatResp, wire.MsgReadIndex: pb.MsgReadIndex,
-	wire.MsgReadIndexReply: pb.MsgReadIndexResp, wire.MsgTimeoutNow: pb.MsgTimeoutNow, wire.MsgSnapshot: pb.MsgSnap,
+	wire.MsgPreVote:        pb.MsgPreVote,
+	wire.MsgPreVoteReply:   pb.MsgPreVoteResp,
+	wire.MsgVote:           pb.MsgVote,
+	wire.MsgVoteReply:      pb.MsgVoteResp,
+	wire.MsgAppend:         pb.MsgApp,
+	wire.MsgAppendReply:    pb.MsgAppResp,
+	wire.MsgHeartbeat:      pb.MsgHeartbeat,
+	wire.MsgHeartbeatReply: pb.MsgHeartbeatResp,
+	wire.MsgReadIndex:      pb.MsgReadIndex,
+	wire.MsgReadIndexReply: pb.MsgReadIndexResp,
+	wire.MsgTimeoutNow:     pb.MsgTimeoutNow,
+	wire.MsgSnapshot:       pb.MsgSnap,
 }
 
 // fromTheirs translates a message of the reference.
@@ -179,9 +215,15 @@ func fromTheirs(m *pb.Message) message {
 	if typ == 0 {
 		panic(fmt.Sprintf("the reference says %s, for which there is no translation", m))
 	}
+
 	c := message{
-		typ: typ, from: wire.NodeID(m.GetFrom()), to: wire.NodeID(m.GetTo()), term: wire.Term(m.GetTerm()),
-		index: wire.Index(m.GetIndex()), commit: wire.Index(m.GetCommit()), reject: m.GetReject(),
+		typ:    typ,
+		from:   wire.NodeID(m.GetFrom()),
+		to:     wire.NodeID(m.GetTo()),
+		term:   wire.Term(m.GetTerm()),
+		index:  wire.Index(m.GetIndex()),
+		commit: wire.Index(m.GetCommit()),
+		reject: m.GetReject(),
 	}
 	switch typ {
 	case wire.MsgVote, wire.MsgPreVote:
@@ -210,8 +252,14 @@ func fromTheirs(m *pb.Message) message {
 // toTheirs is what the reference is given for a message.
 func (a *message) toTheirs() *pb.Message {
 	m := &pb.Message{
-		Type: toTheirTypes[a.typ].Enum(), From: new(uint64(a.from)), To: new(uint64(a.to)), Term: new(uint64(a.term)),
-		Index: new(uint64(a.index)), LogTerm: new(uint64(a.logTerm)), Commit: new(uint64(a.commit)), Reject: new(a.reject),
+		Type:    toTheirTypes[a.typ].Enum(),
+		From:    new(uint64(a.from)),
+		To:      new(uint64(a.to)),
+		Term:    new(uint64(a.term)),
+		Index:   new(uint64(a.index)),
+		LogTerm: new(uint64(a.logTerm)),
+		Commit:  new(uint64(a.commit)),
+		Reject:  new(a.reject),
 	}
 	switch a.typ {
 	case wire.MsgVote:
@@ -250,7 +298,12 @@ func readContext(n uint64) []byte { return binary.LittleEndian.AppendUint64(nil,
 func entriesFromTheirs(list []*pb.Entry) []wire.Entry {
 	out := make([]wire.Entry, len(list))
 	for i, e := range list {
-		w := wire.Entry{Term: wire.Term(e.GetTerm()), Index: wire.Index(e.GetIndex()), Kind: wire.EntryData, Data: e.GetData()}
+		w := wire.Entry{
+			Term:  wire.Term(e.GetTerm()),
+			Index: wire.Index(e.GetIndex()),
+			Kind:  wire.EntryData,
+			Data:  e.GetData(),
+		}
 		switch {
 		case e.GetType() == pb.EntryConfChangeV2:
 			cc := readTheirChange(e)
@@ -271,7 +324,9 @@ func entriesToTheirs(list []wire.Entry) []*pb.Entry {
 	out := make([]*pb.Entry, len(list))
 	for i := range list {
 		e := &array[i]
-		e.Term, e.Index, e.Data, e.Type = new(uint64(list[i].Term)), new(uint64(list[i].Index)), list[i].Data, pb.EntryNormal.Enum()
+		e.Term, e.Index, e.Data, e.Type = new(uint64(list[i].Term)), new(
+			uint64(list[i].Index),
+		), list[i].Data, pb.EntryNormal.Enum()
 		if list[i].Kind == wire.EntryChange {
 			e.Type = pb.EntryConfChangeV2.Enum()
 			e.Data, _ = proto.Marshal(changeToTheirs(list[i].Data))
@@ -292,7 +347,10 @@ func changeToTheirs(data []byte) *pb.ConfChangeV2 {
 	set := wire.ReadChangeSet(wire.NewReader(data))
 	cc := &pb.ConfChangeV2{}
 	for _, ch := range set.Changes {
-		cc.Changes = append(cc.Changes, &pb.ConfChangeSingle{Type: theirChanges[ch.Kind].Enum(), NodeId: new(uint64(ch.Node))})
+		cc.Changes = append(cc.Changes, &pb.ConfChangeSingle{
+			Type:   theirChanges[ch.Kind].Enum(),
+			NodeId: new(uint64(ch.Node)),
+		})
 	}
 	if len(cc.Changes) > 0 {
 		cc.Context = data
@@ -309,13 +367,20 @@ func readTheirChange(e *pb.Entry) *pb.ConfChangeV2 {
 func snapshotToTheirs(s *wire.Snapshot) *pb.Snapshot {
 	m := &s.Membership
 	conf := &pb.ConfState{
-		Voters: ids[uint64](m.Voters), Learners: ids[uint64](m.Learners), VotersOutgoing: ids[uint64](m.Outgoing), LearnersNext: ids[uint64](m.Demoted),
-		AutoLeave: new(m.Joint()),
+		Voters:         ids[uint64](m.Voters),
+		Learners:       ids[uint64](m.Learners),
+		VotersOutgoing: ids[uint64](m.Outgoing),
+		LearnersNext:   ids[uint64](m.Demoted),
+		AutoLeave:      new(m.Joint()),
 	}
 	return &pb.Snapshot{
 		// The data is only the index of the change that made the membership, which the reference does not know.
-		Data:     readContext(uint64(m.Index)),
-		Metadata: &pb.SnapshotMetadata{Index: new(uint64(s.Index)), Term: new(uint64(s.Term)), ConfState: conf},
+		Data: readContext(uint64(m.Index)),
+		Metadata: &pb.SnapshotMetadata{
+			Index:     new(uint64(s.Index)),
+			Term:      new(uint64(s.Term)),
+			ConfState: conf,
+		},
 	}
 }
 
@@ -325,9 +390,11 @@ func snapshotFromTheirs(s *pb.Snapshot) wire.Snapshot {
 	return wire.Snapshot{
 		Index: wire.Index(meta.GetIndex()), Term: wire.Term(meta.GetTerm()),
 		Membership: wire.Membership{
-			Index:  wire.Index(binary.LittleEndian.Uint64(s.GetData())),
-			Voters: ids[wire.NodeID](conf.GetVoters()), Learners: ids[wire.NodeID](conf.GetLearners()),
-			Outgoing: ids[wire.NodeID](conf.GetVotersOutgoing()), Demoted: ids[wire.NodeID](conf.GetLearnersNext()),
+			Index:    wire.Index(binary.LittleEndian.Uint64(s.GetData())),
+			Voters:   ids[wire.NodeID](conf.GetVoters()),
+			Learners: ids[wire.NodeID](conf.GetLearners()),
+			Outgoing: ids[wire.NodeID](conf.GetVotersOutgoing()),
+			Demoted:  ids[wire.NodeID](conf.GetLearnersNext()),
 		},
 	}
 }

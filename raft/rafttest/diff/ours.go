@@ -15,10 +15,11 @@ type ours struct {
 	seed       uint64
 	core       *raft.Core
 	membership wire.Membership // durable
-	applied    wire.Index      // what the state machine holds; it is durable at once, and never ahead of the log on disk
-	pending    []ourWrite
-	ready      raft.Ready
-	installed  wire.Snapshot // the last one
+	// what the state machine holds; it is durable at once, and never ahead of the log on disk
+	applied   wire.Index
+	pending   []ourWrite
+	ready     raft.Ready
+	installed wire.Snapshot // the last one
 }
 
 // maxTurns bounds how often in a row a core may have something ready without being called: beyond it, it spins.
@@ -85,17 +86,28 @@ func (o *ours) drain(stepNum int, out *output) {
 		for i := range rd.Messages {
 			out.messages = append(out.messages, fromOurs(&rd.Messages[i]))
 			if m := &rd.Messages[i]; m.Type == wire.MsgReadIndex || m.Type == wire.MsgReadIndexReply {
-				out.messages[len(out.messages)-1].read = m.Context // the caller knows which read that is
+				// the caller knows which read that is
+				out.messages[len(out.messages)-1].read = m.Context
 			}
 		}
+
 		for _, r := range rd.Reads {
-			out.readResults = append(out.readResults, readResult{read: r.Context, index: r.Index, refused: r.Err != nil})
+			out.readResults = append(out.readResults, readResult{
+				read:    r.Context,
+				index:   r.Index,
+				refused: r.Err != nil,
+			})
 		}
+
 		for _, need := range rd.NeedSnapshot {
 			o.send(need.Node, out)
 		}
 		if rd.Token != 0 {
-			o.pending = append(o.pending, ourWrite{stepNum: stepNum, token: rd.Token, update: rd.Update})
+			o.pending = append(o.pending, ourWrite{
+				stepNum: stepNum,
+				token:   rd.Token,
+				update:  rd.Update,
+			})
 			if rd.Update.ResetTo != 0 {
 				o.pending[len(o.pending)-1].snap = o.installed
 				o.replicaLog.beginReset(&o.installed, o.applied)
@@ -158,6 +170,7 @@ func (o *ours) sync(stepNum int) {
 		o.durable = put(o.durable, u.Entries)
 		n++
 	}
+
 	if n == 0 {
 		return
 	}
@@ -169,9 +182,17 @@ func (o *ours) sync(stepNum int) {
 func (o *ours) state() state {
 	st := o.core.Status()
 	s := state{
-		role: st.Role, term: st.Term, vote: st.Vote, lead: st.Leader, commit: st.Commit, applied: o.applied,
-		transferee: st.Transferee, voters: setOf(st.Membership.Voters), learners: setOf(st.Membership.Learners),
-		outgoing: setOf(st.Membership.Outgoing), demoted: setOf(st.Membership.Demoted),
+		role:       st.Role,
+		term:       st.Term,
+		vote:       st.Vote,
+		lead:       st.Leader,
+		commit:     st.Commit,
+		applied:    o.applied,
+		transferee: st.Transferee,
+		voters:     setOf(st.Membership.Voters),
+		learners:   setOf(st.Membership.Learners),
+		outgoing:   setOf(st.Membership.Outgoing),
+		demoted:    setOf(st.Membership.Demoted),
 	}
 	for i := range st.Followers {
 		f := &st.Followers[i]

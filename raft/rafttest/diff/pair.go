@@ -18,23 +18,30 @@ type pair struct {
 	out         [2]output
 
 	// verified is what the harness believes of the core's field of the same name: the log equals the present leader's up to here.
-	verified       wire.Index
-	rounds         map[wire.Term][]roundMapping // of this node's leaderships
-	reads          map[uint64]uint64            // our number of a forwarded read -> its number in the schedule
-	numbers        map[uint64]uint64            // the other way
-	asked          map[uint64]*read             // reads asked here since the last restart
-	arrivals       map[uint64]uint64            // forwarded reads whose askers count -> our latest round when each first arrived
-	answered       [maxNodes + 1]uint64         // by follower, the highest of our rounds that it has answered
-	readIndex      wire.Index                   // the highest that this follower has got from its present leader
-	heard          [maxNodes + 1]int            // ticks since a leader heard a peer in its term
-	acked          highestAck                   // the last acknowledgement of ours
-	noticed        [maxNodes + 1]notices        // by node, stale requests for our vote to be answered
-	theirNext      [maxNodes + 1]wire.Index     // as state.next, of the reference
-	inStep         [maxNodes + 1]bool           // followers that both halves sent the same to, before this step
-	endedEarly     map[uint64]departure         // forwarded reads that ours ended before the reference, and why
-	waiting        int                          // ticks since something waits for the disk
-	currentStep    int                          // number of the present step
-	roundStartStep int                          // step in which our latest read round began
+	verified wire.Index
+	rounds   map[wire.Term][]roundMapping // of this node's leaderships
+	// our number of a forwarded read -> its number in the schedule
+	reads   map[uint64]uint64
+	numbers map[uint64]uint64 // the other way
+	asked   map[uint64]*read  // reads asked here since the last restart
+	// forwarded reads whose askers count -> our latest round when each first arrived
+	arrivals map[uint64]uint64
+	// by follower, the highest of our rounds that it has answered
+	answered [maxNodes + 1]uint64
+	// the highest that this follower has got from its present leader
+	readIndex wire.Index
+	heard     [maxNodes + 1]int // ticks since a leader heard a peer in its term
+	acked     highestAck        // the last acknowledgement of ours
+	// by node, stale requests for our vote to be answered
+	noticed   [maxNodes + 1]notices
+	theirNext [maxNodes + 1]wire.Index // as state.next, of the reference
+	// followers that both halves sent the same to, before this step
+	inStep [maxNodes + 1]bool
+	// forwarded reads that ours ended before the reference, and why
+	endedEarly     map[uint64]departure
+	waiting        int // ticks since something waits for the disk
+	currentStep    int // number of the present step
+	roundStartStep int // step in which our latest read round began
 }
 
 // highestAck is the highest acknowledgement that our side has sent to a leader.
@@ -79,10 +86,19 @@ var sideNames = [...]string{"ours", "reference"}
 
 func (w *simulation) newPair(id wire.NodeID, initial wire.Membership, seed uint64) *pair {
 	p := &pair{
-		id: id, alive: true,
-		ours:   &ours{replicaLog: newReplicaLog(w.safety[sideOurs].committedUpTo), id: id, seed: seed, membership: initial},
+		id:    id,
+		alive: true,
+		ours: &ours{
+			replicaLog: newReplicaLog(w.safety[sideOurs].committedUpTo),
+			id:         id,
+			seed:       seed,
+			membership: initial,
+		},
 		theirs: newTheirs(id, initial, w.safety[sideTheirs].committedUpTo, w.countDeparture),
-		rounds: map[wire.Term][]roundMapping{}, reads: map[uint64]uint64{}, numbers: map[uint64]uint64{}, // late messages outlive a restart
+		// late messages outlive a restart
+		rounds:  map[wire.Term][]roundMapping{},
+		reads:   map[uint64]uint64{},
+		numbers: map[uint64]uint64{},
 	}
 	p.forget()
 	return p

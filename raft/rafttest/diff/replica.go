@@ -38,7 +38,9 @@ type state struct {
 func (s *state) voting() nodeSet { return s.voters | s.outgoing }
 
 // sameVoters reports whether the same nodes vote in the same halves.
-func (s *state) sameVoters(o *state) bool { return s.voters == o.voters && s.outgoing == o.outgoing }
+func (s *state) sameVoters(o *state) bool {
+	return s.voters == o.voters && s.outgoing == o.outgoing
+}
 
 // nodeSet has bit n for node n.
 type nodeSet uint8

@@ -39,7 +39,11 @@ type history struct {
 }
 
 func newSafety() *safety {
-	return &safety{leaders: map[wire.Term]incarnationOf{}, entries: map[entryID]history{}, votes: map[ballot]wire.NodeID{}}
+	return &safety{
+		leaders: map[wire.Term]incarnationOf{},
+		entries: map[entryID]history{},
+		votes:   map[ballot]wire.NodeID{},
+	}
 }
 
 // committedUpTo returns what is committed up to i.
@@ -49,7 +53,8 @@ func (f *safety) committedUpTo(i wire.Index) []wire.Entry { return f.committed[:
 func (f *safety) restarted(id wire.NodeID, hard wire.HardState, applied wire.Index) error {
 	s := &f.seen[id]
 	if v := f.votes[ballot{id, hard.Term}]; v != 0 && v != hard.Vote {
-		return fmt.Errorf("vote durability: node %d gave %d its vote of term %d and restarts with a vote for %d", id, v, hard.Term, hard.Vote)
+		return fmt.Errorf("vote durability: node %d gave %d its vote of term %d and restarts with a vote for %d",
+			id, v, hard.Term, hard.Vote)
 	}
 	*s = state{term: hard.Term, applied: applied}
 	return nil
@@ -71,6 +76,7 @@ func (f *safety) observe(id wire.NodeID, incarnation int, s *state, l *replicaLo
 	case s.applied < was.applied:
 		return fmt.Errorf("node %d applied %d after %d", id, s.applied, was.applied)
 	}
+
 	if err := f.matching(id, l); err != nil {
 		return err
 	}
@@ -99,7 +105,8 @@ func (f *safety) matching(id wire.NodeID, l *replicaLog) error {
 		case !ok:
 			f.entries[key] = now
 		case old.before != now.before || old.kind != now.kind || !bytes.Equal(old.data, now.data):
-			return fmt.Errorf("log matching: entry %d of term %d differs on node %d, or follows another entry there", e.Index, e.Term, id)
+			return fmt.Errorf("log matching: entry %d of term %d differs on node %d, or follows another entry there",
+				e.Index, e.Term, id)
 		}
 	}
 	l.firstChanged = 0
@@ -133,7 +140,8 @@ func (f *safety) elected(id wire.NodeID, incarnation int, s *state, l *replicaLo
 	f.leaders[s.term] = now
 	for i := range f.committed {
 		if f.committedInTerm[i] < s.term && (i >= len(l.log) || !sameEntry(f.committed[i], l.log[i])) {
-			return fmt.Errorf("leader completeness: node %d leads term %d without entry %d, committed in term %d", id, s.term, i+1, f.committedInTerm[i])
+			return fmt.Errorf("leader completeness: node %d leads term %d without entry %d, committed in term %d",
+				id, s.term, i+1, f.committedInTerm[i])
 		}
 	}
 	return nil
@@ -148,7 +156,8 @@ func (f *safety) checkMessage(m *message, l *replicaLog) error {
 		return f.voted(m, l.hard, m.to)
 	case m.typ == wire.MsgAppendReply && !m.reject && m.index > 0:
 		if int(m.index) > len(l.durable) || l.hard.Term < m.term {
-			return fmt.Errorf("acknowledgement of what is not durable: %s, durable up to %d, term %d", m, len(l.durable), l.hard.Term)
+			return fmt.Errorf("acknowledgement of what is not durable: %s, durable up to %d, term %d",
+				m, len(l.durable), l.hard.Term)
 		}
 	}
 	return nil

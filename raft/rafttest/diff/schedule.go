@@ -50,15 +50,35 @@ const (
 
 // base is the weight of each kind by default.
 var base = [kinds]int{
-	doDeliver: 300, doTick: 20, doTickAll: 12, doSilence: 2, doPropose: 50, doCampaign: 8, doCrash: 5,
-	doRestart: 12, doCut: 5, doHeal: 8, doChange: 24, doTransfer: 8, doRead: 20, doUnreachable: 3, doSync: 30,
-	doCompact: 6, doLag: 5,
+	doDeliver:     300,
+	doTick:        20,
+	doTickAll:     12,
+	doSilence:     2,
+	doPropose:     50,
+	doCampaign:    8,
+	doCrash:       5,
+	doRestart:     12,
+	doCut:         5,
+	doHeal:        8,
+	doChange:      24,
+	doTransfer:    8,
+	doRead:        20,
+	doUnreachable: 3,
+	doSync:        30,
+	doCompact:     6,
+	doLag:         5,
 }
 
 // draw makes a plan. Rates differ widely between seeds, so that each fault has schedules in which it is rare, frequent, or
 // the only one.
 func draw(rng *rand.Rand) plan {
-	p := plan{nodes: 1 + rng.IntN(maxNodes), carrier: rng.IntN(2), steps: 60 + rng.IntN(120), fifo: rng.IntN(3) > 0, sync: 1}
+	p := plan{
+		nodes:   1 + rng.IntN(maxNodes),
+		carrier: rng.IntN(2),
+		steps:   60 + rng.IntN(120),
+		fifo:    rng.IntN(3) > 0,
+		sync:    1,
+	}
 	p.voters = 1 + rng.IntN(p.nodes)
 	if rng.IntN(3) > 0 {
 		p.nodes = max(p.nodes, 3)
@@ -67,6 +87,7 @@ func draw(rng *rand.Rand) plan {
 	if rng.IntN(2) == 0 {
 		p.sync = rng.Float64()
 	}
+
 	if rng.IntN(2) == 0 {
 		p.drop, p.repeat = rng.Float64()*0.3, rng.Float64()*0.2
 	}
@@ -242,6 +263,7 @@ func (w *simulation) transmit() {
 	if !w.plan.fifo {
 		at = w.rng.IntN(len(w.network))
 	}
+
 	f := w.network[at]
 	if w.rng.Float64() >= w.plan.repeat {
 		w.network = slices.Delete(w.network, at, at+1)

@@ -81,7 +81,8 @@ func (w *simulation) failf(p *pair, format string, args ...any) {
 		return
 	}
 	what := fmt.Sprintf(format, args...)
-	w.failure = fmt.Errorf("seed %d, step %d, node %d: %s: %s\n%s  replay: go run . -seed %d -v", w.seed, w.steps, p.id, w.action, what, p.report(), w.seed)
+	w.failure = fmt.Errorf("seed %d, step %d, node %d: %s: %s\n%s  replay: go run . -seed %d -v",
+		w.seed, w.steps, p.id, w.action, what, p.report(), w.seed)
 }
 
 // report shows both halves of p.
@@ -89,7 +90,13 @@ func (p *pair) report() string {
 	defer func() { _ = recover() }() // a core that broke an invariant may not even answer Status
 	const half = "  %-9s %s\n            log %s%s\n"
 	return fmt.Sprintf(half, "ours", new(p.ours.state()), tail(p.ours.log), unmatchedString(p.unmatched[sideOurs])) +
-		fmt.Sprintf(half, "reference", new(p.theirs.state()), tail(p.theirs.log), unmatchedString(p.unmatched[sideTheirs]))
+		fmt.Sprintf(
+			half,
+			"reference",
+			new(p.theirs.state()),
+			tail(p.theirs.log),
+			unmatchedString(p.unmatched[sideTheirs]),
+		)
 }
 
 func unmatchedString(list []unmatchedMessage) string {
@@ -119,6 +126,7 @@ func (w *simulation) settle(p *pair, c *stimulus) {
 	if leads(&p.now) && p.now.outgoing != 0 && p.before.outgoing == 0 {
 		w.total.joints++
 	}
+
 	w.translateReadIDs(p, c)
 	p.recordRounds()
 	w.fillRounds(p)
@@ -130,7 +138,8 @@ func (w *simulation) settle(p *pair, c *stimulus) {
 	w.maxCommit = max(w.maxCommit, p.now.commit)
 	w.post(p)
 	if w.trace != nil {
-		w.tracef("      %d: %s, log to %d, writes %d/%d\n", p.id, p.now.String(), len(p.ours.log), len(p.ours.pending), len(p.theirs.pending))
+		w.tracef("      %d: %s, log to %d, writes %d/%d\n",
+			p.id, p.now.String(), len(p.ours.log), len(p.ours.pending), len(p.theirs.pending))
 	}
 	p.out[sideOurs].reset()
 	p.out[sideTheirs].reset()
@@ -218,7 +227,8 @@ func (w *simulation) sync(p *pair, maxWrites int) {
 		w.guard(p, func() {
 			p.ours.sync(stepNum)
 			p.theirs.sync(stepNum, &p.out[sideTheirs])
-			p.theirs.first = max(p.theirs.first, p.ours.first) // the reference leaves compaction to its storage
+			// the reference leaves compaction to its storage
+			p.theirs.first = max(p.theirs.first, p.ours.first)
 			w.settle(p, &stimulus{kind: doSync})
 		})
 		w.compareDisks(p)

@@ -22,22 +22,28 @@ func (w *simulation) deliver(f inFlightMessage) {
 		w.reportSnapshotLost(&f.message)
 		return
 	}
+
 	w.action = "deliver " + typeNames[f.typ]
 	if w.trace != nil {
 		w.action = "deliver " + f.String()
 		w.tracef("%5d %s\n", w.steps, w.action)
 	}
+
 	m := &f.message
 	if m.typ == wire.MsgTimeoutNow {
 		w.equalizeApplied(p)
 	}
+
 	w.act(p, &stimulus{kind: doDeliver, m: m}, func() {
 		if (m.typ == wire.MsgVote || m.typ == wire.MsgSnapshot) && m.term < p.now.term {
 			p.expectTermNotice(m.from)
 		}
-		if p.now.role == raft.Leader && m.term == p.now.term && (m.typ == wire.MsgAppendReply || m.typ == wire.MsgHeartbeatReply) {
+		if p.now.role == raft.Leader &&
+			m.term == p.now.term &&
+			(m.typ == wire.MsgAppendReply || m.typ == wire.MsgHeartbeatReply) {
 			p.heard[m.from] = 0
 		}
+
 		p.recordReadMessage(m)
 		must(p.ours.core.Step(m.toOurs(w.context(m), f.commit)))
 		if m.typ == wire.MsgSnapshot && p.ours.install(m.snap) {
@@ -84,7 +90,10 @@ func (w *simulation) deliverTheirs(p *pair, m *message) {
 	case m.typ == wire.MsgReadIndex && (s.role != raft.Leader || m.term != s.term):
 		w.countDeparture(depReadNotLeader)
 		return
-	case m.typ == wire.MsgAppend && m.term >= s.term && m.index < s.commit && m.index+wire.Index(len(m.entries)) > s.commit:
+	case m.typ == wire.MsgAppend &&
+		m.term >= s.term &&
+		m.index < s.commit &&
+		m.index+wire.Index(len(m.entries)) > s.commit:
 		w.countDeparture(depAppendBeyondCommit)
 		cut := *m
 		cut.index, cut.logTerm = s.commit, termAt(p.theirs.log, s.commit)
@@ -128,11 +137,13 @@ func (w *simulation) tick(p *pair) {
 	if !p.pending() {
 		p.waiting = 0
 	}
+
 	w.describe("tick %d", p.id)
 	w.equalizeApplied(p)
 	for n := range p.heard {
 		p.heard[n]++
 	}
+
 	w.act(p, &stimulus{kind: doTick}, func() {
 		was := p.ours.core.Status()
 		p.ours.core.Tick()
@@ -248,6 +259,7 @@ func (w *simulation) applyCommitHint(p *pair, m *message) bool {
 	if s.Commit > m.commitHint || termAt(p.ours.log, m.commitHint) != m.commitHintTerm {
 		w.failf(p, "commit index %d after advice %d of term %d", s.Commit, m.commitHint, m.commitHintTerm)
 	}
+
 	w.countDeparture(depCommitAdvice)
 	*theirs = uint64(s.Commit)
 	grant := (m.typ == wire.MsgVoteReply || m.typ == wire.MsgPreVoteReply) && !m.reject
@@ -272,14 +284,26 @@ func (w *simulation) loseElection(p *pair) {
 		case s.role != raft.PreCandidate:
 			return
 		}
-		p.theirs.step(&pb.Message{Type: typ.Enum(), From: new(uint64(n)), To: new(uint64(p.id)), Term: new(uint64(s.term)), Reject: new(true)})
+
+		p.theirs.step(&pb.Message{
+			Type:   typ.Enum(),
+			From:   new(uint64(n)),
+			To:     new(uint64(p.id)),
+			Term:   new(uint64(s.term)),
+			Reject: new(true),
+		})
 	}
 }
 
 // recount makes the reference count the votes that it has again.
 func (w *simulation) recount(p *pair) {
 	s := p.theirs.state()
-	m := &pb.Message{Type: pb.MsgVoteResp.Enum(), From: new(uint64(p.id)), To: new(uint64(p.id)), Term: new(uint64(s.term))}
+	m := &pb.Message{
+		Type: pb.MsgVoteResp.Enum(),
+		From: new(uint64(p.id)),
+		To:   new(uint64(p.id)),
+		Term: new(uint64(s.term)),
+	}
 	if s.role == raft.PreCandidate {
 		m.Type = pb.MsgPreVoteResp.Enum()
 		m.Term = new(uint64(s.term) + 1)
@@ -294,17 +318,28 @@ func (w *simulation) alignState(p *pair, c *stimulus) {
 	switch {
 	case c.kind == doTick && leads(was) && !leads(&p.now) && leads(&theirs):
 		w.alignQuorumClock(p)
-	case p.now.role == raft.Follower && theirs.role == raft.PreCandidate && c.kind == doDeliver && c.m.typ == wire.MsgVote &&
-		p.now.vote == c.m.from && p.now.term == theirs.term:
+	case p.now.role == raft.Follower &&
+		theirs.role == raft.PreCandidate &&
+		c.kind == doDeliver &&
+		c.m.typ == wire.MsgVote &&
+		p.now.vote == c.m.from &&
+		p.now.term == theirs.term:
 		w.countDeparture(depPreCandidateYields)
 		w.loseElection(p)
-	case p.now.role == raft.Follower && theirs.role != raft.Follower && !p.now.voting().has(p.id) && was.voting().has(p.id):
+	case p.now.role == raft.Follower &&
+		theirs.role != raft.Follower &&
+		!p.now.voting().has(p.id) &&
+		was.voting().has(p.id):
 		w.countDeparture(depRemovedYields)
 		w.loseElection(p)
 	case !was.sameVoters(&p.now) && was.role != raft.Follower && p.now.role != theirs.role && !leads(&theirs):
 		w.countDeparture(depCountAtChange)
 		w.recount(p)
-	case leads(was) && was.transferee != 0 && p.now.transferee == 0 && theirs.transferee == was.transferee && transferCannotSucceed(p, c, was.transferee):
+	case leads(was) &&
+		was.transferee != 0 &&
+		p.now.transferee == 0 &&
+		theirs.transferee == was.transferee &&
+		transferCannotSucceed(p, c, was.transferee):
 		w.countDeparture(depTransferDeclined)
 		p.theirs.node.TransferLeader(uint64(p.id))
 	default:
@@ -321,13 +356,17 @@ func (w *simulation) alignQuorumClock(p *pair) {
 			heard |= 1 << n
 		}
 	}
+
 	hasMajority := func(half nodeSet) bool { return 2*len((half&heard).list()) > len(half.list()) }
 	if s := &p.before; hasMajority(s.voters) && (s.outgoing == 0 || hasMajority(s.outgoing)) {
-		w.failf(p, "steps down although %v of voters %v, outgoing %v, were heard within an election timeout", heard.list(), s.voters.list(), s.outgoing.list())
+		w.failf(p, "steps down although %v of voters %v, outgoing %v, were heard within an election timeout",
+			heard.list(), s.voters.list(), s.outgoing.list())
 		return
 	}
+
 	w.countDeparture(depQuorumClock)
-	local := ^uint64(0) // the name of the reference's own append thread, which may send local messages
+	// the name of the reference's own append thread, which may send local messages
+	local := ^uint64(0)
 	for range 2 {
 		p.theirs.step(&pb.Message{Type: pb.MsgCheckQuorum.Enum(), From: new(local)})
 	}
@@ -336,7 +375,10 @@ func (w *simulation) alignQuorumClock(p *pair) {
 // alignLeave asks the reference to leave its joint configuration when ours has done so and it has not.
 func (w *simulation) alignLeave(p *pair) {
 	ours, theirs := p.ours.log, p.theirs.log
-	if !leads(&p.now) || len(ours) <= len(theirs) || ours[len(theirs)].Kind != wire.EntryChange || p.theirs.conf.GetVotersOutgoing() == nil {
+	if !leads(&p.now) ||
+		len(ours) <= len(theirs) ||
+		ours[len(theirs)].Kind != wire.EntryChange ||
+		p.theirs.conf.GetVotersOutgoing() == nil {
 		return
 	}
 	if set := wire.ReadChangeSet(wire.NewReader(ours[len(theirs)].Data)); len(set.Changes) > 0 {
@@ -346,6 +388,7 @@ func (w *simulation) alignLeave(p *pair) {
 		w.failf(p, "ours leaves a joint configuration before the reference does")
 		return
 	}
+
 	w.countDeparture(depLeaveSooner)
 	if err := p.theirs.node.ProposeConfChange(&pb.ConfChangeV2{}); err != nil {
 		w.failf(p, "ours leaves a joint configuration, the reference says %v", err)

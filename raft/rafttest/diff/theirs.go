@@ -38,19 +38,39 @@ type theirWrite struct {
 	held []*pb.Message
 }
 
-func newTheirs(id wire.NodeID, initial wire.Membership, committedUpTo func(wire.Index) []wire.Entry, countDeparture func(departure)) *theirs {
+func newTheirs(
+	id wire.NodeID,
+	initial wire.Membership,
+	committedUpTo func(wire.Index) []wire.Entry,
+	countDeparture func(departure),
+) *theirs {
 	conf := &pb.ConfState{Voters: ids[uint64](initial.Voters)}
-	return &theirs{replicaLog: newReplicaLog(committedUpTo), id: id, conf: conf, countDeparture: countDeparture}
+	return &theirs{
+		replicaLog:     newReplicaLog(committedUpTo),
+		id:             id,
+		conf:           conf,
+		countDeparture: countDeparture,
+	}
 }
 
 // start makes a RawNode from what is durable, with a commit index that is durable on both sides.
 func (t *theirs) start(commit wire.Index) {
 	t.hard.Commit = max(commit, t.applied)
 	node, err := etcd.NewRawNode(&etcd.Config{
-		ID: uint64(t.id), ElectionTick: electionTicks, HeartbeatTick: 1, Storage: t, Applied: uint64(t.applied),
-		AsyncStorageWrites: true, MaxSizePerMsg: math.MaxUint64, MaxCommittedSizePerReady: math.MaxUint64,
-		MaxInflightMsgs: raft.DefaultMaxInflightMessages, CheckQuorum: true, PreVote: true, StepDownOnRemoval: true,
-		DisableProposalForwarding: true, Logger: quietLogger{},
+		ID:                        uint64(t.id),
+		ElectionTick:              electionTicks,
+		HeartbeatTick:             1,
+		Storage:                   t,
+		Applied:                   uint64(t.applied),
+		AsyncStorageWrites:        true,
+		MaxSizePerMsg:             math.MaxUint64,
+		MaxCommittedSizePerReady:  math.MaxUint64,
+		MaxInflightMsgs:           raft.DefaultMaxInflightMessages,
+		CheckQuorum:               true,
+		PreVote:                   true,
+		StepDownOnRemoval:         true,
+		DisableProposalForwarding: true,
+		Logger:                    quietLogger{},
 	})
 	must(err)
 	t.node = node
@@ -66,7 +86,11 @@ func (t *theirs) crash() {
 
 // InitialState is etcd.Storage, like the methods after it.
 func (t *theirs) InitialState() (*pb.HardState, *pb.ConfState, error) {
-	h := &pb.HardState{Term: new(uint64(t.hard.Term)), Vote: new(uint64(t.hard.Vote)), Commit: new(uint64(t.hard.Commit))}
+	h := &pb.HardState{
+		Term:   new(uint64(t.hard.Term)),
+		Vote:   new(uint64(t.hard.Vote)),
+		Commit: new(uint64(t.hard.Commit)),
+	}
 	return h, t.conf, nil
 }
 
@@ -111,8 +135,12 @@ func (t *theirs) drain(stepNum int, out *output) {
 	for t.node.HasReady() {
 		rd := t.node.Ready()
 		for _, r := range rd.ReadStates {
-			out.readResults = append(out.readResults, readResult{read: binary.LittleEndian.Uint64(r.RequestCtx), index: wire.Index(r.Index)})
+			out.readResults = append(out.readResults, readResult{
+				read:  binary.LittleEndian.Uint64(r.RequestCtx),
+				index: wire.Index(r.Index),
+			})
 		}
+
 		var votes []*pb.Message
 		for _, m := range rd.Messages {
 			switch m.GetType() {
@@ -164,6 +192,7 @@ func (t *theirs) write(stepNum int, m *pb.Message, out *output) {
 		t.replicaLog.beginReset(&snap, t.applied)
 		t.applied, t.conf = snap.Index, s.GetMetadata().GetConfState()
 	}
+
 	entries := entriesFromTheirs(m.GetEntries())
 	t.replicaLog.write(entries)
 	kept := m.Responses[:0:0]
@@ -218,9 +247,12 @@ func (t *theirs) sync(stepNum int, out *output) {
 		t.pending = t.pending[1:]
 		if w.message.Term != nil {
 			t.hard = wire.HardState{
-				Term: wire.Term(w.message.GetTerm()), Vote: wire.NodeID(w.message.GetVote()), Commit: wire.Index(w.message.GetCommit()),
+				Term:   wire.Term(w.message.GetTerm()),
+				Vote:   wire.NodeID(w.message.GetVote()),
+				Commit: wire.Index(w.message.GetCommit()),
 			}
 		}
+
 		if s := w.message.GetSnapshot(); s != nil {
 			snap := snapshotFromTheirs(s)
 			t.replicaLog.finishReset(&snap)
@@ -230,7 +262,8 @@ func (t *theirs) sync(stepNum int, out *output) {
 			t.durable = put(t.durable, w.entries)
 			keep := int(w.entries[0].Index) - 1
 			if keep < len(t.disk) {
-				t.disk = t.disk[:keep:keep] // a new array: what was handed out of the old one must not change
+				// a new array: what was handed out of the old one must not change
+				t.disk = t.disk[:keep:keep]
 			}
 			t.disk = append(t.disk, w.message.GetEntries()...)
 		}
@@ -255,8 +288,13 @@ var ourRoles = [...]raft.Role{
 func (t *theirs) state() state {
 	b := t.node.BasicStatus()
 	s := state{
-		role: ourRoles[b.RaftState], term: wire.Term(b.GetTerm()), vote: wire.NodeID(b.GetVote()), lead: wire.NodeID(b.Lead),
-		commit: wire.Index(b.GetCommit()), applied: t.applied, transferee: wire.NodeID(b.LeadTransferee),
+		role:       ourRoles[b.RaftState],
+		term:       wire.Term(b.GetTerm()),
+		vote:       wire.NodeID(b.GetVote()),
+		lead:       wire.NodeID(b.Lead),
+		commit:     wire.Index(b.GetCommit()),
+		applied:    t.applied,
+		transferee: wire.NodeID(b.LeadTransferee),
 	}
 	s.voters, s.learners = setOf(t.conf.GetVoters()), setOf(t.conf.GetLearners())
 	s.outgoing, s.demoted = setOf(t.conf.GetVotersOutgoing()), setOf(t.conf.GetLearnersNext())

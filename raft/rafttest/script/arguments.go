@@ -31,7 +31,9 @@ func (a arguments) words() []string {
 }
 
 func (a arguments) flag(name string) bool {
-	return slices.ContainsFunc(a, func(arg Arg) bool { return arg.Key == name && len(arg.Vals) == 0 })
+	return slices.ContainsFunc(a, func(arg Arg) bool {
+		return arg.Key == name && len(arg.Vals) == 0
+	})
 }
 
 func (a arguments) values(key string) ([]string, bool) {
@@ -155,7 +157,11 @@ func (a arguments) message() wire.Message {
 		// index@term:data, or index@term:+kind/node/kind/node for a change (see changes)
 		position, data, _ := strings.Cut(text, ":")
 		index, term, _ := strings.Cut(position, "@")
-		e := wire.Entry{Index: wire.Index(parseNumber(index)), Term: wire.Term(parseNumber(term)), Kind: wire.EntryEmpty}
+		e := wire.Entry{
+			Index: wire.Index(parseNumber(index)),
+			Term:  wire.Term(parseNumber(term)),
+			Kind:  wire.EntryEmpty,
+		}
 		if words, ok := strings.CutPrefix(data, "+"); ok {
 			set, err := changes(strings.Split(words, "/"))
 			if err != nil {

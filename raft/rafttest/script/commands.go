@@ -126,7 +126,9 @@ func onCore(call func(*raft.Core)) func(*Script, arguments) {
 
 // aboutPeer makes a command "WORD N M" of a method of the core.
 func aboutPeer(call func(*raft.Core, wire.NodeID)) func(*Script, arguments) {
-	return func(s *Script, a arguments) { s.cluster.Call(a.node(0), func(c *raft.Core) { call(c, a.node(1)) }) }
+	return func(s *Script, a arguments) {
+		s.cluster.Call(a.node(0), func(c *raft.Core) { call(c, a.node(1)) })
+	}
 }
 
 func (s *Script) cmdNodes(a arguments) {
@@ -139,6 +141,7 @@ func (s *Script) cmdNodes(a arguments) {
 			}
 		}
 	}
+
 	config := raft.Config{
 		ElectionTicks:       int(a.number("election", 10)),
 		HeartbeatTicks:      int(a.number("heartbeat", 1)),
@@ -217,7 +220,9 @@ func (s *Script) cmdElect(a arguments) {
 	s.cluster.Call(n, (*raft.Core).Campaign)
 	for {
 		s.runAutomatic()
-		votes := s.takePackets(func(p *packet) bool { return isVoting(p.m.Type) && (p.m.From == n || p.m.To == n) })
+		votes := s.takePackets(func(p *packet) bool {
+			return isVoting(p.m.Type) && (p.m.From == n || p.m.To == n)
+		})
 		if len(votes) == 0 {
 			return
 		}
@@ -242,7 +247,9 @@ func (s *Script) cmdPropose(a arguments) {
 		} else {
 			data = []byte(a.word(1))
 		}
-		if !s.propose(n, s.level != quiet, func(c *raft.Core) (wire.Index, wire.Term, error) { return c.Propose(data) }) {
+		if !s.propose(n, s.level != quiet, func(c *raft.Core) (wire.Index, wire.Term, error) {
+			return c.Propose(data)
+		}) {
 			return
 		}
 	}
@@ -250,7 +257,9 @@ func (s *Script) cmdPropose(a arguments) {
 
 func (s *Script) cmdChange(a arguments) {
 	if set, err := changes(a.words()[1:]); !s.failed(err) {
-		s.propose(a.node(0), true, func(c *raft.Core) (wire.Index, wire.Term, error) { return c.ProposeChange(set) })
+		s.propose(a.node(0), true, func(c *raft.Core) (wire.Index, wire.Term, error) {
+			return c.ProposeChange(set)
+		})
 	}
 }
 

@@ -163,9 +163,11 @@ func (s *Script) cmdStatus(a arguments) {
 			fmt.Fprintf(&s.out, "%s is down\n", n)
 			continue
 		}
+
 		st := s.cluster.Status(n)
 		fmt.Fprintf(&s.out, "%s %s term %d vote %s leader %s commit %d applied %d last %d, %s\n", n, st.Role, st.Term,
-			rafttest.FormatNode(st.Vote), rafttest.FormatNode(st.Leader), st.Commit, st.Applied, st.Last, rafttest.FormatMembership(&st.Membership))
+			rafttest.FormatNode(st.Vote), rafttest.FormatNode(st.Leader), st.Commit, st.Applied, st.Last,
+			rafttest.FormatMembership(&st.Membership))
 		if st.WaitingReads > 0 {
 			fmt.Fprintf(&s.out, "  %s waiting\n", rafttest.Plural(st.WaitingReads, "read"))
 		}
@@ -175,6 +177,7 @@ func (s *Script) cmdStatus(a arguments) {
 		if st.Err != nil {
 			fmt.Fprintf(&s.out, "  stopped: %v\n", st.Err)
 		}
+
 		s.out.WriteString(rafttest.FormatProgress(&st))
 		if p := s.cluster.Promotable(n); st.Role == raft.Leader && len(p) > 0 {
 			fmt.Fprintf(&s.out, "  promotable %v\n", p)
@@ -205,16 +208,19 @@ func (s *Script) cmdLog(a arguments) {
 		if first > 1 {
 			fmt.Fprintf(&s.out, "(to %d compacted) ", first-1)
 		}
+
 		entries, err := d.Entries(nil, first, last+1, 1<<30)
 		if s.failed(err) {
 			return
 		}
+
 		for i := range entries {
 			if i > 0 {
 				s.out.WriteString(", ")
 			}
 			s.out.WriteString(rafttest.FormatEntry(&entries[i]))
 		}
+
 		for i := range d.Pending() {
 			u := d.Queued(i)
 			fmt.Fprintf(&s.out, " | #%d %s", d.Token(i), rafttest.FormatUpdate(&u))

@@ -61,8 +61,11 @@ const (
 // New returns a script without nodes.
 func New() *Script {
 	return &Script{
-		cuts: map[route]bool{}, manualDisk: map[wire.NodeID]bool{}, manualApply: map[wire.NodeID]bool{},
-		synced: map[wire.NodeID]raft.Token{}, arrived: map[wire.NodeID]rafttest.Transfer{},
+		cuts:        map[route]bool{},
+		manualDisk:  map[wire.NodeID]bool{},
+		manualApply: map[wire.NodeID]bool{},
+		synced:      map[wire.NodeID]raft.Token{},
+		arrived:     map[wire.NodeID]rafttest.Transfer{},
 	}
 }
 
@@ -77,6 +80,7 @@ func (s *Script) Run(name string, args []Arg) string {
 	if s.cluster == nil && name != "nodes" {
 		return "the first command is nodes"
 	}
+
 	s.level = cmd.shows
 	a := arguments(args)
 	for l, word := range []string{"quiet", "brief", "full"} {
@@ -84,6 +88,7 @@ func (s *Script) Run(name string, args []Arg) string {
 			s.level = level(l)
 		}
 	}
+
 	cmd.run(s, a)
 	s.runAutomatic()
 	if s.cluster.Err() != nil && !s.reported {
@@ -157,8 +162,10 @@ func (s *Script) show(e *rafttest.Event) {
 		return
 	}
 	switch e.Kind {
-	case rafttest.EventState, rafttest.EventMembership, rafttest.EventApply, rafttest.EventReadDone, rafttest.EventCrash, rafttest.EventStart,
-		rafttest.EventNeed, rafttest.EventSnapshot, rafttest.EventInstall, rafttest.EventInstalled, rafttest.EventAbandoned,
+	case rafttest.EventState, rafttest.EventMembership, rafttest.EventApply, rafttest.EventReadDone,
+		rafttest.EventCrash, rafttest.EventStart,
+		rafttest.EventNeed, rafttest.EventSnapshot, rafttest.EventInstall, rafttest.EventInstalled,
+		rafttest.EventAbandoned,
 		rafttest.EventAsleep, rafttest.EventAwake:
 	case rafttest.EventRead:
 		return // the command itself says it
@@ -167,8 +174,10 @@ func (s *Script) show(e *rafttest.Event) {
 			return
 		}
 	}
+
 	r := s.cluster.Model().Replica(e.Node)
-	if e.Kind == rafttest.EventApply && e.Entry.Kind != wire.EntryData || e.Kind == rafttest.EventState && r.Was == r.Now {
+	if e.Kind == rafttest.EventApply && e.Entry.Kind != wire.EntryData ||
+		e.Kind == rafttest.EventState && r.Was == r.Now {
 		return // it shows in the applied index and the membership
 	}
 	fmt.Fprintln(&s.out, e.String())

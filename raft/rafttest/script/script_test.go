@@ -44,6 +44,7 @@ func TestMistakes(t *testing.T) {
 	if out := s.Run("status", nil); !strings.Contains(out, "first command is nodes") {
 		t.Error(out)
 	}
+
 	s.Run("nodes", words("2"))
 	for line, want := range map[string]string{
 		"fly 1":            "unknown command",

@@ -61,6 +61,7 @@ func (s *Script) cmdReceive(a arguments) {
 	if a.flag("keep") {
 		s.transit = append(s.transit, t)
 	}
+
 	switch wanted, err := s.cluster.Receive(t); {
 	case err != nil:
 		fmt.Fprintf(&s.out, "%s answers: %v\n", n, err)

@@ -35,7 +35,8 @@ func readEvents(in io.Reader, f func(e event, line []byte) error) error {
 
 // printEvents prints the result of each package, and the output of each test that has failed or never ended. It copies results to keep.
 func printEvents(in io.Reader, keep, out io.Writer) error {
-	pending := map[string][]event{} // the output of each package, without that of the tests that have passed
+	// the output of each package, without that of the tests that have passed
+	pending := map[string][]event{}
 	return readEvents(in, func(e event, line []byte) (err error) {
 		switch {
 		case e.Package == "":
@@ -47,9 +48,12 @@ func printEvents(in io.Reader, keep, out io.Writer) error {
 		case e.Action != "pass" && e.Action != "fail" && e.Action != "skip":
 		case e.Test != "":
 			if e.Action != "fail" {
-				pending[e.Package] = slices.DeleteFunc(pending[e.Package], func(o event) bool { return o.Test == e.Test })
+				pending[e.Package] = slices.DeleteFunc(pending[e.Package], func(o event) bool {
+					return o.Test == e.Test
+				})
 			}
-			_, err = fmt.Fprintf(keep, "%s\n", line) // one write, since several steps append to the file
+			// one write, since several steps append to the file
+			_, err = fmt.Fprintf(keep, "%s\n", line)
 		case e.Action != "skip": // a package is skipped if it has no tests
 			for _, o := range pending[e.Package] {
 				if e.Action == "fail" || strings.HasPrefix(o.Output, "ok ") {
@@ -82,11 +86,15 @@ func report(events io.Reader, tests []test, tags []string, out io.Writer) error 
 	if err != nil {
 		return err
 	}
-	slowest := slices.SortedFunc(maps.Keys(passed), func(a, b string) int { return cmp.Compare(passed[b], passed[a]) })
+
+	slowest := slices.SortedFunc(maps.Keys(passed), func(a, b string) int {
+		return cmp.Compare(passed[b], passed[a])
+	})
 	fmt.Fprintln(out, "The slowest tests, in wall time:")
 	for _, name := range slowest[:min(10, len(slowest))] {
 		fmt.Fprintf(out, "%6.1f s  %s\n", passed[name], name)
 	}
+
 	for _, t := range tests {
 		name := t.pkg() + " " + t.name
 		if _, ok := passed[name]; ok || failed[name] || len(tags) == 0 {
@@ -97,6 +105,7 @@ func report(events io.Reader, tests []test, tags []string, out io.Writer) error 
 			failed[name] = true
 		}
 	}
+
 	maps.DeleteFunc(passed, func(name string, _ float64) bool { return failed[name] })
 	fmt.Fprintf(out, "%d passed, %d failed\n", len(passed), len(failed))
 	if len(failed) > 0 {

@@ -50,7 +50,9 @@ func findTests(root string) (tests []test, err error) {
 			}
 		case strings.HasSuffix(name, "_test.go"):
 			source, err := fs.ReadFile(files, name)
-			main := !slices.ContainsFunc(nested, func(module string) bool { return strings.HasPrefix(name, module) })
+			main := !slices.ContainsFunc(nested, func(module string) bool {
+				return strings.HasPrefix(name, module)
+			})
 			for _, match := range testFunction.FindAllSubmatch(source, -1) {
 				tests = append(tests, test{root, path.Dir(name), path.Base(name), string(match[1]), main})
 			}

@@ -65,6 +65,7 @@ func TestChangedPackagesRunAndTheOthersTakeTurns(t *testing.T) {
 	for i := range 40 {
 		fmt.Fprintf(&all, "p%d search%d\n", i/4, i)
 	}
+
 	choose := func(commit int, changed map[string]bool) string {
 		var out strings.Builder
 		err := (turns{fmt.Sprint(commit), changed, 4}).filter(strings.NewReader(all.String()), &out)
@@ -83,6 +84,7 @@ func TestChangedPackagesRunAndTheOthersTakeTurns(t *testing.T) {
 			seen[line] = true
 		}
 	}
+
 	if len(seen) != 40 {
 		t.Errorf("only %d of 40 searches had a turn", len(seen))
 	}

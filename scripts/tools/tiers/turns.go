@@ -30,15 +30,24 @@ func turnsFromGit(oneIn uint64) (turns, error) {
 	if err != nil {
 		return turns{}, err
 	}
+
 	committed, err := strconv.ParseInt(head[1], 10, 64)
 	if err != nil {
 		return turns{}, err
 	}
+
 	old, err := git("rev-list", "-1", fmt.Sprint("--min-age=", committed-int64(recent.Seconds())), "HEAD")
 	if err != nil {
 		return turns{}, err
 	}
-	files, err := git("diff", "--name-only", "--no-renames", cmp.Or(os.Getenv("GATE_BASE"), strings.Join(old, ""), "HEAD"), "--")
+
+	files, err := git(
+		"diff",
+		"--name-only",
+		"--no-renames",
+		cmp.Or(os.Getenv("GATE_BASE"), strings.Join(old, ""), "HEAD"),
+		"--",
+	)
 	t := turns{commit: head[0], changed: map[string]bool{}, oneIn: oneIn}
 	for _, file := range files {
 		t.changed[path.Dir(file)] = true
@@ -60,8 +69,11 @@ func (t turns) filter(in io.Reader, out io.Writer) error {
 	if err != nil {
 		return err
 	}
+
 	lines := slices.Collect(strings.Lines(string(text)))
-	rank := func(line string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(t.commit+line))) }
+	rank := func(line string) string {
+		return fmt.Sprintf("%x", sha256.Sum256([]byte(t.commit+line)))
+	}
 	slices.SortFunc(lines, func(a, b string) int { return cmp.Compare(rank(a), rank(b)) })
 	var changed, others []string
 	for _, line := range lines {
@@ -71,6 +83,7 @@ func (t turns) filter(in io.Reader, out io.Writer) error {
 			others = append(others, line)
 		}
 	}
+
 	share := func(n int) int { return (n + int(t.oneIn) - 1) / int(t.oneIn) }
 	chosen := slices.Concat(changed, others[:share(len(others))])
 	chosen = chosen[:min(len(chosen), 2*share(len(lines)))]

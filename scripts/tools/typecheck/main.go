@@ -49,7 +49,8 @@ func (p *listed) check(positions *token.FileSet, arch string) error {
 		Importer: p, Sizes: types.SizesFor("gc", arch), IgnoreFuncBodies: p.DepOnly,
 		Error: func(err error) { faults = append(faults, err) },
 	}
-	p.checked[p.ImportPath], _ = config.Check(p.ImportPath, positions, files, nil) // the error is the first of faults
+	// the error is the first of faults
+	p.checked[p.ImportPath], _ = config.Check(p.ImportPath, positions, files, nil)
 	return errors.Join(faults...)
 }
 
@@ -58,6 +59,7 @@ func main() {
 	if len(os.Args) != 2 {
 		log.Fatal("usage: go list -deps -json PACKAGES | typecheck GOARCH")
 	}
+
 	positions := token.NewFileSet()
 	checked := map[string]*types.Package{}
 	var faults error

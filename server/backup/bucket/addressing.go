@@ -54,7 +54,8 @@ func (a *addressing) do(call func() error) error {
 	}
 	a.demanded.Store(true)
 	err = call()
-	if err != nil && minio.ToErrorResponse(err).Code == "" { // nothing answers there, so the next call asks the endpoint again
+	// nothing answers there, so the next call asks the endpoint again
+	if err != nil && minio.ToErrorResponse(err).Code == "" {
 		a.demanded.Store(false)
 	}
 	return err

@@ -24,7 +24,11 @@ import (
 )
 
 var (
-	realEndpoint    = flag.String("s3-endpoint", "", "also test the contract at this `URL`, in its bucket "+s3test.Bucket+"; objects stay there")
+	realEndpoint = flag.String(
+		"s3-endpoint",
+		"",
+		"also test the contract at this `URL`, in its bucket "+s3test.Bucket+"; objects stay there",
+	)
 	realCredentials = flag.String("s3-credentials", "", "the `FILE` with the key for -s3-endpoint")
 )
 
@@ -264,7 +268,11 @@ func TestDirectoryRemovesLeftovers(t *testing.T) {
 	wantError(t, "put", b.Put(t.Context(), "c/f/b", iotest.ErrReader(io.ErrClosedPipe)), "closed pipe")
 	old := filepath.Join(root, ".partial", "old")
 	young := filepath.Join(root, ".partial", "young")
-	must(t, errors.Join(os.WriteFile(old, nil, 0o600), os.WriteFile(young, nil, 0o600), os.Chtimes(old, time.Time{}, time.Now().Add(-25*time.Hour))))
+	must(t, errors.Join(
+		os.WriteFile(old, nil, 0o600),
+		os.WriteFile(young, nil, 0o600),
+		os.Chtimes(old, time.Time{}, time.Now().Add(-25*time.Hour)),
+	))
 	must(t, b.Delete(t.Context(), []string{"c/f/life/a"}))
 	partial, _ := filepath.Glob(filepath.Join(root, ".partial", "*"))
 	folders, err := os.ReadDir(filepath.Join(root, "c", "f"))

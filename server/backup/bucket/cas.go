@@ -26,15 +26,19 @@ func trustedCAs(system *x509.CertPool) (pool *x509.CertPool, err error) {
 			return nil, err
 		}
 	}
+
 	path := getenv(caBundleEnv)
 	if path == "" {
 		return pool, nil
 	}
+
 	text, err := textutil.ReadFile(path, maxBundle)
 	if err != nil {
 		return nil, fmt.Errorf("read %s: %w", caBundleEnv, err)
 	}
-	if text != "" && !pool.AppendCertsFromPEM([]byte(text)) { // a mount that is optional leaves an empty file
+
+	// a mount that is optional leaves an empty file
+	if text != "" && !pool.AppendCertsFromPEM([]byte(text)) {
 		return nil, fmt.Errorf("%s names %s, which has no certificate in PEM", caBundleEnv, path)
 	}
 	return pool, nil

@@ -25,8 +25,10 @@ const (
 
 // assignment matches a line that sets a part of a key, also as sh, cmd and PowerShell do. If the value has no quotes, a comment may follow
 // it after a space.
-var assignment = regexp.MustCompile(`(?i)^(?:export\s+|set\s+"?|\$env:)?(` + idName + `|` + secretName + `|` + tokenName + `)` +
-	`[\s\pZ]*=[\s\pZ]*["'“”‘’]?([^\s\pZ"'“”‘’#;][^\s\pZ"'“”‘’]*)`)
+var assignment = regexp.MustCompile(
+	`(?i)^(?:export\s+|set\s+"?|\$env:)?(` + idName + `|` + secretName + `|` + tokenName + `)` +
+		`[\s\pZ]*=[\s\pZ]*["'“”‘’]?([^\s\pZ"'“”‘’#;][^\s\pZ"'“”‘’]*)`,
+)
 
 func credentialsOf(source string) (*credentials.Credentials, error) {
 	switch id, secret := getenv(idName), getenv(secretName); {
@@ -34,7 +36,8 @@ func credentialsOf(source string) (*credentials.Credentials, error) {
 		return credentials.NewIAM(""), nil
 	case source != "":
 		key, err := readKey(source)
-		if info, failure := os.Stat(source); failure == nil && !info.Mode().IsRegular() { // a pipe can be read only once
+		// a pipe can be read only once
+		if info, failure := os.Stat(source); failure == nil && !info.Mode().IsRegular() {
 			return credentials.New(&credentials.Static{Value: key}), err
 		}
 		return credentials.New(&keyFile{path: source}), err
@@ -75,6 +78,7 @@ func readKey(path string) (credentials.Value, error) {
 	if err != nil {
 		return credentials.Value{}, fmt.Errorf("read the credentials: %w", err)
 	}
+
 	profiles := map[string]map[string]string{}
 	profile := "default"
 	for line := range strings.Lines(text) {
@@ -89,6 +93,7 @@ func readKey(path string) (credentials.Value, error) {
 			profiles[profile][strings.ToUpper(m[1])] = m[2]
 		}
 	}
+
 	chosen := profiles["default"]
 	for _, only := range profiles {
 		if len(profiles) == 1 {
@@ -98,10 +103,17 @@ func readKey(path string) (credentials.Value, error) {
 	if chosen == nil && len(profiles) > 1 {
 		return credentials.Value{}, fmt.Errorf("%s has several profiles, and none is called default", path)
 	}
+
 	for _, name := range []string{idName, secretName} {
 		if chosen[name] == "" {
 			err = cmp.Or(err, fmt.Errorf("%s has no line that sets %s", path, strings.ToLower(name)))
 		}
 	}
-	return credentials.Value{AccessKeyID: chosen[idName], SecretAccessKey: chosen[secretName], SessionToken: chosen[tokenName], SignerType: credentials.SignatureV4}, err
+
+	return credentials.Value{
+		AccessKeyID:     chosen[idName],
+		SecretAccessKey: chosen[secretName],
+		SessionToken:    chosen[tokenName],
+		SignerType:      credentials.SignatureV4,
+	}, err
 }

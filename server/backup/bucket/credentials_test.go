@@ -33,7 +33,9 @@ func wantKey(t *testing.T, what, source, token string) {
 	keys, err := credentialsOf(source)
 	if err != nil {
 		t.Errorf("%s: %v", what, err)
-	} else if key, err := keys.GetWithContext(nil); key.AccessKeyID != "ID" || key.SecretAccessKey != secret || key.SessionToken != token {
+	} else if key, err := keys.GetWithContext(nil); key.AccessKeyID != "ID" ||
+		key.SecretAccessKey != secret ||
+		key.SessionToken != token {
 		t.Errorf("%s: got %+v, %v", what, key, err)
 	}
 }
@@ -53,11 +55,25 @@ func TestCredentialsAsPeopleSaveThem(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "key")
 	windows := strings.ReplaceAll("[default]\n"+plain, "\n", "\r\n")
 	for _, text := range []string{
-		plain, windows, "\ufeff" + plain, inUTF16(binary.LittleEndian, windows), inUTF16(binary.BigEndian, plain),
-		each("%s=%s"), each(`export %s="%s"`), each("\texport\t%s='%s';"), each("%s = “%s”"), each("%s\u00a0=\u00a0%s\u00a0"),
-		each("set %s=%s"), each(`SET "%s=%s"`), each(`$Env:%s="%s"`), each("%s = %s # rotated in May"), each("%s = %s ; rotated"),
+		plain,
+		windows,
+		"\ufeff" + plain,
+		inUTF16(binary.LittleEndian, windows),
+		inUTF16(binary.BigEndian, plain),
+		each("%s=%s"),
+		each(`export %s="%s"`),
+		each("\texport\t%s='%s';"),
+		each("%s = “%s”"),
+		each("%s\u00a0=\u00a0%s\u00a0"),
+		each("set %s=%s"),
+		each(`SET "%s=%s"`),
+		each(`$Env:%s="%s"`),
+		each("%s = %s # rotated in May"),
+		each("%s = %s ; rotated"),
 		plain + "# aws_access_key_id = OLD\n;aws_secret_access_key = old\naws_session_token = # none\nregion = r\n",
-		"[backup]\n" + plain, "[a]\n" + other + "[ default ] # ours\n" + plain + "[b]\n" + other, "[profile a]\n" + other + "[profile default]\n" + plain,
+		"[backup]\n" + plain,
+		"[a]\n" + other + "[ default ] # ours\n" + plain + "[b]\n" + other,
+		"[profile a]\n" + other + "[profile default]\n" + plain,
 	} {
 		wantKey(t, fmt.Sprintf("%q", text), save(t, file, text), "")
 	}

@@ -54,16 +54,20 @@ func (b *s3) deleteTogether(ctx context.Context, keys []string) error {
 		objects[i].Key = b.prefix + key
 		left[objects[i].Key] = true
 	}
+
 	results, err := b.client.RemoveObjectsWithIter(ctx, b.name, slices.Values(objects), minio.RemoveObjectsOptions{})
 	if err != nil {
 		return err
 	}
+
 	for r := range results {
 		delete(left, r.ObjectName)
-		if !missing(r.Err) || minio.ToErrorResponse(r.Err).StatusCode != 0 { // with a status, the error is that of the whole request
+		// with a status, the error is that of the whole request
+		if !missing(r.Err) || minio.ToErrorResponse(r.Err).StatusCode != 0 {
 			err = cmp.Or(err, r.Err)
 		}
 	}
+
 	err = cmp.Or(err, ctx.Err())
 	if err == nil && len(left) > 0 {
 		return fmt.Errorf("S3 has not deleted %d of %d objects", len(left), len(keys))

@@ -42,7 +42,8 @@ func Prepare(b Bucket) error {
 // explainReadOnly names the usual cause, which an operator cannot see from a shell, where the directory can be written.
 func explainReadOnly(err error) error {
 	if errors.Is(err, syscall.EROFS) {
-		return fmt.Errorf("%w; under systemd, add the directory to the unit's ReadWritePaths, and in a container, mount a volume there", err)
+		return fmt.Errorf("%w; under systemd, add the directory to the unit's ReadWritePaths, and in a container, mount a volume there",
+			err)
 	}
 	return err
 }
@@ -82,14 +83,17 @@ func (d directory) Put(ctx context.Context, key string, r io.Reader) error {
 	d.requests.Add(1)
 	f, err := os.CreateTemp(d.path(partialFolder), "")
 	if errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("%s is not the backup's directory here: it must be one file system that every node has mounted", d.root)
+		return fmt.Errorf("%s is not the backup's directory here: it must be one file system that every node has mounted",
+			d.root)
 	} else if err != nil {
 		return explainReadOnly(err)
 	}
+
 	_, err = io.Copy(f, r)
 	if err == nil {
 		err = f.Sync()
 	}
+
 	path := d.path(key)
 	err = errors.Join(err, f.Close(), ctx.Err())
 	if err == nil {
@@ -132,11 +136,13 @@ func (d directory) List(ctx context.Context, folder string) iter.Seq2[Object, er
 				if err == nil && !entry.IsDir() {
 					info, err = entry.Info()
 				}
-				if errors.Is(err, fs.ErrNotExist) { // it was deleted meanwhile, or the folder was never needed
+				// it was deleted meanwhile, or the folder was never needed
+				if errors.Is(err, fs.ErrNotExist) {
 					return nil
 				} else if info == nil {
 					return err
 				}
+
 				key, err := filepath.Rel(d.root, path)
 				if err == nil && !yield(Object{filepath.ToSlash(key), info.Size()}, nil) {
 					return filepath.SkipAll
@@ -156,19 +162,24 @@ func (d directory) Delete(ctx context.Context, keys []string) error {
 	if err := cmp.Or(ctx.Err(), d.mounted()); err != nil {
 		return err
 	}
+
 	for _, key := range keys {
 		if err := os.Remove(d.path(key)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 		// A folder near the top stays, because a Put may be about to use it.
-		for folder := filepath.Dir(filepath.FromSlash(key)); filepath.Dir(filepath.Dir(folder)) != "."; folder = filepath.Dir(folder) {
+		for folder := filepath.Dir(
+			filepath.FromSlash(key),
+		); filepath.Dir(filepath.Dir(folder)) != "."; folder = filepath.Dir(folder) {
 			_ = os.Remove(filepath.Join(d.root, folder)) // it fails unless the folder is empty
 		}
 	}
+
 	left, _ := os.ReadDir(d.path(partialFolder))
 	for _, entry := range left {
 		if info, err := entry.Info(); err == nil && time.Since(info.ModTime()) > partialAge {
-			_ = os.Remove(filepath.Join(d.path(partialFolder), entry.Name())) // the next call tries again
+			// the next call tries again
+			_ = os.Remove(filepath.Join(d.path(partialFolder), entry.Name()))
 		}
 	}
 	return nil

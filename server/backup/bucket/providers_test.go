@@ -98,13 +98,21 @@ func withoutBulk(refusal, odd s3test.Fault) s3test.Fault {
 }
 
 func TestDeleteNeedsNoBulkRequest(t *testing.T) {
-	for status, code := range map[int]string{501: "NotImplemented", 405: "MethodNotAllowed", 400: "InvalidArgument", 404: "NoSuchKey"} {
+	for status, code := range map[int]string{
+		501: "NotImplemented",
+		405: "MethodNotAllowed",
+		400: "InvalidArgument",
+		404: "NoSuchKey",
+	} {
 		s, b := start(t)
 		put(t, b, "f/a", "f/b", "f/c")
 		s.Fail(withoutBulk(s3test.Refuse(status, code), s3test.Refuse(404, "NoSuchKey")))
 		must(t, b.Delete(t.Context(), []string{"f/a", "f/odd", "f/c"}))
 		wantKeys(t, b, "f/", "f/b")
-		for want, fault := range map[string]s3test.Fault{"AccessDenied": s3test.Denied, "proxy": s3test.Answer(404, "not found")} {
+		for want, fault := range map[string]s3test.Fault{
+			"AccessDenied": s3test.Denied,
+			"proxy":        s3test.Answer(404, "not found"),
+		} {
 			s.Fail(withoutBulk(s3test.Refuse(status, code), fault))
 			wantError(t, code, b.Delete(t.Context(), []string{"f/odd"}), want)
 		}
@@ -126,6 +134,7 @@ func TestPrivateCAIsTrustedOnceItIsInTheBundle(t *testing.T) {
 	server.Config.ErrorLog = log.New(io.Discard, "", 0)
 	server.StartTLS()
 	defer server.Close()
+
 	l, file := s3test.Start(t).Location, filepath.Join(t.TempDir(), "ca.crt")
 	l.Endpoint = server.URL
 	t.Setenv("AWS_CA_BUNDLE", file)
@@ -141,7 +150,12 @@ func TestPrivateCAIsTrustedOnceItIsInTheBundle(t *testing.T) {
 	if served.Load() != 0 {
 		t.Error("a server that is not trusted got a request")
 	}
-	must(t, os.WriteFile(file, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}), 0o600))
+
+	must(t, os.WriteFile(
+		file,
+		pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}),
+		0o600,
+	))
 	put(t, open(t, l), "f/a")
 	_ = calls["put"](t.Context(), early) // this one may still fail
 	put(t, early, "f/a")
@@ -160,6 +174,7 @@ func TestPublicCAsAreTrustedOnlyIfTheSystemHasNone(t *testing.T) {
 			other.AddCert(c)
 		}
 	}
+
 	for system, want := range map[*x509.CertPool]bool{nil: true, x509.NewCertPool(): true, other: false} {
 		pool, err := bucket.TrustedCAs(system)
 		must(t, err)

@@ -41,29 +41,44 @@ func openS3(l Location, requests *atomic.Int64, names *dnscache.Cache) (Bucket, 
 	if err := s3utils.CheckValidBucketName(name); err != nil {
 		return nil, fmt.Errorf("the name of the bucket: %w", err)
 	}
+
 	prefix = strings.Trim(prefix, "/")
 	if prefix != "" {
 		prefix += "/"
 	}
+
 	endpoint, err := url.Parse(cmp.Or(l.Endpoint, amazon))
-	if err != nil || endpoint.Scheme != "https" && endpoint.Scheme != "http" || endpoint.User != nil || strings.Trim(endpoint.Path, "/") != "" {
-		return nil, errors.New("the endpoint must be a URL like https://HOST:PORT, without a path, a user or a password") // it may hold one
+	if err != nil ||
+		endpoint.Scheme != "https" && endpoint.Scheme != "http" ||
+		endpoint.User != nil ||
+		strings.Trim(endpoint.Path, "/") != "" {
+		// it may hold one
+		return nil, errors.New("the endpoint must be a URL like https://HOST:PORT, without a path, a user or a password")
 	}
+
 	keys, err := credentialsOf(l.Credentials)
 	if err != nil {
 		return nil, err
 	}
+
 	secure := endpoint.Scheme == "https"
-	transport, err := newTransport(secure || l.Credentials == Metadata, names) // a service account's token is exchanged over TLS
+	// a service account's token is exchanged over TLS
+	transport, err := newTransport(secure || l.Credentials == Metadata, names)
 	if err != nil {
 		return nil, err
 	}
+
 	addressing, err := newAddressing()
 	if err != nil {
 		return nil, err
 	}
+
 	client, err := minio.New(endpoint.Host, &minio.Options{
-		Creds: keys, Secure: secure, Region: l.Region, MaxRetries: tries, Transport: checkingTransport{transport, requests},
+		Creds:              keys,
+		Secure:             secure,
+		Region:             l.Region,
+		MaxRetries:         tries,
+		Transport:          checkingTransport{transport, requests},
 		BucketLookupViaURL: addressing.lookup,
 	})
 	if err != nil {
@@ -103,6 +118,7 @@ func (b *s3) Get(ctx context.Context, key string, offset, length int64) (io.Read
 	if err := o.SetRange(offset, offset+length-1); err != nil {
 		return nil, err
 	}
+
 	var body io.ReadCloser
 	var header http.Header
 	err := b.addressing.do(func() (err error) {
@@ -116,7 +132,8 @@ func (b *s3) Get(ctx context.Context, key string, offset, length int64) (io.Read
 		return http.NoBody, nil
 	case err != nil:
 		return nil, explain(err)
-	case offset > 0 && !strings.HasPrefix(header.Get("Content-Range"), fmt.Sprintf("bytes %d-", offset)): // HTTP allows that
+	case offset > 0 && !strings.HasPrefix(header.Get("Content-Range"), fmt.Sprintf("bytes %d-", offset)):
+		// HTTP allows that
 		_ = body.Close() // it was only read
 		return nil, errors.New("the endpoint ignores the range of a request")
 	}
@@ -127,14 +144,19 @@ func (b *s3) List(ctx context.Context, folder string) iter.Seq2[Object, error] {
 	return func(yield func(Object, error) bool) {
 		var first string
 		err := b.addressing.do(func() error {
-			for o := range b.client.ListObjectsIter(ctx, b.name, minio.ListObjectsOptions{Prefix: b.prefix + folder, Recursive: true, FetchOwner: new(false)}) {
+			for o := range b.client.ListObjectsIter(ctx, b.name, minio.ListObjectsOptions{
+				Prefix:     b.prefix + folder,
+				Recursive:  true,
+				FetchOwner: new(false),
+			}) {
 				if o.Err != nil {
 					return o.Err
 				} else if o.Key == first { // it would never end
 					return errors.New("the endpoint repeats the first page of a listing")
 				}
 				first = cmp.Or(first, o.Key)
-				if strings.HasSuffix(o.Key, "/") { // consoles and tools that copy make such objects for folders
+				// consoles and tools that copy make such objects for folders
+				if strings.HasSuffix(o.Key, "/") {
 					continue
 				}
 				if !yield(Object{strings.TrimPrefix(o.Key, b.prefix), o.Size}, nil) {

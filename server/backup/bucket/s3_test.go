@@ -36,7 +36,10 @@ func halve(w http.ResponseWriter, r *http.Request, healthy http.Handler) {
 
 func TestTransientFaultsAreRetried(t *testing.T) {
 	s, b := start(t)
-	for _, fault := range []s3test.Fault{s3test.Unavailable, s3test.Refuse(500, "InternalError"), s3test.Answer(502, "no server"), s3test.Cut, s3test.LoseAnswer} {
+	for _, fault := range []s3test.Fault{
+		s3test.Unavailable, s3test.Refuse(500, "InternalError"), s3test.Answer(502, "no server"), s3test.Cut,
+		s3test.LoseAnswer,
+	} {
 		for _, name := range []string{"put", "get", "list", "delete"} {
 			s.Fail(fault.Times(bucket.Tries - 1))
 			must(t, calls[name](t.Context(), b))
@@ -50,6 +53,7 @@ func TestPersistentFaultsEndAfterTheirTries(t *testing.T) {
 	b, err := bucket.Open(s.Location, &requests)
 	must(t, err)
 	defer b.Close()
+
 	for _, c := range []struct {
 		fault s3test.Fault
 		text  string
@@ -73,7 +77,9 @@ func TestPersistentFaultsEndAfterTheirTries(t *testing.T) {
 
 func TestRedirectIsNotFollowed(t *testing.T) {
 	s, b := start(t)
-	other := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { t.Error("another server was asked") }))
+	other := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
+		t.Error("another server was asked")
+	}))
 	defer other.Close()
 	s.Fail(func(w http.ResponseWriter, r *http.Request, _ http.Handler) {
 		http.Redirect(w, r, other.URL, http.StatusTemporaryRedirect)
@@ -123,17 +129,22 @@ func TestIncompleteListingEndsInAnError(t *testing.T) {
 		healthy.ServeHTTP(w, r)
 	}
 	for name, fault := range map[string]s3test.Fault{
-		"503": s3test.Unavailable, "403": s3test.Denied, "cut": s3test.Cut, "half": halve, "first page again": repeat.Times(2),
-		"empty":        s3test.Answer(200, ""),
-		"error in 200": s3test.Refuse(200, "InternalError"),
-		"web page":     s3test.Answer(200, "<html><body>Sign in</body></html>"),
-		"no token":     s3test.Answer(200, "<ListBucketResult><IsTruncated>true</IsTruncated></ListBucketResult>"),
+		"503":              s3test.Unavailable,
+		"403":              s3test.Denied,
+		"cut":              s3test.Cut,
+		"half":             halve,
+		"first page again": repeat.Times(2),
+		"empty":            s3test.Answer(200, ""),
+		"error in 200":     s3test.Refuse(200, "InternalError"),
+		"web page":         s3test.Answer(200, "<html><body>Sign in</body></html>"),
+		"no token":         s3test.Answer(200, "<ListBucketResult><IsTruncated>true</IsTruncated></ListBucketResult>"),
 	} {
 		s.Fail(fault.If(has("continuation-token")))
 		if keys, err := list(t.Context(), b, "f/"); len(keys) != 1000 || err == nil {
 			t.Errorf("%s: %d keys, %v", name, len(keys), err)
 		}
 	}
+
 	s.Fail(nil)
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
@@ -146,11 +157,18 @@ func TestIncompleteListingEndsInAnError(t *testing.T) {
 
 func TestListingSkipsEmptyPagesAndFolders(t *testing.T) {
 	s, b := start(t)
-	first := s3test.Answer(200, "<ListBucketResult><IsTruncated>true</IsTruncated><NextContinuationToken>t</NextContinuationToken></ListBucketResult>")
+	first := s3test.Answer(
+		200,
+		"<ListBucketResult><IsTruncated>true</IsTruncated><NextContinuationToken>t</NextContinuationToken></ListBucketResult>",
+	)
 	second := s3test.Answer(200, "<ListBucketResult><IsTruncated>false</IsTruncated>"+
 		"<Contents><Key>prefix/f/</Key></Contents><Contents><Key>prefix/f/a</Key></Contents></ListBucketResult>")
 	s.Fail(func(w http.ResponseWriter, r *http.Request, _ http.Handler) {
-		second.If(has("continuation-token"))(w, r, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { first(w, r, nil) }))
+		second.If(has("continuation-token"))(
+			w,
+			r,
+			http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { first(w, r, nil) }),
+		)
 	})
 	wantKeys(t, b, "f/", "f/a")
 }
@@ -174,8 +192,16 @@ func TestGetReturnsNoOtherBytes(t *testing.T) {
 
 func TestDeleteReadsEachResult(t *testing.T) {
 	s, b := start(t)
-	for code, want := range map[string]string{"AccessDenied": "AccessDenied", "InvalidArgument": "not deleted 1 of 2", "NoSuchKey": ""} {
-		s.Fail(s3test.Answer(200, "<DeleteResult><Deleted><Key>prefix/a</Key></Deleted><Error><Key>prefix/b</Key><Code>"+code+"</Code></Error></DeleteResult>"))
+	for code, want := range map[string]string{
+		"AccessDenied":    "AccessDenied",
+		"InvalidArgument": "not deleted 1 of 2",
+		"NoSuchKey":       "",
+	} {
+		s.Fail(s3test.Answer(
+			200,
+			"<DeleteResult><Deleted><Key>prefix/a</Key></Deleted><Error><Key>prefix/b</Key><Code>"+code+
+				"</Code></Error></DeleteResult>",
+		))
 		err := b.Delete(t.Context(), []string{"a", "b"})
 		if want == "" {
 			must(t, err)
@@ -188,7 +214,9 @@ func TestDeleteReadsEachResult(t *testing.T) {
 func TestEveryUploadCarriesAnMD5(t *testing.T) {
 	s, b := start(t)
 	bucket.SetPartBytes(b, 100)
-	s.Fail(s3test.Denied.If(func(r *http.Request) bool { return r.Method == http.MethodPut && r.Header.Get("Content-MD5") == "" }))
+	s.Fail(s3test.Denied.If(func(r *http.Request) bool {
+		return r.Method == http.MethodPut && r.Header.Get("Content-MD5") == ""
+	}))
 	for _, size := range []int{0, 10, 250} {
 		must(t, b.Put(t.Context(), "f/a", bytes.NewReader(noise(size))))
 	}

@@ -39,11 +39,14 @@ func (t *transport) renew() error {
 	if err != nil {
 		return err
 	}
+
 	next.Proxy = proxyFor
 	dial := next.DialContext
 	next.DialContext = func(ctx context.Context, network, addr string) (net.Conn, error) {
 		return dnscache.Dial(ctx, t.names, nil, addr,
-			func(ctx context.Context, to *net.UDPAddr) (net.Conn, error) { return dial(ctx, network, to.String()) },
+			func(ctx context.Context, to *net.UDPAddr) (net.Conn, error) {
+				return dial(ctx, network, to.String())
+			},
 			func(second net.Conn) { _ = second.Close() })
 	}
 	if t.secure {
@@ -53,6 +56,7 @@ func (t *transport) renew() error {
 			return err
 		}
 	}
+
 	if old := t.current.Swap(next); old != nil {
 		old.CloseIdleConnections()
 	}

@@ -45,6 +45,7 @@ func (b *s3) Put(ctx context.Context, key string, r io.Reader) error {
 			return err
 		}))
 	}
+
 	var upload string
 	err = b.addressing.do(func() (err error) {
 		upload, err = core.NewMultipartUpload(ctx, b.name, key, putOptions)
@@ -53,6 +54,7 @@ func (b *s3) Put(ctx context.Context, key string, r io.Reader) error {
 	if err != nil {
 		return explain(err)
 	}
+
 	err = b.putParts(ctx, key, upload, part, r)
 	if err != nil {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), b.abortTimeout)

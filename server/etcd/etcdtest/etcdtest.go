@@ -164,17 +164,25 @@ func (c *Cluster) StandbyCredentials() (dir string) {
 func found(t testing.TB, on network, ca *pki.Authority, o Options) *Cluster {
 	t.Helper()
 	c := &Cluster{
-		CA: ca, t: t, options: o, network: on, dir: t.TempDir(),
-		peers: map[flotilla.NodeID]string{}, addrs: map[flotilla.NodeID]string{}, nodes: map[flotilla.NodeID]*Node{},
+		CA:      ca,
+		t:       t,
+		options: o,
+		network: on,
+		dir:     t.TempDir(),
+		peers:   map[flotilla.NodeID]string{},
+		addrs:   map[flotilla.NodeID]string{},
+		nodes:   map[flotilla.NodeID]*Node{},
 	}
 	if o.Replaces != nil {
 		maps.Copy(c.addrs, o.Replaces.addrs)
 	}
+
 	sockets := map[flotilla.NodeID]net.PacketConn{}
 	for id := flotilla.NodeID(max(o.Nodes, 1)); id > 0; id-- {
 		sockets[id] = on.ListenUDP(t, "")
 		c.peers[id] = sockets[id].LocalAddr().String()
 	}
+
 	c.founders = maps.Clone(c.peers)
 	t.Cleanup(func() {
 		for id := range c.nodes {
@@ -184,6 +192,7 @@ func found(t testing.TB, on network, ca *pki.Authority, o Options) *Cluster {
 	for id, socket := range sockets {
 		c.check(c.start(id, socket))
 	}
+
 	for _, n := range c.nodes {
 		c.awaitReady(n)
 	}
@@ -222,30 +231,49 @@ func (c *Cluster) credentials(b *pki.Bundle, err error) *pki.Credentials {
 func (c *Cluster) start(id flotilla.NodeID, socket net.PacketConn) error {
 	c.t.Helper()
 	ip, _, _ := net.SplitHostPort(c.peers[id])
-	cfg := node.Config{EtcdListener: c.listen(c.addrs[id]), Memory: c.options.Memory, FreeSpace: c.options.FreeSpace, Bare: !c.options.Complete}
+	cfg := node.Config{
+		EtcdListener: c.listen(c.addrs[id]),
+		Memory:       c.options.Memory,
+		FreeSpace:    c.options.FreeSpace,
+		Bare:         !c.options.Complete,
+	}
 	c.addrs[id] = cfg.EtcdListener.Addr().String()
 	cfg.Host = flotilla.Config{
-		Dir: filepath.Join(c.dir, fmt.Sprint(id)), NodeID: id, Cluster: "test", Listen: c.peers[id], Conn: socket,
-		Groups: 1, Heartbeat: 100 * time.Millisecond, ElectionTimeout: c.electionTimeout(), EtcdAddr: c.URL(id),
-		TLS: pki.NewSource(c.credentials(c.CA.IssueNode("test", id, []string{ip, Domain, "*." + Domain}, cmp.Or(c.options.Validity, time.Hour)))),
+		Dir:             filepath.Join(c.dir, fmt.Sprint(id)),
+		NodeID:          id,
+		Cluster:         "test",
+		Listen:          c.peers[id],
+		Conn:            socket,
+		Groups:          1,
+		Heartbeat:       100 * time.Millisecond,
+		ElectionTimeout: c.electionTimeout(),
+		EtcdAddr:        c.URL(id),
+		TLS: pki.NewSource(c.credentials(c.CA.IssueNode(
+			"test", id, []string{ip, Domain, "*." + Domain}, cmp.Or(c.options.Validity, time.Hour),
+		))),
 	}
 	if c.founders[id] != "" {
 		cfg.Host.InitialCluster = c.founders
 	} else {
 		cfg.Host.Join = c.runningPeers()
 	}
+
 	cfg.Etcd.Plain = !c.options.TLS
 	cfg.DialSource = c.DialTCP
 	if dial := c.options.DialSource; dial != nil {
-		cfg.DialSource = func(ctx context.Context, addr string) (net.Conn, error) { return dial(ctx, id, addr) }
+		cfg.DialSource = func(ctx context.Context, addr string) (net.Conn, error) {
+			return dial(ctx, id, addr)
+		}
 	}
 	if cfg.Bare {
-		cfg.Host.NewMachine = func(flotilla.GroupID) flotilla.StateMachine { return kv.New() } // Options.Host may wrap it
+		// Options.Host may wrap it
+		cfg.Host.NewMachine = func(flotilla.GroupID) flotilla.StateMachine { return kv.New() }
 		cfg.Etcd.ElectionTimeout = time.Second
 	} else if c.network == (loopback{}) {
 		cfg.HTTPListener = c.Listen()
 		cfg.Server.LocalNames = true
 	}
+
 	if c.options.Host != nil {
 		c.options.Host(&cfg.Host)
 	}
@@ -253,16 +281,19 @@ func (c *Cluster) start(id flotilla.NodeID, socket net.PacketConn) error {
 	if c.options.Server != nil {
 		c.options.Server(&cfg.Etcd)
 	}
+
 	ctx, cancel := context.WithTimeout(c.t.Context(), timeout)
 	defer cancel()
 	p := probe.From(ctx)
 	if c.network != (loopback{}) {
 		p.ClientSocket = func() net.PacketConn { return c.network.ListenUDP(c.t, "") }
 	}
+
 	n, err := node.Start(probe.With(ctx, p), cfg)
 	if err != nil {
 		return err
 	}
+
 	c.nodes[id] = &Node{
 		Host: n.Host, Keyspaces: n.Keyspaces, Server: n.Etcd(), Links: n.Links(),
 		Addr: c.addrs[id], Dir: cfg.Host.Dir, HTTPAddr: n.HTTPAddr, running: n,

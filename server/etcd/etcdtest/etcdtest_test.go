@@ -15,7 +15,10 @@ import (
 )
 
 func put(t *testing.T, c *etcdtest.Cluster, id flotilla.NodeID) error {
-	_, err := pb.NewKVClient(c.Dial(id, "default")).Put(testenv.Context(t, 10*time.Second), &pb.PutRequest{Key: []byte("k")})
+	_, err := pb.NewKVClient(c.Dial(id, "default")).Put(
+		testenv.Context(t, 10*time.Second),
+		&pb.PutRequest{Key: []byte("k")},
+	)
 	return err
 }
 
@@ -32,6 +35,7 @@ func TestJoinedNodesTakeOverAndCanBeCutOff(t *testing.T) {
 		if put(t, c, 1) == nil {
 			t.Error("the founder takes a write without the nodes that have joined")
 		}
+
 		heal()
 		c.Kill(1)
 		time.Sleep(5 * time.Second)
@@ -39,10 +43,12 @@ func TestJoinedNodesTakeOverAndCanBeCutOff(t *testing.T) {
 		if err != nil || !slices.Equal(c.Running(), []flotilla.NodeID{2, 3}) {
 			t.Errorf("the nodes %v create a keyspace: %v", c.Running(), err)
 		}
+
 		st, err := c.Client().Survey(t.Context())
 		if err != nil || st.Nodes[1].Report == nil || st.Nodes[2].Report == nil {
 			t.Errorf("a survey lacks a report: %+v, %v", st.Nodes, err)
 		}
+
 		all, err := c.Beside(etcdtest.Options{}).Client().Keyspaces(t.Context())
 		if err != nil || len(all) > 0 {
 			t.Errorf("the second cluster has the keyspaces %v: %v", all, err)

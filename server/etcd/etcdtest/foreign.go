@@ -57,19 +57,29 @@ func (a *Authority) Issue(commonName string, edits ...func(*x509.Certificate)) t
 	a.t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	must(a.t, err)
-	template := &x509.Certificate{Subject: pkix.Name{CommonName: commonName}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(24 * time.Hour)}
+	template := &x509.Certificate{
+		Subject:   pkix.Name{CommonName: commonName},
+		NotBefore: time.Now().Add(-time.Hour),
+		NotAfter:  time.Now().Add(24 * time.Hour),
+	}
 	for _, edit := range edits {
 		edit(template)
 	}
+
 	parent, signer := a.Certificate, a.key
 	if parent == nil {
 		parent, signer = template, key
 	}
+
 	der, err := x509.CreateCertificate(rand.Reader, template, parent, &key.PublicKey, signer)
 	must(a.t, err)
 	leaf, err := x509.ParseCertificate(der)
 	must(a.t, err)
-	return tls.Certificate{Certificate: append([][]byte{der}, a.chain...), PrivateKey: key, Leaf: leaf}
+	return tls.Certificate{
+		Certificate: append([][]byte{der}, a.chain...),
+		PrivateKey:  key,
+		Leaf:        leaf,
+	}
 }
 
 // WriteDir writes a's certificate to ca.crt in dir, and cert to NAME.crt and NAME.key.
@@ -128,13 +138,17 @@ func (c *Cluster) Trust(keyspace string, ca *Authority) {
 // Distrust revokes all trust of a keyspace.
 func (c *Cluster) Distrust(keyspace string) {
 	c.t.Helper()
-	c.changeAccess(keyspace, func(ctx context.Context, a *flotilla.Admin) error { return a.DistrustAuthorities(ctx, keyspace) })
+	c.changeAccess(keyspace, func(ctx context.Context, a *flotilla.Admin) error {
+		return a.DistrustAuthorities(ctx, keyspace)
+	})
 }
 
 // SetOpen opens a keyspace to callers without a certificate, or closes it.
 func (c *Cluster) SetOpen(keyspace string, open bool) {
 	c.t.Helper()
-	c.changeAccess(keyspace, func(ctx context.Context, a *flotilla.Admin) error { return a.SetKeyspaceOpen(ctx, keyspace, open) })
+	c.changeAccess(keyspace, func(ctx context.Context, a *flotilla.Admin) error {
+		return a.SetKeyspaceOpen(ctx, keyspace, open)
+	})
 }
 
 // changeAccess makes a change, and waits until every running node knows of it.

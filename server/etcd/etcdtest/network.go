@@ -102,7 +102,8 @@ func (c *Cluster) DialTCP(ctx context.Context, addr string) (net.Conn, error) {
 // NativeConfig returns the configuration of a client of the native protocol at a running node of a complete cluster. It has a new
 // socket on the cluster's network, which the client closes.
 func (c *Cluster) NativeConfig(id flotilla.NodeID, rights pki.Rights) client.Config {
-	if s, ok := c.network.(*simulated); ok && !s.poolsEmptied { // package client pools channels, which must neither enter nor leave a bubble
+	// package client pools channels, which must neither enter nor leave a bubble
+	if s, ok := c.network.(*simulated); ok && !s.poolsEmptied {
 		s.poolsEmptied = true
 		emptyPools := func() {
 			runtime.GC()
@@ -111,9 +112,14 @@ func (c *Cluster) NativeConfig(id flotilla.NodeID, rights pki.Rights) client.Con
 		emptyPools()
 		c.t.Cleanup(emptyPools)
 	}
+
 	conf := c.ClientTLS(rights)
 	conf.ServerName = Domain
-	return client.Config{Endpoints: []string{c.peers[id]}, TLS: conf, Conn: c.network.ListenUDP(c.t, "")}
+	return client.Config{
+		Endpoints: []string{c.peers[id]},
+		TLS:       conf,
+		Conn:      c.network.ListenUDP(c.t, ""),
+	}
 }
 
 // Client returns a native client with all rights, whose endpoints are the running nodes of a complete cluster. It ends with the test.
@@ -133,7 +139,9 @@ func (c *Cluster) Client() *client.Client {
 func (c *Cluster) HTTPClient(conf *tls.Config) *http.Client {
 	transport := &http.Transport{
 		TLSClientConfig: conf.Clone(), ForceAttemptHTTP2: true,
-		DialContext: func(ctx context.Context, _, addr string) (net.Conn, error) { return c.DialTCP(ctx, addr) },
+		DialContext: func(ctx context.Context, _, addr string) (net.Conn, error) {
+			return c.DialTCP(ctx, addr)
+		},
 	}
 	c.t.Cleanup(transport.CloseIdleConnections)
 	return &http.Client{Transport: transport}

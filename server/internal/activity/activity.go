@@ -78,8 +78,15 @@ type step [9]float32
 
 func (s step) load() protocol.Load {
 	return protocol.Load{
-		Reads: int64(s[0]), Writes: int64(s[1]), ReadUS: int64(s[2]), WriteUS: int64(s[3]), SlowestReadUS: int64(s[4]),
-		SlowestWriteUS: int64(s[5]), ReceivedBytes: int64(s[6]), SentBytes: int64(s[7]), Refusals: int64(s[8]),
+		Reads:          int64(s[0]),
+		Writes:         int64(s[1]),
+		ReadUS:         int64(s[2]),
+		WriteUS:        int64(s[3]),
+		SlowestReadUS:  int64(s[4]),
+		SlowestWriteUS: int64(s[5]),
+		ReceivedBytes:  int64(s[6]),
+		SentBytes:      int64(s[7]),
+		Refusals:       int64(s[8]),
 	}
 }
 
@@ -133,8 +140,13 @@ func (m *Meter) use() {
 // Total returns all that was counted so far, without the slowest times.
 func (m *Meter) Total() protocol.Load {
 	return protocol.Load{
-		Reads: m.reads.count.Load(), Writes: m.writes.count.Load(), ReadUS: m.reads.micros.Load(), WriteUS: m.writes.micros.Load(),
-		ReceivedBytes: m.received.Load(), SentBytes: m.sent.Load(), Refusals: m.refusals.Load(),
+		Reads:         m.reads.count.Load(),
+		Writes:        m.writes.count.Load(),
+		ReadUS:        m.reads.micros.Load(),
+		WriteUS:       m.writes.micros.Load(),
+		ReceivedBytes: m.received.Load(),
+		SentBytes:     m.sent.Load(),
+		Refusals:      m.refusals.Load(),
 	}
 }
 
@@ -142,7 +154,11 @@ func (m *Meter) Total() protocol.Load {
 func (m *Meter) Usage() protocol.KeyspaceUsage {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	u := protocol.KeyspaceUsage{Connections: m.Connections.Load(), Refused: m.refused, Total: m.Total()}
+	u := protocol.KeyspaceUsage{
+		Connections: m.Connections.Load(),
+		Refused:     m.refused,
+		Total:       m.Total(),
+	}
 	if m.steps != nil {
 		for _, s := range m.steps[Steps-protocol.LoadSeconds/protocol.StepSeconds:] {
 			u.Recent.Add(s.load())
@@ -188,11 +204,18 @@ func (m *Meter) sample() bool {
 	if m.steps == nil {
 		m.steps = new([Steps]step)
 	}
+
 	copy(m.steps[:], m.steps[1:])
 	m.steps[Steps-1] = step{
-		float32(now.Reads - was.Reads), float32(now.Writes - was.Writes), float32(now.ReadUS - was.ReadUS), float32(now.WriteUS - was.WriteUS),
-		float32(m.reads.slowest.Swap(0)), float32(m.writes.slowest.Swap(0)),
-		float32(now.ReceivedBytes - was.ReceivedBytes), float32(now.SentBytes - was.SentBytes), float32(now.Refusals - was.Refusals),
+		float32(now.Reads - was.Reads),
+		float32(now.Writes - was.Writes),
+		float32(now.ReadUS - was.ReadUS),
+		float32(now.WriteUS - was.WriteUS),
+		float32(m.reads.slowest.Swap(0)),
+		float32(m.writes.slowest.Swap(0)),
+		float32(now.ReceivedBytes - was.ReceivedBytes),
+		float32(now.SentBytes - was.SentBytes),
+		float32(now.Refusals - was.Refusals),
 	}
 	return true
 }
@@ -237,14 +260,17 @@ func (s *Sampler) Run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
+
 		end := time.Now().Truncate(stepTime).Add(stepTime)
 		if end.Equal(ended) { // the timer has fired a little before the clock got there
 			end = end.Add(stepTime)
 		}
+
 		ended = end
 		if syncutil.Sleep(ctx, time.Until(end)) != nil {
 			return
 		}
+
 		for _, m := range s.take() {
 			if m.sample() {
 				s.add(m)

@@ -45,12 +45,19 @@ func Describe(ctx context.Context, host *flotilla.Host, q ops.Declaration) (ops.
 	}
 	r := dryRun{admin: host.Admin(), now: host.View()}
 	meta, _ := r.now.FindGroup(wire.MetadataGroup)
-	d := ops.Description{Level: r.now.Level(), Settings: settingsOf(r.now, &meta), Standby: meta.Standby}
-	d.StandbyMissing = slices.ContainsFunc(meta.Missing, func(m catalog.Missing) bool { return m.Name == property.Standby })
+	d := ops.Description{
+		Level:    r.now.Level(),
+		Settings: settingsOf(r.now, &meta),
+		Standby:  meta.Standby,
+	}
+	d.StandbyMissing = slices.ContainsFunc(meta.Missing, func(m catalog.Missing) bool {
+		return m.Name == property.Standby
+	})
 	d.Trials, r.after = tryCluster(r.now, q.Settings)
 	if q.All {
 		q.Keyspaces = keyspacesAfter(r.now, q.After)
 	}
+
 	bytes := 0
 	for i, want := range q.Keyspaces {
 		d.More = i == pageKeyspaces || bytes > pageBytes
@@ -73,7 +80,9 @@ func Describe(ctx context.Context, host *flotilla.Host, q ops.Declaration) (ops.
 // keyspacesAfter returns one more than a page. It leaves out the keyspaces that a restore has set aside, which delete themselves.
 func keyspacesAfter(v *catalog.View, name string) (page []ops.DeclaredKeyspace) {
 	all := v.Keyspaces()
-	for i := sort.Search(len(all), func(i int) bool { return all[i].Name > name }); i < len(all) && len(page) <= pageKeyspaces; i++ {
+	for i := sort.Search(len(all), func(i int) bool {
+		return all[i].Name > name
+	}); i < len(all) && len(page) <= pageKeyspaces; i++ {
 		if g, _ := v.FindGroup(all[i].Group); g.Until == 0 {
 			page = append(page, ops.DeclaredKeyspace{Name: g.Name})
 		}
@@ -88,7 +97,9 @@ func (r *dryRun) describeKeyspace(want ops.DeclaredKeyspace) ops.DescribedKeyspa
 		g, _ = r.now.FindGroup(id)
 		k.Group, k.Trials = id, tryExisting(r.now, r.after, g, want.Settings)
 		meta, _ := r.now.FindGroup(wire.MetadataGroup)
-		k.TrustMissing = slices.ContainsFunc(meta.Missing, func(m catalog.Missing) bool { return m.Keyspace == g.Name && m.Name == property.Trust })
+		k.TrustMissing = slices.ContainsFunc(meta.Missing, func(m catalog.Missing) bool {
+			return m.Keyspace == g.Name && m.Name == property.Trust
+		})
 	} else {
 		r.creates = true
 		k.Trials = tryAll(r.after, new(g), want.Settings)
@@ -97,20 +108,27 @@ func (r *dryRun) describeKeyspace(want ops.DeclaredKeyspace) ops.DescribedKeyspa
 		} else if warning := r.admin.NameWarning(want.Name); warning != "" {
 			k.Warnings = append(k.Warnings, warning)
 		}
-		k.Deleted = k.NameRefusal == "" && certauth.WasDeleted(r.now, want.Name) // a restore repeats revocations before its data arrives
+		// a restore repeats revocations before its data arrives
+		k.Deleted = k.NameRefusal == "" && certauth.WasDeleted(r.now, want.Name)
 	}
+
 	k.Settings = settingsOf(r.now, &g)
 	k.Open = g.Access.Open
 	k.Suspended = g.Access.Suspended
 	k.Issuers = g.Access.Issuers
 	for _, der := range g.Access.Authorities {
 		ca, err := x509.ParseCertificate([]byte(der))
-		k.Trust = append(k.Trust, ops.TrustedCA{DER: []byte(der), Home: err == nil && certauth.IsHome(r.now, g.Name, ca)})
+		k.Trust = append(k.Trust, ops.TrustedCA{
+			DER:  []byte(der),
+			Home: err == nil && certauth.IsHome(r.now, g.Name, ca),
+		})
 	}
+
 	for _, declared := range want.Trust {
 		ca, err := x509.ParseCertificate(declared.DER)
 		if err == nil {
-			if slices.Contains(g.Access.Authorities, catalog.Authority(ca.Raw)) && (!declared.Home || certauth.IsHome(r.now, g.Name, ca)) {
+			if slices.Contains(g.Access.Authorities, catalog.Authority(ca.Raw)) &&
+				(!declared.Home || certauth.IsHome(r.now, g.Name, ca)) {
 				continue
 			}
 			err = r.admin.TryAuthority(ca)

@@ -14,10 +14,19 @@ import (
 )
 
 // Past carries out ops.ShowPast. backup is nil in a program that has none.
-func Past(ctx context.Context, host *flotilla.Host, backup ops.BackupRecovery, q ops.PastRequest) (pasts ops.Pasts, err error) {
+func Past(
+	ctx context.Context,
+	host *flotilla.Host,
+	backup ops.BackupRecovery,
+	q ops.PastRequest,
+) (pasts ops.Pasts, err error) {
 	if len(q.Keyspaces) > ops.MaxPastNames {
-		return pasts, &wire.Error{Code: wire.CodeBadRequest, Detail: fmt.Sprintf("ask for %d names at most", ops.MaxPastNames)}
+		return pasts, &wire.Error{
+			Code:   wire.CodeBadRequest,
+			Detail: fmt.Sprintf("ask for %d names at most", ops.MaxPastNames),
+		}
 	}
+
 	for _, name := range q.Keyspaces {
 		if err := catalog.CheckKeyspaceName(name); err != nil {
 			return pasts, &wire.Error{Code: wire.CodeBadRequest, Detail: err.Error()}
@@ -32,17 +41,21 @@ func Past(ctx context.Context, host *flotilla.Host, backup ops.BackupRecovery, q
 			return pasts, err
 		}
 	}
+
 	view := host.View()
 	recorded := recordedPasts(view)
 	for _, name := range q.Keyspaces {
 		k, found := recorded[name]
-		switch i := slices.IndexFunc(pasts.Keyspaces, func(k ops.PastKeyspace) bool { return k.Name == name }); {
+		switch i := slices.IndexFunc(pasts.Keyspaces, func(k ops.PastKeyspace) bool {
+			return k.Name == name
+		}); {
 		case found && i < 0:
 			pasts.Keyspaces = append(pasts.Keyspaces, k)
 		case found && pasts.Keyspaces[i].Uncertain:
 			pasts.Keyspaces[i] = k
 		}
 	}
+
 	for i := range pasts.Keyspaces {
 		pasts.Keyspaces[i].InUse = certauth.WasInUse(view, pasts.Keyspaces[i].Name)
 	}
@@ -56,15 +69,20 @@ func recordedPasts(v *catalog.View) map[string]ops.PastKeyspace {
 	for g := range v.Live() { // the ids rise, so the last copy of a name wins
 		if _, exists := v.Keyspace(g.FormerName); g.FormerName != "" && !exists {
 			pasts[g.FormerName] = ops.PastKeyspace{
-				Name: g.FormerName, Deleted: true, Known: "what its last restore replaced is kept as " + g.Name,
+				Name:    g.FormerName,
+				Deleted: true,
+				Known:   "what its last restore replaced is kept as " + g.Name,
 				Restore: "flotilla keyspace copy " + g.Name + " " + g.FormerName,
 			}
 		}
 	}
+
 	for _, m := range v.Missing() {
 		if m.Name == property.Keys {
 			pasts[m.Keyspace] = ops.PastKeyspace{
-				Name: m.Keyspace, Known: "the restore of the cluster has left it out", Restore: "flotilla keyspace restore " + m.Keyspace + " --from PLACE",
+				Name:    m.Keyspace,
+				Known:   "the restore of the cluster has left it out",
+				Restore: "flotilla keyspace restore " + m.Keyspace + " --from PLACE",
 			}
 		}
 	}

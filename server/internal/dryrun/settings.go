@@ -35,7 +35,9 @@ func tryCluster(v *catalog.View, wanted []ops.Setting) ([]ops.Trial, *catalog.Vi
 // tryExisting tries the settings of a keyspace that has data. Its own values come before those of the cluster, and a return to the
 // cluster's value comes after them. So it never has a value in between, such as a compaction that the file exempts it from.
 func tryExisting(now, after *catalog.View, g catalog.Group, wanted []ops.Setting) (trials []ops.Trial) {
-	own := slices.DeleteFunc(slices.Clone(wanted), func(s ops.Setting) bool { return retention.Inherits(s.Value) })
+	own := slices.DeleteFunc(slices.Clone(wanted), func(s ops.Setting) bool {
+		return retention.Inherits(s.Value)
+	})
 	for _, t := range tryAll(now, &g, own) {
 		t.Early = true
 		if t.Refusal == "" {
@@ -66,6 +68,7 @@ func tryAll(v *catalog.View, g *catalog.Group, wanted []ops.Setting) (trials []o
 				}
 			}
 		}
+
 		if len(again) == len(wanted) {
 			return append(trials, refused...)
 		}

@@ -26,25 +26,30 @@ func Site(ctx context.Context, host *flotilla.Host, port ops.Port, known []byte)
 	if err := v.Require(level.Version05, "a standby of the whole cluster"); err != nil {
 		return nil, err
 	}
+
 	meta, _ := v.FindGroup(wire.MetadataGroup)
 	s := &ops.Site{Cluster: v.Identity.ClusterID, Life: v.Life(), Port: port}
 	own := host.TLS().Current()
 	for _, ca := range own.CAs {
 		s.Issuers = append(s.Issuers, catalog.Issuer{Cluster: own.Name.Cluster, CA: catalog.Authority(ca.Raw)})
 	}
+
 	var all []ops.DescribedKeyspace
 	for _, k := range v.Keyspaces() {
 		if g, _ := v.FindGroup(k.Group); g.Until == 0 {
 			all = append(all, ops.DescribedKeyspace{Name: k.Name, Group: k.Group})
 		}
 	}
+
 	sizes := gather(ctx, host, all)
-	figures := binary.BigEndian.AppendUint64(nil, v.Topology.Version) // it rises with every change of a group
+	// it rises with every change of a group
+	figures := binary.BigEndian.AppendUint64(nil, v.Topology.Version)
 	for _, k := range all {
 		t := sizes[k.Group].Tenant
 		t.ID = v.TenantOf(k.Group)
 		s.Tenants, figures = append(s.Tenants, t), binary.AppendVarint(figures, sizes[k.Group].Quota)
 	}
+
 	digest := sha256.Sum256(append(figures, s.Encode()...))
 	s.Digest = digest[:]
 	if bytes.Equal(s.Digest, known) {
@@ -57,8 +62,15 @@ func Site(ctx context.Context, host *flotilla.Host, port ops.Port, known []byte)
 		all[i].Quota = sizes[k.Group].Quota
 		all[i].Size = sizes[k.Group].Bytes
 	}
-	s.Description = ops.Description{Level: v.Level(), Settings: settingsOf(v, &meta), Keyspaces: all}
-	s.Revocations, s.Bindings = slices.DeleteFunc(slices.Clone(meta.Access.Revoked), certauth.IsRecord), certauth.Bindings(v)
+
+	s.Description = ops.Description{
+		Level:     v.Level(),
+		Settings:  settingsOf(v, &meta),
+		Keyspaces: all,
+	}
+	s.Revocations, s.Bindings = slices.DeleteFunc(
+		slices.Clone(meta.Access.Revoked), certauth.IsRecord,
+	), certauth.Bindings(v)
 	s.Former = meta.Access.Former
 	s.RevokedNames = meta.Access.RevokedNames
 	for _, n := range v.Topology.Nodes {

@@ -31,7 +31,9 @@ type Size struct {
 var codec record.Codec
 
 // SizesService asks a node about those of some keyspaces that it has a replica of. Package server/keyspaces serves it.
-var SizesService = peerrpc.NewService("keyspace.sizes", peerrpc.Record[[]wire.GroupID](&codec), peerrpc.Record[[]Size](&codec))
+var SizesService = peerrpc.NewService(
+	"keyspace.sizes", peerrpc.Record[[]wire.GroupID](&codec), peerrpc.Record[[]Size](&codec),
+)
 
 // measure fills in the quotas and sizes. A linearizable read would wake a keyspace, so it asks all replicas for their memory, and
 // trusts the one that has applied most. Only a keyspace whose leader is not among them is read: it is awake to elect one, or its
@@ -72,10 +74,14 @@ func gather(ctx context.Context, host *flotilla.Host, page []ops.DescribedKeyspa
 			ids, nodes = append(ids, k.Group), append(append(nodes, g.Voters...), g.Members.Members()...)
 		}
 	}
+
 	slices.Sort(nodes)
-	nodes = slices.DeleteFunc(slices.Compact(nodes), func(n wire.NodeID) bool { return n != host.NodeID() && !slices.Contains(reached, n) })
+	nodes = slices.DeleteFunc(slices.Compact(nodes), func(n wire.NodeID) bool {
+		return n != host.NodeID() && !slices.Contains(reached, n)
+	})
 	ctx, cancel := context.WithTimeout(ctx, sizeTimeout)
 	defer cancel()
+
 	sizes := map[wire.GroupID]Size{}
 	for answer := range SizesService.Each(ctx, host, nodes, ids) {
 		for _, s := range answer.Reply {

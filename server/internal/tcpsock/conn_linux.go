@@ -65,7 +65,13 @@ func (c *conn) run(op string, t *transfer, poll func(func(uintptr) bool) error, 
 	if failed, ok := err.(*net.OpError); ok {
 		failed.Op = op
 	} else if t.errno != 0 {
-		err = &net.OpError{Op: op, Net: "tcp", Source: c.LocalAddr(), Addr: c.RemoteAddr(), Err: os.NewSyscallError(op, t.errno)}
+		err = &net.OpError{
+			Op:     op,
+			Net:    "tcp",
+			Source: c.LocalAddr(),
+			Addr:   c.RemoteAddr(),
+			Err:    os.NewSyscallError(op, t.errno),
+		}
 	}
 	return n, err
 }
@@ -85,7 +91,12 @@ func (t *transfer) writeAll(fd uintptr) bool {
 func (t *transfer) call(number, fd uintptr) {
 	var n uintptr
 	for t.errno = syscall.EINTR; t.errno == syscall.EINTR; {
-		n, _, t.errno = syscall.RawSyscall(number, fd, uintptr(unsafe.Pointer(unsafe.SliceData(t.rest))), uintptr(min(len(t.rest), maxCall)))
+		n, _, t.errno = syscall.RawSyscall(
+			number,
+			fd,
+			uintptr(unsafe.Pointer(unsafe.SliceData(t.rest))),
+			uintptr(min(len(t.rest), maxCall)),
+		)
 	}
 	if t.errno == 0 {
 		t.rest = t.rest[n:]

@@ -39,6 +39,7 @@ func TestAWriteGoesOnWhereItsDeadlineStoppedIt(t *testing.T) {
 	if !errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Fatalf("wrote %d bytes that nobody reads: %v", n, err)
 	}
+
 	_ = a.SetWriteDeadline(time.Time{})
 	go func() {
 		_, _ = a.Write(sent[n:])

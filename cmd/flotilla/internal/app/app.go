@@ -5,7 +5,8 @@ import (
 	_ "embed"
 	"io"
 	"log"
-	_ "net/http/pprof" // gives --debug the standard index page; this program never serves http.DefaultServeMux
+	// gives --debug the standard index page; this program never serves http.DefaultServeMux
+	_ "net/http/pprof"
 	"os"
 
 	"flotilla/cmd/flotilla/internal/backup"
@@ -26,11 +27,16 @@ import (
 
 // Main runs the command line of this process, and returns its exit code. version is what the program reports as its own.
 func Main(version string) int {
-	log.SetOutput(io.Discard) // stderr of a command is for its error; a node sends the lines of libraries to its log
+	// stderr of a command is for its error; a node sends the lines of libraries to its log
+	log.SetOutput(io.Discard)
 	return run(os.Args, &shell.Shell{
-		In: os.Stdin, Out: escape.Writer{To: os.Stdout, Keep: "\n\t"}, Err: escape.Writer{To: os.Stderr, Keep: "\n\t"},
-		Terminal: isTerminal(os.Stdout), ErrTerminal: isTerminal(os.Stderr), Interactive: isTerminal(os.Stdin) && isTerminal(os.Stderr),
-		Version: versionInfo(version),
+		In:          os.Stdin,
+		Out:         escape.Writer{To: os.Stdout, Keep: "\n\t"},
+		Err:         escape.Writer{To: os.Stderr, Keep: "\n\t"},
+		Terminal:    isTerminal(os.Stdout),
+		ErrTerminal: isTerminal(os.Stderr),
+		Interactive: isTerminal(os.Stdin) && isTerminal(os.Stderr),
+		Version:     versionInfo(version),
 	})
 }
 
@@ -63,7 +69,8 @@ func newApp(sh *shell.Shell) *cli.App {
 		Commands: []*cli.Command{
 			serve.Command(sh), serve.DevCommand(sh),
 			data.EtcdCommand(sh), keyspace.Command(sh), cluster.ApplyCommand(sh), data.KVCommand(sh),
-			cluster.StatusCommand(sh), explainCommand(sh), serve.HealthCommand(sh), cluster.GroupCommand(sh), cluster.MemberCommand(sh), cluster.Command(sh), bench.Command(sh),
+			cluster.StatusCommand(sh), explainCommand(sh), serve.HealthCommand(sh), cluster.GroupCommand(sh),
+			cluster.MemberCommand(sh), cluster.Command(sh), bench.Command(sh),
 			cert.Command(sh), backup.OfflineCommand(sh), backup.SnapshotCommand(sh), backup.Command(sh),
 			serve.ConfigCommand(sh), cluster.DebugCommand(sh), cluster.KubernetesCommand(sh), versionCommand(sh),
 			cmdline.CompletionCommand(), cmdline.CandidatesCommand(), cmdline.ManCommand(manFrame),

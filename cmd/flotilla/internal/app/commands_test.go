@@ -73,7 +73,9 @@ func TestExamples(t *testing.T) {
 		}
 		delete(unused, path)
 		for _, example := range examples[path] {
-			line := strings.ReplaceAll(redirection.ReplaceAllString(example, ""), "/etc/flotilla/", "../../../../deploy/")
+			line := strings.ReplaceAll(
+				redirection.ReplaceAllString(example, ""), "/etc/flotilla/", "../../../../deploy/",
+			)
 			ran := ""
 			err := runInstead(line, func(path string) cli.ActionFunc {
 				return cmdline.Action(func(context.Context, *cmdline.Settings) error {
@@ -99,12 +101,28 @@ func TestVersionHasItsName(t *testing.T) {
 
 func TestCandidates(t *testing.T) {
 	for typed, want := range map[string]string{
-		"m": "member", "pu": "put", "help member dr": "drain", "nonsense ": "", "get ": "", "get -- --c": "",
-		"get k --cons": "--consistency", "status -o j": "json", "status --output=j": "--output=json",
-		"keyspace import ": "", "keyspace import a ": ":files",
-		"serve --data ": ":directories", "serve --config=": ":files", "snapshot save --force ": ":files",
-		"dev k": "kill", "dev --no": "--nodes", "dev --data ": ":directories", "etcd lease k": "keep-alive",
-		"kub": "kubernetes", "keyspace for": "forget", "serve --scrub": "--scrub-interval", "serve --help-": "--help-all",
+		"m":                      "member",
+		"pu":                     "put",
+		"help member dr":         "drain",
+		"nonsense ":              "",
+		"get ":                   "",
+		"get -- --c":             "",
+		"get k --cons":           "--consistency",
+		"status -o j":            "json",
+		"status --output=j":      "--output=json",
+		"keyspace import ":       "",
+		"keyspace import a ":     ":files",
+		"serve --data ":          ":directories",
+		"serve --config=":        ":files",
+		"snapshot save --force ": ":files",
+		"dev k":                  "kill",
+		"dev --no":               "--nodes",
+		"dev --data ":            ":directories",
+		"etcd lease k":           "keep-alive",
+		"kub":                    "kubernetes",
+		"keyspace for":           "forget",
+		"serve --scrub":          "--scrub-interval",
+		"serve --help-":          "--help-all",
 	} {
 		var got []string
 		for line := range strings.Lines(printed(t, strings.Split("__complete -- "+typed, " ")...)) {

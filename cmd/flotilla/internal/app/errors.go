@@ -45,7 +45,9 @@ func errorsAsJSON(v cmdline.Invocation, err error, sh *shell.Shell) bool {
 }
 
 // refusalPrefix is what package wire puts before the reason of a refusal. The exit code and the JSON form say the same.
-var refusalPrefix = regexp.MustCompile(`group \d+: (?:` + fmt.Sprintf("%v|%v|%v", wire.CodeConflict, wire.CodeBadRequest, wire.CodeUnsafe) + `): `)
+var refusalPrefix = regexp.MustCompile(
+	`group \d+: (?:` + fmt.Sprintf("%v|%v|%v", wire.CodeConflict, wire.CodeBadRequest, wire.CodeUnsafe) + `): `,
+)
 
 // prefixedCommands are those of versions 0.1 and 0.2 that ask a cluster. Scripts may match their messages, so these keep refusalPrefix.
 var prefixedCommands = regexp.MustCompile(`^(serve|dev|status|health|bench|(kv|group|snapshot|offline) .*|` +

@@ -47,7 +47,10 @@ func (f *fakeEtcd) Watch(stream pb.Watch_WatchServer) error {
 		return err
 	}
 	f.watchedFrom.Store(request.GetCreateRequest().StartRevision)
-	for _, r := range append([]*pb.WatchResponse{{Created: true, Header: &pb.ResponseHeader{Revision: 10}}}, f.responses...) {
+	for _, r := range append(
+		[]*pb.WatchResponse{{Created: true, Header: &pb.ResponseHeader{Revision: 10}}},
+		f.responses...,
+	) {
 		if err := stream.Send(r); err != nil {
 			return err
 		}
@@ -98,7 +101,8 @@ func TestWriteGoesToAnotherNodeOnlyIfItWasNotApplied(t *testing.T) {
 		first, second := &fakeEtcd{putErr: c.err}, &fakeEtcd{}
 		code, output := runEtcd("put k v", first.start(t), second.start(t))
 		if resent := int(first.puts.Load()+second.puts.Load()) - 1; code != c.code || resent != c.resent {
-			t.Errorf("after %v: exit %d and sent again %d times, want %d and %d: %s", c.err, code, resent, c.code, c.resent, output)
+			t.Errorf("after %v: exit %d and sent again %d times, want %d and %d: %s",
+				c.err, code, resent, c.code, c.resent, output)
 		}
 	}
 }

@@ -14,7 +14,11 @@ import (
 func printed(t *testing.T, words ...string) string {
 	t.Helper()
 	var out strings.Builder
-	code := run(append([]string{"flotilla"}, words...), &shell.Shell{Out: &out, Err: &out, Version: versionInfo(Release)})
+	code := run(append([]string{"flotilla"}, words...), &shell.Shell{
+		Out:     &out,
+		Err:     &out,
+		Version: versionInfo(Release),
+	})
 	if code != exit.OK {
 		t.Errorf("%q: exit %d: %s", words, code, &out)
 	}
@@ -38,6 +42,7 @@ func TestWordsOfEtcdAreAnsweredWithOurs(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for line, want := range map[string]string{
 		"serve --listen-client-urls http://a:2379":             "-> etcd's --listen-client-urls: use --etcd-listen,",
 		"serve --name=a --log-level info --listen-peer-urls x": "from 1\n     etcd's --listen-peer-urls: use --listen,",
@@ -79,6 +84,7 @@ func TestEveryFlagOfEtcdHasAnAnswer(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	root := program()
 	advice := regexp.MustCompile(`: use (--[\w-]+)|: flotilla (.*)`)
 	for flag := range strings.FieldsSeq(string(theirs)) {
@@ -102,9 +108,11 @@ func TestEveryFlagOfEtcdHasAnAnswer(t *testing.T) {
 
 func TestVariablesOfEtcdAreNamedAtANode(t *testing.T) {
 	t.Setenv("ETCD_LISTEN_CLIENT_URLS", "http://0.0.0.0:2379")
-	t.Setenv("ETCD_DISCOVERY_SERVICE_HOST", "10.0.0.1") // Kubernetes sets this for a service named etcd-discovery
+	// Kubernetes sets this for a service named etcd-discovery
+	t.Setenv("ETCD_DISCOVERY_SERVICE_HOST", "10.0.0.1")
 	got := printed(t, "config", "print", "--node-id", "1")
-	if !strings.Contains(got, "ETCD_LISTEN_CLIENT_URLS is etcd's variable and is ignored: use FLOTILLA_ETCD_LISTEN,") || strings.Contains(got, "DISCOVERY") {
+	if !strings.Contains(got, "ETCD_LISTEN_CLIENT_URLS is etcd's variable and is ignored: use FLOTILLA_ETCD_LISTEN,") ||
+		strings.Contains(got, "DISCOVERY") {
 		t.Error(got)
 	}
 	if got := printed(t, "version"); strings.Contains(got, "ETCD_") {

@@ -48,8 +48,11 @@ var examples = map[string][]string{
 	},
 	"keyspace compare": {"flotilla keyspace compare prod"},
 	"keyspace switch": {
-		"flotilla keyspace switch prod --dry-run", "flotilla keyspace switch prod", "flotilla keyspace switch prod --source-lost",
-		"flotilla keyspace switch --all", "flotilla keyspace switch --all --source-lost",
+		"flotilla keyspace switch prod --dry-run",
+		"flotilla keyspace switch prod",
+		"flotilla keyspace switch prod --source-lost",
+		"flotilla keyspace switch --all",
+		"flotilla keyspace switch --all --source-lost",
 	},
 	"keyspace finish": {"flotilla keyspace finish prod", "flotilla keyspace finish --all"},
 	"keyspace restore": {

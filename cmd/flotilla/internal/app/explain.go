@@ -19,8 +19,10 @@ const maxFurther = 5
 func explainCommand(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
 		Name: "explain", ArgsUsage: "[TEXT...]",
-		Usage:  "search the manual for a topic, an error, a finding or an alert; also follows links, and needs no cluster",
-		Flags:  []cli.Flag{cmdline.Text("output", "table", "`FORMAT` of results: table (plain text, also into a pipe) or json")},
+		Usage: "search the manual for a topic, an error, a finding or an alert; also follows links, and needs no cluster",
+		Flags: []cli.Flag{
+			cmdline.Text("output", "table", "`FORMAT` of results: table (plain text, also into a pipe) or json"),
+		},
 		Action: cmdline.Action(sh.Printing(explain)),
 	}
 }
@@ -34,12 +36,14 @@ func explain(sh *shell.Shell, s *cmdline.Settings, mode string) error {
 		}
 		return sh.Show(mode, strings.Join(titles, "\n"), map[string]any{"titles": titles})
 	}
+
 	query := strings.Join(s.Args, " ")
 	answer := pages.Find(query)
 	if len(answer.Best) == 0 {
 		return exit.New(exit.Precondition, fmt.Errorf("the manual has no entry for %.80q", query),
 			"try fewer or other words, or read the contents: flotilla explain docs/README.md")
 	}
+
 	var texts []string
 	for _, section := range answer.Best {
 		if len(answer.Further) > 0 { // it is a guess, so it must not fill several screens
@@ -48,10 +52,14 @@ func explain(sh *shell.Shell, s *cmdline.Settings, mode string) error {
 			texts = append(texts, strings.TrimSpace(section.Text))
 		}
 	}
+
 	foot := "This is from " + answer.Best[0].Link + "."
 	if further := answer.Further; len(further) > 0 {
 		foot += " See also:\n" + manual.Links(further[:min(len(further), maxFurther)])
 	}
+
 	texts = append(texts, foot+"\nTo follow such a link: flotilla explain LINK")
-	return sh.Show(mode, strings.Join(texts, "\n\n"), map[string]any{"entries": slices.Concat(answer.Best, answer.Further)})
+	return sh.Show(mode, strings.Join(texts, "\n\n"), map[string]any{
+		"entries": slices.Concat(answer.Best, answer.Further),
+	})
 }

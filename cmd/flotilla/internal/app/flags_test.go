@@ -36,7 +36,9 @@ func (p probe) settings(flags ...string) (got *cmdline.Settings) {
 			return nil
 		}),
 	}}}
-	_, err := cmdline.Run(p.Context(), app, slices.Concat([]string{"flotilla", "probe"}, strings.Fields(p.command.ArgsUsage), flags))
+	_, err := cmdline.Run(p.Context(), app, slices.Concat(
+		[]string{"flotilla", "probe"}, strings.Fields(p.command.ArgsUsage), flags,
+	))
 	if err != nil {
 		p.Fatalf("%q: %v", flags, err)
 	}
@@ -81,7 +83,11 @@ func (p probe) checkFlag(f *cli.StringFlag) {
 		p.Errorf("--%s has no placeholder in backquotes", f.Name)
 	case m[1] == "FILE[,FILE]" || m[1] == "DIR[,DIR]":
 		p.checkList(f.Name, a, b, func(s *cmdline.Settings) []string { return s.Paths(f.Name) })
-		for typed, want := range map[string][]string{"My Keys.txt": {"My", "Keys.txt"}, "no such, file": {"no such, file"}, "My,lost": {"My", "lost"}} {
+		for typed, want := range map[string][]string{
+			"My Keys.txt":   {"My", "Keys.txt"},
+			"no such, file": {"no such, file"},
+			"My,lost":       {"My", "lost"},
+		} {
 			if got := p.settings("--"+f.Name, typed).Paths(f.Name); !slices.Equal(got, want) {
 				p.Errorf("--%s %q is %q", f.Name, typed, got)
 			}
@@ -130,7 +136,10 @@ func TestNoCommandDropsAnArgument(t *testing.T) {
 }
 
 func TestLaterAddressOfANodeWins(t *testing.T) {
-	got := printed(t, strings.Fields("config print --node-id 1 --initial-cluster 1=a:1,2=b:1 --initial-cluster 1=a:1,2=c:1")...)
+	got := printed(
+		t,
+		strings.Fields("config print --node-id 1 --initial-cluster 1=a:1,2=b:1 --initial-cluster 1=a:1,2=c:1")...,
+	)
 	if !strings.Contains(got, `"value":"1=a:1,2=c:1"`) || !strings.Contains(got, `"2=b:1" is ignored`) {
 		t.Error(got)
 	}

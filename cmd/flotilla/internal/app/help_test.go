@@ -73,15 +73,18 @@ func TestHelpFitsATerminal(t *testing.T) {
 				t.Errorf("flotilla %s: this line is too wide:\n%s", path, line)
 			}
 		}
+
 		limit, found := maxLines[path]
 		if found && (strings.Count(help, "\n") > limit || !strings.HasSuffix(help, " --help-all\n")) {
 			t.Errorf("flotilla %s: want at most %d lines, and --help-all in the last:\n%s", path, limit, help)
 		}
+
 		for _, sub := range c.VisibleCommands() {
 			if !strings.Contains(full, "\n  "+sub.Name+" ") {
 				t.Errorf("flotilla %s --help-all lacks %s", path, sub.Name)
 			}
 		}
+
 		for _, f := range c.VisibleFlags() {
 			if !strings.Contains(full, "\n  --"+f.Names()[0]) {
 				t.Errorf("flotilla %s --help-all lacks --%s", path, f.Names()[0])

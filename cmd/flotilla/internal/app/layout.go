@@ -15,8 +15,16 @@ var layout = cmdline.Layout{
 		"keyspace": {
 			{Title: "Manage", Names: "create list show top get set quota compact delete"},
 			{Title: "Restore and copy", Detail: cmdline.Named, Names: "restore copy import export"},
-			{Title: "Control access", Detail: cmdline.Named, Names: "access trust distrust open close suspend resume"},
-			{Title: "Migrate or fail over", Detail: cmdline.Named, Names: "follow compare switch finish"},
+			{
+				Title:  "Control access",
+				Detail: cmdline.Named,
+				Names:  "access trust distrust open close suspend resume",
+			},
+			{
+				Title:  "Migrate or fail over",
+				Detail: cmdline.Named,
+				Names:  "follow compare switch finish",
+			},
 			{Title: "Rarely needed", Detail: cmdline.OnRequest, Names: "forget"},
 		},
 		"cluster": {
@@ -53,14 +61,21 @@ var layout = cmdline.Layout{
 			{Title: "Superseded by cluster recover", Detail: cmdline.OnRequest, Names: "recover"},
 		},
 	},
-	Flags: map[string][]cmdline.Group{"serve": nodeFlags, "config print": append([]cmdline.Group{{Title: "Output", Names: "output"}}, nodeFlags...)},
+	Flags: map[string][]cmdline.Group{
+		"serve":        nodeFlags,
+		"config print": append([]cmdline.Group{{Title: "Output", Names: "output"}}, nodeFlags...),
+	},
 }
 
 var nodeFlags = []cmdline.Group{
 	{Title: "The node", Names: "node-id data listen advertise tls-dir zone config"},
 	{Title: "The first start", Names: "bootstrap initial-cluster join join-token-file cluster"},
 	{Title: "etcd clients", Names: "etcd-listen etcd-advertise etcd-passwords etcd-unsafe-plaintext"},
-	{Title: "TLS for etcd clients", Detail: cmdline.Named, Names: "etcd-tls etcd-cert etcd-key etcd-cert-dir"},
+	{
+		Title:  "TLS for etcd clients",
+		Detail: cmdline.Named,
+		Names:  "etcd-tls etcd-cert etcd-key etcd-cert-dir",
+	},
 	{Title: "Metrics and dashboard", Detail: cmdline.Named, Names: "http http-tls http-token-file"},
 	{Title: "Logs", Detail: cmdline.Named, Names: "log-level log-format audit-log"},
 	{

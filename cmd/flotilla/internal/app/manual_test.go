@@ -26,7 +26,8 @@ var (
 // Many commands in the manual cannot run in a test, because they have placeholders or need a bucket. They must at least exist.
 func TestManualNamesRealCommands(t *testing.T) {
 	root := &cli.Command{Name: "flotilla", Subcommands: newApp(&shell.Shell{Out: io.Discard, Err: io.Discard}).Commands}
-	root.Subcommands = append(root.Subcommands, root.Command("kv").Subcommands...) // the short forms
+	// the short forms
+	root.Subcommands = append(root.Subcommands, root.Command("kv").Subcommands...)
 	checked := 0
 	for _, pattern := range []string{"README.md", "docs/*.md", "docs/reference/*.md"} {
 		pages, _ := filepath.Glob("../../../../" + pattern) // the pattern is valid
@@ -80,7 +81,9 @@ func lookUpCommandLine(c *cli.Command, words []string) error {
 	}
 	for _, word := range words {
 		m := flagWord.FindStringSubmatch(word)
-		if m != nil && m[1] != "help" && !slices.ContainsFunc(c.Flags, func(f cli.Flag) bool { return slices.Contains(f.Names(), m[1]) }) {
+		if m != nil &&
+			m[1] != "help" &&
+			!slices.ContainsFunc(c.Flags, func(f cli.Flag) bool { return slices.Contains(f.Names(), m[1]) }) {
 			return fmt.Errorf("%s has no flag %s", c.Name, word)
 		}
 	}

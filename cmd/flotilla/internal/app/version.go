@@ -23,7 +23,12 @@ func versionCommand(sh *shell.Shell) *cli.Command {
 		Flags: []cli.Flag{shell.OutputFlag()},
 		Action: cmdline.Action(sh.Printing(func(sh *shell.Shell, _ *cmdline.Settings, mode string) error {
 			v := sh.Version
-			return sh.Show(mode, fmt.Sprintf("flotilla %s (commit %s, %s, wire %d to %d)", v.Version, v.Commit, v.Go, v.WireMin, v.WireMax), v)
+			return sh.Show(
+				mode,
+				fmt.Sprintf("flotilla %s (commit %s, %s, wire %d to %d)",
+					v.Version, v.Commit, v.Go, v.WireMin, v.WireMax),
+				v,
+			)
 		})),
 	}
 }

@@ -56,24 +56,44 @@ func Command(sh *shell.Shell) *cli.Command {
 				)...),
 				Action: sh.Action(backupConfigure),
 			},
-			{Name: "show", Usage: "show the settings", Flags: connect.Flags(), Action: sh.Action(backupShow)},
 			{
-				Name: "stop", Usage: "stop the continuous backup; what it has stored is kept", Flags: connect.Flags(shell.YesFlag()),
+				Name:   "show",
+				Usage:  "show the settings",
+				Flags:  connect.Flags(),
+				Action: sh.Action(backupShow),
+			},
+			{
+				Name:   "stop",
+				Usage:  "stop the continuous backup; what it has stored is kept",
+				Flags:  connect.Flags(shell.YesFlag()),
 				Action: sh.Action(backupStop),
 			},
 			{
-				Name: "list", ArgsUsage: "[NAME]", Usage: "show the time range to which each keyspace can be restored",
-				Flags: sourceFlags(from), Action: sh.Action(backupList),
+				Name:      "list",
+				ArgsUsage: "[NAME]",
+				Usage:     "show the time range to which each keyspace can be restored",
+				Flags:     sourceFlags(from),
+				Action:    sh.Action(backupList),
 			},
 			{
-				Name: "lives", Usage: "list the backup histories at a place; a restore or a recovery of a cluster starts a new history, called a life",
-				Flags: connect.FlagsWithTimeoutHelp(connect.TransferTimeoutHelp, append(s3Flags("on this machine"), cmdline.Text("from", "",
-					from))...), Action: sh.Action(backupLives),
+				Name:  "lives",
+				Usage: "list the backup histories at a place; a restore or a recovery of a cluster starts a new history, called a life",
+				Flags: connect.FlagsWithTimeoutHelp(
+					connect.TransferTimeoutHelp,
+					append(s3Flags("on this machine"), cmdline.Text("from", "",
+						from))...,
+				),
+				Action: sh.Action(backupLives),
 			},
 			{
-				Name: "verify", ArgsUsage: "[NAME]", Usage: "test the backup by restoring it on this machine; " +
+				Name:      "verify",
+				ArgsUsage: "[NAME]",
+				Usage: "test the backup by restoring it on this machine; " +
 					"compares hashes with later base snapshots and the running keyspaces",
-				Flags:  sourceFlags(from, cmdline.Toggle("latest", "only the newest state of the keyspaces that exist, from their newest bases")),
+				Flags: sourceFlags(from, cmdline.Toggle(
+					"latest",
+					"only the newest state of the keyspaces that exist, from their newest bases",
+				)),
 				Action: sh.Action(backupVerify),
 			},
 			{
@@ -91,7 +111,10 @@ func Command(sh *shell.Shell) *cli.Command {
 func backupConfigure(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	shell.ReadRequired(s, "to")
 	b := catalog.Backup{
-		To: s.Text("to"), Endpoint: s.Text("s3-endpoint"), Region: s.Text("s3-region"), Credentials: s.Text("credentials"),
+		To:           s.Text("to"),
+		Endpoint:     s.Text("s3-endpoint"),
+		Region:       s.Text("s3-region"),
+		Credentials:  s.Text("credentials"),
 		KeepSeconds:  int64(s.Duration("keep", backup.MinKeep, backup.MaxKeep).Seconds()),
 		EverySeconds: int64(s.Duration("every", backup.MinEvery, backup.MaxKeep).Seconds()),
 	}
@@ -101,12 +124,14 @@ func backupConfigure(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 			s.Refuse("--encrypt-to takes public keys of age, which begin with age1")
 		}
 	}
+
 	if b.Credentials != "" && b.Credentials != bucket.Metadata && !filepath.IsAbs(b.Credentials) {
 		s.Refuse("--credentials names a file at the nodes: give its absolute path")
 	}
 	if s.On("anew") {
 		b.Series = 1
 	}
+
 	yes := s.On("yes")
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
 		was, err := c.BackupSettings(ctx)
@@ -114,10 +139,13 @@ func backupConfigure(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 			err = exit.New(exit.Refused, errors.New("this would turn off the backup's encryption"),
 				"give --encrypt-to again, or --unencrypted if you mean it")
 		}
+
 		_, before := os.Stat(b.To)
 		if err == nil {
 			l := shell.Loss{Question: "Change the backup?", Costs: backupCosts(was, b), Yes: yes}
-			err = sh.ConfirmAndRun(c.BaseCtx, l, func() error { return c.ConfigureBackup(c.BaseCtx, b) })
+			err = sh.ConfirmAndRun(c.BaseCtx, l, func() error {
+				return c.ConfigureBackup(c.BaseCtx, b)
+			})
 			if errors.Is(err, client.ErrPrecondition) {
 				err = exit.New(exit.Precondition, err, "fix that on every node, and repeat the command")
 			}
@@ -128,7 +156,12 @@ func backupConfigure(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 		if before != nil && !bucket.IsS3(b.To) {
 			sh.PrintNotes([]string{newDirectoryWarning(b.To)})
 		}
-		return sh.ShowDone(c.Mode, "the backup goes to "+b.To+"; 'flotilla backup list' shows it within seconds", shownSettings(b))
+
+		return sh.ShowDone(
+			c.Mode,
+			"the backup goes to "+b.To+"; 'flotilla backup list' shows it within seconds",
+			shownSettings(b),
+		)
 	})
 }
 
@@ -136,7 +169,8 @@ func backupConfigure(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 func newDirectoryWarning(path string) string {
 	const check = "check that it is on the file system that you meant"
 	if _, err := os.Stat(path); err != nil {
-		return "this machine does not see " + path + "; if the nodes lacked that directory, they have created it: " + check
+		return "this machine does not see " + path +
+			"; if the nodes lacked that directory, they have created it: " + check
 	}
 	return "the nodes have created the directory " + path + ": " + check
 }
@@ -154,7 +188,9 @@ type backupSettings struct {
 }
 
 func shownSettings(b catalog.Backup) backupSettings {
-	return backupSettings{!b.IsZero(), b.To, b.Endpoint, b.Region, b.Credentials, b.Recipients, b.KeepSeconds, b.EverySeconds}
+	return backupSettings{
+		!b.IsZero(), b.To, b.Endpoint, b.Region, b.Credentials, b.Recipients, b.KeepSeconds, b.EverySeconds,
+	}
 }
 
 func backupShow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
@@ -166,6 +202,7 @@ func backupShow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 		if b.IsZero() {
 			return sh.Show(c.Mode, "the cluster has no continuous backup", shownSettings(b))
 		}
+
 		t := shell.NewTable("setting", "value")
 		for _, row := range [][2]string{
 			{"to", b.To},
@@ -189,16 +226,25 @@ func backupStop(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
 		was, err := c.BackupSettings(ctx)
 		if err == nil { // also if there is none, because the node that says so may be behind
-			l := shell.Loss{Question: "Stop the backup?", Costs: backupCosts(was, catalog.Backup{}), Yes: yes}
-			err = c.ConfirmAndRun(sh, l, func(ctx context.Context) error { return c.ConfigureBackup(ctx, catalog.Backup{}) })
+			l := shell.Loss{
+				Question: "Stop the backup?",
+				Costs:    backupCosts(was, catalog.Backup{}),
+				Yes:      yes,
+			}
+			err = c.ConfirmAndRun(sh, l, func(ctx context.Context) error {
+				return c.ConfigureBackup(ctx, catalog.Backup{})
+			})
 		}
 		if err != nil {
 			return err
 		}
+
 		if was.IsZero() {
-			return sh.ShowDone(c.Mode, "the cluster has no continuous backup, so there was nothing to stop", backupSettings{})
+			return sh.ShowDone(c.Mode, "the cluster has no continuous backup, so there was nothing to stop",
+				backupSettings{})
 		}
-		return sh.ShowDone(c.Mode, "the backup has stopped; what it has stored is kept, and no longer expires", backupSettings{})
+		return sh.ShowDone(c.Mode, "the backup has stopped; what it has stored is kept, and no longer expires",
+			backupSettings{})
 	})
 }
 
@@ -242,6 +288,7 @@ func backupList(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 			}
 			return suggestOtherLives(c.BaseCtx, r, name, notInBackup(name, runningKeyspaces))
 		}
+
 		t := shell.NewTable("name", "from", "to", "revisions", "size", "note")
 		for i, span := range spans {
 			line, note := listedSpan{Span: span}, ""
@@ -262,12 +309,14 @@ func backupList(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 			case k.Backup != nil:
 				line.Behind, note = &k.Backup.BehindSeconds, fmt.Sprintf("%.0f s behind", k.Backup.BehindSeconds)
 			}
+
 			t.Row(span.Name, span.From.Format(TimeLayout), span.To.Format(TimeLayout),
 				fmt.Sprintf("%d to %d", span.FromRevision, span.ToRevision), progress.Size(span.Bytes), note)
 			if c.Mode == "json" {
 				err = errors.Join(err, shell.PrintJSON(sh.Out, line))
 			}
 		}
+
 		if c.Mode == "json" {
 			return err
 		}
@@ -280,7 +329,8 @@ func backupList(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 func notInBackup(name string, running map[wire.GroupID]protocol.KeyspaceStatus) error {
 	for _, k := range running {
 		if k.Name == name {
-			return fmt.Errorf("%w: keyspace %s is not backed up yet; try again shortly, and see 'flotilla status' if this lasts", backup.ErrNoMoment, name)
+			return fmt.Errorf("%w: keyspace %s is not backed up yet; try again shortly, and see 'flotilla status' if this lasts",
+				backup.ErrNoMoment, name)
 		}
 	}
 	return fmt.Errorf("%w: it has no keyspace %s", backup.ErrNoMoment, name)
@@ -295,12 +345,17 @@ func liveHashes(c connect.Connection, name string, cluster wire.ClusterID) map[w
 	if st, err := c.Status(c.BaseCtx); err != nil || st.ClusterID != cluster.String() {
 		return hashes
 	}
+
 	for _, k := range runningKeyspaces(c) {
 		if k.Backup == nil || name != "" && k.Name != name {
 			continue
 		}
 		if h, err := c.HashKeyspace(c.BaseCtx, k.Name); err == nil && len(h.Sum) == 32 {
-			hashes[h.Group] = flotilla.StateHash{Group: h.Group, Index: h.Index, Sum: [32]byte(h.Sum)}
+			hashes[h.Group] = flotilla.StateHash{
+				Group: h.Group,
+				Index: h.Index,
+				Sum:   [32]byte(h.Sum),
+			}
 		}
 	}
 	awaitShipping(c, name, time.Now())
@@ -351,6 +406,7 @@ func backupVerify(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 	if s.On("latest") {
 		verify = (*backup.Reader).VerifyLatest
 	}
+
 	return withBackup(ctx, sh, s, func(c connect.Connection, r *backup.Reader) error {
 		live := liveHashes(c, name, r.Cluster())
 		runningKeyspaces := runningKeyspaces(c)
@@ -369,19 +425,29 @@ func backupVerify(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 		if err := verify(r, c.BaseCtx, name, live, report); err != nil {
 			return err
 		}
+
 		for id := range live {
 			if k := runningKeyspaces[id]; missingObjects(k, reached[id]) != nil {
-				report(backup.Verdict{Span: backup.Span{Name: k.Name, Group: id, ToRevision: reached[id]}, Err: missingObjects(k, reached[id])})
+				report(backup.Verdict{
+					Span: backup.Span{Name: k.Name, Group: id, ToRevision: reached[id]},
+					Err:  missingObjects(k, reached[id]),
+				})
 			}
 		}
+
 		switch {
 		case spans == 0:
 			return fmt.Errorf("%w: there is nothing to verify", backup.ErrNoMoment)
-		case len(failures) > 0 && errors.Is(failures[0], backup.ErrKey), len(failures) > 0 && !slices.ContainsFunc(failures, backup.IsUnsound):
+		case len(failures) > 0 && errors.Is(failures[0], backup.ErrKey),
+			len(failures) > 0 && !slices.ContainsFunc(failures, backup.IsUnsound):
 			return failures[0]
 		case len(failures) > 0:
-			return exit.New(exit.Corrupt, fmt.Errorf("%d of %d parts of the backup failed verification; the first: %w", len(failures), spans, failures[0]),
-				"if a keyspace's last span is at fault, repeat 'flotilla backup configure' with all its flags and --anew; older faults stay until they expire")
+			return exit.New(
+				exit.Corrupt,
+				fmt.Errorf("%d of %d parts of the backup failed verification; the first: %w",
+					len(failures), spans, failures[0]),
+				"if a keyspace's last span is at fault, repeat 'flotilla backup configure' with all its flags and --anew; older faults stay until they expire",
+			)
 		}
 		return nil
 	})
@@ -411,6 +477,7 @@ func describeVerification(v backup.Verdict) string {
 	if v.Err != nil {
 		return fmt.Sprintf("FAULT  %s: %v", what, v.Err)
 	}
+
 	if v.Compared > 0 {
 		what += fmt.Sprintf("; later bases with the same hash: %d", v.Compared)
 	}
@@ -428,52 +495,86 @@ func backupAssemble(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	if s.On("force") {
 		policy = archive.Replace
 	}
+
 	return withBackup(ctx, sh, s, func(c connect.Connection, r *backup.Reader) error {
 		p := sh.Progress()
 		if !at.IsZero() {
 			awaitShipping(c, "", at)
 		}
-		assembled, err := r.AssembleAt(c.BaseCtx, at, path, policy, sh.Version.Version, func(done, all int) { p.Waiting(fmt.Sprintf("%d of %d groups", done, all)) })
+
+		assembled, err := r.AssembleAt(c.BaseCtx, at, path, policy, sh.Version.Version, func(done, all int) {
+			p.Waiting(fmt.Sprintf("%d of %d groups", done, all))
+		})
 		p.End()
 		if err != nil && !errors.Is(err, backup.ErrPartial) {
 			return exit.ClassifyFileError(err)
 		}
+
 		sh.PrintNotes(slices.Concat(assembled.Avoided, assembled.Lacking))
 		message := fmt.Sprintf("%s has %d keyspaces, with changes up to %s\nnext, at one new node: flotilla cluster restore --from %[1]s",
 			path, assembled.Keyspaces, assembled.Newest.Format(TimeLayout))
-		if !at.IsZero() { // otherwise the restore would find the backup, and prefer its later state to the file's
+		// otherwise the restore would find the backup, and prefer its later state to the file's
+		if !at.IsZero() {
 			message += " --without-backup"
 		}
+
 		shown := sh.ShowDone(c.Mode, message, assembled)
 		if err == nil {
 			return shown
 		}
-		return exit.New(exit.Classify(classifyBackupError(err)).Code, err, path+" can be restored, and has all but what is named above")
+
+		return exit.New(
+			exit.Classify(classifyBackupError(err)).Code,
+			err,
+			path+" can be restored, and has all but what is named above",
+		)
 	})
 }
 
 // backupCosts describes what the change of the backup's settings from was to next gives up.
 func backupCosts(was, next catalog.Backup) (costs []string) {
-	span := func(seconds int64) string { return textutil.FormatDuration(time.Duration(seconds) * time.Second) }
+	span := func(seconds int64) string {
+		return textutil.FormatDuration(time.Duration(seconds) * time.Second)
+	}
 	switch {
 	case was.IsZero():
 		return nil
 	case next.IsZero():
-		return []string{"no keyspace is backed up to " + was.To + " any more: what is written from now on cannot be restored"}
+		return []string{
+			"no keyspace is backed up to " + was.To + " any more: what is written from now on cannot be restored",
+		}
 	case next.To != was.To:
-		costs = append(costs, fmt.Sprintf("the history of up to %s stays behind at %s: a restore finds it only with --from", span(was.KeepSeconds), was.To))
+		costs = append(costs, fmt.Sprintf(
+			"the history of up to %s stays behind at %s: a restore finds it only with --from",
+			span(was.KeepSeconds),
+			was.To,
+		))
 	case next.KeepSeconds < was.KeepSeconds:
-		costs = append(costs, fmt.Sprintf("--keep falls from %s to %s: up to %s of every keyspace's history are deleted from the backup for good",
-			span(was.KeepSeconds), span(next.KeepSeconds), span(was.KeepSeconds-next.KeepSeconds)))
+		costs = append(costs, fmt.Sprintf(
+			"--keep falls from %s to %s: up to %s of every keyspace's history are deleted from the backup for good",
+			span(was.KeepSeconds),
+			span(next.KeepSeconds),
+			span(was.KeepSeconds-next.KeepSeconds),
+		))
 	}
+
 	if next.EverySeconds > was.EverySeconds {
-		costs = append(costs, fmt.Sprintf("--every rises from %s to %s: a disaster loses that much of the groups other than keyspaces",
-			span(was.EverySeconds), span(next.EverySeconds)))
+		costs = append(costs, fmt.Sprintf(
+			"--every rises from %s to %s: a disaster loses that much of the groups other than keyspaces",
+			span(was.EverySeconds),
+			span(next.EverySeconds),
+		))
 	}
-	dropped := slices.DeleteFunc(slices.Clone(was.Recipients), func(key string) bool { return slices.Contains(next.Recipients, key) })
+
+	dropped := slices.DeleteFunc(slices.Clone(was.Recipients), func(key string) bool {
+		return slices.Contains(next.Recipients, key)
+	})
 	if len(dropped) > 0 && len(next.Recipients) > 0 {
-		costs = append(costs, fmt.Sprintf("%d of %s will not decrypt what is backed up from now on: keep the private keys for what is older",
-			len(dropped), shell.Plural(len(was.Recipients), "key")))
+		costs = append(costs, fmt.Sprintf(
+			"%d of %s will not decrypt what is backed up from now on: keep the private keys for what is older",
+			len(dropped),
+			shell.Plural(len(was.Recipients), "key"),
+		))
 	}
 	return costs
 }

@@ -34,7 +34,9 @@ func ClusterRestoreCommand(sh *shell.Shell) *cli.Command {
 		Flags: slices.Concat([]cli.Flag{
 			cmdline.Text("from", "", "what is left, `DIR[,DIR]`: data directories of stopped nodes, saved files, a backup's directory or s3://BUCKET/PREFIX"),
 			cmdline.Toggle("dry-run", "show what each keyspace would be restored from and what may be missing, and write nothing"),
-		}, ClusterSourceFlags(), serve.FlagsShowing("node-id", "data", "listen", "advertise", "tls-dir", "cluster", "config"), []cli.Flag{shell.OutputFlag()}),
+		}, ClusterSourceFlags(),
+			serve.FlagsShowing("node-id", "data", "listen", "advertise", "tls-dir", "cluster", "config"),
+			[]cli.Flag{shell.OutputFlag()}),
 		Action: sh.Action(clusterRestore),
 	}
 }
@@ -51,7 +53,11 @@ func ClusterSourceFlags() []cli.Flag {
 // ReadClusterSources returns a request with the values of --from and ClusterSourceFlags.
 func ReadClusterSources(s *cmdline.Settings) clusterrestore.Request {
 	q := clusterrestore.Request{
-		From: s.Paths("from"), Backup: readSource(s), At: readAt(s), AcceptLoss: s.On("accept-loss"), WithoutBackup: s.On("without-backup"),
+		From:          s.Paths("from"),
+		Backup:        readSource(s),
+		At:            readAt(s),
+		AcceptLoss:    s.On("accept-loss"),
+		WithoutBackup: s.On("without-backup"),
 	}
 	shell.ReadRequired(s, "from")
 	if len(q.From) == 1 && bucket.IsS3(q.From[0]) { // Paths splits only what is on this machine
@@ -70,17 +76,25 @@ func clusterRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	}
 	ctx, stop := shell.UntilSignal(ctx)
 	defer stop()
-	_, err := restoreCluster(ctx, sh, mode, q, func(r *clusterrestore.Result) []step { return nextSteps(s, &q.Node, r) })
+	_, err := restoreCluster(ctx, sh, mode, q, func(r *clusterrestore.Result) []step {
+		return nextSteps(s, &q.Node, r)
+	})
 	return err
 }
 
 // RestoreCluster carries out q, and prints its plan or result as a table. The caller starts the nodes.
 func RestoreCluster(ctx context.Context, sh *shell.Shell, q clusterrestore.Request) (clusterrestore.Result, error) {
-	return restoreCluster(ctx, sh, "table", q, func(*clusterrestore.Result) []step { return []step{{What: checkRestored}} })
+	return restoreCluster(ctx, sh, "table", q, func(*clusterrestore.Result) []step {
+		return []step{{What: checkRestored}}
+	})
 }
 
 func restoreCluster(
-	ctx context.Context, sh *shell.Shell, mode string, q clusterrestore.Request, next func(*clusterrestore.Result) []step,
+	ctx context.Context,
+	sh *shell.Shell,
+	mode string,
+	q clusterrestore.Request,
+	next func(*clusterrestore.Result) []step,
 ) (clusterrestore.Result, error) {
 	p := sh.Progress()
 	p.Waiting("reading what is left")
@@ -90,16 +104,26 @@ func restoreCluster(
 	switch {
 	case errors.Is(err, clusterrestore.ErrLoss):
 		_ = printClusterRestore(sh, mode, &r, nil) // the refusal matters more than a failed print
-		return r, exit.Named(exit.Refused, "possible_loss", fmt.Errorf("nothing was restored: %w", clusterrestore.ErrLoss),
-			"add whatever else is left to --from; to restore what is there, repeat with --accept-loss")
+		return r, exit.Named(
+			exit.Refused,
+			"possible_loss",
+			fmt.Errorf("nothing was restored: %w", clusterrestore.ErrLoss),
+			"add whatever else is left to --from; to restore what is there, repeat with --accept-loss",
+		)
 	case err != nil && ctx.Err() != nil:
-		return r, exit.New(exit.Interrupted, fmt.Errorf("interrupted: %w", err), "nothing was restored; run the command again")
+		return r, exit.New(
+			exit.Interrupted,
+			fmt.Errorf("interrupted: %w", err),
+			"nothing was restored; run the command again",
+		)
 	case err != nil:
 		return r, classifyClusterRestoreError(err)
 	case q.DryRun:
 		return r, printClusterRestore(sh, mode, &r, nil)
 	}
-	return r, sh.Done("restored to "+q.Node.Dir, func() error { return printClusterRestore(sh, mode, &r, next(&r)) })
+	return r, sh.Done("restored to "+q.Node.Dir, func() error {
+		return printClusterRestore(sh, mode, &r, next(&r))
+	})
 }
 
 // readRestoredNode reads the node's own settings as serve does. A dry run needs none of them.
@@ -107,7 +131,12 @@ func readRestoredNode(s *cmdline.Settings, dryRun bool) flotilla.RestoreConfig {
 	id := flotilla.NodeID(s.Number("node-id", 1, uint64(wire.MaxNodeID)))
 	listed := shell.ReadInitialCluster(s)
 	addr := cmp.Or(s.Address("advertise"), listed[id], s.Address("listen"))
-	cfg := flotilla.RestoreConfig{Dir: s.Text("data"), NodeID: id, Nodes: map[flotilla.NodeID]string{id: addr}, TLSDir: s.Text("tls-dir")}
+	cfg := flotilla.RestoreConfig{
+		Dir:    s.Text("data"),
+		NodeID: id,
+		Nodes:  map[flotilla.NodeID]string{id: addr},
+		TLSDir: s.Text("tls-dir"),
+	}
 	if s.Given("cluster") {
 		cfg.Cluster = shell.ReadClusterName(s)
 	}
@@ -117,11 +146,18 @@ func readRestoredNode(s *cmdline.Settings, dryRun bool) flotilla.RestoreConfig {
 		}
 		return cfg
 	}
+
 	shell.ReadRequired(s, "node-id")
 	// A script that runs the command at every node would make as many clusters.
 	if ids := slices.Sorted(maps.Keys(listed)); id != wire.NoNode && len(ids) > 1 && id != ids[0] {
-		s.Invalid(s.Find("initial-cluster"), "a cluster is restored at one node, the first of this list, and the others join it with empty data directories; "+
-			"to restore it at this node and not at node %d, give --initial-cluster %d=%s instead", ids[0], id, addr)
+		s.Invalid(
+			s.Find("initial-cluster"),
+			"a cluster is restored at one node, the first of this list, and the others join it with empty data directories; "+
+				"to restore it at this node and not at node %d, give --initial-cluster %d=%s instead",
+			ids[0],
+			id,
+			addr,
+		)
 	}
 	return cfg
 }
@@ -132,8 +168,12 @@ func classifyClusterRestoreError(err error) error {
 		return exit.Named(exit.Refused, "backup_unreadable", err,
 			"add its place on this machine to --from, or give --identity or --credentials; to go on without it, repeat with --without-backup")
 	case errors.Is(err, clusterrestore.ErrLives):
-		return exit.New(exit.Precondition, err, "restore the later history from the backup alone, with --life ID; to use these sources, "+
-			"give the ID of theirs (see 'flotilla backup lives')")
+		return exit.New(
+			exit.Precondition,
+			err,
+			"restore the later history from the backup alone, with --life ID; to use these sources, "+
+				"give the ID of theirs (see 'flotilla backup lives')",
+		)
 	case errors.Is(err, clusterrestore.ErrMismatch), errors.Is(err, salvage.ErrMismatch):
 		return exit.Named(exit.Refused, "mismatch", err, "leave one of the two out of --from, or add --without-backup; --dry-run says what each has")
 	case errors.Is(err, clusterrestore.ErrKind):
@@ -154,6 +194,7 @@ func classifyClusterRestoreError(err error) error {
 	case exit.HasCause[*pki.Error](err):
 		return err
 	}
+
 	if e := exit.Classify(exit.ClassifyFileError(err)); e.Code != exit.Internal && e.Name != "network" {
 		return e
 	}
@@ -179,7 +220,10 @@ func printClusterRestore(sh *shell.Shell, mode string, r *clusterrestore.Result,
 	lost := func(g clusterrestore.Group) bool { return g.Lost }
 	kept := func(g clusterrestore.Group) bool { return !g.Lost }
 	// The losses come last, where a thousand other rows do not hide them.
-	for _, g := range append(slices.DeleteFunc(slices.Clone(r.Groups), lost), slices.DeleteFunc(slices.Clone(r.Groups), kept)...) {
+	for _, g := range append(
+		slices.DeleteFunc(slices.Clone(r.Groups), lost),
+		slices.DeleteFunc(slices.Clone(r.Groups), kept)...,
+	) {
 		name := cmp.Or(g.Keyspace, "(kv)")
 		lacks := cmp.Or(g.Lacks, "nothing")
 		if g.ID == wire.MetadataGroup {
@@ -190,25 +234,35 @@ func printClusterRestore(sh *shell.Shell, mode string, r *clusterrestore.Result,
 		}
 		t.Row(g.ID, name, shell.OrDash(g.From), lacks)
 	}
+
 	lines := []string{t.String(), ""}
 	if r.Life != "" {
 		lines = append(lines, fmt.Sprintf("read the backup at %s (life %s)", r.Backup, r.Life))
 	}
+
 	for _, loss := range r.Losses {
 		lines = append(lines, "LOST: "+loss)
 	}
 	lines = append(lines, r.Notes...)
 	out := clusterRestoreResult{
-		Restored: next != nil, Cluster: r.Cluster, Backup: r.Backup, Life: r.Life, Groups: r.Groups,
-		Losses: append([]string{}, r.Losses...), Notes: append([]string{}, r.Notes...), Next: append([]step{}, next...),
+		Restored: next != nil,
+		Cluster:  r.Cluster,
+		Backup:   r.Backup,
+		Life:     r.Life,
+		Groups:   r.Groups,
+		Losses:   append([]string{}, r.Losses...),
+		Notes:    append([]string{}, r.Notes...),
+		Next:     append([]step{}, next...),
 	}
 	id := r.Restored.Identity
 	if out.Restored {
 		out.Cluster, out.ClusterID = id.ClusterName, id.ClusterID.String()
-		lines = append(lines, fmt.Sprintf("restored %s as node %d of the new cluster %s (%s)", shell.Plural(r.Restored.Keyspaces, "keyspace"), id.NodeID, out.Cluster, out.ClusterID))
+		lines = append(lines, fmt.Sprintf("restored %s as node %d of the new cluster %s (%s)",
+			shell.Plural(r.Restored.Keyspaces, "keyspace"), id.NodeID, out.Cluster, out.ClusterID))
 	} else {
 		lines = append(lines, "nothing was written")
 	}
+
 	for i, x := range next {
 		lines = append(lines, "", fmt.Sprintf("%d. %s", i+1, x.What))
 		if len(x.Commands) > 0 {

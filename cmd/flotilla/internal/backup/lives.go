@@ -65,6 +65,7 @@ func backupLives(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 			return printLives(c.BaseCtx, sh, c.Mode, own)
 		})
 	}
+
 	mode := shell.ReadOutput(s, sh)
 	if err := s.Err(); err != nil {
 		return err
@@ -85,6 +86,7 @@ func printLives(ctx context.Context, sh *shell.Shell, mode string, source backup
 	if err != nil {
 		return classifyBackupError(err)
 	}
+
 	t := shell.NewTable("life", "name", "began", "last written", "note")
 	for _, l := range lives {
 		line, note := listedLife{l, l.ID == source.Life}, ""

@@ -24,7 +24,9 @@ type step struct {
 
 func nextSteps(s *cmdline.Settings, node *flotilla.RestoreConfig, r *clusterrestore.Result) []step {
 	steps := []step{
-		{What: "Keep the old nodes off. They cannot enter the new cluster, but a quorum of them would serve clients beside it."},
+		{
+			What: "Keep the old nodes off. They cannot enter the new cluster, but a quorum of them would serve clients beside it.",
+		},
 		{"Start this node.", []string{serveCommand(s)}},
 	}
 	if joins := joinCommands(s, node, r); len(joins) > 0 {
@@ -33,6 +35,7 @@ func nextSteps(s *cmdline.Settings, node *flotilla.RestoreConfig, r *clusterrest
 				"a certificate of the same CA, and its other flags. These are their old ids and addresses.", joins,
 		})
 	}
+
 	endpoints := " --endpoints " + escape.Word(node.Nodes[node.NodeID])
 	if r.BackupFlags != "" {
 		steps = append(steps, step{
@@ -77,12 +80,15 @@ func withoutList(s *cmdline.Settings) string {
 // joinCommands returns a command line for each node that the cluster needs to be as large as it was.
 func joinCommands(s *cmdline.Settings, node *flotilla.RestoreConfig, r *clusterrestore.Result) (commands []string) {
 	self, listed := node.Nodes[node.NodeID], shell.ReadInitialCluster(s)
-	others := slices.DeleteFunc(slices.Clone(r.Nodes), func(n catalog.Node) bool { return n.ID == node.NodeID || n.Addr == self })
+	others := slices.DeleteFunc(slices.Clone(r.Nodes), func(n catalog.Node) bool {
+		return n.ID == node.NodeID || n.Addr == self
+	})
 	for _, n := range others[max(len(others)+1-max(len(r.Nodes), 1), 0):] {
 		if addr, found := listed[n.ID]; found {
 			n.Addr = addr
 		}
-		command := fmt.Sprintf("flotilla serve --node-id %d --listen %s --join %s", n.ID, escape.Word(n.Addr), escape.Word(self))
+		command := fmt.Sprintf("flotilla serve --node-id %d --listen %s --join %s",
+			n.ID, escape.Word(n.Addr), escape.Word(self))
 		if name := r.Restored.Identity.ClusterName; name != s.Default("cluster") {
 			command += " --cluster " + escape.Word(name)
 		}

@@ -63,6 +63,7 @@ func offlineVerify(sh *shell.Shell, mode, dir string) error {
 			"start the node while its peers run: damaged data is never served, and is repaired from the peers; if the catalog is damaged, "+
 				"move the directory away and let the node --join")
 	}
+
 	if unread > 0 {
 		err := fmt.Errorf("%d of the files in %s could not be read; no damage was found in the rest", unread, dir)
 		return exit.Named(exit.Unavailable, "file", err, "the error may be temporary: check the disk, and verify again")
@@ -87,6 +88,7 @@ func offlineDump(sh *shell.Shell, mode, dir string) error {
 	if err != nil {
 		return err
 	}
+
 	id := v.Identity
 	head := fmt.Sprintf("node %d of cluster %s (%s), data generation %d, format %d, started %d times\n",
 		id.NodeID, id.ClusterName, id.ClusterID, id.Generation, v.Format, v.Incarnation)
@@ -96,9 +98,16 @@ func offlineDump(sh *shell.Shell, mode, dir string) error {
 	for _, n := range v.Topology.Nodes {
 		nodes.Row(n.ID, n.Addr, shell.OrDash(n.HTTP), n.State, n.Generation)
 	}
-	groups := shell.NewTable(shell.Columns(v.UsesKeyspaces, []string{"group", "voters", "learners", "shards"}, "keyspace")...)
+
+	groups := shell.NewTable(shell.Columns(
+		v.UsesKeyspaces, []string{"group", "voters", "learners", "shards"}, "keyspace",
+	)...)
 	for _, g := range v.Groups {
-		groups.Row(shell.Columns[any](v.UsesKeyspaces, []any{g.ID, shell.FormatList(g.Voters), shell.FormatList(g.Learners), shardsOf(v, g.ID)}, shell.OrDash(g.Name))...)
+		groups.Row(shell.Columns[any](
+			v.UsesKeyspaces,
+			[]any{g.ID, shell.FormatList(g.Voters), shell.FormatList(g.Learners), shardsOf(v, g.ID)},
+			shell.OrDash(g.Name),
+		)...)
 	}
 	return sh.Show(mode, fmt.Sprintf("%s\n\n%s\n\n%s", head, nodes, groups), dumpJSON(v))
 }
@@ -140,13 +149,22 @@ func dumpJSON(v *catalog.View) any {
 		Nodes           []node  `json:"nodes"`
 		Groups          []group `json:"groups"`
 	}{
-		Format: v.Format, Cluster: v.Identity.ClusterName, ClusterID: v.Identity.ClusterID.String(), NodeID: uint64(v.Identity.NodeID),
-		Generation: uint64(v.Identity.Generation), Incarnation: uint64(v.Incarnation), Applied: uint64(v.Applied), Epoch: uint64(v.Epoch),
-		TopologyVersion: v.Topology.Version, RoutingVersion: v.Routing.Version, Digest: fmt.Sprintf("%08x", v.Digest()),
+		Format:          v.Format,
+		Cluster:         v.Identity.ClusterName,
+		ClusterID:       v.Identity.ClusterID.String(),
+		NodeID:          uint64(v.Identity.NodeID),
+		Generation:      uint64(v.Identity.Generation),
+		Incarnation:     uint64(v.Incarnation),
+		Applied:         uint64(v.Applied),
+		Epoch:           uint64(v.Epoch),
+		TopologyVersion: v.Topology.Version,
+		RoutingVersion:  v.Routing.Version,
+		Digest:          fmt.Sprintf("%08x", v.Digest()),
 	}
 	for _, n := range v.Topology.Nodes {
 		out.Nodes = append(out.Nodes, node{nodeJSON{n.ID, n.Addr, n.HTTP, n.State.String()}, uint64(n.Generation)})
 	}
+
 	for _, g := range v.Groups {
 		// [], never null
 		voters := append([]wire.NodeID{}, g.Voters...)

@@ -45,13 +45,21 @@ func offlineSave(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 	machines := &clusterrestore.Machines{Parent: filepath.Dir(s.Args[0])}
 	defer machines.Discard()
 	cfg := salvage.Config{
-		Dirs: s.Paths("data"), Archive: s.Args[0], Replace: s.On("force"), NewMachine: machines.Next, Kept: clusterrestore.KeyspaceFiles,
-		AcceptLoss: s.On("accept-loss"), AcceptEmpty: s.On("accept-empty"), CommittedOnly: s.On("committed-only"),
-		Version: sh.Version.Version, FreeSpace: fileutil.FreeSpace,
+		Dirs:          s.Paths("data"),
+		Archive:       s.Args[0],
+		Replace:       s.On("force"),
+		NewMachine:    machines.Next,
+		Kept:          clusterrestore.KeyspaceFiles,
+		AcceptLoss:    s.On("accept-loss"),
+		AcceptEmpty:   s.On("accept-empty"),
+		CommittedOnly: s.On("committed-only"),
+		Version:       sh.Version.Version,
+		FreeSpace:     fileutil.FreeSpace,
 	}
 	if len(cfg.Dirs) == 0 || slices.Contains(cfg.Dirs, "") {
 		s.Invalid(s.Find("data"), "name the directories that are left: DIR[,DIR]")
 	}
+
 	if err := s.Err(); err != nil {
 		return err
 	}
@@ -60,6 +68,7 @@ func offlineSave(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 			return err
 		}
 	}
+
 	ctx, stop := shell.UntilSignal(ctx)
 	defer stop()
 	p := sh.Progress()
@@ -70,13 +79,20 @@ func offlineSave(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 	p.End()
 	switch flags := overrideFlags(err); {
 	case flags != "":
-		_ = printSalvage(sh, mode, cfg.Archive, &report) // the refusal matters more than a failed print
-		return exit.Named(exit.Refused, "possible_loss", fmt.Errorf("nothing was saved: %w", err), overrideHint(&report)+flags)
+		// the refusal matters more than a failed print
+		_ = printSalvage(sh, mode, cfg.Archive, &report)
+		return exit.Named(
+			exit.Refused,
+			"possible_loss",
+			fmt.Errorf("nothing was saved: %w", err),
+			overrideHint(&report)+flags,
+		)
 	case err != nil && ctx.Err() != nil:
 		return exit.New(exit.Interrupted, fmt.Errorf("interrupted: %w", err), "nothing was saved")
 	case err != nil:
 		return classifySalvageError(err)
 	}
+
 	return sh.Done(cfg.Archive+" is saved", func() error {
 		warnDashFile(sh, cfg.Archive)
 		return printSalvage(sh, mode, cfg.Archive, &report)
@@ -120,7 +136,12 @@ func classifySalvageError(err error) error {
 		const hint = "free disk space, or put FILE on another disk: it needs space for the archive, and about twice the largest group beside it"
 		return exit.Named(exit.Unhealthy, "no_space", fmt.Errorf("nothing was saved: %w", err), hint)
 	case errors.Is(err, syscall.EIO):
-		return exit.Named(exit.Unavailable, "file", fmt.Errorf("nothing was saved: %w", err), "an I/O error may be temporary: check that disk, and save again")
+		return exit.Named(
+			exit.Unavailable,
+			"file",
+			fmt.Errorf("nothing was saved: %w", err),
+			"an I/O error may be temporary: check that disk, and save again",
+		)
 	case exit.HasCause[*flotilla.ConfigError](err):
 		return exit.New(exit.Usage, err, "see: flotilla offline save --help")
 	case exit.HasCause[*catalog.CorruptionError](err):
@@ -136,6 +157,7 @@ func printSalvage(sh *shell.Shell, mode, path string, r *salvage.Report) error {
 	if saved {
 		checksum = hex.EncodeToString(r.Sum[:])
 	}
+
 	named := slices.ContainsFunc(r.Groups, func(g salvage.Group) bool { return g.Keyspace != "" })
 	t := shell.NewTable(shell.Columns(named, []string{
 		"group", "verdict", "index", "committed", "voters", "absent", "from", "written",
@@ -146,12 +168,22 @@ func printSalvage(sh *shell.Shell, mode, path string, r *salvage.Report) error {
 		if !g.Written.IsZero() {
 			written = g.Written.Format(time.RFC3339)
 		}
-		t.Row(shell.Columns[any](named, []any{g.ID, g.Verdict, g.Index, g.Committed, shell.FormatList(g.Voters), shell.FormatList(g.Absent), shell.OrDash(g.From), written, describeMissing(&g)}, shell.OrDash(g.Keyspace))...)
+		t.Row(shell.Columns[any](
+			named,
+			[]any{
+				g.ID, g.Verdict, g.Index, g.Committed, shell.FormatList(g.Voters),
+				shell.FormatList(g.Absent), shell.OrDash(g.From), written, describeMissing(&g),
+			},
+			shell.OrDash(g.Keyspace),
+		)...)
 	}
+
 	lines := append([]string{t.String()}, r.Notes...)
 	if saved {
-		lines = append(lines, fmt.Sprintf("%s: cluster %s, %s; next: flotilla cluster restore --from %[1]s", path, r.Cluster, progress.Size(int64(r.Bytes))))
+		lines = append(lines, fmt.Sprintf("%s: cluster %s, %s; next: flotilla cluster restore --from %[1]s",
+			path, r.Cluster, progress.Size(int64(r.Bytes))))
 	}
+
 	return sh.Show(mode, strings.Join(lines, "\n"), struct {
 		File     string          `json:"file"`
 		Saved    bool            `json:"saved"`

@@ -20,7 +20,9 @@ import (
 
 func purgeCommand(sh *shell.Shell, from string) *cli.Command {
 	return &cli.Command{
-		Name: "purge", ArgsUsage: "NAME", Usage: "remove a deleted keyspace from the backup; otherwise it stays until the retention ends",
+		Name:      "purge",
+		ArgsUsage: "NAME",
+		Usage:     "remove a deleted keyspace from the backup; otherwise it stays until the retention ends",
 		Flags: sourceFlags(from,
 			cmdline.Toggle("earlier", "if the name is in use, remove the deleted keyspaces that had it before"),
 			cmdline.Toggle("force", "with --from, remove it although it was never deleted, as in the backup of a lost cluster"),
@@ -34,6 +36,7 @@ func backupPurge(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 	if force && (earlier || s.Text("from") == "") {
 		s.Refuse("--force is for the backup of a cluster that is gone: it needs --from, and does not go with --earlier")
 	}
+
 	return withBackup(ctx, sh, s, func(c connect.Connection, r *backup.Reader) error {
 		all, err := r.Groups(c.BaseCtx, name)
 		ids, left := all, []string(nil)
@@ -42,20 +45,29 @@ func backupPurge(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 		} else if err == nil && !force {
 			ids, err = r.Deleted(c.BaseCtx, all)
 		}
+
 		switch {
 		case err != nil:
 			return err
 		case len(all) == 0:
-			return suggestOtherLives(c.BaseCtx, r, name, fmt.Errorf("%w: it has no keyspace %s", backup.ErrNoMoment, name))
+			return suggestOtherLives(
+				c.BaseCtx,
+				r,
+				name,
+				fmt.Errorf("%w: it has no keyspace %s", backup.ErrNoMoment, name),
+			)
 		case len(ids) == 0 || len(ids) < len(all) && !earlier:
 			return notDeleted(name, left, all, ids)
 		case !yes:
-			l := shell.Loss{Question: fmt.Sprintf("Remove keyspace %s (groups %v) from the backup for good?", name, ids)}
+			l := shell.Loss{
+				Question: fmt.Sprintf("Remove keyspace %s (groups %v) from the backup for good?", name, ids),
+			}
 			l.Costs = purgeCosts(c.BaseCtx, r, name, ids)
 			if err := sh.ConfirmLoss(c.BaseCtx, l); err != nil {
 				return err
 			}
 		}
+
 		done, err := r.Purge(c.BaseCtx, ids)
 		if exit.HasCause[*backup.ObjectError](err) {
 			return exit.New(exit.Corrupt, err,
@@ -65,10 +77,12 @@ func backupPurge(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 		} else if err != nil {
 			return exit.New(exit.Unavailable, err, "a part may be purged already: check that you may write and delete there, and repeat the command")
 		}
+
 		others, err := r.OtherLives(c.BaseCtx)
 		if err != nil {
 			return exit.New(exit.Unavailable, err, "this history of the backup is purged; check for others: flotilla backup lives")
 		}
+
 		for _, life := range others {
 			sh.PrintNotes([]string{fmt.Sprintf("the backup has another history, life %s, which is not purged: "+
 				"see 'flotilla backup list %s --life %.8s'", life, name, life)})
@@ -97,12 +111,19 @@ func purgeCosts(ctx context.Context, r *backup.Reader, name string, ids []wire.G
 func notDeleted(name string, left []string, all, deleted []wire.GroupID) error {
 	const earlier = "--earlier takes only the deleted keyspaces of that name"
 	if len(left) > 0 {
-		return exit.New(exit.Refused, fmt.Errorf("the data of keyspace %s is not deleted: the cluster has it as %s", name, strings.Join(left, " and ")),
-			"first run 'flotilla keyspace delete "+strings.Join(left, "' and 'flotilla keyspace delete ")+"'; "+earlier)
+		return exit.New(
+			exit.Refused,
+			fmt.Errorf("the data of keyspace %s is not deleted: the cluster has it as %s",
+				name, strings.Join(left, " and ")),
+			"first run 'flotilla keyspace delete "+strings.Join(left, "' and 'flotilla keyspace delete ")+"'; "+earlier,
+		)
 	}
-	ids := slices.DeleteFunc(slices.Clone(all), func(id wire.GroupID) bool { return slices.Contains(deleted, id) })
+	ids := slices.DeleteFunc(slices.Clone(all), func(id wire.GroupID) bool {
+		return slices.Contains(deleted, id)
+	})
 	return exit.New(exit.Refused, fmt.Errorf("keyspace %s (groups %v) is not deleted in the saved catalog", name, ids),
-		"delete it first, under the names that 'flotilla keyspace list' shows; "+earlier+", and --force is for the backup of a lost cluster")
+		"delete it first, under the names that 'flotilla keyspace list' shows; "+earlier+
+			", and --force is for the backup of a lost cluster")
 }
 
 // deletedAmong returns those of the groups that are no keyspaces of the cluster any more, and the present names of the others.

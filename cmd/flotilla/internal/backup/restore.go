@@ -34,7 +34,9 @@ import (
 // RestoreCommand returns "flotilla keyspace restore".
 func RestoreCommand(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
-		Name: "restore", ArgsUsage: "NAME", Usage: "restore a keyspace to a point in time, or from a file; all others keep running",
+		Name:      "restore",
+		ArgsUsage: "NAME",
+		Usage:     "restore a keyspace to a point in time, or from a file; all others keep running",
 		Flags: sourceFlags("a `FILE` of 'flotilla snapshot save' or 'etcdctl snapshot save', or the place of a backup (default: the cluster's backup)",
 			cmdline.Text("at", "", "as it was at this `TIME`, like 2026-03-01T12:00:00Z or '10 minutes ago' (default: the latest)"),
 			cmdline.Text("revision", "", "as it was at revision `N`"),
@@ -67,9 +69,11 @@ func readAt(s *cmdline.Settings) time.Time {
 	at, ok := textutil.ParseTime(s.Text("at"), time.Now())
 	switch {
 	case !ok || at.IsZero():
-		s.Refuse("--at %.60q: it must be a time like 2026-03-01T12:00:00Z, '2026-03-01 12:00 +0100', @1772366400 or '10 minutes ago'", s.Text("at"))
+		s.Refuse("--at %.60q: it must be a time like 2026-03-01T12:00:00Z, '2026-03-01 12:00 +0100', @1772366400 or '10 minutes ago'",
+			s.Text("at"))
 	case at.After(time.Now()):
-		s.Refuse("--at %s is in the future: this machine's clock says %s", at.Format(time.RFC3339), time.Now().In(at.Location()).Format(time.RFC3339))
+		s.Refuse("--at %s is in the future: this machine's clock says %s",
+			at.Format(time.RFC3339), time.Now().In(at.Location()).Format(time.RFC3339))
 	}
 	return at
 }
@@ -107,7 +111,12 @@ type restorer struct {
 }
 
 func keyspaceRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
-	x := restorer{sh: sh, name: shell.ReadKeyspaceNames(s, 1)[0], yes: s.On("yes"), dataOnly: s.On("data-only")}
+	x := restorer{
+		sh:       sh,
+		name:     shell.ReadKeyspaceNames(s, 1)[0],
+		yes:      s.On("yes"),
+		dataOnly: s.On("data-only"),
+	}
 	x.as, x.options = cmp.Or(s.Text("as"), x.name), client.RestoreOptions{
 		Quota: shell.ReadQuota(s), Replace: s.Text("as") == "",
 		Renumber: s.On("renumber"),
@@ -115,36 +124,50 @@ func keyspaceRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 	if err := catalog.CheckKeyspaceName(x.as); err != nil && x.as != x.name {
 		s.Refuse("--as: %w", err)
 	}
-	if as := s.Find("as"); as.Origin == cmdline.FromFlag && as.Value == "" { // what is left of --as "$NEW" if NEW is unset
+
+	// what is left of --as "$NEW" if NEW is unset
+	if as := s.Find("as"); as.Origin == cmdline.FromFlag && as.Value == "" {
 		s.Invalid(as, "the name is empty; to replace %s itself, leave the flag out", x.name)
 	}
+
 	moment, source := readMoment(s), readSource(s)
 	info, err := os.Stat(source.URL)
 	fromFile := source.URL != "" && !bucket.IsS3(source.URL) && (err != nil || !info.IsDir())
 	if fromFile && moment != (backup.Moment{}) {
 		s.Refuse("a file holds only one point in time: --at and --revision need the continuous backup")
 	}
+
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
 		x.Connection = c
 		x.newest, x.laterWrites = c.BackupOf(x.name)
 		if fromFile {
 			return exit.ClassifyFileError(x.fromFile(s.Text("from")))
 		}
+
 		// A life that a recovery has begun lacks the keyspaces that have had no quorum since.
 		inEarlierLife := x.newest.Earlier && source.URL == "" && source.Cluster == "" && source.Life == ""
 		if inEarlierLife {
 			source.Life = x.newest.Life
-			sh.PrintNotes([]string{fmt.Sprintf("the backup has %s only in an earlier history, so life %s is read", x.name, source.Life)})
+			sh.PrintNotes([]string{
+				fmt.Sprintf("the backup has %s only in an earlier history, so life %s is read", x.name, source.Life),
+			})
 		}
+
 		r, err := openOwnBackup(ctx, c, source)
 		if errors.Is(err, errNoBackup) {
-			return exit.New(exit.Precondition, err, "name a backup or a file with --from; if the keyspace has lost its quorum, "+recoverHint)
+			return exit.New(
+				exit.Precondition,
+				err,
+				"name a backup or a file with --from; if the keyspace has lost its quorum, "+recoverHint,
+			)
 		}
 		if err != nil {
 			return err
 		}
 		defer r.Close()
-		return classifyBackupError(x.fromBackup(r, moment, !x.isLostKeyspace(r) && (inEarlierLife || isOwnBackup(c, r, source))))
+		return classifyBackupError(x.fromBackup(
+			r, moment, !x.isLostKeyspace(r) && (inEarlierLife || isOwnBackup(c, r, source)),
+		))
 	})
 }
 
@@ -162,8 +185,17 @@ func survivorNotes(live protocol.KeyspaceStatus, m backup.Moment, saved int64) [
 	if m != (backup.Moment{}) || live.State != protocol.GroupLeaderless || live.Revision <= saved {
 		return nil
 	}
-	return []string{fmt.Sprintf("the backup ends at revision %d, but a surviving replica has revision %d; to lose less, %s instead "+
-		"(once this restore is done, that replica is in %s-replaced-%d)", saved, live.Revision, recoverHint, live.Name, live.Group)}
+	return []string{
+		fmt.Sprintf(
+			"the backup ends at revision %d, but a surviving replica has revision %d; to lose less, %s instead "+
+				"(once this restore is done, that replica is in %s-replaced-%d)",
+			saved,
+			live.Revision,
+			recoverHint,
+			live.Name,
+			live.Group,
+		),
+	}
 }
 
 // fromBackup restores from the continuous backup. If that is the cluster's own, the cluster says whether its end is there.
@@ -185,6 +217,7 @@ func (x *restorer) fromBackup(r *backup.Reader, m backup.Moment, own bool) error
 			}
 		}
 	}
+
 	state, err := r.Restore(x.BaseCtx, x.name, m)
 	if err != nil {
 		return suggestOtherLives(x.BaseCtx, r, x.name, err)
@@ -195,6 +228,7 @@ func (x *restorer) fromBackup(r *backup.Reader, m backup.Moment, own bool) error
 			return err
 		}
 	}
+
 	p.End()
 	if live.Group != 0 && state.Group != live.Group && state.Group != x.newest.Group {
 		if err := x.checkPredecessor(state, live, m); err != nil {
@@ -203,38 +237,59 @@ func (x *restorer) fromBackup(r *backup.Reader, m backup.Moment, own bool) error
 	}
 	if state.Latest && state.Group == live.Group && m.Revision == 0 {
 		if err := missingObjects(live, state.Revision); err != nil {
-			return exit.New(exit.Corrupt, err, fmt.Sprintf("nothing was changed; restore what the backup has with --revision %d", state.Revision))
+			return exit.New(exit.Corrupt, err, fmt.Sprintf(
+				"nothing was changed; restore what the backup has with --revision %d",
+				state.Revision,
+			))
 		}
 		x.sh.PrintNotes(survivorNotes(live, m, state.Revision))
 		if lagsBehind(live.Backup, wanted) {
-			x.sh.PrintNotes([]string{fmt.Sprintf("the backup is %.0f s behind, and ends before that time", live.Backup.BehindSeconds)})
+			x.sh.PrintNotes([]string{
+				fmt.Sprintf("the backup is %.0f s behind, and ends before that time", live.Backup.BehindSeconds),
+			})
 		}
 	}
-	if m != (backup.Moment{}) && own || state.Group == x.newest.Group && state.Revision >= x.newest.Revision || own && x.newest.Life == "" {
-		x.laterWrites = nil // it is an earlier moment on purpose, or the newest state, or the command could read what the node cannot
+
+	if m != (backup.Moment{}) && own ||
+		state.Group == x.newest.Group && state.Revision >= x.newest.Revision ||
+		own && x.newest.Life == "" {
+		// it is an earlier moment on purpose, or the newest state, or the command could read what the node cannot
+		x.laterWrites = nil
 	}
 	if state.Successor != 0 {
-		x.sh.PrintNotes([]string{fmt.Sprintf("%s was restored or re-created after this state, and the backup has nothing of that group %d",
-			x.name, state.Successor)})
+		x.sh.PrintNotes(
+			[]string{
+				fmt.Sprintf("%s was restored or re-created after this state, and the backup has nothing of that group %d",
+					x.name, state.Successor),
+			},
+		)
 	}
+
 	// Only a leader can confirm that nothing is left to ship.
 	confirmed := state.Group == live.Group && live.Backup != nil && hasHealthyGroup(live)
 	if state.Latest && m.Time.After(state.Complete) && !confirmed {
-		x.sh.PrintNotes([]string{fmt.Sprintf("the backup of %s is known to be complete only up to %s: a write between then and the requested time would be missing",
-			x.name, state.Complete.Format(TimeLayout))})
+		x.sh.PrintNotes(
+			[]string{
+				fmt.Sprintf("the backup of %s is known to be complete only up to %s: a write between then and the requested time would be missing",
+					x.name, state.Complete.Format(TimeLayout)),
+			},
+		)
 	}
+
 	x.saved = restoreResult{SavedRevision: state.Revision, Time: state.Time.UTC()}
 	x.options.State = true
 	x.saved.Notes = append(x.saved.Notes, state.Avoided...)
 	x.source = keyspacerestore.FromBackup(r, x.name, state, own)
 	from, to := io.Pipe()
 	defer from.Close()
+
 	go func() {
 		buffered := bufio.NewWriterSize(to, protocol.MaxPieceBytes)
 		_, err := state.WriteTo(buffered)
 		to.CloseWithError(cmp.Or(err, buffered.Flush()))
 	}()
-	return x.send(from, 0, fmt.Sprintf("its revision %d, last changed at %s", state.Revision, x.saved.Time.Format(TimeLayout)))
+	return x.send(from, 0, fmt.Sprintf("its revision %d, last changed at %s",
+		state.Revision, x.saved.Time.Format(TimeLayout)))
 }
 
 // checkNewcomer refuses the latest state, which is empty, if an earlier keyspace of the name had data. That is the one which is missed.
@@ -245,17 +300,26 @@ func (x *restorer) checkNewcomer(r *backup.Reader) error {
 	}
 	life, moment := earlier.Flags(r.Life())
 	return exit.New(exit.Precondition,
-		fmt.Errorf("the last keyspace %s was never written to, but the backup has an earlier one up to revision %d", x.name, earlier.Revision),
-		fmt.Sprintf("nothing was changed; add %s for the earlier one, or --revision %d for the empty one", life+moment, backup.EmptyRevision))
+		fmt.Errorf("the last keyspace %s was never written to, but the backup has an earlier one up to revision %d",
+			x.name, earlier.Revision),
+		fmt.Sprintf("nothing was changed; add %s for the earlier one, or --revision %d for the empty one",
+			life+moment, backup.EmptyRevision))
 }
 
 // checkPredecessor checks a state of an earlier keyspace of the name. That is right only if the live one had not begun at that moment.
 func (x *restorer) checkPredecessor(state *backup.State, live protocol.KeyspaceStatus, m backup.Moment) error {
 	if m == (backup.Moment{}) || !m.Time.IsZero() && lagsBehind(live.Backup, m.Time) && live.Backup.Shipped.IsZero() {
-		return exit.New(exit.Precondition, fmt.Errorf("the backup has no base snapshot of the keyspace that is called %s now, only of an earlier one", x.name),
-			"see why with 'flotilla status', or give an earlier time with --at")
+		return exit.New(
+			exit.Precondition,
+			fmt.Errorf("the backup has no base snapshot of the keyspace that is called %s now, only of an earlier one",
+				x.name),
+			"see why with 'flotilla status', or give an earlier time with --at",
+		)
 	}
-	x.sh.PrintNotes([]string{fmt.Sprintf("that time is before %s was last restored or re-created: it was group %d then", x.name, state.Group)})
+	x.sh.PrintNotes([]string{
+		fmt.Sprintf("that time is before %s was last restored or re-created: it was group %d then",
+			x.name, state.Group),
+	})
 	return nil
 }
 
@@ -266,19 +330,27 @@ func (x *restorer) fromFile(path string) error {
 		return err
 	}
 	defer f.Close()
+
 	x.saved.File = path
 	in := bufio.NewReaderSize(f, protocol.MaxPieceBytes)
 	if lead, _ := in.Peek(archive.LeadBytes); !archive.Begins(lead) {
 		return x.send(in, shell.SizeOf(f), "the contents of "+path)
 	}
+
 	saved, err := archive.NewReader(in)
 	if err != nil {
 		return err
 	}
+
 	id, found := saved.Catalog().Keyspace(x.name)
 	if !found {
-		return exit.New(exit.Precondition, fmt.Errorf("%s has no keyspace %s", path, x.name), "see what it has: flotilla snapshot inspect "+path)
+		return exit.New(
+			exit.Precondition,
+			fmt.Errorf("%s has no keyspace %s", path, x.name),
+			"see what it has: flotilla snapshot inspect "+path,
+		)
 	}
+
 	x.source = keyspacerestore.FromArchive(saved, id)
 	for {
 		g, err := saved.Next() // the catalog promises the group, so the end does not come first
@@ -303,10 +375,21 @@ func (x *restorer) send(in io.Reader, size int64, what string) (err error) {
 	if !x.options.Replace {
 		x.laterWrites = nil
 	}
+
 	x.sh.PrintNotes(x.laterWrites)
-	sent := &shell.ProgressWriter{Progress: x.sh.Progress(), Verb: "sent", Total: size, Next: "the cluster checks and replicates it"}
+	sent := &shell.ProgressWriter{
+		Progress: x.sh.Progress(),
+		Verb:     "sent",
+		Total:    size,
+		Next:     "the cluster checks and replicates it",
+	}
 	r, err := keyspacerestore.Keyspace(x.BaseCtx, x.Client, keyspacerestore.Request{
-		Name: x.as, Options: x.options, Source: x.source, DataOnly: x.dataOnly, Timeout: x.Timeout, ConfirmAccess: x.confirmAccess,
+		Name:          x.as,
+		Options:       x.options,
+		Source:        x.source,
+		DataOnly:      x.dataOnly,
+		Timeout:       x.Timeout,
+		ConfirmAccess: x.confirmAccess,
 		Confirm: func(replaces bool) error {
 			if replaces {
 				return x.confirmReplace(what)
@@ -318,12 +401,14 @@ func (x *restorer) send(in io.Reader, size int64, what string) (err error) {
 	if e, ok := errors.AsType[*keyspacerestore.RevokeError](err); ok {
 		err = exit.New(exit.Classify(e.Err).Code, e, "nothing was restored; --data-only restores it without revocations, trust and settings")
 	}
+
 	sent.Progress.End()
 	if err != nil {
 		x.sh.PrintNotes(r.Notes)
 		return err
 	}
 	defer shell.SurviveBrokenPipes()()
+
 	imported := r.Imported
 	imported.Notes = slices.Concat(x.saved.Notes, imported.Notes, r.Notes)
 	x.saved.GivenBack = r.Applied
@@ -334,7 +419,8 @@ func (x *restorer) send(in io.Reader, size int64, what string) (err error) {
 	result.Group = imported.Group
 	result.Revision = imported.Revision
 	result.Notes = append(x.laterWrites, imported.Notes...)
-	message := fmt.Sprintf("keyspace %s is restored to %s, and continues from revision %d", x.name, what, imported.Revision)
+	message := fmt.Sprintf("keyspace %s is restored to %s, and continues from revision %d",
+		x.name, what, imported.Revision)
 	if x.as != x.name {
 		message = fmt.Sprintf("keyspace %s is a copy of %s with %s", x.as, x.name, what)
 	}

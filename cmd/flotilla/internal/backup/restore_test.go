@@ -13,7 +13,12 @@ import (
 )
 
 func TestNoCommandWaitsForWhatARestoreKeeps(t *testing.T) {
-	for name, want := range map[string]bool{"a": true, "a-replaced-6": true, "a-replaced-7": false, "a-restoring-x2y3z4": false} {
+	for name, want := range map[string]bool{
+		"a":                  true,
+		"a-replaced-6":       true,
+		"a-replaced-7":       false,
+		"a-restoring-x2y3z4": false,
+	} {
 		got := willShip(protocol.KeyspaceStatus{Name: name, Group: 7, State: protocol.GroupOK}, time.Now())
 		if got != want {
 			t.Errorf("waiting for %s: %v", name, got)

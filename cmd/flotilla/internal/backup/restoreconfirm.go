@@ -22,15 +22,23 @@ func (x *restorer) confirmReplace(what string) error {
 		x.sh.Warn(x.Effects(effectOfRestore(x.head), x.name))
 		return nil
 	}
-	l := shell.Loss{Question: fmt.Sprintf("Replace keyspace %s by %s?", x.name, what), Costs: x.ContentCosts("replaces", x.name)}
+
+	l := shell.Loss{
+		Question: fmt.Sprintf("Replace keyspace %s by %s?", x.name, what),
+		Costs:    x.ContentCosts("replaces", x.name),
+	}
 	l.Rights = x.Effects(effectOfRestore(x.head), x.name)
 	if x.options.Renumber {
 		l.Costs = append(l.Costs, "its revision may fall: restart all its clients, or their watches stay silent")
 	}
+
 	for _, k := range runningKeyspaces(x.Connection) {
 		if k.Name == x.name && k.State == protocol.GroupLeaderless {
-			l.Costs = append(l.Costs, "it has no reachable leader: if its nodes run and are only cut off, stop them first, "+
-				"or they acknowledge writes that the restored keyspace lacks")
+			l.Costs = append(
+				l.Costs,
+				"it has no reachable leader: if its nodes run and are only cut off, stop them first, "+
+					"or they acknowledge writes that the restored keyspace lacks",
+			)
 		}
 	}
 	return x.sh.ConfirmLoss(x.BaseCtx, l)
@@ -43,7 +51,10 @@ func (x *restorer) confirmNew() error {
 		rights = x.ReusedNames(x.sh, x.yes, x.as)
 	}
 	if x.head != nil && x.head.Auth.Enabled {
-		rights = append(rights, fmt.Sprintf("the saved passwords open keyspace %s, also those that were changed or removed since", x.as))
+		rights = append(rights, fmt.Sprintf(
+			"the saved passwords open keyspace %s, also those that were changed or removed since",
+			x.as,
+		))
 	}
 	return x.sh.ConfirmRights(x.BaseCtx, "Restore it?", rights, x.yes)
 }
@@ -76,15 +87,20 @@ func effectOfRestore(saved *state.Head) connect.Effect {
 		if current.Open {
 			withoutAuth = "the keyspace is open, so anyone may read and change all keys without a password"
 		}
+
 		switch {
 		case saved == nil && current.AuthOff:
-			return fmt.Sprintf("if the file has Auth on, this switches Auth on in keyspace %s, with the file's users and passwords", name)
-		case saved == nil && !current.AuthOn: // neither side is known, as when a keyspace without a quorum is restored from an export
-			return fmt.Sprintf("only if keyspace %s or the file uses etcd's Auth: %s; if the file has Auth off, %s", name, oldUsers, withoutAuth)
+			return fmt.Sprintf("if the file has Auth on, this switches Auth on in keyspace %s, with the file's users and passwords",
+				name)
+		case saved == nil && !current.AuthOn:
+			// neither side is known, as when a keyspace without a quorum is restored from an export
+			return fmt.Sprintf("only if keyspace %s or the file uses etcd's Auth: %s; if the file has Auth off, %s",
+				name, oldUsers, withoutAuth)
 		case saved == nil:
 			return fmt.Sprintf("in keyspace %s, %s; if the file has Auth off, %s", name, oldUsers, withoutAuth)
 		case saved.Auth.Enabled && current.AuthOff:
-			return fmt.Sprintf("this switches Auth on in keyspace %s: the saved passwords work again, and clients without a user there are locked out", name)
+			return fmt.Sprintf("this switches Auth on in keyspace %s: the saved passwords work again, and clients without a user there are locked out",
+				name)
 		case saved.Auth.Enabled:
 			return fmt.Sprintf("in keyspace %s, %s", name, oldUsers)
 		case current.AuthOn:
@@ -92,7 +108,8 @@ func effectOfRestore(saved *state.Head) connect.Effect {
 		case current.AuthOff:
 			return ""
 		}
-		return fmt.Sprintf("keyspace %s will have Auth off, as it had when it was saved; only if Auth was switched on since does that change access: %s", name, withoutAuth)
+		return fmt.Sprintf("keyspace %s will have Auth off, as it had when it was saved; only if Auth was switched on since does that change access: %s",
+			name, withoutAuth)
 	}
 }
 

@@ -22,14 +22,21 @@ func SnapshotCommand(sh *shell.Shell) *cli.Command {
 		Name: "snapshot", Usage: "save the whole cluster to a file, or check such a file",
 		Subcommands: []*cli.Command{
 			{
-				Name: "save", ArgsUsage: "FILE", Usage: "save all keyspaces and settings of a running cluster to FILE",
-				Flags: connect.FlagsWithTimeoutHelp("how long to try to reach the cluster, a `DURATION`; after that, the save fails if no data arrives for 30s",
+				Name:      "save",
+				ArgsUsage: "FILE",
+				Usage:     "save all keyspaces and settings of a running cluster to FILE",
+				Flags: connect.FlagsWithTimeoutHelp(
+					"how long to try to reach the cluster, a `DURATION`; after that, the save fails if no data arrives for 30s",
 					cmdline.Toggle("force", "overwrite FILE if it exists"),
-					cmdline.Toggle("partial", "leave out the keyspaces and groups that have no leader, and name them")),
+					cmdline.Toggle("partial", "leave out the keyspaces and groups that have no leader, and name them"),
+				),
 				Action: shell.FileAction(sh.Bind(snapshotSave)),
 			}, {
-				Name: "inspect", ArgsUsage: "FILE", Usage: "check a snapshot FILE for damage, and list its contents",
-				Flags: []cli.Flag{shell.OutputFlag(), cmdline.ConfigFlag()}, Action: onArchive(sh.Printing(snapshotInspect)),
+				Name:      "inspect",
+				ArgsUsage: "FILE",
+				Usage:     "check a snapshot FILE for damage, and list its contents",
+				Flags:     []cli.Flag{shell.OutputFlag(), cmdline.ConfigFlag()},
+				Action:    onArchive(sh.Printing(snapshotInspect)),
 			}, {
 				Name: "restore", ArgsUsage: "FILE",
 				Usage: "restore one node's data directory from FILE; give each node the same FILE and --initial-cluster. After a disaster, use 'cluster restore'",
@@ -58,8 +65,11 @@ func onArchive(fn func(context.Context, *cmdline.Settings) error) cli.ActionFunc
 	return shell.FileAction(func(ctx context.Context, s *cmdline.Settings) error {
 		err := fn(ctx, s)
 		if errors.Is(err, snapshotstream.ErrCorrupt) && isBoltFile(s.Args[0]) {
-			return exit.New(exit.Corrupt, fmt.Errorf("%s is not an archive of flotilla: it looks like a snapshot of etcd", s.Args[0]),
-				"import it as a keyspace with: flotilla keyspace import NAME FILE")
+			return exit.New(
+				exit.Corrupt,
+				fmt.Errorf("%s is not an archive of flotilla: it looks like a snapshot of etcd", s.Args[0]),
+				"import it as a keyspace with: flotilla keyspace import NAME FILE",
+			)
 		}
 		return err
 	})
@@ -67,7 +77,8 @@ func onArchive(fn func(context.Context, *cmdline.Settings) error) cli.ActionFunc
 
 // isBoltFile reports whether the file at path begins as a bbolt database does.
 func isBoltFile(path string) bool {
-	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() { // opening a pipe again would block
+	// opening a pipe again would block
+	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {
 		return false
 	}
 	f, err := os.Open(path)

@@ -38,11 +38,20 @@ func printSummary(sh *shell.Shell, mode, path string, sum archive.Summary) error
 	head += fmt.Sprintf("%s, checksum %x\n", progress.Size(int64(sum.Bytes)), sum.Sum)
 	head += fmt.Sprintf("%d groups, %d nodes, replication %d", len(sum.Groups), countMembers(c), c.Replication())
 	head += fmt.Sprintf("\nupgrade level %d: flotilla %s or later restores it", c.Level(), c.Level().Release())
-	groups := shell.NewTable(shell.Columns(c.UsesKeyspaces, []string{"group", "kind", "index", "term", "epoch", "bytes", "shards"}, "keyspace")...)
+	groups := shell.NewTable(shell.Columns(
+		c.UsesKeyspaces,
+		[]string{"group", "kind", "index", "term", "epoch", "bytes", "shards"},
+		"keyspace",
+	)...)
 	for _, h := range sum.Groups {
 		g, _ := c.FindGroup(h.Group)
-		groups.Row(shell.Columns[any](c.UsesKeyspaces, []any{h.Group, shell.OrDash(g.Kind), h.Index, h.Term, h.Epoch, h.BodyLength, shardsOf(c, h.Group)}, shell.OrDash(g.Name))...)
+		groups.Row(shell.Columns[any](
+			c.UsesKeyspaces,
+			[]any{h.Group, shell.OrDash(g.Kind), h.Index, h.Term, h.Epoch, h.BodyLength, shardsOf(c, h.Group)},
+			shell.OrDash(g.Name),
+		)...)
 	}
+
 	nodes := shell.NewTable("node", "address", "http", "state")
 	for _, n := range c.Topology.Nodes {
 		nodes.Row(n.ID, n.Addr, shell.OrDash(n.HTTP), n.State)
@@ -95,17 +104,28 @@ func summaryJSON(path string, sum *archive.Summary) any {
 		Groups      []group       `json:"groups"`
 		Level       catalog.Level `json:"upgrade_level"`
 	}{
-		File: path, Bytes: sum.Bytes, Checksum: hex.EncodeToString(sum.Sum[:]), Cluster: m.Cluster, ClusterID: m.ClusterID.String(),
-		Epoch: uint64(m.Epoch), Saved: m.Saved.Format(time.RFC3339), Program: m.Program, Replication: c.Replication(),
-		Nodes: []nodeJSON{}, Groups: []group{}, Level: c.Level(),
+		File:        path,
+		Bytes:       sum.Bytes,
+		Checksum:    hex.EncodeToString(sum.Sum[:]),
+		Cluster:     m.Cluster,
+		ClusterID:   m.ClusterID.String(),
+		Epoch:       uint64(m.Epoch),
+		Saved:       m.Saved.Format(time.RFC3339),
+		Program:     m.Program,
+		Replication: c.Replication(),
+		Nodes:       []nodeJSON{},
+		Groups:      []group{},
+		Level:       c.Level(),
 	}
 	for _, n := range c.Topology.Nodes {
 		out.Nodes = append(out.Nodes, nodeJSON{n.ID, n.Addr, n.HTTP, n.State.String()})
 	}
+
 	for _, h := range sum.Groups {
 		g, _ := c.FindGroup(h.Group)
 		out.Groups = append(out.Groups, group{
-			uint64(h.Group), g.Kind, uint64(h.Index), uint64(h.Term), uint64(h.Epoch), h.BodyLength, shardsOf(c, h.Group), g.Name,
+			uint64(h.Group), g.Kind, uint64(h.Index), uint64(h.Term), uint64(h.Epoch), h.BodyLength,
+			shardsOf(c, h.Group), g.Name,
 		})
 	}
 	return out

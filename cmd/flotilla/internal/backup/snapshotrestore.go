@@ -23,13 +23,18 @@ import (
 func snapshotRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	mode := shell.ReadOutput(s, sh)
 	cfg := flotilla.RestoreConfig{
-		Archive: s.Args[0], Dir: s.Text("data"), NodeID: flotilla.NodeID(s.Number("node-id", 1, uint64(wire.MaxNodeID))),
-		Nodes: shell.ReadInitialCluster(s), TLSDir: s.Text("tls-dir"), Epoch: epoch.Epoch(s.Number("epoch", 1, wire.MaxNumber)),
+		Archive:      s.Args[0],
+		Dir:          s.Text("data"),
+		NodeID:       flotilla.NodeID(s.Number("node-id", 1, uint64(wire.MaxNodeID))),
+		Nodes:        shell.ReadInitialCluster(s),
+		TLSDir:       s.Text("tls-dir"),
+		Epoch:        epoch.Epoch(s.Number("epoch", 1, wire.MaxNumber)),
 		BumpRevision: int64(s.Number("bump-revision", 0, restore.MaxBumpRevision)),
 	}
 	if s.Given("cluster") {
 		cfg.Cluster = shell.ReadClusterName(s)
 	}
+
 	for _, name := range []string{"data", "node-id", "initial-cluster"} {
 		shell.ReadRequired(s, name)
 	}
@@ -37,10 +42,12 @@ func snapshotRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 	if err := s.Err(); err != nil {
 		return err
 	}
+
 	ctx, stop := shell.UntilSignal(ctx)
 	defer stop()
 	p := sh.Progress()
 	defer p.End()
+
 	cfg.Progress = func(done, total int64) { p.Transferred("restored", done, total) }
 	r, err := flotilla.Restore(ctx, cfg)
 	if err != nil && ctx.Err() != nil {
@@ -49,6 +56,7 @@ func snapshotRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 	if err != nil {
 		return err
 	}
+
 	p.End()
 	return sh.Done("restored to "+cfg.Dir, func() error {
 		if r.Keyspaces > 0 && s.Text("bump-revision") == "" && cfg.BumpTime.IsZero() {
@@ -60,11 +68,16 @@ func snapshotRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 			fmt.Fprintln(sh.Err, "  -> if there is one, restore every node to an empty directory with the same --bump-time, or use 'flotilla cluster restore'")
 		}
 		if r.Keyspaces > 0 {
-			sh.Warn([]string{"the cluster will start with the saved users, passwords, trust and revocations: take away again any access that was withdrawn since"})
+			sh.Warn([]string{
+				"the cluster will start with the saved users, passwords, trust and revocations: take away again any access that was withdrawn since",
+			})
 		}
-		if r.Keyspaces > 0 && (cfg.BumpRevision > 0 || !cfg.BumpTime.IsZero()) && revisions.Long(max(r.Revision, cfg.BumpRevision+1)) {
+		if r.Keyspaces > 0 &&
+			(cfg.BumpRevision > 0 || !cfg.BumpTime.IsZero()) &&
+			revisions.Long(max(r.Revision, cfg.BumpRevision+1)) {
 			sh.PrintNotes([]string{revisions.Warning})
 		}
+
 		if r.Notes != "" {
 			sh.PrintNotes(strings.Split(r.Notes, "\n"))
 		}
@@ -92,10 +105,12 @@ func readBumpTime(s *cmdline.Settings) time.Time {
 func printRestored(sh *shell.Shell, mode string, cfg *flotilla.RestoreConfig, r *flotilla.Restored) error {
 	message := fmt.Sprintf("%s: node %d of %d of cluster %s (%s), epochs above %d; %d of %d groups have a replica here\n",
 		cfg.Dir, r.Identity.NodeID, r.Nodes, r.Identity.ClusterName, r.Identity.ClusterID, r.Epoch, r.Here, r.Groups)
-	message += fmt.Sprintf("once every node is restored: flotilla serve --data %s --listen %s", escape.Word(cfg.Dir), escape.Word(cfg.Nodes[cfg.NodeID]))
+	message += fmt.Sprintf("once every node is restored: flotilla serve --data %s --listen %s",
+		escape.Word(cfg.Dir), escape.Word(cfg.Nodes[cfg.NodeID]))
 	if cfg.TLSDir != "" && filepath.Clean(cfg.TLSDir) != filepath.Join(cfg.Dir, "tls") {
 		message += " --tls-dir " + escape.Word(cfg.TLSDir)
 	}
+
 	return sh.Show(mode, message, struct {
 		Data      string `json:"data"`
 		NodeID    uint64 `json:"node_id"`
@@ -108,7 +123,8 @@ func printRestored(sh *shell.Shell, mode string, cfg *flotilla.RestoreConfig, r 
 		Bytes     uint64 `json:"bytes"`
 		Checksum  string `json:"checksum"`
 	}{
-		cfg.Dir, uint64(r.Identity.NodeID), r.Identity.ClusterName, r.Identity.ClusterID.String(), uint64(r.Epoch), r.Nodes, r.Groups, r.Here,
+		cfg.Dir, uint64(r.Identity.NodeID), r.Identity.ClusterName, r.Identity.ClusterID.String(),
+		uint64(r.Epoch), r.Nodes, r.Groups, r.Here,
 		r.Bytes, hex.EncodeToString(r.Sum[:]),
 	})
 }

@@ -26,16 +26,19 @@ func snapshotSave(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 	if s.On("force") {
 		policy = archive.Replace
 	}
+
 	partial := s.On("partial")
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
 		st, err := c.Status(ctx)
 		if err != nil {
 			return err
 		}
+
 		m, err := manifestOf(&st, sh.Version.Version)
 		if err != nil {
 			return err
 		}
+
 		var without []wire.GroupID
 		var names string
 		if partial {
@@ -44,23 +47,34 @@ func snapshotSave(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 				m.Program = m.Program[:min(len(m.Program), 50)] + saved.PartialSuffix
 			}
 		}
+
 		f, err := archive.Create(path, m, policy)
 		if err != nil {
 			return err
 		}
+
 		p := sh.Progress()
 		// There may be much to save, so there is no overall timeout. Save fails if data stops coming.
-		groups, err := c.SaveWithout(c.BaseCtx, f, without, func(now client.Saving) { reportSaving(p, &now) })
+		groups, err := c.SaveWithout(c.BaseCtx, f, without, func(now client.Saving) {
+			reportSaving(p, &now)
+		})
 		p.End()
 		if err != nil {
 			return errors.Join(classifySaveError(c, err), f.Abort())
 		}
+
 		return sh.Done("saved to "+path, func() error {
 			warnDashFile(sh, path)
 			if len(without) > 0 {
 				sh.PrintNotes([]string{"left out, for lack of a leader: " + names})
 			}
-			return printSummary(sh, c.Mode, path, archive.Summary{Manifest: m, Catalog: f.Catalog(), Groups: groups, Sum: f.Sum(), Bytes: f.Bytes()})
+			return printSummary(sh, c.Mode, path, archive.Summary{
+				Manifest: m,
+				Catalog:  f.Catalog(),
+				Groups:   groups,
+				Sum:      f.Sum(),
+				Bytes:    f.Bytes(),
+			})
 		})
 	})
 }
@@ -93,6 +107,7 @@ func leaderless(c connect.Connection) (ids []wire.GroupID, names string) {
 	for _, k := range st.Keyspaces {
 		keyspaces[k.Group] = k.Name
 	}
+
 	var list []string
 	for _, g := range st.Groups {
 		if g.State != protocol.GroupLeaderless {
@@ -114,12 +129,20 @@ func leaderless(c connect.Connection) (ids []wire.GroupID, names string) {
 func classifySaveError(c connect.Connection, err error) error {
 	if e, ok := errors.AsType[*client.Error](err); ok && e.Class == protocol.ClassUnavailable {
 		if ids, names := leaderless(c); len(ids) > 0 {
-			return exit.New(exit.Unavailable, fmt.Errorf("nothing was saved, because there is no leader in %.400s", names),
-				"start the nodes that are down, or save the rest with --partial")
+			return exit.New(
+				exit.Unavailable,
+				fmt.Errorf("nothing was saved, because there is no leader in %.400s", names),
+				"start the nodes that are down, or save the rest with --partial",
+			)
 		}
 	}
+
 	if remote, ok := errors.AsType[*wire.Error](err); ok && remote.Code == wire.CodeUnknownGroup {
-		return exit.New(exit.Unavailable, fmt.Errorf("%w; nothing was saved", err), fmt.Sprintf("was group %d deleted meanwhile? save again", remote.Group))
+		return exit.New(
+			exit.Unavailable,
+			fmt.Errorf("%w; nothing was saved", err),
+			fmt.Sprintf("was group %d deleted meanwhile? save again", remote.Group),
+		)
 	}
 	return err
 }
@@ -127,7 +150,10 @@ func classifySaveError(c connect.Connection, err error) error {
 // manifestOf makes a backup's manifest from the status at the start of the save.
 func manifestOf(st *client.Status, program string) (archive.Manifest, error) {
 	m := archive.Manifest{
-		Cluster: st.Cluster, Epoch: epoch.Epoch(st.Epoch), Saved: time.Now().UTC().Truncate(time.Second), Program: program,
+		Cluster: st.Cluster,
+		Epoch:   epoch.Epoch(st.Epoch),
+		Saved:   time.Now().UTC().Truncate(time.Second),
+		Program: program,
 	}
 	id, err := hex.DecodeString(st.ClusterID)
 	if err != nil || len(id) != len(m.ClusterID) {

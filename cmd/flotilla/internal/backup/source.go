@@ -26,13 +26,17 @@ func s3Flags(whose string) []cli.Flag {
 		cmdline.Text("s3-endpoint", "", "the `URL` of the S3 server (default: Amazon's)"),
 		cmdline.Text("s3-region", "", "the bucket's `REGION` (default: the server is asked)"),
 		cmdline.Text("credentials", "",
-			"a `FILE` "+whose+" with the key for S3, or 'metadata' for the cloud's service (default: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY)"),
+			"a `FILE` "+whose+
+				" with the key for S3, or 'metadata' for the cloud's service (default: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY)"),
 	}
 }
 
 // sourceFlags are those of the commands that read a backup.
 func sourceFlags(from string, more ...cli.Flag) []cli.Flag {
-	return connect.FlagsWithTimeoutHelp(connect.TransferTimeoutHelp, slices.Concat(more, []cli.Flag{cmdline.Text("from", "", from)}, readerFlags())...)
+	return connect.FlagsWithTimeoutHelp(
+		connect.TransferTimeoutHelp,
+		slices.Concat(more, []cli.Flag{cmdline.Text("from", "", from)}, readerFlags())...,
+	)
 }
 
 // readerFlags say how to reach and open the backup at a place.
@@ -51,12 +55,18 @@ func identityFlag() cli.Flag {
 // OwnSourceFlags are those of a command that reads the cluster's own backup, and finds the lives by itself.
 func OwnSourceFlags() []cli.Flag {
 	return append(s3Flags("on this machine"),
-		cmdline.Text("from", "", "the `PLACE` of the cluster's backup, if this machine reaches it under another name"), identityFlag())
+		cmdline.Text("from", "", "the `PLACE` of the cluster's backup, if this machine reaches it under another name"),
+		identityFlag())
 }
 
 // ReadOwnSource returns the values of OwnSourceFlags.
 func ReadOwnSource(s *cmdline.Settings) backup.Source {
-	return backup.Source{Location: readLocation(s), IdentityFiles: slices.DeleteFunc(s.Paths("identity"), func(path string) bool { return path == "" })}
+	return backup.Source{
+		Location: readLocation(s),
+		IdentityFiles: slices.DeleteFunc(s.Paths("identity"), func(path string) bool {
+			return path == ""
+		}),
+	}
 }
 
 // absolute makes the name of a directory absolute, and leaves a URL alone.
@@ -68,7 +78,12 @@ func absolute(location string) string {
 }
 
 func readLocation(s *cmdline.Settings) bucket.Location {
-	return bucket.Location{URL: absolute(s.Text("from")), Endpoint: s.Text("s3-endpoint"), Region: s.Text("s3-region"), Credentials: s.Text("credentials")}
+	return bucket.Location{
+		URL:         absolute(s.Text("from")),
+		Endpoint:    s.Text("s3-endpoint"),
+		Region:      s.Text("s3-region"),
+		Credentials: s.Text("credentials"),
+	}
 }
 
 func readSource(s *cmdline.Settings) backup.Source {
@@ -97,7 +112,11 @@ func ownSource(ctx context.Context, c connect.Connection, source backup.Source) 
 		return source, err
 	}
 	if b.IsZero() {
-		return source, exit.New(exit.Precondition, errNoBackup, "start one with 'flotilla backup configure', or name a backup with --from")
+		return source, exit.New(
+			exit.Precondition,
+			errNoBackup,
+			"start one with 'flotilla backup configure', or name a backup with --from",
+		)
 	}
 	source = keyspacerestore.Locate(source, b)
 	if source.Cluster == "" && source.Life == "" {
@@ -116,7 +135,12 @@ func openBackup(ctx context.Context, source backup.Source) (*backup.Reader, erro
 
 // withBackup calls fn with the backup of --from, which needs no cluster, or else with that of the cluster. c.Client is set only for
 // the life (the cluster incarnation) that the cluster ships to.
-func withBackup(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, fn func(c connect.Connection, r *backup.Reader) error) error {
+func withBackup(
+	ctx context.Context,
+	sh *shell.Shell,
+	s *cmdline.Settings,
+	fn func(c connect.Connection, r *backup.Reader) error,
+) error {
 	source, opened := readSource(s), false
 	use := func(ctx context.Context, c connect.Connection) error {
 		r, err := openOwnBackup(ctx, c, source)
@@ -139,6 +163,7 @@ func withBackup(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, fn fu
 		}
 		return err
 	}
+
 	mode := shell.ReadOutput(s, sh)
 	if err := s.Err(); err != nil {
 		return err
@@ -151,7 +176,10 @@ func withBackup(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, fn fu
 // classifyBackupError gives an error of package backup its exit code and next step.
 func classifyBackupError(err error) error {
 	switch {
-	case err == nil || errors.As(err, new(*exit.Error)) || errors.As(err, new(*client.Error)) || errors.Is(err, context.Canceled):
+	case err == nil ||
+		errors.As(err, new(*exit.Error)) ||
+		errors.As(err, new(*client.Error)) ||
+		errors.Is(err, context.Canceled):
 		return err
 	case errors.Is(err, backup.ErrScratch):
 		return exit.Named(exit.Unhealthy, "no_space", err, "nothing was changed; set TMPDIR to a directory that this user can write and that has free space")

@@ -25,8 +25,14 @@ func Command(sh *shell.Shell) *cli.Command {
 			),
 			Action: cmdline.Action(func(ctx context.Context, s *cmdline.Settings) error {
 				b := kvBench{
-					sh: sh, name: name, reads: reads, clients: int(s.Number("clients", 1, 4096)), value: make([]byte, s.Bytes("value-size", 0, 1<<20)),
-					duration: s.Duration("duration", time.Millisecond, 24*time.Hour), keys: int(s.Number("keys", 1, 1_000_000)), groups: readGroups(s),
+					sh:       sh,
+					name:     name,
+					reads:    reads,
+					clients:  int(s.Number("clients", 1, 4096)),
+					value:    make([]byte, s.Bytes("value-size", 0, 1<<20)),
+					duration: s.Duration("duration", time.Millisecond, 24*time.Hour),
+					keys:     int(s.Number("keys", 1, 1_000_000)),
+					groups:   readGroups(s),
 				}
 				return connect.WithClient(ctx, sh, s, b.run)
 			}),
@@ -35,8 +41,11 @@ func Command(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
 		Name: "bench", Usage: "measure the speed of keyspaces or of etcd",
 		Subcommands: []*cli.Command{
-			kind("put", "writes only", 0), kind("get", "linearizable reads only", 1), kind("mixed", "half writes, half linearizable reads", 0.5),
-			benchKeyspacesCommand(sh), benchEtcdCommand(sh),
+			kind("put", "writes only", 0),
+			kind("get", "linearizable reads only", 1),
+			kind("mixed", "half writes, half linearizable reads", 0.5),
+			benchKeyspacesCommand(sh),
+			benchEtcdCommand(sh),
 		},
 	}
 }

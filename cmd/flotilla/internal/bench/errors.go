@@ -27,31 +27,53 @@ func (b *loadRun) classifyError(err error) error {
 	if refused {
 		err = errors.New(strings.Replace(err.Error(), refusal.Error(), etcdclient.ErrorMessage(refusal), 1))
 	}
+
 	access := "--credentials"
 	ports := "are these client URLs, with https:// if they have TLS?"
 	if b.noun == "keyspace" {
 		access = "--tls-dir and --etcd-ca"
 		ports = "are these the ports of --etcd-listen? one without TLS needs --etcd-endpoints http://h:p;"
 	}
+
 	switch code := status.Code(refusal); {
 	case errors.Is(err, workload.ErrWrong):
-		return exit.Named(exit.Corrupt, "wrong_answer", err, "unless another client has changed keys below "+b.Prefix+", a server is at fault")
+		return exit.Named(
+			exit.Corrupt,
+			"wrong_answer",
+			err,
+			"unless another client has changed keys below "+b.Prefix+", a server is at fault",
+		)
 	case errors.Is(err, workload.ErrNoQuota):
 		return exit.Named(
 			exit.Precondition, "max_growth", err,
 			"lower --duration, --rate, --keys or --value-size, or compact the history of earlier runs; --max-growth is by default half of the free quota",
 		)
 	case b.result != nil && b.result.Check.Verdict == checkIncomplete:
-		return exit.Named(exit.Unhealthy, "check_incomplete", fmt.Errorf("the check could not be finished: %w", err), "")
+		return exit.Named(
+			exit.Unhealthy,
+			"check_incomplete",
+			fmt.Errorf("the check could not be finished: %w", err),
+			"",
+		)
 	case !refused:
 		return err
 	case code == codes.PermissionDenied, code == codes.Unauthenticated,
 		errors.Is(refusal, rpctypes.ErrGRPCUserEmpty), errors.Is(refusal, rpctypes.ErrGRPCAuthFailed):
 		return exit.Named(exit.Auth, "forbidden", err, "check "+access+"; the load reads and writes below --key-prefix")
 	case code == codes.NotFound && b.noun == "keyspace" && b.temporary:
-		return exit.Named(exit.Precondition, "no_keyspace", err, "do --endpoints and --etcd-endpoints name the same cluster?")
+		return exit.Named(
+			exit.Precondition,
+			"no_keyspace",
+			err,
+			"do --endpoints and --etcd-endpoints name the same cluster?",
+		)
 	case code == codes.NotFound:
-		return exit.Named(exit.Precondition, "no_keyspace", err, "for temporary keyspaces: flotilla bench keyspaces --count N")
+		return exit.Named(
+			exit.Precondition,
+			"no_keyspace",
+			err,
+			"for temporary keyspaces: flotilla bench keyspaces --count N",
+		)
 	case errors.Is(refusal, rpctypes.ErrGRPCNoSpace):
 		return exit.Named(exit.Unhealthy, "no_space", err, "lower --keys or --value-size, or raise the quota")
 	case etcdclient.IsTransient(refusal), code == codes.Unimplemented:
@@ -64,10 +86,17 @@ func (b *loadRun) classifyError(err error) error {
 func (r *loadResult) failure() error {
 	switch {
 	case r.Errors > 0:
-		return exit.Named(exit.Unhealthy, "requests_failed", fmt.Errorf("%d requests or watches failed", r.Errors), "the result lists the causes")
+		return exit.Named(
+			exit.Unhealthy,
+			"requests_failed",
+			fmt.Errorf("%d requests or watches failed", r.Errors),
+			"the result lists the causes",
+		)
 	case r.Saturated:
 		return exit.Named(
-			exit.Unhealthy, "saturated", errors.New("the answers did not keep up with the rate, so the latencies are those of a queue"),
+			exit.Unhealthy,
+			"saturated",
+			errors.New("the answers did not keep up with the rate, so the latencies are those of a queue"),
 			"lower --rate, or raise --clients if the servers have time to spare",
 		)
 	}
@@ -87,8 +116,19 @@ func (b *loadRun) leftoverError(cause error) *exit.Error {
 	}
 	if b.temporary {
 		err := fmt.Errorf("temporary keyspaces may be left: %w", cause)
-		return exit.Named(exit.Unknown, "left_behind", err, "remove them with: flotilla keyspace delete "+strings.Join(names, " "))
+		return exit.Named(
+			exit.Unknown,
+			"left_behind",
+			err,
+			"remove them with: flotilla keyspace delete "+strings.Join(names, " "),
+		)
 	}
+
 	err := fmt.Errorf("keys may be left in %s: %w", shell.FormatList(names), cause)
-	return exit.Named(exit.Unknown, "left_behind", err, fmt.Sprintf("remove them with: etcdctl del --prefix %q", b.Prefix))
+	return exit.Named(
+		exit.Unknown,
+		"left_behind",
+		err,
+		fmt.Sprintf("remove them with: etcdctl del --prefix %q", b.Prefix),
+	)
 }

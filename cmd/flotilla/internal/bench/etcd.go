@@ -38,10 +38,15 @@ func benchEtcd(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error 
 			s.Refuse("argument %d: %s", i+1, rewordForBench.Replace(err.Error()))
 			continue
 		}
+
 		t := &tenant{name: urls[0], metrics: map[*etcdclient.Endpoint]*meteredServer{}}
 		for _, url := range urls {
 			scheme, addr, _ := strings.Cut(url, "://")
-			e := &etcdclient.Endpoint{Addr: addr, Authority: cmp.Or(id.ServerName, addr), Options: dialOptions(id.User, id.Password)}
+			e := &etcdclient.Endpoint{
+				Addr:      addr,
+				Authority: cmp.Or(id.ServerName, addr),
+				Options:   dialOptions(id.User, id.Password),
+			}
 			if scheme == "https" {
 				e.TLS = id.TLS
 			} else if id.WantsTLS {
@@ -55,6 +60,7 @@ func benchEtcd(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error 
 		}
 		b.tenants = append(b.tenants, t)
 	}
+
 	if err := s.Err(); err != nil {
 		return err
 	}
@@ -78,7 +84,8 @@ func (b *loadRun) countMembers(ctx context.Context, t *tenant) error {
 	ctx, cancel := context.WithTimeout(ctx, b.Timeout)
 	defer cancel()
 	return t.endpoints[0].WithConn(func(conn *grpc.ClientConn) error {
-		r, _ := pb.NewClusterClient(conn).MemberList(ctx, &pb.MemberListRequest{}) // a user who is denied the list may still measure
+		// a user who is denied the list may still measure
+		r, _ := pb.NewClusterClient(conn).MemberList(ctx, &pb.MemberListRequest{})
 		t.members = len(r.GetMembers())
 		return nil
 	})
@@ -93,14 +100,27 @@ func (b *loadRun) addUnnamedMembers() {
 	}
 	for _, t := range b.tenants {
 		for ; counted[t.clusterID] < t.members; counted[t.clusterID]++ {
-			b.meter.servers = append(b.meter.servers, &meteredServer{name: "another member of " + t.name, err: errors.New("no argument names it")})
+			b.meter.servers = append(b.meter.servers, &meteredServer{
+				name: "another member of " + t.name,
+				err:  errors.New("no argument names it"),
+			})
 		}
 	}
 }
 
 // rewordForBench takes out of a message of package source what holds only for "keyspace follow".
-var rewordForBench = strings.NewReplacer("a source", "an etcd", "the source", "the etcd", ", because every node has to reach it over TCP", "",
-	"the nodes reach", "this machine reaches", ": the directory must exist at every node", "")
+var rewordForBench = strings.NewReplacer(
+	"a source",
+	"an etcd",
+	"the source",
+	"the etcd",
+	", because every node has to reach it over TCP",
+	"",
+	"the nodes reach",
+	"this machine reaches",
+	": the directory must exist at every node",
+	"",
+)
 
 // readIdentities returns the content of each directory of --credentials, or one empty Identity.
 func readIdentities(s *cmdline.Settings) []source.Identity {

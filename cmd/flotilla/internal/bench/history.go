@@ -47,13 +47,18 @@ func (b *loadRun) historyNotice() string {
 
 // historyNote says what a run has left, with the figures of the tenant that has grown most, and how to free it.
 func (b *loadRun) historyNote() string {
-	measured := slices.DeleteFunc(slices.Clone(b.tenants), func(t *tenant) bool { return t.before == nil || t.after == nil })
+	measured := slices.DeleteFunc(slices.Clone(b.tenants), func(t *tenant) bool {
+		return t.before == nil || t.after == nil
+	})
 	text := "the history of this run stays until a compaction"
 	name := "NAME"
 	revision := "REVISION"
 	if len(measured) > 0 {
-		t := slices.MaxFunc(measured, func(a, b *tenant) int { return cmp.Compare(a.after.size-a.before.size, b.after.size-b.before.size) })
-		text += fmt.Sprintf(": %s went from %s to %s", t.name, progress.Size(t.before.size), progress.Size(t.after.size))
+		t := slices.MaxFunc(measured, func(a, b *tenant) int {
+			return cmp.Compare(a.after.size-a.before.size, b.after.size-b.before.size)
+		})
+		text += fmt.Sprintf(": %s went from %s to %s",
+			t.name, progress.Size(t.before.size), progress.Size(t.after.size))
 		if t.after.quota > 0 {
 			text += fmt.Sprintf(", which is %d%% of its quota", 100*t.after.size/t.after.quota)
 		}
@@ -61,6 +66,7 @@ func (b *loadRun) historyNote() string {
 			name, revision = t.name, fmt.Sprint(t.after.revision)
 		}
 	}
+
 	command := "`flotilla keyspace compact " + name + "`"
 	if b.noun == "etcd" {
 		command = "`etcdctl compact " + revision + "` and then `etcdctl defrag --cluster`"

@@ -23,7 +23,9 @@ import (
 
 func benchKeyspacesCommand(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
-		Name: "keyspaces", ArgsUsage: "[NAME...]", Usage: "put load on temporary or named keyspaces; in named ones, the history of its writes stays until you compact",
+		Name:      "keyspaces",
+		ArgsUsage: "[NAME...]",
+		Usage:     "put load on temporary or named keyspaces; in named ones, the history of its writes stays until you compact",
 		Flags: loadFlags(slices.Concat([]cli.Flag{
 			cmdline.Text("count", "1", "`N` temporary keyspaces, each a tenant"),
 			cmdline.Text("quota", "", "the most that a temporary keyspace may hold, a `SIZE` like 8GiB (default: 2GiB)"),
@@ -45,6 +47,7 @@ func benchKeyspaces(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 			s.Refuse("--count and --quota are for temporary keyspaces: leave out either them or the names")
 		}
 	}
+
 	b := newLoadRun(sh, readLoadPlan(s, sh, count), "keyspace")
 	b.temporary = len(names) == 0
 	if b.temporary {
@@ -52,6 +55,7 @@ func benchKeyspaces(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 			names = append(names, "bench-"+b.run+"-"+strconv.Itoa(i+1))
 		}
 	}
+
 	scheme := "http"
 	if s.On("http-tls") {
 		scheme = "https"
@@ -59,9 +63,12 @@ func benchKeyspaces(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	if err := b.addKeyspaces(s, names); err != nil {
 		return err
 	}
+
 	return b.execute(ctx, func(ctx context.Context) error {
 		// A keyspace that is yet to be made is not found, which shows all the same that the port and the certificate are right.
-		err := b.checkEndpoints(ctx, b.tenants[0], func(err error) bool { return b.temporary && status.Code(err) == codes.NotFound })
+		err := b.checkEndpoints(ctx, b.tenants[0], func(err error) bool {
+			return b.temporary && status.Code(err) == codes.NotFound
+		})
 		if err != nil {
 			return err
 		}
@@ -71,8 +78,11 @@ func benchKeyspaces(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 		if !b.temporary {
 			return b.measure(ctx)
 		}
+
 		return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
-			defer b.cleanUp(ctx, "deleting keyspaces", func(ctx context.Context, t *tenant) error { return b.deleteKeyspace(ctx, c, t) })
+			defer b.cleanUp(ctx, "deleting keyspaces", func(ctx context.Context, t *tenant) error {
+				return b.deleteKeyspace(ctx, c, t)
+			})
 			if err := b.createKeyspaces(ctx, c, quota); err != nil {
 				return err
 			}
@@ -93,14 +103,21 @@ func (b *loadRun) addKeyspaces(s *cmdline.Settings, names []string) error {
 	if err != nil {
 		return err
 	}
+
 	// A keyspace's certificate is routed to that keyspace whatever name is dialled, so a "temporary" keyspace would be that tenant's.
 	if own := nodes.OnlyKeyspace; own != "" && !slices.Equal(names, []string{own}) {
 		err := fmt.Errorf("the certificate in %s is only for keyspace %s", s.Text("tls-dir"), own)
-		return exit.Named(exit.Auth, "forbidden", err, "use an administrator's, or load that keyspace: flotilla bench keyspaces "+own)
+		return exit.Named(
+			exit.Auth,
+			"forbidden",
+			err,
+			"use an administrator's, or load that keyspace: flotilla bench keyspaces "+own,
+		)
 	}
 	if nodes.Credentials != nil {
 		b.meter.tls = pki.NewSource(nodes.Credentials).DialNode("http/1.1", wire.NoNode)
 	}
+
 	for _, name := range names {
 		b.tenants = append(b.tenants, &tenant{name: name, endpoints: nodes.Endpoints(name, dialOptions("", "")...)})
 	}
@@ -109,10 +126,12 @@ func (b *loadRun) addKeyspaces(s *cmdline.Settings, names []string) error {
 
 // findNodes asks the cluster for the HTTP ports of its nodes. Without them the load still runs.
 func (b *loadRun) findNodes(ctx context.Context, s *cmdline.Settings, scheme string) {
-	if s.Given("etcd-endpoints") && !s.Given("endpoints") { // a dev in this directory may be another cluster
+	// a dev in this directory may be another cluster
+	if s.Given("etcd-endpoints") && !s.Given("endpoints") {
 		b.addNote("for the servers' CPU time and memory, give --endpoints or --metrics")
 		return
 	}
+
 	err := connect.WithClient(ctx, b.sh, s, func(ctx context.Context, c connect.Connection) error {
 		st, err := c.Survey(ctx)
 		dev, _, _ := connect.ReadDevFile() // without a valid one, there is no dev
@@ -123,7 +142,10 @@ func (b *loadRun) findNodes(ctx context.Context, s *cmdline.Settings, scheme str
 			if n.HTTP != "" {
 				b.meter.add(scheme + "://" + n.HTTP + "/metrics")
 			} else if n.Reached || n.Replicas > 0 {
-				b.meter.servers = append(b.meter.servers, &meteredServer{name: fmt.Sprint("node ", n.ID), err: errors.New("its --http is unreachable")})
+				b.meter.servers = append(b.meter.servers, &meteredServer{
+					name: fmt.Sprint("node ", n.ID),
+					err:  errors.New("its --http is unreachable"),
+				})
 			}
 		}
 		return err

@@ -57,6 +57,7 @@ func (b *kvBench) run(_ context.Context, c connect.Connection) error {
 	if err != nil {
 		return err
 	}
+
 	ctx, cancel := context.WithTimeout(c.BaseCtx, b.duration)
 	defer cancel()
 	began := time.Now()
@@ -65,13 +66,15 @@ func (b *kvBench) run(_ context.Context, c connect.Connection) error {
 	if b.sh.Terminal {
 		wg.Go(func() { b.progress(ctx) })
 	}
+
 	for i := range b.clients {
 		wg.Go(func() { b.work(ctx, c, pool, uint64(i), &all) })
 	}
 	wg.Wait()
 	took := time.Since(began)
 	interrupted := c.BaseCtx.Err()
-	return cmp.Or(b.report(c, &all, took), interrupted) // what was measured until a signal is printed all the same
+	// what was measured until a signal is printed all the same
+	return cmp.Or(b.report(c, &all, took), interrupted)
 }
 
 // prepare writes every key once, so that reads find something and the keys' groups are known.
@@ -82,6 +85,7 @@ func (b *kvBench) prepare(c connect.Connection) ([][]byte, error) {
 	if err := b.checkGroups(ctx, c); err != nil {
 		return nil, err
 	}
+
 	for i := range b.value {
 		b.value[i] = byte('a' + i%26)
 	}
@@ -103,6 +107,7 @@ func (b *kvBench) prepare(c connect.Connection) ([][]byte, error) {
 			}
 		})
 	}
+
 	wg.Wait()
 	pool = slices.DeleteFunc(pool, func(k []byte) bool { return k == nil })
 	if err := errors.Join(errs...); err != nil {
@@ -137,13 +142,15 @@ func (b *kvBench) work(ctx context.Context, c connect.Connection, pool [][]byte,
 	for ctx.Err() == nil {
 		key := pool[random.IntN(len(pool))]
 		began := time.Now()
-		op, cancel := context.WithTimeout(c.BaseCtx, c.Timeout) // an operation under way at the end is finished
+		// an operation under way at the end is finished
+		op, cancel := context.WithTimeout(c.BaseCtx, c.Timeout)
 		var err error
 		if random.Float64() < b.reads {
 			_, err = c.Get(op, key)
 		} else {
 			_, err = c.Put(op, key, b.value)
 		}
+
 		cancel()
 		if err != nil && c.BaseCtx.Err() != nil {
 			return // cut short by a signal: not a failure of the cluster

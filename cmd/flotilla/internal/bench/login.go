@@ -32,7 +32,12 @@ type login struct {
 
 // callAsUser logs in if there is no token, or if the server refuses it. A refused call has had no effect, so it is sent again.
 func (l *login) callAsUser(
-	ctx context.Context, method string, request, response any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, options ...grpc.CallOption,
+	ctx context.Context,
+	method string,
+	request, response any,
+	conn *grpc.ClientConn,
+	invoke grpc.UnaryInvoker,
+	options ...grpc.CallOption,
 ) error {
 	token := l.token.Load()
 	if token != nil {
@@ -54,8 +59,15 @@ func (l *login) logIn(ctx context.Context, refused *string, conn *grpc.ClientCon
 	if l.token.Load() != refused {
 		return nil
 	}
+
 	var r pb.AuthenticateResponse
-	err := invoke(ctx, pb.Auth_Authenticate_FullMethodName, &pb.AuthenticateRequest{Name: l.user, Password: l.password}, &r, conn)
+	err := invoke(
+		ctx,
+		pb.Auth_Authenticate_FullMethodName,
+		&pb.AuthenticateRequest{Name: l.user, Password: l.password},
+		&r,
+		conn,
+	)
 	if err != nil && !errors.Is(err, rpctypes.ErrGRPCAuthNotEnabled) {
 		return err
 	}
@@ -65,9 +77,15 @@ func (l *login) logIn(ctx context.Context, refused *string, conn *grpc.ClientCon
 
 // streamAsUser makes a small call first, which renews a token that has expired. A stream would report that only by ending its watches.
 func (l *login) streamAsUser(
-	ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, open grpc.Streamer, options ...grpc.CallOption,
+	ctx context.Context,
+	desc *grpc.StreamDesc,
+	conn *grpc.ClientConn,
+	method string,
+	open grpc.Streamer,
+	options ...grpc.CallOption,
 ) (grpc.ClientStream, error) {
-	_, _ = pb.NewKVClient(conn).Txn(ctx, &pb.TxnRequest{}) // if the server is down, opening fails too
+	// if the server is down, opening fails too
+	_, _ = pb.NewKVClient(conn).Txn(ctx, &pb.TxnRequest{})
 	return open(withToken(ctx, l.token.Load()), desc, conn, method, options...)
 }
 

@@ -31,13 +31,15 @@ func readMetricsURLs(s *cmdline.Settings) (urls []string) {
 	if x.Value == "none" {
 		return nil
 	}
+
 	for i, item := range s.Items(x) {
 		if cmdline.CheckAddress(item) == nil && !strings.Contains(item, "/") {
 			item = "http://" + item
 		}
 		u, err := url.Parse(item)
 		if err != nil || u.Host == "" || u.User != nil || u.Scheme != "http" && u.Scheme != "https" {
-			s.Invalid(x, "item %d is not a URL like http://HOST:PORT/metrics", i+1) // it may have a password
+			// it may have a password
+			s.Invalid(x, "item %d is not a URL like http://HOST:PORT/metrics", i+1)
 			continue
 		}
 		u.Path = cmp.Or(strings.TrimSuffix(u.Path, "/"), "/metrics")
@@ -84,7 +86,9 @@ func (m *serverMeter) read(ctx context.Context) {
 			s.before = s.last
 			s.last, s.err = m.scrape(ctx, s)
 			// A time of start is derived from the clock, so it may move a little.
-			if s.err == nil && s.before != (reading{}) && (s.last.seconds < s.before.seconds || math.Abs(s.last.started-s.before.started) > 2) {
+			if s.err == nil &&
+				s.before != (reading{}) &&
+				(s.last.seconds < s.before.seconds || math.Abs(s.last.started-s.before.started) > 2) {
 				s.err = errors.New("it has restarted, or several processes answer there")
 			}
 			return nil
@@ -104,7 +108,12 @@ func (m *serverMeter) scrape(ctx context.Context, s *meteredServer) (reading, er
 	if m.token != nil {
 		request.Header.Set("Authorization", "Bearer "+string(m.token))
 	}
-	transport := http.Transport{TLSClientConfig: cmp.Or(s.tls, m.tls), DisableKeepAlives: true, DisableCompression: true}
+
+	transport := http.Transport{
+		TLSClientConfig:    cmp.Or(s.tls, m.tls),
+		DisableKeepAlives:  true,
+		DisableCompression: true,
+	}
 	response, err := transport.RoundTrip(request)
 	if err != nil {
 		return reading{}, err
@@ -119,8 +128,11 @@ func (m *serverMeter) scrape(ctx context.Context, s *meteredServer) (reading, er
 func parseReading(metrics io.Reader) (reading, error) {
 	r := reading{seconds: -1}
 	wanted := map[string]*float64{
-		"process_start_time_seconds": &r.started, "process_cpu_seconds_total": &r.seconds, "process_resident_memory_bytes": &r.resident,
-		"etcd_mvcc_db_total_size_in_bytes": &r.size, "etcd_server_quota_backend_bytes": &r.quota,
+		"process_start_time_seconds":       &r.started,
+		"process_cpu_seconds_total":        &r.seconds,
+		"process_resident_memory_bytes":    &r.resident,
+		"etcd_mvcc_db_total_size_in_bytes": &r.size,
+		"etcd_server_quota_backend_bytes":  &r.quota,
 	}
 	lines := bufio.NewScanner(metrics)
 	for lines.Scan() {
@@ -130,6 +142,7 @@ func parseReading(metrics io.Reader) (reading, error) {
 			}
 		}
 	}
+
 	if lines.Err() == nil && r.seconds < 0 {
 		return r, errors.New("it has no process_cpu_seconds_total")
 	}

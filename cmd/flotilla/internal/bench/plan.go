@@ -43,7 +43,11 @@ func loadFlags(own ...cli.Flag) []cli.Flag {
 		cmdline.Text("max-growth", "", "stop before a tenant grows by this `SIZE` (default: half of its free quota, unless it is temporary)"),
 		cmdline.Toggle("compact", "let a Kubernetes load compact a tenant that is not temporary, which discards the history of ALL its keys"),
 		cmdline.Text("metrics", "", "where to read the servers' CPU time and memory, `URL[,URL]`, or none (default: at each server)"),
-	}, own, []cli.Flag{cmdline.Text("timeout", "10s", "how long to wait for each answer, a `DURATION`"), shell.OutputFlag(), cmdline.ConfigFlag()})
+	}, own, []cli.Flag{
+		cmdline.Text("timeout", "10s", "how long to wait for each answer, a `DURATION`"),
+		shell.OutputFlag(),
+		cmdline.ConfigFlag(),
+	})
 }
 
 // loadPlan is what the common flags ask for.
@@ -61,20 +65,28 @@ type loadPlan struct {
 
 func readLoadPlan(s *cmdline.Settings, sh *shell.Shell, tenants int) loadPlan {
 	p := loadPlan{
-		run: strings.ToLower(rand.Text()[:8]), load: s.OneOf("load", loadNames...), mode: shell.ReadOutput(s, sh), compact: s.On("compact"),
-		duration: s.Duration("duration", time.Millisecond, 24*time.Hour), warmup: s.Duration("warmup", 0, time.Hour),
-		metrics: readMetricsURLs(s), findMetrics: !s.Given("metrics"),
+		run:         strings.ToLower(rand.Text()[:8]),
+		load:        s.OneOf("load", loadNames...),
+		mode:        shell.ReadOutput(s, sh),
+		compact:     s.On("compact"),
+		duration:    s.Duration("duration", time.Millisecond, 24*time.Hour),
+		warmup:      s.Duration("warmup", 0, time.Hour),
+		metrics:     readMetricsURLs(s),
+		findMetrics: !s.Given("metrics"),
 	}
 	p.Prefix = s.Text("key-prefix") + p.run + "/"
 	p.Clients, p.Timeout = int(s.Number("clients", 1, 8192)), s.Duration("timeout", time.Millisecond, time.Hour)
 	if s.Given("max-growth") {
 		p.maxGrowth = s.Bytes("max-growth", 1, 1<<40)
 	}
+
 	p.readMix(s)
 	p.readRate(s, tenants)
 	if !p.Paced {
-		p.Mix.Connections = cmp.Or(p.Mix.Connections, 3) // the leader and the followers of a usual cluster
+		// the leader and the followers of a usual cluster
+		p.Mix.Connections = cmp.Or(p.Mix.Connections, 3)
 	}
+
 	p.Mix.Connections = cmp.Or(p.Mix.Connections, 1)
 	if p.compact && !p.compacts() {
 		s.Invalid(s.Find("compact"), "only a Kubernetes load without --rate compacts")
@@ -106,6 +118,7 @@ func (p *loadPlan) readMix(s *cmdline.Settings) {
 	case "kubernetes-busy":
 		m, p.Paced = workload.KubernetesBusy(), true
 	}
+
 	if strings.HasPrefix(p.load, "kubernetes") && s.Given("value-size") {
 		s.Invalid(s.Find("value-size"), "the load %s has its own sizes", p.load)
 	}
@@ -114,6 +127,7 @@ func (p *loadPlan) readMix(s *cmdline.Settings) {
 	if s.Given("watches") {
 		m.Watches = int(s.Number("watches", 0, 65536))
 	}
+
 	p.Mix = m
 	if m.Watches == 0 {
 		p.Mix = m.Without(workload.Progress)
@@ -143,21 +157,28 @@ func (p *loadPlan) readRate(s *cmdline.Settings, tenants int) {
 }
 
 func (p *loadPlan) compacts() bool {
-	return slices.ContainsFunc(p.Mix.Requests, func(r workload.Request) bool { return r.Kind == workload.Compact })
+	return slices.ContainsFunc(p.Mix.Requests, func(r workload.Request) bool {
+		return r.Kind == workload.Compact
+	})
 }
 
 // checkMachine refuses a load that this process could not hold, because a crash would leave keys and keyspaces behind.
 func (p *loadPlan) checkMachine(s *cmdline.Settings, tenants int64) {
-	const connectionBytes, watchBytes, keyBytes = 128 << 10, 512, 32 // with the garbage that the collector allows
+	// with the garbage that the collector allows
+	const connectionBytes, watchBytes, keyBytes = 128 << 10, 512, 32
 	connections := tenants * int64(p.Mix.Connections)
 	if need, have := connections+reservedFiles, int64(runtimeutil.OpenFiles()); need > have {
-		s.Refuse("%d connections need %d open files, and this process may have %d: raise ulimit -n, or lower --connections", connections, need, have)
+		s.Refuse("%d connections need %d open files, and this process may have %d: raise ulimit -n, or lower --connections",
+			connections, need, have)
 	}
+
 	message := int64(p.Mix.ValueBytes)
 	if p.load == "list" {
 		message *= int64(min(p.Mix.Keys, workload.DefaultPage))
 	}
-	need := connections*connectionBytes + tenants*int64(p.Mix.Watches*watchBytes+p.Mix.Keys*keyBytes) + 4*int64(p.Clients)*message
+
+	need := connections*connectionBytes + tenants*int64(p.Mix.Watches*watchBytes+p.Mix.Keys*keyBytes) +
+		4*int64(p.Clients)*message
 	if have, origin := runtimeutil.Memory(); need > have {
 		s.Refuse("this load needs about %s of memory here, and may use %s (%s): lower --connections, --keys, --value-size, --watches or --clients",
 			progress.Size(need), progress.Size(have), origin)

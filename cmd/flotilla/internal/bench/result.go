@@ -98,14 +98,28 @@ func (b *loadRun) summarize(measured workload.Result, own time.Duration) *loadRe
 		return benchRow{l.Count, toDecimals(float64(l.Count)/seconds, 2), ms(l.P50), ms(l.P99), ms(l.P999), ms(l.Max)}
 	}
 	r := &loadResult{
-		Load: b.load, Tenants: len(b.tenants), Clients: b.Clients, Connections: b.Mix.Connections, Keys: b.Mix.Keys, ValueBytes: b.Mix.ValueBytes,
-		Watches: b.Mix.Watches, Seconds: toDecimals(seconds, 3), benchRow: row(measured.All), Requests: map[string]benchRow{}, Events: row(measured.Events),
-		Errors: measured.Failed, Causes: measured.Causes, Missed: measured.Missed, Saturated: measured.Saturated, Lateness: row(measured.Lateness),
-		OwnCores: toDecimals(own.Seconds()/seconds, 3),
+		Load:        b.load,
+		Tenants:     len(b.tenants),
+		Clients:     b.Clients,
+		Connections: b.Mix.Connections,
+		Keys:        b.Mix.Keys,
+		ValueBytes:  b.Mix.ValueBytes,
+		Watches:     b.Mix.Watches,
+		Seconds:     toDecimals(seconds, 3),
+		benchRow:    row(measured.All),
+		Requests:    map[string]benchRow{},
+		Events:      row(measured.Events),
+		Errors:      measured.Failed,
+		Causes:      measured.Causes,
+		Missed:      measured.Missed,
+		Saturated:   measured.Saturated,
+		Lateness:    row(measured.Lateness),
+		OwnCores:    toDecimals(own.Seconds()/seconds, 3),
 	}
 	for kind, l := range measured.Kinds {
 		r.Requests[kind.String()] = row(l)
 	}
+
 	if b.Paced {
 		r.Offered = toDecimals(b.Mix.Without(workload.Progress).Rate()*float64(r.Tenants), 3)
 	}
@@ -131,16 +145,21 @@ func (b *loadRun) addServers(r *loadResult, seconds float64) {
 			unread, r.Servers = append(unread, s), append(r.Servers, serverUse{Server: s.name, Error: s.err.Error()})
 			continue
 		}
-		r.Servers = append(r.Servers, serverUse{Server: s.name, processUse: use(s.last.seconds-s.before.seconds, s.last.resident)})
+		r.Servers = append(r.Servers, serverUse{
+			Server:     s.name,
+			processUse: use(s.last.seconds-s.before.seconds, s.last.resident),
+		})
 		busy = busy + s.last.seconds - s.before.seconds
 		resident = resident + s.last.resident
 	}
+
 	if len(unread) > 0 {
 		flags := "--metrics"
 		if b.noun == "keyspace" {
 			flags += ", --http-tls and --http-token-file"
 		}
-		b.addNote("no metrics of %d of %d servers (see %s); %s: %v", len(unread), len(r.Servers), flags, unread[0].name, unread[0].err)
+		b.addNote("no metrics of %d of %d servers (see %s); %s: %v",
+			len(unread), len(r.Servers), flags, unread[0].name, unread[0].err)
 	} else if len(r.Servers) > 0 {
 		r.Total = use(busy, resident)
 	}
@@ -159,27 +178,35 @@ func (b *loadRun) text(r *loadResult) string {
 	} else {
 		addLine("load", "%s for %.1fs, at full speed with %d at a time", r.Load, r.Seconds, r.Clients)
 	}
-	addLine(b.noun+"s", "%d, each with keys: %d of %d bytes, watches: %d, connections: %d", r.Tenants, r.Keys, r.ValueBytes, r.Watches, r.Connections)
+
+	addLine(b.noun+"s", "%d, each with keys: %d of %d bytes, watches: %d, connections: %d",
+		r.Tenants, r.Keys, r.ValueBytes, r.Watches, r.Connections)
 	if t := r.table(); t.HasRows() {
 		lines = append(lines, "", t.String(), "")
 	}
+
 	addLine("errors", "%d", r.Errors)
 	for _, cause := range slices.Sorted(maps.Keys(r.Causes)) {
 		addLine("", "%d: %s", r.Causes[cause], cause)
 	}
 	if r.Saturated {
-		addLine("saturated", "%.1f of %g requests a second were answered, and %d were never sent", r.Rate, r.Offered, r.Missed)
+		addLine("saturated", "%.1f of %g requests a second were answered, and %d were never sent",
+			r.Rate, r.Offered, r.Missed)
 	}
+
 	if u := r.Total; u != nil {
 		addLine("servers", "%d, together %.3f cores and %s", len(r.Servers), u.Cores, progress.Size(u.Memory))
 		if u.PerOp > 0 {
 			lines[len(lines)-1] += fmt.Sprintf("; %.0fµs of CPU time per request", u.PerOp)
 		}
 	}
+
 	addLine("bench", "%.3f cores", r.OwnCores)
 	if r.Lateness.Ops > 0 {
-		lines[len(lines)-1] += fmt.Sprintf("; the latencies include its own scheduling delay: p50 %.2fms, p99 %.2fms", r.Lateness.P50, r.Lateness.P99)
+		lines[len(lines)-1] += fmt.Sprintf("; the latencies include its own scheduling delay: p50 %.2fms, p99 %.2fms",
+			r.Lateness.P50, r.Lateness.P99)
 	}
+
 	addLine("check", "%s: %d keys, %d events", r.Check.Verdict, r.Check.Keys, r.Check.Events)
 	for _, note := range r.Notes {
 		addLine("note", "%s", note)
@@ -204,6 +231,7 @@ func (r *loadResult) table() *shell.Table {
 	if len(r.Requests) > 1 {
 		add("all", r.benchRow)
 	}
+
 	if r.Events.Ops > 0 {
 		add("watch events", r.Events)
 	}

@@ -71,11 +71,13 @@ func (b *loadRun) execute(ctx context.Context, work func(context.Context) error)
 		ctx, stop = signal.NotifyContext(ctx, syscall.SIGHUP)
 		defer stop()
 	}
+
 	brokenPipe := make(chan os.Signal, 1)
 	signal.Notify(brokenPipe, syscall.SIGPIPE)
 	err := work(ctx)
 	signal.Stop(brokenPipe)
-	if ctx.Err() != nil && !errors.Is(err, workload.ErrWrong) { // a signal must not hide a wrong answer
+	// a signal must not hide a wrong answer
+	if ctx.Err() != nil && !errors.Is(err, workload.ErrWrong) {
 		err = exit.OrInterrupted(ctx, ctx.Err())
 	} else {
 		err = b.classifyError(err)
@@ -85,6 +87,7 @@ func (b *loadRun) execute(ctx context.Context, work func(context.Context) error)
 	} else if b.leavesHistory {
 		b.sh.PrintNotes([]string{escape.Line(b.historyNote())})
 	}
+
 	if r := b.result; r != nil {
 		r.Notes = b.notes
 		err = cmp.Or(err, b.sh.Show(b.mode, b.text(r), r), r.failure())
@@ -104,15 +107,19 @@ func (b *loadRun) measure(ctx context.Context) error {
 		defer b.cleanUp(ctx, "removing keys", b.removeKeys)
 	}
 	defer b.closeConnections()
-	b.meter.read(ctx) // a server that is out of reach costs its timeout now, and not after the warmup
+
+	// a server that is out of reach costs its timeout now, and not after the warmup
+	b.meter.read(ctx)
 	if err := b.forTenants(ctx, "connecting", b.connect); err != nil {
 		return err
 	}
+
 	load, err := b.newLoad()
 	if err != nil {
 		return err
 	}
 	defer load.Close()
+
 	for _, t := range b.tenants {
 		t.needsCleanup = true
 	}
@@ -120,6 +127,7 @@ func (b *loadRun) measure(ctx context.Context) error {
 	if b.leavesHistory {
 		b.sh.PrintNotes([]string{escape.Line(b.historyNotice())})
 	}
+
 	b.withProgress(func() string {
 		stored, _, _ := load.Counts()
 		return fmt.Sprintf("storing keys: %d of %d", stored, int64(b.Mix.Keys)*int64(len(b.tenants)))
@@ -132,13 +140,16 @@ func (b *loadRun) measure(ctx context.Context) error {
 	} else if warm.Failed > 0 {
 		b.addNote("errors during the warmup, which are not counted: %d", warm.Failed)
 	}
+
 	b.meter.read(ctx)
 	own := ownProcessorTime()
 	measured, stopped := b.runPhase(ctx, load, "measuring", b.duration)
 	own = ownProcessorTime() - own
 	b.meter.read(context.WithoutCancel(ctx))
 	b.result = b.summarize(measured, own)
-	b.withProgress(func() string { return "checking keys and events" }, func() { err = b.result.Check.run(ctx, load) })
+	b.withProgress(func() string { return "checking keys and events" }, func() {
+		err = b.result.Check.run(ctx, load)
+	})
 	return cmp.Or(err, stopped)
 }
 
@@ -148,6 +159,7 @@ func (b *loadRun) newLoad() (*workload.Load, error) {
 		b.Mix = b.Mix.Without(workload.Compact)
 		b.addNote("the compactions of this load were left out; --compact sends them")
 	}
+
 	sharing := map[uint64]int64{}
 	for _, t := range b.tenants {
 		sharing[t.clusterID]++
@@ -155,6 +167,7 @@ func (b *loadRun) newLoad() (*workload.Load, error) {
 	if len(sharing) < len(b.tenants) {
 		b.addNote("some tenants have the same cluster id; if they are members of one etcd, put commas between them")
 	}
+
 	tenants := make([]workload.Tenant, len(b.tenants))
 	for i, t := range b.tenants {
 		tenants[i] = workload.Tenant{Name: t.name, MaxGrowth: b.maxGrowth}
@@ -172,7 +185,12 @@ func (b *loadRun) newLoad() (*workload.Load, error) {
 	return workload.New(b.Config, tenants)
 }
 
-func (b *loadRun) runPhase(ctx context.Context, load *workload.Load, step string, d time.Duration) (r workload.Result, err error) {
+func (b *loadRun) runPhase(
+	ctx context.Context,
+	load *workload.Load,
+	step string,
+	d time.Duration,
+) (r workload.Result, err error) {
 	began := time.Now()
 	b.withProgress(func() string {
 		if ctx.Err() != nil {
@@ -180,7 +198,8 @@ func (b *loadRun) runPhase(ctx context.Context, load *workload.Load, step string
 		}
 		_, succeeded, failed := load.Counts()
 		took := time.Since(began)
-		return fmt.Sprintf("%s: %v of %v, %.0f ops/s, %d errors", step, took.Round(time.Second), d, float64(succeeded)/took.Seconds(), failed)
+		return fmt.Sprintf("%s: %v of %v, %.0f ops/s, %d errors",
+			step, took.Round(time.Second), d, float64(succeeded)/took.Seconds(), failed)
 	}, func() { r, err = load.Play(ctx, d) })
 	return r, err
 }
@@ -189,7 +208,8 @@ func (b *loadRun) closeConnections() {
 	var closing sync.WaitGroup // each may wait for a server that hangs
 	for _, t := range b.tenants {
 		for _, conn := range t.conns {
-			closing.Go(func() { _ = conn.Close() }) // a socket that does not close changes no outcome
+			// a socket that does not close changes no outcome
+			closing.Go(func() { _ = conn.Close() })
 		}
 	}
 	closing.Wait()
@@ -202,11 +222,13 @@ func (b *loadRun) cleanUp(ctx context.Context, step string, remove func(context.
 		_ = syncutil.Sleep(context.WithoutCancel(ctx), etcdclient.RetryBackoff)
 		b.progress.Step(step + "; interrupt again to leave them")
 	}
+
 	ctx, stop := shell.UntilSignal(context.WithoutCancel(ctx))
 	defer stop()
 	var failure atomic.Pointer[error]
 	var consecutiveFailures atomic.Int64
-	_ = b.forTenants(ctx, step, func(ctx context.Context, t *tenant) error { // one failure does not stop the others
+	// one failure does not stop the others
+	_ = b.forTenants(ctx, step, func(ctx context.Context, t *tenant) error {
 		// If all fail, the cluster is gone, and a timeout for each of a thousand tenants would take a quarter of an hour.
 		if !t.needsCleanup || b.noun == "keyspace" && consecutiveFailures.Load() >= connect.MaxParallel {
 			return nil

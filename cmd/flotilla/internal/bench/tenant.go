@@ -55,10 +55,15 @@ func (b *loadRun) checkEndpoints(ctx context.Context, t *tenant, expected func(e
 func (b *loadRun) probe(ctx context.Context, t *tenant, conn *grpc.ClientConn) error {
 	ctx, cancel := context.WithTimeout(ctx, b.Timeout)
 	defer cancel()
-	r, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte(b.Prefix), RangeEnd: b.prefixEnd(), CountOnly: true})
+	r, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{
+		Key:       []byte(b.Prefix),
+		RangeEnd:  b.prefixEnd(),
+		CountOnly: true,
+	})
 	if err != nil {
 		return err
 	}
+
 	id := r.GetHeader().GetClusterId()
 	t.clusterID = cmp.Or(t.clusterID, id)
 	if t.clusterID != id {
@@ -66,7 +71,11 @@ func (b *loadRun) probe(ctx context.Context, t *tenant, conn *grpc.ClientConn) e
 			"the endpoints of %s belong to different clusters", t.name)
 	}
 	if r.Count > 0 {
-		return exit.New(exit.Precondition, fmt.Errorf("%s already has keys below %s", t.name, b.Prefix), "run it again, which takes another prefix")
+		return exit.New(
+			exit.Precondition,
+			fmt.Errorf("%s already has keys below %s", t.name, b.Prefix),
+			"run it again, which takes another prefix",
+		)
 	}
 	return nil
 }
@@ -90,6 +99,7 @@ func (b *loadRun) connect(ctx context.Context, t *tenant) error {
 	if b.temporary {
 		return nil
 	}
+
 	t.before = b.readUsage(ctx, t)
 	if b.maxGrowth > 0 {
 		return nil
@@ -103,7 +113,9 @@ func (b *loadRun) awaitTenant(ctx context.Context, t *tenant, conn *grpc.ClientC
 	defer cancel()
 	for {
 		err := b.probe(ctx, t, conn)
-		if !b.temporary || !etcdclient.IsTransient(err) && status.Code(err) != codes.NotFound || syncutil.Sleep(timeout, etcdclient.RetryBackoff) != nil {
+		if !b.temporary ||
+			!etcdclient.IsTransient(err) && status.Code(err) != codes.NotFound ||
+			syncutil.Sleep(timeout, etcdclient.RetryBackoff) != nil {
 			return err
 		}
 	}
@@ -126,10 +138,13 @@ func (b *loadRun) readFreeQuota(ctx context.Context, t *tenant) error {
 			return fmt.Errorf("%s: %w", e.Addr, err)
 		case st.GetDbSizeQuota() > 0:
 			free = append(free, st.DbSizeQuota-st.DbSize)
-		case m != nil && m.last.quota > 0: // an etcd before 3.6 has its quota only there, and may deny a user the status
+		case m != nil && m.last.quota > 0:
+			// an etcd before 3.6 has its quota only there, and may deny a user the status
 			free = append(free, int64(m.last.quota-m.last.size))
 		default:
-			return cmdline.Usagef("say how much it may grow, like --max-growth 500MiB")("%s does not report its quota, which this load could fill", e.Addr)
+			return cmdline.Usagef("say how much it may grow, like --max-growth 500MiB")(
+				"%s does not report its quota, which this load could fill", e.Addr,
+			)
 		}
 	}
 	t.free = slices.Min(free)
@@ -161,10 +176,16 @@ func (b *loadRun) removeSome(ctx context.Context, kv pb.KVClient) (more bool, _ 
 	ctx, cancel := context.WithTimeout(ctx, max(b.Timeout, cleanUpTimeout))
 	defer cancel()
 	from, to := []byte(b.Prefix), b.prefixEnd()
-	page, err := kv.Range(ctx, &pb.RangeRequest{Key: from, RangeEnd: to, Limit: keysAtOnce, KeysOnly: true}, grpc.MaxCallRecvMsgSize(math.MaxInt32))
-	if err != nil || len(page.Kvs) == 0 { // a caller who may not write has left nothing, and may not delete
+	page, err := kv.Range(
+		ctx,
+		&pb.RangeRequest{Key: from, RangeEnd: to, Limit: keysAtOnce, KeysOnly: true},
+		grpc.MaxCallRecvMsgSize(math.MaxInt32),
+	)
+	// a caller who may not write has left nothing, and may not delete
+	if err != nil || len(page.Kvs) == 0 {
 		return false, err
 	}
+
 	if last := page.Kvs[len(page.Kvs)-1].Key; page.More && bytes.HasPrefix(last, from) {
 		to = append(last, 0)
 	}

@@ -41,11 +41,13 @@ func TestBenchTakesNoMemberForTheWholeEtcd(t *testing.T) {
 		t.Cleanup(server.Stop)
 		etcd.endpoints = append(etcd.endpoints, &etcdclient.Endpoint{Addr: listener.Addr().String()})
 	}
+
 	b := &loadRun{tenants: []*tenant{etcd}}
 	b.Timeout = time.Minute
 	if err := b.readFreeQuota(t.Context(), etcd); err != nil || etcd.free != 10 {
 		t.Errorf("%d bytes are free, %v; the fullest member has 10", etcd.free, err)
 	}
+
 	err := b.countMembers(t.Context(), etcd)
 	b.addUnnamedMembers()
 	if err != nil || len(b.meter.servers) != 2 {

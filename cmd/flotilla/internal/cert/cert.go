@@ -29,14 +29,20 @@ func Command(sh *shell.Shell) *cli.Command {
 	validity := cmdline.Text("validity", pki.NodeValidity.String(), "how long the certificate is valid, a `DURATION`")
 	force := cmdline.Toggle("force", "replace the key and the certificate in --out, to renew them; rights and hosts stay unless a flag changes them")
 	return &cli.Command{
-		Name: "cert", Usage: "issue, inspect and revoke certificates; private keys are written with mode 0600",
+		Name:  "cert",
+		Usage: "issue, inspect and revoke certificates; private keys are written with mode 0600",
 		Subcommands: append([]*cli.Command{
 			{
 				Name: "init", Usage: "create a CA: ca.crt and ca.key; keep the key off the nodes",
-				Flags:  []cli.Flag{cmdline.Text("cluster", "flotilla", "`NAME` of the cluster that the CA is for"), out, shell.OutputFlag()},
+				Flags: []cli.Flag{
+					cmdline.Text("cluster", "flotilla", "`NAME` of the cluster that the CA is for"),
+					out,
+					shell.OutputFlag(),
+				},
 				Action: sh.Action(certInit),
 			}, {
-				Name: "node", Usage: "issue the certificate of one node: ca.crt, node.crt, node.key",
+				Name:  "node",
+				Usage: "issue the certificate of one node: ca.crt, node.crt, node.key",
 				Flags: []cli.Flag{
 					ca, cmdline.Text("node-id", "", "the node's `ID`"),
 					cmdline.Text("host", "",
@@ -45,19 +51,32 @@ func Command(sh *shell.Shell) *cli.Command {
 				},
 				Action: sh.Action(certNode),
 			}, {
-				Name: "client", Usage: "issue a client's certificate: ca.crt, client.crt, client.key",
+				Name:  "client",
+				Usage: "issue a client's certificate: ca.crt, client.crt, client.key",
 				Flags: []cli.Flag{
-					ca, cmdline.Text("role", "", "what it may do, `all|read-only|metrics|keyspace|proxy|standby` (default: all that the next two flags leave)"),
-					cmdline.Text("keyspace", "", "reach only the keyspace of this `NAME`, at the etcd port"), cmdline.Toggle("read-only", "change nothing"),
-					cluster, validity, out, force, shell.YesFlag(), shell.OutputFlag(),
+					ca,
+					cmdline.Text("role", "", "what it may do, `all|read-only|metrics|keyspace|proxy|standby` (default: all that the next two flags leave)"),
+					cmdline.Text("keyspace", "", "reach only the keyspace of this `NAME`, at the etcd port"),
+					cmdline.Toggle("read-only", "change nothing"),
+					cluster,
+					validity,
+					out,
+					force,
+					shell.YesFlag(),
+					shell.OutputFlag(),
 				},
 				Action: sh.Action(certClient),
 			}, {
-				Name: "token", Usage: "create a token for --http-token-file; it is written to http.token and printed, and an existing one is kept",
-				Flags: []cli.Flag{out, shell.OutputFlag()}, Action: sh.Action(certToken),
+				Name:   "token",
+				Usage:  "create a token for --http-token-file; it is written to http.token and printed, and an existing one is kept",
+				Flags:  []cli.Flag{out, shell.OutputFlag()},
+				Action: sh.Action(certToken),
 			}, {
-				Name: "inspect", Usage: "describe the certificates of a file", ArgsUsage: "FILE",
-				Flags: []cli.Flag{shell.OutputFlag()}, Action: cmdline.Action(sh.Printing(certInspect)),
+				Name:      "inspect",
+				Usage:     "describe the certificates of a file",
+				ArgsUsage: "FILE",
+				Flags:     []cli.Flag{shell.OutputFlag()},
+				Action:    cmdline.Action(sh.Printing(certInspect)),
 			},
 		}, revokeCommands(sh)...),
 	}
@@ -73,6 +92,7 @@ func loadCA(s *cmdline.Settings) (*pki.Authority, string, error) {
 	if err := s.Err(); err != nil {
 		return nil, "", err
 	}
+
 	ca, err := pki.LoadCA(dir)
 	if missing := (*pki.Error)(nil); errors.As(err, &missing) && missing.Fault == pki.FaultMissing {
 		return nil, "", exit.Named(exit.Auth, "certificate", fmt.Errorf("%s: missing", missing.Path),
@@ -81,13 +101,15 @@ func loadCA(s *cmdline.Settings) (*pki.Authority, string, error) {
 	if err != nil {
 		return nil, "", err
 	}
+
 	switch own := ca.Cluster(); {
 	case own == "" && x.Value == "":
 		s.Invalid(x, "the CA in %s does not say which cluster it is for: name the cluster", dir)
 	case own == "":
 		return ca, x.Value, nil
 	case x.Value != "" && x.Value != own:
-		s.Invalid(x, "the CA in %s is that of cluster %s: leave out the flag, or use the CA of cluster %s", dir, own, x.Value)
+		s.Invalid(x, "the CA in %s is that of cluster %s: leave out the flag, or use the CA of cluster %s",
+			dir, own, x.Value)
 	}
 	return ca, ca.Cluster(), s.Err()
 }
@@ -99,6 +121,7 @@ func certInit(_ context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	if err := s.Err(); err != nil {
 		return err
 	}
+
 	ca, err := pki.CreateCA(cluster)
 	if err == nil {
 		err = ca.WriteDir(dir)
@@ -106,7 +129,15 @@ func certInit(_ context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	if err != nil {
 		return err
 	}
-	return printWritten(sh, mode, dir, certSummary{Role: "authority", NotAfter: ca.Certificate.NotAfter}, pki.CAFile, pki.CAKeyFile)
+
+	return printWritten(
+		sh,
+		mode,
+		dir,
+		certSummary{Role: "authority", NotAfter: ca.Certificate.NotAfter},
+		pki.CAFile,
+		pki.CAKeyFile,
+	)
 }
 
 func certNode(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
@@ -114,7 +145,8 @@ func certNode(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	mode := shell.ReadOutput(s, sh)
 	var id wire.NodeID
 	var hosts []string
-	old, _ := readReplaced(s, pki.NodeFile, pki.NodeKeyFile) // if it is unreadable, the flags are required
+	// if it is unreadable, the flags are required
+	old, _ := readReplaced(s, pki.NodeFile, pki.NodeKeyFile)
 	if old != nil {
 		id, hosts = old.name.Node, old.Hosts
 	}
@@ -125,12 +157,14 @@ func certNode(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	if old == nil || s.Given("host") {
 		hosts = shell.ReadHosts(s, "host")
 	}
+
 	yes := s.On("yes")
 	ttl := s.Duration("validity", time.Minute, pki.CAValidity)
 	ca, cluster, err := loadCA(s)
 	if err != nil {
 		return err
 	}
+
 	b, err := ca.IssueNode(cluster, id, hosts, ttl)
 	if err == nil {
 		err = sh.ConfirmAndRun(ctx, shell.Loss{
@@ -141,7 +175,16 @@ func certNode(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	if err != nil {
 		return err
 	}
-	return printWritten(sh, mode, dir, summaryOf(b.Name, pki.AllRights(), b.Certificate.NotAfter), pki.CAFile, pki.NodeFile, pki.NodeKeyFile)
+
+	return printWritten(
+		sh,
+		mode,
+		dir,
+		summaryOf(b.Name, pki.AllRights(), b.Certificate.NotAfter),
+		pki.CAFile,
+		pki.NodeFile,
+		pki.NodeKeyFile,
+	)
 }
 
 func certClient(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
@@ -154,14 +197,26 @@ func certClient(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 	if err != nil {
 		return err
 	}
+
 	b, err := ca.IssueClientWithRights(cluster, rights, ttl)
 	if err == nil {
-		err = sh.ConfirmAndRun(ctx, shell.Loss{Question: "Replace it?", Rights: changes, Yes: yes}, func() error { return writeBundle(s, b, dir) })
+		err = sh.ConfirmAndRun(ctx, shell.Loss{Question: "Replace it?", Rights: changes, Yes: yes}, func() error {
+			return writeBundle(s, b, dir)
+		})
 	}
 	if err != nil {
 		return err
 	}
-	return printWritten(sh, mode, dir, summaryOf(b.Name, rights, b.Certificate.NotAfter), pki.CAFile, pki.ClientFile, pki.ClientKeyFile)
+
+	return printWritten(
+		sh,
+		mode,
+		dir,
+		summaryOf(b.Name, rights, b.Certificate.NotAfter),
+		pki.CAFile,
+		pki.ClientFile,
+		pki.ClientKeyFile,
+	)
 }
 
 func writeBundle(s *cmdline.Settings, b *pki.Bundle, dir string) error {
@@ -194,11 +249,13 @@ func certInspect(sh *shell.Shell, s *cmdline.Settings, mode string) error {
 	if err != nil {
 		return err
 	}
+
 	for _, c := range infos {
 		var g certSummary
 		if name, rights, err := pki.ParseRights(c.Name); err == nil {
 			g = summaryOf(name, rights, c.NotAfter)
 		}
+
 		t := shell.NewTable("field", "value")
 		t.Row("name", shell.OrDash(c.Name))
 		t.Row("subject", c.Subject)
@@ -214,6 +271,7 @@ func certInspect(sh *shell.Shell, s *cmdline.Settings, mode string) error {
 			t.Row("role", g.Role)
 			t.Row("keyspace", g.keyspaceText())
 		}
+
 		if c.UnsafeForProxy {
 			t.Row("warning", "behind etcd grpc-proxy, every caller has these rights: give a proxy a certificate of --role proxy")
 		}
@@ -248,6 +306,7 @@ func certToken(_ context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	if err := s.Err(); err != nil {
 		return err
 	}
+
 	path := filepath.Join(dir, httpTokenFile)
 	if !shell.Exists(path) {
 		if err := os.MkdirAll(dir, 0o700); err != nil {
@@ -257,6 +316,7 @@ func certToken(_ context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 			return err
 		}
 	}
+
 	token, err := shell.ReadHTTPToken(path)
 	if err != nil {
 		return err

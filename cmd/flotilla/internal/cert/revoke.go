@@ -31,13 +31,24 @@ func revokeCommands(sh *shell.Shell) []*cli.Command {
 	const each = "how long to try for each certificate, a `DURATION`"
 	return []*cli.Command{
 		{
-			Name: "revoke", ArgsUsage: "WHICH...", Usage: "have all nodes refuse certificates; WHICH is a file, a serial or keyspace:NAME",
-			Flags: connect.FlagsWithTimeoutHelp(each), Action: sh.Action(certRevoke),
+			Name:      "revoke",
+			ArgsUsage: "WHICH...",
+			Usage:     "have all nodes refuse certificates; WHICH is a file, a serial or keyspace:NAME",
+			Flags:     connect.FlagsWithTimeoutHelp(each),
+			Action:    sh.Action(certRevoke),
 		},
-		{Name: "revoked", Usage: "list the revocations in force", Flags: connect.Flags(), Action: sh.Action(certRevoked)},
 		{
-			Name: "unrevoke", ArgsUsage: "WHICH...", Usage: "undo revocations", Flags: connect.FlagsWithTimeoutHelp(each),
-			Action: sh.Action(certUnrevoke),
+			Name:   "revoked",
+			Usage:  "list the revocations in force",
+			Flags:  connect.Flags(),
+			Action: sh.Action(certRevoked),
+		},
+		{
+			Name:      "unrevoke",
+			ArgsUsage: "WHICH...",
+			Usage:     "undo revocations",
+			Flags:     connect.FlagsWithTimeoutHelp(each),
+			Action:    sh.Action(certUnrevoke),
 		},
 	}
 }
@@ -51,12 +62,15 @@ func ReadRevocations(args []string) (all []catalog.Revocation, _ error) {
 	for _, which := range args {
 		_, err := os.Stat(which)
 		missing := errors.Is(err, os.ErrNotExist)
-		if serial := strings.TrimPrefix(which, "serial="); missing && serialLike.MatchString(serial) { // openssl prints serial=HEX
-			if len(strings.ReplaceAll(serial, ":", "")) == 2*sha256.Size { // a serial has 20 bytes at most
+		// openssl prints serial=HEX
+		if serial := strings.TrimPrefix(which, "serial="); missing && serialLike.MatchString(serial) {
+			// a serial has 20 bytes at most
+			if len(strings.ReplaceAll(serial, ":", "")) == 2*sha256.Size {
 				return nil, cmdline.Usagef(hint)("%s is a SHA-256 fingerprint, not a serial", which)
 			}
 			which = catalog.RevokedSerial + ":" + serial
 		}
+
 		kind, name, prefixed := strings.Cut(which, ":")
 		r := catalog.Revocation{Kind: kind, Name: name}
 		switch {
@@ -71,6 +85,7 @@ func ReadRevocations(args []string) (all []catalog.Revocation, _ error) {
 		case kind == catalog.RevokedSerial: // as openssl prints it, too
 			r.Name = strings.TrimLeft(strings.ToLower(strings.ReplaceAll(name, ":", "")), "0")
 		}
+
 		if err := r.Validate(); err != nil {
 			return nil, cmdline.Usagef(hint)("%v", err)
 		}
@@ -107,7 +122,8 @@ func certRevoke(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 			if r.Kind != catalog.RevokedKeyspace {
 				continue
 			}
-			if _, err := c.KeyspaceSettings(ctx, r.Name); errors.Is(err, client.ErrNotFound) { // it may have been deleted, so this is no refusal
+			// it may have been deleted, so this is no refusal
+			if _, err := c.KeyspaceSettings(ctx, r.Name); errors.Is(err, client.ErrNotFound) {
 				sh.PrintNotes([]string{"there is no keyspace " + r.Name + " now: check the name"})
 			}
 		}
@@ -120,6 +136,7 @@ func certUnrevoke(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 	if err != nil {
 		return err
 	}
+
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
 		known, err := c.Revocations(ctx)
 		if err != nil {
@@ -127,7 +144,11 @@ func certUnrevoke(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 		}
 		for _, r := range all {
 			if _, found := certauth.Revocations(known).Find(r.Kind, r.Name); !found {
-				return exit.New(exit.Precondition, fmt.Errorf("%s is not revoked", r), "see what is: flotilla cert revoked")
+				return exit.New(
+					exit.Precondition,
+					fmt.Errorf("%s is not revoked", r),
+					"see what is: flotilla cert revoked",
+				)
 			}
 		}
 		return eachRevocation(c, sh, s.Args, all, false, c.Unrevoke)
@@ -135,13 +156,21 @@ func certUnrevoke(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 }
 
 // eachRevocation calls change for one after the other, and prints each success. args are the arguments that named them.
-func eachRevocation(c connect.Connection, sh *shell.Shell, args []string, all []catalog.Revocation, revoked bool, change func(context.Context, catalog.Revocation) error) error {
+func eachRevocation(
+	c connect.Connection,
+	sh *shell.Shell,
+	args []string,
+	all []catalog.Revocation,
+	revoked bool,
+	change func(context.Context, catalog.Revocation) error,
+) error {
 	accessRemoved := false
 	defer func() {
 		if accessRemoved {
 			c.WarnUnconfirmed(sh)
 		}
 	}()
+
 	for i, r := range all {
 		ctx, cancel := c.OperationContext()
 		err := change(ctx, r)
@@ -149,15 +178,18 @@ func eachRevocation(c connect.Connection, sh *shell.Shell, args []string, all []
 		if err != nil {
 			return fmt.Errorf("%s: %w", r, err)
 		}
+
 		accessRemoved = revoked
 		message := r.String() + " is revoked"
 		if !revoked {
 			message = r.String() + " is no longer revoked"
 		}
+
 		g, known := summaryInFile(args[i])
 		if known {
 			message += "\n" + g.String()
 		}
+
 		_ = sh.ShowDone(c.Mode, message, struct { // it never fails
 			Revoked bool   `json:"revoked"`
 			Which   string `json:"which"`
@@ -181,7 +213,9 @@ const shownKeyspaces = 100
 // withLatestKeyspaces returns all in its order, but only the latest shownKeyspaces of the kind keyspace.
 func withLatestKeyspaces(all []catalog.Revocation) (shown []catalog.Revocation, hidden int) {
 	keyspaces := 0
-	for _, r := range slices.SortedStableFunc(slices.Values(all), func(a, b catalog.Revocation) int { return cmp.Compare(b.At, a.At) }) {
+	for _, r := range slices.SortedStableFunc(slices.Values(all), func(a, b catalog.Revocation) int {
+		return cmp.Compare(b.At, a.At)
+	}) {
 		if r.Kind == catalog.RevokedKeyspace {
 			keyspaces++
 			if keyspaces > shownKeyspaces {
@@ -204,13 +238,19 @@ func certRevoked(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 			var hidden int
 			all, hidden = withLatestKeyspaces(all)
 			if hidden > 0 {
-				defer sh.PrintNotes([]string{fmt.Sprintf("earlier revocations of keyspaces are left out: add --output table to see %d more", hidden)})
+				defer sh.PrintNotes([]string{
+					fmt.Sprintf("earlier revocations of keyspaces are left out: add --output table to see %d more",
+						hidden),
+				})
 			}
 		}
+
 		var results []revocationResult
 		t := shell.NewTable("which", "revoked", "until", "note")
 		for _, r := range all {
-			x := revocationResult{r.String(), time.Unix(int64(r.At), 0).UTC(), time.Unix(int64(r.Until), 0).UTC(), r.Note}
+			x := revocationResult{
+				r.String(), time.Unix(int64(r.At), 0).UTC(), time.Unix(int64(r.Until), 0).UTC(), r.Note,
+			}
 			results = append(results, x)
 			t.Row(x.Which, x.At.Format(time.RFC3339), x.Until.Format(time.DateOnly), shell.OrDash(x.Note))
 		}

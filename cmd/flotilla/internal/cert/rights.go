@@ -49,6 +49,7 @@ func readRights(s *cmdline.Settings, was pki.Rights) pki.Rights {
 	if s.Given("role") {
 		role = s.OneOf("role", "all", "read-only", "metrics", "keyspace", "proxy", "standby")
 	}
+
 	restricts := s.Given("keyspace") || s.On("read-only")
 	switch {
 	case (role == "all" || role == "metrics" || role == "standby") && restricts:
@@ -66,6 +67,7 @@ func readRights(s *cmdline.Settings, was pki.Rights) pki.Rights {
 	case was.Scope == pki.ScopeMetrics && s.On("read-only") && !s.Given("keyspace"):
 		s.Refuse("the certificate in --out has the role metrics: to let it read all keys, say --role read-only")
 	}
+
 	if s.Given("read-only") || role == "read-only" {
 		rights.ReadOnly = s.On("read-only") || role == "read-only"
 	}
@@ -94,6 +96,7 @@ func readClientRights(s *cmdline.Settings) (rights pki.Rights, changes []string)
 	if old == nil {
 		return readRights(s, pki.AllRights()), nil
 	}
+
 	rights = readRights(s, old.rights)
 	if rights != old.rights {
 		change := fmt.Sprintf("the certificate's role changes from '%s' to '%s'", old.rights, rights)
@@ -118,11 +121,16 @@ func lostHosts(old *oldCertificate, b *pki.Bundle) []string {
 	if old == nil || old.name != b.Name { // another node's certificate is not replaced at all
 		return nil
 	}
-	lost := slices.DeleteFunc(slices.Clone(old.Hosts), func(host string) bool { return b.Certificate.VerifyHostname(host) == nil })
+	lost := slices.DeleteFunc(slices.Clone(old.Hosts), func(host string) bool {
+		return b.Certificate.VerifyHostname(host) == nil
+	})
 	if len(lost) == 0 {
 		return nil
 	}
-	return []string{"clients can no longer dial this node as " + strings.Join(lost, ", ") + "; without --host, a renewal keeps all hosts"}
+	return []string{
+		"clients can no longer dial this node as " + strings.Join(lost, ", ") +
+			"; without --host, a renewal keeps all hosts",
+	}
 }
 
 // certSummary is what the certificate commands print about a certificate.
@@ -158,7 +166,8 @@ func (g certSummary) String() string {
 
 // summaryInFile describes the holder's certificate in a file. It reports false if path is no such file, as for a serial.
 func summaryInFile(path string) (certSummary, bool) {
-	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() { // a pipe cannot be read a second time
+	// a pipe cannot be read a second time
+	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {
 		return certSummary{}, false
 	}
 	infos, _ := pki.Inspect(path)

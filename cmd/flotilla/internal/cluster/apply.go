@@ -32,22 +32,29 @@ const (
 // ApplyCommand returns "flotilla apply".
 func ApplyCommand(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
-		Name: "apply", ArgsUsage: "[FILE...]", Usage: "create and change keyspaces and settings from files; what they omit stays as it is",
+		Name:      "apply",
+		ArgsUsage: "[FILE...]",
+		Usage:     "create and change keyspaces and settings from files; what they omit stays as it is",
 		Flags: connect.FlagsWithTimeout("30s", connect.PerRequestTimeoutHelp,
 			cmdline.Text("filename", "", "YAML or JSON files like the output of 'cluster dump', or directories of them, `FILE[,FILE]`; - is standard input"),
 			cmdline.Toggle("dry-run", "check the file and show the difference, but change nothing"),
-			cmdline.Toggle("allow-empty", "create a keyspace even if an earlier one of its name had data that can be restored"), shell.YesFlag()),
+			cmdline.Toggle("allow-empty", "create a keyspace even if an earlier one of its name had data that can be restored"),
+			shell.YesFlag()),
 		Action: sh.Action(apply),
 	}
 }
 
 func dumpCommand(sh *shell.Shell) *cli.Command {
 	flags := connect.FlagsWithTimeoutHelp(connect.PerRequestTimeoutHelp)
-	flags[slices.IndexFunc(flags, func(f cli.Flag) bool { return f.Names()[0] == "output" })] = cmdline.Text("output", "yaml",
+	flags[slices.IndexFunc(flags, func(f cli.Flag) bool {
+		return f.Names()[0] == "output"
+	})] = cmdline.Text("output", "yaml",
 		"`FORMAT` of the file: yaml or json")
 	return &cli.Command{
-		Name: "dump", Usage: "print the settings and keyspaces, without their data, as a file for 'flotilla apply'",
-		Flags: flags, Action: sh.Action(clusterDump),
+		Name:   "dump",
+		Usage:  "print the settings and keyspaces, without their data, as a file for 'flotilla apply'",
+		Flags:  flags,
+		Action: sh.Action(clusterDump),
 	}
 }
 
@@ -68,6 +75,7 @@ func readDeclared(sh *shell.Shell, s *cmdline.Settings) (declared.File, error) {
 	if len(paths) == 0 || !s.FromEnvOrFile("filename") {
 		paths = append(s.Paths("filename"), paths...)
 	}
+
 	usage := cmdline.Usagef("flotilla apply -f FILE; 'flotilla cluster dump' prints one to begin with")
 	if len(paths) == 0 {
 		return declared.File{}, usage("no file is given")
@@ -75,6 +83,7 @@ func readDeclared(sh *shell.Shell, s *cmdline.Settings) (declared.File, error) {
 		return declared.File{}, usage("the name of a file is empty")
 	}
 	defer debug.SetMemoryLimit(debug.SetMemoryLimit(min(debug.SetMemoryLimit(-1), parsingMemory)))
+
 	f, warnings, err := declared.Load(paths, sh.In)
 	if err != nil {
 		return f, invalidFile("%w", err)
@@ -89,10 +98,12 @@ func apply(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	if err != nil {
 		return err
 	}
+
 	allowEmpty := s.On("allow-empty")
 	for i := range file.Keyspaces {
 		file.Keyspaces[i].AllowEmpty = allowEmpty
 	}
+
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
 		plan, err := declared.Prepare(c.BaseCtx, perRequest{c}, file)
 		if errors.Is(err, declared.ErrInvalid) {
@@ -103,12 +114,14 @@ func apply(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 		} else if err != nil {
 			return err
 		}
+
 		result := newApplyResult(plan, len(file.Keyspaces), dryRun)
 		result.terminal = sh.Terminal
 		if dryRun {
 			sh.Warn(result.Warnings)
 			return sh.Show(c.Mode, result.String(), result)
 		}
+
 		// Losses are printed before the run, like changes of rights, because a run that fails halfway has caused some of them.
 		yes = yes || len(result.Warnings) == len(plan.Notices)
 		err = sh.ConfirmRights(c.BaseCtx, "Make "+shell.Plural(len(plan.Changes), "change")+"?", result.Warnings, yes)
@@ -118,28 +131,40 @@ func apply(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 		if err := applyPlan(c, sh, plan); err != nil {
 			return err
 		}
-		return sh.Done(result.summary(), func() error { return sh.Show(c.Mode, result.String(), result) })
+		return sh.Done(result.summary(), func() error {
+			return sh.Show(c.Mode, result.String(), result)
+		})
 	})
 }
 
 func applyPlan(c connect.Connection, sh *shell.Shell, plan *declared.Plan) error {
 	var applied []declared.Change
-	err := plan.Apply(c.BaseCtx, c.Client, declared.Options{Timeout: c.Timeout, Done: func(change declared.Change) { applied = append(applied, change) }})
+	err := plan.Apply(c.BaseCtx, c.Client, declared.Options{
+		Timeout: c.Timeout,
+		Done:    func(change declared.Change) { applied = append(applied, change) },
+	})
 	if slices.ContainsFunc(applied, declared.Change.TakesAccessAway) {
 		c.WarnUnconfirmed(sh)
 	}
+
 	joined, failed := err.(interface{ Unwrap() []error })
 	if !failed {
 		return err
 	}
-	failures := slices.SortedStableFunc(slices.Values(joined.Unwrap()), func(a, b error) int { return connect.Severity(b) - connect.Severity(a) })
+
+	failures := slices.SortedStableFunc(slices.Values(joined.Unwrap()), func(a, b error) int {
+		return connect.Severity(b) - connect.Severity(a)
+	})
 	err = errors.Join(connect.GroupFailures(failures)...)
 	if len(applied) == 0 {
 		return err
 	}
+
 	// Any other class would tell a script that nothing was changed.
 	return exit.Named(
-		exit.Unknown, "partly_applied", fmt.Errorf("%d of %d changes were made: %w", len(applied), len(plan.Changes), err),
+		exit.Unknown,
+		"partly_applied",
+		fmt.Errorf("%d of %d changes were made: %w", len(applied), len(plan.Changes), err),
 		"apply the file again to finish; --dry-run shows what is left",
 	)
 }
@@ -168,7 +193,11 @@ type standbyResult struct {
 }
 
 func newApplyResult(plan *declared.Plan, keyspaces int, dryRun bool) applyResult {
-	r := applyResult{DryRun: dryRun, Changes: append([]declared.Change{}, plan.Changes...), Warnings: plan.Warnings()}
+	r := applyResult{
+		DryRun:   dryRun,
+		Changes:  append([]declared.Change{}, plan.Changes...),
+		Warnings: plan.Warnings(),
+	}
 	if s := plan.Standby; s != nil {
 		r.Standby = &standbyResult{s.Copy, s.Update, s.Current, s.Primary, s.Problems}
 		if s.Failure != "" {
@@ -179,6 +208,7 @@ func newApplyResult(plan *declared.Plan, keyspaces int, dryRun bool) applyResult
 			r.Warnings = append(r.Warnings, s.Warnings...)
 		}
 	}
+
 	for i, c := range plan.Changes {
 		switch {
 		case c.Keyspace == "":
@@ -219,6 +249,7 @@ func (r applyResult) String() string {
 		}
 		lines = append(lines, escape.Line(line))
 	}
+
 	if s := r.Standby; s != nil && (r.DryRun || len(s.Copy) <= maxListedChanges) {
 		for _, name := range s.Copy {
 			lines = append(lines, escape.Line("+ copy of keyspace "+name))
@@ -233,13 +264,18 @@ func clusterDump(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 		if err != nil {
 			return err
 		}
+
 		file := state.File()
 		if n := len(state.Keyspaces) - len(file.Keyspaces); n > 0 {
-			sh.Warn([]string{"the file omits " + shell.Plural(n, "keyspace") + " that Keyspace resources manage: see `kubectl get keyspaces -A -o wide`"})
+			sh.Warn([]string{
+				"the file omits " + shell.Plural(n, "keyspace") +
+					" that Keyspace resources manage: see `kubectl get keyspaces -A -o wide`",
+			})
 		}
 		if err := omitFollowers(c, sh, &file, state.Standby); err != nil {
 			return err
 		}
+
 		var unreported []string
 		for _, k := range file.Keyspaces {
 			if k.Quota == "" {
@@ -247,7 +283,9 @@ func clusterDump(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 			}
 		}
 		if len(unreported) > 0 {
-			sh.Warn([]string{"no replica has answered, so the file has no quota for " + survey.Names("keyspace", unreported)})
+			sh.Warn([]string{
+				"no replica has answered, so the file has no quota for " + survey.Names("keyspace", unreported),
+			})
 		}
 		if c.Mode == "json" {
 			return shell.PrintJSON(sh.Out, file)
@@ -269,10 +307,15 @@ func omitFollowers(c connect.Connection, sh *shell.Shell, file *declared.File, s
 			followers = append(followers, k.Name)
 		}
 	}
-	file.Keyspaces = slices.DeleteFunc(file.Keyspaces, func(k declared.Keyspace) bool { return slices.Contains(followers, k.Name) })
+
+	file.Keyspaces = slices.DeleteFunc(file.Keyspaces, func(k declared.Keyspace) bool {
+		return slices.Contains(followers, k.Name)
+	})
 	followers = slices.DeleteFunc(followers, standby.Covers)
 	if len(followers) > 0 { // the declaration stands for the others
-		sh.Warn([]string{"the file cannot name the source of a single keyspace, so it omits " + survey.Names("keyspace", followers)})
+		sh.Warn([]string{
+			"the file cannot name the source of a single keyspace, so it omits " + survey.Names("keyspace", followers),
+		})
 	}
 	return err
 }

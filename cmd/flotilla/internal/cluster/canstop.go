@@ -29,10 +29,12 @@ func memberCanStop(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 	if slices.ContainsFunc(s.Args, func(arg string) bool { return len(cmdline.SplitList(arg)) == 0 }) {
 		s.Refuse("an argument is blank: want the id of a node")
 	}
+
 	s.Args = cmdline.SplitList(strings.Join(s.Args, ",")) // other commands print ids as 1,2
 	for i := range s.Args {
 		ids = append(ids, shell.ReadNodeID(s, i))
 	}
+
 	// FLOTILLA_ZONE may be set for serve, as in a node's container, so ids win over a zone that is not on the command line.
 	if len(ids) > 0 && s.Find("zone").Origin != cmdline.FromFlag {
 		zones = nil
@@ -40,11 +42,13 @@ func memberCanStop(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 	if len(ids) == 0 && len(zones) == 0 {
 		s.Refuse("name the nodes, or --zone")
 	}
+
 	return statusAction(sh, func(c connect.Connection, st client.Status) error {
 		ids, err := nodesToStop(st, ids, zones...)
 		if err != nil {
 			return err
 		}
+
 		v := checkStop(st, ids)
 		if v.CanStop {
 			return sh.Show(c.Mode, fmt.Sprintf("no group loses its quorum without %s", survey.Names("node", ids)), v)
@@ -52,8 +56,11 @@ func memberCanStop(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 		if c.Mode == "json" {
 			_ = shell.PrintJSON(sh.Out, v) // the exit code has the answer
 		}
+
 		return exit.Named(
-			exit.Refused, "unsafe", fmt.Errorf("without %s there is no quorum in %s", survey.Names("node", ids), v.affectedNames(st)),
+			exit.Refused,
+			"unsafe",
+			fmt.Errorf("without %s there is no quorum in %s", survey.Names("node", ids), v.affectedNames(st)),
 			"stop fewer nodes, or wait until 'flotilla status' shows the others up and caught up",
 		)
 	})(ctx, s)
@@ -63,18 +70,27 @@ func memberCanStop(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 func nodesToStop(st client.Status, ids []wire.NodeID, zones ...string) ([]wire.NodeID, error) {
 	const next = "list the nodes: flotilla member list"
 	if st.Verdict == "" {
-		return nil, exit.New(exit.Precondition, fmt.Errorf("node %d is too old to report on the replicas of others", st.Node),
-			"ask a node that is upgraded")
+		return nil, exit.New(
+			exit.Precondition,
+			fmt.Errorf("node %d is too old to report on the replicas of others", st.Node),
+			"ask a node that is upgraded",
+		)
 	}
+
 	for _, id := range ids {
 		at := slices.IndexFunc(st.Nodes, func(n client.NodeStatus) bool { return n.ID == id })
 		if at < 0 {
 			return nil, exit.New(exit.Precondition, fmt.Errorf("the cluster has no node %d", id), next)
 		}
 		if st.Nodes[at].State == "removed" {
-			return nil, exit.New(exit.Precondition, fmt.Errorf("node %d was removed; what runs in its place has another id", id), next)
+			return nil, exit.New(
+				exit.Precondition,
+				fmt.Errorf("node %d was removed; what runs in its place has another id", id),
+				next,
+			)
 		}
 	}
+
 	for _, zone := range zones {
 		named := len(ids)
 		for _, n := range st.Nodes {
@@ -93,14 +109,18 @@ func nodesToStop(st client.Status, ids []wire.NodeID, zones ...string) ([]wire.N
 // checkStop finds the groups in which a stopping node votes or is about to, and the other voters are not sure to be a quorum.
 func checkStop(st client.Status, ids []wire.NodeID) canStopResult {
 	v := canStopResult{Nodes: ids, Groups: []wire.GroupID{}, Keyspaces: []string{}}
-	stops, remaining := func(id wire.NodeID) bool { return slices.Contains(ids, id) }, remainingNodes(st, ids)
+	stops, remaining := func(id wire.NodeID) bool {
+		return slices.Contains(ids, id)
+	}, remainingNodes(st, ids)
 	for _, g := range st.Groups {
 		now := slices.ContainsFunc(g.Voters, stops) && !remaining.Count(&g).SureOfQuorum()
 		soon := slices.ContainsFunc(g.WantedVoters, stops) && !remaining.CountWanted(&g).SureOfQuorum()
-		if (now || soon) && !survey.MajorityRemoved(&st, &g) { // such a group has no majority to lose, and waiting does not repair it
+		// such a group has no majority to lose, and waiting does not repair it
+		if (now || soon) && !survey.MajorityRemoved(&st, &g) {
 			v.Groups = append(v.Groups, g.ID)
 		}
 	}
+
 	for _, k := range st.Keyspaces {
 		if _, loses := slices.BinarySearch(v.Groups, k.Group); loses {
 			v.Keyspaces = append(v.Keyspaces, k.Name)
@@ -139,7 +159,9 @@ func (v canStopResult) affectedNames(st client.Status) string {
 	if len(v.Keyspaces) > 0 {
 		parts = append(parts, survey.Names("keyspace", v.Keyspaces))
 	}
-	others := slices.DeleteFunc(slices.Clone(v.Groups), func(id wire.GroupID) bool { return named[id] })
+	others := slices.DeleteFunc(slices.Clone(v.Groups), func(id wire.GroupID) bool {
+		return named[id]
+	})
 	if len(others) > 0 {
 		parts = append(parts, survey.Names("group", others))
 	}

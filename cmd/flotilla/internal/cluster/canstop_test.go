@@ -12,12 +12,22 @@ import (
 
 func TestOnlyHealthyVotersKeepAMajority(t *testing.T) {
 	group := func(id wire.GroupID, third string) client.GroupStatus {
-		return client.GroupStatus{ID: id, Voters: []wire.NodeID{1, 2, 3}, Learners: []wire.NodeID{4}, Replicas: []protocol.ReplicaStatus{
-			{Node: 1, State: protocol.ReplicaOK}, {Node: 2, State: protocol.ReplicaOK}, {Node: 3, State: third}, {Node: 4, State: protocol.ReplicaOK},
-		}}
+		return client.GroupStatus{
+			ID:       id,
+			Voters:   []wire.NodeID{1, 2, 3},
+			Learners: []wire.NodeID{4},
+			Replicas: []protocol.ReplicaStatus{
+				{Node: 1, State: protocol.ReplicaOK},
+				{Node: 2, State: protocol.ReplicaOK},
+				{Node: 3, State: third},
+				{Node: 4, State: protocol.ReplicaOK},
+			},
+		}
 	}
 	st := client.Status{
-		Nodes: []client.NodeStatus{{ID: 1, Reached: true}, {ID: 2, Reached: true}, {ID: 3, Reached: true}, {ID: 4, Reached: true}},
+		Nodes: []client.NodeStatus{
+			{ID: 1, Reached: true}, {ID: 2, Reached: true}, {ID: 3, Reached: true}, {ID: 4, Reached: true},
+		},
 		Groups: []client.GroupStatus{
 			group(0, protocol.ReplicaOK), group(1, protocol.ReplicaLagging), group(2, protocol.ReplicaDown),
 			{ID: 3, Voters: []wire.NodeID{1, 2, 3}, State: protocol.GroupOK},
@@ -29,6 +39,7 @@ func TestOnlyHealthyVotersKeepAMajority(t *testing.T) {
 	if !slices.Equal(v.Groups, []wire.GroupID{1, 2, 4}) || v.affectedNames(st) != "keyspace team-a and in groups 1, 4" {
 		t.Errorf("without node 1: %+v, %s", v, v.affectedNames(st))
 	}
+
 	if v := checkStop(st, []wire.NodeID{4}); !v.CanStop {
 		t.Errorf("without a learner: %+v", v)
 	}
@@ -44,6 +55,7 @@ func TestOnlyHealthyVotersKeepAMajority(t *testing.T) {
 			t.Errorf("with the finding %s, node 3 can stop and node 1 cannot", f.Code)
 		}
 	}
+
 	st.Findings, st.Groups[0].WantedVoters = nil, []wire.NodeID{2, 3, 4}
 	if checkStop(st, []wire.NodeID{3, 4}).CanStop {
 		t.Error("two of the three voters that the group moves to can stop")
@@ -64,14 +76,20 @@ func TestRemovedMajorityBlocksNoStop(t *testing.T) {
 }
 
 func TestCanStopRefusesARemovedNode(t *testing.T) {
-	st := client.Status{Verdict: "healthy", Nodes: []client.NodeStatus{{ID: 4, State: "removed"}, {ID: 104, State: "up"}}}
+	st := client.Status{
+		Verdict: "healthy",
+		Nodes:   []client.NodeStatus{{ID: 4, State: "removed"}, {ID: 104, State: "up"}},
+	}
 	if ids, err := nodesToStop(st, []wire.NodeID{4}); err == nil {
 		t.Errorf("it goes on with %v", ids)
 	}
 }
 
 func TestZonesStopTogether(t *testing.T) {
-	st := client.Status{Verdict: "healthy", Nodes: []client.NodeStatus{{ID: 1, Zone: "a"}, {ID: 2, Zone: "b"}, {ID: 3, Zone: "c"}}}
+	st := client.Status{
+		Verdict: "healthy",
+		Nodes:   []client.NodeStatus{{ID: 1, Zone: "a"}, {ID: 2, Zone: "b"}, {ID: 3, Zone: "c"}},
+	}
 	if ids, err := nodesToStop(st, nil, "a", "c"); err != nil || shell.FormatList(ids) != "1 3" {
 		t.Errorf("zones a and c have the nodes %v: %v", ids, err)
 	}

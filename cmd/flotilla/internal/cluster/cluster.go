@@ -28,20 +28,29 @@ func Command(sh *shell.Shell) *cli.Command {
 		Name: "cluster", Usage: "change settings, finish an upgrade, or recover from a disaster",
 		Subcommands: []*cli.Command{
 			{
-				Name: "get", ArgsUsage: "[SETTING]", Usage: "show all settings, or the value of one",
-				Flags: connect.Flags(), Action: sh.Action(clusterGet),
+				Name:      "get",
+				ArgsUsage: "[SETTING]",
+				Usage:     "show all settings, or the value of one",
+				Flags:     connect.Flags(),
+				Action:    sh.Action(clusterGet),
 			},
 			{
-				Name: "set", ArgsUsage: "SETTING VALUE", Usage: "change a setting; SETTING is compaction, replication, leader-zones, " +
+				Name:      "set",
+				ArgsUsage: "SETTING VALUE",
+				Usage: "change a setting; SETTING is compaction, replication, leader-zones, " +
 					"replace-after, maintenance or balance",
-				Flags: connect.Flags(shell.YesFlag()), Action: sh.Action(clusterSet),
+				Flags:  connect.Flags(shell.YesFlag()),
+				Action: sh.Action(clusterSet),
 			},
 			{
-				Name: "confirm", Usage: "check that every node has all revocations and other changes; exits with 5 if not",
-				Flags: connect.Flags(), Action: sh.Action(clusterConfirm),
+				Name:   "confirm",
+				Usage:  "check that every node has all revocations and other changes; exits with 5 if not",
+				Flags:  connect.Flags(),
+				Action: sh.Action(clusterConfirm),
 			},
 			{
-				Name: "upgrade", Usage: "show the nodes' versions and the upgrade level; --finalize raises the level",
+				Name:  "upgrade",
+				Usage: "show the nodes' versions and the upgrade level; --finalize raises the level",
 				Flags: connect.Flags(cmdline.Toggle("finalize",
 					"turn on the features of the new version; no node can go back to an older one afterwards")),
 				Action: sh.Action(clusterUpgrade),
@@ -77,7 +86,11 @@ func clusterSet(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 		if err := c.ChangeSetting(sh, "", name, settingValue(name, value), yes); err != nil {
 			return err
 		}
-		return sh.ShowDone(c.Mode, fmt.Sprintf("%s is %s; %s", name, value, connect.SettingHint(name)), map[string]string{name: value})
+		return sh.ShowDone(
+			c.Mode,
+			fmt.Sprintf("%s is %s; %s", name, value, connect.SettingHint(name)),
+			map[string]string{name: value},
+		)
 	})
 }
 
@@ -86,12 +99,18 @@ func clusterUpgrade(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	if finalize {
 		op = ops.FinalizeUpgrade
 	}
+
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
 		u, err := op.Call(ctx, c, ops.None{})
 		if err != nil {
 			return err
 		}
-		message := escape.Line(fmt.Sprintf("the cluster is at upgrade level %d of %d: nodes can run flotilla %s or later", u.Level, u.Top, u.OldestVersion))
+		message := escape.Line(fmt.Sprintf(
+			"the cluster is at upgrade level %d of %d: nodes can run flotilla %s or later",
+			u.Level,
+			u.Top,
+			u.OldestVersion,
+		))
 		if finalize {
 			return sh.ShowDone(c.Mode, message, u)
 		}
@@ -123,7 +142,11 @@ func clusterConfirm(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 			return err
 		}
 		if len(r.Unconfirmed) > 0 {
-			return exit.New(exit.Unhealthy, errors.New("not confirmed by "+survey.Names("node", r.Unconfirmed)), connect.UnconfirmedHint)
+			return exit.New(
+				exit.Unhealthy,
+				errors.New("not confirmed by "+survey.Names("node", r.Unconfirmed)),
+				connect.UnconfirmedHint,
+			)
 		}
 		return sh.ShowDone(c.Mode, "all nodes know of all changes", map[string]bool{"confirmed": true})
 	})

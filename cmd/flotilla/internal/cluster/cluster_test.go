@@ -19,6 +19,7 @@ func TestWhatIsPrintedIsRead(t *testing.T) {
 			t.Errorf("%s is read as %v", now.Format(layout), got)
 		}
 	}
+
 	for n := int64(3); n < 1<<45; n <<= 3 {
 		for _, text := range []string{progress.Size(n), textutil.FormatSize(n)} {
 			if got, _ := textutil.ParseSize(text); got != n {
@@ -26,6 +27,7 @@ func TestWhatIsPrintedIsRead(t *testing.T) {
 			}
 		}
 	}
+
 	for typed, want := range map[string]string{"2d": "48h0m0s", "15 minutes": "15m0s", "15m": "15m", "off": "off"} {
 		if got := settingValue("replace-after", typed); got != want {
 			t.Errorf("replace-after %s is sent as %s", typed, got)

@@ -35,19 +35,26 @@ func DebugCommand(sh *shell.Shell) *cli.Command {
 }
 
 func debugBundle(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
-	path, force, profile := collect.Name(time.Now())+".tar.gz", s.On("force"), s.Duration("profile-time", 0, bundle.MaxProfile)
+	path, force, profile := collect.Name(time.Now())+".tar.gz", s.On("force"), s.Duration(
+		"profile-time", 0, bundle.MaxProfile,
+	)
 	if len(s.Args) > 0 {
 		path = s.Args[0]
 	}
 	if path == "-" && sh.Terminal {
 		s.Refuse("standard output is a terminal: name a FILE, or use a pipe")
 	}
+
 	return connect.WithEndpoints(ctx, sh, s, func(_ context.Context, c connect.Connection, cfg client.Config) error {
 		write := func(w io.Writer) (collect.Manifest, error) {
 			p := sh.Progress()
 			p.Waiting("the nodes record their profiles")
 			m, err := collect.Bundle(c.BaseCtx, w, collect.Options{
-				Endpoints: cfg.Endpoints, TLS: cfg.TLS, Timeout: c.Timeout, Profile: profile, Program: sh.Version.Version,
+				Endpoints: cfg.Endpoints,
+				TLS:       cfg.TLS,
+				Timeout:   c.Timeout,
+				Profile:   profile,
+				Program:   sh.Version.Version,
 			})
 			p.End()
 			for _, gap := range m.Missing {
@@ -59,10 +66,12 @@ func debugBundle(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 			_, err := write(sh.Binary())
 			return err
 		}
+
 		f, err := fileutil.CreatePending(path, force)
 		if err != nil {
 			return err
 		}
+
 		m, err := write(f)
 		if err != nil {
 			return errors.Join(err, f.Abort())
@@ -70,7 +79,12 @@ func debugBundle(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 		if err := f.Commit(); err != nil {
 			return err
 		}
+
 		message := fmt.Sprintf("saved %s to %s", shell.Plural(len(m.Files), "file"), path)
-		return sh.ShowDone(c.Mode, message, map[string]any{"file": path, "files": len(m.Files), "missing": m.Missing})
+		return sh.ShowDone(c.Mode, message, map[string]any{
+			"file":    path,
+			"files":   len(m.Files),
+			"missing": m.Missing,
+		})
 	})
 }

@@ -27,7 +27,9 @@ func GroupCommand(sh *shell.Shell) *cli.Command {
 		Name: "group", Usage: "list and change Raft groups",
 		Subcommands: []*cli.Command{
 			{
-				Name: "list", Usage: "list the groups, their members, and any moves in progress", Flags: connect.Flags(),
+				Name:  "list",
+				Usage: "list the groups, their members, and any moves in progress",
+				Flags: connect.Flags(),
 				Action: cmdline.Action(statusAction(sh, func(c connect.Connection, st client.Status) error {
 					return shell.PrintRows(sh, c.Mode, st.Groups, groupTable(sh, st.Node, st.Groups))
 				})),
@@ -38,7 +40,8 @@ func GroupCommand(sh *shell.Shell) *cli.Command {
 				Flags: connect.Flags(), Action: sh.Action(groupTransfer),
 			},
 			{
-				Name: "create", Usage: "create a group; keys are routed to it only when shards are given to it",
+				Name:  "create",
+				Usage: "create a group; keys are routed to it only when shards are given to it",
 				Flags: connect.Flags(
 					cmdline.Text("kind", "", "`NAME` of a kind of state machines that the nodes know (default: the key-value store)"),
 					cmdline.Text("voters", "",
@@ -47,13 +50,19 @@ func GroupCommand(sh *shell.Shell) *cli.Command {
 				Action: sh.Action(groupCreate),
 			},
 			{
-				Name: "delete", ArgsUsage: "GROUP", Usage: "delete a group that no keys are routed to; its id is never reused",
-				Flags: connect.Flags(cmdline.Toggle("unsafe-force", connect.ForcedDeletionHelp), shell.YesFlag()), Action: sh.Action(groupDelete),
+				Name:      "delete",
+				ArgsUsage: "GROUP",
+				Usage:     "delete a group that no keys are routed to; its id is never reused",
+				Flags:     connect.Flags(cmdline.Toggle("unsafe-force", connect.ForcedDeletionHelp), shell.YesFlag()),
+				Action:    sh.Action(groupDelete),
 			},
 			groupRecoverCommand(sh),
 			{
-				Name: "snapshot", ArgsUsage: "GROUP", Usage: "have each replica of a group write a snapshot now; one after the other",
-				Flags: connect.FlagsWithTimeoutHelp("how long to try for each replica, a `DURATION`"), Action: sh.Action(groupSnapshot),
+				Name:      "snapshot",
+				ArgsUsage: "GROUP",
+				Usage:     "have each replica of a group write a snapshot now; one after the other",
+				Flags:     connect.FlagsWithTimeoutHelp("how long to try for each replica, a `DURATION`"),
+				Action:    sh.Action(groupSnapshot),
 			},
 		},
 	}
@@ -70,8 +79,14 @@ func groupTransfer(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 			return unknownGroup(c, group, err)
 		}
 		name := keyspaceOf(c, group)
-		return printGroup(ctx, c, sh, client.GroupStatus{ID: group, Leader: node, Keyspace: name}, fmt.Sprintf("node %d leads group %s",
-			node, shell.GroupLabel(group, name)))
+		return printGroup(
+			ctx,
+			c,
+			sh,
+			client.GroupStatus{ID: group, Leader: node, Keyspace: name},
+			fmt.Sprintf("node %d leads group %s",
+				node, shell.GroupLabel(group, name)),
+		)
 	})
 }
 
@@ -118,7 +133,11 @@ func unknownGroup(c connect.Connection, id wire.GroupID, err error) error {
 }
 
 func noSuchGroup(id wire.GroupID) error {
-	return exit.New(exit.Precondition, fmt.Errorf("the cluster has no group %d", id), "list the groups: flotilla group list")
+	return exit.New(
+		exit.Precondition,
+		fmt.Errorf("the cluster has no group %d", id),
+		"list the groups: flotilla group list",
+	)
 }
 
 func groupCreate(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
@@ -157,10 +176,13 @@ func groupDelete(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 	if s.On("unsafe-force") {
 		remove = (*client.Client).ForceDeleteGroup
 	}
+
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
 		l := shell.Loss{Question: fmt.Sprintf("Delete group %d for good?", group), Yes: yes}
 		l.Costs = c.Costs(ctx, func(st *client.Status) []string { return groupCosts(st, group) })
-		err := c.ConfirmAndRun(sh, l, func(ctx context.Context) error { return remove(c.Client, ctx, group) })
+		err := c.ConfirmAndRun(sh, l, func(ctx context.Context) error {
+			return remove(c.Client, ctx, group)
+		})
 		if err != nil {
 			return err
 		}
@@ -192,18 +214,28 @@ func groupSnapshot(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 	})
 }
 
-func snapshotReplica(c connect.Connection, sh *shell.Shell, group wire.GroupID, keyspace string, node wire.NodeID) error {
+func snapshotReplica(
+	c connect.Connection,
+	sh *shell.Shell,
+	group wire.GroupID,
+	keyspace string,
+	node wire.NodeID,
+) error {
 	ctx, cancel := c.OperationContext()
 	defer cancel()
 	r, err := c.Administer(ctx, protocol.Admin{Op: protocol.OpSnapshot, Group: group, Node: node})
 	if err != nil {
 		return err
 	}
-	return sh.ShowDone(c.Mode, fmt.Sprintf("node %d has a snapshot of group %s at index %s", node, shell.GroupLabel(group, keyspace), r.Text), struct {
-		Group wire.GroupID `json:"group"`
-		Node  wire.NodeID  `json:"node"`
-		Index json.Number  `json:"index"`
-	}{group, node, json.Number(r.Text)})
+	return sh.ShowDone(
+		c.Mode,
+		fmt.Sprintf("node %d has a snapshot of group %s at index %s", node, shell.GroupLabel(group, keyspace), r.Text),
+		struct {
+			Group wire.GroupID `json:"group"`
+			Node  wire.NodeID  `json:"node"`
+			Index json.Number  `json:"index"`
+		}{group, node, json.Number(r.Text)},
+	)
 }
 
 // groupCosts describes the deletion of a group. The cluster refuses that for group 0 and for keyspaces.

@@ -23,8 +23,10 @@ import (
 func groupRecoverCommand(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
 		Name: "recover", ArgsUsage: "[GROUP]",
-		Usage:  "recover only the groups of kv whose quorum was removed; after a disaster, use 'cluster recover', which includes them",
-		Flags:  recoveryFlags(cmdline.Toggle("accept-empty", "replace a group that has no replica left by an empty one")),
+		Usage: "recover only the groups of kv whose quorum was removed; after a disaster, use 'cluster recover', which includes them",
+		Flags: recoveryFlags(cmdline.Toggle(
+			"accept-empty", "replace a group that has no replica left by an empty one",
+		)),
 		Action: sh.Action(groupRecover),
 	}
 }
@@ -34,6 +36,7 @@ func groupRecover(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 	if len(s.Args) > 0 {
 		named = append(named, readGroupID(s, 0))
 	}
+
 	acceptEmpty := s.On("accept-empty")
 	dryRun := s.On("dry-run")
 	yes := s.On("yes")
@@ -42,7 +45,12 @@ func groupRecover(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 		if err != nil {
 			return err
 		}
-		l := shell.Loss{Question: "Are the removed nodes stopped, and may any writes that only they have be lost?", Strict: true, Yes: yes}
+
+		l := shell.Loss{
+			Question: "Are the removed nodes stopped, and may any writes that only they have be lost?",
+			Strict:   true,
+			Yes:      yes,
+		}
 		var empty []wire.GroupID
 		for _, p := range plans {
 			if p.Backup.Ahead {
@@ -51,16 +59,28 @@ func groupRecover(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 			switch {
 			case p.Done:
 			case p.Source == wire.NoNode:
-				empty, l.Costs = append(empty, p.Group), append(l.Costs, fmt.Sprintf("group %d loses all its keys: no replica is left", p.Group))
+				empty, l.Costs = append(empty, p.Group), append(
+					l.Costs,
+					fmt.Sprintf("group %d loses all its keys: no replica is left", p.Group),
+				)
 			default:
-				l.Costs = append(l.Costs, fmt.Sprintf("group %d loses any write after entry %d, the last that node %d has", p.Group, p.KeptUpTo, p.Source))
+				l.Costs = append(l.Costs, fmt.Sprintf(
+					"group %d loses any write after entry %d, the last that node %d has",
+					p.Group,
+					p.KeptUpTo,
+					p.Source,
+				))
 			}
 		}
+
 		switch {
 		case dryRun, len(l.Costs) == 0:
 		case len(empty) > 0 && !acceptEmpty:
-			return exit.New(exit.Refused, errors.New("nothing was changed: no replica is left of "+survey.Names("group", empty)),
-				"'flotilla cluster recover' takes those keys from the backup, if it has them; to go on without them, add --accept-empty")
+			return exit.New(
+				exit.Refused,
+				errors.New("nothing was changed: no replica is left of "+survey.Names("group", empty)),
+				"'flotilla cluster recover' takes those keys from the backup, if it has them; to go on without them, add --accept-empty",
+			)
 		default:
 			err := sh.ConfirmAndRun(c.BaseCtx, l, func() error { return recoverGroups(c, plans) })
 			if err != nil {
@@ -80,15 +100,20 @@ func planGroups(ctx context.Context, c connect.Connection, ids []wire.GroupID) (
 		if err != nil {
 			return nil, err
 		}
-		anyRemoved := slices.ContainsFunc(st.Nodes, func(n protocol.NodeStatus) bool { return n.State == "removed" })
+		anyRemoved := slices.ContainsFunc(st.Nodes, func(n protocol.NodeStatus) bool {
+			return n.State == "removed"
+		})
 		for _, g := range st.Groups {
 			// An interrupted recovery can leave a group that shows only survivors as its voters, but still needs the outgoing ones.
-			interrupted := anyRemoved && g.ID != wire.MetadataGroup && (g.State == protocol.GroupLeaderless || g.State == protocol.GroupElecting)
+			interrupted := anyRemoved &&
+				g.ID != wire.MetadataGroup &&
+				(g.State == protocol.GroupLeaderless || g.State == protocol.GroupElecting)
 			if g.Kind != catalog.KeyspaceKind && (interrupted || survey.MajorityRemoved(&st, &g)) {
 				ids = append(ids, g.ID)
 			}
 		}
 	}
+
 	plans := []ops.GroupRecovery{}
 	for _, id := range ids {
 		plan, err := ops.PlanGroupRecovery.Call(ctx, c, ops.LostGroup{Group: id})
@@ -107,7 +132,10 @@ func recoverGroups(c connect.Connection, plans []ops.GroupRecovery) (err error) 
 			continue
 		}
 		ctx, cancel := c.OperationContext()
-		plans[i], err = ops.RecoverGroup.Call(ctx, c, ops.LostGroup{Group: p.Group, AcceptEmpty: p.Source == wire.NoNode})
+		plans[i], err = ops.RecoverGroup.Call(ctx, c, ops.LostGroup{
+			Group:       p.Group,
+			AcceptEmpty: p.Source == wire.NoNode,
+		})
 		cancel()
 		if err != nil {
 			failed := exit.Classify(err) // its usual hint may say that nothing has changed
@@ -137,6 +165,7 @@ func groupRecoveryText(groups []ops.GroupRecovery) string {
 		default:
 			text = "has no replica left: --accept-empty replaces it by an empty group"
 		}
+
 		lines = append(lines, fmt.Sprintf("group %d %s", g.Group, text))
 		if g.Backup.Ahead {
 			lines = append(lines, g.Backup.Describe())

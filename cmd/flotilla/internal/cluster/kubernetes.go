@@ -20,29 +20,44 @@ import (
 
 // KubernetesCommand returns "flotilla kubernetes".
 func KubernetesCommand(sh *shell.Shell) *cli.Command {
-	job := func(name, usage string, run func(context.Context, *cmdline.Settings) error, flags ...cli.Flag) *cli.Command {
-		return &cli.Command{Name: name, Usage: usage, Action: cmdline.Action(run), Flags: append(flags,
-			cmdline.Text("name", "flotilla", "`NAME` of the StatefulSet"),
-			cmdline.Text("domain", "cluster.local", "DNS `DOMAIN` of Kubernetes"),
-			cmdline.Text("cluster", "flotilla", "`NAME` of the cluster in the certificates"),
-			cmdline.Text("host", "", "`HOST[,HOST]`: further names and addresses for the nodes' certificates"),
-			cmdline.Text("keyspaces", "", "`NAME[,NAME]` of keyspaces that are to exist, each with a certificate"),
-			cmdline.Text("validity", pki.NodeValidity.String(), "how long a certificate is valid, a `DURATION`"),
-			cmdline.Text("timeout", "1h", "how long to try, a `DURATION`"),
-			cmdline.Text("log-level", "info", "`LEVEL`: debug, info, warn or error"),
-		)}
+	job := func(
+		name, usage string,
+		run func(context.Context, *cmdline.Settings) error,
+		flags ...cli.Flag,
+	) *cli.Command {
+		return &cli.Command{
+			Name:   name,
+			Usage:  usage,
+			Action: cmdline.Action(run),
+			Flags: append(flags,
+				cmdline.Text("name", "flotilla", "`NAME` of the StatefulSet"),
+				cmdline.Text("domain", "cluster.local", "DNS `DOMAIN` of Kubernetes"),
+				cmdline.Text("cluster", "flotilla", "`NAME` of the cluster in the certificates"),
+				cmdline.Text("host", "", "`HOST[,HOST]`: further names and addresses for the nodes' certificates"),
+				cmdline.Text("keyspaces", "", "`NAME[,NAME]` of keyspaces that are to exist, each with a certificate"),
+				cmdline.Text("validity", pki.NodeValidity.String(), "how long a certificate is valid, a `DURATION`"),
+				cmdline.Text("timeout", "1h", "how long to try, a `DURATION`"),
+				cmdline.Text("log-level", "info", "`LEVEL`: debug, info, warn or error"),
+			),
+		}
 	}
 	return &cli.Command{
-		Name: "kubernetes", Usage: "run the jobs of the Helm chart; they run in a pod, with its service account",
+		Name:  "kubernetes",
+		Usage: "run the jobs of the Helm chart; they run in a pod, with its service account",
 		Subcommands: []*cli.Command{
-			job("prepare", "before pods change: remove the nodes of those that go, and give the others ids and certificates", sh.Bind(kubernetesPrepare),
+			job(
+				"prepare",
+				"before pods change: remove the nodes of those that go, and give the others ids and certificates",
+				sh.Bind(kubernetesPrepare),
 				withIssuerFlags(cmdline.Text("replicas", "", "the wanted number of pods, `N`"),
-					cmdline.Text("restore-claim", "", "a restore follows: make no CA, and make the first pod's claim with this `JSON` as its spec"))...),
+					cmdline.Text("restore-claim", "", "a restore follows: make no CA, and make the first pod's claim with this `JSON` as its spec"))...,
+			),
 			job("recover", "after the loss of a quorum: recover without the pods whose volumes are empty, and let those join as new nodes",
 				sh.Bind(kubernetesRecover), withIssuerFlags(append(recoverySourceFlags(), confirmFlag())...)...),
 			job("restore", "after the loss of all volumes: restore the cluster in the first pod's volume, and let the other pods join",
 				sh.Bind(kubernetesRestore), withIssuerFlags(kubernetesRestoreFlags()...)...),
-			job("finish", "after pods change: wait for the cluster, prevent a second bootstrap, and create the keyspaces", sh.Bind(kubernetesFinish),
+			job("finish", "after pods change: wait for the cluster, prevent a second bootstrap, and create the keyspaces",
+				sh.Bind(kubernetesFinish),
 				cmdline.Text("upgrade-level", "0", "upgrade `LEVEL` to raise the cluster to, after which it cannot be rolled back; 0 keeps the level")),
 			job("renew", "renew all certificates of the release now",
 				func(ctx context.Context, s *cmdline.Settings) error {
@@ -61,7 +76,11 @@ func withIssuerFlags(own ...cli.Flag) []cli.Flag {
 }
 
 func readIssuer(s *cmdline.Settings) helm.Issuer {
-	return helm.Issuer{Name: s.Text("issuer"), Kind: s.Text("issuer-kind"), Group: s.Text("issuer-group")}
+	return helm.Issuer{
+		Name:  s.Text("issuer"),
+		Kind:  s.Text("issuer-kind"),
+		Group: s.Text("issuer-group"),
+	}
 }
 
 func kubernetesPrepare(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
@@ -85,37 +104,53 @@ func kubernetesFinish(ctx context.Context, sh *shell.Shell, s *cmdline.Settings)
 }
 
 // withRelease runs a job within the timeout. Earlier errors in the settings are reported first.
-func withRelease(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, job func(*helm.Release, context.Context) error) (err error) {
+func withRelease(
+	ctx context.Context,
+	sh *shell.Shell,
+	s *cmdline.Settings,
+	job func(*helm.Release, context.Context) error,
+) (err error) {
 	var level slog.Level
-	_ = level.UnmarshalText([]byte(s.OneOf("log-level", "debug", "info", "warn", "error"))) // OneOf has recorded any error
+	// OneOf has recorded any error
+	_ = level.UnmarshalText([]byte(s.OneOf("log-level", "debug", "info", "warn", "error")))
 	r := &helm.Release{
-		Name: shell.ReadRequired(s, "name"), Domain: shell.ReadRequired(s, "domain"), Cluster: shell.ReadClusterName(s),
-		Keyspaces: s.Items(s.Find("keyspaces")), Validity: s.Duration("validity", time.Hour, pki.CAValidity),
-		Dial: func(ctx context.Context, c client.Config) (helm.Nodes, error) { return client.Dial(ctx, c) },
-		Log:  shell.NewLogger(sh.Err, "text", level),
+		Name:      shell.ReadRequired(s, "name"),
+		Domain:    shell.ReadRequired(s, "domain"),
+		Cluster:   shell.ReadClusterName(s),
+		Keyspaces: s.Items(s.Find("keyspaces")),
+		Validity:  s.Duration("validity", time.Hour, pki.CAValidity),
+		Dial: func(ctx context.Context, c client.Config) (helm.Nodes, error) {
+			return client.Dial(ctx, c)
+		},
+		Log: shell.NewLogger(sh.Err, "text", level),
 	}
 	if s.Text("host") != "" {
 		r.Hosts = shell.ReadHosts(s, "host")
 	}
+
 	for _, name := range r.Keyspaces {
 		if err := (pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: name}).Validate(); err != nil {
 			s.Invalid(s.Find("keyspaces"), "%v", err)
 		}
 	}
+
 	timeout := s.Duration("timeout", time.Second, 7*24*time.Hour)
 	if err := s.Err(); err != nil {
 		return err
 	}
+
 	r.API, err = helm.InPod()
 	if errors.Is(err, helm.ErrNoPod) {
 		return cmdline.Usagef("install the Helm chart, which runs this command in its jobs")("%v", err)
 	} else if err != nil {
 		return err
 	}
+
 	ctx, stop := shell.UntilSignal(ctx)
 	defer stop()
 	timed, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
+
 	err = job(r, timed)
 	if refusal, ok := errors.AsType[*helm.RefusalError](err); ok {
 		err = exit.New(exit.Refused, err, refusal.Next)

@@ -53,6 +53,7 @@ func kubernetesRecover(ctx context.Context, sh *shell.Shell, s *cmdline.Settings
 			return err
 		}
 		defer c.Close()
+
 		bucket := disaster.NewBackup(c, disaster.BackupOptions{Source: source, WithoutBackup: q.WithoutBackup})
 		defer bucket.Close()
 		q.Gone = work.Gone
@@ -72,7 +73,9 @@ func kubernetesRecover(ctx context.Context, sh *shell.Shell, s *cmdline.Settings
 
 func kubernetesRestoreFlags() []cli.Flag {
 	return slices.Concat(
-		[]cli.Flag{cmdline.Text("from", "", "what is left, `DIR[,DIR]`: s3://BUCKET/PREFIX, or a backup's directory or a saved file that the pods mount")},
+		[]cli.Flag{
+			cmdline.Text("from", "", "what is left, `DIR[,DIR]`: s3://BUCKET/PREFIX, or a backup's directory or a saved file that the pods mount"),
+		},
 		backup.ClusterSourceFlags(),
 		[]cli.Flag{
 			cmdline.Toggle("resume-backup", "start the lost cluster's backup again, with its settings; leave this out in a drill"),
@@ -86,30 +89,41 @@ func kubernetesRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings
 	q := backup.ReadClusterSources(s)
 	return withRelease(ctx, sh, s, func(r *helm.Release, ctx context.Context) error {
 		r.Issuer = readIssuer(s)
-		return r.Restore(ctx, confirmed, s.Text("volume"), func(ctx context.Context, work helm.Restoration) (resumed catalog.Backup, err error) {
-			// The node gets its certificate only once its directory is whole. The restore needs a CA just to derive a new cluster id.
-			scratchCA, err := os.MkdirTemp("", "flotilla-ca-")
-			if err != nil {
+		return r.Restore(
+			ctx,
+			confirmed,
+			s.Text("volume"),
+			func(ctx context.Context, work helm.Restoration) (resumed catalog.Backup, err error) {
+				// The node gets its certificate only once its directory is whole. The restore needs a CA just to derive a new cluster id.
+				scratchCA, err := os.MkdirTemp("", "flotilla-ca-")
+				if err != nil {
+					return resumed, err
+				}
+				defer func() { err = errors.Join(err, os.RemoveAll(scratchCA)) }()
+
+				q.DryRun = work.DryRun
+				q.Node = flotilla.RestoreConfig{
+					Dir:     work.Dir,
+					NodeID:  work.Node,
+					Nodes:   map[flotilla.NodeID]string{work.Node: work.Address},
+					Cluster: r.Cluster,
+					CADir:   scratchCA + "/ca",
+				}
+				result, err := backup.RestoreCluster(ctx, sh, q)
+				switch {
+				case err != nil:
+				case result.BackupSettings.IsZero():
+					fmt.Fprintln(sh.Out, "the sources name no backup to start again")
+				case resume:
+					resumed = result.BackupSettings
+					fmt.Fprintf(sh.Out, "once the cluster serves, its backup starts a new history at %s\n", resumed.To)
+				default:
+					fmt.Fprintf(sh.Out, "without --resume-backup, nothing is written to %s, and the cluster has no backup\n",
+						result.BackupSettings.To)
+				}
 				return resumed, err
-			}
-			defer func() { err = errors.Join(err, os.RemoveAll(scratchCA)) }()
-			q.DryRun = work.DryRun
-			q.Node = flotilla.RestoreConfig{
-				Dir: work.Dir, NodeID: work.Node, Nodes: map[flotilla.NodeID]string{work.Node: work.Address}, Cluster: r.Cluster, CADir: scratchCA + "/ca",
-			}
-			result, err := backup.RestoreCluster(ctx, sh, q)
-			switch {
-			case err != nil:
-			case result.BackupSettings.IsZero():
-				fmt.Fprintln(sh.Out, "the sources name no backup to start again")
-			case resume:
-				resumed = result.BackupSettings
-				fmt.Fprintf(sh.Out, "once the cluster serves, its backup starts a new history at %s\n", resumed.To)
-			default:
-				fmt.Fprintf(sh.Out, "without --resume-backup, nothing is written to %s, and the cluster has no backup\n", result.BackupSettings.To)
-			}
-			return resumed, err
-		})
+			},
+		)
 	})
 }
 
@@ -120,9 +134,12 @@ var recoverByHand = regexp.MustCompile("`flotilla cluster recover --gone [^`]+`"
 func adviseChart(release shell.Release, found []protocol.Finding) {
 	for i := range found {
 		switch f := &found[i]; {
-		case release == "" || f.Code == findings.BackupLeftBehind.Code: // that one repeats a recovery, and needs no new ids
+		case release == "" || f.Code == findings.BackupLeftBehind.Code:
+			// that one repeats a recovery, and needs no new ids
 		case recoverByHand.MatchString(f.Next):
-			f.Next = recoverByHand.ReplaceAllLiteralString(f.Next, release.RecoverCommand()+" once their pods run on empty volumes")
+			f.Next = recoverByHand.ReplaceAllLiteralString(
+				f.Next, release.RecoverCommand()+" once their pods run on empty volumes",
+			)
 		case f.Code == findings.GroupLeaderless.Code:
 			f.Next += "; if most of their volumes were lost, run " + release.RecoverCommand()
 		}

@@ -18,8 +18,18 @@ import (
 
 // MemberCommand returns "flotilla member".
 func MemberCommand(sh *shell.Shell) *cli.Command {
-	node := func(name, args, usage string, run func(context.Context, *cmdline.Settings) error, flags ...cli.Flag) *cli.Command {
-		return &cli.Command{Name: name, ArgsUsage: args, Usage: usage, Flags: connect.Flags(flags...), Action: cmdline.Action(run)}
+	node := func(
+		name, args, usage string,
+		run func(context.Context, *cmdline.Settings) error,
+		flags ...cli.Flag,
+	) *cli.Command {
+		return &cli.Command{
+			Name:      name,
+			ArgsUsage: args,
+			Usage:     usage,
+			Flags:     connect.Flags(flags...),
+			Action:    cmdline.Action(run),
+		}
 	}
 	wait := cmdline.Toggle("wait", "until it is done, within --timeout; each step of progress is a line")
 	return &cli.Command{
@@ -41,18 +51,29 @@ func MemberCommand(sh *shell.Shell) *cli.Command {
 				cmdline.Toggle("unsafe-force",
 					"remove it at once: groups that lose their quorum by it stay unavailable, and what only this node had is lost. "+
 						"After a disaster, use 'cluster recover'"),
-				cmdline.Toggle("yes", "do not ask; --unsafe-force needs it where there is no terminal to ask on"), wait),
+				cmdline.Toggle("yes", "do not ask; --unsafe-force needs it where there is no terminal to ask on"),
+				wait),
 			node("replace-address", "ID HOST:PORT", "change the peer address of a node",
-				memberAddress(sh, (*client.Client).MoveNode, "node %d now has the address %s; start it with --advertise %[2]s, or --listen there")),
-			node("can-stop", "[ID...]", "check that nodes can stop without loss of quorum; exits with 0 only then", sh.Bind(memberCanStop),
+				memberAddress(
+					sh,
+					(*client.Client).MoveNode,
+					"node %d now has the address %s; start it with --advertise %[2]s, or --listen there",
+				)),
+			node("can-stop", "[ID...]", "check that nodes can stop without loss of quorum; exits with 0 only then",
+				sh.Bind(memberCanStop),
 				cmdline.Text("zone", "", "ask for all nodes of these zones, `NAME[,NAME]`")),
-			node("token", "", "create a join token; it lets one node join without a certificate, once, within ten minutes", sh.Bind(memberToken)),
+			node("token", "", "create a join token; it lets one node join without a certificate, once, within ten minutes",
+				sh.Bind(memberToken)),
 		},
 	}
 }
 
 // memberAddress returns a command that calls do with its arguments ID and HOST:PORT. message formats them for people.
-func memberAddress(sh *shell.Shell, do func(*client.Client, context.Context, wire.NodeID, string) error, message string) func(context.Context, *cmdline.Settings) error {
+func memberAddress(
+	sh *shell.Shell,
+	do func(*client.Client, context.Context, wire.NodeID, string) error,
+	message string,
+) func(context.Context, *cmdline.Settings) error {
 	return func(ctx context.Context, s *cmdline.Settings) error {
 		id, addr := shell.ReadNodeID(s, 0), s.Args[1]
 		if err := cmdline.CheckAddress(addr); err != nil {
@@ -80,20 +101,26 @@ func memberDrain(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 			}
 			return printNode(ctx, c, sh, id, fmt.Sprintf("node %d takes replicas again", id))
 		}
+
 		message := fmt.Sprintf("node %d is draining; 'member list' shows what is left on it", id)
 		if !force {
 			if err := checkDrain(ctx, c, id); err != nil {
 				return err
 			}
 		}
+
 		l := shell.Loss{Question: fmt.Sprintf("Drain node %d?", id), Yes: yes || force}
 		l.Costs = c.Costs(ctx, func(st *client.Status) []string { return departureCosts(st, id) })
-		err := c.ConfirmAndRun(sh, l, func(ctx context.Context) error { return c.DrainNode(ctx, id) })
+		err := c.ConfirmAndRun(sh, l, func(ctx context.Context) error {
+			return c.DrainNode(ctx, id)
+		})
 		ctx, cancel := c.OperationContext() // the time at the prompt does not count
 		defer cancel()
 		if err == nil && wait {
 			message = fmt.Sprintf("node %d is drained, and stays a member; 'member drain %d --undo' ends that", id, id)
-			err = waitFor(ctx, c, sh, func(st client.Status) (string, bool) { return drained(st, id) })
+			err = waitFor(ctx, c, sh, func(st client.Status) (string, bool) {
+				return drained(st, id)
+			})
 		}
 		if err != nil {
 			return err
@@ -134,16 +161,23 @@ func memberRemove(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 			if err := warnForcedRemoval(ctx, c, sh, id); err != nil {
 				return err
 			}
-			l.Question, remove, message = fmt.Sprintf("remove node %d by force?", id), c.ForceRemoveNode, fmt.Sprintf("node %d is out of the cluster", id)
+			l.Question, remove, message = fmt.Sprintf("remove node %d by force?", id), c.ForceRemoveNode, fmt.Sprintf(
+				"node %d is out of the cluster", id,
+			)
 		} else {
-			l.Costs = c.Costs(ctx, func(st *client.Status) []string { return departureCosts(st, id) })
+			l.Costs = c.Costs(ctx, func(st *client.Status) []string {
+				return departureCosts(st, id)
+			})
 		}
+
 		err := c.ConfirmAndRun(sh, l, func(ctx context.Context) error { return remove(ctx, id) })
 		ctx, cancel := c.OperationContext() // the time at the prompt does not count
 		defer cancel()
 		if err == nil && wait {
 			message = fmt.Sprintf("node %d has left the cluster", id)
-			err = waitFor(ctx, c, sh, func(st client.Status) (string, bool) { return removed(st, id) })
+			err = waitFor(ctx, c, sh, func(st client.Status) (string, bool) {
+				return removed(st, id)
+			})
 		}
 		if err != nil {
 			return err
@@ -171,7 +205,8 @@ func removed(st client.Status, id wire.NodeID) (string, bool) {
 // unknownToNode reports whether st comes from a node that does not yet know that node id has joined. A missing id proves this only
 // while the list is not full: once it is, removed nodes are dropped from it.
 func unknownToNode(st client.Status, id wire.NodeID) bool {
-	return len(st.Nodes) < protocol.MaxNodes && !slices.ContainsFunc(st.Nodes, func(n client.NodeStatus) bool { return n.ID == id })
+	return len(st.Nodes) < protocol.MaxNodes &&
+		!slices.ContainsFunc(st.Nodes, func(n client.NodeStatus) bool { return n.ID == id })
 }
 
 func hasReplicaOn(g client.GroupStatus, id wire.NodeID) bool {

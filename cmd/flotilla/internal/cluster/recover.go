@@ -21,10 +21,14 @@ import (
 
 // recoveryFlags are the flags of a command that recovers a group, after its own.
 func recoveryFlags(own ...cli.Flag) []cli.Flag {
-	return connect.FlagsWithTimeout("1m", "`DURATION` to wait for the checks, and again for each step of the recovery", append(own,
-		cmdline.Toggle("dry-run", "only check, and show what would be kept and lost"),
-		cmdline.Toggle("yes", "confirm; needed where there is no terminal to ask on"),
-	)...)
+	return connect.FlagsWithTimeout(
+		"1m",
+		"`DURATION` to wait for the checks, and again for each step of the recovery",
+		append(own,
+			cmdline.Toggle("dry-run", "only check, and show what would be kept and lost"),
+			cmdline.Toggle("yes", "confirm; needed where there is no terminal to ask on"),
+		)...,
+	)
 }
 
 // recoverySourceFlags say what the groups may come back from.
@@ -39,8 +43,10 @@ func recoverCommand(sh *shell.Shell) *cli.Command {
 	gone := cmdline.Text("gone", "", "the nodes that are gone for good, `ID[,ID]`; they can never return")
 	flags := recoveryFlags(append([]cli.Flag{gone}, recoverySourceFlags()...)...)
 	return &cli.Command{
-		Name: "recover", Usage: "recover from a lost quorum; brings back every keyspace and group without the nodes that are gone for good",
-		Flags: flags, Action: sh.Action(clusterRecover),
+		Name:   "recover",
+		Usage:  "recover from a lost quorum; brings back every keyspace and group without the nodes that are gone for good",
+		Flags:  flags,
+		Action: sh.Action(clusterRecover),
 	}
 }
 
@@ -60,11 +66,21 @@ func readGone(s *cmdline.Settings) (gone []wire.NodeID) {
 }
 
 func clusterRecover(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
-	q := disaster.Request{Gone: readGone(s), DryRun: s.On("dry-run"), AcceptEmpty: s.On("accept-empty"), WithoutBackup: s.On("without-backup")}
+	q := disaster.Request{
+		Gone:          readGone(s),
+		DryRun:        s.On("dry-run"),
+		AcceptEmpty:   s.On("accept-empty"),
+		WithoutBackup: s.On("without-backup"),
+	}
 	yes, source := s.On("yes"), backup.ReadOwnSource(s)
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
-		bucket := disaster.NewBackup(c.Client, disaster.BackupOptions{Source: source, Timeout: c.Timeout, WithoutBackup: q.WithoutBackup})
+		bucket := disaster.NewBackup(c.Client, disaster.BackupOptions{
+			Source:        source,
+			Timeout:       c.Timeout,
+			WithoutBackup: q.WithoutBackup,
+		})
 		defer bucket.Close()
+
 		q.Backup, q.Timeout = bucket, c.Timeout
 		q.Confirm = func(plan *disaster.Result) error {
 			if yes {
@@ -72,7 +88,10 @@ func clusterRecover(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 			} else if sh.Interactive {
 				fmt.Fprintf(sh.Err, "%s\n\n", recoveryText(plan, false, false))
 			}
-			return sh.Confirm(c.BaseCtx, fmt.Sprintf("Remove nodes %s permanently, and lose any writes that only they have?", ops.NodeList(plan.Gone)))
+			return sh.Confirm(c.BaseCtx, fmt.Sprintf(
+				"Remove nodes %s permanently, and lose any writes that only they have?",
+				ops.NodeList(plan.Gone),
+			))
 		}
 		r, err := disaster.Recover(c.BaseCtx, c, q)
 		if err == nil || exit.HasCause[*disaster.IncompleteError](err) {
@@ -90,10 +109,16 @@ func classifyRecoveryError(err error) error {
 	clientErr, fromCluster := errors.AsType[*client.Error](err)
 	switch {
 	case exit.HasCause[*disaster.IncompleteError](err):
-		return exit.Named(exit.Unhealthy, "incomplete", err, "all other groups serve; do what it says, and repeat the command")
+		return exit.Named(
+			exit.Unhealthy,
+			"incomplete",
+			err,
+			"all other groups serve; do what it says, and repeat the command",
+		)
 	case errors.Is(err, disaster.ErrBackupUnreadable):
 		return exit.Named(exit.Refused, "backup_unreadable", err, unreadableHint)
-	case exit.HasCause[*disaster.BegunError](err): // the usual hint may say that nothing has changed
+	case exit.HasCause[*disaster.BegunError](err):
+		// the usual hint may say that nothing has changed
 		failed := *exit.Classify(err)
 		failed.Hint = "the named nodes may be shut out already: keep them off, and repeat the command"
 		return &failed

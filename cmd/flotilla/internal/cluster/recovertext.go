@@ -31,7 +31,11 @@ type groupReport struct {
 }
 
 func reportOf(r *disaster.Result) recoveryReport {
-	report := recoveryReport{Result: *r, MayBeMissing: mayBeMissing(r), Next: append(afterRecovery(r), replaceLost)}
+	report := recoveryReport{
+		Result:       *r,
+		MayBeMissing: mayBeMissing(r),
+		Next:         append(afterRecovery(r), replaceLost),
+	}
 	for i := range r.Groups {
 		report.Groups = append(report.Groups, groupReport{r.Groups[i], missingIn(&r.Groups[i])})
 	}
@@ -55,29 +59,42 @@ func recoveryAccount(r *disaster.Result, ran, all bool) string {
 		lines = append(lines, "may be missing: "+mayBeMissing(r))
 	}
 	if r.BackupError != "" {
-		lines = append(lines, "the backup cannot be read, and may have later writes than the survivors: "+escape.Line(r.BackupError))
+		lines = append(
+			lines,
+			"the backup cannot be read, and may have later writes than the survivors: "+escape.Line(r.BackupError),
+		)
 	}
+
 	lines = append(lines, countGroups(r, ran))
 	shown := r.Groups
 	if !all && len(shown) > maxShownGroups {
 		shown = slices.DeleteFunc(slices.Clone(shown), isOrdinary)
-		slices.SortStableFunc(shown, func(a, b ops.GroupRecovery) int { return cmp.Compare(min(len(b.Problem), 1), min(len(a.Problem), 1)) })
+		slices.SortStableFunc(shown, func(a, b ops.GroupRecovery) int {
+			return cmp.Compare(min(len(b.Problem), 1), min(len(a.Problem), 1))
+		})
 		shown = shown[:min(len(shown), maxShownGroups)]
 	}
 	if len(shown) > 0 {
 		lines = append(lines, "", recoveryTable(shown), "")
 	}
+
 	if more := len(r.Groups) - len(shown); more > 0 && ran {
 		lines = append(lines, fmt.Sprintf("%d groups are not shown; each may lack its last writes", more))
 	} else if more > 0 {
-		lines = append(lines, fmt.Sprintf("%d groups are not shown; each may lack its last writes, and --dry-run lists them all", more))
+		lines = append(lines, fmt.Sprintf(
+			"%d groups are not shown; each may lack its last writes, and --dry-run lists them all",
+			more,
+		))
 	}
-	if slices.ContainsFunc(r.Groups, func(g ops.GroupRecovery) bool { return g.From == ops.FromSurvivor && g.Keyspace != "" }) {
+	if slices.ContainsFunc(r.Groups, func(g ops.GroupRecovery) bool {
+		return g.From == ops.FromSurvivor && g.Keyspace != ""
+	}) {
 		lines = append(lines, "a keyspace goes on at a higher revision without its history, unless it follows a source: its clients list again, and log in again")
 	}
 	if slices.ContainsFunc(r.Groups, func(g ops.GroupRecovery) bool { return g.NewIncarnation }) {
 		lines = append(lines, newLifeText)
 	}
+
 	for _, note := range r.Notes {
 		lines = append(lines, "note: "+escape.Line(note))
 	}
@@ -98,11 +115,14 @@ func catalogLine(r *disaster.Result) string {
 	case r.KeptQuorum && r.Done:
 		return fmt.Sprintf("group 0 has kept its quorum: nodes %s are removed and shut out", gone)
 	case r.KeptQuorum:
-		return fmt.Sprintf("group 0 has its quorum and loses nothing: %s would go on, and %s be removed and shut out", survivors, ops.NodePhrase(r.Gone))
+		return fmt.Sprintf("group 0 has its quorum and loses nothing: %s would go on, and %s be removed and shut out",
+			survivors, ops.NodePhrase(r.Gone))
 	case r.Done:
-		return fmt.Sprintf("group 0 is recovered: nodes %s are shut out, the epoch is %d, and new groups are numbered from %d", gone, r.Epoch, r.FirstFree)
+		return fmt.Sprintf("group 0 is recovered: nodes %s are shut out, the epoch is %d, and new groups are numbered from %d",
+			gone, r.Epoch, r.FirstFree)
 	}
-	return fmt.Sprintf("group 0 can be recovered from node %d: %s would go on, and %s be shut out", r.Source, survivors, ops.NodePhrase(r.Gone))
+	return fmt.Sprintf("group 0 can be recovered from node %d: %s would go on, and %s be shut out",
+		r.Source, survivors, ops.NodePhrase(r.Gone))
 }
 
 // countGroups sums up the groups by what they come back from.
@@ -112,6 +132,7 @@ func countGroups(r *disaster.Result, ran bool) string {
 	} else if len(r.Groups) == 0 {
 		return fmt.Sprintf("keyspaces and other groups: all %d have their quorum", r.Serving)
 	}
+
 	counts := map[string]int{}
 	for _, g := range r.Groups {
 		if g.Problem != "" {
@@ -119,14 +140,19 @@ func countGroups(r *disaster.Result, ran bool) string {
 		}
 		counts[g.From]++
 	}
+
 	back := "would come back"
 	notBack := "would not come back"
 	if ran {
 		back, notBack = "back", "NOT back"
 	}
+
 	var parts []string
 	for _, source := range [][2]string{
-		{ops.FromSurvivor, back + " from a survivor"}, {ops.FromBackup, back + " from the backup"}, {ops.FromEmpty, back + " empty"}, {ops.FromNothing, notBack},
+		{ops.FromSurvivor, back + " from a survivor"},
+		{ops.FromBackup, back + " from the backup"},
+		{ops.FromEmpty, back + " empty"},
+		{ops.FromNothing, notBack},
 	} {
 		if n := counts[source[0]]; n > 0 {
 			parts = append(parts, fmt.Sprint(n, " ", source[1]))
@@ -161,6 +187,7 @@ func missingIn(g *ops.GroupRecovery) string {
 	if g.Revision > 0 {
 		after += fmt.Sprintf(" (revision %d or later)", g.Revision)
 	}
+
 	switch {
 	case g.Problem != "":
 		return "all: " + g.Problem
@@ -169,7 +196,8 @@ func missingIn(g *ops.GroupRecovery) string {
 	case g.From == ops.FromBackup && g.Keyspace != g.Backup.Name && g.Backup.Name != "":
 		return "the keyspace itself: a restore has replaced it, so it is deleted, and stays only in the backup"
 	case g.From == ops.FromBackup:
-		return fmt.Sprintf("writes after %s, which were not backed up yet", time.UnixMilli(g.Backup.Time).UTC().Format(time.RFC3339))
+		return fmt.Sprintf("writes after %s, which were not backed up yet",
+			time.UnixMilli(g.Backup.Time).UTC().Format(time.RFC3339))
 	case g.Switching:
 		return after + "; its switch stops, and it takes no writes until you decide: see 'keyspace show'"
 	case g.Follows:
@@ -184,8 +212,11 @@ func mayBeMissing(r *disaster.Result) string {
 	if r.KeptQuorum {
 		return "nothing of group 0, which has kept its quorum"
 	}
-	text := fmt.Sprintf("changes after entry %d of group 0, which no survivor has received: keyspaces that were created, restored, suspended or "+
-		"deleted, revocations, trust, settings and members; join tokens become invalid", r.KeptUpTo)
+	text := fmt.Sprintf(
+		"changes after entry %d of group 0, which no survivor has received: keyspaces that were created, restored, suspended or "+
+			"deleted, revocations, trust, settings and members; join tokens become invalid",
+		r.KeptUpTo,
+	)
 	if r.NewestKeyspace != "" {
 		text += "; the newest keyspace that is kept is " + escape.Line(r.NewestKeyspace)
 	}
@@ -198,7 +229,10 @@ func afterRecovery(r *disaster.Result) (steps []string) {
 		steps = append(steps, "after the recovery, check 'keyspace list', 'keyspace access NAME', 'cert revoked' and 'cluster get', and repeat the changes that are missing")
 	}
 	if len(r.Unknown) > 0 {
-		steps = append(steps, fmt.Sprintf("the catalog does not know groups %v, whose replicas stay on the disks: 'offline dump' shows them", r.Unknown))
+		steps = append(steps, fmt.Sprintf(
+			"the catalog does not know groups %v, whose replicas stay on the disks: 'offline dump' shows them",
+			r.Unknown,
+		))
 	}
 	return steps
 }

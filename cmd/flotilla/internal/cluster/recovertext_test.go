@@ -14,18 +14,31 @@ import (
 func TestARecoveryOfManyTenantsShowsThoseThatNeedAttention(t *testing.T) {
 	var r disaster.Result
 	for id := range wire.GroupID(1000) {
-		r.Groups = append(r.Groups, ops.GroupRecovery{Group: id, Keyspace: fmt.Sprint("shop-", id), From: ops.FromSurvivor, Source: 1, KeptUpTo: 7})
+		r.Groups = append(r.Groups, ops.GroupRecovery{
+			Group:    id,
+			Keyspace: fmt.Sprint("shop-", id),
+			From:     ops.FromSurvivor,
+			Source:   1,
+			KeptUpTo: 7,
+		})
 	}
+
 	for i := range 100 {
 		r.Groups[i].From = ops.FromBackup
 	}
 	r.Groups[900].Problem = "its disk is full"
 	short := recoveryText(&r, true, false)
-	for _, want := range []string{"899 back from a survivor, 100 back from the backup, 1 NOT back", "shop-900", "its disk is full", "980 groups are not shown"} {
+	for _, want := range []string{
+		"899 back from a survivor, 100 back from the backup, 1 NOT back",
+		"shop-900",
+		"its disk is full",
+		"980 groups are not shown",
+	} {
 		if !strings.Contains(short, want) || strings.Count(short, "\n") > 40 {
 			t.Fatalf("want %q in at most 40 lines:\n%s", want, short)
 		}
 	}
+
 	encoded, _ := json.Marshal(reportOf(&r))
 	for _, whole := range []string{recoveryText(&r, false, true), string(encoded)} {
 		if n := strings.Count(whole, "writes after entry 7"); n != 899 {

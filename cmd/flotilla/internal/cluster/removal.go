@@ -23,7 +23,8 @@ func warnForcedRemoval(ctx context.Context, c connect.Connection, sh *shell.Shel
 		fmt.Fprintln(sh.Err, line)
 	}
 	if st.Verdict == "" {
-		fmt.Fprintf(sh.Err, "node %d gave no report on the replicas of others: if some are out of service, more groups may lose their quorum\n", st.Node)
+		fmt.Fprintf(sh.Err, "node %d gave no report on the replicas of others: if some are out of service, more groups may lose their quorum\n",
+			st.Node)
 	}
 	return nil
 }
@@ -40,12 +41,23 @@ func forcedRemovalLosses(st client.Status, id wire.NodeID) (lines []string) {
 		votes := slices.Contains(g.Voters, id)
 		switch tally := left.Count(&g); {
 		case votes && !tally.HasQuorum():
-			lines = append(lines, fmt.Sprintf("group %s loses its quorum permanently, and what only node %d had is lost", label, id))
+			lines = append(lines, fmt.Sprintf(
+				"group %s loses its quorum permanently, and what only node %d had is lost",
+				label,
+				id,
+			))
 		case votes && !tally.SureOfQuorum():
 			lines = append(lines, fmt.Sprintf(
-				"group %s loses its replica on node %d at once, and may lose its quorum: a voter that it then needs is not known to be healthy", label, id))
+				"group %s loses its replica on node %d at once, and may lose its quorum: a voter that it then needs is not known to be healthy",
+				label,
+				id,
+			))
 		default:
-			lines = append(lines, fmt.Sprintf("group %s loses its replica on node %d at once, without another in its place", label, id))
+			lines = append(lines, fmt.Sprintf(
+				"group %s loses its replica on node %d at once, without another in its place",
+				label,
+				id,
+			))
 		}
 	}
 	return lines
@@ -75,6 +87,7 @@ func refuseShortage(st client.Status, id wire.NodeID) error {
 			}
 		}
 	}
+
 	short, wanted := 0, 0
 	for _, g := range st.Groups {
 		if g.ID != wire.MetadataGroup && slices.Contains(g.WantedVoters, id) && len(g.WantedVoters) > up {
@@ -85,8 +98,11 @@ func refuseShortage(st client.Status, id wire.NodeID) error {
 	if short == 0 || others == 0 { // without others the cluster refuses, and force would not help
 		return nil
 	}
+
 	return exit.Named(
-		exit.Refused, "unsafe", fmt.Errorf("draining node %d would leave %d of the groups with %d of %d replicas: nothing was changed",
+		exit.Refused,
+		"unsafe",
+		fmt.Errorf("draining node %d would leave %d of the groups with %d of %d replicas: nothing was changed",
 			id, short, up, wanted),
 		"let another node join or return first, or accept it with --force; a restart needs no drain",
 	)
@@ -108,12 +124,18 @@ func departureCosts(st *client.Status, id wire.NodeID) []string {
 	if leaving == nil || others == 0 { // it takes no replicas as it is, or the cluster refuses
 		return nil
 	}
+
 	costs := connect.ShrinkCosts(st, slices.DeleteFunc(slices.Clone(st.Groups), func(g client.GroupStatus) bool {
-		return g.ID == wire.MetadataGroup && (others-1)/2 >= (len(g.WantedVoters)-1)/2 // every node keeps a replica of it
+		// every node keeps a replica of it
+		return g.ID == wire.MetadataGroup && (others-1)/2 >= (len(g.WantedVoters)-1)/2
 	}), others)
 	if leaving.Zone != "" && !zones[leaving.Zone] && !zones[""] && len(zones) < 3 {
-		costs = append(costs, fmt.Sprintf("node %d is the last of zone %s: with %s left, the loss of a zone stops groups",
-			id, leaving.Zone, shell.Plural(len(zones), "zone")))
+		costs = append(costs, fmt.Sprintf(
+			"node %d is the last of zone %s: with %s left, the loss of a zone stops groups",
+			id,
+			leaving.Zone,
+			shell.Plural(len(zones), "zone"),
+		))
 	}
 	return costs
 }

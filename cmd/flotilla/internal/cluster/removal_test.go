@@ -14,7 +14,13 @@ import (
 // An operator who removes a node by force is told which groups lose a replica, and which their majority.
 func TestForcedRemovalListsEachLoss(t *testing.T) {
 	st := client.Status{
-		Nodes: []client.NodeStatus{{ID: 1, State: "up"}, {ID: 2, State: "draining"}, {ID: 3, State: "down"}, {ID: 4, State: "down"}, {ID: 5, State: "up"}},
+		Nodes: []client.NodeStatus{
+			{ID: 1, State: "up"},
+			{ID: 2, State: "draining"},
+			{ID: 3, State: "down"},
+			{ID: 4, State: "down"},
+			{ID: 5, State: "up"},
+		},
 		Groups: []client.GroupStatus{
 			{ID: 0, Voters: []wire.NodeID{1, 2, 3}},
 			{ID: 1, Voters: []wire.NodeID{3, 4, 5}},
@@ -42,8 +48,14 @@ func TestForcedRemovalListsEachLoss(t *testing.T) {
 
 func TestDrainRefusesShortage(t *testing.T) {
 	for states, refused := range map[string]bool{
-		"up up up": true, "down up up": true, "up up up down": true, "up up up draining": true, "up up up removed": true,
-		"up up up up": false, "down up up up": false, "draining up up": false,
+		"up up up":          true,
+		"down up up":        true,
+		"up up up down":     true,
+		"up up up draining": true,
+		"up up up removed":  true,
+		"up up up up":       false,
+		"down up up up":     false,
+		"draining up up":    false,
 	} {
 		st := client.Status{Groups: []client.GroupStatus{{ID: 1, WantedVoters: []wire.NodeID{1, 2, 3}}}}
 		for i, state := range strings.Fields(states) {

@@ -38,6 +38,7 @@ func StatusCommand(sh *shell.Shell) *cli.Command {
 			if full && short {
 				s.Refuse("give --full or --short, not both")
 			}
+
 			return withStatus(ctx, sh, s, func(c connect.Connection, st client.Status) error {
 				json := c.Mode == "json" && (outputGiven || !short)
 				switch {
@@ -66,7 +67,10 @@ type shortStatus struct {
 }
 
 // statusAction returns an action that fetches the status and passes it to show.
-func statusAction(sh *shell.Shell, show func(connect.Connection, client.Status) error) func(context.Context, *cmdline.Settings) error {
+func statusAction(
+	sh *shell.Shell,
+	show func(connect.Connection, client.Status) error,
+) func(context.Context, *cmdline.Settings) error {
 	return func(ctx context.Context, s *cmdline.Settings) error {
 		return withStatus(ctx, sh, s, func(c connect.Connection, st client.Status) error {
 			noteIfStale(sh, &st)
@@ -75,12 +79,19 @@ func statusAction(sh *shell.Shell, show func(connect.Connection, client.Status) 
 	}
 }
 
-func withStatus(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, show func(connect.Connection, client.Status) error) error {
+func withStatus(
+	ctx context.Context,
+	sh *shell.Shell,
+	s *cmdline.Settings,
+	show func(connect.Connection, client.Status) error,
+) error {
 	return connect.WithEndpoints(ctx, sh, s, func(ctx context.Context, c connect.Connection, cfg client.Config) error {
 		st, err := client.StatusOf(ctx, cfg)
 		if errors.Is(err, client.ErrUnavailable) {
 			failed := exit.Classify(err)
-			failed.Hint = strings.TrimPrefix(failed.Hint+"; if all nodes are lost for good, use flotilla cluster restore", "; ")
+			failed.Hint = strings.TrimPrefix(
+				failed.Hint+"; if all nodes are lost for good, use flotilla cluster restore", "; ",
+			)
 			if release := shell.ChartRelease(); release != "" {
 				failed.Hint = "see this pod's log, and ask another pod; " + release.DisasterAdvice()
 			}
@@ -102,8 +113,12 @@ func noteIfStale(sh *shell.Shell, st *client.Status) {
 // printStatus lists everything. The verdict comes last: a terminal still shows it there, and scripts count the lines above the tables.
 func printStatus(sh *shell.Shell, st *client.Status) error {
 	head := fmt.Sprintf("cluster %s (%s), epoch %d, as node %d sees it", st.Cluster, st.ClusterID, st.Epoch, st.Node)
-	parts := slices.Concat([]string{head, nodeTable(sh, st.Nodes).String(), groupTable(sh, st.Node, st.Groups).String()},
-		keyspaceParts(sh, st), transferParts(st), []string{verdictText(st)})
+	parts := slices.Concat(
+		[]string{head, nodeTable(sh, st.Nodes).String(), groupTable(sh, st.Node, st.Groups).String()},
+		keyspaceParts(sh, st),
+		transferParts(st),
+		[]string{verdictText(st)},
+	)
 	_, err := fmt.Fprintln(sh.Out, strings.Join(parts, "\n\n"))
 	return err
 }
@@ -114,7 +129,8 @@ func keyspaceParts(sh *shell.Shell, st *client.Status) []string {
 	if all.Count == 0 {
 		return nil
 	}
-	totals := fmt.Sprintf("keyspaces: %d, size: %s, writes/s: %.1f, watches: %d", all.Count, progress.Size(all.SizeBytes), all.WritesPerSecond, all.Watches)
+	totals := fmt.Sprintf("keyspaces: %d, size: %s, writes/s: %.1f, watches: %d",
+		all.Count, progress.Size(all.SizeBytes), all.WritesPerSecond, all.Watches)
 	text := keyspace.WithLinks(keyspace.Table(sh, st.Keyspaces), st.Keyspaces).String()
 	if more := all.Count - int64(len(st.Keyspaces)); more > 0 {
 		text += fmt.Sprintf("\nand %d more: flotilla keyspace list", more)
@@ -153,7 +169,11 @@ func nodeTable(sh *shell.Shell, nodes []client.NodeStatus) *shell.Table {
 		if n.Report != nil {
 			until = n.Report.CertificateExpires.Format(time.DateOnly)
 		}
-		cells := shell.Columns[any](zoned, []any{n.ID, n.Address, n.State, n.Replicas, n.Leads, shell.OrDash(n.Version)}, shell.OrDash(n.Zone))
+		cells := shell.Columns[any](
+			zoned,
+			[]any{n.ID, n.Address, n.State, n.Replicas, n.Leads, shell.OrDash(n.Version)},
+			shell.OrDash(n.Zone),
+		)
 		t.Row(shell.Columns[any](sh.Terminal, cells, used, free, until)...)
 	}
 	return t
@@ -173,13 +193,19 @@ func diskCells(n client.NodeStatus) (used, free string) {
 // groupTable lists the groups in the answer of node self. What no replica has reported is a dash.
 func groupTable(sh *shell.Shell, self wire.NodeID, groups []client.GroupStatus) *shell.Table {
 	named := sh.Terminal && slices.ContainsFunc(groups, func(g client.GroupStatus) bool { return g.Keyspace != "" })
-	headings := shell.Columns(sh.Terminal, []string{"group", "leader", "term", "commit", "applied", "voters", "learners", "moving to"}, "lag", "state")
+	headings := shell.Columns(
+		sh.Terminal,
+		[]string{"group", "leader", "term", "commit", "applied", "voters", "learners", "moving to"},
+		"lag",
+		"state",
+	)
 	t := shell.NewTable(shell.Columns(named, headings, "keyspace")...)
 	for _, g := range groups {
 		leader := "none"
 		if g.Leader != 0 {
 			leader = g.Leader.String()
 		}
+
 		var term, commit, applied any = g.Term, g.Commit, g.Applied
 		if !hasReplicaOn(g, self) && g.Term == 0 {
 			term, commit, applied = "-", "-", "-"
@@ -187,11 +213,21 @@ func groupTable(sh *shell.Shell, self wire.NodeID, groups []client.GroupStatus) 
 				leader = "-"
 			}
 		}
+
 		state := keyspace.StateCell(sh, g.State)
 		if g.Short > 0 {
 			state += fmt.Sprintf(" (%d of %d voters)", g.VotersDue-g.Short, g.VotersDue)
 		}
-		cells := shell.Columns[any](sh.Terminal, []any{g.ID, leader, term, commit, applied, shell.FormatList(g.Voters), shell.FormatList(g.Learners), movingTo(g)}, shell.FormatList(lags(g)), state)
+
+		cells := shell.Columns[any](
+			sh.Terminal,
+			[]any{
+				g.ID, leader, term, commit, applied, shell.FormatList(g.Voters),
+				shell.FormatList(g.Learners), movingTo(g),
+			},
+			shell.FormatList(lags(g)),
+			state,
+		)
 		t.Row(shell.Columns[any](named, cells, shell.OrDash(g.Keyspace))...)
 	}
 	return t
@@ -222,6 +258,7 @@ func transferParts(st *client.Status) (parts []string) {
 		}
 		addTransfer(own, x, nameOf(x.Group), direction+x.Peer.String())
 	}
+
 	for _, x := range st.AllTransfers {
 		from, to := x.Peer, x.Node
 		if x.Direction == "out" {
@@ -242,7 +279,12 @@ func transferParts(st *client.Status) (parts []string) {
 
 func addTransfer(t *shell.Table, x client.TransferStatus, keyspace, direction string) {
 	moved, took := int64(x.BytesDone-x.BytesBefore), time.Duration(x.ElapsedMS)*time.Millisecond
-	t.Row(shell.GroupLabel(x.Group, keyspace), x.Index, direction, progress.Bar(int64(x.BytesDone), int64(x.BytesTotal), moved, took))
+	t.Row(
+		shell.GroupLabel(x.Group, keyspace),
+		x.Index,
+		direction,
+		progress.Bar(int64(x.BytesDone), int64(x.BytesTotal), moved, took),
+	)
 }
 
 // movingTo lists the nodes that a group is moving to, or "-" if it is settled.

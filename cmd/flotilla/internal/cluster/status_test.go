@@ -44,8 +44,14 @@ func TestStatusTables(t *testing.T) {
 		AllTransfers: []protocol.NodeTransfer{{Node: 1, TransferStatus: own}, {Node: 3, TransferStatus: own}},
 	}
 	for id := range wire.GroupID(101) {
-		st.Groups = append(st.Groups, client.GroupStatus{ID: id, Leader: 1, Voters: []wire.NodeID{1}, State: protocol.GroupOK})
+		st.Groups = append(st.Groups, client.GroupStatus{
+			ID:     id,
+			Leader: 1,
+			Voters: []wire.NodeID{1},
+			State:  protocol.GroupOK,
+		})
 	}
+
 	shows := func(terminal bool, parts ...string) {
 		t.Helper()
 		var out strings.Builder
@@ -68,14 +74,19 @@ func TestStatusTables(t *testing.T) {
 }
 
 func TestKnownFindingsLinkToTheirEntries(t *testing.T) {
-	st := client.Status{Verdict: protocol.Degraded, Findings: []protocol.Finding{{Code: "of_a_newer_node"}, {Code: "disk", Node: 2}}}
+	st := client.Status{
+		Verdict:  protocol.Degraded,
+		Findings: []protocol.Finding{{Code: "of_a_newer_node"}, {Code: "disk", Node: 2}},
+	}
 	text := verdictText(&st)
 	if !strings.HasSuffix(text, "help: flotilla explain disk") || strings.Count(text, "help:") != 1 {
 		t.Errorf("the table has\n%s", text)
 	}
 	var out strings.Builder
 	err := shell.PrintJSON(&out, st)
-	if text := out.String(); err != nil || !strings.Contains(text, `"node":"2","runbook":"docs/troubleshooting.md#disk"}`) || strings.Count(text, "runbook") != 1 {
+	if text := out.String(); err != nil ||
+		!strings.Contains(text, `"node":"2","runbook":"docs/troubleshooting.md#disk"}`) ||
+		strings.Count(text, "runbook") != 1 {
 		t.Errorf("the JSON is %s, %v", text, err)
 	}
 }
@@ -90,9 +101,14 @@ func TestStatusListsKeyspaces(t *testing.T) {
 	if got := printed(); strings.Contains(strings.ToLower(got), "keyspace") {
 		t.Errorf("without keyspaces: %s", got)
 	}
+
 	for i := range 30 {
-		st.Keyspaces = append(st.Keyspaces, protocol.KeyspaceStatus{Name: fmt.Sprint("team-", i), State: protocol.GroupOK})
+		st.Keyspaces = append(st.Keyspaces, protocol.KeyspaceStatus{
+			Name:  fmt.Sprint("team-", i),
+			State: protocol.GroupOK,
+		})
 	}
+
 	st.Keyspaces[29].Measured, st.Keyspaces[29].Alarm = true, protocol.AlarmNoSpace
 	st.KeyspaceTotals = survey.Totals(st.Keyspaces)
 	if got := printed(); strings.Count(got, " ok - - - - - 0 -") != 29 || !strings.Contains(got, "NOSPACE") {

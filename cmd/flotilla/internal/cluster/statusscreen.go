@@ -106,6 +106,7 @@ func wrap(text, first, indent string, limit int) (lines []string) {
 			line = indent + line[len(whole):]
 		}
 	}
+
 	if empty {
 		return lines
 	}
@@ -126,7 +127,9 @@ func cutAt(s string, n int) string { return strings.ToValidUTF8(s[:n], "") }
 // shortNodeTable returns an empty line and the members, in up to limit lines. If not all fit, those that are not up come first.
 // Until the table fits the width, columns are dropped from the right, and then addresses are cut.
 func shortNodeTable(nodes []client.NodeStatus, limit int) []string {
-	nodes = slices.DeleteFunc(slices.Clone(nodes), func(n client.NodeStatus) bool { return n.State == "removed" })
+	nodes = slices.DeleteFunc(slices.Clone(nodes), func(n client.NodeStatus) bool {
+		return n.State == "removed"
+	})
 	rows, more := limit-2, ""
 	if len(nodes) > rows {
 		rows--
@@ -134,22 +137,37 @@ func shortNodeTable(nodes []client.NodeStatus, limit int) []string {
 			return nil
 		}
 		ordinary := func(n client.NodeStatus) int { return map[bool]int{true: 1}[n.State == "up"] }
-		slices.SortStableFunc(nodes, func(a, b client.NodeStatus) int { return cmp.Compare(ordinary(a), ordinary(b)) })
+		slices.SortStableFunc(nodes, func(a, b client.NodeStatus) int {
+			return cmp.Compare(ordinary(a), ordinary(b))
+		})
 		nodes, more = nodes[:rows], fmt.Sprintf("and %d more: flotilla member list", len(nodes)-rows)
 	}
+
 	zoned := slices.ContainsFunc(nodes, func(n client.NodeStatus) bool { return n.Zone != "" })
-	headings := append(shell.Columns(zoned, []string{"node", "address", "state"}, "zone"), "leads", "disk used", "disk free", "version")
+	headings := append(
+		shell.Columns(zoned, []string{"node", "address", "state"}, "zone"),
+		"leads",
+		"disk used",
+		"disk free",
+		"version",
+	)
 	const alwaysShown = 3
 	for columns, address := len(headings), screenWidth; ; {
 		t := shell.NewTable(headings[:columns]...)
 		for _, n := range nodes {
 			used, free := diskCells(n)
-			cells := shell.Columns[any](zoned, []any{n.ID, clip(escape.Line(n.Address), address), n.State}, shell.OrDash(n.Zone))
+			cells := shell.Columns[any](
+				zoned,
+				[]any{n.ID, clip(escape.Line(n.Address), address), n.State},
+				shell.OrDash(n.Zone),
+			)
 			t.Row(append(cells, n.Leads, used, free, shell.OrDash(n.Version))[:columns]...)
 		}
+
 		lines := strings.Split(t.String(), "\n")
 		switch {
-		case address <= len("...") || !slices.ContainsFunc(lines, func(line string) bool { return len(line) > screenWidth }):
+		case address <= len("...") ||
+			!slices.ContainsFunc(lines, func(line string) bool { return len(line) > screenWidth }):
 			return slices.Concat([]string{""}, lines, wrap(more, "", "", 1))
 		case columns > alwaysShown:
 			columns--
@@ -165,6 +183,7 @@ func footer(st *client.Status) (lines []string) {
 		lines = wrap(fmt.Sprintf("keyspaces: %s, %.1f writes/s, %s watches%s",
 			progress.Size(all.SizeBytes), all.WritesPerSecond, causes.Number(all.Watches), backupRemark(st)), "", "", 1)
 	}
+
 	moving := 0
 	for _, g := range st.Groups {
 		if g.Moving {
@@ -172,9 +191,16 @@ func footer(st *client.Status) (lines []string) {
 		}
 	}
 	if moving+len(st.AllTransfers) > 0 {
-		lines = append(lines, fmt.Sprintf("under way: %s moving, %s", causes.Count(moving, "group"), causes.Count(len(st.AllTransfers), "snapshot transfer")))
+		lines = append(lines, fmt.Sprintf("under way: %s moving, %s",
+			causes.Count(moving, "group"), causes.Count(len(st.AllTransfers), "snapshot transfer")))
 	}
-	return append(lines, wrap(fmt.Sprintf("cluster %.63s, as node %d sees it; for everything: flotilla status --full", st.Cluster, st.Node), "", "", 2)...)
+
+	return append(lines, wrap(
+		fmt.Sprintf("cluster %.63s, as node %d sees it; for everything: flotilla status --full", st.Cluster, st.Node),
+		"",
+		"",
+		2,
+	)...)
 }
 
 // backupRemark says whether there is a backup. Only leaders report on it, so it says nothing if no keyspace has one.
@@ -191,6 +217,7 @@ func backupRemark(st *client.Status) string {
 			}
 		}
 	}
+
 	switch {
 	case unsaved > 0:
 		return fmt.Sprintf(", %s not yet backed up", causes.Number(unsaved))

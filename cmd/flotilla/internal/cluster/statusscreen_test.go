@@ -25,14 +25,36 @@ func tenantsOn(nodes wire.NodeID) reports {
 		r := &protocol.Status{Cluster: "flotilla", Node: self, Verdict: protocol.Healthy}
 		for id := wire.NodeID(1); id <= nodes; id++ {
 			address := fmt.Sprintf("flotilla-%d.flotilla-peers.a-long-name-of-a-namespace.svc.cluster.local:7400", id)
-			r.Nodes = append(r.Nodes, protocol.NodeStatus{ID: id, Address: address, State: "up", Reached: true, Version: "v1"})
+			r.Nodes = append(r.Nodes, protocol.NodeStatus{
+				ID:      id,
+				Address: address,
+				State:   "up",
+				Reached: true,
+				Version: "v1",
+			})
 		}
+
 		all[self] = r
 		for id := wire.GroupID(0); id <= 1000 && self <= 3; id++ {
-			g := protocol.GroupStatus{ID: id, Leader: 2, Term: 2, Commit: 9000, Applied: 9000, Voters: voters, WantedVoters: voters, VotersDue: 3}
+			g := protocol.GroupStatus{
+				ID:           id,
+				Leader:       2,
+				Term:         2,
+				Commit:       9000,
+				Applied:      9000,
+				Voters:       voters,
+				WantedVoters: voters,
+				VotersDue:    3,
+			}
 			if id > 0 {
 				g.Kind = catalog.KeyspaceKind
-				r.Keyspaces = append(r.Keyspaces, protocol.KeyspaceStatus{Name: fmt.Sprint("tenant-", id), Group: id, Measured: true, Revision: 1, QuotaBytes: 10})
+				r.Keyspaces = append(r.Keyspaces, protocol.KeyspaceStatus{
+					Name:       fmt.Sprint("tenant-", id),
+					Group:      id,
+					Measured:   true,
+					Revision:   1,
+					QuotaBytes: 10,
+				})
 			}
 			r.Groups = append(r.Groups, g)
 		}
@@ -55,7 +77,11 @@ func (all reports) say(id wire.NodeID, kind *findings.Kind, text string) {
 
 func (all reports) damage(id wire.NodeID, g wire.GroupID) {
 	reason := strings.Repeat("an outer layer ", 10) + ": checksum mismatch"
-	all[id].Groups[g].Replicas = []protocol.ReplicaStatus{{Node: id, State: protocol.ReplicaOutOfService, Reason: reason}}
+	all[id].Groups[g].Replicas = []protocol.ReplicaStatus{{
+		Node:   id,
+		State:  protocol.ReplicaOutOfService,
+		Reason: reason,
+	}}
 }
 
 func (all reports) eachGroup(change func(*protocol.GroupStatus)) {
@@ -98,11 +124,21 @@ var situations = map[string]struct {
 		all.stop(1, 3)
 		all.say(2, findings.FoundersAwaited, "the first start waits for nodes 1, 3")
 	}, "outage The first start waits for nodes 1 and 3. next: its own step", 1},
-	"one node is down": {3, func(all reports) { all.stop(1) }, "fault Node 1 is down, so 1,000 keyspaces are under-replicated. next: start node 1;", 1},
-	"two are down": {3, func(all reports) {
-		all.stop(1, 3)
-		all.say(2, findings.ReplacementHeld, "not replaced")
-	}, "0 of 1,000 keyspaces available outage Nodes 1 and 3 are down, so 1,000 keyspaces take no writes. next: start nodes 1 and 3;", 1},
+	"one node is down": {
+		3,
+		func(all reports) { all.stop(1) },
+		"fault Node 1 is down, so 1,000 keyspaces are under-replicated. next: start node 1;",
+		1,
+	},
+	"two are down": {
+		3,
+		func(all reports) {
+			all.stop(1, 3)
+			all.say(2, findings.ReplacementHeld, "not replaced")
+		},
+		"0 of 1,000 keyspaces available outage Nodes 1 and 3 are down, so 1,000 keyspaces take no writes. next: start nodes 1 and 3;",
+		1,
+	},
 	"a node without replicas is down": {4, func(all reports) { all.stop(4) }, "fault Node 4 is down. next: start node 4, or remove it", 1},
 	"a node is paused": {3, func(all reports) {
 		delete(all, 3)
@@ -112,22 +148,39 @@ var situations = map[string]struct {
 		all.stop(3)
 		all[1].Findings = []protocol.Finding{survey.Foreign(3)}
 	}, "fault Node 3 belongs to another cluster, so 1,000 keyspaces are under-replicated.", 1},
-	"a disk is full": {3, func(all reports) {
-		all.say(3, findings.NodeFailed, "node 3 does not work: the log has stopped")
-		all.say(3, findings.Disk, "node 3: no space left on device")
-	}, "fault Node 3 cannot write to its disk, so 1,000 keyspaces are under-replicated. no space left on device next:", 1},
-	"a file is damaged": {
-		3, func(all reports) { all.damage(3, 7) },
-		"fault Node 3 has replicas out of service, so keyspace tenant-7 is under-replicated. checksum mismatch next:", 1,
+	"a disk is full": {
+		3,
+		func(all reports) {
+			all.say(3, findings.NodeFailed, "node 3 does not work: the log has stopped")
+			all.say(3, findings.Disk, "node 3: no space left on device")
+		},
+		"fault Node 3 cannot write to its disk, so 1,000 keyspaces are under-replicated. no space left on device next:",
+		1,
 	},
-	"damage and a stopped node": {3, func(all reports) {
-		all.damage(3, 7)
-		all.stop(1)
-	}, "999 of 1,000 keyspaces available outage Node 1 is down, so keyspace tenant-7 takes no writes. next: start node 1;", 2},
-	"most replicas are damaged": {3, func(all reports) {
-		all.damage(1, 7)
-		all.damage(3, 7)
-	}, "outage Most replicas of keyspace tenant-7 are out of service, so no quorum is left. checksum mismatch next:", 1},
+	"a file is damaged": {
+		3,
+		func(all reports) { all.damage(3, 7) },
+		"fault Node 3 has replicas out of service, so keyspace tenant-7 is under-replicated. checksum mismatch next:",
+		1,
+	},
+	"damage and a stopped node": {
+		3,
+		func(all reports) {
+			all.damage(3, 7)
+			all.stop(1)
+		},
+		"999 of 1,000 keyspaces available outage Node 1 is down, so keyspace tenant-7 takes no writes. next: start node 1;",
+		2,
+	},
+	"most replicas are damaged": {
+		3,
+		func(all reports) {
+			all.damage(1, 7)
+			all.damage(3, 7)
+		},
+		"outage Most replicas of keyspace tenant-7 are out of service, so no quorum is left. checksum mismatch next:",
+		1,
+	},
 	"a data directory is lost": {3, func(all reports) {
 		for i := range all[3].Groups {
 			all[3].Groups[i].Term = 0
@@ -149,12 +202,17 @@ var situations = map[string]struct {
 	"more replicas are on their way": {4, func(all reports) {
 		all.eachGroup(func(g *protocol.GroupStatus) { g.WantedVoters, g.Moving = []wire.NodeID{1, 2, 3, 4}, true })
 	}, "fault 1,000 keyspaces are under-replicated. next: wait until", 1},
-	"many tenants are full": {3, func(all reports) {
-		all.say(1, findings.ChecksOff, "node 1 runs with --scrub-interval 0")
-		for i := range 300 {
-			all[2].Keyspaces[i].Alarm = protocol.AlarmNoSpace
-		}
-	}, "700 of 1,000 keyspaces available warning The quota is used up, so puts are refused in 300 keyspaces (tenant-1,", 2},
+	"many tenants are full": {
+		3,
+		func(all reports) {
+			all.say(1, findings.ChecksOff, "node 1 runs with --scrub-interval 0")
+			for i := range 300 {
+				all[2].Keyspaces[i].Alarm = protocol.AlarmNoSpace
+			}
+		},
+		"700 of 1,000 keyspaces available warning The quota is used up, so puts are refused in 300 keyspaces (tenant-1,",
+		2,
+	},
 	"the backup fails": {3, func(all reports) {
 		for id := range all {
 			all.say(id, findings.BackupBehind, fmt.Sprint("the backup is behind by ", id))
@@ -169,7 +227,12 @@ var situations = map[string]struct {
 		for i, kind := range findings.Table {
 			if kind.Level != protocol.LevelOutage {
 				id := wire.NodeID(4 + i%30)
-				all[id].Findings = append(all[id].Findings, emit.OnNode(id, kind, kind.Code+strings.Repeat(" \x1b文", 100), strings.Repeat("x", protocol.MaxTextBytes)))
+				all[id].Findings = append(all[id].Findings, emit.OnNode(
+					id,
+					kind,
+					kind.Code+strings.Repeat(" \x1b文", 100),
+					strings.Repeat("x", protocol.MaxTextBytes),
+				))
 			}
 		}
 	}, "outage 22 nodes (1, 3, 40, ...) are down, so 1,000 keyspaces take no writes.", -1},
@@ -178,7 +241,9 @@ var situations = map[string]struct {
 func checkFits(t *testing.T, text string) {
 	t.Helper()
 	lines := strings.Split(text, "\n")
-	if len(lines) >= 24 || slices.ContainsFunc(lines, func(line string) bool { return len(line) > 80 }) || strings.Contains(text, "\x1b") {
+	if len(lines) >= 24 ||
+		slices.ContainsFunc(lines, func(line string) bool { return len(line) > 80 }) ||
+		strings.Contains(text, "\x1b") {
 		t.Errorf("%d lines do not fit a terminal of 80 by 24, with a prompt:\n%s", len(lines), text)
 	}
 }
@@ -200,11 +265,13 @@ func TestStatusFitsOneScreen(t *testing.T) {
 			if strings.Contains(flat, "recover") || !strings.HasSuffix(flat, "flotilla status --full") {
 				t.Error("the screen speaks of recovery, or does not name the full listing")
 			}
+
 			var folded []protocol.Finding
 			for _, cause := range found {
 				folded = append(folded, cause.Findings...)
 			}
-			if len(folded) != len(st.Findings) || slices.ContainsFunc(st.Findings, func(f protocol.Finding) bool { return !slices.Contains(folded, f) }) {
+			if len(folded) != len(st.Findings) ||
+				slices.ContainsFunc(st.Findings, func(f protocol.Finding) bool { return !slices.Contains(folded, f) }) {
 				t.Errorf("the causes have %d of %d findings", len(folded), len(st.Findings))
 			}
 		})

@@ -15,7 +15,11 @@ func surveyOfVoters(states ...string) client.Status {
 	g := client.GroupStatus{ID: 1, VotersDue: len(states)}
 	for i, state := range states {
 		id := wire.NodeID(i + 1)
-		st.Nodes = append(st.Nodes, client.NodeStatus{ID: id, State: "draining", Reached: state != protocol.ReplicaDown})
+		st.Nodes = append(st.Nodes, client.NodeStatus{
+			ID:      id,
+			State:   "draining",
+			Reached: state != protocol.ReplicaDown,
+		})
 		g.Voters = append(g.Voters, id)
 		g.Replicas = append(g.Replicas, protocol.ReplicaStatus{Node: id, State: state})
 	}
@@ -28,10 +32,11 @@ func TestForcedRemovalAndCanStopCountTheSameVoters(t *testing.T) {
 		protocol.ReplicaOK:           "without another in its place",
 		protocol.ReplicaOutOfService: "loses its quorum",
 		protocol.ReplicaEmpty:        "loses its quorum",
-		protocol.ReplicaDown:         "loses its quorum", // the state of a draining node does not say that it is down
-		protocol.ReplicaLagging:      "may lose its quorum",
-		protocol.ReplicaStuck:        "may lose its quorum",
-		protocol.ReplicaUnknown:      "may lose its quorum",
+		// the state of a draining node does not say that it is down
+		protocol.ReplicaDown:    "loses its quorum",
+		protocol.ReplicaLagging: "may lose its quorum",
+		protocol.ReplicaStuck:   "may lose its quorum",
+		protocol.ReplicaUnknown: "may lose its quorum",
 	} {
 		st := surveyOfVoters("ok", "ok", third)
 		if got := forcedRemovalLosses(st, 1)[0]; !strings.Contains(got, want) {

@@ -21,7 +21,12 @@ const waitPollInterval = 200 * time.Millisecond
 
 // waitFor polls the status until check reports done or ctx ends, and prints check's line whenever it changes. Lines go to stderr,
 // because stdout has the result.
-func waitFor(ctx context.Context, c connect.Connection, sh *shell.Shell, check func(client.Status) (message string, done bool)) error {
+func waitFor(
+	ctx context.Context,
+	c connect.Connection,
+	sh *shell.Shell,
+	check func(client.Status) (message string, done bool),
+) error {
 	defer shell.SurviveBrokenPipes()()
 	last := ""
 	for {
@@ -49,8 +54,12 @@ func unfinished(last string, err error) error {
 	if last != "" {
 		err = fmt.Errorf("%s: %w", last, err)
 	}
-	return exit.Named(exit.Unknown, "under_way", fmt.Errorf("the change is committed, but has not finished yet: %w", err),
-		"it continues in the background: check again, or wait longer with --timeout")
+	return exit.Named(
+		exit.Unknown,
+		"under_way",
+		fmt.Errorf("the change is committed, but has not finished yet: %w", err),
+		"it continues in the background: check again, or wait longer with --timeout",
+	)
 }
 
 // printNode prints the node as JSON like member list, or else message.
@@ -66,9 +75,17 @@ func printNode(ctx context.Context, c connect.Connection, sh *shell.Shell, id wi
 
 // printGroup prints the group as JSON like group list, or else message. known has its id, its name if it is a keyspace, and
 // any leader that was just confirmed: a node without a replica would not know it.
-func printGroup(ctx context.Context, c connect.Connection, sh *shell.Shell, known client.GroupStatus, message string) error {
+func printGroup(
+	ctx context.Context,
+	c connect.Connection,
+	sh *shell.Shell,
+	known client.GroupStatus,
+	message string,
+) error {
 	return print(ctx, c, sh, message, func(st client.Status) any {
-		i := slices.IndexFunc(st.Groups, func(g client.GroupStatus) bool { return g.ID == known.ID })
+		i := slices.IndexFunc(st.Groups, func(g client.GroupStatus) bool {
+			return g.ID == known.ID
+		})
 		if i < 0 {
 			return known
 		}
@@ -78,7 +95,13 @@ func printGroup(ctx context.Context, c connect.Connection, sh *shell.Shell, know
 	})
 }
 
-func print(ctx context.Context, c connect.Connection, sh *shell.Shell, message string, pick func(client.Status) any) error {
+func print(
+	ctx context.Context,
+	c connect.Connection,
+	sh *shell.Shell,
+	message string,
+	pick func(client.Status) any,
+) error {
 	if c.Mode != "json" {
 		return sh.ShowDone(c.Mode, message, nil)
 	}

@@ -77,19 +77,23 @@ func arrange(app *cli.App, args []string) (Invocation, error) {
 	if len(words) > 0 && isVersionFlag(words[0]) {
 		words = append([]string{"version"}, words[1:]...)
 	}
+
 	r := findCommand(app, words)
 	v := Invocation{app: app, args: append(args[:1:1], r.path...), cmd: r.cmd, given: args}
 	switch {
-	case r.cmd != nil && r.cmd.Action != nil && !r.help: // it runs by itself, whether or not it has subcommands
+	case r.cmd != nil && r.cmd.Action != nil && !r.help:
+		// it runs by itself, whether or not it has subcommands
 	case len(r.below) > 0 && len(r.rest) > 0 && !(r.help && strings.HasPrefix(r.rest[0], "-")):
 		return v, v.unknownCommand(r.below, r.rest)
 	case r.help || r.cmd == nil:
 		v.help = true
 		return v, nil
 	case len(r.below) > 0:
-		return v, Usagef("see: flotilla %s --help", v.path())("%s needs a subcommand: one of %s", v.cmd.Name, names(r.below))
+		return v, Usagef("see: flotilla %s --help", v.path())("%s needs a subcommand: one of %s",
+			v.cmd.Name, names(r.below))
 	}
-	v.cmd.HideHelpCommand = true // else urfave/cli takes the arguments "h" and "help" for a subcommand
+	// else urfave/cli takes the arguments "h" and "help" for a subcommand
+	v.cmd.HideHelpCommand = true
 	return v.separate(r.rest)
 }
 
@@ -131,13 +135,17 @@ func EachCommand(commands []*cli.Command, visit func(path string, c *cli.Command
 		if c.Action != nil {
 			visit(c.Name, c)
 		}
-		EachCommand(c.Subcommands, func(path string, sub *cli.Command) { visit(c.Name+" "+path, sub) })
+		EachCommand(c.Subcommands, func(path string, sub *cli.Command) {
+			visit(c.Name+" "+path, sub)
+		})
 	}
 }
 
 // visible leaves out hidden commands, and the help command that urfave/cli adds while it runs.
 func visible(commands []*cli.Command) []*cli.Command {
-	return slices.DeleteFunc(slices.Clone(commands), func(c *cli.Command) bool { return c.Hidden || c.Name == "help" })
+	return slices.DeleteFunc(slices.Clone(commands), func(c *cli.Command) bool {
+		return c.Hidden || c.Name == "help"
+	})
 }
 
 func (v Invocation) separate(rest []string) (Invocation, error) {
@@ -157,11 +165,13 @@ func (v Invocation) separate(rest []string) (Invocation, error) {
 			positional = append(positional, arg)
 			continue
 		}
+
 		name, value, hasValue := cutFlag(arg)
 		f := flagNamed(v.cmd.Flags, name)
 		if f == nil {
 			return v, v.unknownFlag(rest[i:])
 		}
+
 		_, boolean := f.(*cli.BoolFlag)
 		switch on, valid := textutil.ParseBool(value); {
 		case boolean && hasValue && !valid:
@@ -193,7 +203,9 @@ func isHelpFlag(arg string) bool {
 	return arg == "--help" || arg == "-help" || arg == "-h" || arg == helpAllFlag
 }
 
-func isVersionFlag(arg string) bool { return arg == "--version" || arg == "-version" || arg == "-v" }
+func isVersionFlag(arg string) bool {
+	return arg == "--version" || arg == "-version" || arg == "-v"
+}
 
 // names lists the visible commands.
 func names(commands []*cli.Command) string {

@@ -20,7 +20,8 @@ var completionScripts embed.FS
 func CompletionCommand() *cli.Command {
 	script := func(name, load string) *cli.Command {
 		return &cli.Command{
-			Name: name, Usage: "print the completion script for " + name + "; load it with: " + load,
+			Name:  name,
+			Usage: "print the completion script for " + name + "; load it with: " + load,
 			Action: Action(func(_ context.Context, s *Settings) error {
 				raw, err := completionScripts.ReadFile("completion/" + name)
 				if err == nil {
@@ -74,6 +75,7 @@ func candidates(app *cli.App, before []string, current string) (lines []string) 
 	if r.cmd != nil && r.cmd.Action != nil && (len(r.rest) > 0 || strings.HasPrefix(current, "-")) {
 		r.below = nil // a flag has been typed, so no subcommand follows
 	}
+
 	switch {
 	case len(r.below) > 0 && len(r.rest) > 0:
 		return nil
@@ -102,7 +104,9 @@ func candidates(app *cli.App, before []string, current string) (lines []string) 
 		}
 		return pathKind(r.cmd.ArgsUsage)
 	}
-	return slices.DeleteFunc(lines, func(line string) bool { return !strings.HasPrefix(line, current) })
+	return slices.DeleteFunc(lines, func(line string) bool {
+		return !strings.HasPrefix(line, current)
+	})
 }
 
 // awaitedValue returns the flag whose value is being typed, or nil. If current begins with "--flag=", prefix is that part.
@@ -151,7 +155,9 @@ func describeFlag(f cli.Flag) (t flagText) {
 	t.usage, _, t.hasVariable = strings.Cut(doc.GetUsage(), " [$")
 	_, t.placeholder, _ = strings.Cut(t.usage, "`")
 	t.placeholder, _, _ = strings.Cut(t.placeholder, "`")
-	t.usage, t.defaultValue = strings.ReplaceAll(onlyPlaceholder.ReplaceAllString(t.usage, "$1"), "`", ""), doc.GetValue()
+	t.usage, t.defaultValue = strings.ReplaceAll(
+		onlyPlaceholder.ReplaceAllString(t.usage, "$1"), "`", "",
+	), doc.GetValue()
 	t.syntax = strings.TrimSpace("--" + strings.Join(f.Names(), ", -") + " " + t.placeholder)
 	return t
 }

@@ -28,22 +28,28 @@ func readConfigFile(path string, flags []cli.Flag, overridden func(cli.Flag) boo
 	if err != nil {
 		return nil, Usagef("check --config")("configuration file %s: %w", path, err)
 	}
+
 	malformed := Usagef("the file is YAML: one \"flag: value\" a line")
 	entries, err := yamlflags.Parse(path, text)
 	if err != nil {
 		return nil, malformed("configuration file %w", err)
 	}
+
 	file := configFile{}
 	known := slices.DeleteFunc(flagNames(flags), func(name string) bool { return name == "config" })
 	for i, e := range entries {
 		at := fmt.Sprintf("%s:%d", path, e.Line)
 		if !slices.Contains(known, e.Key) {
-			return nil, Usagef("%s", unknownKeyHint(entries[i:], known))("configuration file %s: unknown key %q", at, e.Key)
+			return nil, Usagef("%s", unknownKeyHint(entries[i:], known))("configuration file %s: unknown key %q",
+				at, e.Key)
 		}
+
 		f := flagNamed(flags, e.Key)
-		if overridden(f) || slices.ContainsFunc(entries[i+1:], func(later yamlflags.Entry) bool { return later.Key == e.Key }) {
+		if overridden(f) ||
+			slices.ContainsFunc(entries[i+1:], func(later yamlflags.Entry) bool { return later.Key == e.Key }) {
 			continue
 		}
+
 		parts := []string{e.Value}
 		if isList(f) && e.Items != nil {
 			parts, e.Compound = e.Items, false
@@ -55,11 +61,22 @@ func readConfigFile(path string, flags []cli.Flag, overridden func(cli.Flag) boo
 				}
 			}
 		}
+
 		if dir := misreadDataDir(e); dir != "" {
 			return nil, Usagef("if it holds this node's data, move it to %s; otherwise move it elsewhere", e.Value)(
-				"configuration file %s: an earlier version misread this line and kept its data in the directory %q", at, "./"+dir)
+				"configuration file %s: an earlier version misread this line and kept its data in the directory %q",
+				at,
+				"./"+dir,
+			)
 		}
-		file[e.Key] = Setting{Name: e.Key, Value: e.Value, Origin: FromFile, Where: e.Key + " in " + at, parts: parts}
+
+		file[e.Key] = Setting{
+			Name:   e.Key,
+			Value:  e.Value,
+			Origin: FromFile,
+			Where:  e.Key + " in " + at,
+			parts:  parts,
+		}
 	}
 	return file, nil
 }

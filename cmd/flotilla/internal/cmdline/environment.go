@@ -20,8 +20,10 @@ func EnvName(flag string) string {
 // dangerous are the toggles that override a safety check or give up data. The environment cannot turn them on, because a variable
 // outlives the command that it was set for.
 var dangerous = []string{
-	"force", "unsafe-force", "yes", "accept-loss", "accept-empty", "committed-only", "prefix", "unencrypted", "partial", "stale", "finalize",
-	"earlier", "data-only", "gone", "renumber", "move-clients", "source-lost", "ignore-writers", "compact", "without-backup", "all",
+	"force", "unsafe-force", "yes", "accept-loss", "accept-empty", "committed-only", "prefix", "unencrypted",
+	"partial", "stale", "finalize",
+	"earlier", "data-only", "gone", "renumber", "move-clients", "source-lost", "ignore-writers", "compact",
+	"without-backup", "all",
 	"resume-backup",
 }
 
@@ -52,12 +54,17 @@ func etcdVariables(environ []string) (warnings []string) {
 // resemble no flag: scripts have variables of their own.
 func strayVariables(app *cli.App, environ []string, all bool) (warnings []string) {
 	var known []string
-	EachCommand(app.Commands, func(_ string, c *cli.Command) { known = append(known, flagNames(c.Flags)...) })
+	EachCommand(app.Commands, func(_ string, c *cli.Command) {
+		known = append(known, flagNames(c.Flags)...)
+	})
 	for _, entry := range environ {
 		name, value, _ := strings.Cut(entry, "=")
 		rest, ours := strings.CutPrefix(strings.ToUpper(name), envPrefix)
 		flag := strings.ToLower(strings.ReplaceAll(rest, "_", "-"))
-		if !ours || value == "" || slices.Contains(known, flag) && name == EnvName(flag) || foreignVariable.MatchString(entry) {
+		if !ours ||
+			value == "" ||
+			slices.Contains(known, flag) && name == EnvName(flag) ||
+			foreignVariable.MatchString(entry) {
 			continue
 		}
 		warning := name + " is not a setting and is ignored"

@@ -108,10 +108,14 @@ var etcdServerFlags = equivalents{
 	{"enable-v2 v2-deprecation", "", "leave it out; flotilla serves only API v3"},
 	{"bootstrap-defrag-threshold-megabytes", "", "leave it out; files shrink by themselves"},
 	{"unsafe-no-fsync", "", "leave it out; flotilla always syncs"},
-	{"max-snapshots max-wals memory-mlock backend-* grpc-keepalive-* socket-reuse-* raft-read-timeout raft-write-timeout feature-gates " +
-		"initial-election-tick-advance strict-reconfig-check pre-vote cors host-whitelist auth-token auth-token-ttl bcrypt-cost " +
-		"enable-distributed-tracing distributed-tracing-* compaction-batch-limit compaction-sleep-interval max-learners " +
-		"downgrade-check-time snapshot-catchup-entries proxy proxy-* experimental-*", "", "leave it out; flotilla has no such setting"},
+	{
+		"max-snapshots max-wals memory-mlock backend-* grpc-keepalive-* socket-reuse-* raft-read-timeout raft-write-timeout feature-gates " +
+			"initial-election-tick-advance strict-reconfig-check pre-vote cors host-whitelist auth-token auth-token-ttl bcrypt-cost " +
+			"enable-distributed-tracing distributed-tracing-* compaction-batch-limit compaction-sleep-interval max-learners " +
+			"downgrade-check-time snapshot-catchup-entries proxy proxy-* experimental-*",
+		"",
+		"leave it out; flotilla has no such setting",
+	},
 }
 
 // etcdctlFlags has the flags that every command of etcdctl takes.
@@ -164,8 +168,14 @@ var etcdctlCommands = map[string]string{
 	"snapshot status":  "use flotilla snapshot inspect FILE, or etcdutl for a snapshot of etcd",
 	"migrate":          "to move an etcd into a keyspace, see: flotilla explain migrate",
 
-	"auth": useEtcdctl, "user": useEtcdctl, "role": useEtcdctl, "txn": useEtcdctl, "lock": useEtcdctl, "elect": useEtcdctl,
-	"lease list": useEtcdctl, "lease timetolive": useEtcdctl,
+	"auth":             useEtcdctl,
+	"user":             useEtcdctl,
+	"role":             useEtcdctl,
+	"txn":              useEtcdctl,
+	"lock":             useEtcdctl,
+	"elect":            useEtcdctl,
+	"lease list":       useEtcdctl,
+	"lease timetolive": useEtcdctl,
 }
 
 // etcdctlCommand returns the advice for a command of etcdctl that was typed after "flotilla" or "flotilla etcd", or "".

@@ -20,7 +20,9 @@ const (
 // SetExamples gives commands the lines that their help and the manual page show. The key is a command's path, like "kv put".
 // The lines are kept in the command's Description.
 func SetExamples(app *cli.App, examples map[string][]string) {
-	EachCommand(app.Commands, func(path string, c *cli.Command) { c.Description = strings.Join(examples[path], "\n") })
+	EachCommand(app.Commands, func(path string, c *cli.Command) {
+		c.Description = strings.Join(examples[path], "\n")
+	})
 }
 
 // helpPage is the text of --help while it is written.
@@ -44,6 +46,7 @@ func helpText(app *cli.App, path string, c *cli.Command, all bool) string {
 	} else {
 		p.wrap("\nUsage: ", "  ", call+" "+c.ArgsUsage+" [flags]")
 	}
+
 	p.writeExamples(c.Description)
 	writeGroups(&p, commandGroups(app, path, c.Subcommands), func(sub *cli.Command) helpRow {
 		return helpRow{name: sub.Name, term: sub.Name, text: summary(sub)}
@@ -95,6 +98,7 @@ func (p *helpPage) writeRows(indent string, rows []helpRow) {
 	for _, row := range rows {
 		width = max(width, min(len(row.term), maxTermWidth))
 	}
+
 	margin := indent + strings.Repeat(" ", width+2)
 	for i, row := range rows {
 		if row.heading != "" {
@@ -119,7 +123,11 @@ func (p *helpPage) writeExamples(examples string) {
 	p.WriteString("\nExamples:\n")
 	for example := range strings.SplitSeq(examples, "\n") {
 		parts := strings.Split(strings.ReplaceAll(example, " --", "\n--"), "\n")
-		p.WriteString("  " + strings.Join(breakLines(parts, helpWidth-len(`  `+` \`), helpWidth-len(`    `+` \`)), " \\\n    ") + "\n")
+		p.WriteString(
+			"  " +
+				strings.Join(breakLines(parts, helpWidth-len(`  `+` \`), helpWidth-len(`    `+` \`)), " \\\n    ") +
+				"\n",
+		)
 	}
 }
 
@@ -128,10 +136,16 @@ func (p *helpPage) writeFoot(call string, c *cli.Command) {
 	if len(c.Subcommands) > 0 {
 		rows = append(rows, helpRow{term: "Flags and examples:", text: call + " COMMAND --help"})
 	}
-	i := slices.IndexFunc(c.VisibleFlags(), func(f cli.Flag) bool { return describeFlag(f).hasVariable })
+
+	i := slices.IndexFunc(c.VisibleFlags(), func(f cli.Flag) bool {
+		return describeFlag(f).hasVariable
+	})
 	if i >= 0 && !p.all {
 		name := c.VisibleFlags()[i].Names()[0]
-		rows = append(rows, helpRow{term: "In the environment:", text: "--" + name + " is " + EnvName(name) + ", and likewise most others"})
+		rows = append(rows, helpRow{
+			term: "In the environment:",
+			text: "--" + name + " is " + EnvName(name) + ", and likewise most others",
+		})
 	}
 	if p.abridged {
 		rows = append(rows, helpRow{term: "The full list:", text: call + " " + helpAllFlag})
@@ -142,7 +156,11 @@ func (p *helpPage) writeFoot(call string, c *cli.Command) {
 // wrap writes first and then text, in lines of helpWidth. Further lines begin with indent.
 func (p *helpPage) wrap(first, indent, text string) {
 	used := len(first[strings.LastIndex(first, "\n")+1:])
-	p.WriteString(first + strings.Join(breakLines(strings.Fields(text), helpWidth-used, helpWidth-len(indent)), "\n"+indent) + "\n")
+	p.WriteString(
+		first +
+			strings.Join(breakLines(strings.Fields(text), helpWidth-used, helpWidth-len(indent)), "\n"+indent) +
+			"\n",
+	)
 }
 
 // breakLines joins words into lines. The first line has at most firstWidth characters and the others width, unless one word is longer.

@@ -50,12 +50,16 @@ type filledGroup[T any] struct {
 
 // commandGroups returns the visible subcommands of the command at path, by group.
 func commandGroups(app *cli.App, path string, commands []*cli.Command) []filledGroup[*cli.Command] {
-	return fill(layoutOf(app).Commands[path], "Commands", visible(commands), func(c *cli.Command) string { return c.Name })
+	return fill(layoutOf(app).Commands[path], "Commands", visible(commands), func(c *cli.Command) string {
+		return c.Name
+	})
 }
 
 // flagGroups returns the visible flags of c, by group.
 func flagGroups(app *cli.App, path string, c *cli.Command) []filledGroup[cli.Flag] {
-	return fill(layoutOf(app).Flags[path], "Flags", c.VisibleFlags(), func(f cli.Flag) string { return f.Names()[0] })
+	return fill(layoutOf(app).Flags[path], "Flags", c.VisibleFlags(), func(f cli.Flag) string {
+		return f.Names()[0]
+	})
 }
 
 // fill distributes items over groups, and leaves out empty groups. kind is the title of the items that no group lists.
@@ -71,7 +75,9 @@ func fill[T any](groups []Group, kind string, items []T, nameOf func(T) string) 
 		}
 		filled, rest.Title = append(filled, g), "Other "+strings.ToLower(kind)
 	}
-	return slices.DeleteFunc(append(filled, rest), func(g filledGroup[T]) bool { return len(g.items) == 0 })
+	return slices.DeleteFunc(append(filled, rest), func(g filledGroup[T]) bool {
+		return len(g.items) == 0
+	})
 }
 
 // eachInLayout calls visit for c and for every command below it that does something itself, in the order of the help.

@@ -25,11 +25,14 @@ func SplitList(text string) []string {
 func combine(f cli.Flag, values []string) (value string, overridden []string) {
 	last := values[len(values)-1]
 	if len(values) == 1 || !isList(f) {
-		return last, slices.DeleteFunc(slices.Clone(values), func(v string) bool { return v == last })
+		return last, slices.DeleteFunc(slices.Clone(values), func(v string) bool {
+			return v == last
+		})
 	}
 	if isPath(f) {
 		return strings.Join(values, ","), nil
 	}
+
 	var all []string
 	for _, v := range values {
 		items := SplitList(v)
@@ -45,6 +48,7 @@ func combine(f cli.Flag, values []string) (value string, overridden []string) {
 		}
 		all = append(all, items...)
 	}
+
 	if len(all) == 0 { // the separators stay, so that Items refuses them
 		return strings.Join(values, ""), nil
 	}
@@ -54,7 +58,8 @@ func combine(f cli.Flag, values []string) (value string, overridden []string) {
 // mustBeList panics unless the flag is declared as it is read: as a list of paths, or as a list of something else.
 func (s *Settings) mustBeList(name string, ofPaths bool) {
 	if f := flagNamed(s.context.Command.Flags, name); !isList(f) || isPath(f) != ofPaths {
-		panic(fmt.Sprintf("flag %s of %s: Items needs a placeholder like ID[,ID], and Paths one like FILE[,FILE]", name, s.Command))
+		panic(fmt.Sprintf("flag %s of %s: Items needs a placeholder like ID[,ID], and Paths one like FILE[,FILE]",
+			name, s.Command))
 	}
 }
 
@@ -106,6 +111,7 @@ func splitPaths(text string) (paths []string) {
 		}
 		pieces = pieces[n:]
 	}
+
 	if !slices.ContainsFunc(paths, exists) {
 		return []string{text}
 	}

@@ -14,7 +14,9 @@ var roffEscaper = strings.NewReplacer(`\`, `\e`, "-", `\-`, "'", `\(aq`)
 // ManCommand prints the manual page: frame, with all commands in the place of its line @COMMANDS@.
 func ManCommand(frame string) *cli.Command {
 	return &cli.Command{
-		Name: "man", Usage: "print the manual page; read it with: flotilla man | man -l -", Hidden: true,
+		Name:   "man",
+		Usage:  "print the manual page; read it with: flotilla man | man -l -",
+		Hidden: true,
 		Action: Action(func(_ context.Context, s *Settings) error {
 			_, err := io.WriteString(s.context.App.Writer, manPage(s.context.App, frame))
 			return err
@@ -27,7 +29,9 @@ func manPage(app *cli.App, frame string) string {
 	for _, group := range commandGroups(app, "", app.Commands) {
 		fmt.Fprintf(&b, ".SH \"COMMANDS: %s\"\n", roffEscaper.Replace(strings.ToUpper(group.Title)))
 		for _, top := range group.items {
-			eachInLayout(app, top.Name, top, func(path string, c *cli.Command, _ bool) { writeManEntry(&b, app, path, c) })
+			eachInLayout(app, top.Name, top, func(path string, c *cli.Command, _ bool) {
+				writeManEntry(&b, app, path, c)
+			})
 		}
 	}
 	return strings.Replace(frame, "@COMMANDS@\n", b.String(), 1)
@@ -45,7 +49,8 @@ func writeManEntry(b *strings.Builder, app *cli.App, path string, c *cli.Command
 		for _, f := range group.items {
 			t := describeFlag(f)
 			names := "--" + strings.Join(f.Names(), ", -")
-			fmt.Fprintf(b, ".TP\n\\fB%s\\fR \\fI%s\\fR\n\\&%s\n", roff(names), roff(t.placeholder), roff(t.withDefault()))
+			fmt.Fprintf(b, ".TP\n\\fB%s\\fR \\fI%s\\fR\n\\&%s\n",
+				roff(names), roff(t.placeholder), roff(t.withDefault()))
 		}
 	}
 }

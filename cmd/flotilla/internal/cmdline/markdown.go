@@ -16,7 +16,10 @@ type flagItem struct{ name, text string }
 func flagItems(flags []cli.Flag) (items []flagItem) {
 	for _, f := range flags {
 		t := describeFlag(f)
-		items = append(items, flagItem{"`--" + f.Names()[0] + "`", "- `" + t.syntax + "`: " + markdownEscaper.Replace(t.withDefault()) + "\n"})
+		items = append(items, flagItem{
+			"`--" + f.Names()[0] + "`",
+			"- `" + t.syntax + "`: " + markdownEscaper.Replace(t.withDefault()) + "\n",
+		})
 	}
 	return items
 }
@@ -35,13 +38,19 @@ type commandsPage struct {
 // MarkdownCommands returns the groups of commands, the flags common, a section for each command, and a list of the rare commands.
 // For the commands in flagNotes, by path, that text stands in place of their flags.
 func MarkdownCommands(app *cli.App, common []cli.Flag, flagNotes map[string]string) string {
-	p := commandsPage{app: app, common: flagItems(common), flagNotes: flagNotes, describedAt: map[flagItem]string{}}
+	p := commandsPage{
+		app:         app,
+		common:      flagItems(common),
+		flagNotes:   flagNotes,
+		describedAt: map[flagItem]string{},
+	}
 	groups := commandGroups(app, "", app.Commands)
 	p.writeIndex("", groups)
 	p.WriteString("\n## Common flags\n\nMost commands take these. The default of `--timeout` depends on the command.\n\n")
 	for _, item := range p.common {
 		p.WriteString(item.text)
 	}
+
 	for _, group := range groups {
 		for _, top := range group.items {
 			if group.Detail != OnRequest {
@@ -49,13 +58,16 @@ func MarkdownCommands(app *cli.App, common []cli.Flag, flagNotes map[string]stri
 				continue
 			}
 			shared := p.sharedItems(top)
-			eachInLayout(app, top.Name, top, func(path string, c *cli.Command, _ bool) { p.noteRare(path, c, shared) })
+			eachInLayout(app, top.Name, top, func(path string, c *cli.Command, _ bool) {
+				p.noteRare(path, c, shared)
+			})
 			if len(shared) > 0 {
 				fmt.Fprintf(&p.rare, "- each command of `%s` also takes %s\n", top.Name, flagList(shared))
 			}
 		}
 	}
-	return p.String() + "\n## Rare and older commands\n\nThe `--help` of each describes its flags.\n\n" + p.rare.String()
+	return p.String() + "\n## Rare and older commands\n\nThe `--help` of each describes its flags.\n\n" +
+		p.rare.String()
 }
 
 // writeIndex writes a line of links for each group.
@@ -82,11 +94,13 @@ func (p *commandsPage) writeFamily(top *cli.Command) {
 	if groups := commandGroups(p.app, top.Name, top.Subcommands); len(groups) > 2 {
 		p.writeIndex(top.Name, groups)
 	}
+
 	shared := p.sharedItems(top)
 	if len(shared) > 0 {
 		p.WriteString("\nEach of these commands takes:\n")
 		p.writeFlags(top.Name, shared)
 	}
+
 	eachInLayout(p.app, top.Name, top, func(path string, c *cli.Command, rare bool) {
 		if rare {
 			p.noteRare(path, c, shared)
@@ -95,6 +109,7 @@ func (p *commandsPage) writeFamily(top *cli.Command) {
 		if c != top {
 			fmt.Fprintf(p, "\n### flotilla %s\n", path)
 		}
+
 		usage := markdownEscaper.Replace(c.Usage)
 		if c.ArgsUsage == "" {
 			fmt.Fprintf(p, "\n%s%s.\n", strings.ToUpper(usage[:1]), usage[1:])
@@ -113,19 +128,26 @@ func (p *commandsPage) writeFamily(top *cli.Command) {
 // Many commands word --timeout and --yes their own way, to the same effect.
 func (p *commandsPage) ownItems(c *cli.Command, shared []flagItem) []flagItem {
 	return slices.DeleteFunc(flagItems(c.VisibleFlags()), func(item flagItem) bool {
-		return slices.Contains(p.common, item) || slices.Contains(shared, item) || item.name == "`--timeout`" || item.name == "`--yes`"
+		return slices.Contains(p.common, item) ||
+			slices.Contains(shared, item) ||
+			item.name == "`--timeout`" ||
+			item.name == "`--yes`"
 	})
 }
 
 // sharedItems returns the flags that all commands below top have, if there are several and top does nothing itself.
 func (p *commandsPage) sharedItems(top *cli.Command) (shared []flagItem) {
 	var lists [][]flagItem
-	eachInLayout(p.app, top.Name, top, func(_ string, c *cli.Command, _ bool) { lists = append(lists, p.ownItems(c, nil)) })
+	eachInLayout(p.app, top.Name, top, func(_ string, c *cli.Command, _ bool) {
+		lists = append(lists, p.ownItems(c, nil))
+	})
 	if top.Action != nil || len(lists) < 2 {
 		return nil
 	}
 	return slices.DeleteFunc(slices.Clone(lists[0]), func(item flagItem) bool {
-		return slices.ContainsFunc(lists, func(list []flagItem) bool { return !slices.Contains(list, item) })
+		return slices.ContainsFunc(lists, func(list []flagItem) bool {
+			return !slices.Contains(list, item)
+		})
 	})
 }
 

@@ -33,7 +33,8 @@ type Setting struct {
 	Origin      Origin
 	Where       string // what to call it in an error: the flag, the variable, or file:line
 
-	parts      []string // what Value was joined from: each use of the flag, or each item of a list in the file
+	// what Value was joined from: each use of the flag, or each item of a list in the file
+	parts      []string
 	overridden []string // values on the command line that lost against a later one
 }
 
@@ -73,7 +74,9 @@ func Toggle(name, usage string) cli.Flag {
 }
 
 // ConfigFlag is common to every command that has settings worth a file.
-func ConfigFlag() cli.Flag { return Text("config", "", "YAML `FILE` with any of these flags as keys") }
+func ConfigFlag() cli.Flag {
+	return Text("config", "", "YAML `FILE` with any of these flags as keys")
+}
 
 // Action makes fn the action of a command. Before fn runs, the settings are resolved and the arguments are counted against
 // ArgsUsage. An error of fn is returned as a *RunError.
@@ -105,21 +108,29 @@ type RunError struct {
 func (e *RunError) Unwrap() error { return e.error }
 
 func resolve(c *cli.Context) (*Settings, error) {
-	s := &Settings{Command: strings.TrimPrefix(c.Command.HelpName, "flotilla "), Args: c.Args().Slice(), context: c}
+	s := &Settings{
+		Command: strings.TrimPrefix(c.Command.HelpName, "flotilla "),
+		Args:    c.Args().Slice(),
+		context: c,
+	}
 	if err := checkArgs(s.Command, c.Command.ArgsUsage, s.Args); err != nil {
 		return nil, err
 	}
+
 	given, _ := c.Context.Value(typedFlagsKey{}).(typedFlags)
 	var file configFile
 	if f := flagNamed(c.Command.Flags, "config"); f != nil {
 		path := valueOf(c, f, given, nil).Value
-		overridden := func(f cli.Flag) bool { return valueOf(c, f, given, nil).Origin != FromDefault }
+		overridden := func(f cli.Flag) bool {
+			return valueOf(c, f, given, nil).Origin != FromDefault
+		}
 		var err error
 		file, err = readConfigFile(path, c.Command.Flags, overridden)
 		if err != nil {
 			return nil, err
 		}
 	}
+
 	for _, f := range c.Command.Flags {
 		if f.Names()[0] != "help" {
 			s.All = append(s.All, valueOf(c, f, given, file))
@@ -132,15 +143,35 @@ func valueOf(c *cli.Context, f cli.Flag, given typedFlags, file configFile) Sett
 	name := f.Names()[0]
 	if values := given[name]; len(values) > 0 {
 		value, overridden := combine(f, values)
-		return Setting{Name: name, Value: value, Origin: FromFlag, Where: "--" + name, parts: values, overridden: overridden}
+		return Setting{
+			Name:       name,
+			Value:      value,
+			Origin:     FromFlag,
+			Where:      "--" + name,
+			parts:      values,
+			overridden: overridden,
+		}
 	}
+
 	if v := os.Getenv(EnvName(name)); v != "" {
-		return Setting{Name: name, Value: v, Origin: FromEnv, Where: EnvName(name), parts: []string{v}}
+		return Setting{
+			Name:   name,
+			Value:  v,
+			Origin: FromEnv,
+			Where:  EnvName(name),
+			parts:  []string{v},
+		}
 	}
+
 	if x, ok := file[name]; ok {
 		return x
 	}
-	return Setting{Name: name, Value: fmt.Sprint(c.Value(name)), Origin: FromDefault, Where: "--" + name}
+	return Setting{
+		Name:   name,
+		Value:  fmt.Sprint(c.Value(name)),
+		Origin: FromDefault,
+		Where:  "--" + name,
+	}
 }
 
 // checkArgs counts args against a usage like "KEY VALUE" or "NAME...".
@@ -185,7 +216,8 @@ func (s *Settings) Warnings() []string {
 	}
 	for _, x := range s.All {
 		for _, value := range x.overridden {
-			warnings = append(warnings, fmt.Sprintf("%s is given more than once: %q is ignored, and %q is used", x.Where, value, x.Value))
+			warnings = append(warnings, fmt.Sprintf("%s is given more than once: %q is ignored, and %q is used",
+				x.Where, value, x.Value))
 		}
 	}
 	return warnings
@@ -217,7 +249,8 @@ func (s *Settings) On(name string) bool {
 		s.Invalid(x, "%q is neither true nor false", x.Value)
 	}
 	if v && slices.Contains(dangerous, name) && s.Inherited(x) {
-		s.Invalid(x, "--%s is dangerous and is not taken from the environment: unset it there, and give the flag if you mean it", name)
+		s.Invalid(x, "--%s is dangerous and is not taken from the environment: unset it there, and give the flag if you mean it",
+			name)
 		return false
 	}
 	return v
@@ -247,7 +280,8 @@ func (s *Settings) Duration(name string, lo, hi time.Duration) time.Duration {
 	x := s.Find(name)
 	v, ok := textutil.ParseDuration(x.Value)
 	if !ok || v < lo || v > hi {
-		s.Invalid(x, "%q is not a duration from %s to %s (like 250ms, 10s or 30d)", x.Value, textutil.FormatDuration(lo), textutil.FormatDuration(hi))
+		s.Invalid(x, "%q is not a duration from %s to %s (like 250ms, 10s or 30d)",
+			x.Value, textutil.FormatDuration(lo), textutil.FormatDuration(hi))
 	}
 	return v
 }

@@ -12,9 +12,24 @@ import (
 
 // synonyms are what other stores and tools call our commands.
 var synonyms = map[string]string{
-	"list": "scan", "ls": "scan", "keys": "scan", "rm": "del", "remove": "del", "set": "put", "read": "get", "write": "put",
-	"start": "serve", "run": "serve", "server": "serve", "init": "cert", "verify": "offline",
-	"tenant": "keyspace", "tenants": "keyspace", "namespace": "keyspace", "node": "member", "nodes": "member",
+	"list":      "scan",
+	"ls":        "scan",
+	"keys":      "scan",
+	"rm":        "del",
+	"remove":    "del",
+	"set":       "put",
+	"read":      "get",
+	"write":     "put",
+	"start":     "serve",
+	"run":       "serve",
+	"server":    "serve",
+	"init":      "cert",
+	"verify":    "offline",
+	"tenant":    "keyspace",
+	"tenants":   "keyspace",
+	"namespace": "keyspace",
+	"node":      "member",
+	"nodes":     "member",
 }
 
 // nearest returns the known word that given is a synonym or a typo for, or "".
@@ -41,9 +56,11 @@ func (v Invocation) flagHint(name string, args []string) string {
 	if verb, isKV := strings.CutPrefix(v.path(), "kv "); isKV {
 		twin := findCommand(v.app, []string{"etcd", verb})
 		if len(twin.rest) == 0 && flagNamed(twin.cmd.Flags, name) != nil {
-			return fmt.Sprintf("this command uses the plain store; for the keys of a keyspace: flotilla etcd %s --%s", verb, name)
+			return fmt.Sprintf("this command uses the plain store; for the keys of a keyspace: flotilla etcd %s --%s",
+				verb, name)
 		}
 	}
+
 	var table equivalents
 	switch {
 	case slices.Contains(known, nodeFlag) || v.path() == "dev":
@@ -57,6 +74,7 @@ func (v Invocation) flagHint(name string, args []string) string {
 		}
 		return hint
 	}
+
 	if s := nearest(name, known); s != "" {
 		return "did you mean --" + s + "?"
 	}
@@ -97,12 +115,14 @@ func (v Invocation) unknownCommand(commands []*cli.Command, words []string) erro
 	case strings.HasPrefix(name, "-"):
 		return v.flagBeforeCommand(commands, words)
 	}
+
 	fail := func(hint string) error {
 		return Usagef("%s", hint)("unknown command %q", strings.Join(append(path, name), " "))
 	}
 	if hint := etcdctlCommand(path, words); hint != "" {
 		return fail(hint)
 	}
+
 	var known, shown []string
 	for _, group := range commandGroups(v.app, v.path(), commands) {
 		for _, c := range group.items {
@@ -115,6 +135,7 @@ func (v Invocation) unknownCommand(commands []*cli.Command, words []string) erro
 			}
 		}
 	}
+
 	if s := nearest(name, known); s != "" {
 		return fail("did you mean flotilla " + strings.Join(append(path, s), " ") + "?")
 	}
@@ -130,7 +151,8 @@ func (v Invocation) flagBeforeCommand(commands []*cli.Command, words []string) e
 		hint = "flags follow the subcommand: flotilla " + call + " " + words[0] + " ..."
 		place = "subcommand"
 	}
-	if serve := v.app.Command("serve"); serve != nil && (v.cmd == nil || v.path() == "etcd") { // flotilla was put in etcd's place
+	// flotilla was put in etcd's place
+	if serve := v.app.Command("serve"); serve != nil && (v.cmd == nil || v.path() == "etcd") {
 		answers := etcdServerFlags.answerAll(flagsIn(words), flagNames(serve.Flags), withDashes)
 		if answers != "" {
 			hint = "start a node with: flotilla serve\n" + answers

@@ -20,5 +20,7 @@ func (e *UsageError) Unwrap() error { return e.Err }
 //	Usagef("check --config")("%s is empty", path)
 func Usagef(hint string, hintArgs ...any) func(format string, args ...any) error {
 	h := fmt.Sprintf(hint, hintArgs...)
-	return func(format string, args ...any) error { return &UsageError{fmt.Errorf(format, args...), h} }
+	return func(format string, args ...any) error {
+		return &UsageError{fmt.Errorf(format, args...), h}
+	}
 }

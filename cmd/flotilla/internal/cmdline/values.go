@@ -15,7 +15,8 @@ func (s *Settings) Bytes(name string, lo, hi int64) int64 {
 	x := s.Find(name)
 	v, ok := textutil.ParseSize(strings.TrimSuffix(x.Value, "/s"))
 	if !ok || v < lo || v > hi {
-		s.Invalid(x, "%q is not a size from %s to %s (like 256KiB, 64MiB or 100MB)", x.Value, textutil.FormatSize(lo), textutil.FormatSize(hi))
+		s.Invalid(x, "%q is not a size from %s to %s (like 256KiB, 64MiB or 100MB)",
+			x.Value, textutil.FormatSize(lo), textutil.FormatSize(hi))
 		return lo
 	}
 	return v

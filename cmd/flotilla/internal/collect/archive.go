@@ -45,7 +45,15 @@ type archive struct {
 
 func newArchive(w io.Writer, program string) *archive {
 	zip := gzip.NewWriter(w)
-	return &archive{zip: zip, tar: tar.NewWriter(zip), manifest: Manifest{Time: time.Now().UTC().Truncate(time.Second), Program: program, Missing: []Gap{}}}
+	return &archive{
+		zip: zip,
+		tar: tar.NewWriter(zip),
+		manifest: Manifest{
+			Time:    time.Now().UTC().Truncate(time.Second),
+			Program: program,
+			Missing: []Gap{},
+		},
+	}
 }
 
 // Name returns the name of the folder in an archive of this time.
@@ -81,11 +89,18 @@ func (a *archive) add(name string, read func() ([]byte, error)) {
 		a.manifest.Missing = append(a.manifest.Missing, Gap{name, bundle.Redact(err.Error())})
 		return
 	}
+
 	indented := new(bytes.Buffer)
 	if strings.HasSuffix(name, ".json") && json.Indent(indented, content, "", " ") == nil {
 		content = indented.Bytes()
 	}
-	header := tar.Header{Name: Name(a.manifest.Time) + "/" + name, Mode: 0o600, Size: int64(len(content)), ModTime: a.manifest.Time}
+
+	header := tar.Header{
+		Name:    Name(a.manifest.Time) + "/" + name,
+		Mode:    0o600,
+		Size:    int64(len(content)),
+		ModTime: a.manifest.Time,
+	}
 	a.err = cmp.Or(a.err, a.tar.WriteHeader(&header))
 	if a.err == nil {
 		_, a.err = a.tar.Write(content)
@@ -96,7 +111,9 @@ func (a *archive) add(name string, read func() ([]byte, error)) {
 // close must follow all other calls.
 func (a *archive) close() (Manifest, error) {
 	slices.Sort(a.manifest.Files)
-	slices.SortFunc(a.manifest.Missing, func(x, y Gap) int { return strings.Compare(x.What, y.What) })
+	slices.SortFunc(a.manifest.Missing, func(x, y Gap) int {
+		return strings.Compare(x.What, y.What)
+	})
 	a.addJSON("manifest.json", a.manifest)
 	return a.manifest, cmp.Or(a.err, a.tar.Close(), a.zip.Close())
 }

@@ -63,11 +63,13 @@ func Bundle(ctx context.Context, w io.Writer, o Options) (Manifest, error) {
 	for _, addr := range o.Endpoints {
 		endpoints = append(endpoints, ops.BundleNode{Address: addr})
 	}
+
 	first := c.connectAll(ctx, endpoints)
 	defer closeAll(first)
 	if err := refusal(first); err != nil {
 		return Manifest{}, err
 	}
+
 	nodes, remaining := c.identify(first)
 	others := c.connectAll(ctx, remaining)
 	defer closeAll(others)
@@ -77,6 +79,7 @@ func Bundle(ctx context.Context, w io.Writer, o Options) (Manifest, error) {
 	for _, n := range nodes {
 		asking.Go(func() { c.node(ctx, n, nodes) })
 	}
+
 	asking.Wait()
 	if err := ctx.Err(); err != nil {
 		return Manifest{}, err
@@ -129,7 +132,9 @@ func refusal(endpoints []*nodeConn) error {
 	if slices.ContainsFunc(endpoints, func(n *nodeConn) bool { return n.err == nil }) {
 		return nil
 	}
-	i := slices.IndexFunc(endpoints, func(n *nodeConn) bool { return errors.Is(n.err, client.ErrAuth) })
+	i := slices.IndexFunc(endpoints, func(n *nodeConn) bool {
+		return errors.Is(n.err, client.ErrAuth)
+	})
 	if i >= 0 {
 		return endpoints[i].err
 	}
@@ -159,8 +164,11 @@ func (c collector) identify(endpoints []*nodeConn) (nodes []*nodeConn, remaining
 			nodes = append(nodes, n)
 		}
 	}
+
 	for _, id := range slices.Sorted(maps.Keys(known)) {
-		silent := slices.IndexFunc(endpoints, func(n *nodeConn) bool { return n.ID == wire.NoNode && n.Address == known[id] })
+		silent := slices.IndexFunc(endpoints, func(n *nodeConn) bool {
+			return n.ID == wire.NoNode && n.Address == known[id]
+		})
 		switch {
 		case slices.ContainsFunc(nodes, func(n *nodeConn) bool { return n.ID == id }):
 		case silent >= 0: // it is not waited for a second time
@@ -169,6 +177,7 @@ func (c collector) identify(endpoints []*nodeConn) (nodes []*nodeConn, remaining
 			remaining = append(remaining, ops.BundleNode{ID: id, Address: known[id]})
 		}
 	}
+
 	for _, n := range endpoints {
 		if n.ID == wire.NoNode {
 			c.addMissing("endpoint "+n.Address, n.err)
@@ -210,6 +219,7 @@ func (c collector) node(ctx context.Context, n *nodeConn, peers []*nodeConn) {
 		c.oldNode(ctx, folder, n)
 		return
 	}
+
 	if i := slices.IndexFunc(peers, func(p *nodeConn) bool { return p.err == nil }); err != nil && i >= 0 {
 		via = peers[i].client
 		index, err = c.ask(ctx, via, ops.BundleRequest{Node: n.ID})
@@ -221,10 +231,16 @@ func (c collector) node(ctx context.Context, n *nodeConn, peers []*nodeConn) {
 		c.addMissing(folder, err)
 		return
 	}
-	files := slices.DeleteFunc(index.Files, func(name string) bool { return name == "status.json" && n.status != nil })
+
+	files := slices.DeleteFunc(index.Files, func(name string) bool {
+		return name == "status.json" && n.status != nil
+	})
 	c.fetch(ctx, via, folder, files, ops.BundleRequest{Node: n.ID})
 	if c.Profile > 0 { // afterwards, or the profile would show the making of the bundle
-		c.fetch(ctx, via, folder, index.Recordings, ops.BundleRequest{Node: n.ID, ProfileMS: uint32(c.Profile.Milliseconds())})
+		c.fetch(ctx, via, folder, index.Recordings, ops.BundleRequest{
+			Node:      n.ID,
+			ProfileMS: uint32(c.Profile.Milliseconds()),
+		})
 	}
 }
 
@@ -270,7 +286,12 @@ func (c collector) download(ctx context.Context, via ops.Sender, q ops.BundleReq
 			return nil, errors.New("the node sends parts without an end")
 		}
 		var err error
-		f, err = c.ask(ctx, via, ops.BundleRequest{Node: q.Node, File: q.File, Handle: f.Handle, Offset: uint32(len(packed))})
+		f, err = c.ask(ctx, via, ops.BundleRequest{
+			Node:   q.Node,
+			File:   q.File,
+			Handle: f.Handle,
+			Offset: uint32(len(packed)),
+		})
 		if err != nil {
 			return nil, err
 		}

@@ -62,7 +62,13 @@ func TestABundleHasNoKeysValuesOrSecrets(t *testing.T) {
 	must(pb.NewKVClient(conn).Put(t.Context(), &pb.PutRequest{Key: []byte(canary + "/key"), Value: []byte(canary)}))
 	must(pb.NewAuthClient(conn).UserAdd(t.Context(), &pb.AuthUserAddRequest{Name: "u", Password: canary}))
 	_ = guard.Do(c.Create("default"), "a test", func() error { panic("bad key " + canary) })
-	guard.Log.Warn("no backup", "error", errors.New("https://me:"+canary+"@s3.test/b?signature="+canary), "token", canary)
+	guard.Log.Warn(
+		"no backup",
+		"error",
+		errors.New("https://me:"+canary+"@s3.test/b?signature="+canary),
+		"token",
+		canary,
+	)
 	log := string(must(os.ReadFile(logged.Name())))
 	if !strings.Contains(log, canary+"/key") || !strings.Contains(log, "bad key "+canary) {
 		t.Fatalf("the canaries are not in the node's own log:\n%s", log)
@@ -72,27 +78,47 @@ func TestABundleHasNoKeysValuesOrSecrets(t *testing.T) {
 	as := func(rights pki.Rights) (collect.Manifest, error) {
 		cfg := c.NativeConfig(1, rights)
 		defer cfg.Conn.Close()
-		return collect.Bundle(t.Context(), &archive, collect.Options{Endpoints: cfg.Endpoints, TLS: cfg.TLS, Timeout: time.Minute, Profile: time.Millisecond})
+		return collect.Bundle(t.Context(), &archive, collect.Options{
+			Endpoints: cfg.Endpoints,
+			TLS:       cfg.TLS,
+			Timeout:   time.Minute,
+			Profile:   time.Millisecond,
+		})
 	}
 	_, err := as(pki.Rights{Scope: pki.ScopeCluster, ReadOnly: true})
 	if !errors.Is(err, client.ErrAuth) || archive.Len() > 0 {
 		t.Errorf("a read-only certificate gets %d bytes and %v", archive.Len(), err)
 	}
+
 	if m, err := as(pki.AllRights()); err != nil || len(m.Missing) > 0 {
 		t.Fatal(m.Missing, err)
 	}
 	files := unpack(&archive)
 	for name, want := range map[string]string{
-		"manifest.json": "node-1/mutex.pprof", "status.json": "a test panicked", "node-1/status.json": "a test panicked",
-		"node-1/log.json": "slow request", "node-1/events.json": "leads group", "node-1/settings.json": "replication",
-		"node-1/metrics.txt": "flotilla_panics_total 1", "node-1/goroutines.txt": "multiraft", "node-1/heap.pprof": "inuse_space", "node-1/cpu.pprof": "cpu",
+		"manifest.json":         "node-1/mutex.pprof",
+		"status.json":           "a test panicked",
+		"node-1/status.json":    "a test panicked",
+		"node-1/log.json":       "slow request",
+		"node-1/events.json":    "leads group",
+		"node-1/settings.json":  "replication",
+		"node-1/metrics.txt":    "flotilla_panics_total 1",
+		"node-1/goroutines.txt": "multiraft",
+		"node-1/heap.pprof":     "inuse_space",
+		"node-1/cpu.pprof":      "cpu",
 	} {
 		if !strings.Contains(files[name], want) {
 			t.Errorf("%s lacks %q", name, want)
 		}
 	}
+
 	for name, content := range files {
-		for _, secret := range []string{canary, hex.EncodeToString([]byte(canary)), base64.StdEncoding.EncodeToString([]byte(canary)), "PRIVATE KEY", "$2a$"} {
+		for _, secret := range []string{
+			canary,
+			hex.EncodeToString([]byte(canary)),
+			base64.StdEncoding.EncodeToString([]byte(canary)),
+			"PRIVATE KEY",
+			"$2a$",
+		} {
 			if strings.Contains(content, secret) {
 				t.Errorf("%s has %s", name, secret)
 			}
@@ -113,6 +139,7 @@ func TestANodeAnswersForItsPeersAndWithoutGroup0(t *testing.T) {
 		if f := ask(2); f.Node != 2 || len(f.Gzip) == 0 {
 			t.Errorf("through a peer: %+v", f)
 		}
+
 		c.Kill(2)
 		c.Kill(1)
 		c.Restart(1)

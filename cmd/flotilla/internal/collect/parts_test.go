@@ -27,10 +27,16 @@ func TestAFileLargerThanAReplyArrivesThroughAPeer(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer via.Close()
-		packed, err := collector{Options: Options{Timeout: time.Minute}}.download(t.Context(), via, ops.BundleRequest{Node: 2, File: "noise.json"})
+
+		packed, err := collector{Options: Options{Timeout: time.Minute}}.download(
+			t.Context(),
+			via,
+			ops.BundleRequest{Node: 2, File: "noise.json"},
+		)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		var got []byte
 		z, err := gzip.NewReader(bytes.NewReader(packed))
 		if err != nil || json.NewDecoder(z).Decode(&got) != nil || !bytes.Equal(got, noise) {

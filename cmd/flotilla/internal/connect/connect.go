@@ -51,7 +51,12 @@ type Connection struct {
 }
 
 // WithClient connects, runs fn within the timeout, and closes.
-func WithClient(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, fn func(context.Context, Connection) error) error {
+func WithClient(
+	ctx context.Context,
+	sh *shell.Shell,
+	s *cmdline.Settings,
+	fn func(context.Context, Connection) error,
+) error {
 	return WithEndpoints(ctx, sh, s, func(ctx context.Context, c Connection, cfg client.Config) (err error) {
 		c.Client, err = client.Dial(ctx, cfg)
 		if err != nil {
@@ -69,21 +74,29 @@ func (c Connection) OperationContext() (context.Context, context.CancelFunc) {
 
 // WithEndpoints runs fn within the timeout, with a connection that has no client yet. Earlier errors in the settings are
 // reported first. SIGINT and SIGTERM end the context.
-func WithEndpoints(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, fn func(context.Context, Connection, client.Config) error) error {
+func WithEndpoints(
+	ctx context.Context,
+	sh *shell.Shell,
+	s *cmdline.Settings,
+	fn func(context.Context, Connection, client.Config) error,
+) error {
 	c := Connection{Mode: shell.ReadOutput(s, sh), Timeout: s.Duration("timeout", time.Millisecond, time.Hour)}
 	endpoints := s.Addresses("endpoints")
 	dir := s.Text("tls-dir")
 	if err := s.Err(); err != nil {
 		return err
 	}
+
 	endpoints, dir, err := findCluster(endpoints, dir)
 	if err != nil {
 		return err
 	}
+
 	credentials, err := pki.LoadClient(dir, "")
 	if err != nil {
 		return err
 	}
+
 	ctx, stop := shell.UntilSignal(ctx)
 	defer stop()
 	c.BaseCtx = ctx
@@ -147,10 +160,15 @@ func (c Connection) WarnUnconfirmed(sh *shell.Shell) {
 	ctx, cancel := c.OperationContext()
 	defer cancel()
 	switch r, err := ops.Confirm.Call(ctx, c, ops.None{}); {
-	case errors.Is(err, client.ErrUsage): // the nodes are older than 0.4, and stop by themselves when they are cut off
+	case errors.Is(err, client.ErrUsage):
+		// the nodes are older than 0.4, and stop by themselves when they are cut off
 	case err != nil:
-		sh.PrintNotes([]string{"warning: no node has confirmed this (" + escape.Line(err.Error()) + "): run `flotilla cluster confirm`"})
+		sh.PrintNotes([]string{
+			"warning: no node has confirmed this (" + escape.Line(err.Error()) + "): run `flotilla cluster confirm`",
+		})
 	case len(r.Unconfirmed) > 0:
-		sh.PrintNotes([]string{"warning: not confirmed by " + survey.Names("node", r.Unconfirmed) + "; " + UnconfirmedHint})
+		sh.PrintNotes([]string{
+			"warning: not confirmed by " + survey.Names("node", r.Unconfirmed) + "; " + UnconfirmedHint,
+		})
 	}
 }

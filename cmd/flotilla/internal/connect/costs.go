@@ -58,6 +58,7 @@ func ShrinkCosts(st *client.Status, groups []client.GroupStatus, left int) (cost
 			}
 		}
 	}
+
 	for _, has := range slices.Sorted(maps.Keys(count)) {
 		who := shell.Plural(count[has], "group")
 		if len(names[has]) > 0 {
@@ -89,12 +90,14 @@ func (c Connection) ContentCosts(verb string, names ...string) []string {
 				unreported = append(unreported, k.Name)
 			}
 		}
+
 		if bytes > 0 {
 			costs = append(costs, fmt.Sprintf("this %s %s, %s with their history, in %s",
 				verb, shell.Plural(keys, "key"), progress.Size(bytes), survey.Names("keyspace", measured)))
 		}
 		if len(unreported) > 0 {
-			costs = append(costs, fmt.Sprintf("this %s all of %s, whose size no replica has reported", verb, survey.Names("keyspace", unreported)))
+			costs = append(costs, fmt.Sprintf("this %s all of %s, whose size no replica has reported",
+				verb, survey.Names("keyspace", unreported)))
 		}
 		return costs
 	})
@@ -106,10 +109,15 @@ func linkCosts(k protocol.KeyspaceStatus) []string {
 	case k.Link == nil:
 		return nil
 	case k.Link.State == linkwire.Switched.String():
-		return []string{fmt.Sprintf("keyspace %s has switched: its source lacks the writes after revision %d, and its fence is not lifted",
-			k.Name, k.Link.FinalRevision)}
+		return []string{
+			fmt.Sprintf("keyspace %s has switched: its source lacks the writes after revision %d, and its fence is not lifted",
+				k.Name, k.Link.FinalRevision),
+		}
 	case k.Link.State == linkwire.Switching.String():
-		return []string{fmt.Sprintf("keyspace %s is switching: its source may stay fenced until you run 'etcdctl alarm disarm' there", k.Name)}
+		return []string{
+			fmt.Sprintf("keyspace %s is switching: its source may stay fenced until you run 'etcdctl alarm disarm' there",
+				k.Name),
+		}
 	}
 	return []string{fmt.Sprintf("keyspace %s stops following its source, which keeps its data", k.Name)}
 }

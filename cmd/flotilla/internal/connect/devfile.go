@@ -47,9 +47,12 @@ func ReadDevFile() (DevFile, bool, error) {
 	if err != nil {
 		return d, false, cmdline.Usagef("remove it, or give --endpoints and --tls-dir")("%s: %w", devFileName, err)
 	}
+
 	if !d.running() {
 		return d, false, exit.Named(
-			exit.Unavailable, "dev_gone", fmt.Errorf("the flotilla dev that %s names (process %d) is gone", devFileName, d.PID),
+			exit.Unavailable,
+			"dev_gone",
+			fmt.Errorf("the flotilla dev that %s names (process %d) is gone", devFileName, d.PID),
 			"start it again: flotilla dev; for another cluster give --endpoints and --tls-dir",
 		)
 	}
@@ -63,7 +66,8 @@ func (d DevFile) running() bool {
 
 // Write stores d atomically. If another dev runs in this directory, its file stays and holder is its process id.
 func (d DevFile) Write() (holder int, err error) {
-	if other, found, _ := ReadDevFile(); found && other.PID > 0 && other.PID != os.Getpid() { // in a container, each start has the same id
+	// in a container, each start has the same id
+	if other, found, _ := ReadDevFile(); found && other.PID > 0 && other.PID != os.Getpid() {
 		return other.PID, nil
 	}
 	d.PID = os.Getpid()

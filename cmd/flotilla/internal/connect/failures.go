@@ -19,6 +19,7 @@ func GroupFailures(failures []error) (kept []error) {
 			same[e.Message] = append(same[e.Message], e.Key)
 		}
 	}
+
 	for _, err := range failures {
 		switch e, ok := errors.AsType[*client.Error](err); {
 		case !ok || len(same[e.Message]) == 1:
@@ -36,7 +37,8 @@ func GroupFailures(failures []error) (kept []error) {
 // Severity ranks the failures of eachKeyspace.
 func Severity(err error) int {
 	switch {
-	case errors.Is(err, client.ErrNotFound), errors.Is(err, client.ErrPrecondition) && !exit.HasCause[*wire.Error](err): // that type is about the cluster, not the name
+	case errors.Is(err, client.ErrNotFound), errors.Is(err, client.ErrPrecondition) && !exit.HasCause[*wire.Error](err):
+		// that type is about the cluster, not the name
 		return 0
 	case errors.Is(err, client.ErrOutcomeUnknown):
 		return 2

@@ -17,13 +17,18 @@ func (c Connection) BackupOf(name string) (found ops.BackupCopy, warning []strin
 		review.Error = err.Error()
 	}
 	if review.Error != "" {
-		return found, []string{"the backup may have later writes of keyspace " + name + ", but cannot be compared: " + review.Error}
+		return found, []string{
+			"the backup may have later writes of keyspace " + name + ", but cannot be compared: " + review.Error,
+		}
 	}
 	if len(review.Keyspaces) > 0 {
 		found = review.Keyspaces[0]
 	}
+
 	if found.Ahead {
-		warning = []string{found.Describe() + "; 'flotilla keyspace restore " + name + " --life " + found.Life + "' takes those"}
+		warning = []string{
+			found.Describe() + "; 'flotilla keyspace restore " + name + " --life " + found.Life + "' takes those",
+		}
 	}
 	return found, warning
 }

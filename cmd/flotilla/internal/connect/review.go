@@ -24,7 +24,8 @@ func (c Connection) Review(review Reviewer, f declared.File) *declared.Plan {
 	switch {
 	case err == nil:
 		return plan
-	case errors.Is(err, declared.ErrInvalid), errors.Is(err, client.ErrUsage) && !f.MayCost(): // the request will fail, or the nodes are older than 0.4
+	case errors.Is(err, declared.ErrInvalid), errors.Is(err, client.ErrUsage) && !f.MayCost():
+		// the request will fail, or the nodes are older than 0.4
 		return new(declared.Plan)
 	case f.MayCost(): // so a person is asked
 		return &declared.Plan{Costs: UnknownCost(err)}
@@ -35,12 +36,17 @@ func (c Connection) Review(review Reviewer, f declared.File) *declared.Plan {
 // LossOf returns what a plan gives up. Notices alone are no reason to ask.
 func LossOf(plan *declared.Plan, question string, yes bool) shell.Loss {
 	return shell.Loss{
-		Question: question, Costs: slices.Concat(plan.Costs, plan.Notices), Rights: plan.Rights, Yes: yes || len(plan.Costs)+len(plan.Rights) == 0,
+		Question: question,
+		Costs:    slices.Concat(plan.Costs, plan.Notices),
+		Rights:   plan.Rights,
+		Yes:      yes || len(plan.Costs)+len(plan.Rights) == 0,
 	}
 }
 
 // WarnAfter returns the loss of a command that has no --yes. It never asks, and warns once the change is made.
-func WarnAfter(plan *declared.Plan) shell.Loss { return shell.Loss{Costs: plan.Warnings(), Yes: true} }
+func WarnAfter(plan *declared.Plan) shell.Loss {
+	return shell.Loss{Costs: plan.Warnings(), Yes: true}
+}
 
 // ChangeSetting reviews, confirms and sets a setting of a keyspace, or of the cluster if keyspace is empty.
 func (c Connection) ChangeSetting(sh *shell.Shell, keyspace, name, value string, yes bool) error {

@@ -26,11 +26,17 @@ func EtcdCommand(sh *shell.Shell) *cli.Command {
 	const once = "how long to try, a `DURATION`"
 	prefix := cmdline.Toggle("prefix", "take every key that begins with KEY ('' for all)")
 	return &cli.Command{
-		Name: "etcd", Usage: "write, read and watch the keys of a keyspace; for transactions, locks and passwords use etcdctl",
+		Name:  "etcd",
+		Usage: "write, read and watch the keys of a keyspace; for transactions, locks and passwords use etcdctl",
 		Subcommands: []*cli.Command{
 			{
-				Name: "put", ArgsUsage: "KEY VALUE", Usage: "set KEY to VALUE; - reads it from stdin",
-				Flags: etcdclient.Flags(once, cmdline.Text("lease", "", "delete the key when the lease with this `ID` ends")), Action: sh.Action(etcdPut),
+				Name:      "put",
+				ArgsUsage: "KEY VALUE",
+				Usage:     "set KEY to VALUE; - reads it from stdin",
+				Flags: etcdclient.Flags(once, cmdline.Text(
+					"lease", "", "delete the key when the lease with this `ID` ends",
+				)),
+				Action: sh.Action(etcdPut),
 			},
 			{
 				Name: "get", ArgsUsage: "KEY", Usage: "read KEY; -o raw writes the bytes alone",
@@ -78,26 +84,37 @@ func etcdPut(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	if s.Given("lease") {
 		request.Lease = int64(readLeaseID(s, s.Text("lease")))
 	}
+
 	return etcdclient.WithKeyspace(ctx, sh, s, func(ctx context.Context, k *etcdclient.Client) error {
 		r, err := etcdclient.Write(ctx, k, pb.NewKVClient, pb.KVClient.Put, request)
 		if err != nil {
 			return err
 		}
 		revision := r.GetHeader().GetRevision()
-		return sh.ShowDone(k.Mode, fmt.Sprintf("%s: revision %d in keyspace %s", printable(request.Key), revision, k.Name), struct {
-			keyJSON
-			Revision int64  `json:"revision"`
-			Keyspace string `json:"keyspace"`
-		}{keyAsJSON(request.Key), revision, k.Name})
+		return sh.ShowDone(
+			k.Mode,
+			fmt.Sprintf("%s: revision %d in keyspace %s", printable(request.Key), revision, k.Name),
+			struct {
+				keyJSON
+				Revision int64  `json:"revision"`
+				Keyspace string `json:"keyspace"`
+			}{keyAsJSON(request.Key), revision, k.Name},
+		)
 	})
 }
 
 func etcdGet(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	keys := readKeyRange(s)
-	request := &pb.RangeRequest{Key: keys.Key, RangeEnd: keys.End, Revision: readRevision(s), Limit: etcdPageKeys}
+	request := &pb.RangeRequest{
+		Key:      keys.Key,
+		RangeEnd: keys.End,
+		Revision: readRevision(s),
+		Limit:    etcdPageKeys,
+	}
 	if keys.End != nil && s.Text("output") == "raw" {
 		s.Invalid(s.Find("output"), "raw is for one key, not for --prefix")
 	}
+
 	return etcdclient.WithKeyspace(ctx, sh, s, func(ctx context.Context, k *etcdclient.Client) error {
 		if keys.End != nil {
 			return etcdList(ctx, sh, k, request)
@@ -124,9 +141,15 @@ func etcdList(ctx context.Context, sh *shell.Shell, k *etcdclient.Client, reques
 		if err != nil {
 			return err
 		}
+
 		for _, pair := range page.Kvs {
 			if k.Mode != "json" {
-				t.Row(printable(pair.Key), printable(pair.Value), pair.ModRevision, shell.OrDash(leaseID(pair.Lease).String()))
+				t.Row(
+					printable(pair.Key),
+					printable(pair.Value),
+					pair.ModRevision,
+					shell.OrDash(leaseID(pair.Lease).String()),
+				)
 			} else if err := shell.PrintJSON(sh.Out, pairAsJSON(pair)); err != nil {
 				return err
 			}
@@ -134,11 +157,13 @@ func etcdList(ctx context.Context, sh *shell.Shell, k *etcdclient.Client, reques
 		if !page.More || len(page.Kvs) == 0 {
 			break
 		}
+
 		request.Key = append(page.Kvs[len(page.Kvs)-1].Key, 0)
 		if request.Revision == 0 {
 			request.Revision = page.GetHeader().GetRevision()
 		}
 	}
+
 	if k.Mode == "json" {
 		return nil
 	}
@@ -154,12 +179,25 @@ func etcdDel(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 			l.Strict = true
 		}
 		if keys.End != nil && sh.Interactive && !yes { // a script finds the number in the result
-			found, err := etcdclient.Read(ctx, k, pb.NewKVClient, pb.KVClient.Range, &pb.RangeRequest{Key: keys.Key, RangeEnd: keys.End, CountOnly: true})
+			found, err := etcdclient.Read(
+				ctx,
+				k,
+				pb.NewKVClient,
+				pb.KVClient.Range,
+				&pb.RangeRequest{Key: keys.Key, RangeEnd: keys.End, CountOnly: true},
+			)
 			l.Costs = keyCosts(k, found.GetCount(), err)
 		}
+
 		var r *pb.DeleteRangeResponse
 		err := sh.ConfirmAndRun(ctx, l, func() (err error) {
-			r, err = etcdclient.Write(ctx, k, pb.NewKVClient, pb.KVClient.DeleteRange, &pb.DeleteRangeRequest{Key: keys.Key, RangeEnd: keys.End})
+			r, err = etcdclient.Write(
+				ctx,
+				k,
+				pb.NewKVClient,
+				pb.KVClient.DeleteRange,
+				&pb.DeleteRangeRequest{Key: keys.Key, RangeEnd: keys.End},
+			)
 			return err
 		})
 		switch {
@@ -168,11 +206,13 @@ func etcdDel(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 		case r.Deleted == 0 && keys.End == nil:
 			return k.NoSuchKey(keys.Key)
 		}
+
 		key, revision := []byte(s.Args[0]), r.GetHeader().GetRevision()
 		message := fmt.Sprintf("%s: deleted at revision %d", printable(key), revision)
 		if keys.End != nil {
 			message = fmt.Sprintf("keys that begin with %q: %d deleted at revision %d", key, r.Deleted, revision)
 		}
+
 		return sh.ShowDone(k.Mode, message, struct {
 			keyJSON
 			Count    int64 `json:"count"`
@@ -187,7 +227,9 @@ type keyJSON struct {
 	KeyEncoding string `json:"key_encoding,omitempty"`
 }
 
-func keyAsJSON(key []byte) keyJSON { return keyJSON{protocol.AsText(key), protocol.EncodingOf(key)} }
+func keyAsJSON(key []byte) keyJSON {
+	return keyJSON{protocol.AsText(key), protocol.EncodingOf(key)}
+}
 
 // pairJSON is a key of a keyspace with its value. Revision is that of its last change, which etcd calls mod_revision.
 type pairJSON struct {

@@ -27,12 +27,18 @@ func leaseCommand(sh *shell.Shell) *cli.Command {
 		Name: "lease", Usage: "manage leases, which delete their keys when they end",
 		Subcommands: []*cli.Command{
 			{
-				Name: "grant", ArgsUsage: "TTL", Usage: "make a lease that ends after TTL, in seconds or like 5m; -o raw prints its id alone",
-				Flags: etcdclient.Flags(once), Action: sh.Action(leaseGrant),
+				Name:      "grant",
+				ArgsUsage: "TTL",
+				Usage:     "make a lease that ends after TTL, in seconds or like 5m; -o raw prints its id alone",
+				Flags:     etcdclient.Flags(once),
+				Action:    sh.Action(leaseGrant),
 			},
 			{
-				Name: "keep-alive", ArgsUsage: "ID", Usage: "renew a lease again and again, until Ctrl-C",
-				Flags: etcdclient.Flags(etcdclient.StreamTimeoutHelp), Action: sh.Action(leaseKeepAlive),
+				Name:      "keep-alive",
+				ArgsUsage: "ID",
+				Usage:     "renew a lease again and again, until Ctrl-C",
+				Flags:     etcdclient.Flags(etcdclient.StreamTimeoutHelp),
+				Action:    sh.Action(leaseKeepAlive),
 			},
 			{
 				Name: "revoke", ArgsUsage: "ID", Usage: "end a lease now, and delete its keys",
@@ -91,14 +97,24 @@ func leaseGrant(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 		if k.Mode == "raw" {
 			return sh.ShowDone(k.Mode, id, nil)
 		}
-		return sh.ShowDone(k.Mode, fmt.Sprintf("lease %s is granted for %ds", id, r.TTL), leaseJSON{Lease: id, TTL: r.TTL})
+		return sh.ShowDone(
+			k.Mode,
+			fmt.Sprintf("lease %s is granted for %ds", id, r.TTL),
+			leaseJSON{Lease: id, TTL: r.TTL},
+		)
 	})
 }
 
 func leaseRevoke(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	id := readLeaseID(s, s.Args[0])
 	return etcdclient.WithKeyspace(ctx, sh, s, func(ctx context.Context, k *etcdclient.Client) error {
-		_, err := etcdclient.Write(ctx, k, pb.NewLeaseClient, pb.LeaseClient.LeaseRevoke, &pb.LeaseRevokeRequest{ID: int64(id)})
+		_, err := etcdclient.Write(
+			ctx,
+			k,
+			pb.NewLeaseClient,
+			pb.LeaseClient.LeaseRevoke,
+			&pb.LeaseRevokeRequest{ID: int64(id)},
+		)
 		if err != nil {
 			return err
 		}
@@ -116,7 +132,11 @@ func leaseKeepAlive(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 					return err
 				}
 				begun()
-				err = sh.Show(k.Mode, fmt.Sprintf("lease %s is renewed for %ds", id, ttl), leaseJSON{Lease: id.String(), TTL: ttl})
+				err = sh.Show(
+					k.Mode,
+					fmt.Sprintf("lease %s is renewed for %ds", id, ttl),
+					leaseJSON{Lease: id.String(), TTL: ttl},
+				)
 				if err != nil {
 					return err
 				}
@@ -136,7 +156,8 @@ func renewLease(ctx context.Context, conn *grpc.ClientConn, id leaseID, timeout 
 	if err != nil {
 		return 0, err
 	}
-	_ = stream.Send(&pb.LeaseKeepAliveRequest{ID: int64(id)}) // if the stream has failed, Recv says why
+	// if the stream has failed, Recv says why
+	_ = stream.Send(&pb.LeaseKeepAliveRequest{ID: int64(id)})
 	r, err := stream.Recv()
 	if err == nil && r.TTL <= 0 {
 		err = rpctypes.ErrGRPCLeaseNotFound

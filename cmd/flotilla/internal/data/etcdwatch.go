@@ -42,8 +42,15 @@ func (w *watcher) watchAt(ctx context.Context, conn *grpc.ClientConn, addr strin
 	if err != nil {
 		return err
 	}
-	create := &pb.WatchCreateRequest{Key: w.keys.Key, RangeEnd: w.keys.End, StartRevision: w.next, ProgressNotify: true}
-	_ = stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}}) // if it fails, Recv says why
+
+	create := &pb.WatchCreateRequest{
+		Key:            w.keys.Key,
+		RangeEnd:       w.keys.End,
+		StartRevision:  w.next,
+		ProgressNotify: true,
+	}
+	// if it fails, Recv says why
+	_ = stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}})
 	for {
 		r, err := stream.Recv()
 		switch {
@@ -51,20 +58,29 @@ func (w *watcher) watchAt(ctx context.Context, conn *grpc.ClientConn, addr strin
 			return err
 		case r.CompactRevision != 0:
 			return exit.Named(
-				exit.Precondition, "compacted", fmt.Errorf("revision %d is compacted: the history begins at %d", w.next, r.CompactRevision),
+				exit.Precondition,
+				"compacted",
+				fmt.Errorf("revision %d is compacted: the history begins at %d", w.next, r.CompactRevision),
 				fmt.Sprintf("read the keys again, or watch with --rev %d", r.CompactRevision),
 			)
 		case r.Canceled:
-			return exit.Named(exit.Unavailable, "canceled", fmt.Errorf("%s ended the watch: %s", addr, r.CancelReason), "")
+			return exit.Named(
+				exit.Unavailable,
+				"canceled",
+				fmt.Errorf("%s ended the watch: %s", addr, r.CancelReason),
+				"",
+			)
 		case r.Created:
 			if w.next == 0 {
 				w.next = r.GetHeader().GetRevision() + 1
 			}
 			begun()
 			fmt.Fprintf(w.sh.Err, "watching keyspace %s from revision %d at %s\n", w.keyspace.Name, w.next, addr)
-		case len(r.Events) == 0: // a progress notification, which keeps next ahead of compactions while the keys do not change
+		case len(r.Events) == 0:
+			// a progress notification, which keeps next ahead of compactions while the keys do not change
 			w.next = max(w.next, r.GetHeader().GetRevision()+1)
 		}
+
 		for _, e := range r.Events {
 			if err := w.print(e); err != nil {
 				return err

@@ -24,21 +24,35 @@ func KVCommand(sh *shell.Shell) *cli.Command {
 		"only if the key has revision `N`, which counts the writes of its group; 0: only if it does not exist")
 	consistency := cmdline.Text("consistency", "linearizable", "`LEVEL`: linearizable or stale")
 	return &cli.Command{
-		Name: "kv", Usage: "use the plain key-value store; it has no watches, and shares no keys with keyspaces",
+		Name:  "kv",
+		Usage: "use the plain key-value store; it has no watches, and shares no keys with keyspaces",
 		Subcommands: []*cli.Command{
 			{
-				Name: "put", Usage: "set KEY to VALUE; - reads it from stdin", ArgsUsage: "KEY VALUE",
-				Flags: connect.Flags(expect), Action: sh.Action(kvPut),
+				Name:      "put",
+				Usage:     "set KEY to VALUE; - reads it from stdin",
+				ArgsUsage: "KEY VALUE",
+				Flags:     connect.Flags(expect),
+				Action:    sh.Action(kvPut),
 			},
 			{
 				Name: "get", Usage: "read KEY; -o raw writes the bytes alone", ArgsUsage: "KEY",
 				Flags: connect.Flags(consistency), Action: sh.Action(kvGet),
 			},
-			{Name: "del", Usage: "delete KEY", ArgsUsage: "KEY", Flags: connect.Flags(expect), Action: sh.Action(kvDel)},
 			{
-				Name: "scan", Usage: "list the keys that begin with PREFIX ('' for all), in order over all groups", ArgsUsage: "PREFIX",
-				Flags: connect.FlagsWithTimeoutHelp("how long to try for each page of keys, a `DURATION`", cmdline.Text("limit", "0",
-					"`N` keys at most; 0: all"), consistency), Action: sh.Action(kvScan),
+				Name:      "del",
+				Usage:     "delete KEY",
+				ArgsUsage: "KEY",
+				Flags:     connect.Flags(expect),
+				Action:    sh.Action(kvDel),
+			},
+			{
+				Name:      "scan",
+				Usage:     "list the keys that begin with PREFIX ('' for all), in order over all groups",
+				ArgsUsage: "PREFIX",
+				Flags: connect.FlagsWithTimeoutHelp("how long to try for each page of keys, a `DURATION`",
+					cmdline.Text("limit", "0",
+						"`N` keys at most; 0: all"), consistency),
+				Action: sh.Action(kvScan),
 			},
 		},
 	}
@@ -46,7 +60,8 @@ func KVCommand(sh *shell.Shell) *cli.Command {
 
 // readExpectedRevision reads --expect-revision.
 func readExpectedRevision(s *cmdline.Settings) (client.Revision, bool) {
-	if x := s.Find("expect-revision"); x.Origin == cmdline.FromFlag && x.Value == "" { // often an unset variable
+	// often an unset variable
+	if x := s.Find("expect-revision"); x.Origin == cmdline.FromFlag && x.Value == "" {
 		s.Warn("--expect-revision is blank, so the write has no condition")
 	}
 	return client.Revision(s.Number("expect-revision", 0, math.MaxInt64)), s.Text("expect-revision") != ""
@@ -92,13 +107,18 @@ func kvPut(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 		if err != nil {
 			return err
 		}
-		return sh.ShowDone(c.Mode, fmt.Sprintf("%s: revision %d in group %d", printable(key), r.Revision, r.Group), struct {
-			Key         string          `json:"key"`
-			KeyEncoding string          `json:"key_encoding,omitempty"`
-			Revision    client.Revision `json:"revision"`
-			Group       uint64          `json:"group"`
-			Epoch       uint64          `json:"epoch"`
-		}{protocol.AsText(key), protocol.EncodingOf(key), r.Revision, uint64(r.Group), r.Epoch})
+
+		return sh.ShowDone(
+			c.Mode,
+			fmt.Sprintf("%s: revision %d in group %d", printable(key), r.Revision, r.Group),
+			struct {
+				Key         string          `json:"key"`
+				KeyEncoding string          `json:"key_encoding,omitempty"`
+				Revision    client.Revision `json:"revision"`
+				Group       uint64          `json:"group"`
+				Epoch       uint64          `json:"epoch"`
+			}{protocol.AsText(key), protocol.EncodingOf(key), r.Revision, uint64(r.Group), r.Epoch},
+		)
 	})
 }
 
@@ -159,6 +179,7 @@ func kvScan(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	if s.OneOf("consistency", "linearizable", "stale") == "stale" {
 		o.Consistency = protocol.Stale
 	}
+
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
 		o.PageTimeout = c.Timeout
 		t := shell.NewTable("key", "value", "revision", "group")
@@ -175,8 +196,12 @@ func kvScan(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 		if c.Mode == "json" {
 			return nil
 		}
+
 		if !t.HasRows() && sh.Terminal {
-			defer sh.PrintNotes([]string{"kv shares no keys with keyspaces; for those of a keyspace: flotilla etcd get " + escape.Word(s.Args[0]) + " --prefix"})
+			defer sh.PrintNotes([]string{
+				"kv shares no keys with keyspaces; for those of a keyspace: flotilla etcd get " +
+					escape.Word(s.Args[0]) + " --prefix",
+			})
 		}
 		return t.Print(sh.Out)
 	})
@@ -191,7 +216,10 @@ func itemJSON(i client.Item) any {
 		Encoding    string          `json:"encoding,omitempty"`
 		Revision    client.Revision `json:"revision"`
 		Group       uint64          `json:"group"`
-	}{protocol.AsText(i.Key), protocol.EncodingOf(i.Key), protocol.AsText(i.Value), protocol.EncodingOf(i.Value), i.Revision, uint64(i.Group)}
+	}{
+		protocol.AsText(i.Key), protocol.EncodingOf(i.Key), protocol.AsText(i.Value),
+		protocol.EncodingOf(i.Value), i.Revision, uint64(i.Group),
+	}
 }
 
 // printable is b for a terminal: control characters and broken text are quoted, letters of any script are not.

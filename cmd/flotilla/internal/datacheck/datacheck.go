@@ -70,6 +70,7 @@ func Verify(dir string, wait time.Duration, report func(Finding)) error {
 	default:
 		cluster, report = view.Identity.ClusterID, withKeyspaceNames(view, report)
 	}
+
 	if err := verifyStarts(filepath.Join(dir, starts.FileName), report); err != nil {
 		return err
 	}
@@ -83,11 +84,17 @@ func Verify(dir string, wait time.Duration, report func(Finding)) error {
 	if err != nil {
 		return err
 	}
+
 	if err := verifyKeyspaces(filepath.Join(dir, flotilla.KeyspaceDir), cluster, report); err != nil {
 		return err
 	}
 	return snapshotstream.VerifyDir(dir, func(f snapshotstream.Finding) {
-		report(Finding{Part: "snapshots", Group: &f.Group, Harmless: f.Harmless, Message: f.String()})
+		report(Finding{
+			Part:     "snapshots",
+			Group:    &f.Group,
+			Harmless: f.Harmless,
+			Message:  f.String(),
+		})
 	})
 }
 
@@ -111,11 +118,21 @@ func verifyKeyspaces(dir string, cluster wire.ClusterID, report func(Finding)) e
 	files, err := mvcc.Files(dir, cluster)
 	for _, f := range files {
 		if f.Aside {
-			report(Finding{Part: "keyspaces", Group: &f.Group, Harmless: true, Message: f.Path + " was set aside and is not in use"})
+			report(Finding{
+				Part:     "keyspaces",
+				Group:    &f.Group,
+				Harmless: true,
+				Message:  f.Path + " was set aside and is not in use",
+			})
 		} else if err := f.Verify(); errors.Is(err, flotilla.ErrDamaged) {
 			report(Finding{Part: "keyspaces", Group: &f.Group, Message: err.Error()})
 		} else if errors.Is(err, syscall.EIO) {
-			report(Finding{Part: "keyspaces", Group: &f.Group, Unreadable: true, Message: "unreadable, perhaps temporarily: " + err.Error()})
+			report(Finding{
+				Part:       "keyspaces",
+				Group:      &f.Group,
+				Unreadable: true,
+				Message:    "unreadable, perhaps temporarily: " + err.Error(),
+			})
 		} else if err != nil {
 			return err
 		}

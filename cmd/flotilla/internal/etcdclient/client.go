@@ -80,12 +80,15 @@ func Write[C, Q, R any](
 // Stream runs a watch or a keep-alive at one node after another, until it fails for good or ctx ends, which is no error. run calls
 // begun once it works. The timeout holds only until the first such call.
 func (k *Client) Stream(
-	ctx context.Context, sh *shell.Shell, run func(ctx context.Context, conn *grpc.ClientConn, addr string, begun func()) error,
+	ctx context.Context,
+	sh *shell.Shell,
+	run func(ctx context.Context, conn *grpc.ClientConn, addr string, begun func()) error,
 ) error {
 	trying, cancel := context.WithCancel(ctx)
 	defer cancel()
 	timeout := time.AfterFunc(k.timeout, cancel)
 	defer timeout.Stop()
+
 	err := k.atAnyNode(trying, func(n *Endpoint) error {
 		worked := false
 		err := run(requireLeader(trying), k.conn, n.Addr, func() {
@@ -123,11 +126,14 @@ func (k *Client) atAnyNode(ctx context.Context, call func(*Endpoint) error) erro
 		if !IsTransient(err) {
 			return classifyError(err)
 		}
+
 		if certErr := n.certErr.Load(); certErr != nil {
 			reasons[k.cursor] = certificateError{*certErr}
-		} else if ctx.Err() == nil || reasons[k.cursor] == nil { // a try that the timeout cut short says less than the one before
+		} else if ctx.Err() == nil || reasons[k.cursor] == nil {
+			// a try that the timeout cut short says less than the one before
 			reasons[k.cursor] = err
 		}
+
 		k.disconnect()
 		k.cursor = (k.cursor + 1) % len(k.nodes)
 		k.failures++
@@ -149,17 +155,24 @@ func (k *Client) probe(ctx context.Context, n *Endpoint) (err error) {
 			return err
 		}
 	}
+
 	ctx, cancel := context.WithTimeout(requireLeader(ctx), k.AttemptTimeout())
 	defer cancel()
 	r, err := pb.NewKVClient(k.conn).Range(ctx, &pb.RangeRequest{Key: []byte{0}, CountOnly: true})
 	if err != nil {
 		return err
 	}
+
 	// Revisions and lease ids of one keyspace mean nothing in another that has taken its name, as after a restart of dev.
 	id := r.GetHeader().GetClusterId()
 	if k.clusterID != 0 && id != k.clusterID {
 		err := fmt.Errorf("keyspace %s at %s is not the one with which this command began", k.Name, n.Addr)
-		return exit.Named(exit.Precondition, "other_keyspace", err, "it was created again, or the endpoints belong to several clusters")
+		return exit.Named(
+			exit.Precondition,
+			"other_keyspace",
+			err,
+			"it was created again, or the endpoints belong to several clusters",
+		)
 	}
 	k.clusterID = id
 	return nil

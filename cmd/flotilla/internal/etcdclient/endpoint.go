@@ -27,7 +27,11 @@ func (e *Endpoint) Dial() (*grpc.ClientConn, error) {
 		security = credentials.NewTLS(e.TLS)
 	}
 	e.certErr.Store(nil)
-	common := []grpc.DialOption{grpc.WithTransportCredentials(security), grpc.WithAuthority(e.Authority), grpc.WithNoProxy()}
+	common := []grpc.DialOption{
+		grpc.WithTransportCredentials(security),
+		grpc.WithAuthority(e.Authority),
+		grpc.WithNoProxy(),
+	}
 	return grpc.NewClient("passthrough:///"+e.Addr, append(common, e.Options...)...)
 }
 

@@ -84,7 +84,9 @@ func classifyError(err error) error {
 type certificateError struct{ error }
 
 func allCertificatesRejected(reasons []error) bool {
-	return !slices.ContainsFunc(reasons, func(err error) bool { return !exit.HasCause[certificateError](err) })
+	return !slices.ContainsFunc(reasons, func(err error) bool {
+		return !exit.HasCause[certificateError](err)
+	})
 }
 
 // unavailableError is the error of a call that had no effect. reasons has the last failure of each node that was tried.
@@ -96,8 +98,14 @@ func (k *Client) unavailableError(reasons []error) error {
 		}
 	}
 	if slices.ContainsFunc(reasons, exit.HasCause[certificateError]) {
-		return exit.Named(exit.Auth, "tls", errors.Join(lines...), "check --tls-dir; for nodes that run with --etcd-cert, give --etcd-ca")
+		return exit.Named(
+			exit.Auth,
+			"tls",
+			errors.Join(lines...),
+			"check --tls-dir; for nodes that run with --etcd-cert, give --etcd-ca",
+		)
 	}
+
 	return exit.Named(
 		exit.Unavailable, "timeout", errors.Join(lines...),
 		"is a quorum up, and are these the ports of --etcd-listen? one without TLS needs --etcd-endpoints http://h:p; more time: --timeout",

@@ -33,8 +33,16 @@ const StreamTimeoutHelp = "how long to try to begin, a `DURATION`; after that it
 
 // Flags are common to the commands that talk to a keyspace. timeout is the help of --timeout.
 func Flags(timeout string, more ...cli.Flag) []cli.Flag {
-	more = append(more, cmdline.Text("keyspace", "", "`NAME` of the keyspace (default: that of the certificate, else default)"))
-	return append(append(more, EndpointFlags()...), cmdline.Text("timeout", "10s", timeout), shell.OutputFlag(), cmdline.ConfigFlag())
+	more = append(
+		more,
+		cmdline.Text("keyspace", "", "`NAME` of the keyspace (default: that of the certificate, else default)"),
+	)
+	return append(
+		append(more, EndpointFlags()...),
+		cmdline.Text("timeout", "10s", timeout),
+		shell.OutputFlag(),
+		cmdline.ConfigFlag(),
+	)
 }
 
 // EndpointFlags say how the etcd ports of the nodes are reached.
@@ -44,7 +52,11 @@ func EndpointFlags() []cli.Flag {
 			"etcd ports of nodes, `h:p[,h:p]`, with http:// before one that has no TLS (default: those of a running dev)"),
 		cmdline.Text("endpoints", "",
 			"nodes as for other commands, `h:p[,h:p]`; without --etcd-endpoints, their hosts are dialled at --etcd-port, and a URL as it is"),
-		cmdline.Text("etcd-port", strconv.Itoa(StandardPort), "TCP `PORT` at which the hosts of --endpoints serve etcd's API with TLS"),
+		cmdline.Text(
+			"etcd-port",
+			strconv.Itoa(StandardPort),
+			"TCP `PORT` at which the hosts of --endpoints serve etcd's API with TLS",
+		),
 		cmdline.Text("tls-dir", "", "`DIR` with ca.crt, client.crt, client.key"),
 		cmdline.Text("etcd-ca", "", "`FILE` with the CA of the certificate that nodes show if they run with --etcd-cert"),
 	}
@@ -52,11 +64,21 @@ func EndpointFlags() []cli.Flag {
 
 // WithKeyspace runs fn with a client of the keyspace that the settings name. Earlier errors in the settings are reported
 // first. SIGINT and SIGTERM end the context.
-func WithKeyspace(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, fn func(context.Context, *Client) error) error {
-	k := &Client{Name: s.Text("keyspace"), Mode: shell.ReadOutput(s, sh), timeout: s.Duration("timeout", time.Millisecond, time.Hour)}
+func WithKeyspace(
+	ctx context.Context,
+	sh *shell.Shell,
+	s *cmdline.Settings,
+	fn func(context.Context, *Client) error,
+) error {
+	k := &Client{
+		Name:    s.Text("keyspace"),
+		Mode:    shell.ReadOutput(s, sh),
+		timeout: s.Duration("timeout", time.Millisecond, time.Hour),
+	}
 	if err := catalog.CheckKeyspaceName(k.Name); err != nil && s.Given("keyspace") {
 		s.Invalid(s.Find("keyspace"), "%v", err)
 	}
+
 	nodes, err := ReadNodes(s)
 	switch dir, caFile := s.Text("tls-dir"), s.Text("etcd-ca"); {
 	case err != nil:
@@ -70,14 +92,20 @@ func WithKeyspace(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, fn 
 	if err != nil {
 		return err
 	}
+
 	if host := nodes.namingHost(); host != "" && k.Name == "" && nodes.OnlyKeyspace == "" {
 		label, _, _ := strings.Cut(host, ".")
-		return cmdline.Usagef("add --keyspace %s, or --keyspace %s if that is the name of a node", label, etcd.DefaultKeyspace)(
+		return cmdline.Usagef("add --keyspace %s, or --keyspace %s if that is the name of a node",
+			label, etcd.DefaultKeyspace)(
 			"the host %s may name a keyspace, and this command does not choose by it", host)
 	}
+
 	k.Name = cmp.Or(k.Name, nodes.OnlyKeyspace, etcd.DefaultKeyspace)
-	k.nodes = nodes.Endpoints(k.Name, grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: pingInterval, Timeout: pingTimeout}),
-		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32)))
+	k.nodes = nodes.Endpoints(
+		k.Name,
+		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: pingInterval, Timeout: pingTimeout}),
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32)),
+	)
 	defer k.disconnect()
 	ctx, stop := shell.UntilSignal(ctx)
 	defer stop()

@@ -90,9 +90,11 @@ func (n *Nodes) namingHost() string {
 // readPorts returns the nodes of --etcd-endpoints, or else those of --endpoints.
 func readPorts(s *cmdline.Settings) (nodes []port) {
 	x := s.Find("etcd-endpoints")
-	if hasURLs(s) && (!s.Given("etcd-endpoints") || x.Origin != cmdline.FromFlag && s.Find("endpoints").Origin == cmdline.FromFlag) {
+	if hasURLs(s) &&
+		(!s.Given("etcd-endpoints") || x.Origin != cmdline.FromFlag && s.Find("endpoints").Origin == cmdline.FromFlag) {
 		x = s.Find("endpoints")
 	}
+
 	for _, item := range s.Items(x) {
 		addr, plain := strings.CutPrefix(strings.TrimSuffix(item, "/"), "http://")
 		addr, secure := strings.CutPrefix(addr, "https://")
@@ -100,13 +102,17 @@ func readPorts(s *cmdline.Settings) (nodes []port) {
 			s.Invalid(x, "%v", err)
 		}
 		nodes = append(nodes, port{
-			addr: addr, plain: plain || !secure && s.Text("tls-dir") == "" && shell.IsLoopback(addr), etcdctlStyle: x.Name == "endpoints",
+			addr:         addr,
+			plain:        plain || !secure && s.Text("tls-dir") == "" && shell.IsLoopback(addr),
+			etcdctlStyle: x.Name == "endpoints",
 		})
 	}
+
 	// An --endpoints on the command line must not lose against a variable that may describe another cluster.
 	if len(nodes) > 0 && (x.Origin == cmdline.FromFlag || s.Find("endpoints").Origin != cmdline.FromFlag) {
 		return nodes
 	}
+
 	// The port is a guess, and anything may listen there. So these nodes are only ever dialled with TLS, which proves who answers.
 	nodes, etcdPort := nil, strconv.FormatUint(s.Number("etcd-port", 1, math.MaxUint16), 10)
 	for _, endpoint := range s.Addresses("endpoints") {
@@ -138,13 +144,16 @@ func devPorts() (nodes []port, _ error) {
 // named, or empty.
 func (n *Nodes) LoadCertificates(dir, caFile, keyspace string) (err error) {
 	if dir == "" {
-		return cmdline.Usagef("give --tls-dir DIR with ca.crt, client.crt, client.key; for a port without TLS: --etcd-endpoints http://%s", n.ports[0].addr)(
+		return cmdline.Usagef("give --tls-dir DIR with ca.crt, client.crt, client.key; for a port without TLS: --etcd-endpoints http://%s",
+			n.ports[0].addr)(
 			"no certificate to show")
 	}
+
 	n.Credentials, err = pki.LoadClient(dir, "")
 	if err != nil {
 		return err
 	}
+
 	// A node routes a keyspace's certificate to that keyspace whatever name is dialled, so it would not refuse another --keyspace.
 	if own := n.Credentials.Rights.Keyspace; own != "" {
 		if keyspace != "" && keyspace != own {
@@ -156,6 +165,7 @@ func (n *Nodes) LoadCertificates(dir, caFile, keyspace string) (err error) {
 	if caFile == "" {
 		return nil
 	}
+
 	pem, err := textutil.ReadFile(caFile, maxCABundleBytes)
 	n.etcdCAs = x509.NewCertPool()
 	if err == nil && !n.etcdCAs.AppendCertsFromPEM([]byte(pem)) {
@@ -177,7 +187,8 @@ func (n *Nodes) tlsConfig(e *Endpoint) *tls.Config {
 		if chain := state.PeerCertificates; err != nil && n.etcdCAs != nil && len(chain) > 0 {
 			options := x509.VerifyOptions{Roots: n.etcdCAs, Intermediates: x509.NewCertPool()}
 			options.DNSName, _, _ = net.SplitHostPort(e.Addr)
-			options.DNSName = cmp.Or(options.DNSName, "localhost") // an empty name would not be checked
+			// an empty name would not be checked
+			options.DNSName = cmp.Or(options.DNSName, "localhost")
 			for _, c := range chain[1:] {
 				options.Intermediates.AddCert(c)
 			}

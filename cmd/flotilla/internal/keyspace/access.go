@@ -32,11 +32,15 @@ import (
 // accessCommands are the subcommands of keyspace that control access.
 func accessCommands(sh *shell.Shell) []*cli.Command {
 	setOpen := func(open bool) cli.ActionFunc {
-		return cmdline.Action(func(ctx context.Context, s *cmdline.Settings) error { return keyspaceSetOpen(ctx, sh, s, open) })
+		return cmdline.Action(func(ctx context.Context, s *cmdline.Settings) error {
+			return keyspaceSetOpen(ctx, sh, s, open)
+		})
 	}
 	return []*cli.Command{
 		{
-			Name: "trust", ArgsUsage: "NAME FILE...", Usage: "accept client certificates of the CAs in a FILE; - is standard input",
+			Name:      "trust",
+			ArgsUsage: "NAME FILE...",
+			Usage:     "accept client certificates of the CAs in a FILE; - is standard input",
 			Flags: append(connect.Flags(),
 				cmdline.Toggle("move-clients", "also take over those of their clients that name no keyspace, wherever they land now"),
 				cmdline.Toggle("dry-run", "only show what would change for the clients of other keyspaces"),
@@ -44,24 +48,40 @@ func accessCommands(sh *shell.Shell) []*cli.Command {
 			Action: sh.Action(keyspaceTrust),
 		},
 		{
-			Name: "distrust", ArgsUsage: "NAME WHICH...", Usage: "stop trusting a CA, and close its clients' connections; WHICH is a file, a fingerprint or all",
-			Flags: connect.Flags(), Action: sh.Action(keyspaceDistrust),
+			Name:      "distrust",
+			ArgsUsage: "NAME WHICH...",
+			Usage:     "stop trusting a CA, and close its clients' connections; WHICH is a file, a fingerprint or all",
+			Flags:     connect.Flags(),
+			Action:    sh.Action(keyspaceDistrust),
 		},
 		{
-			Name: "open", ArgsUsage: "NAME...", Usage: "admit clients without a certificate while Auth is off",
-			Flags: connect.Flags(shell.YesFlag()), Action: setOpen(true),
+			Name:      "open",
+			ArgsUsage: "NAME...",
+			Usage:     "admit clients without a certificate while Auth is off",
+			Flags:     connect.Flags(shell.YesFlag()),
+			Action:    setOpen(true),
 		},
 		{
-			Name: "close", ArgsUsage: "NAME...", Usage: "undo open, and disconnect the clients that have not logged in",
-			Flags: connect.Flags(shell.YesFlag()), Action: setOpen(false),
+			Name:      "close",
+			ArgsUsage: "NAME...",
+			Usage:     "undo open, and disconnect the clients that have not logged in",
+			Flags:     connect.Flags(shell.YesFlag()),
+			Action:    setOpen(false),
 		},
 		{
-			Name: "access", ArgsUsage: "NAME", Usage: "show whether a keyspace is open, and which CAs it trusts",
-			Flags: connect.Flags(), Action: sh.Action(keyspaceAccess),
+			Name:      "access",
+			ArgsUsage: "NAME",
+			Usage:     "show whether a keyspace is open, and which CAs it trusts",
+			Flags:     connect.Flags(),
+			Action:    sh.Action(keyspaceAccess),
 		},
 		{
-			Name: "forget", ArgsUsage: "NAME", Usage: "release the host name of a deleted keyspace; clients that dial it are no longer refused",
-			Flags:  append(connect.Flags(), cmdline.Toggle("yes", "confirm; needed where there is no terminal to ask on")),
+			Name:      "forget",
+			ArgsUsage: "NAME",
+			Usage:     "release the host name of a deleted keyspace; clients that dial it are no longer refused",
+			Flags: append(connect.Flags(), cmdline.Toggle(
+				"yes", "confirm; needed where there is no terminal to ask on",
+			)),
 			Action: sh.Action(keyspaceForget),
 		},
 	}
@@ -101,14 +121,19 @@ func readCAs(sh *shell.Shell, path string) ([]*x509.Certificate, error) {
 		defer f.Close()
 		in = f
 	}
+
 	file, err := io.ReadAll(io.LimitReader(in, shell.MaxCAFileBytes))
 	if err != nil {
 		return nil, err
 	}
+
 	cas, skipped, err := pki.ParseAuthorities(file)
 	if err != nil {
-		return nil, cmdline.Usagef("give the certificate of the CA that signed the clients' certificates, in PEM or DER")("%s: %v", path, err)
+		return nil, cmdline.Usagef("give the certificate of the CA that signed the clients' certificates, in PEM or DER")(
+			"%s: %v", path, err,
+		)
 	}
+
 	for _, why := range skipped {
 		fmt.Fprintln(sh.Err, "flotilla: left out:", escape.Line(why.Error()))
 	}
@@ -123,15 +148,22 @@ func keyspaceTrust(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 		if err != nil {
 			return err
 		}
-		all = append(all, slices.DeleteFunc(cas, func(c *x509.Certificate) bool { return slices.ContainsFunc(all, c.Equal) })...)
+		all = append(all, slices.DeleteFunc(cas, func(c *x509.Certificate) bool {
+			return slices.ContainsFunc(all, c.Equal)
+		})...)
 	}
+
 	move := s.On("move-clients")
 	dryRun := s.On("dry-run")
 	yes := s.On("yes")
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
 		warnings := []string{}
 		for _, ca := range all {
-			plan, err := ops.PlanTrust.Call(ctx, c, ops.TrustRequest{Keyspace: name, Authority: ca.Raw, Move: move})
+			plan, err := ops.PlanTrust.Call(ctx, c, ops.TrustRequest{
+				Keyspace:  name,
+				Authority: ca.Raw,
+				Move:      move,
+			})
 			if errors.Is(err, client.ErrUsage) && !move && !dryRun { // the nodes are older than 0.4
 				break
 			} else if err != nil {
@@ -139,12 +171,20 @@ func keyspaceTrust(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 			}
 			warnings = append(warnings, plan.Warnings...)
 		}
+
 		if dryRun {
 			sh.Warn(warnings)
 			return sh.Show(c.Mode, "nothing was changed", map[string]any{"name": name, "warnings": warnings})
 		}
-		l := shell.Loss{Question: "Have keyspace " + name + " trust them?", Rights: warnings, Yes: yes}
-		err := c.ConfirmAndRun(sh, l, func(ctx context.Context) error { return trust(ctx, c, name, all, move) })
+
+		l := shell.Loss{
+			Question: "Have keyspace " + name + " trust them?",
+			Rights:   warnings,
+			Yes:      yes,
+		}
+		err := c.ConfirmAndRun(sh, l, func(ctx context.Context) error {
+			return trust(ctx, c, name, all, move)
+		})
 		if err != nil {
 			return err
 		}
@@ -169,14 +209,19 @@ func keyspaceForget(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	name := shell.ReadKeyspaceNames(s, 1)[0]
 	l := shell.Loss{
 		Question: "Forget the name " + name + "?", Strict: true, Yes: s.On("yes"),
-		Rights: []string{"clients that still dial the host name of " + name + " may then read and write another keyspace"},
+		Rights: []string{
+			"clients that still dial the host name of " + name + " may then read and write another keyspace",
+		},
 	}
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
 		return c.ConfirmAndRun(sh, l, func(ctx context.Context) error {
 			if _, err := ops.ForgetName.Call(ctx, c, ops.KeyspaceRequest{Keyspace: name}); err != nil {
 				return err
 			}
-			return sh.ShowDone(c.Mode, "the name "+name+" is forgotten", map[string]any{"name": name, "forgotten": true})
+			return sh.ShowDone(c.Mode, "the name "+name+" is forgotten", map[string]any{
+				"name":      name,
+				"forgotten": true,
+			})
 		})
 	})
 }
@@ -194,7 +239,12 @@ var fingerprintLike = regexp.MustCompile(`^[0-9a-f]{8,64}$`)
 
 // namedCAs returns those among trusted that an argument of distrust names. To name none is an error, because a mistake must not
 // look as if access had been taken away. If it names none of trusted, namedCAs looks among the CAs of other clusters, which issuers returns.
-func namedCAs(sh *shell.Shell, which string, trusted []*x509.Certificate, issuers func() []catalog.Issuer) ([]*x509.Certificate, error) {
+func namedCAs(
+	sh *shell.Shell,
+	which string,
+	trusted []*x509.Certificate,
+	issuers func() []catalog.Issuer,
+) ([]*x509.Certificate, error) {
 	prefix := strings.ToLower(strings.ReplaceAll(which, ":", ""))
 	named := func(c *x509.Certificate) bool { return strings.HasPrefix(fingerprintOf(c), prefix) }
 	if which == "all" {
@@ -205,16 +255,21 @@ func namedCAs(sh *shell.Shell, which string, trusted []*x509.Certificate, issuer
 		if err != nil {
 			return nil, err
 		}
-		named = func(c *x509.Certificate) bool { // a renewed certificate with the same key accepts the same clients
+		// a renewed certificate with the same key accepts the same clients
+		named = func(c *x509.Certificate) bool {
 			return slices.ContainsFunc(inFile, func(f *x509.Certificate) bool {
 				return slices.Equal(f.RawSubjectPublicKeyInfo, c.RawSubjectPublicKeyInfo)
 			})
 		}
 	}
-	found := slices.DeleteFunc(slices.Clone(trusted), func(c *x509.Certificate) bool { return !named(c) })
+
+	found := slices.DeleteFunc(slices.Clone(trusted), func(c *x509.Certificate) bool {
+		return !named(c)
+	})
 	if len(found) > 0 {
 		return found, nil
 	}
+
 	for _, issuer := range issuers() {
 		if ca, err := x509.ParseCertificate([]byte(issuer.CA)); err == nil && named(ca) {
 			found = append(found, ca)
@@ -234,10 +289,13 @@ func keyspaceDistrust(ctx context.Context, sh *shell.Shell, s *cmdline.Settings)
 		if err != nil {
 			return err
 		}
+
 		var gone []*x509.Certificate
 		var fingerprints [][sha256.Size]byte
 		for _, which := range s.Args[1:] {
-			named, err := namedCAs(sh, which, access.Authorities, func() []catalog.Issuer { return issuersOf(ctx, c, name) })
+			named, err := namedCAs(sh, which, access.Authorities, func() []catalog.Issuer {
+				return issuersOf(ctx, c, name)
+			})
 			if err != nil {
 				return err
 			}
@@ -247,12 +305,17 @@ func keyspaceDistrust(ctx context.Context, sh *shell.Shell, s *cmdline.Settings)
 				}
 			}
 		}
+
 		if slices.Contains(s.Args[1:], "all") {
 			fingerprints = nil // also those that the node which was asked has not heard of
 		}
-		kept := slices.DeleteFunc(access.Authorities, func(ca *x509.Certificate) bool { return slices.ContainsFunc(gone, ca.Equal) })
+		kept := slices.DeleteFunc(access.Authorities, func(ca *x509.Certificate) bool {
+			return slices.ContainsFunc(gone, ca.Equal)
+		})
 		l := connect.WarnAfter(review(c, declared.Keyspace{Trust: declared.CAsOf(kept)}, name))
-		err = c.ConfirmAndRun(sh, l, func(ctx context.Context) error { return c.DistrustAuthorities(ctx, name, fingerprints...) })
+		err = c.ConfirmAndRun(sh, l, func(ctx context.Context) error {
+			return c.DistrustAuthorities(ctx, name, fingerprints...)
+		})
 		if err != nil {
 			return err
 		}
@@ -275,8 +338,10 @@ func keyspaceAccess(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 		if err != nil {
 			return err
 		}
+
 		results, t := caResults(access.Authorities)
-		message := fmt.Sprintf("keyspace %s is %s; trusted authorities: %d", name, openOrClosed(access.Open), len(results))
+		message := fmt.Sprintf("keyspace %s is %s; trusted authorities: %d",
+			name, openOrClosed(access.Open), len(results))
 		result := map[string]any{"name": name, "open": access.Open, "trusted": results}
 		if access.Suspended {
 			message = message + "; it is suspended"
@@ -285,8 +350,10 @@ func keyspaceAccess(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 		if t.HasRows() {
 			message += "\n" + t.String()
 		}
+
 		if clusters := issuingClusters(ctx, c, name); len(clusters) > 0 {
-			message += "\nit also accepts the certificates that were issued for it by " + survey.Names("cluster", clusters)
+			message += "\nit also accepts the certificates that were issued for it by " +
+				survey.Names("cluster", clusters)
 			result["issuers"] = clusters
 		}
 		return sh.Show(c.Mode, message, result)

@@ -26,21 +26,35 @@ func withDetails(t *shell.Table, details []string) string {
 }
 
 func clientSection(r *diagnose.Report) string {
-	t := shell.NewTable("busiest clients, last 5m", "serial", "address", "requests/s", "gets", "lists", "writes", "failed", "sent", "agent")
+	t := shell.NewTable("busiest clients, last 5m",
+		"serial", "address", "requests/s", "gets", "lists", "writes", "failed", "sent", "agent")
 	var details []string
 	for _, c := range r.Clients {
-		t.Row(userText(c.Identity), shortSerial(c.Serial), c.Address(c.Port), fmt.Sprintf("%.1f", float64(c.Requests())/float64(max(c.Seconds, 1))),
-			c.Gets, c.Lists, c.Writes, c.Failed, progress.Size(c.SentBytes), shell.OrDash(c.Agent))
+		t.Row(
+			userText(c.Identity),
+			shortSerial(c.Serial),
+			c.Address(c.Port),
+			fmt.Sprintf("%.1f", float64(c.Requests())/float64(max(c.Seconds, 1))),
+			c.Gets,
+			c.Lists,
+			c.Writes,
+			c.Failed,
+			progress.Size(c.SentBytes),
+			shell.OrDash(c.Agent),
+		)
 		topRead := ""
 		if len(c.Reads) > 0 {
 			read := c.Reads[0]
-			topRead = fmt.Sprintf("reads most: %s (requests: %d, keys: %d, from port %d)", read.Range, read.Times, read.Keys, read.Port)
+			topRead = fmt.Sprintf("reads most: %s (requests: %d, keys: %d, from port %d)",
+				read.Range, read.Times, read.Keys, read.Port)
 		}
+
 		if c.Connects >= manyConnects {
 			topRead = strings.TrimPrefix(fmt.Sprintf("%s; %d new connections", topRead, c.Connects), "; ")
 		}
 		details = append(details, topRead)
 	}
+
 	if o := r.Others; o.Requests() > 0 {
 		t.Row("(all others)", "-", "-", "-", o.Gets, o.Lists, o.Writes, o.Failed, progress.Size(o.SentBytes), "-")
 	}
@@ -49,7 +63,8 @@ func clientSection(r *diagnose.Report) string {
 		text = withDetails(t, details)
 	}
 	if len(r.Missing) > 0 {
-		text += "\nClients and slow requests are missing for nodes that are down or older than 0.4: " + shell.FormatList(r.Missing)
+		text += "\nClients and slow requests are missing for nodes that are down or older than 0.4: " +
+			shell.FormatList(r.Missing)
 	}
 	return text
 }
@@ -73,13 +88,22 @@ func slowSection(r *diagnose.Report) string {
 	if len(r.Slow) == 0 && r.ThresholdUS == 0 {
 		return ""
 	} else if len(r.Slow) == 0 {
-		return fmt.Sprintf("No request has taken longer than %v in the last hour.", time.Duration(r.ThresholdUS)*time.Microsecond)
+		return fmt.Sprintf("No request has taken longer than %v in the last hour.",
+			time.Duration(r.ThresholdUS)*time.Microsecond)
 	}
+
 	t := shell.NewTable("slow requests, last 1h", "took", "user", "serial", "address", "node", "request")
 	var details []string
 	for _, s := range r.Slow {
-		t.Row(time.UnixMilli(s.UnixMS).Format(time.DateTime), meanTime(s.TookUS, 1), userText(s.Identity), shortSerial(s.Serial), s.Address(s.Port), s.Node,
-			strings.TrimSpace(s.Method+" "+s.Range))
+		t.Row(
+			time.UnixMilli(s.UnixMS).Format(time.DateTime),
+			meanTime(s.TookUS, 1),
+			userText(s.Identity),
+			shortSerial(s.Serial),
+			s.Address(s.Port),
+			s.Node,
+			strings.TrimSpace(s.Method+" "+s.Range),
+		)
 		text := s.Breakdown()
 		if s.Keys > 1 {
 			text += fmt.Sprintf("; %d keys, %s", s.Keys, progress.Size(s.SentBytes))
@@ -87,6 +111,7 @@ func slowSection(r *diagnose.Report) string {
 		if s.Similar > 0 {
 			text += fmt.Sprintf("; %d more like it", s.Similar)
 		}
+
 		if s.Error != "" {
 			text += "; failed: " + s.Error
 		}

@@ -34,13 +34,20 @@ func keyspaceQuota(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 	if err != nil {
 		s.Refuse("%w", err)
 	}
+
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
 		l := connect.WarnAfter(review(c, declared.Keyspace{Quota: size}, name))
-		err := c.ConfirmAndRun(sh, l, func(ctx context.Context) error { return c.SetKeyspaceQuota(ctx, name, quota) })
+		err := c.ConfirmAndRun(sh, l, func(ctx context.Context) error {
+			return c.SetKeyspaceQuota(ctx, name, quota)
+		})
 		if err != nil {
 			return err
 		}
-		return sh.ShowDone(c.Mode, "keyspace "+name+" has a quota of "+quotaText(sh, quota), result{Name: name, Quota: quota})
+		return sh.ShowDone(
+			c.Mode,
+			"keyspace "+name+" has a quota of "+quotaText(sh, quota),
+			result{Name: name, Quota: quota},
+		)
 	})
 }
 
@@ -56,7 +63,11 @@ func keyspaceSetOpen(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, 
 	names := shell.ReadKeyspaceNames(s, len(s.Args))
 	yes := s.On("yes")
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
-		l := connect.LossOf(review(c, declared.Keyspace{Open: &open}, names...), "Open "+shell.FormatList(names)+"?", yes)
+		l := connect.LossOf(
+			review(c, declared.Keyspace{Open: &open}, names...),
+			"Open "+shell.FormatList(names)+"?",
+			yes,
+		)
 		if !open {
 			l.Question = "Close " + shell.FormatList(names) + "?"
 			l.Yes = l.Yes || sh.Interactive && !locksOutNow(c, names)
@@ -99,9 +110,18 @@ func suspendCommands(sh *shell.Shell) []*cli.Command {
 	}
 	return []*cli.Command{
 		{
-			Name: "suspend", ArgsUsage: "NAME...", Usage: "refuse all clients of keyspaces; data and leases stay", Flags: connect.Flags(),
-			Action: set(true, "suspended"),
+			Name:      "suspend",
+			ArgsUsage: "NAME...",
+			Usage:     "refuse all clients of keyspaces; data and leases stay",
+			Flags:     connect.Flags(),
+			Action:    set(true, "suspended"),
 		},
-		{Name: "resume", ArgsUsage: "NAME...", Usage: "undo suspend; leases get their full TTL", Flags: connect.Flags(), Action: set(false, "resumed")},
+		{
+			Name:      "resume",
+			ArgsUsage: "NAME...",
+			Usage:     "undo suspend; leases get their full TTL",
+			Flags:     connect.Flags(),
+			Action:    set(false, "resumed"),
+		},
 	}
 }

@@ -22,6 +22,7 @@ func keyspaceCopy(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 		if err := sh.ConfirmRights(c.BaseCtx, "Copy it?", rights, yes); err != nil {
 			return err
 		}
+
 		p := sh.Progress()
 		p.Waiting("the cluster copies it")
 		copied, err := c.CopyKeyspace(c.BaseCtx, names[0], names[1], revision)
@@ -29,9 +30,18 @@ func keyspaceCopy(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 		if err != nil {
 			return err
 		}
+
 		sh.PrintNotes(copied.Notes)
-		return sh.ShowDone(c.Mode, fmt.Sprintf("keyspace %s is a copy of %s at revision %d", names[1], names[0], copied.Revision),
-			result{Name: names[1], Group: copied.Group, Revision: copied.Revision, Notes: copied.Notes})
+		return sh.ShowDone(
+			c.Mode,
+			fmt.Sprintf("keyspace %s is a copy of %s at revision %d", names[1], names[0], copied.Revision),
+			result{
+				Name:     names[1],
+				Group:    copied.Group,
+				Revision: copied.Revision,
+				Notes:    copied.Notes,
+			},
+		)
 	})
 }
 
@@ -44,7 +54,9 @@ func effectOfCopy(name string, current ops.AccessSummary) string {
 
 func copyCommand(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
-		Name: "copy", ArgsUsage: "NAME NEW", Usage: "copy a keyspace, with its history, leases, users and quota",
+		Name:      "copy",
+		ArgsUsage: "NAME NEW",
+		Usage:     "copy a keyspace, with its history, leases, users and quota",
 		Flags: connect.FlagsWithTimeoutHelp(connect.TransferTimeoutHelp, shell.YesFlag(), cmdline.Text("revision", "",
 			"with the keys as they were at revision `N`")),
 		Action: sh.Action(keyspaceCopy),

@@ -44,7 +44,13 @@ func readNameOrAll(s *cmdline.Settings, withAll ...string) string {
 }
 
 // withSite connects, finds the site that the flags choose, and runs fn with the progress on stderr.
-func withSite(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, choice failover.Choice, fn func(connect.Connection, *failover.Site) error) error {
+func withSite(
+	ctx context.Context,
+	sh *shell.Shell,
+	s *cmdline.Settings,
+	choice failover.Choice,
+	fn func(connect.Connection, *failover.Site) error,
+) error {
 	x := s.Find("following")
 	if s.Given("following") {
 		var err error
@@ -53,6 +59,7 @@ func withSite(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, choice 
 			s.Invalid(x, "%v", err)
 		}
 	}
+
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
 		site, err := failover.Find(c.BaseCtx, c, choice)
 		switch {
@@ -65,6 +72,7 @@ func withSite(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, choice 
 		case err != nil:
 			return err
 		}
+
 		p := sh.Progress()
 		site.Progress = func(done string, n, total int) {
 			p.Working(fmt.Sprintf("%s: %d of %s", done, n, shell.Plural(total, "keyspace")))
@@ -80,38 +88,61 @@ func withSite(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, choice 
 func siteName(site *failover.Site) string { return strings.Join(site.Source, ",") }
 
 func switchAll(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, q ops.SwitchRequest) error {
-	o, yes := failover.Options{Request: q, DryRun: s.On("dry-run"), Partial: s.On("partial")}, s.On("yes")
-	return withSite(ctx, sh, s, failover.Choice{SourceLost: q.SourceLost}, func(c connect.Connection, site *failover.Site) error {
-		if !yes && !o.DryRun {
-			if !sh.Interactive {
-				return sh.Confirm(c.BaseCtx, "") // it refuses, and the checks may take long
+	o, yes := failover.Options{
+		Request: q,
+		DryRun:  s.On("dry-run"),
+		Partial: s.On("partial"),
+	}, s.On("yes")
+	return withSite(
+		ctx,
+		sh,
+		s,
+		failover.Choice{SourceLost: q.SourceLost},
+		func(c connect.Connection, site *failover.Site) error {
+			if !yes && !o.DryRun {
+				if !sh.Interactive {
+					return sh.Confirm(c.BaseCtx, "") // it refuses, and the checks may take long
+				}
+				o.Confirm = func(ready []*failover.Tenant) error {
+					return confirmFailover(c.BaseCtx, sh, site, q, ready)
+				}
 			}
-			o.Confirm = func(ready []*failover.Tenant) error { return confirmFailover(c.BaseCtx, sh, site, q, ready) }
-		}
-		pending := site.Filter((*failover.Tenant).Pending)
-		refusal := site.Switch(c.BaseCtx, o)
-		switch {
-		case errors.Is(refusal, failover.ErrNotLost):
-			refusal = exit.Named(exit.Refused, "switch_refused", refusal,
-				"do what the failed checks say, then run it again; --partial promotes the other keyspaces")
-		case errors.Is(refusal, failover.ErrNotReady):
-			refusal = exit.Named(exit.Refused, "switch_refused", refusal,
-				"do what the failed checks say, then run it again; --partial switches the other keyspaces")
-		case refusal != nil:
-			return refusal
-		}
-		return printFailover(sh, c.Mode, site, o, pending, refusal)
-	})
+
+			pending := site.Filter((*failover.Tenant).Pending)
+			refusal := site.Switch(c.BaseCtx, o)
+			switch {
+			case errors.Is(refusal, failover.ErrNotLost):
+				refusal = exit.Named(exit.Refused, "switch_refused", refusal,
+					"do what the failed checks say, then run it again; --partial promotes the other keyspaces")
+			case errors.Is(refusal, failover.ErrNotReady):
+				refusal = exit.Named(exit.Refused, "switch_refused", refusal,
+					"do what the failed checks say, then run it again; --partial switches the other keyspaces")
+			case refusal != nil:
+				return refusal
+			}
+			return printFailover(sh, c.Mode, site, o, pending, refusal)
+		},
+	)
 }
 
-func confirmFailover(ctx context.Context, sh *shell.Shell, site *failover.Site, q ops.SwitchRequest, ready []*failover.Tenant) error {
+func confirmFailover(
+	ctx context.Context,
+	sh *shell.Shell,
+	site *failover.Site,
+	q ops.SwitchRequest,
+	ready []*failover.Tenant,
+) error {
 	if checks := checksTable(site.Tenants); checks.HasRows() {
 		fmt.Fprintln(sh.Err, checks.String())
 	}
 	count := shell.Plural(len(ready), "keyspace")
-	l := shell.Loss{Question: fmt.Sprintf("Switch %s from %s to this cluster?", count, siteName(site)), Rights: site.Notes, Costs: []string{
-		"the source will refuse all writes to these keyspaces, so their clients fail until they use this cluster",
-	}}
+	l := shell.Loss{
+		Question: fmt.Sprintf("Switch %s from %s to this cluster?", count, siteName(site)),
+		Rights:   site.Notes,
+		Costs: []string{
+			"the source will refuse all writes to these keyspaces, so their clients fail until they use this cluster",
+		},
+	}
 	if q.SourceLost {
 		l.Question, l.Costs = fmt.Sprintf("Promote %s without %s?", count, siteName(site)), foldedNotes(ready)
 	} else if q.IgnoreWriters {
@@ -139,17 +170,32 @@ type shownTenant struct {
 }
 
 // printFailover returns an error unless all keyspaces that were pending have switched, or are ready in a dry run.
-func printFailover(sh *shell.Shell, mode string, site *failover.Site, o failover.Options, pending []*failover.Tenant, refusal error) error {
+func printFailover(
+	sh *shell.Shell,
+	mode string,
+	site *failover.Site,
+	o failover.Options,
+	pending []*failover.Tenant,
+	refusal error,
+) error {
 	failed := site.Filter((*failover.Tenant).Failed)
-	shown := shownFailover{Source: site.Source, DryRun: o.DryRun, Failed: len(failed), Keyspaces: []shownTenant{}, Notes: site.Notes}
+	shown := shownFailover{
+		Source:    site.Source,
+		DryRun:    o.DryRun,
+		Failed:    len(failed),
+		Keyspaces: []shownTenant{},
+		Notes:     site.Notes,
+	}
 	for _, t := range byName(site.Tenants) {
 		shown.Keyspaces = append(shown.Keyspaces, shownTenant{t.Name, t.Switchover, t.Skipped, errorText(t)})
 	}
+
 	shown.Switched = len(site.Filter(func(t *failover.Tenant) bool { return t.Switched }))
 	message := failoverText(site, o, pending, shown)
 	show := func() error {
 		defer sh.PrintNotes(site.Notes)
-		if refusal == nil && o.Request.SourceLost { // the notes of a planned switch are about etcd's probes and jobs
+		// the notes of a planned switch are about etcd's probes and jobs
+		if refusal == nil && o.Request.SourceLost {
 			defer sh.PrintNotes(foldedNotes(slices.DeleteFunc(slices.Clone(pending), (*failover.Tenant).Failed)))
 		}
 		if checks := checksTable(site.Tenants); checks.HasRows() {
@@ -160,8 +206,11 @@ func printFailover(sh *shell.Shell, mode string, site *failover.Site, o failover
 	if refusal == nil && len(failed) == 0 {
 		return sh.Done(message, show)
 	}
+
 	_ = show() // the failure matters more
-	changed := func(t *failover.Tenant) bool { return t.Switched || errors.Is(t.Err, client.ErrOutcomeUnknown) }
+	changed := func(t *failover.Tenant) bool {
+		return t.Switched || errors.Is(t.Err, client.ErrOutcomeUnknown)
+	}
 	switch {
 	case refusal != nil:
 		return refusal
@@ -169,7 +218,13 @@ func printFailover(sh *shell.Shell, mode string, site *failover.Site, o failover
 		return exit.Named(exit.Unknown, "switch_incomplete", errors.New("not switched: "+namesOf(failed)),
 			"do what their results say, then run it again, which goes on with these")
 	}
-	return exit.Named(exit.Refused, "switch_refused", errors.New("not ready to switch: "+namesOf(failed)), "do what the failed checks say, then run it again")
+
+	return exit.Named(
+		exit.Refused,
+		"switch_refused",
+		errors.New("not ready to switch: "+namesOf(failed)),
+		"do what the failed checks say, then run it again",
+	)
 }
 
 func failoverText(site *failover.Site, o failover.Options, pending []*failover.Tenant, shown shownFailover) string {
@@ -180,6 +235,7 @@ func failoverText(site *failover.Site, o failover.Options, pending []*failover.T
 			switched++
 		}
 	}
+
 	of := fmt.Sprintf("of %s from %s", shell.Plural(len(pending), "keyspace"), siteName(site))
 	text := fmt.Sprintf("switched %d %s", switched, of)
 	switch {
@@ -188,6 +244,7 @@ func failoverText(site *failover.Site, o failover.Options, pending []*failover.T
 	case o.DryRun:
 		text = fmt.Sprintf("ready to switch %d %s", len(pending)-shown.Failed, of)
 	}
+
 	if earlier := shown.Switched - switched; earlier > 0 {
 		text += fmt.Sprintf("; %d had switched before", earlier)
 	}
@@ -200,39 +257,60 @@ func failoverText(site *failover.Site, o failover.Options, pending []*failover.T
 // finishAll ends the links of the keyspaces that have switched. One that is refused does not stop the others.
 func finishAll(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	force, yes := s.On("force"), s.On("yes")
-	return withSite(ctx, sh, s, failover.Choice{SourceLost: true}, func(c connect.Connection, site *failover.Site) error {
-		switched := site.Filter(func(t *failover.Tenant) bool { return t.Switched })
-		if !yes && len(switched) > 0 {
-			question := fmt.Sprintf("End the links of %s to %s?", shell.Plural(len(switched), "keyspace"), siteName(site))
-			err := sh.ConfirmLoss(c.BaseCtx, shell.Loss{Question: question, Costs: []string{finishCost}})
-			if err != nil {
-				return err
+	return withSite(
+		ctx,
+		sh,
+		s,
+		failover.Choice{SourceLost: true},
+		func(c connect.Connection, site *failover.Site) error {
+			switched := site.Filter(func(t *failover.Tenant) bool { return t.Switched })
+			if !yes && len(switched) > 0 {
+				question := fmt.Sprintf("End the links of %s to %s?",
+					shell.Plural(len(switched), "keyspace"), siteName(site))
+				err := sh.ConfirmLoss(c.BaseCtx, shell.Loss{Question: question, Costs: []string{finishCost}})
+				if err != nil {
+					return err
+				}
 			}
-		}
-		site.Finish(c.BaseCtx, ops.FinishRequest{Force: force})
-		return printFinishes(sh, c.Mode, switched)
-	})
+			site.Finish(c.BaseCtx, ops.FinishRequest{Force: force})
+			return printFinishes(sh, c.Mode, switched)
+		},
+	)
 }
 
 func printFinishes(sh *shell.Shell, mode string, tenants []*failover.Tenant) error {
-	failed := slices.DeleteFunc(slices.Clone(tenants), func(t *failover.Tenant) bool { return !t.Failed() })
+	failed := slices.DeleteFunc(slices.Clone(tenants), func(t *failover.Tenant) bool {
+		return !t.Failed()
+	})
 	shown := struct {
 		Finished  int           `json:"finished"`
 		Failed    int           `json:"failed"`
 		Keyspaces []shownFinish `json:"keyspaces"`
 	}{len(tenants) - len(failed), len(failed), []shownFinish{}}
 	for _, t := range byName(tenants) {
-		shown.Keyspaces = append(shown.Keyspaces, shownFinish{t.Name, !t.Failed(), ops.Finished{Notes: t.Notes}, errorText(t)})
+		shown.Keyspaces = append(shown.Keyspaces, shownFinish{
+			t.Name, !t.Failed(), ops.Finished{Notes: t.Notes}, errorText(t),
+		})
 	}
+
 	sh.PrintNotes(foldedNotes(tenants))
-	message := fmt.Sprintf("ended the links of %d of %s", shown.Finished, shell.Plural(len(tenants), "switched keyspace"))
+	message := fmt.Sprintf("ended the links of %d of %s",
+		shown.Finished, shell.Plural(len(tenants), "switched keyspace"))
 	if len(failed) == 0 {
 		return sh.ShowDone(mode, message, shown)
 	}
-	_ = sh.Show(mode, checksTable(failed).String()+"\n\n"+message, shown) // the failure matters more
+
+	// the failure matters more
+	_ = sh.Show(mode, checksTable(failed).String()+"\n\n"+message, shown)
 	code := exit.Classify(failed[0].Err).Code
 	if shown.Finished > 0 {
 		code = exit.Unknown
 	}
-	return exit.Named(code, "finish_incomplete", errors.New("not finished: "+namesOf(failed)), "do what their results say, then run it again")
+
+	return exit.Named(
+		code,
+		"finish_incomplete",
+		errors.New("not finished: "+namesOf(failed)),
+		"do what their results say, then run it again",
+	)
 }

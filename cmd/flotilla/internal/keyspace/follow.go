@@ -32,19 +32,27 @@ const linkPollInterval = time.Second
 func linkCommands(sh *shell.Shell) []*cli.Command {
 	return []*cli.Command{
 		{
-			Name: "follow", ArgsUsage: "NAME", Usage: "replicate a running etcd into a keyspace; run it again to change how it follows",
+			Name:      "follow",
+			ArgsUsage: "NAME",
+			Usage:     "replicate a running etcd into a keyspace; run it again to change how it follows",
 			Flags: connect.FlagsWithTimeoutHelp(connect.TransferTimeoutHelp,
 				cmdline.Text("from", "", "client URLs of the source's members, `URL[,URL]`; the source is etcd, or a keyspace of flotilla"),
 				cmdline.Text("credentials", "", "absolute `PATH` of a directory on every node, with ca.crt and client.crt, client.key or user, password"),
 				cmdline.Toggle("forward", "send clients' writes to the source, so that they can move before the switch; --forward=false ends that"),
 				cmdline.Text("quota", "", "the most that the keyspace may hold, a `SIZE` like 8GiB (default: enough for the source)"),
-				&cli.BoolFlag{Name: "anew", DisableDefaultText: true, Usage: "replace the keyspace by a new copy, although the source was restored " +
-					"or is another one; the old content is set aside"},
+				&cli.BoolFlag{
+					Name:               "anew",
+					DisableDefaultText: true,
+					Usage: "replace the keyspace by a new copy, although the source was restored " +
+						"or is another one; the old content is set aside",
+				},
 				shell.YesFlag()),
 			Action: sh.Action(keyspaceFollow),
 		},
 		{
-			Name: "compare", ArgsUsage: "NAME", Usage: "check that a keyspace has the keys, leases and users of its source",
+			Name:      "compare",
+			ArgsUsage: "NAME",
+			Usage:     "check that a keyspace has the keys, leases and users of its source",
 			Flags: connect.FlagsWithTimeoutHelp(connect.TransferTimeoutHelp, cmdline.Toggle("hash",
 				"also compare the history by HashKV, which stalls the writes at one member of etcd")),
 			Action: sh.Action(keyspaceCompare),
@@ -59,12 +67,15 @@ func readLinkSource(s *cmdline.Settings) func(ops.Source) ops.Source {
 	from := s.Items(s.Find("from"))
 	credentials := s.Text("credentials")
 	forward := s.On("forward")
-	if _, err := source.ParseEndpoints(from, false); err != nil && s.Given("from") { // here, so that a password in a URL is not sent
+	// here, so that a password in a URL is not sent
+	if _, err := source.ParseEndpoints(from, false); err != nil && s.Given("from") {
 		s.Invalid(s.Find("from"), "%v", err)
 	}
 	if credentials != "" && !path.IsAbs(credentials) {
-		s.Invalid(s.Find("credentials"), "%q is not an absolute path: the nodes read this directory, not this command", credentials)
+		s.Invalid(s.Find("credentials"), "%q is not an absolute path: the nodes read this directory, not this command",
+			credentials)
 	}
+
 	return func(now ops.Source) ops.Source {
 		if s.Given("from") {
 			now.Endpoints = from
@@ -81,12 +92,18 @@ func readLinkSource(s *cmdline.Settings) func(ops.Source) ops.Source {
 
 func keyspaceFollow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	name, withFlags, quota, yes := shell.ReadKeyspaceNames(s, 1)[0], readLinkSource(s), shell.ReadQuota(s), s.On("yes")
-	anew := s.On("anew") && !s.Inherited(s.Find("anew")) // the variable belongs to the backup's flag, and must not give up a copy
+	// the variable belongs to the backup's flag, and must not give up a copy
+	anew := s.On("anew") && !s.Inherited(s.Find("anew"))
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
 		was, err := ops.ShowLink.Call(ctx, c, ops.KeyspaceRequest{Keyspace: name})
 		switched := was.State == linkwire.Switched.String()
 		was.Source.Forward = was.Source.Forward && !switched // it has no meaning after the switch
-		q := ops.FollowRequest{Keyspace: name, Source: withFlags(was.Source), Quota: quota, Anew: anew}
+		q := ops.FollowRequest{
+			Keyspace: name,
+			Source:   withFlags(was.Source),
+			Quota:    quota,
+			Anew:     anew,
+		}
 		switch {
 		case err != nil && !errors.Is(err, client.ErrNotFound):
 			return err
@@ -97,16 +114,25 @@ func keyspaceFollow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 			return cmdline.Usagef("name the source: flotilla keyspace follow %s --from URL[,URL]",
 				name)("there is no keyspace %s yet, and --from is missing", name)
 		}
+
 		var followed ops.Followed
-		l := shell.Loss{Question: "Go on?", Rights: effectsOfForwarding(name, was, q.Source), Yes: yes}
+		l := shell.Loss{
+			Question: "Go on?",
+			Rights:   effectsOfForwarding(name, was, q.Source),
+			Yes:      yes,
+		}
 		for _, warning := range c.ReusedNames(sh, yes, name) {
 			l.Rights = append(l.Rights, ops.ForReturningClients(warning))
 		}
 		if was.State == linkwire.Diverged.String() {
 			l.Costs = []string{"this replaces the diverged data of keyspace " + name + " by a new copy of the source"}
 		} else if q.Anew && err == nil {
-			l.Costs = []string{"this replaces the data of keyspace " + name + " by a new copy of the source, and sets it aside under another name"}
+			l.Costs = []string{
+				"this replaces the data of keyspace " + name +
+					" by a new copy of the source, and sets it aside under another name",
+			}
 		}
+
 		err = sh.ConfirmAndRun(c.BaseCtx, l, func() (err error) {
 			followed, err = callLink(sh, c, ops.Follow, name, q, "the cluster copies the source")
 			return err
@@ -118,6 +144,7 @@ func keyspaceFollow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 			now, err := ops.ShowLink.Call(c.BaseCtx, c, ops.KeyspaceRequest{Keyspace: name})
 			switched = err != nil || now.State == was.State
 		}
+
 		sh.PrintNotes(followed.Notes)
 		return sh.ShowDone(c.Mode, followedText(q, followed, switched), struct {
 			Name string `json:"name"`
@@ -135,7 +162,10 @@ func effectsOfForwarding(name string, was ops.Link, next ops.Source) []string {
 	case next.Forward:
 		return []string{fmt.Sprintf("whoever may write to keyspace %s will then write to its source", name)}
 	}
-	return []string{fmt.Sprintf("keyspace %s will refuse writes, lease renewals and linearizable reads: move its clients back to the source first", name)}
+	return []string{
+		fmt.Sprintf("keyspace %s will refuse writes, lease renewals and linearizable reads: move its clients back to the source first",
+			name),
+	}
 }
 
 func followedText(q ops.FollowRequest, followed ops.Followed, switched bool) string {
@@ -145,7 +175,8 @@ func followedText(q ops.FollowRequest, followed ops.Followed, switched bool) str
 	}
 	message := fmt.Sprintf("keyspace %s follows %s, and is at revision %d", q.Keyspace, from, followed.Revision)
 	if q.Source.Forward {
-		return message + "\nwrites are forwarded; move the clients, then run: flotilla keyspace switch " + q.Keyspace + " --dry-run"
+		return message + "\nwrites are forwarded; move the clients, then run: flotilla keyspace switch " +
+			q.Keyspace + " --dry-run"
 	}
 	return message + "\nit is read-only; check it with: flotilla keyspace compare " + q.Keyspace
 }
@@ -153,10 +184,18 @@ func followedText(q ops.FollowRequest, followed ops.Followed, switched bool) str
 func keyspaceCompare(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	name, hash := shell.ReadKeyspaceNames(s, 1)[0], s.On("hash")
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
-		r, err := callLink(sh, c, ops.Compare, name, ops.CompareRequest{Keyspace: name, Hash: hash}, "the cluster compares")
+		r, err := callLink(
+			sh,
+			c,
+			ops.Compare,
+			name,
+			ops.CompareRequest{Keyspace: name, Hash: hash},
+			"the cluster compares",
+		)
 		if err != nil {
 			return err
 		}
+
 		sh.PrintNotes(r.Notes)
 		err = sh.Show(c.Mode, comparisonText(name, r), struct {
 			Name string `json:"name"`
@@ -174,7 +213,8 @@ func comparisonText(name string, r ops.Comparison) string {
 		return fmt.Sprintf("keyspace %s differs from its source: %s", name, escape.Line(r.Difference.Detail))
 	}
 	message := fmt.Sprintf("keyspace %s equals its source at revision %d: %s (%s), %s, %s, %s", name, r.Revision,
-		shell.Plural(r.Keys, "key"), progress.Size(r.Bytes), shell.Plural(r.Leases, "lease"), shell.Plural(r.Users, "user"), shell.Plural(r.Roles, "role"))
+		shell.Plural(r.Keys, "key"), progress.Size(r.Bytes), shell.Plural(r.Leases, "lease"),
+		shell.Plural(r.Users, "user"), shell.Plural(r.Roles, "role"))
 	if r.Hashed {
 		message += fmt.Sprint(", and the history with hash ", r.Hash)
 	}
@@ -182,7 +222,14 @@ func comparisonText(name string, r ops.Comparison) string {
 }
 
 // callLink runs a command about the link of a keyspace for as long as it takes, and shows its progress. work says what it does.
-func callLink[Request, Reply any](sh *shell.Shell, c connect.Connection, op ops.Command[Request, Reply], name string, q Request, work string) (Reply, error) {
+func callLink[Request, Reply any](
+	sh *shell.Shell,
+	c connect.Connection,
+	op ops.Command[Request, Reply],
+	name string,
+	q Request,
+	work string,
+) (Reply, error) {
 	var showing sync.WaitGroup
 	ctx, stop := context.WithCancel(c.BaseCtx)
 	showing.Go(func() { showLinkProgress(ctx, c, sh.Progress(), name, work) })
@@ -193,7 +240,8 @@ func callLink[Request, Reply any](sh *shell.Shell, c connect.Connection, op ops.
 		e.Key = name
 		switch {
 		case e.Ambiguous():
-			e.Hint = "it may have taken effect: see 'flotilla keyspace show " + name + "', or run this command again, which is safe"
+			e.Hint = "it may have taken effect: see 'flotilla keyspace show " + name +
+				"', or run this command again, which is safe"
 		case e.Class == protocol.ClassPrecondition && !errors.Is(e, client.ErrNotFound):
 			e.Hint = "" // the message has the next step
 		}

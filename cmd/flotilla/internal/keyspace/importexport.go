@@ -25,7 +25,12 @@ func keyspaceImport(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	if err := s.Err(); err != nil {
 		return err
 	}
-	in, sent := sh.In, &shell.ProgressWriter{Progress: sh.Progress(), Verb: "sent", Next: "the cluster checks and replicates it"}
+
+	in, sent := sh.In, &shell.ProgressWriter{
+		Progress: sh.Progress(),
+		Verb:     "sent",
+		Next:     "the cluster checks and replicates it",
+	}
 	if path != "-" {
 		f, err := os.Open(path)
 		if err != nil {
@@ -34,6 +39,7 @@ func keyspaceImport(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 		defer f.Close()
 		in, sent.Total = f, shell.SizeOf(f)
 	}
+
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
 		if err := sh.ConfirmRights(c.BaseCtx, "Import it?", c.ReusedNames(sh, yes, name), yes); err != nil {
 			return err
@@ -48,15 +54,27 @@ func keyspaceImport(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 		} else { // a node of version 0.2 knows only this
 			imported, err = c.ImportKeyspace(c.BaseCtx, name, in, quota)
 		}
+
 		sent.Progress.End()
 		if err != nil {
 			return err
 		}
 		defer shell.SurviveBrokenPipes()()
+
 		sh.PrintNotes(imported.Notes)
-		return sh.ShowDone(c.Mode, fmt.Sprintf("keyspace %s is imported at revision %d", name, imported.Revision), result{
-			Name: name, Group: imported.Group, Quota: quota, Revision: imported.Revision, File: path, Bytes: sent.Done, Notes: imported.Notes,
-		})
+		return sh.ShowDone(
+			c.Mode,
+			fmt.Sprintf("keyspace %s is imported at revision %d", name, imported.Revision),
+			result{
+				Name:     name,
+				Group:    imported.Group,
+				Quota:    quota,
+				Revision: imported.Revision,
+				File:     path,
+				Bytes:    sent.Done,
+				Notes:    imported.Notes,
+			},
+		)
 	})
 }
 
@@ -66,6 +84,7 @@ func keyspaceExport(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	if path == "-" && sh.Terminal {
 		s.Refuse("standard output is a terminal: name a FILE, or use a pipe")
 	}
+
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
 		got := &shell.ProgressWriter{Progress: sh.Progress(), Verb: "received"}
 		var notes []string
@@ -79,10 +98,14 @@ func keyspaceExport(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 				}
 				return revision, err
 			}
+
 			revision, err := c.ExportRemains(c.BaseCtx, name, io.MultiWriter(w, got))
 			got.Progress.End()
 			if err == nil {
-				sh.PrintNotes([]string{fmt.Sprintf("the file is possibly behind: writes after revision %d may have been acknowledged", revision)})
+				sh.PrintNotes([]string{
+					fmt.Sprintf("the file is possibly behind: writes after revision %d may have been acknowledged",
+						revision),
+				})
 				_, notes = c.BackupOf(name)
 				sh.PrintNotes(notes)
 			}
@@ -92,10 +115,12 @@ func keyspaceExport(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 			_, err := export(sh.Binary())
 			return err
 		}
+
 		f, err := fileutil.CreatePending(path, force)
 		if err != nil {
 			return err
 		}
+
 		revision, err := export(f)
 		if err != nil {
 			return errors.Join(err, f.Abort())
@@ -103,7 +128,16 @@ func keyspaceExport(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 		if err := f.Commit(); err != nil {
 			return err
 		}
-		message := fmt.Sprintf("keyspace %s is saved to %s at revision %d, %s", name, path, revision, progress.Size(got.Done))
-		return sh.ShowDone(c.Mode, message, result{Name: name, Revision: revision, File: path, Bytes: got.Done, Stale: stale, Notes: notes})
+
+		message := fmt.Sprintf("keyspace %s is saved to %s at revision %d, %s",
+			name, path, revision, progress.Size(got.Done))
+		return sh.ShowDone(c.Mode, message, result{
+			Name:     name,
+			Revision: revision,
+			File:     path,
+			Bytes:    got.Done,
+			Stale:    stale,
+			Notes:    notes,
+		})
 	})
 }

@@ -29,13 +29,20 @@ func readImportPrefix(s *cmdline.Settings) string {
 
 // importPrefix filters the snapshot of a shared etcd on this machine, so that the keys of other tenants never reach the cluster.
 // The result waits in a temporary file, because a node gives up an import that stalls.
-func importPrefix(c connect.Connection, name, prefix string, snapshot io.Reader, o client.RestoreOptions, sent *shell.ProgressWriter) (imported client.Imported, _ error) {
+func importPrefix(
+	c connect.Connection,
+	name, prefix string,
+	snapshot io.Reader,
+	o client.RestoreOptions,
+	sent *shell.ProgressWriter,
+) (imported client.Imported, _ error) {
 	filtered, err := os.CreateTemp("", "flotilla-import-")
 	if err != nil {
 		return imported, err
 	}
 	defer os.Remove(filtered.Name())
 	defer filtered.Close()
+
 	sent.Progress.Waiting("the keys of the prefix are read")
 	read, err := etcdfile.PrefixToState(c.BaseCtx, filtered, snapshot, os.TempDir(), o.Quota, []byte(prefix))
 	if errors.As(err, new(etcdfile.Fault)) || errors.As(err, new(*etcdfile.QuotaError)) {
@@ -43,9 +50,13 @@ func importPrefix(c connect.Connection, name, prefix string, snapshot io.Reader,
 	} else if err != nil {
 		return imported, err
 	}
+
 	sent.Total, o.State = shell.SizeOf(filtered), true
-	imported, err = c.RestoreKeyspace(c.BaseCtx, name, io.TeeReader(io.NewSectionReader(filtered, 0, sent.Total), sent), o)
-	for _, excess := range keyspaces.DefaultRequestLimits().Excess(read.Largest) { // no node sees the file
+	imported, err = c.RestoreKeyspace(
+		c.BaseCtx, name, io.TeeReader(io.NewSectionReader(filtered, 0, sent.Total), sent), o,
+	)
+	// no node sees the file
+	for _, excess := range keyspaces.DefaultRequestLimits().Excess(read.Largest) {
 		read.Notes = append(read.Notes, "unless the nodes' limits are raised already: "+excess)
 	}
 	imported.Notes = append(read.Notes, imported.Notes...)

@@ -33,39 +33,64 @@ func Command(sh *shell.Shell) *cli.Command {
 		Name: "keyspace", Usage: "manage keyspaces, each an etcd of its own",
 		Subcommands: append([]*cli.Command{
 			{
-				Name: "create", ArgsUsage: "NAME...", Usage: "create empty keyspaces; a NAME is a DNS label, like team-a",
-				Flags: connect.FlagsWithTimeoutHelp(each, quota, shell.YesFlag()), Action: sh.Action(keyspaceCreate),
+				Name:      "create",
+				ArgsUsage: "NAME...",
+				Usage:     "create empty keyspaces; a NAME is a DNS label, like team-a",
+				Flags:     connect.FlagsWithTimeoutHelp(each, quota, shell.YesFlag()),
+				Action:    sh.Action(keyspaceCreate),
 			},
 			{
 				Name: "list", Usage: "list the keyspaces with size, quota, revision and load",
 				Flags: connect.Flags(), Action: sh.Action(keyspaceList),
 			},
 			{
-				Name: "delete", ArgsUsage: "NAME...", Usage: "delete keyspaces and their data permanently",
-				Flags: connect.FlagsWithTimeoutHelp(each, cmdline.Toggle("yes", "confirm; needed where there is no terminal to ask on"),
+				Name:      "delete",
+				ArgsUsage: "NAME...",
+				Usage:     "delete keyspaces and their data permanently",
+				Flags: connect.FlagsWithTimeoutHelp(
+					each,
+					cmdline.Toggle("yes", "confirm; needed where there is no terminal to ask on"),
 					cmdline.Toggle("unsafe-force", connect.ForcedDeletionHelp),
-					cmdline.Toggle("revoke", "also revoke their certificates, so that none opens a later keyspace of the same name")),
+					cmdline.Toggle("revoke", "also revoke their certificates, so that none opens a later keyspace of the same name"),
+				),
 				Action: sh.Action(keyspaceDelete),
 			},
 			{
-				Name: "import", ArgsUsage: "NAME FILE", Usage: "create a keyspace from an etcd snapshot; FILE is from 'etcdctl snapshot save', and - is standard input",
+				Name:      "import",
+				ArgsUsage: "NAME FILE",
+				Usage:     "create a keyspace from an etcd snapshot; FILE is from 'etcdctl snapshot save', and - is standard input",
 				Flags: connect.FlagsWithTimeoutHelp(connect.TransferTimeoutHelp, quota, shell.YesFlag(),
 					cmdline.Text("prefix", "", "take only the keys that begin with `PREFIX`, with their revisions and leases: one tenant of a shared etcd"),
 					cmdline.Text("bump-revision", "", "raise the revision by `N` and compact there, so that watchers list again")),
 				Action: sh.Action(keyspaceImport),
 			},
 			{
-				Name: "export", ArgsUsage: "NAME FILE", Usage: "save a keyspace as an etcd snapshot; FILE is for 'etcdutl snapshot restore', and - is standard output",
-				Flags: connect.FlagsWithTimeoutHelp(connect.TransferTimeoutHelp, cmdline.Toggle("force", "replace FILE if it exists"),
-					cmdline.Toggle("stale", "without a quorum, use the most recent replica that is reachable; it may lack acknowledged writes. To bring the keyspace back, use 'cluster recover'")),
+				Name:      "export",
+				ArgsUsage: "NAME FILE",
+				Usage:     "save a keyspace as an etcd snapshot; FILE is for 'etcdutl snapshot restore', and - is standard output",
+				Flags: connect.FlagsWithTimeoutHelp(
+					connect.TransferTimeoutHelp,
+					cmdline.Toggle("force", "replace FILE if it exists"),
+					cmdline.Toggle("stale", "without a quorum, use the most recent replica that is reachable; it may lack acknowledged writes. To bring the keyspace back, use 'cluster recover'"),
+				),
 				Action: shell.FileAction(sh.Bind(keyspaceExport)),
 			},
 			{
-				Name: "quota", ArgsUsage: "NAME SIZE", Usage: "set the quota of a keyspace; SIZE is like 8GiB",
-				Flags: connect.Flags(), Action: sh.Action(keyspaceQuota),
+				Name:      "quota",
+				ArgsUsage: "NAME SIZE",
+				Usage:     "set the quota of a keyspace; SIZE is like 8GiB",
+				Flags:     connect.Flags(),
+				Action:    sh.Action(keyspaceQuota),
 			},
 			backup.RestoreCommand(sh), copyCommand(sh),
-		}, slices.Concat(linkCommands(sh), usageCommands(sh), settingCommands(sh), accessCommands(sh), suspendCommands(sh))...),
+		},
+			slices.Concat(
+				linkCommands(sh),
+				usageCommands(sh),
+				settingCommands(sh),
+				accessCommands(sh),
+				suspendCommands(sh),
+			)...),
 	}
 }
 
@@ -91,7 +116,13 @@ type result struct {
 
 // eachKeyspace runs do for several names at a time, and prints each success as "keyspace NAME is STATE". A name that is taken or
 // missing does not stop the others. After any other failure no more are begun.
-func eachKeyspace(c connect.Connection, sh *shell.Shell, names []string, state string, do func(context.Context, *result) error) error {
+func eachKeyspace(
+	c connect.Connection,
+	sh *shell.Shell,
+	names []string,
+	state string,
+	do func(context.Context, *result) error,
+) error {
 	var (
 		mu            sync.Mutex
 		failures      []error
@@ -114,6 +145,7 @@ func eachKeyspace(c connect.Connection, sh *shell.Shell, names []string, state s
 				accessRemoved = accessRemoved || result.takesAccessAway()
 				return sh.ShowDone(c.Mode, "keyspace "+result.Name+" is "+state, result)
 			}
+
 			failures = append(failures, err)
 			if connect.Severity(err) == 0 {
 				return nil
@@ -121,12 +153,16 @@ func eachKeyspace(c connect.Connection, sh *shell.Shell, names []string, state s
 			return err
 		})
 	}
+
 	_ = running.Wait() // its error is among the failures
 	if accessRemoved {
 		c.WarnUnconfirmed(sh)
 	}
+
 	// The first failure decides the exit code.
-	slices.SortStableFunc(failures, func(a, b error) int { return connect.Severity(b) - connect.Severity(a) })
+	slices.SortStableFunc(failures, func(a, b error) int {
+		return connect.Severity(b) - connect.Severity(a)
+	})
 	failures = connect.GroupFailures(failures)
 	if len(names) > 0 {
 		failures = append(failures, fmt.Errorf("%d more were not tried, from %s on", len(names), names[0]))
@@ -144,13 +180,17 @@ func keyspaceCreate(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	if i := slices.IndexFunc(names, sizeLike.MatchString); i >= 0 && len(names) > 1 {
 		s.Refuse("%s reads as a size: use --quota SIZE, or create a keyspace of this name by itself", names[i])
 	}
+
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
 		plan := c.Review(declared.ReviewCreation, describe(declared.Keyspace{Quota: s.Text("quota")}, names...))
 		l := connect.LossOf(plan, "Create "+shell.FormatList(names)+"?", yes)
-		if l.Yes || !sh.Interactive { // the other warnings are about earlier keyspaces of these names, and each result has its own
+		// the other warnings are about earlier keyspaces of these names, and each result has its own
+		if l.Yes || !sh.Interactive {
 			l = shell.Loss{Costs: plan.Notices, Yes: true}
 		}
-		err := sh.ConfirmAndRun(c.BaseCtx, l, func() error { return createAll(c, sh, names, quota, plan.Replaced) })
+		err := sh.ConfirmAndRun(c.BaseCtx, l, func() error {
+			return createAll(c, sh, names, quota, plan.Replaced)
+		})
 		if err == nil {
 			printHowToConnect(sh, c, names[0])
 		}
@@ -164,6 +204,7 @@ func createAll(c connect.Connection, sh *shell.Shell, names []string, quota int6
 	for _, k := range replaced {
 		earlier[k.Name] = k.Warning()
 	}
+
 	return eachKeyspace(c, sh, names, "made", func(ctx context.Context, r *result) (err error) {
 		r.Group, r.Warning, err = c.CreateKeyspaceWithWarning(ctx, r.Name)
 		if err != nil {
@@ -175,6 +216,7 @@ func createAll(c connect.Connection, sh *shell.Shell, names []string, quota int6
 		if quota == 0 {
 			return nil
 		}
+
 		ctx, cancel := c.OperationContext()
 		defer cancel()
 		r.Quota = quota
@@ -220,12 +262,22 @@ func keyspaceDelete(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	} else if force {
 		remove = (*client.Client).ForceDeleteKeyspace
 	}
+
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
-		l := shell.Loss{Question: "Delete " + shell.FormatList(names) + ", with all keys, for good?", Costs: c.ContentCosts("deletes",
-			names...), Strict: true, Yes: yes}
-		if yes && c.Mode == "json" { // scripts written for 0.3 take output on stderr for an error, so only a link's warnings remain
-			l.Costs = slices.DeleteFunc(l.Costs, func(cost string) bool { return strings.HasPrefix(cost, "this deletes ") })
+		l := shell.Loss{
+			Question: "Delete " + shell.FormatList(names) + ", with all keys, for good?",
+			Costs: c.ContentCosts("deletes",
+				names...),
+			Strict: true,
+			Yes:    yes,
 		}
+		// scripts written for 0.3 take output on stderr for an error, so only a link's warnings remain
+		if yes && c.Mode == "json" {
+			l.Costs = slices.DeleteFunc(l.Costs, func(cost string) bool {
+				return strings.HasPrefix(cost, "this deletes ")
+			})
+		}
+
 		return sh.ConfirmAndRun(c.BaseCtx, l, func() error {
 			return eachKeyspace(c, sh, names, state, func(ctx context.Context, r *result) error {
 				r.Deleted, r.Revoked = true, revoke
@@ -254,8 +306,16 @@ func Table(sh *shell.Shell, keyspaces []protocol.KeyspaceStatus) *shell.Table {
 		cells := []any{k.Name, k.Group, StateCell(sh, k.State), "-", "-", "-", "-", "-", k.Watches, "-"}
 		if k.Measured {
 			cells = []any{
-				k.Name, k.Group, StateCell(sh, k.State), progress.Size(k.SizeBytes), progress.Size(k.QuotaBytes), k.Keys, k.Revision,
-				fmt.Sprintf("%.1f", k.WritesPerSecond), k.Watches, shell.OrDash(k.Alarm),
+				k.Name,
+				k.Group,
+				StateCell(sh, k.State),
+				progress.Size(k.SizeBytes),
+				progress.Size(k.QuotaBytes),
+				k.Keys,
+				k.Revision,
+				fmt.Sprintf("%.1f", k.WritesPerSecond),
+				k.Watches,
+				shell.OrDash(k.Alarm),
 			}
 		}
 		t.Row(shell.Columns[any](access, cells, openOrClosed(k.Open), k.Authorities)...)

@@ -74,15 +74,18 @@ func linkSection(k protocol.KeyspaceStatus, details ops.Link) string {
 	if l == nil {
 		return ""
 	}
+
 	state := l.State
 	if l.SinceUnixMS > 0 {
 		state += " since " + localTime(l.SinceUnixMS)
 	}
+
 	t.Row("link", state)
 	t.Row("source", strings.Join(l.Source, ","))
 	if details.Source.Credentials != "" {
 		t.Row("credentials", details.Source.Credentials)
 	}
+
 	t.Row("writes", linkWrites(l))
 	if lag := linkLag(l); lag != "-" && l.SourceRevision > 0 {
 		t.Row("lag", fmt.Sprintf("%s; the source was last seen at revision %d", lag, l.SourceRevision))
@@ -97,6 +100,7 @@ func linkSection(k protocol.KeyspaceStatus, details ops.Link) string {
 	} else {
 		t.Row("compared", "never")
 	}
+
 	for _, p := range l.Problems {
 		if p.Code == "link_diverged" && details.Reason != "" { // this text has the key
 			p.Text = details.Reason

@@ -16,8 +16,11 @@ import (
 func settingCommands(sh *shell.Shell) []*cli.Command {
 	return []*cli.Command{
 		{
-			Name: "get", ArgsUsage: "NAME [SETTING]", Usage: "show the settings of a keyspace, or the value of one",
-			Flags: connect.Flags(), Action: sh.Action(keyspaceGet),
+			Name:      "get",
+			ArgsUsage: "NAME [SETTING]",
+			Usage:     "show the settings of a keyspace, or the value of one",
+			Flags:     connect.Flags(),
+			Action:    sh.Action(keyspaceGet),
 		},
 		{
 			Name: "set", ArgsUsage: "NAME SETTING VALUE",
@@ -47,7 +50,11 @@ func showQuota(ctx context.Context, sh *shell.Shell, c connect.Connection, keysp
 	if err != nil {
 		return err
 	} else if !k.Measured {
-		return exit.New(exit.Unavailable, fmt.Errorf("no replica of keyspace %s has reported its quota", keyspace), "see: flotilla status")
+		return exit.New(
+			exit.Unavailable,
+			fmt.Errorf("no replica of keyspace %s has reported its quota", keyspace),
+			"see: flotilla status",
+		)
 	}
 	return connect.ShowSettings(sh, c.Mode, map[string]string{"quota": quotaText(sh, k.QuotaBytes)}, []string{"quota"})
 }

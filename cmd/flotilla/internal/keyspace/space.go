@@ -22,8 +22,13 @@ import (
 
 func compactCommand(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
-		Name: "compact", ArgsUsage: "NAME", Usage: "discard old revisions to free space; works also at the quota",
-		Flags:  connect.Flags(cmdline.Text("revision", "", "discard the history before revision `N` (default: the current revision)"), shell.YesFlag()),
+		Name:      "compact",
+		ArgsUsage: "NAME",
+		Usage:     "discard old revisions to free space; works also at the quota",
+		Flags: connect.Flags(
+			cmdline.Text("revision", "", "discard the history before revision `N` (default: the current revision)"),
+			shell.YesFlag(),
+		),
 		Action: sh.Action(keyspaceCompact),
 	}
 }
@@ -32,15 +37,22 @@ func keyspaceCompact(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 	q := ops.CompactRequest{Keyspace: shell.ReadKeyspaceNames(s, 1)[0]}
 	before := "the current revision"
 	if s.Given("revision") {
-		if strings.TrimSpace(s.Text("revision")) == "" { // an unset variable must not discard all history
+		// an unset variable must not discard all history
+		if strings.TrimSpace(s.Text("revision")) == "" {
 			s.Refuse("--revision is empty: give a number, or leave it out for the current revision")
 		}
 		q.Revision = int64(s.Number("revision", 1, math.MaxInt64))
 		before = fmt.Sprint("revision ", q.Revision)
 	}
-	l := shell.Loss{Question: "Compact keyspace " + q.Keyspace + "?", Yes: s.On("yes"), Costs: []string{
-		"the history before " + before + " can no longer be read or copied, and watchers that are further behind must list again",
-	}}
+
+	l := shell.Loss{
+		Question: "Compact keyspace " + q.Keyspace + "?",
+		Yes:      s.On("yes"),
+		Costs: []string{
+			"the history before " + before +
+				" can no longer be read or copied, and watchers that are further behind must list again",
+		},
+	}
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
 		return c.ConfirmAndRun(sh, l, func(ctx context.Context) error {
 			done, err := ops.Compact.Call(ctx, c, q)
@@ -48,10 +60,13 @@ func keyspaceCompact(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 				return err
 			}
 			if done.NoSpace {
-				defer sh.Warn([]string{"the alarm NOSPACE is still raised: delete keys and compact again, or raise the quota with `flotilla keyspace quota`"})
+				defer sh.Warn([]string{
+					"the alarm NOSPACE is still raised: delete keys and compact again, or raise the quota with `flotilla keyspace quota`",
+				})
 			}
 			message := fmt.Sprintf("keyspace %s is compacted at revision %d: %s freed, %s of %s used",
-				q.Keyspace, done.Compacted, progress.Size(done.FreedBytes), progress.Size(done.SizeBytes), progress.Size(done.QuotaBytes))
+				q.Keyspace, done.Compacted, progress.Size(done.FreedBytes), progress.Size(done.SizeBytes),
+				progress.Size(done.QuotaBytes))
 			return sh.Show(c.Mode, message, struct {
 				Name string `json:"name"`
 				ops.Compaction
@@ -107,6 +122,7 @@ func (s shownSpace) addFacts(t *shell.Table) {
 	if s.Compacted > 0 {
 		since = fmt.Sprint("since revision ", s.Compacted)
 	}
+
 	t.Row("live data", progress.Size(s.LiveBytes))
 	t.Row("history", progress.Size(s.HistoryBytes)+", "+since)
 	source := "set for the " + s.Retention.Source
@@ -116,6 +132,7 @@ func (s shownSpace) addFacts(t *shell.Table) {
 	} else if fromFlags {
 		source = fmt.Sprint("set by --etcd-auto-compaction-retention at node ", s.Node)
 	}
+
 	keeps := s.Retention.Keeps
 	if p, err := retention.Parse(s.Retention.Value); err == nil && p.Revisions > 0 {
 		keeps = "at least " + keeps + "; compacts every 5m, sooner near the quota"
@@ -148,6 +165,7 @@ func (s shownSpace) prefixSection() string {
 	if l.Estimated {
 		about = "~"
 	}
+
 	t := shell.NewTable("largest prefixes", "share", "size", "live", "history", "keys", "old versions")
 	rest := l.TotalBytes
 	for _, r := range l.Rows {
@@ -157,6 +175,7 @@ func (s shownSpace) prefixSection() string {
 			rest -= r.Bytes()
 		}
 	}
+
 	var lines []string
 	if t.HasRows() {
 		if rest*100 >= l.TotalBytes {
@@ -167,10 +186,12 @@ func (s shownSpace) prefixSection() string {
 		lines = append(lines, "The keys are spread evenly: no prefix has 1% of the size.")
 	}
 	if l.Estimated {
-		lines = append(lines, fmt.Sprintf("Estimated from a random sample of the whole keyspace, at revision %d.", l.Revision))
+		lines = append(lines, fmt.Sprintf("Estimated from a random sample of the whole keyspace, at revision %d.",
+			l.Revision))
 	} else if l.TotalBytes > 0 && l.Revision != s.Revision {
 		lines = append(lines, fmt.Sprintf("Counted at revision %d.", l.Revision))
 	}
+
 	if l.Provisional {
 		lines = append(lines, "The estimate is rough until the last compaction has finished on disk: ask again in a minute.")
 	}

@@ -50,7 +50,14 @@ func foldResults(tenants []*failover.Tenant, results func(*failover.Tenant) []op
 
 // withoutName replaces the name of a keyspace where text has it after the word keyspace, or as a command's last argument.
 func withoutName(text, name string) string {
-	return strings.NewReplacer("keyspace "+name+" ", "keyspace NAME ", "keyspace "+name+":", "keyspace NAME:", " "+name+"`", " NAME`").Replace(text)
+	return strings.NewReplacer(
+		"keyspace "+name+" ",
+		"keyspace NAME ",
+		"keyspace "+name+":",
+		"keyspace NAME:",
+		" "+name+"`",
+		" NAME`",
+	).Replace(text)
 }
 
 func (f *fold) keyspaces() string {
@@ -70,7 +77,9 @@ func checksTable(tenants []*failover.Tenant) *shell.Table {
 		case t.Err != nil:
 			return []ops.Check{{Name: "-", Verdict: "error", Detail: errorText(t)}}
 		}
-		return slices.DeleteFunc(slices.Clone(t.Checks), func(c ops.Check) bool { return c.Verdict == "ok" || c.Verdict == "skipped" })
+		return slices.DeleteFunc(slices.Clone(t.Checks), func(c ops.Check) bool {
+			return c.Verdict == "ok" || c.Verdict == "skipped"
+		})
 	})
 	slices.SortStableFunc(folds, func(a, b *fold) int {
 		return cmp.Compare(slices.Index(verdicts, a.Verdict), slices.Index(verdicts, b.Verdict))
@@ -79,6 +88,7 @@ func checksTable(tenants []*failover.Tenant) *shell.Table {
 	for _, f := range folds[:min(len(folds), maxSummaryRows)] {
 		table.Row(f.keyspaces(), f.Name, f.Verdict, f.Detail)
 	}
+
 	if more := len(folds) - maxSummaryRows; more > 0 {
 		table.Row("...", "-", "-", fmt.Sprintf("%d more; -o json has all", more))
 	}
@@ -95,12 +105,16 @@ func foldedNotes(tenants []*failover.Tenant) (notes []string) {
 	})
 	for _, f := range folds[:min(len(folds), maxSummaryRows)] {
 		switch others := f.names[1:]; {
-		case len(tenants) > 1 && !slices.ContainsFunc(tenants, func(t *failover.Tenant) bool { return !slices.Contains(t.Notes, f.Detail) }):
+		case len(tenants) > 1 &&
+			!slices.ContainsFunc(tenants, func(t *failover.Tenant) bool {
+				return !slices.Contains(t.Notes, f.Detail)
+			}):
 			notes = append(notes, f.Detail)
 		case len(others) == 0:
 			notes = append(notes, fmt.Sprintf("keyspace %s: %s", f.names[0], f.Detail))
 		default:
-			notes = append(notes, fmt.Sprintf("keyspace %s: %s (likewise %d more; -o json has each)", f.names[0], f.Detail, len(others)))
+			notes = append(notes, fmt.Sprintf("keyspace %s: %s (likewise %d more; -o json has each)",
+				f.names[0], f.Detail, len(others)))
 		}
 	}
 	return notes
@@ -115,7 +129,9 @@ func namesOf(tenants []*failover.Tenant) string {
 }
 
 func byName(tenants []*failover.Tenant) []*failover.Tenant {
-	return slices.SortedFunc(slices.Values(tenants), func(a, b *failover.Tenant) int { return cmp.Compare(a.Name, b.Name) })
+	return slices.SortedFunc(slices.Values(tenants), func(a, b *failover.Tenant) int {
+		return cmp.Compare(a.Name, b.Name)
+	})
 }
 
 // errorText leaves out the operation, which is the same for all keyspaces. It is empty if t has no error.

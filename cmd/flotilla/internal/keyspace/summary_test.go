@@ -18,11 +18,17 @@ func TestFailoverOfManyKeyspacesFitsAScreenAndNamesTheExceptions(t *testing.T) {
 		name := fmt.Sprint("team-", i)
 		site.Tenants = append(site.Tenants, &failover.Tenant{Name: name, Switchover: ops.Switchover{
 			Switched: true,
-			Checks:   []ops.Check{{Name: "state", Verdict: "ok"}, {Name: "replicas", Verdict: "warning", Detail: fmt.Sprintf("%d of 3 voters", 1+i%2)}},
-			Notes:    []string{fmt.Sprintf("writes after revision %d are missing", 7+i), "watchers list again"},
+			Checks: []ops.Check{
+				{Name: "state", Verdict: "ok"},
+				{Name: "replicas", Verdict: "warning", Detail: fmt.Sprintf("%d of 3 voters", 1+i%2)},
+			},
+			Notes: []string{fmt.Sprintf("writes after revision %d are missing", 7+i), "watchers list again"},
 		}})
 	}
-	site.Tenants[5].Switchover = ops.Switchover{Checks: []ops.Check{{Name: "state", Verdict: "failed", Detail: "it has no data"}}}
+
+	site.Tenants[5].Switchover = ops.Switchover{
+		Checks: []ops.Check{{Name: "state", Verdict: "failed", Detail: "it has no data"}},
+	}
 	site.Tenants[6].Switchover, site.Tenants[6].Err = ops.Switchover{}, errors.New("no leader")
 	site.Tenants[7].Notes[0] = "it was never caught up"
 
@@ -42,7 +48,9 @@ flotilla: keyspace team-7: it was never caught up
 	if out.String() != want {
 		t.Errorf("got\n%s\nwant\n%s", &out, want)
 	}
-	if err == nil || exit.Classify(err).Code != exit.Unknown || err.Error() != "not switched: keyspaces team-5, team-6" {
+	if err == nil ||
+		exit.Classify(err).Code != exit.Unknown ||
+		err.Error() != "not switched: keyspaces team-5, team-6" {
 		t.Errorf("got the error %v", err)
 	}
 }

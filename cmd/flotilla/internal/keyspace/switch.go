@@ -23,14 +23,20 @@ const (
 
 func switchCommand(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
-		Name: "switch", ArgsUsage: "[NAME]", Usage: "make the source read-only, and let the keyspace take the writes",
+		Name:      "switch",
+		ArgsUsage: "[NAME]",
+		Usage:     "make the source read-only, and let the keyspace take the writes",
 		Flags: connect.FlagsWithTimeoutHelp(connect.TransferTimeoutHelp,
-			cmdline.Toggle("all", "fail over: switch all keyspaces of the site whose standby this cluster is"), followingFlag(),
+			cmdline.Toggle("all", "fail over: switch all keyspaces of the site whose standby this cluster is"),
+			followingFlag(),
 			cmdline.Toggle("partial", "with --all, switch the keyspaces that pass their checks although others do not"),
 			cmdline.Toggle("dry-run", "only run the checks; they change no data, but etcd commits a few entries and logs a harmless error about a lease"),
 			cmdline.Text("quiet-period", "1m", "how long the source must have had no writers of its own, a `DURATION`"),
-			cmdline.Toggle("ignore-writers", "switch although the source has writers, which keep their locks at an etcd; "+
-				"with --source-lost, promote although members that no node can ask may be taking writes"),
+			cmdline.Toggle(
+				"ignore-writers",
+				"switch although the source has writers, which keep their locks at an etcd; "+
+					"with --source-lost, promote although members that no node can ask may be taking writes",
+			),
 			cmdline.Toggle("source-lost", "promote a standby without its source, which loses the writes that it lacks"),
 			cmdline.Text("bump-revision", "", "with --source-lost, raise the revision by at least `N` (default: as a restore does)"),
 			cmdline.Toggle("yes", strictYesHelp)),
@@ -40,7 +46,9 @@ func switchCommand(sh *shell.Shell) *cli.Command {
 
 func finishCommand(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
-		Name: "finish", ArgsUsage: "[NAME]", Usage: "end the link to the source after a switch; the source stays fenced",
+		Name:      "finish",
+		ArgsUsage: "[NAME]",
+		Usage:     "end the link to the source after a switch; the source stays fenced",
 		Flags: connect.FlagsWithTimeoutHelp(connect.TransferTimeoutHelp, cmdline.Toggle("yes", strictYesHelp),
 			cmdline.Toggle("all", "end the links of all keyspaces that have switched from the site"), followingFlag(),
 			cmdline.Toggle("force", "finish although the source is not known to be fenced, or has writes that the keyspace lacks")),
@@ -50,8 +58,10 @@ func finishCommand(sh *shell.Shell) *cli.Command {
 
 func readSwitch(s *cmdline.Settings) ops.SwitchRequest {
 	q := ops.SwitchRequest{
-		Keyspace: readNameOrAll(s, "following", "partial"), IgnoreWriters: s.On("ignore-writers"), SourceLost: s.On("source-lost"),
-		Bump: int64(s.Number("bump-revision", 1, restore.MaxBumpRevision)),
+		Keyspace:      readNameOrAll(s, "following", "partial"),
+		IgnoreWriters: s.On("ignore-writers"),
+		SourceLost:    s.On("source-lost"),
+		Bump:          int64(s.Number("bump-revision", 1, restore.MaxBumpRevision)),
 	}
 	if s.Given("quiet-period") {
 		q.QuietMS = uint32(s.Duration("quiet-period", 100*time.Millisecond, 24*time.Hour).Milliseconds())
@@ -69,6 +79,7 @@ func keyspaceSwitch(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	if q.Keyspace == "" {
 		return switchAll(ctx, sh, s, q)
 	}
+
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
 		command := ops.Switch
 		if dryRun {
@@ -130,6 +141,7 @@ func printSwitch(sh *shell.Shell, mode string, r shownSwitch) error {
 		_ = sh.Show(mode, checks.String(), r) // the refusal matters more
 		return exit.Named(exit.Refused, "switch_refused", failure, "do what the failed checks say, then run it again")
 	}
+
 	message := fmt.Sprintf("keyspace %s is ready to switch", r.Name)
 	if r.Switched {
 		message = fmt.Sprintf("keyspace %s has switched, and is at revision %d", r.Name, r.Revision)
@@ -137,6 +149,7 @@ func printSwitch(sh *shell.Shell, mode string, r shownSwitch) error {
 	if r.PauseUS > 0 {
 		message += "; writes paused for " + meanTime(r.PauseUS, 1)
 	}
+
 	return sh.Done(message, func() error {
 		defer sh.PrintNotes(r.Notes)
 		if checks.HasRows() {
@@ -153,19 +166,36 @@ func keyspaceFinish(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	if name == "" {
 		return finishAll(ctx, sh, s)
 	}
+
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
 		if !yes {
-			err := sh.ConfirmLoss(c.BaseCtx, shell.Loss{Question: "End the link of keyspace " + name + "?", Costs: []string{finishCost}})
+			err := sh.ConfirmLoss(c.BaseCtx, shell.Loss{
+				Question: "End the link of keyspace " + name + "?",
+				Costs:    []string{finishCost},
+			})
 			if err != nil {
 				return err
 			}
 		}
-		r, err := callLink(sh, c, ops.Finish, name, ops.FinishRequest{Keyspace: name, Force: force}, "the cluster checks the fence")
+
+		r, err := callLink(
+			sh,
+			c,
+			ops.Finish,
+			name,
+			ops.FinishRequest{Keyspace: name, Force: force},
+			"the cluster checks the fence",
+		)
 		if err != nil {
 			return err
 		}
+
 		sh.PrintNotes(r.Notes)
-		return sh.ShowDone(c.Mode, "keyspace "+name+" has no source any more", shownFinish{Name: name, Done: true, Finished: r})
+		return sh.ShowDone(c.Mode, "keyspace "+name+" has no source any more", shownFinish{
+			Name:     name,
+			Done:     true,
+			Finished: r,
+		})
 	})
 }
 

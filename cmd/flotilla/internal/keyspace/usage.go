@@ -31,12 +31,16 @@ import (
 func usageCommands(sh *shell.Shell) []*cli.Command {
 	return []*cli.Command{
 		{
-			Name: "show", ArgsUsage: "NAME", Usage: "show how to connect to a keyspace, and why it is full or slow; lists prefixes, history, clients, slow requests, replicas and events",
-			Flags: connect.Flags(), Action: sh.Action(keyspaceShow),
+			Name:      "show",
+			ArgsUsage: "NAME",
+			Usage:     "show how to connect to a keyspace, and why it is full or slow; lists prefixes, history, clients, slow requests, replicas and events",
+			Flags:     connect.Flags(),
+			Action:    sh.Action(keyspaceShow),
 		},
 		compactCommand(sh),
 		{
-			Name: "top", Usage: "show the busiest keyspaces; on a terminal, again every two seconds",
+			Name:  "top",
+			Usage: "show the busiest keyspaces; on a terminal, again every two seconds",
 			Flags: connect.Flags(
 				cmdline.Text("sort", "load",
 					"the `FIGURE` to sort by: load, reads, writes, bytes, latency, watches, leases, connections, refused, size, keys, backup or lag"),
@@ -51,13 +55,21 @@ func usageCommands(sh *shell.Shell) []*cli.Command {
 // withUsage adds the columns of usage to a table that has a row for each of the keyspaces. They come last, because scripts count
 // the columns before them.
 func withUsage(t *shell.Table, keyspaces []protocol.KeyspaceStatus) *shell.Table {
-	backups := slices.ContainsFunc(keyspaces, func(k protocol.KeyspaceStatus) bool { return k.Backup != nil })
-	more := shell.NewTable(shell.Columns(backups, []string{"reads/s", "bytes/s", "latency", "leases", "conns", "refused"}, "backup")...)
+	backups := slices.ContainsFunc(keyspaces, func(k protocol.KeyspaceStatus) bool {
+		return k.Backup != nil
+	})
+	more := shell.NewTable(shell.Columns(
+		backups, []string{"reads/s", "bytes/s", "latency", "leases", "conns", "refused"}, "backup",
+	)...)
 	for _, k := range keyspaces {
 		l := k.Usage.Recent
 		more.Row(shell.Columns[any](backups, []any{
-			perSecond(l.Reads), bytesPerSecond(l.ReceivedBytes + l.SentBytes), meanTime(l.ReadUS+l.WriteUS, l.Reads+l.Writes),
-			k.Leases, k.Usage.Connections, k.Usage.Refused.Sum(),
+			perSecond(l.Reads),
+			bytesPerSecond(l.ReceivedBytes + l.SentBytes),
+			meanTime(l.ReadUS+l.WriteUS, l.Reads+l.Writes),
+			k.Leases,
+			k.Usage.Connections,
+			k.Usage.Refused.Sum(),
 		}, backupState(k))...)
 	}
 	return t.AppendColumns(more)
@@ -82,13 +94,17 @@ func backupState(k protocol.KeyspaceStatus) string {
 	if b == nil {
 		return "-"
 	}
+
 	state := "current"
 	if backup.LagUnknown(k) {
 		state = "unknown"
 	} else if b.BehindSeconds > 0 {
-		state = max(time.Duration(b.BehindSeconds*float64(time.Second)).Round(time.Second), time.Second).String() + " behind"
+		state = max(time.Duration(b.BehindSeconds*float64(time.Second)).Round(time.Second), time.Second).String() +
+			" behind"
 	}
-	if b.Error != "" && b.BehindSeconds == 0 { // nothing is left to ship, so the bucket has lost something
+
+	// nothing is left to ship, so the bucket has lost something
+	if b.Error != "" && b.BehindSeconds == 0 {
 		return "incomplete"
 	} else if b.Error != "" {
 		return "failing, " + state
@@ -98,8 +114,11 @@ func backupState(k protocol.KeyspaceStatus) string {
 
 // refusalReasons explains the names of protocol.Refusals that are not a count of too many things.
 var refusalReasons = map[string]string{
-	"bytes": "too many bytes in flight", "size": "request or response too large", "memory": "out of memory", "space": "quota or disk full",
-	"queue": "queue full or timed out",
+	"bytes":  "too many bytes in flight",
+	"size":   "request or response too large",
+	"memory": "out of memory",
+	"space":  "quota or disk full",
+	"queue":  "queue full or timed out",
 }
 
 // refusalsByLimit returns text like "37 (too many streams), 2 (quota or disk full)", or "-".
@@ -120,6 +139,7 @@ func keyspaceTop(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 	if _, err := survey.Sorted(nil, order); err != nil {
 		s.Refuse("--sort: %w", err)
 	}
+
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
 		for live, drawn := sh.Terminal && c.Mode != "json" && !once, false; ; drawn = true {
 			ctx, cancel := c.OperationContext()
@@ -135,11 +155,13 @@ func keyspaceTop(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 			case !live:
 				return shell.PrintRows(sh, c.Mode, top, topTable(top))
 			}
+
 			text := fmt.Sprintf("%d of %d keyspaces by %s, over the last %d s; Ctrl-C ends\n\n%s",
 				len(top), len(all), order, protocol.LoadSeconds, topTable(top))
 			if err != nil { // people watch this during an outage, so the command keeps trying
 				text = "no answer, trying again: " + escape.Line(err.Error())
 			}
+
 			const clearScreen = "\x1b[H\x1b[2J"
 			fmt.Fprintf(escape.Bypass(sh.Out), "%s%s  %s\n", clearScreen, time.Now().Format(time.TimeOnly), text)
 			if syncutil.Sleep(c.BaseCtx, protocol.StepSeconds*time.Second) != nil {
@@ -150,12 +172,36 @@ func keyspaceTop(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 }
 
 func topTable(keyspaces []protocol.KeyspaceStatus) *shell.Table {
-	t := shell.NewTable("keyspace", "reads/s", "writes/s", "in/s", "out/s", "read", "write", "watches", "leases", "conns", "size", "refused")
+	t := shell.NewTable(
+		"keyspace",
+		"reads/s",
+		"writes/s",
+		"in/s",
+		"out/s",
+		"read",
+		"write",
+		"watches",
+		"leases",
+		"conns",
+		"size",
+		"refused",
+	)
 	for _, k := range keyspaces {
 		l := k.Usage.Recent
-		t.Row(k.Name, perSecond(l.Reads), fmt.Sprintf("%.1f", k.WritesPerSecond), bytesPerSecond(l.ReceivedBytes), bytesPerSecond(l.SentBytes),
-			meanTime(l.ReadUS, l.Reads), meanTime(l.WriteUS, l.Writes), k.Watches, k.Leases, k.Usage.Connections, progress.Size(k.SizeBytes),
-			refusalsByLimit(k.Usage.Refused))
+		t.Row(
+			k.Name,
+			perSecond(l.Reads),
+			fmt.Sprintf("%.1f", k.WritesPerSecond),
+			bytesPerSecond(l.ReceivedBytes),
+			bytesPerSecond(l.SentBytes),
+			meanTime(l.ReadUS, l.Reads),
+			meanTime(l.WriteUS, l.Writes),
+			k.Watches,
+			k.Leases,
+			k.Usage.Connections,
+			progress.Size(k.SizeBytes),
+			refusalsByLimit(k.Usage.Refused),
+		)
 	}
 	return t
 }
@@ -180,24 +226,33 @@ func keyspaceShow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 		if revisions.Long(k.Revision) {
 			defer sh.PrintNotes([]string{revisions.Warning})
 		}
+
 		d, answered := fetchDiagnosis(c, name)
 		link := linkDetails(c, k)
 		if err := c.BaseCtx.Err(); err != nil {
 			return err
 		}
+
 		space := withCompactCommand(d.Space, name, s)
 		if space.Node != 0 { // newer than the status, and the size must be the sum of its parts
 			k.SizeBytes = space.LiveBytes + space.HistoryBytes
 			k.Revision = space.Revision
 			k.Keys = space.Keys
 		}
+
 		parts := []string{
-			keyspaceFacts(sh, k, space, backupUnknown(c, k)).String(), leaderAdvice(k), obstacleAdvice(k), linkSection(k, link),
-			space.prefixSection(), space.advice(k), loadTable(k).String(),
+			keyspaceFacts(sh, k, space, backupUnknown(c, k)).String(),
+			leaderAdvice(k),
+			obstacleAdvice(k),
+			linkSection(k, link),
+			space.prefixSection(),
+			space.advice(k),
+			loadTable(k).String(),
 		}
 		if answered {
 			parts = append(parts, clientSection(&d.Callers), slowSection(&d.Callers), expiringSection(&d.Callers))
 		}
+
 		parts = append(slices.DeleteFunc(parts, func(part string) bool { return part == "" }), replicaTable(g).String())
 		if k.History != nil && len(k.History.Events) > 0 {
 			t := shell.NewTable("when", "event")
@@ -206,6 +261,7 @@ func keyspaceShow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 			}
 			parts = append(parts, t.String())
 		}
+
 		var snippets []ops.Snippet
 		if k.State != protocol.GroupLeaderless { // then the advice above matters more
 			snippets = fetchSnippets(c, ops.ConnectRequest{Keyspace: name})
@@ -250,7 +306,10 @@ func stateText(sh *shell.Shell, k protocol.KeyspaceStatus) string {
 // obstacleAdvice says why clients cannot read and write, unless another section does: those on the leader, the link and the space.
 func obstacleAdvice(k protocol.KeyspaceStatus) string {
 	o := serving.Check(k)
-	if !slices.Contains([]serving.Obstacle{serving.Stuck, serving.Suspended, serving.Fenced, serving.Alarmed, serving.DisksFull}, o) {
+	if !slices.Contains(
+		[]serving.Obstacle{serving.Stuck, serving.Suspended, serving.Fenced, serving.Alarmed, serving.DisksFull},
+		o,
+	) {
 		return ""
 	}
 	return "The keyspace " + o.Text + ".\nNext: " + strings.ReplaceAll(o.Next, "NAME", k.Name)
@@ -261,11 +320,17 @@ func keyspaceFacts(sh *shell.Shell, k protocol.KeyspaceStatus, space shownSpace,
 	t.Row("keyspace", fmt.Sprintf("%s, group %d", k.Name, k.Group))
 	t.Row("state", stateText(sh, k))
 	if k.Measured {
-		t.Row("size", fmt.Sprintf("%s of %s (%.0f%%)", progress.Size(k.SizeBytes), progress.Size(k.QuotaBytes), 100*survey.QuotaUsed(k)))
+		t.Row("size", fmt.Sprintf(
+			"%s of %s (%.0f%%)",
+			progress.Size(k.SizeBytes),
+			progress.Size(k.QuotaBytes),
+			100*survey.QuotaUsed(k),
+		))
 		space.addFacts(t)
 		t.Row("keys", fmt.Sprintf("%d, at revision %d", k.Keys, k.Revision))
 		t.Row("leases", k.Leases)
 	}
+
 	t.Row("watches", k.Watches)
 	t.Row("connections", k.Usage.Connections)
 	t.Row("refused", refusalsByLimit(k.Usage.Refused))
@@ -306,9 +371,19 @@ func loadTable(k protocol.KeyspaceStatus) *shell.Table {
 		bars(func(l protocol.Load) int64 { return l.Reads }))
 	t.Row("writes", perSecond(l.Writes), meanTime(l.WriteUS, l.Writes), meanTime(l.SlowestWriteUS, min(l.Writes, 1)),
 		bars(func(l protocol.Load) int64 { return l.Writes }))
-	t.Row("received", bytesPerSecond(l.ReceivedBytes), "", "", bars(func(l protocol.Load) int64 { return l.ReceivedBytes }))
-	t.Row("sent", bytesPerSecond(l.SentBytes), "", "", bars(func(l protocol.Load) int64 { return l.SentBytes }))
-	t.Row("refusals", perSecond(l.Refusals), "", "", bars(func(l protocol.Load) int64 { return l.Refusals }))
+	t.Row(
+		"received",
+		bytesPerSecond(l.ReceivedBytes),
+		"",
+		"",
+		bars(func(l protocol.Load) int64 { return l.ReceivedBytes }),
+	)
+	t.Row("sent", bytesPerSecond(l.SentBytes), "", "", bars(func(l protocol.Load) int64 {
+		return l.SentBytes
+	}))
+	t.Row("refusals", perSecond(l.Refusals), "", "", bars(func(l protocol.Load) int64 {
+		return l.Refusals
+	}))
 	return t
 }
 

@@ -13,17 +13,38 @@ import (
 
 func TestKeyspaceShowExplainsItself(t *testing.T) {
 	full := protocol.KeyspaceStatus{State: protocol.GroupOK, Alarm: "NOSPACE", Measured: true}
-	facts := keyspaceFacts(&shell.Shell{}, full, shownSpace{Space: ops.Space{Node: 1, Retention: ops.Retention{Value: "5"}}}, false).String()
+	facts := keyspaceFacts(
+		&shell.Shell{},
+		full,
+		shownSpace{Space: ops.Space{Node: 1, Retention: ops.Retention{Value: "5"}}},
+		false,
+	).String()
 	for want, got := range map[string]string{
 		"full (alarm NOSPACE)": facts,
 		"5 revisions (set":     facts,
-		"off (not set)":        keyspaceFacts(&shell.Shell{}, full, shownSpace{Space: ops.Space{Node: 1, Retention: ops.Retention{Value: "off", Source: "flags"}}}, false).String(),
+		"off (not set)": keyspaceFacts(
+			&shell.Shell{},
+			full,
+			shownSpace{Space: ops.Space{Node: 1, Retention: ops.Retention{Value: "off", Source: "flags"}}},
+			false,
+		).String(),
 		"7 (too many streams), 85 (quota or disk full)": refusalsByLimit(protocol.Refusals{Streams: 7, Space: 85}),
 		"compacts every 5m":                             facts,
-		"012345..cdef":                                  clientSection(&diagnose.Report{Clients: []diagnose.Client{{Identity: diagnose.Identity{Serial: "0123456789abcdef"}}}}),
-		"cluster recover":                               leaderAdvice(protocol.KeyspaceStatus{Name: "a", State: protocol.GroupLeaderless}),
-		"keyspace resume a":                             obstacleAdvice(protocol.KeyspaceStatus{Name: "a", State: protocol.GroupSuspended}),
-		"delete a-replaced-7":                           leaderAdvice(protocol.KeyspaceStatus{Name: "a-replaced-7", Group: 7, State: protocol.GroupLeaderless}),
+		"012345..cdef": clientSection(&diagnose.Report{
+			Clients: []diagnose.Client{{Identity: diagnose.Identity{Serial: "0123456789abcdef"}}},
+		}),
+		"cluster recover": leaderAdvice(protocol.KeyspaceStatus{
+			Name:  "a",
+			State: protocol.GroupLeaderless,
+		}),
+		"keyspace resume a": obstacleAdvice(
+			protocol.KeyspaceStatus{Name: "a", State: protocol.GroupSuspended},
+		),
+		"delete a-replaced-7": leaderAdvice(protocol.KeyspaceStatus{
+			Name:  "a-replaced-7",
+			Group: 7,
+			State: protocol.GroupLeaderless,
+		}),
 	} {
 		if !strings.Contains(got, want) {
 			t.Errorf("want %q in:\n%s", want, got)
@@ -32,7 +53,12 @@ func TestKeyspaceShowExplainsItself(t *testing.T) {
 }
 
 func TestBackupWithLostObjectsIsNotCurrent(t *testing.T) {
-	got := keyspaceFacts(&shell.Shell{}, protocol.KeyspaceStatus{Backup: &protocol.KeyspaceBackup{Error: "lost"}}, shownSpace{}, false).String()
+	got := keyspaceFacts(
+		&shell.Shell{},
+		protocol.KeyspaceStatus{Backup: &protocol.KeyspaceBackup{Error: "lost"}},
+		shownSpace{},
+		false,
+	).String()
 	if !strings.Contains(got, "incomplete, has revision 0, not yet seen whole") {
 		t.Error(got)
 	}
@@ -51,7 +77,10 @@ func TestOnlyATerminalReadsUnderReplicated(t *testing.T) {
 	for terminal, want := range map[bool]string{true: "under-replicated", false: "short"} {
 		sh := &shell.Shell{Terminal: terminal}
 		k := protocol.KeyspaceStatus{Name: "a", State: protocol.GroupShort}
-		for _, got := range []*shell.Table{Table(sh, []protocol.KeyspaceStatus{k}), keyspaceFacts(sh, k, shownSpace{}, false)} {
+		for _, got := range []*shell.Table{
+			Table(sh, []protocol.KeyspaceStatus{k}),
+			keyspaceFacts(sh, k, shownSpace{}, false),
+		} {
 			if !slices.Contains(strings.Fields(got.String()), want) {
 				t.Errorf("terminal %t: want %q in\n%s", terminal, want, got)
 			}

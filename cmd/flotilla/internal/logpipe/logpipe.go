@@ -60,11 +60,13 @@ func (w *Writer) add(line []byte) <-chan struct{} {
 		w.lost++
 		return nil
 	}
+
 	w.queue = append(w.queue, bytes.Clone(line))
 	w.queued = w.queued + len(line)
 	if w.drained != nil {
 		return nil
 	}
+
 	w.drained, w.since = make(chan struct{}), time.Now()
 	go w.drain()
 	if w.slow {

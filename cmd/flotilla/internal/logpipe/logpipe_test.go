@@ -31,10 +31,12 @@ func TestUnreadPipeBlocksNoWriter(t *testing.T) {
 		for i := range lines {
 			fmt.Fprintf(io.MultiWriter(w, &all), "%*d", size, i)
 		}
+
 		w.Flush()
 		if time.Since(began) > writeTimeout+flushTimeout || !w.Stalled() {
 			t.Errorf("writing took %v; stalled: %v", time.Since(began), w.Stalled())
 		}
+
 		go func() {
 			w.Flush()
 			pipe.Close()

@@ -35,21 +35,27 @@ func (m *Manual) Find(query string) Answer {
 	if query == "" {
 		return Answer{}
 	}
+
 	linked, atEnd := m.linkedBy(query)
 	if linked != nil && atEnd {
 		return Answer{Best: []*Section{linked}}
 	}
+
 	text := strings.ToLower(findings.EntryOf(query))
 	if s := m.follow(findings.Page + "#" + anchor(text)); s != nil && anchor(text) != "" {
 		return Answer{Best: []*Section{s}}
 	}
+
 	inQuery := func(message string) bool { return containsMessage(text, strings.ToLower(message)) }
 	found := m.entries(func(s *Section) bool { return slices.ContainsFunc(s.messages, inQuery) })
 	if len(found) > 0 {
 		return Answer{Best: found}
 	}
+
 	hasQuery := func(in string) bool { return strings.Contains(strings.ToLower(in), text) }
-	literal := m.entries(func(s *Section) bool { return hasQuery(s.Title) || slices.ContainsFunc(s.messages, hasQuery) })
+	literal := m.entries(func(s *Section) bool {
+		return hasQuery(s.Title) || slices.ContainsFunc(s.messages, hasQuery)
+	})
 	switch {
 	case len(literal) > 0 && strings.ContainsAny(text, " _"):
 		return Answer{Best: literal}
@@ -96,7 +102,9 @@ func (m *Manual) linkedBy(text string) (s *Section, atEnd bool) {
 
 // entries returns the sections of the troubleshooting guide that fit.
 func (m *Manual) entries(fits func(*Section) bool) []*Section {
-	return slices.DeleteFunc(slices.Clone(m.sections(findings.Page)), func(s *Section) bool { return !fits(s) })
+	return slices.DeleteFunc(slices.Clone(m.sections(findings.Page)), func(s *Section) bool {
+		return !fits(s)
+	})
 }
 
 // containsMessage reports whether line has the fixed parts of a quoted message, in their order.

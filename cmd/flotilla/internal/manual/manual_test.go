@@ -56,7 +56,9 @@ func TestFindKnowsTheWordsOfEtcdOperators(t *testing.T) {
 	} {
 		for _, query := range queries {
 			a := m.Find(query)
-			if !slices.ContainsFunc(slices.Concat(a.Best, a.Further), func(s *Section) bool { return s.Title == title }) {
+			if !slices.ContainsFunc(slices.Concat(a.Best, a.Further), func(s *Section) bool {
+				return s.Title == title
+			}) {
 				t.Errorf("%q does not find %q", query, title)
 			}
 		}
@@ -65,7 +67,14 @@ func TestFindKnowsTheWordsOfEtcdOperators(t *testing.T) {
 
 func TestSectionIsReadableInATerminal(t *testing.T) {
 	text := Embedded().Find("lost quorum").Best[0].Text
-	for part, want := range map[string]bool{"cluster recover --gone": true, "(docs/disasters.md#": true, "](": false, "<!--": false, "```": false, "debug bundle": false} {
+	for part, want := range map[string]bool{
+		"cluster recover --gone": true,
+		"(docs/disasters.md#":    true,
+		"](":                     false,
+		"<!--":                   false,
+		"```":                    false,
+		"debug bundle":           false,
+	} {
 		if strings.Contains(text, part) != want {
 			t.Errorf("want %q to be there: %t\n%s", part, want, text)
 		}
@@ -88,11 +97,13 @@ func TestLinksWorkOnTheSite(t *testing.T) {
 	for _, k := range findings.Table {
 		follow(&url.URL{Path: "/"}, findings.Runbook(k.Code))
 	}
+
 	for _, line := range released(t) {
 		if bare := linkInText.FindStringSubmatch(line); bare != nil && bare[0] == line {
 			follow(&url.URL{Path: "/"}, line)
 		}
 	}
+
 	links := regexp.MustCompile(`<(?:a href|img src)="([^"]*)"`)
 	pages := map[string]string{}
 	for ; len(queue) > 0; queue = queue[1:] {
@@ -124,7 +135,9 @@ func released(t *testing.T) (lines []string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return slices.DeleteFunc(strings.Split(string(text), "\n"), func(line string) bool { return line == "" || line[0] == '#' })
+	return slices.DeleteFunc(strings.Split(string(text), "\n"), func(line string) bool {
+		return line == "" || line[0] == '#'
+	})
 }
 
 // Nodes, alert rules and charts of older releases stay in use. What they print must lead to its own entry, and not to a guess.
@@ -152,7 +165,9 @@ func TestMovesLeadFromWhatIsGoneToWhatExists(t *testing.T) {
 	m := Embedded()
 	exists := func(link string) bool {
 		page, anchor, _ := strings.Cut(root+link, "#")
-		return slices.ContainsFunc(m.sections(page), func(s *Section) bool { return anchor == "" || s.Link == root+link })
+		return slices.ContainsFunc(m.sections(page), func(s *Section) bool {
+			return anchor == "" || s.Link == root+link
+		})
 	}
 	for from, to := range moves {
 		if exists(from) || !exists(to) {
@@ -162,8 +177,14 @@ func TestMovesLeadFromWhatIsGoneToWhatExists(t *testing.T) {
 }
 
 func TestSiteKeepsOldAnchors(t *testing.T) {
-	page := string(render("a/b.md", []byte("# B\n## New\n"), moveTable{"a/b.md#old": "a/b.md#new", "a/b.md#far": "c.md#d", "c.md#other": "c.md#d"}))
-	if !strings.Contains(page, `<h2 id="new"><span id="old">`) || !strings.Contains(page, `id="far">This has moved to <a href="../c.md#d">`) || strings.Contains(page, "other") {
+	page := string(render("a/b.md", []byte("# B\n## New\n"), moveTable{
+		"a/b.md#old": "a/b.md#new",
+		"a/b.md#far": "c.md#d",
+		"c.md#other": "c.md#d",
+	}))
+	if !strings.Contains(page, `<h2 id="new"><span id="old">`) ||
+		!strings.Contains(page, `id="far">This has moved to <a href="../c.md#d">`) ||
+		strings.Contains(page, "other") {
 		t.Error(page)
 	}
 }

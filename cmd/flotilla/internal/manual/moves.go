@@ -39,7 +39,8 @@ func (m *Manual) follow(link string) *Section {
 		return m.follow(root + to)
 	}
 	page, anchor, _ := strings.Cut(link, "#")
-	if to, moved := moves[strings.TrimPrefix(page, root)]; moved { // the heading may have moved with its page
+	// the heading may have moved with its page
+	if to, moved := moves[strings.TrimPrefix(page, root)]; moved {
 		newPage, _, _ := strings.Cut(to, "#")
 		return m.follow(root + newPage + "#" + anchor)
 	}

@@ -69,7 +69,9 @@ var question = regexp.MustCompile(`(?i)^(how|what|when|where|which|who|why|can|d
 var linkTarget = regexp.MustCompile(`\(docs/[^)\s]*\)`)
 
 func wordsOf(text string) (words []word) {
-	for form := range strings.FieldsFuncSeq(strings.ToLower(text), func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) }) {
+	for form := range strings.FieldsFuncSeq(strings.ToLower(text), func(r rune) bool {
+		return !unicode.IsLetter(r) && !unicode.IsDigit(r)
+	}) {
 		if !slices.Contains(fillers, form) {
 			words = append(words, word{form, stem(form)})
 		}
@@ -87,10 +89,14 @@ func stem(form string) string {
 			}
 		}
 	}
-	if rest, british := strings.CutSuffix(form, "our"); british && len(rest) >= 3 { // as in "neighbour"
+
+	// as in "neighbour"
+	if rest, british := strings.CutSuffix(form, "our"); british && len(rest) >= 3 {
 		return rest + "or"
 	}
-	if n := len(form); n > 3 && form[n-1] == form[n-2] && unicode.IsLetter(rune(form[n-1])) { // as in "stopped"
+
+	// as in "stopped"
+	if n := len(form); n > 3 && form[n-1] == form[n-2] && unicode.IsLetter(rune(form[n-1])) {
 		return form[:n-1]
 	}
 	return form
@@ -107,17 +113,24 @@ func joinStems(words []word) string {
 // buildIndex reads all pages.
 func (m *Manual) buildIndex() (index []*indexed) {
 	questions := map[*Section][][]word{}
-	source, _ := fs.ReadFile(m.files, path.Base(contents)) // without contents, only the titles count
+	// without contents, only the titles count
+	source, _ := fs.ReadFile(m.files, path.Base(contents))
 	for _, l := range link.FindAllStringSubmatch(string(source), -1) {
 		s := m.follow(root + l[2] + l[3])
 		questions[s] = append(questions[s], wordsOf(l[1]))
 	}
-	_ = fs.WalkDir(m.files, ".", func(name string, _ fs.DirEntry, _ error) error { // only the callback could fail
+
+	// only the callback could fail
+	_ = fs.WalkDir(m.files, ".", func(name string, _ fs.DirEntry, _ error) error {
 		if path.Ext(name) != ".md" || root+name == contents {
 			return nil
 		}
 		for _, s := range m.sections(root + name) {
-			x := &indexed{Section: s, weight: weightOf(root + name), titles: append(questions[s], wordsOf(s.Title))}
+			x := &indexed{
+				Section: s,
+				weight:  weightOf(root + name),
+				titles:  append(questions[s], wordsOf(s.Title)),
+			}
 			x.text = joinStems(wordsOf(linkTarget.ReplaceAllString(s.lead, "")))
 			for outer := s.outer; outer != nil; outer = outer.outer {
 				x.outerTitles = append(x.outerTitles, wordsOf(outer.Title)...)
@@ -140,10 +153,12 @@ func (m *Manual) search(query string) []*Section {
 	if m.index == nil {
 		m.index = m.buildIndex()
 	}
+
 	needed, isQuestion := 2.0/3, question.MatchString(query)
 	if isQuestion {
 		needed = 1.0 / 3
 	}
+
 	points := make([][]float64, len(words))
 	rarity := make([]float64, len(words))
 	allRarity := 0.0
@@ -158,11 +173,13 @@ func (m *Manual) search(query string) []*Section {
 			}
 		}
 		rarity[i] = math.Log(1 + float64(len(m.index))/having)
-		if isQuestion && !forOperators { // probably a turn of speech, like "fourth" in "How do I add a fourth node?"
+		// probably a turn of speech, like "fourth" in "How do I add a fourth node?"
+		if isQuestion && !forOperators {
 			rarity[i] /= 2
 		}
 		allRarity += rarity[i]
 	}
+
 	var first, last []*Section
 	scores := map[*Section]float64{}
 	for at, x := range m.index {
@@ -182,6 +199,7 @@ func (m *Manual) search(query string) []*Section {
 			first = append(first, x.Section)
 		}
 	}
+
 	byScore := func(a, b *Section) int { return cmp.Compare(scores[b], scores[a]) }
 	slices.SortStableFunc(first, byScore)
 	slices.SortStableFunc(last, byScore)
@@ -216,6 +234,7 @@ func (x *indexed) points(query []word, i int) (best float64) {
 		}
 		best = max(best, p)
 	}
+
 	count := float64(strings.Count(x.text, " "+w.stem+" "))
 	hasPair := func(at int) bool {
 		return at >= 0 && at+2 <= len(query) && strings.Contains(x.text, joinStems(query[at:at+2]))

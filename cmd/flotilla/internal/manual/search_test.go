@@ -20,6 +20,7 @@ func TestRanking(t *testing.T) {
 	} {
 		files[name] = &fstest.MapFile{Data: []byte(text)}
 	}
+
 	m := newManual(files)
 	for query, want := range map[string]string{
 		"quota":                  "guide.md#change-the-quota troubleshooting.md#link_quota reference/limits.md#quota internals/format.md#quota",

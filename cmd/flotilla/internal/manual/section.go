@@ -91,8 +91,14 @@ func splitPage(page, source string) (list []*Section) {
 		case strings.HasPrefix(trimmed, "<!--"):
 			continue
 		case title != nil:
-			s := &Section{Title: title[2], Link: page + "#" + anchor(title[2]), depth: len(title[1])}
-			open = slices.DeleteFunc(open, func(outer *Section) bool { return outer.depth >= s.depth })
+			s := &Section{
+				Title: title[2],
+				Link:  page + "#" + anchor(title[2]),
+				depth: len(title[1]),
+			}
+			open = slices.DeleteFunc(open, func(outer *Section) bool {
+				return outer.depth >= s.depth
+			})
 			if len(open) > 0 {
 				s.outer = open[len(open)-1]
 				s.outer.inner = append(s.outer.inner, s)
@@ -104,6 +110,7 @@ func splitPage(page, source string) (list []*Section) {
 			}
 			line = spellOutLinks(page, line)
 		}
+
 		for _, s := range open {
 			if trimmed != "" || !strings.HasSuffix(s.Text, "\n\n") {
 				s.Text += line

@@ -40,10 +40,12 @@ func (s *Site) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if to, moved := moves[name]; moved {
-		w.Header().Set("Location", linkFrom(name, to)) // http.Redirect would make it absolute, and so drop a proxy's prefix
+		// http.Redirect would make it absolute, and so drop a proxy's prefix
+		w.Header().Set("Location", linkFrom(name, to))
 		w.WriteHeader(http.StatusFound)
 		return
 	}
+
 	page, found := s.rendered.Load(name)
 	if !found {
 		source, err := fs.ReadFile(docs.Files, name)
@@ -63,7 +65,8 @@ func render(name string, source []byte, moves moveTable) []byte {
 	tree := markdown.Parser().Parse(text.NewReader(source))
 	var title string
 	var outside []ast.Node
-	_ = ast.Walk(tree, func(n ast.Node, entering bool) (ast.WalkStatus, error) { // only the callback could fail
+	// only the callback could fail
+	_ = ast.Walk(tree, func(n ast.Node, entering bool) (ast.WalkStatus, error) {
 		switch n := n.(type) {
 		case *ast.Heading:
 			words := string(n.Lines().Value(source))
@@ -76,15 +79,23 @@ func render(name string, source []byte, moves moveTable) []byte {
 		}
 		return ast.WalkContinue, nil
 	})
-	for _, n := range outside { // the program does not hold the source tree, so links into it become plain text
+	// the program does not hold the source tree, so links into it become plain text
+	for _, n := range outside {
 		for n.HasChildren() {
 			n.Parent().InsertBefore(n.Parent(), n, n.FirstChild())
 		}
 		n.Parent().RemoveChild(n.Parent(), n)
 	}
+
 	var body bytes.Buffer
 	_ = markdown.Renderer().Render(&body, source, tree) // only the writer could fail
-	return fmt.Appendf(nil, frame, html.EscapeString(title), linkFrom(name, ""), withOldAnchors(name, body.String(), moves))
+	return fmt.Appendf(
+		nil,
+		frame,
+		html.EscapeString(title),
+		linkFrom(name, ""),
+		withOldAnchors(name, body.String(), moves),
+	)
 }
 
 // linkFrom returns the relative link from the page name to target. Both are relative to docs/.
@@ -103,7 +114,8 @@ func withOldAnchors(name, body string, moves moveTable) string {
 		if now, samePage := strings.CutPrefix(moves[from], name+"#"); samePage {
 			body = strings.Replace(body, ` id="`+now+`">`, ` id="`+now+`"><span id="`+old+`"></span>`, 1)
 		} else {
-			body += fmt.Sprintf(`<p class="moved" id="%s">This has moved to <a href="%s">%s</a>.</p>`, old, linkFrom(name, moves[from]), moves[from])
+			body += fmt.Sprintf(`<p class="moved" id="%s">This has moved to <a href="%s">%s</a>.</p>`,
+				old, linkFrom(name, moves[from]), moves[from])
 		}
 	}
 	return body

@@ -34,11 +34,14 @@ func TestClusterScriptUsage(t *testing.T) {
 		cmd.Env = append(cmd.Environ(), "FLOTILLA_CLUSTER_DIR="+dir, "FLOTILLA_NODES=3")
 		out, err := cmd.CombinedOutput()
 		var exit *exec.ExitError
-		if !errors.As(err, &exit) || exit.ExitCode() != c.code || !strings.Contains(string(out), c.want) || strings.Contains(string(out), "unbound") {
+		if !errors.As(err, &exit) || exit.ExitCode() != c.code || !strings.Contains(string(out), c.want) ||
+			strings.Contains(string(out), "unbound") {
 			t.Errorf("cluster.sh %v: %v, want exit %d with %q:\n%s", c.args, err, c.code, c.want, out)
 		}
 	}
-	for _, script := range []string{"cluster", "e2e", "chaos-kill", "model", "fuzz", "upgrade"} { // asked for, it is no mistake
+
+	// asked for, it is no mistake
+	for _, script := range []string{"cluster", "e2e", "chaos-kill", "model", "fuzz", "upgrade"} {
 		out, err := exec.Command("../../../../scripts/"+script+".sh", "--help").Output()
 		if err != nil || !strings.Contains(string(out), "scripts/"+script+".sh") {
 			t.Errorf("%s.sh --help: %v:\n%s", script, err, out)
@@ -54,8 +57,15 @@ func TestClusterScriptUp(t *testing.T) {
 	dir := t.TempDir()
 	run := func(name string, args ...string) string {
 		cmd := exec.Command(name, args...)
-		cmd.Env = append(cmd.Environ(), "FLOTILLA_CLUSTER_DIR="+dir, "FLOTILLA_NODES=3", "FLOTILLA_TIMEOUT=1m", "FLOTILLA_BASE_PORT="+strconv.Itoa(base))
-		cmd.Env = append(cmd.Env, "GOFLAGS="+os.Getenv("GOFLAGS")+" -ldflags=-s") // debug information would double the cost of linking
+		cmd.Env = append(
+			cmd.Environ(),
+			"FLOTILLA_CLUSTER_DIR="+dir,
+			"FLOTILLA_NODES=3",
+			"FLOTILLA_TIMEOUT=1m",
+			"FLOTILLA_BASE_PORT="+strconv.Itoa(base),
+		)
+		// debug information would double the cost of linking
+		cmd.Env = append(cmd.Env, "GOFLAGS="+os.Getenv("GOFLAGS")+" -ldflags=-s")
 		out, err := cmd.CombinedOutput()
 		if err != nil {
 			t.Fatalf("%s %v: %v:\n%s", name, args, err, out)
@@ -63,6 +73,7 @@ func TestClusterScriptUp(t *testing.T) {
 		return string(out)
 	}
 	defer run("../../../../scripts/cluster.sh", "down", "--wipe")
+
 	_, try, found := strings.Cut(run("../../../../scripts/cluster.sh", "up"), "try: ")
 	if !found || strings.Contains(try, "export") {
 		t.Fatalf("nothing to try, or an export: %q", try)

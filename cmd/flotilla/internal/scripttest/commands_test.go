@@ -85,6 +85,7 @@ func cmdHTTP(ts *testscript.TestScript, neg bool, args []string) {
 			req.Header.Set(name, value)
 		}
 	}
+
 	client := http.DefaultClient
 	if req.URL.Scheme == "https" {
 		pool := x509.NewCertPool()
@@ -93,6 +94,7 @@ func cmdHTTP(ts *testscript.TestScript, neg bool, args []string) {
 		defer transport.CloseIdleConnections()
 		client = &http.Client{Transport: transport}
 	}
+
 	resp, err := client.Do(req)
 	ts.Check(err)
 	defer resp.Body.Close()
@@ -136,7 +138,8 @@ func cmdPoll(ts *testscript.TestScript, neg bool, args []string) {
 	count, err := strconv.Atoi(args[0])
 	ts.Check(err)
 	want := regexp.MustCompile("(?m)" + args[1])
-	for start := time.Now(); time.Since(start) < time.Minute; <-time.After(100*time.Millisecond + time.Since(start)/4) { // each try is a process
+	// each try is a process
+	for start := time.Now(); time.Since(start) < time.Minute; <-time.After(100*time.Millisecond + time.Since(start)/4) {
 		err = ts.Exec(args[2], args[3:]...)
 		if err == nil && len(want.FindAllString(ts.ReadFile("stdout"), -1)) == count {
 			return

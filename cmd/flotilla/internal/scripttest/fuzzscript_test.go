@@ -47,11 +47,19 @@ echo "fuzz: elapsed: 0s, gathering baseline coverage: 0/7 completed"
 ! grep . "$RUNS/said"
 `, 0o700)
 			cmd := exec.Command("../../../../scripts/fuzz.sh", "raft/logstore/boltfile")
-			cmd.Env = append(cmd.Environ(), "FUZZTIME="+c.fuzztime, "RUNS="+dir, "PATH="+dir+string(os.PathListSeparator)+os.Getenv("PATH"))
+			cmd.Env = append(
+				cmd.Environ(),
+				"FUZZTIME="+c.fuzztime,
+				"RUNS="+dir,
+				"PATH="+dir+string(os.PathListSeparator)+os.Getenv("PATH"),
+			)
 			out, err := cmd.CombinedOutput()
-			if (err == nil) != (c.output == "") || !strings.Contains(string(out), c.output) || strings.Contains(string(out), "once too often") {
+			if (err == nil) != (c.output == "") ||
+				!strings.Contains(string(out), c.output) ||
+				strings.Contains(string(out), "once too often") {
 				t.Errorf("%v, after go said %q:\n%s", err, c.output, out)
 			}
+
 			calls, err := os.ReadFile(filepath.Join(dir, "calls"))
 			if got := strings.Join(strings.Fields(string(calls)), " "); err != nil || got != c.runs {
 				t.Errorf("the target ran for %q (%v), want %q", got, err, c.runs)

@@ -33,8 +33,10 @@ func TestScripts(t *testing.T) {
 			e.Setenv("HOME", e.WorkDir)
 			e.Setenv("GOGC", os.Getenv("GOGC")) // see .ci/run
 			e.Setenv("BASE", strconv.Itoa(base))
-			e.Setenv("BASE2", strconv.Itoa(base+10)) // a second cluster, of at most nine nodes, fits between the ports of the first
-			for i := range 3 {                       // UDP1.. and HTTP1.. for scripts that start nodes one by one
+			// a second cluster, of at most nine nodes, fits between the ports of the first
+			e.Setenv("BASE2", strconv.Itoa(base+10))
+			// UDP1.. and HTTP1.. for scripts that start nodes one by one
+			for i := range 3 {
 				e.Setenv(fmt.Sprintf("UDP%d", i+1), shell.Loopback(base+i))
 				e.Setenv(fmt.Sprintf("HTTP%d", i+1), shell.Loopback(base+serve.DevHTTPOffset+i))
 			}

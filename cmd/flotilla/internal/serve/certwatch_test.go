@@ -16,8 +16,12 @@ func TestSwappedCertificatesAreNoticedOnce(t *testing.T) {
 		dir := t.TempDir()
 		in := func(names ...string) string { return filepath.Join(dir, filepath.Join(names...)) }
 		publish := func(version string) {
-			err := errors.Join(os.Mkdir(in(version), 0o700), os.WriteFile(in(version, "node.crt"), []byte(version), 0o600),
-				os.Symlink(version, in("..data_tmp")), os.Rename(in("..data_tmp"), in("..data")))
+			err := errors.Join(
+				os.Mkdir(in(version), 0o700),
+				os.WriteFile(in(version, "node.crt"), []byte(version), 0o600),
+				os.Symlink(version, in("..data_tmp")),
+				os.Rename(in("..data_tmp"), in("..data")),
+			)
 			must(t, err)
 		}
 		publish("first")
@@ -33,6 +37,7 @@ func TestSwappedCertificatesAreNoticedOnce(t *testing.T) {
 		if noticed(time.Minute + time.Millisecond) {
 			t.Error("files that have not changed are reloaded")
 		}
+
 		publish("second")
 		if noticed(1500*time.Millisecond) || !noticed(time.Second) || noticed(time.Minute) {
 			t.Error("a change must be noticed once, at the second poll after it")

@@ -15,7 +15,8 @@ func ConfigCommand(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
 		Name: "config", Usage: "show a node's settings, and where each comes from",
 		Subcommands: []*cli.Command{{
-			Name: "print", Usage: "print each setting of serve and where it came from: flag, environment, file or default",
+			Name:  "print",
+			Usage: "print each setting of serve and where it came from: flag, environment, file or default",
 			Flags: append(Flags(), shell.OutputFlag()),
 			Action: cmdline.Action(func(_ context.Context, s *cmdline.Settings) error {
 				mode := shell.ReadOutput(s, sh)
@@ -23,7 +24,8 @@ func ConfigCommand(sh *shell.Shell) *cli.Command {
 				if err := s.Err(); err != nil {
 					return err
 				}
-				if shell.Exists(o.http.tokenFile) { // a file for another machine may name one that is not here
+				// a file for another machine may name one that is not here
+				if shell.Exists(o.http.tokenFile) {
 					if _, err := shell.ReadHTTPToken(o.http.tokenFile); err != nil {
 						fmt.Fprintln(sh.Err, "flotilla: serve would refuse the", err)
 					}

@@ -35,12 +35,17 @@ const maxDevNodes = 9
 // DevCommand returns "flotilla dev".
 func DevCommand(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
-		Name: "dev", Usage: "run a whole cluster in this terminal, to try things out; it listens on loopback and makes its own certificates",
+		Name:  "dev",
+		Usage: "run a whole cluster in this terminal, to try things out; it listens on loopback and makes its own certificates",
 		Flags: []cli.Flag{
 			cmdline.Text("nodes", "3", "`N` nodes"),
 			&cli.StringFlag{Name: "data", Usage: "keep the data in `DIR` (default: a temporary one that is removed)"},
 			cmdline.Text("groups", "4", "`N` Raft groups for 'flotilla kv', a simple store that keyspaces do not use"),
-			cmdline.Text("base-port", strconv.Itoa(devBasePort), "node i listens on UDP `PORT`+i-1 and HTTP PORT+80+i-1"),
+			cmdline.Text(
+				"base-port",
+				strconv.Itoa(devBasePort),
+				"node i listens on UDP `PORT`+i-1 and HTTP PORT+80+i-1",
+			),
 			cmdline.Text("etcd-port", "",
 				"node i serves etcd's API on TCP `PORT`+i-1 (default: 2379, or --base-port if that is changed; a free port if busy)"),
 			cmdline.Text("etcd-unsafe-host", "",
@@ -53,9 +58,11 @@ func DevCommand(sh *shell.Shell) *cli.Command {
 		Subcommands: devControlCommands(sh),
 		Action: cmdline.Action(func(ctx context.Context, s *cmdline.Settings) error {
 			d := devCluster{
-				sh: sh, size: int(s.Number("nodes", 1, maxDevNodes)), groups: int(s.Number("groups", 1, 10_000)),
-				base:  int(s.Number("base-port", 1, 65535-DevHTTPOffset-maxDevNodes)),
-				drain: s.Duration("drain-timeout", 0, time.Hour),
+				sh:     sh,
+				size:   int(s.Number("nodes", 1, maxDevNodes)),
+				groups: int(s.Number("groups", 1, 10_000)),
+				base:   int(s.Number("base-port", 1, 65535-DevHTTPOffset-maxDevNodes)),
+				drain:  s.Duration("drain-timeout", 0, time.Hour),
 			}
 			etcdPort := int(s.Number("etcd-port", 1, 65535-maxDevNodes))
 			etcdHost := readUnsafeHost(s)
@@ -65,6 +72,7 @@ func DevCommand(sh *shell.Shell) *cli.Command {
 			if level > slog.LevelInfo {
 				d.log = slog.New(withoutBufferWarnings{d.log.Handler()})
 			}
+
 			if err := s.Err(); err != nil {
 				return err
 			}
@@ -105,7 +113,8 @@ func (d *devCluster) run(ctx context.Context) (err error) {
 	ignoreSIGPIPE()
 	captureLibraries(d.log)
 	signals := make(chan os.Signal, 4)
-	signal.Notify(signals, os.Interrupt, syscall.SIGTERM, syscall.SIGHUP) // SIGHUP: the terminal is gone
+	// SIGHUP: the terminal is gone
+	signal.Notify(signals, os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	defer signal.Stop(signals)
 	if d.dir == "" {
 		d.dir, err = os.MkdirTemp("", "flotilla-dev-")
@@ -114,11 +123,13 @@ func (d *devCluster) run(ctx context.Context) (err error) {
 		}
 		defer func() { err = errors.Join(err, os.RemoveAll(d.dir)) }()
 	}
+
 	d.tlsDir, err = filepath.Abs(cmp.Or(d.tlsDir, filepath.Join(d.dir, "tls")))
 	if err != nil { // clients may run elsewhere
 		return err
 	}
 	defer func() { err = errors.Join(err, d.stop(signals)) }()
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	if err := d.start(ctx); err != nil {
@@ -127,12 +138,14 @@ func (d *devCluster) run(ctx context.Context) (err error) {
 	if done, err := d.awaitReady(signals); done || err != nil {
 		return err
 	}
+
 	d.beginEtcd(ctx)
 	stopControl, err := d.listenForControl(ctx)
 	if err != nil {
 		return err
 	}
 	defer stopControl()
+
 	file := connect.DevFile{
 		Endpoints: d.endpoints(), TLSDir: d.tlsDir, Etcd: d.etcdEndpoints(loopbackHost),
 		Control: d.control.listener.Addr().String(), Secret: d.control.secret,
@@ -140,10 +153,12 @@ func (d *devCluster) run(ctx context.Context) (err error) {
 	for _, n := range d.nodes {
 		file.HTTP = append(file.HTTP, n.HTTPAddr)
 	}
+
 	holder, err := file.Write()
 	notFoundReason := ""
 	switch {
-	case errors.Is(err, os.ErrPermission), errors.Is(err, syscall.EROFS): // as in the root directory of the image
+	case errors.Is(err, os.ErrPermission), errors.Is(err, syscall.EROFS):
+		// as in the root directory of the image
 		notFoundReason = "this directory cannot be written, so commands do not find this dev by themselves:"
 	case err != nil:
 		return err
@@ -236,15 +251,22 @@ func (d *devCluster) startNode(ctx context.Context, i int) (*node.Node, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	initial := map[flotilla.NodeID]string{}
 	for j, addr := range d.endpoints() {
 		initial[flotilla.NodeID(j+1)] = addr
 	}
+
 	web := shell.Loopback(d.base + DevHTTPOffset + i - 1)
 	return startNode(ctx, options{
 		node: flotilla.Config{
-			Dir: filepath.Join(d.dir, "node-"+strconv.Itoa(i)), NodeID: flotilla.NodeID(i), Cluster: devClusterName,
-			Listen: shell.Loopback(d.base + i - 1), InitialCluster: initial, Groups: d.groups, TLS: pki.NewSource(credentials),
+			Dir:            filepath.Join(d.dir, "node-"+strconv.Itoa(i)),
+			NodeID:         flotilla.NodeID(i),
+			Cluster:        devClusterName,
+			Listen:         shell.Loopback(d.base + i - 1),
+			InitialCluster: initial,
+			Groups:         d.groups,
+			TLS:            pki.NewSource(credentials),
 		},
 		http: httpOptions{addr: web}, etcd: d.etcd.options(ctx, i), version: d.sh.Version,
 	}, d.log.With("node", i))
@@ -253,7 +275,8 @@ func (d *devCluster) startNode(ctx context.Context, i int) (*node.Node, error) {
 // explain adds a hint for dev to the error with which node i failed to start.
 func (d *devCluster) explain(i int, err error) error {
 	if errors.Is(err, syscall.EADDRINUSE) {
-		hint := "another dev or serve runs there: stop it, or start this one with --base-port " + strconv.Itoa(d.base+1000)
+		hint := "another dev or serve runs there: stop it, or start this one with --base-port " +
+			strconv.Itoa(d.base+1000)
 		if d.reusesData {
 			hint = "another dev or serve runs there: stop it; the data belongs to these ports"
 		}
@@ -298,6 +321,7 @@ func (d *devCluster) stop(signals <-chan os.Signal) (err error) {
 	for _, n := range d.nodes {
 		go func() { results <- n.Close(ctx) }()
 	}
+
 	for range d.nodes {
 		select {
 		case result := <-results:

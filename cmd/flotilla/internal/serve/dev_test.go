@@ -19,6 +19,7 @@ func TestDevRenewsItsCertificates(t *testing.T) {
 	}
 	must(t, d.start(t.Context()))
 	defer func() { must(t, d.nodes[0].Kill()) }()
+
 	serials := func() (node, client string) {
 		loaded, err := pki.LoadClient(d.tlsDir, "")
 		must(t, err)

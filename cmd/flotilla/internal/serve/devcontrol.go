@@ -59,12 +59,18 @@ func devControlCommands(sh *shell.Shell) []*cli.Command {
 	}
 	return []*cli.Command{
 		{
-			Name: "kill", ArgsUsage: "NODE", Usage: "stop a node as a crash would; its data stays. Run it in the directory of dev",
-			Flags: flags(), Action: cmdline.Action(devControlAction(sh, devNodeKilled)),
+			Name:      "kill",
+			ArgsUsage: "NODE",
+			Usage:     "stop a node as a crash would; its data stays. Run it in the directory of dev",
+			Flags:     flags(),
+			Action:    cmdline.Action(devControlAction(sh, devNodeKilled)),
 		},
 		{
-			Name: "restart", ArgsUsage: "NODE", Usage: "start a killed node again, and wait until it is ready",
-			Flags: flags(), Action: cmdline.Action(devControlAction(sh, devNodeReady)),
+			Name:      "restart",
+			ArgsUsage: "NODE",
+			Usage:     "start a killed node again, and wait until it is ready",
+			Flags:     flags(),
+			Action:    cmdline.Action(devControlAction(sh, devNodeReady)),
 		},
 	}
 }
@@ -78,6 +84,7 @@ func devControlAction(sh *shell.Shell, want string) func(context.Context, *cmdli
 		if err := s.Err(); err != nil {
 			return err
 		}
+
 		dev, _, err := connect.ReadDevFile()
 		if err != nil {
 			return err
@@ -85,27 +92,32 @@ func devControlAction(sh *shell.Shell, want string) func(context.Context, *cmdli
 		if dev.Control == "" {
 			return cmdline.Usagef("run this in the directory where flotilla dev runs")("no dev to talk to")
 		}
+
 		conn, err := net.DialTimeout("tcp", dev.Control, timeout)
 		if err != nil {
 			return err
 		}
 		defer conn.Close()
+
 		var reply devReply
 		_ = conn.SetDeadline(time.Now().Add(timeout)) // it fails only on a closed connection
 		err = json.NewEncoder(conn).Encode(devRequest{dev.Secret, id, want})
 		if err == nil {
 			err = json.NewDecoder(io.LimitReader(conn, maxDevMessageBytes)).Decode(&reply)
 		}
+
 		switch {
 		case err != nil:
 			return exit.New(exit.Unknown, fmt.Errorf("dev has not answered: %w", err), "look at: flotilla status")
 		case reply.Exit != exit.OK:
 			return exit.New(reply.Exit, errors.New(reply.Error), reply.Hint)
 		}
+
 		text := fmt.Sprintf("node %d is %s", id, reply.State)
 		if reply.State == devNodeWaiting {
 			text += " for a quorum"
 		}
+
 		return sh.ShowDone(mode, text, struct {
 			Node  int    `json:"node"`
 			State string `json:"state"`
@@ -128,6 +140,7 @@ func (d *devCluster) listenForControl(ctx context.Context) (stop func(), _ error
 	if err != nil {
 		return nil, err
 	}
+
 	c := &devControl{listener: l, secret: rand.Text(), tasks: make(chan func())}
 	d.control = c
 	ctx, cancel := context.WithCancel(ctx)
@@ -190,6 +203,7 @@ func (d *devCluster) handleRequest(ctx context.Context, r devRequest) (state str
 	if state != "" || err != nil {
 		return state, err
 	}
+
 	select {
 	case <-started.Host.Ready():
 		return devNodeReady, nil
@@ -202,14 +216,20 @@ func (d *devCluster) handleRequest(ctx context.Context, r devRequest) (state str
 
 // find returns node id if it runs, and nil if it is killed.
 func (d *devCluster) find(id int) (*node.Node, error) {
-	i := slices.IndexFunc(d.nodes, func(n *node.Node) bool { return n.Host.NodeID() == flotilla.NodeID(id) })
+	i := slices.IndexFunc(d.nodes, func(n *node.Node) bool {
+		return n.Host.NodeID() == flotilla.NodeID(id)
+	})
 	if i >= 0 {
 		return d.nodes[i], nil
 	}
 	if slices.Contains(d.killed, id) {
 		return nil, nil
 	}
-	return nil, exit.New(exit.Precondition, fmt.Errorf("this dev has no node %d", id), "see its nodes: flotilla member list")
+	return nil, exit.New(
+		exit.Precondition,
+		fmt.Errorf("this dev has no node %d", id),
+		"see its nodes: flotilla member list",
+	)
 }
 
 func (d *devCluster) kill(id int) error {
@@ -234,7 +254,9 @@ func (d *devCluster) restart(ctx context.Context, id int) (*node.Node, error) {
 	if err != nil {
 		return nil, fmt.Errorf("node %d: %w", id, err)
 	}
-	d.nodes, d.killed = append(d.nodes, n), slices.DeleteFunc(d.killed, func(other int) bool { return other == id })
+	d.nodes, d.killed = append(d.nodes, n), slices.DeleteFunc(d.killed, func(other int) bool {
+		return other == id
+	})
 	d.announce("node %d was started again", id)
 	return n, nil
 }

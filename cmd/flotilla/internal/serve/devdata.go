@@ -26,7 +26,8 @@ func (d *devCluster) chooseDirs(s *cmdline.Settings) error {
 	choose := func(name string, own bool) string {
 		x := s.Find(name)
 		if s.Inherited(x) && !own {
-			fmt.Fprintf(d.sh.Err, "flotilla: dev ignores %s and leaves %s alone; to write there, give --%s\n", x.Where, x.Value, name)
+			fmt.Fprintf(d.sh.Err, "flotilla: dev ignores %s and leaves %s alone; to write there, give --%s\n",
+				x.Where, x.Value, name)
 			return ""
 		}
 		return x.Value
@@ -42,7 +43,12 @@ func (d *devCluster) chooseDirs(s *cmdline.Settings) error {
 // refuseForeign fails if dev would write among the data or certificates of others.
 func (d *devCluster) refuseForeign() error {
 	refuse := func(flag, dir, what string) error {
-		return exit.Named(exit.Refused, "not_empty", fmt.Errorf("%s holds %s that dev did not make", dir, what), "it is left alone: choose another --"+flag)
+		return exit.Named(
+			exit.Refused,
+			"not_empty",
+			fmt.Errorf("%s holds %s that dev did not make", dir, what),
+			"it is left alone: choose another --"+flag,
+		)
 	}
 	if d.dir != "" {
 		if shell.Exists(d.dir, "catalog.db") || (shell.Exists(d.dir, "ca", pki.CAFile) || shell.Exists(d.dir, "node-1",
@@ -50,6 +56,7 @@ func (d *devCluster) refuseForeign() error {
 			return refuse("data", d.dir, "a node or a CA")
 		}
 	}
+
 	if d.tlsDir != "" && d.foreignCertificates(d.tlsDir) {
 		return refuse("tls-dir", d.tlsDir, "certificates")
 	}
@@ -88,7 +95,8 @@ func (d *devCluster) foreignCertificates(dir string) bool {
 	case shell.Exists(dir, pki.NodeFile) || shell.Exists(dir, pki.CAKeyFile):
 		return true
 	}
-	return !markedAsDev(dir) && (shell.Exists(dir, pki.CAFile) || shell.Exists(dir, pki.ClientFile) || shell.Exists(dir, pki.ClientKeyFile))
+	return !markedAsDev(dir) &&
+		(shell.Exists(dir, pki.CAFile) || shell.Exists(dir, pki.ClientFile) || shell.Exists(dir, pki.ClientKeyFile))
 }
 
 // reuseEarlierSettings takes the number of nodes and groups and the ports from the data of an earlier run. Flags that contradict them are
@@ -98,18 +106,22 @@ func (d *devCluster) reuseEarlierSettings(s *cmdline.Settings) error {
 	if _, err := os.Stat(path); d.dir == "" || errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
+
 	v, err := catalog.Inspect(path, shell.LockTimeout)
 	if err != nil {
 		return err
 	}
+
 	first, found := v.Topology.Find(1)
 	_, text, _ := net.SplitHostPort(first.Addr)
 	port, err := strconv.Atoi(text)
 	if !v.Born || !found || err != nil {
 		return nil // not made by dev: opening it will report the problem
 	}
+
 	meta, _ := v.FindGroup(wire.MetadataGroup)
-	initialNodes := len(meta.Origin.Voters) + len(meta.Origin.Learners) // others may have been announced since
+	// others may have been announced since
+	initialNodes := len(meta.Origin.Voters) + len(meta.Origin.Learners)
 	contradicted := false
 	for _, x := range []struct {
 		flag string
@@ -119,6 +131,7 @@ func (d *devCluster) reuseEarlierSettings(s *cmdline.Settings) error {
 		contradicted = contradicted || s.Given(x.flag) && *x.now != x.made
 		*x.now = x.made
 	}
+
 	d.reusesData = true
 	if contradicted {
 		return cmdline.Usagef("leave out those flags, or choose another --data")(

@@ -35,5 +35,10 @@ func TestDevKnowsItsOwnDirectories(t *testing.T) {
 	node := filepath.Join(data, "node-1")
 	expect("a dev that left no marks", devCluster{dir: data, tlsDir: tls}, true,
 		os.Mkdir(node, 0o700), os.WriteFile(filepath.Join(node, "catalog.db"), nil, 0o600))
-	expect("a node that joined it", devCluster{dir: data, tlsDir: tls}, true, os.WriteFile(filepath.Join(tls, pki.NodeFile), nil, 0o600))
+	expect(
+		"a node that joined it",
+		devCluster{dir: data, tlsDir: tls},
+		true,
+		os.WriteFile(filepath.Join(tls, pki.NodeFile), nil, 0o600),
+	)
 }

@@ -47,7 +47,11 @@ type devEtcd struct {
 // newDevEtcd chooses the ports. A dev that was moved by --base-port alone leaves etcd's port to others.
 // Scripts start such a dev and count its groups, so its keyspace "default", which is one more group, waits for the first client.
 func newDevEtcd(base, port int) *devEtcd {
-	e := &devEtcd{port: etcdclient.StandardPort, ready: make(chan struct{}), bound: map[int]string{}}
+	e := &devEtcd{
+		port:  etcdclient.StandardPort,
+		ready: make(chan struct{}),
+		bound: map[int]string{},
+	}
 	if port != 0 {
 		e.port, e.fixed = port, true
 	} else if base != devBasePort {
@@ -59,8 +63,10 @@ func newDevEtcd(base, port int) *devEtcd {
 // readUnsafeHost reads --etcd-unsafe-host.
 func readUnsafeHost(s *cmdline.Settings) string {
 	x := s.Find("etcd-unsafe-host")
-	if x.Value != "" && !hostLike.MatchString(x.Value) && net.ParseIP(x.Value) == nil || net.ParseIP(x.Value).IsUnspecified() {
-		s.Invalid(x, "%q is not a host that clients can dial: give a name like etcd, without a scheme or a port", x.Value)
+	if x.Value != "" && !hostLike.MatchString(x.Value) && net.ParseIP(x.Value) == nil ||
+		net.ParseIP(x.Value).IsUnspecified() {
+		s.Invalid(x, "%q is not a host that clients can dial: give a name like etcd, without a scheme or a port",
+			x.Value)
 	}
 	return x.Value
 }
@@ -83,26 +89,37 @@ func (e *devEtcd) options(ctx context.Context, i int) etcdOptions {
 	if e.host != "" {
 		addr, advertise = ":"+port, net.JoinHostPort(e.host, port)
 	}
-	return etcdOptions{config: etcd.Config{Plain: true, UnsafePlain: e.host != ""}, advertise: advertise, listen: func() (net.Listener, error) {
-		l, err := net.Listen("tcp", cmp.Or(e.bound[i], addr))
-		switch busy := errors.Is(err, syscall.EADDRINUSE); {
-		case busy && e.fixed:
-			return nil, exit.Named(exit.Unavailable, "port_busy", errors.New(err.Error()), "choose another --etcd-port")
-		case busy && e.bound[i] == "":
-			l, err = net.Listen("tcp", shell.Loopback(0))
-		}
-		if err != nil {
-			return nil, err
-		}
-		e.bound[i] = l.Addr().String()
-		return preparedListener{l, func() {
-			select {
-			case <-e.ready:
-				e.create()
-			case <-ctx.Done():
+
+	return etcdOptions{
+		config:    etcd.Config{Plain: true, UnsafePlain: e.host != ""},
+		advertise: advertise,
+		listen: func() (net.Listener, error) {
+			l, err := net.Listen("tcp", cmp.Or(e.bound[i], addr))
+			switch busy := errors.Is(err, syscall.EADDRINUSE); {
+			case busy && e.fixed:
+				return nil, exit.Named(
+					exit.Unavailable,
+					"port_busy",
+					errors.New(err.Error()),
+					"choose another --etcd-port",
+				)
+			case busy && e.bound[i] == "":
+				l, err = net.Listen("tcp", shell.Loopback(0))
 			}
-		}}, nil
-	}}
+			if err != nil {
+				return nil, err
+			}
+
+			e.bound[i] = l.Addr().String()
+			return preparedListener{l, func() {
+				select {
+				case <-e.ready:
+					e.create()
+				case <-ctx.Done():
+				}
+			}}, nil
+		},
+	}
 }
 
 // preparedListener calls prepare before it hands out a connection.
@@ -148,6 +165,7 @@ func (e *devEtcd) createDefault(ctx context.Context, n *node.Node) error {
 	} else if len(pasts.Keyspaces) > 0 {
 		return fmt.Errorf("%v, or start it without data", pasts.Keyspaces[0])
 	}
+
 	for {
 		_, err := n.Host.Admin().CreateKeyspace(ctx, etcd.DefaultKeyspace)
 		if err == nil && e.host != "" {

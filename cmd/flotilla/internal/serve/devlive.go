@@ -40,8 +40,10 @@ func (d *devCluster) welcome(notFoundReason string) {
 			where = name + " may lead to another cluster; for this one:"
 		}
 	}
+
 	more := []string{
-		"as an etcd:       etcdctl --endpoints " + strings.Join(d.etcdEndpoints(cmp.Or(d.etcd.host, loopbackHost)), ",") + " put greeting hello",
+		"as an etcd:       etcdctl --endpoints " +
+			strings.Join(d.etcdEndpoints(cmp.Or(d.etcd.host, loopbackHost)), ",") + " put greeting hello",
 		"in the browser:   http://" + d.nodes[0].HTTPAddr + "/",
 	}
 	if notFoundReason == "" && d.size > 1 { // dev kill finds a dev only by the file
@@ -53,14 +55,22 @@ func (d *devCluster) welcome(notFoundReason string) {
 		flags = ""
 		etcdFlags = ""
 	}
-	commands := []string{"etcd put greeting hello" + etcdFlags, "etcd watch greeting --rev 1" + etcdFlags, "keyspace create team-a" + flags, "status" + flags}
+
+	commands := []string{
+		"etcd put greeting hello" + etcdFlags,
+		"etcd watch greeting --rev 1" + etcdFlags,
+		"keyspace create team-a" + flags,
+		"status" + flags,
+	}
 	if d.etcd.host == "" { // otherwise its temporary keyspace is closed to it
 		commands = append(commands, "bench keyspaces --duration 5s"+flags+etcdFlags)
 	}
+
 	title := "flotilla dev"
 	if d.sh.Terminal {
 		title = "\x1b[1m" + title + "\x1b[0m" // bold
 	}
+
 	fmt.Fprintf(escape.Bypass(d.sh.Out), `
 %s  %s, data in %s
 
@@ -74,7 +84,8 @@ func (d *devCluster) welcome(notFoundReason string) {
   %s
   stop with Ctrl-C
 
-`, title, shell.Plural(d.size, "node"), escape.Line(d.dir), where, call+" "+strings.Join(commands, "\n    "+call+" "), strings.Join(more, "\n  "))
+`, title, shell.Plural(d.size, "node"), escape.Line(d.dir), where,
+		call+" "+strings.Join(commands, "\n    "+call+" "), strings.Join(more, "\n  "))
 }
 
 // withoutBufferWarnings drops the warnings of small UDP buffers. On loopback they change little, and they would be the first lines
@@ -82,7 +93,8 @@ func (d *devCluster) welcome(notFoundReason string) {
 type withoutBufferWarnings struct{ slog.Handler }
 
 func (h withoutBufferWarnings) Handle(ctx context.Context, r slog.Record) error {
-	if strings.Contains(r.Message, "UDP receive buffer") || strings.Contains(r.Message, "UDP-Buffer-Sizes") { // the latter is quic-go's
+	// the latter is quic-go's
+	if strings.Contains(r.Message, "UDP receive buffer") || strings.Contains(r.Message, "UDP-Buffer-Sizes") {
 		return nil
 	}
 	return h.Handler.Handle(ctx, r)
@@ -98,6 +110,7 @@ func (d *devCluster) eventLoop(signals <-chan os.Signal) error {
 	defer ticker.Stop()
 	renewal := time.NewTicker(24 * time.Hour)
 	defer renewal.Stop()
+
 	for {
 		select {
 		case <-signals:
@@ -171,6 +184,7 @@ func (d *devCluster) summary(s *liveScreen) string {
 	for _, id := range d.killed {
 		lines[id-1] = fmt.Sprintf("  node %d  killed\n", id)
 	}
+
 	var applied uint64
 	var epoch flotilla.Epoch
 	for _, n := range d.nodes {
@@ -190,6 +204,7 @@ func (d *devCluster) summary(s *liveScreen) string {
 		lines[st.Node-1] = fmt.Sprintf("  node %d  %-11s leads %3d of %d groups  peers %d  disk commits %d\n",
 			st.Node, state, leads, len(st.Groups), counters.Transport.Peers, counters.Log.Commits)
 	}
+
 	rate := 0.0
 	now := time.Now()
 	if !s.at.IsZero() {

@@ -33,11 +33,19 @@ func etcdFlags() []cli.Flag {
 		cmdline.Toggle("etcd-unsafe-plaintext", "serve etcd clients without TLS on any address; the network sees keys and passwords"),
 		cmdline.Text("etcd-advertise", "",
 			"`HOST:PORT` that etcd clients dial; HOST is never taken for a keyspace's name (default: --etcd-listen, with the node's host in place of 0.0.0.0)"),
-		cmdline.Text("etcd-max-request-bytes", fmt.Sprintf("%dKiB", d.RequestBytes>>10), "largest `SIZE` of an etcd request"),
+		cmdline.Text(
+			"etcd-max-request-bytes",
+			fmt.Sprintf("%dKiB", d.RequestBytes>>10),
+			"largest `SIZE` of an etcd request",
+		),
 		cmdline.Text("etcd-max-txn-ops", strconv.Itoa(d.TxnOps), "`N` operations in a transaction"),
 		cmdline.Text("etcd-max-connections", strconv.Itoa(d.Connections), "`N` connections of etcd clients"),
 		cmdline.Text("etcd-max-calls", strconv.Itoa(d.Calls), "`N` requests under way, and streams, of all keyspaces"),
-		cmdline.Text("etcd-max-bytes", fmt.Sprintf("%dMiB", d.Bytes>>20), "`SIZE` of requests under way, and of unread answers, of all keyspaces"),
+		cmdline.Text(
+			"etcd-max-bytes",
+			fmt.Sprintf("%dMiB", d.Bytes>>20),
+			"`SIZE` of requests under way, and of unread answers, of all keyspaces",
+		),
 		cmdline.Text("etcd-keyspace-connections", strconv.Itoa(d.KeyspaceConnections), "`N` connections per keyspace"),
 		cmdline.Text("etcd-keyspace-writes", "0", "`N` writes per keyspace go to the log at a time, and the rest wait; 0: no limit"),
 		cmdline.Text("etcd-keyspace-requests", strconv.Itoa(d.KeyspaceRequests), "`N` requests under way per keyspace"),
@@ -48,7 +56,11 @@ func etcdFlags() []cli.Flag {
 		cmdline.Text("etcd-slow-request-threshold", etcd.DefaultSlowRequest.String(),
 			"`DURATION` from which a request is logged as slow and listed by keyspace show"),
 		cmdline.Toggle("etcd-log-no-keys", "leave the keys of slow requests out of the log"),
-		cmdline.Text("etcd-keyspace-bytes", fmt.Sprintf("%dMiB", d.KeyspaceBytes>>20), "`SIZE` of requests under way, and of unread answers, per keyspace"),
+		cmdline.Text(
+			"etcd-keyspace-bytes",
+			fmt.Sprintf("%dMiB", d.KeyspaceBytes>>20),
+			"`SIZE` of requests under way, and of unread answers, per keyspace",
+		),
 		cmdline.Text("etcd-auto-compaction-mode", "periodic", "`MODE` of the retention: periodic or revision"),
 		cmdline.Text("etcd-auto-compaction-retention", "0",
 			"`HISTORY` that keyspaces keep: a duration, hours or revisions; 0 keeps all; the setting compaction overrides it"),
@@ -71,24 +83,33 @@ type etcdOptions struct {
 func readEtcdOptions(s *cmdline.Settings) etcdOptions {
 	count := func(name string) int { return int(s.Number(name, 1, 1<<20)) }
 	addr := s.Address("etcd-listen")
-	o := etcdOptions{advertise: s.Address("etcd-advertise"), retention: readRetention(s), config: etcd.Config{
-		ProgressInterval: s.Duration("etcd-watch-progress-interval", 100*time.Millisecond, 24*time.Hour),
-		SlowRequest:      s.Duration("etcd-slow-request-threshold", time.Millisecond, time.Hour),
-		LogNoKeys:        s.On("etcd-log-no-keys"),
-		Limits: etcd.Limits{
-			RequestBytes: int(s.Bytes("etcd-max-request-bytes", 1<<10, etcd.MaxRequestBytes)), TxnOps: count("etcd-max-txn-ops"),
-			Connections: count("etcd-max-connections"), KeyspaceConnections: count("etcd-keyspace-connections"),
-			KeyspaceWrites:   int(s.Number("etcd-keyspace-writes", 0, 1<<20)),
-			KeyspaceRequests: count("etcd-keyspace-requests"), KeyspaceStreams: count("etcd-keyspace-streams"),
-			KeyspaceWatches: count("etcd-keyspace-watches"),
-			KeyspaceBytes:   int(s.Bytes("etcd-keyspace-bytes", 4<<20, 1<<30)),
-			Calls:           count("etcd-max-calls"), Bytes: int(s.Bytes("etcd-max-bytes", 8<<20, min(1<<40, math.MaxInt))),
+	o := etcdOptions{
+		advertise: s.Address("etcd-advertise"),
+		retention: readRetention(s),
+		config: etcd.Config{
+			ProgressInterval: s.Duration("etcd-watch-progress-interval", 100*time.Millisecond, 24*time.Hour),
+			SlowRequest:      s.Duration("etcd-slow-request-threshold", time.Millisecond, time.Hour),
+			LogNoKeys:        s.On("etcd-log-no-keys"),
+			Limits: etcd.Limits{
+				RequestBytes:        int(s.Bytes("etcd-max-request-bytes", 1<<10, etcd.MaxRequestBytes)),
+				TxnOps:              count("etcd-max-txn-ops"),
+				Connections:         count("etcd-max-connections"),
+				KeyspaceConnections: count("etcd-keyspace-connections"),
+				KeyspaceWrites:      int(s.Number("etcd-keyspace-writes", 0, 1<<20)),
+				KeyspaceRequests:    count("etcd-keyspace-requests"),
+				KeyspaceStreams:     count("etcd-keyspace-streams"),
+				KeyspaceWatches:     count("etcd-keyspace-watches"),
+				KeyspaceBytes:       int(s.Bytes("etcd-keyspace-bytes", 4<<20, 1<<30)),
+				Calls:               count("etcd-max-calls"),
+				Bytes:               int(s.Bytes("etcd-max-bytes", 8<<20, min(1<<40, math.MaxInt))),
+			},
 		},
-	}}
+	}
 	readEtcdSecurity(s, addr, &o)
 	if addr != "" {
 		o.addr = addr
 	}
+
 	switch x := s.Find("etcd-advertise"); {
 	case o.advertise == "":
 	case addr == "":
@@ -104,7 +125,8 @@ func readEtcdSecurity(s *cmdline.Settings, addr string, o *etcdOptions) {
 	c, asksTLS := &o.config, s.On("etcd-tls")
 	o.certFile, o.keyFile, c.CertificateDir = s.Text("etcd-cert"), s.Text("etcd-key"), s.Text("etcd-cert-dir")
 	c.Passwords, c.UnsafePlain = s.On("etcd-passwords"), s.On("etcd-unsafe-plaintext")
-	c.Plain = c.UnsafePlain || shell.IsLoopback(addr) && !asksTLS && !c.Passwords && o.certFile == "" && c.CertificateDir == ""
+	c.Plain = c.UnsafePlain ||
+		shell.IsLoopback(addr) && !asksTLS && !c.Passwords && o.certFile == "" && c.CertificateDir == ""
 	switch {
 	case c.CertificateDir != "" && (addr == "" || c.UnsafePlain):
 		s.Invalid(s.Find("etcd-cert-dir"), "it needs --etcd-listen with TLS")
@@ -139,7 +161,13 @@ func readRetention(s *cmdline.Settings) keyspaces.Retention {
 // url returns the client URL of a node that listens on bound.
 func (o etcdOptions) url(bound string, node flotilla.Config) string {
 	machine, _ := os.Hostname()
-	host := cmp.Or(shell.DialableHost(bound), shell.DialableHost(node.Advertise), shell.DialableHost(node.InitialCluster[node.NodeID]), shell.DialableHost(node.Listen), machine)
+	host := cmp.Or(
+		shell.DialableHost(bound),
+		shell.DialableHost(node.Advertise),
+		shell.DialableHost(node.InitialCluster[node.NodeID]),
+		shell.DialableHost(node.Listen),
+		machine,
+	)
 	_, port, _ := net.SplitHostPort(bound)
 	addr := cmp.Or(o.advertise, net.JoinHostPort(host, port))
 	if o.config.Plain {

@@ -121,9 +121,14 @@ type httpOptions struct {
 func readOptions(s *cmdline.Settings) options {
 	o := options{
 		node: flotilla.Config{
-			Dir: s.Text("data"), Listen: s.Address("listen"), Advertise: s.Address("advertise"), HTTPAddr: s.Address("http"),
-			NodeID:         flotilla.NodeID(s.Number("node-id", 1, uint64(wire.MaxNodeID))),
-			InitialCluster: shell.ReadInitialCluster(s), Bootstrap: s.On("bootstrap"), TLSDir: s.Text("tls-dir"),
+			Dir:             s.Text("data"),
+			Listen:          s.Address("listen"),
+			Advertise:       s.Address("advertise"),
+			HTTPAddr:        s.Address("http"),
+			NodeID:          flotilla.NodeID(s.Number("node-id", 1, uint64(wire.MaxNodeID))),
+			InitialCluster:  shell.ReadInitialCluster(s),
+			Bootstrap:       s.On("bootstrap"),
+			TLSDir:          s.Text("tls-dir"),
 			Heartbeat:       s.Duration("heartbeat", time.Millisecond, time.Hour),
 			ElectionTimeout: s.Duration("election-timeout", time.Millisecond, time.Hour),
 		},
@@ -137,12 +142,17 @@ func readOptions(s *cmdline.Settings) options {
 		}
 		o.node.Zone = x.Value
 	}
+
 	o.etcd = readEtcdOptions(s)
 	readFirstStart(s, &o.node)
 	o.node.TLSDir = cmp.Or(o.node.TLSDir, filepath.Join(o.node.Dir, "tls"))
-	_ = o.logLevel.UnmarshalText([]byte(s.OneOf("log-level", cmdline.FlagWords("log-level")...))) // OneOf has recorded any error
+	// OneOf has recorded any error
+	_ = o.logLevel.UnmarshalText([]byte(s.OneOf("log-level", cmdline.FlagWords("log-level")...)))
 	o.http = httpOptions{
-		addr: o.node.HTTPAddr, tls: s.On("http-tls"), debug: s.On("debug"), tokenFile: s.Text("http-token-file"),
+		addr:      o.node.HTTPAddr,
+		tls:       s.On("http-tls"),
+		debug:     s.On("debug"),
+		tokenFile: s.Text("http-token-file"),
 	}
 	o.memory, o.node.LeaveClosed = readMemory(s), readLeaveClosed(s)
 	readAccessOptions(s, &o)
@@ -151,11 +161,13 @@ func readOptions(s *cmdline.Settings) options {
 	if s.Text("snapshot-rate") != "auto" {
 		o.node.SnapshotRate = s.Bytes("snapshot-rate", 64<<10, 1<<40)
 	}
+
 	o.node.ScrubInterval = s.Duration("scrub-interval", 0, 10_000*time.Hour)
 	if o.node.ScrubInterval == 0 {
 		o.node.ScrubInterval = -1
 		o.checksOff = append(o.checksOff, "--scrub-interval")
 	}
+
 	o.node.CheckInterval = s.Duration("check-interval", 0, 10_000*time.Hour)
 	if o.node.CheckInterval == 0 {
 		o.checksOff = append(o.checksOff, "--check-interval")
@@ -163,18 +175,23 @@ func readOptions(s *cmdline.Settings) options {
 	if o.node.Dir == "" {
 		s.Refuse("--data is empty")
 	}
+
 	o.node.FoundingWait = min(o.node.ElectionTimeout+redialBackoff, maxBootstrapWait)
 	refuseWildcard(s, o.node)
 	refuseExposedHTTP(s, o.http)
 	if o.node.ElectionTimeout < 3*o.node.Heartbeat {
-		s.Invalid(s.Find("election-timeout"), "%v is less than three heartbeats of %v", o.node.ElectionTimeout, o.node.Heartbeat)
+		s.Invalid(s.Find("election-timeout"), "%v is less than three heartbeats of %v",
+			o.node.ElectionTimeout, o.node.Heartbeat)
 	}
 	return o
 }
 
 func readAccessOptions(s *cmdline.Settings, o *options) {
 	o.auditDir = s.Text("audit-log")
-	o.audit = audit.Options{FileBytes: s.Bytes("audit-log-size", 64<<10, 1<<40), Files: int(s.Number("audit-log-files", 1, 1000))}
+	o.audit = audit.Options{
+		FileBytes: s.Bytes("audit-log-size", 64<<10, 1<<40),
+		Files:     int(s.Number("audit-log-files", 1, 1000)),
+	}
 	x := s.Find("cut-off-after")
 	if x.Value == "auto" {
 		return
@@ -198,6 +215,7 @@ func readFirstStart(s *cmdline.Settings, c *flotilla.Config) {
 	if n := s.Number("replication", 1, 9); s.Given("replication") && s.Text("replication") != "" {
 		c.Replication = int(n)
 	}
+
 	c.Join = s.Addresses("join")
 	x := s.Find("bootstrap")
 	if c.Bootstrap && len(c.InitialCluster) > 0 {
@@ -206,6 +224,7 @@ func readFirstStart(s *cmdline.Settings, c *flotilla.Config) {
 	if x := s.Find("join"); len(c.Join) > 0 && (c.Bootstrap || len(c.InitialCluster) > 0) {
 		s.Invalid(x, "--join is for an existing cluster, and --initial-cluster and --bootstrap start a new one: give only one of them")
 	}
+
 	if x := s.Find("join-token-file"); x.Value != "" {
 		token, err := readJoinToken(x.Value)
 		if err != nil {
@@ -226,7 +245,8 @@ func refuseWildcard(s *cmdline.Settings, c flotilla.Config) {
 // refuseExposedHTTP requires TLS or a token unless HTTP listens on loopback.
 func refuseExposedHTTP(s *cmdline.Settings, h httpOptions) {
 	if h.addr == "" { // it would listen everywhere, on a random port
-		s.Invalid(s.Find("http"), "the address is blank: give HOST:PORT, or leave the setting out for %s", s.Default("http"))
+		s.Invalid(s.Find("http"), "the address is blank: give HOST:PORT, or leave the setting out for %s",
+			s.Default("http"))
 		return
 	}
 	if shell.IsLoopback(h.addr) || h.tls || h.tokenFile != "" {
@@ -253,7 +273,8 @@ func flagsDocument(all []cmdline.Setting, level slog.Leveler) func() any {
 		for _, x := range all {
 			if x.Name == "log-level" {
 				x.Value = strings.ToLower(level.Level().String())
-			} else if strings.Contains(x.Name, "token") && x.Value != "" { // someone may have put the token in place of its path
+			} else if strings.Contains(x.Name, "token") && x.Value != "" {
+				// someone may have put the token in place of its path
 				x.Value = "[redacted]"
 			}
 			flags[x.Name] = map[string]any{"value": x.Value, "from": x.Origin}

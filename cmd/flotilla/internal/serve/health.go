@@ -32,8 +32,10 @@ const maxHealthBytes = 64 << 10
 // HealthCommand returns "flotilla health".
 func HealthCommand(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
-		Name: "health", Usage: "ask one node whether it is ready; exits with 0 if so, 5 if not, and 3 without an answer",
-		Flags: healthFlags(), Action: sh.Action(checkHealth),
+		Name:   "health",
+		Usage:  "ask one node whether it is ready; exits with 0 if so, 5 if not, and 3 without an answer",
+		Flags:  healthFlags(),
+		Action: sh.Action(checkHealth),
 	}
 }
 
@@ -77,27 +79,43 @@ type nodeHealth struct {
 func checkHealth(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	mode := shell.ReadOutput(s, sh)
 	q := healthQuery{
-		live: s.On("live"), whole: s.On("whole") || s.On("before-stop"), beforeStop: s.On("before-stop"),
-		timeout: s.Duration("timeout", time.Millisecond, time.Hour), wait: s.Duration("wait", 0, 24*time.Hour),
+		live:       s.On("live"),
+		whole:      s.On("whole") || s.On("before-stop"),
+		beforeStop: s.On("before-stop"),
+		timeout:    s.Duration("timeout", time.Millisecond, time.Hour),
+		wait:       s.Duration("wait", 0, 24*time.Hour),
 	}
 	if q.live && q.whole {
-		return exit.New(exit.Usage, errors.New("--live does not look at the cluster"), "leave out --live, or --whole and --before-stop")
+		return exit.New(
+			exit.Usage,
+			errors.New("--live does not look at the cluster"),
+			"leave out --live, or --whole and --before-stop",
+		)
 	}
+
 	p, err := newHealthProbe(s)
 	if err != nil {
 		return err
 	}
+
 	h, err := q.await(ctx, p.ask)
 	if err != nil {
 		return err
 	}
+
 	err = sh.Show(mode, strings.Join(h.Checks, "\n"), h)
 	if h.Healthy {
 		return err
 	}
-	failed := slices.DeleteFunc(h.Checks, func(line string) bool { return strings.HasPrefix(line, "[+]") })
-	return exit.New(exit.Unhealthy, fmt.Errorf("the node at %s is unhealthy: %s", p.base.Host, strings.Join(failed, "; ")),
-		"read the node's log; 'flotilla status' shows the whole cluster")
+
+	failed := slices.DeleteFunc(h.Checks, func(line string) bool {
+		return strings.HasPrefix(line, "[+]")
+	})
+	return exit.New(
+		exit.Unhealthy,
+		fmt.Errorf("the node at %s is unhealthy: %s", p.base.Host, strings.Join(failed, "; ")),
+		"read the node's log; 'flotilla status' shows the whole cluster",
+	)
 }
 
 const (
@@ -127,7 +145,10 @@ type healthQuery struct {
 }
 
 // await asks until the answer is yes or q.wait has passed, and returns the last answer.
-func (q healthQuery) await(ctx context.Context, ask func(context.Context, healthQuery) (nodeHealth, error)) (nodeHealth, error) {
+func (q healthQuery) await(
+	ctx context.Context,
+	ask func(context.Context, healthQuery) (nodeHealth, error),
+) (nodeHealth, error) {
 	for end, failures := time.Now().Add(q.wait), 0; ; {
 		h, err := ask(ctx, q)
 		if h.Healthy {
@@ -146,7 +167,9 @@ func (q healthQuery) await(ctx context.Context, ask func(context.Context, health
 				}
 			}
 		}
-		if errors.Is(err, errWholeUnknown) || !time.Now().Before(end) || syncutil.Sleep(ctx, healthPollInterval) != nil {
+		if errors.Is(err, errWholeUnknown) ||
+			!time.Now().Before(end) ||
+			syncutil.Sleep(ctx, healthPollInterval) != nil {
 			return h, err
 		}
 	}
@@ -164,21 +187,31 @@ func newHealthProbe(s *cmdline.Settings) (*healthProbe, error) {
 	if err := s.Err(); err != nil {
 		return nil, err
 	}
+
 	_, port, _ := net.SplitHostPort(addr)
 	if shell.DialableHost(addr) == "" {
-		addr = net.JoinHostPort("127.0.0.1", port) // Go listens on both families for either wildcard
+		// Go listens on both families for either wildcard
+		addr = net.JoinHostPort("127.0.0.1", port)
 	}
+
 	token, err := shell.ReadHTTPToken(s.Text("http-token-file"))
 	if err != nil {
 		return nil, err
 	}
-	p := &healthProbe{base: url.URL{Scheme: "http", Host: addr}, token: token, transport: http.Transport{DisableKeepAlives: true}}
+
+	p := &healthProbe{
+		base:      url.URL{Scheme: "http", Host: addr},
+		token:     token,
+		transport: http.Transport{DisableKeepAlives: true},
+	}
 	if secure {
 		credentials, err := anyCredentials(cmp.Or(s.Text("tls-dir"), filepath.Join(s.Text("data"), "tls")))
 		if err != nil {
 			return nil, err
 		}
-		p.base.Scheme, p.transport.TLSClientConfig = "https", pki.NewSource(credentials).DialNode("http/1.1", wire.NoNode)
+		p.base.Scheme, p.transport.TLSClientConfig = "https", pki.NewSource(credentials).DialNode(
+			"http/1.1", wire.NoNode,
+		)
 	}
 	return p, nil
 }
@@ -215,8 +248,10 @@ func (p *healthProbe) ask(ctx context.Context, q healthQuery) (nodeHealth, error
 	} else if q.whole {
 		path, terse = "/readyz?whole&verbose", "/readyz?whole"
 	}
+
 	code, header, body, err := p.get(ctx, path)
-	if (code == http.StatusUnauthorized || code == http.StatusForbidden) && !q.live { // only the list of checks needs authorization
+	// only the list of checks needs authorization
+	if (code == http.StatusUnauthorized || code == http.StatusForbidden) && !q.live {
 		code, header, body, err = p.get(ctx, terse)
 	}
 	if exit.HasCause[*pki.Error](err) {
@@ -225,12 +260,21 @@ func (p *healthProbe) ask(ctx context.Context, q healthQuery) (nodeHealth, error
 	if err != nil {
 		return nodeHealth{}, exit.New(exit.Unavailable, fmt.Errorf("ask %s: %w", &p.base, err), hint)
 	}
+
 	healthy := code == http.StatusOK && (body == "ok" || strings.HasPrefix(body, "[+]"))
 	if !healthy && code != http.StatusServiceUnavailable {
-		return nodeHealth{}, exit.New(exit.Unavailable, fmt.Errorf("%s does not answer as a node: %d %.80q", &p.base, code, body), hint)
+		return nodeHealth{}, exit.New(
+			exit.Unavailable,
+			fmt.Errorf("%s does not answer as a node: %d %.80q", &p.base, code, body),
+			hint,
+		)
 	}
 	if healthy && q.whole && header.Get("Flotilla-Checked") != "whole" {
-		return nodeHealth{}, exit.New(exit.Precondition, errWholeUnknown, "ask a node that is upgraded, or go on when 'flotilla status' says healthy")
+		return nodeHealth{}, exit.New(
+			exit.Precondition,
+			errWholeUnknown,
+			"ask a node that is upgraded, or go on when 'flotilla status' says healthy",
+		)
 	}
 	return nodeHealth{Healthy: healthy, Checks: strings.Split(body, "\n")}, nil
 }

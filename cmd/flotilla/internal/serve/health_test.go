@@ -44,7 +44,9 @@ func TestTheHookBeforeAStopWaitsForAWholeCluster(t *testing.T) {
 }
 
 func TestNodeThatIgnoresTheWholeQueryIsNotHealthy(t *testing.T) {
-	old := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "ok\n") }))
+	old := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		_, _ = io.WriteString(w, "ok\n")
+	}))
 	defer old.Close()
 	p := &healthProbe{base: url.URL{Scheme: "http", Host: old.Listener.Addr().String()}}
 	for _, whole := range []bool{false, true} {

@@ -37,7 +37,8 @@ func readMemory(s *cmdline.Settings) (m nodeMemory) {
 	x := s.Find("memory")
 	bytes, ok := textutil.ParseSize(x.Value)
 	if !ok || bytes < minMemory {
-		s.Invalid(x, "%q is neither auto nor a size of at least %s (like 512MiB, 4GiB or 2GB)", x.Value, textutil.FormatSize(minMemory))
+		s.Invalid(x, "%q is neither auto nor a size of at least %s (like 512MiB, 4GiB or 2GB)",
+			x.Value, textutil.FormatSize(minMemory))
 	}
 	return nodeMemory{bytes, "--memory"}
 }
@@ -46,7 +47,8 @@ func readMemory(s *cmdline.Settings) (m nodeMemory) {
 func (m nodeMemory) limitHeap(log *slog.Logger) (restore func()) {
 	log.Info("memory", "limit", textutil.FormatBinarySize(m.bytes>>20<<20), "from", m.origin)
 	if m.bytes < minMemory {
-		log.Warn("this is too little memory for the largest requests of a keyspace", "least", textutil.FormatSize(minMemory))
+		log.Warn("this is too little memory for the largest requests of a keyspace",
+			"least", textutil.FormatSize(minMemory))
 	}
 	before := debug.SetMemoryLimit(-1)
 	if before == math.MaxInt64 {
@@ -83,9 +85,11 @@ func returnIdleMemory(ctx context.Context) {
 
 // idleDetector decides when to return memory.
 type idleDetector struct {
-	lastAllocated, lastReleased uint64 // bytes ever allocated, as of the last poll and the last return
-	quiet                       int    // polls in a row
-	polls, nextRelease          int    // all polls so far, and the one from which the second return is due, or 0
+	// bytes ever allocated, as of the last poll and the last return
+	lastAllocated, lastReleased uint64
+	quiet                       int // polls in a row
+	// all polls so far, and the one from which the second return is due, or 0
+	polls, nextRelease int
 }
 
 // due takes one sample of the heap, and reports whether memory should be returned now. A collection costs in proportion to the live
@@ -95,6 +99,7 @@ func (w *idleDetector) due(allocated, live uint64) bool {
 	if allocated-w.lastAllocated >= idleBytes {
 		w.quiet = 0
 	}
+
 	w.lastAllocated = allocated
 	w.polls++
 	switch {

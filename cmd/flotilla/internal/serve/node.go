@@ -22,8 +22,16 @@ import (
 // startNode reads the files and binds the ports that o names, and starts a node with them.
 func startNode(ctx context.Context, o options, log *slog.Logger) (_ *node.Node, err error) {
 	cfg := node.Config{
-		Host: o.node, Memory: o.memory.bytes, Retention: o.etcd.retention, HTTPTLS: o.http.tls, Etcd: o.etcd.config,
-		AuditDir: o.auditDir, Audit: o.audit, ChecksOff: o.checksOff, LogStalled: o.logStalled, Flags: o.flags,
+		Host:       o.node,
+		Memory:     o.memory.bytes,
+		Retention:  o.etcd.retention,
+		HTTPTLS:    o.http.tls,
+		Etcd:       o.etcd.config,
+		AuditDir:   o.auditDir,
+		Audit:      o.audit,
+		ChecksOff:  o.checksOff,
+		LogStalled: o.logStalled,
+		Flags:      o.flags,
 	}
 	cfg.Host.Logger = log
 	cfg.Host.Version = o.version.Version
@@ -33,19 +41,27 @@ func startNode(ctx context.Context, o options, log *slog.Logger) (_ *node.Node, 
 			return nil, fmt.Errorf("--etcd-cert: %w", err)
 		}
 	}
+
 	token, err := shell.ReadHTTPToken(o.http.tokenFile)
 	if err != nil {
 		return nil, err
 	}
+
 	cfg.Server = server.Config{
-		Token: token, Debug: o.http.debug, Version: o.version, CutOffAfter: o.cutOffAfter, Manual: new(manual.Site),
-		ClientCerts: o.http.tls && !shell.IsLoopback(o.http.addr), LocalNames: !o.http.tls && len(token) == 0,
+		Token:       token,
+		Debug:       o.http.debug,
+		Version:     o.version,
+		CutOffAfter: o.cutOffAfter,
+		Manual:      new(manual.Site),
+		ClientCerts: o.http.tls && !shell.IsLoopback(o.http.addr),
+		LocalNames:  !o.http.tls && len(token) == 0,
 	}
 	names := peeraddr.Load(ctx, o.node.Dir)
 	defer names.Close()
 	if o.etcd.addr != "" {
 		o.etcd.listen = func() (net.Listener, error) { return names.ListenTCP(ctx, o.etcd.addr) }
 	}
+
 	cfg.HTTPListener, err = names.ListenTCP(ctx, o.http.addr)
 	if err != nil {
 		return nil, fmt.Errorf("listen for HTTP on %s: %w", o.http.addr, err)
@@ -57,6 +73,7 @@ func startNode(ctx context.Context, o options, log *slog.Logger) (_ *node.Node, 
 		}
 		cfg.Host.EtcdAddr = o.etcd.url(cfg.EtcdListener.Addr().String(), o.node)
 	}
+
 	release := shell.ChartRelease()
 	if release == "" {
 		return node.Start(names.WithAddresses(ctx), cfg)
@@ -82,15 +99,21 @@ func stopNode(n *node.Node, drain time.Duration, signals <-chan os.Signal, log *
 	if n.Host.Err() != nil {
 		overdue = time.After(drain + failedCloseTimeout)
 	}
+
 	go func() { done <- n.Close(ctx) }()
 	for {
 		select {
 		case <-overdue:
-			return exit.New(exit.Unhealthy, errors.New("the failed node does not close"), "check its disk, then start it again")
+			return exit.New(
+				exit.Unhealthy,
+				errors.New("the failed node does not close"),
+				"check its disk, then start it again",
+			)
 		case err := <-done:
 			if errors.Is(err, context.DeadlineExceeded) {
 				log.Warn("not everything was finished within the drain timeout", "error", err)
-				return nil // what is durable stays durable; the rest was refused or is unknown to its callers
+				// what is durable stays durable; the rest was refused or is unknown to its callers
+				return nil
 			}
 			log.Info("stopped")
 			if lost, ok := errors.AsType[*node.AuditError](err); ok {

@@ -22,9 +22,13 @@ func startInPod(ctx context.Context, cfg node.Config, release shell.Release) (*n
 	host := &cfg.Host
 	l, ok := cfg.HTTPListener.(*net.TCPListener)
 	if ok && len(host.Join) > 0 && !helm.HoldsData(filepath.Dir(host.Dir), host.NodeID) {
-		host.Logger.Warn("this pod has no data, and waits until a quorum of the other nodes takes it in", "next", release.DisasterAdvice())
-		if identity, err := pki.OpenNode(host.TLSDir, host.Cluster, host.NodeID); err == nil { // otherwise the start fails, and says why
-			cfg.HTTPListener = helm.AnnounceEmpty(l, identity, slog.NewLogLogger(host.Logger.Handler(), slog.LevelDebug))
+		host.Logger.Warn("this pod has no data, and waits until a quorum of the other nodes takes it in",
+			"next", release.DisasterAdvice())
+		// otherwise the start fails, and says why
+		if identity, err := pki.OpenNode(host.TLSDir, host.Cluster, host.NodeID); err == nil {
+			cfg.HTTPListener = helm.AnnounceEmpty(
+				l, identity, slog.NewLogLogger(host.Logger.Handler(), slog.LevelDebug),
+			)
 		}
 	}
 	n, err := node.Start(ctx, cfg)

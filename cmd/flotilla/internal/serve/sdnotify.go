@@ -79,7 +79,8 @@ func (d *systemd) send(state string) {
 	}
 	conn, err := net.Dial("unixgram", path)
 	if err == nil {
-		_ = conn.SetWriteDeadline(time.Now().Add(time.Second)) // a manager that does not read must not block the node
+		// a manager that does not read must not block the node
+		_ = conn.SetWriteDeadline(time.Now().Add(time.Second))
 		_, err = conn.Write([]byte(state))
 		err = errors.Join(err, conn.Close())
 	}

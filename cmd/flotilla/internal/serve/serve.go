@@ -44,6 +44,7 @@ func run(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) (err error) 
 	if err := s.Err(); err != nil {
 		return err
 	}
+
 	ignoreSIGPIPE()
 	timerslack.Widen()
 	level := new(slog.LevelVar)
@@ -54,21 +55,25 @@ func run(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) (err error) 
 	for _, warning := range s.Warnings() {
 		log.Warn(warning)
 	}
+
 	signals := make(chan os.Signal, 4)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	defer signal.Stop(signals)
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer o.memory.limitHeap(log)()
+
 	go returnIdleMemory(ctx)
 	manager := systemd{log: log}
 	manager.waiting()
 	defer func() { err = manager.ended(err) }()
+
 	renewed := watchFiles(ctx, certificatePollInterval, certificateFiles(s, o.node.TLSDir)...)
 	n, err := startUnlessStopped(ctx, o, log)
 	if err != nil {
 		return err
 	}
+
 	ready := n.Host.Ready()
 	var retry <-chan time.Time
 	for {
@@ -83,8 +88,10 @@ func run(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) (err error) 
 			manager.ready(readyLine(n))
 		case <-n.Host.Failed():
 			err := n.Host.Err()
-			if errors.Is(err, flotilla.ErrSuperseded) { // the node lost its disk, or data that it needs
-				log.Warn("the data on this disk is no longer usable, or the cluster knows this node with another disk: joining again", "reason", err)
+			// the node lost its disk, or data that it needs
+			if errors.Is(err, flotilla.ErrSuperseded) {
+				log.Warn("the data on this disk is no longer usable, or the cluster knows this node with another disk: joining again",
+					"reason", err)
 				manager.waiting()
 				if err := stopNode(n, o.drain, signals, log); err != nil {
 					return err
@@ -127,7 +134,8 @@ func startUnlessStopped(ctx context.Context, o options, log *slog.Logger) (*node
 
 func certificateFiles(s *cmdline.Settings, dir string) []string {
 	return []string{
-		filepath.Join(dir, pki.CAFile), filepath.Join(dir, pki.NodeFile), filepath.Join(dir, pki.NodeKeyFile), s.Text("etcd-cert"), s.Text("etcd-key"),
+		filepath.Join(dir, pki.CAFile), filepath.Join(dir, pki.NodeFile),
+		filepath.Join(dir, pki.NodeKeyFile), s.Text("etcd-cert"), s.Text("etcd-key"),
 		s.Text("etcd-cert-dir"),
 	}
 }
@@ -150,7 +158,8 @@ func reload(s *cmdline.Settings, n *node.Node, level *slog.LevelVar, log *slog.L
 		var l slog.Level
 		err = l.UnmarshalText([]byte(x.Value))
 		if err == nil {
-			level.Set(min(l, level.Level())) // so that the next line is logged if either level allows it
+			// so that the next line is logged if either level allows it
+			level.Set(min(l, level.Level()))
 			log.Info("log level", "level", l, "from", x.Origin)
 			level.Set(l)
 		}

@@ -23,6 +23,7 @@ func (r Release) RecoverCommand() string { return "`" + r.Upgrade() + " --set di
 
 // DisasterAdvice names the steps after the loss of most or all volumes.
 func (r Release) DisasterAdvice() string {
-	return "if most volumes are lost, " + r.RecoverCommand() + " shows a plan; if all are, set disaster='restore --from=PLACE' instead " +
+	return "if most volumes are lost, " + r.RecoverCommand() +
+		" shows a plan; if all are, set disaster='restore --from=PLACE' instead " +
 		"(docs/reference/helm.md#disasters)"
 }

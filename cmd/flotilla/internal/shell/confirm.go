@@ -65,7 +65,9 @@ func (sh *Shell) ConfirmLoss(ctx context.Context, l Loss) error {
 
 // ConfirmRights is ConfirmAndRun for a command that only changes rights. If it returns nil, the command may act.
 func (sh *Shell) ConfirmRights(ctx context.Context, question string, rights []string, yes bool) error {
-	return sh.ConfirmAndRun(ctx, Loss{Question: question, Rights: rights, Yes: yes}, func() error { return nil })
+	return sh.ConfirmAndRun(ctx, Loss{Question: question, Rights: rights, Yes: yes}, func() error {
+		return nil
+	})
 }
 
 // Warn prints each warning on stderr.
@@ -82,12 +84,18 @@ const maxAnswer = 256
 // limit the time to answer.
 func (sh *Shell) Confirm(ctx context.Context, question string) error {
 	if !sh.Interactive {
-		return exit.New(exit.Refused, errors.New("not confirmed, and no terminal to ask on: nothing was changed"), "if you mean it, add --yes")
+		return exit.New(
+			exit.Refused,
+			errors.New("not confirmed, and no terminal to ask on: nothing was changed"),
+			"if you mean it, add --yes",
+		)
 	}
+
 	fmt.Fprintf(sh.Err, "%s [y/N] ", question)
 	answer := make(chan string, 1)
 	go func() { // may block until the process exits
-		line, _ := bufio.NewReaderSize(sh.In, maxAnswer).ReadSlice('\n') // after an error, what was read so far decides
+		// after an error, what was read so far decides
+		line, _ := bufio.NewReaderSize(sh.In, maxAnswer).ReadSlice('\n')
 		answer <- strings.ToLower(strings.TrimSpace(string(line)))
 	}()
 	select {

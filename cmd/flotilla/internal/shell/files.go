@@ -17,7 +17,9 @@ import (
 
 // FileAction is cmdline.Action for commands on a backup file, whose errors have their own hints.
 func FileAction(fn func(context.Context, *cmdline.Settings) error) cli.ActionFunc {
-	return cmdline.Action(func(ctx context.Context, s *cmdline.Settings) error { return exit.ClassifyFileError(fn(ctx, s)) })
+	return cmdline.Action(func(ctx context.Context, s *cmdline.Settings) error {
+		return exit.ClassifyFileError(fn(ctx, s))
+	})
 }
 
 // ProgressWriter reports the bytes written to it.

@@ -80,6 +80,7 @@ func ReadInitialCluster(s *cmdline.Settings) map[flotilla.NodeID]string {
 	if x.Value == "" {
 		return nil
 	}
+
 	list := map[flotilla.NodeID]string{}
 	for _, part := range s.Items(x) {
 		id, addr, ok := strings.Cut(part, "=")

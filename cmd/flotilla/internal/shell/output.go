@@ -47,7 +47,9 @@ func ReadOutput(s *cmdline.Settings, sh *Shell) string {
 }
 
 // Printing adapts a command that has no setting to check but -o.
-func (sh *Shell) Printing(fn func(sh *Shell, s *cmdline.Settings, mode string) error) func(context.Context, *cmdline.Settings) error {
+func (sh *Shell) Printing(
+	fn func(sh *Shell, s *cmdline.Settings, mode string) error,
+) func(context.Context, *cmdline.Settings) error {
 	return func(_ context.Context, s *cmdline.Settings) error {
 		mode := ReadOutput(s, sh)
 		if err := s.Err(); err != nil {

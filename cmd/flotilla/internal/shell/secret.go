@@ -32,7 +32,11 @@ func ReadSecret(what, flag, file string) (string, error) {
 		return "", exit.New(exit.Auth, fmt.Errorf("%s %s: %w", what, file, err), "check "+flag)
 	}
 	if err := fileutil.CheckSecret(info); err != nil {
-		return "", exit.New(exit.Auth, fmt.Errorf("%s %s: %w lets others read it", what, file, err), "run chmod 600 on it")
+		return "", exit.New(
+			exit.Auth,
+			fmt.Errorf("%s %s: %w lets others read it", what, file, err),
+			"run chmod 600 on it",
+		)
 	}
 	return strings.TrimSpace(text), nil
 }
@@ -63,7 +67,11 @@ func ReadHTTPToken(file string) ([]byte, error) {
 		return nil, err
 	}
 	if err := CheckToken(token); err != nil {
-		return nil, exit.New(exit.Auth, fmt.Errorf("HTTP token %s: %w", file, err), "write a random token into it: openssl rand -hex 32")
+		return nil, exit.New(
+			exit.Auth,
+			fmt.Errorf("HTTP token %s: %w", file, err),
+			"write a random token into it: openssl rand -hex 32",
+		)
 	}
 	return []byte(token), nil
 }
@@ -80,7 +88,8 @@ func KeepPrivate(w io.Writer) {
 // ReadOwnFile returns the text of a file that user owns. In a shared directory anybody can leave a file, and it would decide where
 // a command sends its data and whom it trusts. The open file is checked, so it cannot be swapped meanwhile.
 func ReadOwnFile(path string, user int) (string, error) {
-	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0) // somebody's pipe must not block the command
+	// somebody's pipe must not block the command
+	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0)
 	if err != nil {
 		return "", err
 	}

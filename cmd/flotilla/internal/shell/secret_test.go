@@ -26,7 +26,8 @@ func TestTokenFiles(t *testing.T) {
 			t.Fatal(err)
 		}
 		token, err := ReadHTTPToken(path)
-		if c.refusal == "" && string(token) != "ab" || c.refusal != "" && (err == nil || !strings.Contains(err.Error(), c.refusal)) {
+		if c.refusal == "" && string(token) != "ab" ||
+			c.refusal != "" && (err == nil || !strings.Contains(err.Error(), c.refusal)) {
 			t.Errorf("%.30q: %.30q, %v; want refusal %q", c.content, token, err, c.refusal)
 		}
 	}

@@ -52,6 +52,8 @@ func (sh *Shell) Action(run func(context.Context, *Shell, *cmdline.Settings) err
 }
 
 // Bind returns run with sh as its shell, for a command that wraps it before it becomes an action.
-func (sh *Shell) Bind(run func(context.Context, *Shell, *cmdline.Settings) error) func(context.Context, *cmdline.Settings) error {
+func (sh *Shell) Bind(
+	run func(context.Context, *Shell, *cmdline.Settings) error,
+) func(context.Context, *cmdline.Settings) error {
 	return func(ctx context.Context, s *cmdline.Settings) error { return run(ctx, sh, s) }
 }

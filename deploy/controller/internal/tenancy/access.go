@@ -38,9 +38,14 @@ func NewAccess(api kube.Client, namespaces []string) *Access {
 	if len(namespaces) == 0 {
 		namespaces = []string{metav1.NamespaceAll}
 	}
-	return &Access{api: api, watched: namespaces, forbidden: prometheus.NewGaugeVec(prometheus.GaugeOpts{
-		Name: "flotilla_controller_namespace_forbidden", Help: "1 if the controller may not list the Keyspace resources of a watched namespace.",
-	}, []string{"resource_namespace"})}
+	return &Access{
+		api:     api,
+		watched: namespaces,
+		forbidden: prometheus.NewGaugeVec(prometheus.GaugeOpts{
+			Name: "flotilla_controller_namespace_forbidden",
+			Help: "1 if the controller may not list the Keyspace resources of a watched namespace.",
+		}, []string{"resource_namespace"}),
+	}
 }
 
 // Served returns the namespaces that the controller can serve, or none for all. It fails if all are forbidden.
@@ -102,6 +107,7 @@ func (a *Access) check(ctx context.Context) (allowed, forbidden []string) {
 		}
 		fault = errors.Join(fault, err)
 	}
+
 	if before := a.fault.Swap(&fault); fault != nil && (before == nil || *before == nil) {
 		log.FromContext(ctx).Error(fault, "some resources are not served: if their namespace was deleted, take it off controller.watchNamespaces")
 	}

@@ -32,6 +32,7 @@ func TestADeletedNamespaceIsReportedAndLeftOut(t *testing.T) {
 	if served, err := a.Served(t.Context()); err != nil || !slices.Equal(served, []string{"shop", "slow"}) {
 		t.Fatalf("serves %v: %v", served, err)
 	}
+
 	delete(api.refusals, "slow")
 	if err := a.recheck(t.Context()); err != nil || !errors.Is(a.ready(nil), forbidden) {
 		t.Errorf("while the namespace is gone, the check gives %v, and the readiness %v", err, a.ready(nil))
@@ -39,10 +40,12 @@ func TestADeletedNamespaceIsReportedAndLeftOut(t *testing.T) {
 	if served, err := NewAccess(api, []string{"gone"}).Served(t.Context()); err == nil {
 		t.Errorf("without any namespace it serves %v, which stands for all", served)
 	}
+
 	delete(api.refusals, "gone")
 	if a.recheck(t.Context()) == nil {
 		t.Error("the controller does not restart for a namespace that is back")
 	}
+
 	all := NewAccess(api, nil)
 	if served, err := all.Served(t.Context()); len(served) > 0 || err != nil || all.ready(nil) != nil {
 		t.Errorf("for all namespaces it serves %v: %v, %v", served, err, all.ready(nil))
@@ -71,11 +74,13 @@ func TestAlertsNameMetricsThatExist(t *testing.T) {
 	for description := range d.found {
 		exported += description.String()
 	}
+
 	rules, err := os.ReadFile("../../../prometheus/alerts.yaml")
 	names := regexp.MustCompile(`flotilla_controller_\w+`).FindAllString(string(rules), -1)
 	if len(names) == 0 {
 		t.Fatalf("no alert is about the controller: %v", err)
 	}
+
 	for _, name := range names {
 		if !strings.Contains(exported, `"`+name+`"`) {
 			t.Errorf("the controller has no metric %s", name)

@@ -18,7 +18,8 @@ func (o *observer) verifyServers(ctx context.Context, address, serverCAs, last s
 	host, _, _ := net.SplitHostPort(address)
 	dialer := tls.Dialer{NetDialer: &net.Dialer{Timeout: handshakeTimeout}, Config: &tls.Config{
 		ServerName: host, RootCAs: x509.NewCertPool(), NextProtos: []string{"h2"},
-		Certificates: []tls.Certificate{o.cfg.Credentials.Current().Certificate}, // a node would count a stranger as refused
+		// a node would count a stranger as refused
+		Certificates: []tls.Certificate{o.cfg.Credentials.Current().Certificate},
 	}}
 	dialer.Config.RootCAs.AppendCertsFromPEM([]byte(serverCAs))
 	fault = last
@@ -30,7 +31,8 @@ func (o *observer) verifyServers(ctx context.Context, address, serverCAs, last s
 		}
 		// The text of the error may have the time, which would change every status at each poll.
 		if _, wrongHost := errors.AsType[x509.HostnameError](err); wrongHost {
-			fault = fmt.Sprintf("the nodes' certificates do not cover %s: the operator must add it to the chart's certificates.hosts", host)
+			fault = fmt.Sprintf("the nodes' certificates do not cover %s: the operator must add it to the chart's certificates.hosts",
+				host)
 		} else if _, refused := errors.AsType[*tls.CertificateVerificationError](err); refused {
 			fault = fmt.Sprintf("the nodes' certificates for %s have expired, or are not from the CAs in the Secret: "+
 				"the operator must renew them, or give their CA as the chart's controller.serverCA", host)
@@ -53,7 +55,8 @@ func (p *reconciliation) checkAddresses() error {
 	case p.observed.mainFault != "":
 		return refuse(reasonServerCertificate, "%s", p.observed.mainFault)
 	case p.observed.shardFault != "" && len(p.record.active()) > 1:
-		return refuse(reasonServerCertificate, "shards need a certificate for %s, but %s", p.Release.host("*"), p.observed.shardFault)
+		return refuse(reasonServerCertificate, "shards need a certificate for %s, but %s",
+			p.Release.host("*"), p.observed.shardFault)
 	}
 	return nil
 }

@@ -36,9 +36,13 @@ func newCA(keyspace string, now time.Time) (*keyPair, error) {
 // certifyCA  returns a CA with the given key. Certificates that the key has signed for this keyspace stay valid under it.
 func certifyCA(keyspace string, key *ecdsa.PrivateKey, now time.Time) (*keyPair, error) {
 	template := &x509.Certificate{
-		Subject:   pkix.Name{Organization: []string{certauth.ControllerOrganization}, CommonName: keyspace},
-		NotBefore: now.Add(-backdate), NotAfter: now.Add(caValidity),
-		IsCA: true, BasicConstraintsValid: true, MaxPathLenZero: true, KeyUsage: x509.KeyUsageCertSign,
+		Subject:               pkix.Name{Organization: []string{certauth.ControllerOrganization}, CommonName: keyspace},
+		NotBefore:             now.Add(-backdate),
+		NotAfter:              now.Add(caValidity),
+		IsCA:                  true,
+		BasicConstraintsValid: true,
+		MaxPathLenZero:        true,
+		KeyUsage:              x509.KeyUsageCertSign,
 	}
 	return (&keyPair{template, key}).sign(template, key)
 }
@@ -62,9 +66,11 @@ func (p *keyPair) issue(secret string, now time.Time, validity time.Duration) (*
 		return nil, err
 	}
 	return p.sign(&x509.Certificate{
-		Subject:   pkix.Name{CommonName: clientUser, OrganizationalUnit: []string{fmt.Sprintf("%.64s", secret)}},
-		NotBefore: now.Add(-backdate), NotAfter: now.Add(validity),
-		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
+		Subject:     pkix.Name{CommonName: clientUser, OrganizationalUnit: []string{fmt.Sprintf("%.64s", secret)}},
+		NotBefore:   now.Add(-backdate),
+		NotAfter:    now.Add(validity),
+		KeyUsage:    x509.KeyUsageDigitalSignature,
+		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
 	}, key)
 }
 
@@ -89,7 +95,8 @@ func (p *keyPair) hasKeyOf(c *x509.Certificate) bool { return p.key.PublicKey.Eq
 
 // keyPEM returns the key in SEC 1, which more hosts read than PKCS #8.
 func (p *keyPair) keyPEM() []byte {
-	der, _ := x509.MarshalECPrivateKey(p.key) // fails only for a curve that x509 could not have parsed
+	// fails only for a curve that x509 could not have parsed
+	der, _ := x509.MarshalECPrivateKey(p.key)
 	return pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Bytes: der})
 }
 

@@ -16,21 +16,30 @@ import (
 // The clients of an adopted keyspace may rely on its history, which cannot be brought back. It gets the retention only for Kamaji, whose
 // API servers need little history and never compact, and only as it is adopted. An upgrade of the controller therefore discards nothing.
 func (p *reconciliation) getsDefaultRetention(c *claim) bool {
-	forKamaji := slices.ContainsFunc(p.resource.Spec.Secrets, func(s v1alpha1.Secret) bool { return s.Format == v1alpha1.FormatKamaji })
+	forKamaji := slices.ContainsFunc(p.resource.Spec.Secrets, func(s v1alpha1.Secret) bool {
+		return s.Format == v1alpha1.FormatKamaji
+	})
 	return !c.Adopted || c.Group == 0 && forKamaji
 }
 
 // describeCompaction sets the condition Compaction while a keyspace lacks its retention.
 func (p *reconciliation) describeCompaction(status *v1alpha1.Status) {
-	c := metav1.Condition{Type: conditionCompaction, Status: metav1.ConditionFalse, ObservedGeneration: p.resource.Generation}
+	c := metav1.Condition{
+		Type:               conditionCompaction,
+		Status:             metav1.ConditionFalse,
+		ObservedGeneration: p.resource.Generation,
+	}
 	switch {
 	case p.compactionWaits:
 		c.Reason = "UpgradeNotFinalized"
 		c.Message = "the setting compaction takes effect when the operator finalizes the upgrade with the chart's value upgradeLevel"
 	case p.lacksRetention:
 		c.Reason = "NoRetention"
-		c.Message = fmt.Sprintf("the adopted keyspace has no retention, so its history fills the quota unless its clients compact it, "+
-			"which Kamaji's do not: set spec.settings.compaction to %s, or to off to leave it to the clients", p.Compaction)
+		c.Message = fmt.Sprintf(
+			"the adopted keyspace has no retention, so its history fills the quota unless its clients compact it, "+
+				"which Kamaji's do not: set spec.settings.compaction to %s, or to off to leave it to the clients",
+			p.Compaction,
+		)
 	default:
 		meta.RemoveStatusCondition(&status.Conditions, conditionCompaction)
 		return

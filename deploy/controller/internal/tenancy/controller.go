@@ -96,12 +96,15 @@ func (c *Controller) AddTo(m manager.Manager) error {
 	if err != nil {
 		return err
 	}
+
 	if err := m.Add(manager.RunnableFunc(c.keepLabelling)); err != nil {
 		return err
 	}
 	specChanged := predicate.Funcs{UpdateFunc: func(e event.UpdateEvent) bool {
 		was, is := e.ObjectOld, e.ObjectNew
-		return was.GetGeneration() != is.GetGeneration() || was.GetUID() != is.GetUID() || len(is.GetFinalizers()) < len(was.GetFinalizers())
+		return was.GetGeneration() != is.GetGeneration() ||
+			was.GetUID() != is.GetUID() ||
+			len(is.GetFinalizers()) < len(was.GetFinalizers())
 	}}
 	deleted := predicate.Funcs{
 		CreateFunc: func(event.CreateEvent) bool { return false },
@@ -109,12 +112,25 @@ func (c *Controller) AddTo(m manager.Manager) error {
 	}
 	return builder.ControllerManagedBy(m).
 		For(&v1alpha1.Keyspace{}, builder.OnlyMetadata, builder.WithPredicates(specChanged)).
-		WatchesMetadata(&corev1.Secret{}, handler.EnqueueRequestsFromMapFunc(c.resourceOf), builder.WithPredicates(secretChanged)).
-		WatchesMetadata(&corev1.Service{}, handler.EnqueueRequestsFromMapFunc(c.resourceOf), builder.WithPredicates(deleted)).
-		WatchesRawSource(source.Channel(changes, handler.TypedFuncs[types.NamespacedName, reconcile.Request]{GenericFunc: enqueueLast})).
+		WatchesMetadata(
+			&corev1.Secret{},
+			handler.EnqueueRequestsFromMapFunc(c.resourceOf),
+			builder.WithPredicates(secretChanged),
+		).
+		WatchesMetadata(
+			&corev1.Service{},
+			handler.EnqueueRequestsFromMapFunc(c.resourceOf),
+			builder.WithPredicates(deleted),
+		).
+		WatchesRawSource(source.Channel(
+			changes,
+			handler.TypedFuncs[types.NamespacedName, reconcile.Request]{GenericFunc: enqueueLast},
+		)).
 		WithOptions(controller.Options{
 			MaxConcurrentReconciles: workers, ReconciliationTimeout: 2 * workTimeout,
-			RateLimiter: workqueue.NewTypedItemExponentialFailureRateLimiter[reconcile.Request](firstRetry, retryInterval),
+			RateLimiter: workqueue.NewTypedItemExponentialFailureRateLimiter[reconcile.Request](
+				firstRetry, retryInterval,
+			),
 		}).
 		Complete(c)
 }
@@ -130,7 +146,11 @@ var secretChanged = predicate.Funcs{
 
 // enqueueLast puts what a poll has found behind what tenants have changed. A new leader's first poll names every resource, and a new
 // resource should not wait for those.
-func enqueueLast(_ context.Context, e event.TypedGenericEvent[types.NamespacedName], q workqueue.TypedRateLimitingInterface[reconcile.Request]) {
+func enqueueLast(
+	_ context.Context,
+	e event.TypedGenericEvent[types.NamespacedName],
+	q workqueue.TypedRateLimitingInterface[reconcile.Request],
+) {
 	request := reconcile.Request{NamespacedName: e.Object}
 	if ordered, ok := q.(priorityqueue.PriorityQueue[reconcile.Request]); ok {
 		ordered.AddWithOpts(priorityqueue.AddOpts{Priority: new(handler.LowPriority)}, request)
@@ -142,7 +162,9 @@ func enqueueLast(_ context.Context, e event.TypedGenericEvent[types.NamespacedNa
 // resourceOf returns the resource that a tenant's Secret, a record or a shard's Service was written for.
 func (c *Controller) resourceOf(_ context.Context, s kube.Object) []reconcile.Request {
 	namespace, name, _ := strings.Cut(s.GetAnnotations()[resourceAnnotation], "/")
-	if name == "" || strings.ContainsAny(name, "/%") || s.GetNamespace() != namespace && s.GetNamespace() != c.Release.Namespace {
+	if name == "" ||
+		strings.ContainsAny(name, "/%") ||
+		s.GetNamespace() != namespace && s.GetNamespace() != c.Release.Namespace {
 		return nil
 	}
 	return []reconcile.Request{{NamespacedName: types.NamespacedName{Namespace: namespace, Name: name}}}
@@ -162,6 +184,7 @@ func (c *Controller) follow(ctx context.Context, changes chan<- event.TypedGener
 			return
 		}
 	}
+
 	for ctx.Err() == nil {
 		for _, resource := range c.poll(ctx) {
 			select {
@@ -189,11 +212,13 @@ func (c *Controller) poll(ctx context.Context) (resources []types.NamespacedName
 	} else if ctx.Err() == nil {
 		log.FromContext(ctx).Error(err, "poll the cluster and the mounted files")
 	}
+
 	select {
 	case <-c.polled:
 	default:
 		close(c.polled)
 	}
+
 	changed := c.observer.latest.Load().changedSince(before)
 	for resource, h := range c.records.all() {
 		if changed(h) {

@@ -63,9 +63,16 @@ func newTestEnv(t *testing.T) *testEnv {
 	admin, err := bundle.Credentials()
 	w.check(err)
 	w.cfg = Config{
-		API: w.fakeAPI(), Events: w, Credentials: pki.NewSource(admin), Release: Release{"system", "flotilla"}, Domain: "cluster.local",
-		Endpoints: []string{w.nodes.Node(1).Host.View().Topology.Nodes[0].Addr}, DefaultCluster: true, Validity: 90 * day, Compaction: "1h",
-		LimitsFile: filepath.Join(t.TempDir(), "limits.yaml"),
+		API:            w.fakeAPI(),
+		Events:         w,
+		Credentials:    pki.NewSource(admin),
+		Release:        Release{"system", "flotilla"},
+		Domain:         "cluster.local",
+		Endpoints:      []string{w.nodes.Node(1).Host.View().Topology.Nodes[0].Addr},
+		DefaultCluster: true,
+		Validity:       90 * day,
+		Compaction:     "1h",
+		LimitsFile:     filepath.Join(t.TempDir(), "limits.yaml"),
 	}
 	w.check(os.WriteFile(w.cfg.LimitsFile, []byte("default: {keyspaces: 1000, storage: 9Ti}"), 0o600))
 	w.restart()
@@ -85,8 +92,11 @@ func (w *testEnv) fakeAPI() kube.Client {
 		}
 		return write()
 	}
-	tracker := clienttesting.NewObjectTracker(scheme, serializer.NewCodecFactory(scheme).UniversalDecoder()) // the default one is slow
-	return fake.NewClientBuilder().WithScheme(scheme).WithObjectTracker(tracker).WithStatusSubresource(&v1alpha1.Keyspace{}).WithInterceptorFuncs(interceptor.Funcs{
+	// the default one is slow
+	tracker := clienttesting.NewObjectTracker(scheme, serializer.NewCodecFactory(scheme).UniversalDecoder())
+	return fake.NewClientBuilder().WithScheme(
+		scheme,
+	).WithObjectTracker(tracker).WithStatusSubresource(&v1alpha1.Keyspace{}).WithInterceptorFuncs(interceptor.Funcs{
 		Create: func(ctx context.Context, c kube.WithWatch, o kube.Object, opts ...kube.CreateOption) error {
 			o.SetUID(uuid.NewUUID())
 			return alive(ctx, func() error { return c.Create(ctx, o, opts...) })
@@ -97,10 +107,23 @@ func (w *testEnv) fakeAPI() kube.Client {
 		Delete: func(ctx context.Context, c kube.WithWatch, o kube.Object, opts ...kube.DeleteOption) error {
 			return alive(ctx, func() error { return c.Delete(ctx, o, opts...) })
 		},
-		Patch: func(ctx context.Context, c kube.WithWatch, o kube.Object, p kube.Patch, opts ...kube.PatchOption) error {
+		Patch: func(
+			ctx context.Context,
+			c kube.WithWatch,
+			o kube.Object,
+			p kube.Patch,
+			opts ...kube.PatchOption,
+		) error {
 			return alive(ctx, func() error { return c.Patch(ctx, o, p, opts...) })
 		},
-		SubResourcePatch: func(ctx context.Context, c kube.Client, _ string, o kube.Object, p kube.Patch, opts ...kube.SubResourcePatchOption) error {
+		SubResourcePatch: func(
+			ctx context.Context,
+			c kube.Client,
+			_ string,
+			o kube.Object,
+			p kube.Patch,
+			opts ...kube.SubResourcePatchOption,
+		) error {
 			return alive(ctx, func() error { return c.Status().Patch(ctx, o, p, opts...) })
 		},
 	}).Build()
@@ -275,7 +298,12 @@ func (w *testEnv) tls(cas, cert, key []byte) *tls.Config {
 
 // put writes a value over etcd's API. Without a keyspace it dials the cluster's own name.
 func (w *testEnv) put(conf *tls.Config, keyspace, value string) (*pb.PutResponse, error) {
-	conn := w.nodes.Dial(1, keyspace, etcdtest.WithTLS(conf), grpc.WithAuthority(strings.TrimPrefix(keyspace+"."+etcdtest.Domain, ".")))
+	conn := w.nodes.Dial(
+		1,
+		keyspace,
+		etcdtest.WithTLS(conf),
+		grpc.WithAuthority(strings.TrimPrefix(keyspace+"."+etcdtest.Domain, ".")),
+	)
 	defer conn.Close()
 	return pb.NewKVClient(conn).Put(w.Context(), &pb.PutRequest{Key: []byte("k"), Value: []byte(value), PrevKv: true})
 }

@@ -29,13 +29,29 @@ const (
 // formats has the Secrets of each format, by the suffix of their names.
 var formats = map[string]map[string]map[content]string{
 	v1alpha1.FormatTLS: {
-		"": {serverCAs: "ca.crt", clientCert: "tls.crt", clientKey: "tls.key", endpointURL: "endpoint"},
+		"": {
+			serverCAs:   "ca.crt",
+			clientCert:  "tls.crt",
+			clientKey:   "tls.key",
+			endpointURL: "endpoint",
+		},
 	},
 	v1alpha1.FormatHyperShift: {
-		"": {serverCAs: "etcd-client-ca.crt", clientCert: "etcd-client.crt", clientKey: "etcd-client.key", endpointURL: "endpoint"},
+		"": {
+			serverCAs:   "etcd-client-ca.crt",
+			clientCert:  "etcd-client.crt",
+			clientKey:   "etcd-client.key",
+			endpointURL: "endpoint",
+		},
 	},
 	v1alpha1.FormatKamaji: {
-		"": {signingBundle: "ca.crt", signingKey: "ca.key", clientCert: "tls.crt", clientKey: "tls.key", endpointURL: "endpoint"},
+		"": {
+			signingBundle: "ca.crt",
+			signingKey:    "ca.key",
+			clientCert:    "tls.crt",
+			clientKey:     "tls.key",
+			endpointURL:   "endpoint",
+		},
 	},
 	v1alpha1.FormatClusterAPI: {
 		"-apiserver-etcd-client": {clientCert: "tls.crt", clientKey: "tls.key"},
@@ -80,15 +96,21 @@ func expand(s v1alpha1.Secret) (layouts []layout, _ error) {
 	if !known {
 		return nil, refuse(reasonInvalid, "spec.secrets: %q is not a format", s.Format)
 	}
+
 	var original []string
 	for _, suffix := range slices.Sorted(maps.Keys(format)) {
-		l := layout{name: s.Name + suffix, keys: map[content]string{}, validity: time.Duration(s.ValidityDays) * day}
+		l := layout{
+			name:     s.Name + suffix,
+			keys:     map[content]string{},
+			validity: time.Duration(s.ValidityDays) * day,
+		}
 		if faults := validation.IsDNS1123Subdomain(l.name); len(faults) > 0 {
 			return nil, refuse(reasonInvalid, "spec.secrets: %q cannot name a Secret: %s", l.name, faults[0])
 		}
 		if s.Format == v1alpha1.FormatClusterAPI {
 			l.labels = map[string]string{clusterAPILabel: s.Name}
 		}
+
 		for what, key := range format[suffix] {
 			l.keys[what], original = cmp.Or(s.Keys[key], key), append(original, key)
 		}
@@ -97,9 +119,11 @@ func expand(s v1alpha1.Secret) (layouts []layout, _ error) {
 		}
 		layouts = append(layouts, l)
 	}
+
 	for _, from := range slices.Sorted(maps.Keys(s.Keys)) {
 		if !slices.Contains(original, from) {
-			return nil, refuse(reasonInvalid, "spec.secrets: %s has no key %q to rename, only %q", s.Name, from, union(original))
+			return nil, refuse(reasonInvalid, "spec.secrets: %s has no key %q to rename, only %q",
+				s.Name, from, union(original))
 		}
 		if faults := validation.IsConfigMapKey(s.Keys[from]); len(faults) > 0 {
 			return nil, refuse(reasonInvalid, "spec.secrets: %q cannot name a key: %s", s.Keys[from], faults[0])

@@ -58,12 +58,14 @@ func (p *reconciliation) health(ctx context.Context, stepsErr error) error {
 		}
 		return stepsErr
 	}
+
 	if err := p.checkAddresses(); err != nil {
 		return err
 	}
 	if v := p.ignoreBrief(polled); !p.pollIsOutdated() && readiness(v.err()).Reason == p.reportedReason() {
 		return v.err()
 	}
+
 	now, err := p.survey(ctx)
 	// If the next poll finds what the last one did, it causes no reconcile, and what was true in between would stay in the status.
 	p.pollDisagrees = now != polled && !p.hasNewKeyspace()
@@ -113,7 +115,8 @@ func (p *reconciliation) survey(ctx context.Context) (verdict, error) {
 	defer cancel()
 	for began := time.Now(); ; {
 		v, err := p.surveyOnce(ctx)
-		starting := p.ignoreBrief(v).Brief || p.hasNewKeyspace() && (v.Obstacle == serving.Unreported || v.Obstacle == serving.NoQuorum)
+		starting := p.ignoreBrief(v).Brief ||
+			p.hasNewKeyspace() && (v.Obstacle == serving.Unreported || v.Obstacle == serving.NoQuorum)
 		if err != nil || !starting || time.Since(began) > startTimeout || syncutil.Sleep(ctx, firstRetry) != nil {
 			return v, err
 		}
@@ -123,13 +126,15 @@ func (p *reconciliation) survey(ctx context.Context) (verdict, error) {
 func (p *reconciliation) surveyOnce(ctx context.Context) (v verdict, _ error) {
 	for _, c := range p.record.active() {
 		k, _, err := p.observed.client.ShowKeyspace(ctx, c.Keyspace)
-		if err != nil && !errors.Is(err, client.ErrNotFound) { // the nodes in reach may not have heard of a new keyspace
+		// the nodes in reach may not have heard of a new keyspace
+		if err != nil && !errors.Is(err, client.ErrNotFound) {
 			return v, err
 		}
 		if err == nil && k.Group != p.state.Keyspaces[c.Keyspace].Group {
 			return v, fmt.Errorf("keyspace %s has just been replaced", c.Keyspace)
 		}
-		if p.state.Keyspaces[c.Keyspace].Suspended { // a node of version 0.4 shows that only while all replicas work
+		// a node of version 0.4 shows that only while all replicas work
+		if p.state.Keyspaces[c.Keyspace].Suspended {
 			k.State = protocol.GroupSuspended
 		}
 		v = v.or(verdict{serving.Check(k), c.Keyspace})

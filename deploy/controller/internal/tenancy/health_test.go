@@ -60,7 +60,9 @@ func TestReadyMeansThatAClientCanWrite(t *testing.T) {
 		"Fenced": {{Alarm: pb.AlarmType_CORRUPT, MemberID: 7}},
 	} {
 		for _, alarm := range alarms {
-			for _, alarm.Action = range []pb.AlarmRequest_AlarmAction{pb.AlarmRequest_ACTIVATE, pb.AlarmRequest_DEACTIVATE} {
+			for _, alarm.Action = range []pb.AlarmRequest_AlarmAction{
+				pb.AlarmRequest_ACTIVATE, pb.AlarmRequest_DEACTIVATE,
+			} {
 				_, err := maintenance.Alarm(ctx, alarm)
 				w.check(err)
 				if alarm.Action == pb.AlarmRequest_ACTIVATE {
@@ -86,7 +88,8 @@ func TestReadyMeansThatAClientCanWrite(t *testing.T) {
 	w.nodes.Node(1).Host.Handle("flotilla.room", func(context.Context, flotilla.NodeID, []byte) ([]byte, error) {
 		return binary.AppendVarint(nil, 0), nil // the disk has no headroom
 	})
-	for kv := pb.NewKVClient(w.connect("a/r")); ; time.Sleep(100 * time.Millisecond) { // until the node measures again
+	// until the node measures again
+	for kv := pb.NewKVClient(w.connect("a/r")); ; time.Sleep(100 * time.Millisecond) {
 		if _, err := kv.Put(ctx, &pb.PutRequest{Key: []byte("k")}); err != nil {
 			break
 		}
@@ -107,7 +110,8 @@ func TestAuthCannotLockTheSecretOut(t *testing.T) {
 	w.check(err)
 	_, deleted := auth.UserDelete(ctx, &pb.AuthUserDeleteRequest{Name: "root"})
 	_, demoted := auth.UserRevokeRole(ctx, &pb.AuthUserRevokeRoleRequest{Name: "root", Role: "root"})
-	w.equal("refused: Auth without root, deleting root, taking its role", []bool{withoutRoot != nil, deleted != nil, demoted != nil}, "[true true true]")
+	w.equal("refused: Auth without root, deleting root, taking its role",
+		[]bool{withoutRoot != nil, deleted != nil, demoted != nil}, "[true true true]")
 	w.wantTruth("a/r", reasonAvailable)
 }
 
@@ -165,9 +169,13 @@ func (fullAPI) Create(context.Context, kube.Object, ...kube.CreateOption) error 
 func TestReadyNeedsTheSecretAndTheServices(t *testing.T) {
 	w := newTestEnv(t)
 	shard := &corev1.Service{}
-	shard.Namespace, shard.Name = w.cfg.Release.Namespace, w.apply("a/r", "shards: [{name: events}]", reasonAvailable).Shards[0].Keyspace
+	shard.Namespace, shard.Name = w.cfg.Release.Namespace, w.apply("a/r", "shards: [{name: events}]",
+		reasonAvailable).Shards[0].Keyspace
 	w.check(w.cfg.API.Get(t.Context(), kube.ObjectKeyFromObject(shard), shard))
-	for reason, lost := range map[string]kube.Object{reasonServiceMissing: shard, reasonSecretUnusable: w.secret("a/r-etcd-client")} {
+	for reason, lost := range map[string]kube.Object{
+		reasonServiceMissing: shard,
+		reasonSecretUnusable: w.secret("a/r-etcd-client"),
+	} {
 		w.check(w.cfg.API.Delete(t.Context(), lost))
 		w.controller.API = fullAPI{w.cfg.API}
 		requests := w.controller.resourceOf(t.Context(), lost)
@@ -193,7 +201,14 @@ func TestTenantMovesInFromALiveSource(t *testing.T) {
 
 	// This is the first step of `keyspace follow`. Without credentials, the keyspace stays empty.
 	source := ops.Source{Endpoints: []string{w.nodes.URL(1)}, Credentials: t.TempDir()}
-	_, err := node.Keyspaces.ImportLinked(ctx, "moved", nil, 1<<30, linkwire.Source{Endpoints: source.Endpoints, Credentials: source.Credentials}, sourceID)
+	_, err := node.Keyspaces.ImportLinked(
+		ctx,
+		"moved",
+		nil,
+		1<<30,
+		linkwire.Source{Endpoints: source.Endpoints, Credentials: source.Credentials},
+		sourceID,
+	)
 	w.check(err)
 	w.apply("a/r", spec, "Following")
 	w.wantEvent("no copy of its source yet")
@@ -203,15 +218,21 @@ func TestTenantMovesInFromALiveSource(t *testing.T) {
 	for key, data := range w.secret("b/old-etcd-client").Data {
 		w.check(os.WriteFile(source.Credentials+"."+key, data, 0o600))
 	}
+
 	for _, stage := range []string{"Following", reasonAvailable} {
 		source.Forward = stage == reasonAvailable
 		_, err = ops.Follow.Call(ctx, w.admin(), ops.FollowRequest{Keyspace: "moved", Source: source})
 		w.check(err)
 		w.wantTruth("a/r", stage)
 	}
+
 	w.equal("with the first Secret", w.swap(early, "", "forwarded"), "from the source")
 
-	switched, err := ops.Switch.Call(ctx, w.admin(), ops.SwitchRequest{Keyspace: "moved", IgnoreWriters: true, QuietMS: 1})
+	switched, err := ops.Switch.Call(ctx, w.admin(), ops.SwitchRequest{
+		Keyspace:      "moved",
+		IgnoreWriters: true,
+		QuietMS:       1,
+	})
 	if err != nil || !switched.Switched {
 		t.Fatalf("%+v: %v", switched, err)
 	}
@@ -234,7 +255,11 @@ func TestAdoptedHistoryIsNotDiscardedInSilence(t *testing.T) {
 	} {
 		name := c.keyspace + "/r"
 		w.apply(name, "existingKeyspace: "+c.keyspace+c.more, reasonAvailable)
-		w.equal(name+c.more, w.actual(c.keyspace).Settings[settingCompaction]+" "+w.condition(name, conditionCompaction).Reason, c.want)
+		w.equal(
+			name+c.more,
+			w.actual(c.keyspace).Settings[settingCompaction]+" "+w.condition(name, conditionCompaction).Reason,
+			c.want,
+		)
 	}
 	w.wantEvent("set spec.settings.compaction")
 }
@@ -253,12 +278,15 @@ func TestLostQuorumEndsReady(t *testing.T) {
 			break
 		}
 	}
+
 	w.poll()
 	pollUntil := func(want string) {
 		t.Helper()
-		for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); time.Sleep(time.Second) { // as the controller polls in an outage
+		// as the controller polls in an outage
+		for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); time.Sleep(time.Second) {
 			for _, resource := range w.controller.poll(t.Context()) {
-				_, _ = w.controller.Reconcile(t.Context(), reconcile.Request{NamespacedName: resource}) // the status has the error
+				// the status has the error
+				_, _ = w.controller.Reconcile(t.Context(), reconcile.Request{NamespacedName: resource})
 			}
 			if c := w.condition("a/r", conditionReady); string(c.Status)+" "+c.Reason == want {
 				return

@@ -47,25 +47,37 @@ var hosts = map[string]func(w *testEnv, o object, namespace string) connection{
 			field = "spec.tlsConfig." + field + ".secretReference."
 			return path.Join(o.at(field+"namespace"), o.at(field+"name"), o.at(field+"keyPath"))
 		}
-		_, err := parseKeyPair(w.file(ref("certificateAuthority.certificate")), w.file(ref("certificateAuthority.privateKey")))
+		_, err := parseKeyPair(
+			w.file(ref("certificateAuthority.certificate")),
+			w.file(ref("certificateAuthority.privateKey")),
+		)
 		w.check(err)
 		return connection{"https://" + o.at("spec.endpoints"), [3]string{
-			ref("certificateAuthority.certificate"), ref("clientCertificate.certificate"), ref("clientCertificate.privateKey"),
+			ref("certificateAuthority.certificate"),
+			ref("clientCertificate.certificate"),
+			ref("clientCertificate.privateKey"),
 		}}
 	},
 	"HyperShift": func(w *testEnv, o object, _ string) connection {
 		w.equal("managementType", o.at("spec.etcd.managementType"), "Unmanaged")
 		secret := o.at("metadata.namespace") + "/" + o.at("spec.etcd.unmanaged.tls.clientSecret.name")
-		return connection{o.at("spec.etcd.unmanaged.endpoint"), inSecret(secret, "etcd-client-ca.crt", "etcd-client.crt", "etcd-client.key")}
+		return connection{
+			o.at("spec.etcd.unmanaged.endpoint"),
+			inSecret(secret, "etcd-client-ca.crt", "etcd-client.crt", "etcd-client.key"),
+		}
 	},
 	"Karmada": func(w *testEnv, o object, _ string) connection {
 		name := o.at("metadata.name")
 		if !strings.Contains(name, "karmada") {
 			name += "-karmada"
 		}
-		w.equal("the only name that Karmada accepts", o.at("spec.components.etcd.external.secretRef.name"), name+"-etcd-cert")
+		w.equal("the only name that Karmada accepts",
+			o.at("spec.components.etcd.external.secretRef.name"), name+"-etcd-cert")
 		secret := o.at("metadata.namespace") + "/" + name + "-etcd-cert"
-		return connection{o.at("spec.components.etcd.external.endpoints"), inSecret(secret, "ca.crt", "tls.crt", "tls.key")}
+		return connection{
+			o.at("spec.components.etcd.external.endpoints"),
+			inSecret(secret, "ca.crt", "tls.crt", "tls.key"),
+		}
 	},
 	"kcp": func(_ *testEnv, o object, _ string) connection {
 		secret := o.at("metadata.namespace") + "/" + o.at("spec.etcd.tlsConfig.secretRef.name")
@@ -86,7 +98,12 @@ var hosts = map[string]func(w *testEnv, o object, namespace string) connection{
 		client := cluster + "-apiserver-etcd-client"
 		w.equal("the label", w.secret(client).Labels[clusterAPILabel], o.at("metadata.name"))
 		// Machines cannot reach a Service, so the recipe has the chart's controller.address.
-		url := strings.Replace(o.at("spec.kubeadmConfigSpec.clusterConfiguration.etcd.external.endpoints"), "etcd.example.com", "flotilla.flotilla.svc", 1)
+		url := strings.Replace(
+			o.at("spec.kubeadmConfigSpec.clusterConfiguration.etcd.external.endpoints"),
+			"etcd.example.com",
+			"flotilla.flotilla.svc",
+			1,
+		)
 		return connection{url, [3]string{cluster + "-etcd/tls.crt", client + "/tls.crt", client + "/tls.key"}}
 	},
 }
@@ -112,6 +129,7 @@ func TestEachRecipeOfTheManualReachesItsKeyspace(t *testing.T) {
 		if recipe == nil {
 			t.Fatalf("the manual has no recipe for %s", host)
 		}
+
 		var k v1alpha1.Keyspace
 		var o object
 		w.check(yaml.UnmarshalStrict(recipe[1], &k))

@@ -42,10 +42,16 @@ func (p *reconciliation) wanted() []want {
 	}
 	spec := &p.resource.Spec
 	all := []want{{
-		keyspace: cmp.Or(spec.ExistingKeyspace, keyspaceName(p.record.Resource, "")), quota: string(spec.Quota), existing: spec.ExistingKeyspace != "",
+		keyspace: cmp.Or(spec.ExistingKeyspace, keyspaceName(p.record.Resource, "")),
+		quota:    string(spec.Quota),
+		existing: spec.ExistingKeyspace != "",
 	}}
 	for _, s := range spec.Shards {
-		all = append(all, want{keyspace: keyspaceName(p.record.Resource, s.Name), shard: s.Name, quota: string(s.Quota)})
+		all = append(all, want{
+			keyspace: keyspaceName(p.record.Resource, s.Name),
+			shard:    s.Name,
+			quota:    string(s.Quota),
+		})
 	}
 	return all
 }
@@ -71,27 +77,38 @@ func (p *reconciliation) syncKeyspaces(ctx context.Context) error {
 		file.Keyspaces = append(file.Keyspaces, k)
 		wanted = append(wanted, c)
 	}
+
 	plan, err := declared.PrepareWithoutPast(ctx, p.observed.client, file)
 	if errors.Is(err, declared.ErrInvalid) {
 		return refuse(reasonInvalid, "%v", err)
 	} else if err != nil {
 		return err
 	}
+
 	names := usageOf(wanted).keyspaces
-	for _, name := range names { // admit has checked p.state, and the plan is made from a later read
+	// admit has checked p.state, and the plan is made from a later read
+	for _, name := range names {
 		if plan.State.Keyspaces[name].Group != p.state.Keyspaces[name].Group {
 			return fmt.Errorf("keyspace %s has just been created, deleted or restored", name)
 		}
 	}
-	others := slices.DeleteFunc(slices.Clone(p.record.Claims), func(c *claim) bool { return slices.Contains(names, c.Keyspace) })
-	isNew, has, claims := len(p.record.Claims) == 0, slices.Concat(p.record.Claims, p.reclaimed()), slices.Concat(wanted, others)
-	if err := p.records.check(p.record.Resource, has, claims, p.namespaceLimits()); err != nil { // before the backup is searched, which costs more
+
+	others := slices.DeleteFunc(slices.Clone(p.record.Claims), func(c *claim) bool {
+		return slices.Contains(names, c.Keyspace)
+	})
+	isNew, has, claims := len(p.record.Claims) == 0, slices.Concat(
+		p.record.Claims, p.reclaimed(),
+	), slices.Concat(wanted, others)
+	// before the backup is searched, which costs more
+	if err := p.records.check(p.record.Resource, has, claims, p.namespaceLimits()); err != nil {
 		return err
 	}
+
 	deleted, err := p.checkPast(ctx, plan, file)
 	if err != nil {
 		return err
 	}
+
 	var earlier []string
 	if p.hasLostRecord() {
 		revokedAt, err := p.readLastRevoked(ctx, wanted)
@@ -100,12 +117,14 @@ func (p *reconciliation) syncKeyspaces(ctx context.Context) error {
 		}
 		earlier = p.unrevokedCAs(wanted[0], time.Time{}, revokedAt)
 	}
+
 	if err := p.records.reserve(p.record, has, claims, p.namespaceLimits()); err != nil {
 		return err
 	}
 	if isNew {
 		p.record.Earlier = earlier
 	}
+
 	p.record.UID = p.resource.UID
 	if err := p.save(ctx); err != nil {
 		return err
@@ -113,12 +132,16 @@ func (p *reconciliation) syncKeyspaces(ctx context.Context) error {
 	if err := p.retireExcept(ctx, names); err != nil {
 		return err
 	}
-	if len(deleted) > 0 { // one Event for all, because the recorder would keep only the first message of several
-		p.event(corev1.EventTypeWarning, "StartedEmpty", "starting without data, although %s", strings.Join(deleted, "; "))
+
+	// one Event for all, because the recorder would keep only the first message of several
+	if len(deleted) > 0 {
+		p.event(corev1.EventTypeWarning, "StartedEmpty", "starting without data, although %s",
+			strings.Join(deleted, "; "))
 	}
 	if err := p.apply(ctx, plan); err != nil {
 		return err
 	}
+
 	for _, c := range wanted {
 		c.Phase, c.Suspended, c.Settings = active, false, slices.Sorted(maps.Keys(p.resource.Spec.Settings))
 		actual := p.state.Keyspaces[c.Keyspace]
@@ -136,7 +159,11 @@ func (p *reconciliation) reclaimed() (claims []*claim) {
 		actual, exists := p.state.Keyspaces[w.keyspace]
 		wasOwn := !w.existing || slices.ContainsFunc(actual.Trust, certauth.MadeByController)
 		if exists && wasOwn && p.namespaceLimits().reclaim && p.record.claim(w.keyspace) == nil {
-			claims = append(claims, &claim{Keyspace: w.keyspace, Bytes: max(actual.Quota, actual.Size), Replicas: p.replicas(actual.Settings)})
+			claims = append(claims, &claim{
+				Keyspace: w.keyspace,
+				Bytes:    max(actual.Quota, actual.Size),
+				Replicas: p.replicas(actual.Settings),
+			})
 		}
 	}
 	return claims
@@ -161,22 +188,36 @@ func (p *reconciliation) admit(w want) (*claim, error) {
 	if recorded != nil {
 		c = *recorded
 	}
+
 	switch {
 	case c.Phase == active:
 		return &c, nil
 	case w.existing && !slices.Contains(p.namespaceLimits().adopt, w.keyspace):
-		return nil, refuse(reasonNotAllowed, "to allow spec.existingKeyspace, the operator must add %s to `adopt` in the limits of this namespace", w.keyspace)
+		return nil, refuse(
+			reasonNotAllowed,
+			"to allow spec.existingKeyspace, the operator must add %s to `adopt` in the limits of this namespace",
+			w.keyspace,
+		)
 	case !exists && (c.Group != 0 || c.Phase == retained || p.isMarked(w.keyspace) || p.hasLostRecord()):
 		return nil, refuseMissing(w.keyspace)
 	case !exists && w.existing:
-		return nil, refuse(reasonKeyspaceMissing, "there is no keyspace %s to adopt: the operator must create or import it, copy it from a live etcd with "+
-			"`flotilla keyspace follow %[1]s`, or bring it back with `flotilla keyspace restore %[1]s --yes`", w.keyspace)
+		return nil, refuse(
+			reasonKeyspaceMissing,
+			"there is no keyspace %s to adopt: the operator must create or import it, copy it from a live etcd with "+
+				"`flotilla keyspace follow %[1]s`, or bring it back with `flotilla keyspace restore %[1]s --yes`",
+			w.keyspace,
+		)
 	case !exists || recorded != nil || p.namespaceLimits().reclaim:
 	case !w.existing || p.isMarked(w.keyspace) || slices.ContainsFunc(actual.Trust, certauth.MadeByController):
 		// A new record would take the place of one that a restore is about to bring back.
-		return nil, refuse(reasonKeyspaceTaken, "keyspace %s exists, but the controller has no record that it belongs to this resource: "+
-			"if it does, the operator can restore the record, or set `reclaim` in the limits of this namespace", w.keyspace)
+		return nil, refuse(
+			reasonKeyspaceTaken,
+			"keyspace %s exists, but the controller has no record that it belongs to this resource: "+
+				"if it does, the operator can restore the record, or set `reclaim` in the limits of this namespace",
+			w.keyspace,
+		)
 	}
+
 	c.Phase = pending
 	c.Shard = w.shard
 	c.Adopted = c.Adopted && exists
@@ -193,8 +234,12 @@ func (p *reconciliation) hasLostRecord() bool {
 
 // refuseMissing is for a keyspace that has had data. A control plane would take an empty one for the truth, and its kubelets would stop all pods.
 func refuseMissing(keyspace string) error {
-	return refuse(reasonKeyspaceMissing, "keyspace %s was in use and no longer exists: the operator can bring it back with "+
-		"`flotilla keyspace restore %[1]s --yes` (in a new cluster with --from), or start it without data with `flotilla keyspace create %[1]s`", keyspace)
+	return refuse(
+		reasonKeyspaceMissing,
+		"keyspace %s was in use and no longer exists: the operator can bring it back with "+
+			"`flotilla keyspace restore %[1]s --yes` (in a new cluster with --from), or start it without data with `flotilla keyspace create %[1]s`",
+		keyspace,
+	)
 }
 
 // declare returns a keyspace as `flotilla apply` takes it, and raises c to what it needs.
@@ -211,6 +256,7 @@ func (p *reconciliation) declare(w want, c *claim) (k declared.Keyspace, err err
 	if c.Suspended {
 		k.Suspended = new(false)
 	}
+
 	quota := actual.Quota
 	if k.Quota != "" {
 		quota, err = declared.ParseQuota(k.Quota)
@@ -238,21 +284,30 @@ func (p *reconciliation) settingsFor(c *claim) (map[string]string, error) {
 			settings[name] = defaults[name]
 		}
 	}
+
 	has := p.state.Keyspaces[c.Keyspace].Settings
 	unset := cmp.Or(settings[settingCompaction], has[settingCompaction], inherited) == inherited
-	if unset && isRetention(p.Compaction) && retention.Inherits(cmp.Or(p.state.Settings[settingCompaction], inherited)) {
+	if unset &&
+		isRetention(p.Compaction) &&
+		retention.Inherits(cmp.Or(p.state.Settings[settingCompaction], inherited)) {
 		if p.getsDefaultRetention(c) {
 			settings[settingCompaction] = p.Compaction
 		} else if _, decided := p.resource.Spec.Settings[settingCompaction]; !decided {
 			p.lacksRetention = true
 		}
 	}
+
 	for name, value := range p.resource.Spec.Settings {
 		settings[name] = strings.TrimSpace(string(value))
 	}
 	if value, set := settings[settingAuditWrites]; set && value != "on" && has[settingAuditWrites] == "on" {
-		return nil, refuse(reasonNotAllowed, "only the operator can switch audit-writes off, with `flotilla keyspace set %s audit-writes off`", c.Keyspace)
+		return nil, refuse(
+			reasonNotAllowed,
+			"only the operator can switch audit-writes off, with `flotilla keyspace set %s audit-writes off`",
+			c.Keyspace,
+		)
 	}
+
 	if value, set := settings[settingCompaction]; set && p.state.Level < level.Numbered {
 		delete(settings, settingCompaction)
 		p.compactionWaits = p.compactionWaits || value != inherited
@@ -277,7 +332,8 @@ func (p *reconciliation) replicas(layers ...map[string]string) int64 {
 		n, _ := strconv.ParseUint(text, 10, 8)
 		return int64(n)
 	}
-	return cmp.Or(number(settings[settingReplication]), number(p.state.Settings[settingReplication])) + number(settings[settingReadReplicas])
+	return cmp.Or(number(settings[settingReplication]), number(p.state.Settings[settingReplication])) +
+		number(settings[settingReadReplicas])
 }
 
 func (p *reconciliation) apply(ctx context.Context, plan *declared.Plan) error {
@@ -293,6 +349,7 @@ func (p *reconciliation) apply(ctx context.Context, plan *declared.Plan) error {
 			p.event(corev1.EventTypeWarning, "NoUnit", "%s", sentence)
 		}
 	}
+
 	// Half of the time is left for the Secrets, which need no quorum of the keyspace.
 	err := plan.Apply(ctx, p.observed.client, declared.Options{Timeout: workTimeout / 2, Done: func(c declared.Change) {
 		p.recordWrite(ctx, keyspaceChanged, c.String())

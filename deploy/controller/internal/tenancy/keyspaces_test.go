@@ -61,7 +61,8 @@ func TestDeleteKeepsRetainedData(t *testing.T) {
 	w.remove("a/r")
 	w.apply("a/r", "existingKeyspace: old, deletionPolicy: Delete", reasonAvailable)
 	w.remove("a/r")
-	w.equal("adopted, retained, its shard", []bool{w.exists("old"), w.exists(s.Keyspace), w.exists(s.Shards[0].Keyspace)}, "[false true true]")
+	w.equal("adopted, retained, its shard",
+		[]bool{w.exists("old"), w.exists(s.Keyspace), w.exists(s.Shards[0].Keyspace)}, "[false true true]")
 }
 
 func TestDeleteKeepsAnotherKeyspaceOfTheAdoptedName(t *testing.T) {
@@ -71,6 +72,7 @@ func TestDeleteKeepsAnotherKeyspaceOfTheAdoptedName(t *testing.T) {
 		w.nodes.Create(name)
 		w.apply("a/"+name, "deletionPolicy: Delete, existingKeyspace: "+name, reasonAvailable)
 	}
+
 	w.replace("reused")
 	theirs := w.nodes.ClientTLS(pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: "reused"})
 	w.swap(theirs, "", "data")
@@ -111,13 +113,22 @@ func TestSwitchingCompactionOffDiscardsNoHistory(t *testing.T) {
 	w := newTestEnv(t)
 	for _, value := range []string{"24h", "off"} {
 		w.check(w.admin().Set(t.Context(), "compaction", value))
-		w.equal("with the cluster at "+value, w.actual(w.apply("a/r", "", reasonAvailable).Keyspace).Settings["compaction"], inherited)
+		w.equal(
+			"with the cluster at "+value,
+			w.actual(w.apply("a/r", "", reasonAvailable).Keyspace).Settings["compaction"],
+			inherited,
+		)
 	}
 }
 
 func TestQuotaInTheStatusKeepsItsForm(t *testing.T) {
 	w := newTestEnv(t)
-	for quota, shown := range map[string]string{"8G": "8G", "8GB": "7812500Ki", "8000000000": "7812500Ki", "8GiB": "8Gi"} {
+	for quota, shown := range map[string]string{
+		"8G":         "8G",
+		"8GB":        "7812500Ki",
+		"8000000000": "7812500Ki",
+		"8GiB":       "8Gi",
+	} {
 		w.equal(quota, w.apply("a/r", "quota: '"+quota+"'", reasonAvailable).Quota, shown)
 	}
 }

@@ -37,17 +37,26 @@ func (c *Controller) keepLabelling(ctx context.Context) error {
 // labelOlderObjects labels the records and Services that version 0.4 has written.
 func (c *Controller) labelOlderObjects(ctx context.Context) error {
 	unlabelled := labels.FormatLabels(c.Release.Labels()) + ",!" + helm.InstanceLabel
-	return errors.Join(c.labelAll(ctx, &corev1.SecretList{}, unlabelled+","+recordLabel), c.labelAll(ctx, &corev1.ServiceList{}, unlabelled))
+	return errors.Join(
+		c.labelAll(ctx, &corev1.SecretList{}, unlabelled+","+recordLabel),
+		c.labelAll(ctx, &corev1.ServiceList{}, unlabelled),
+	)
 }
 
 func (c *Controller) labelAll(ctx context.Context, list kube.ObjectList, selector string) error {
 	parsed, err := labels.Parse(selector)
 	if err == nil {
-		err = c.API.List(ctx, list, kube.InNamespace(c.Release.Namespace), kube.MatchingLabelsSelector{Selector: parsed})
+		err = c.API.List(
+			ctx,
+			list,
+			kube.InNamespace(c.Release.Namespace),
+			kube.MatchingLabelsSelector{Selector: parsed},
+		)
 	}
 	if err != nil {
 		return fmt.Errorf("list the objects with %s: %w", selector, err)
 	}
+
 	var failures error
 	err = meta.EachListItem(list, func(item runtime.Object) error {
 		o := item.(kube.Object)

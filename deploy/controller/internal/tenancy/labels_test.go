@@ -19,12 +19,17 @@ func TestAnUninstallFindsRecordsAndServices(t *testing.T) {
 	check := func(when string) {
 		t.Helper()
 		for _, o := range own() {
-			got := []string{o.GetLabels()["app.kubernetes.io/name"], o.GetLabels()["app.kubernetes.io/instance"], o.GetAnnotations()["argocd.argoproj.io/sync-options"]}
+			got := []string{
+				o.GetLabels()["app.kubernetes.io/name"],
+				o.GetLabels()["app.kubernetes.io/instance"],
+				o.GetAnnotations()["argocd.argoproj.io/sync-options"],
+			}
 			if !slices.Equal(got, []string{"flotilla", "flotilla", "Prune=false,Delete=false"}) {
 				t.Errorf("%s, %s has %q", when, o.GetName(), got)
 			}
 		}
-		w.equal("labels of the tenant's Secret", w.secret("system/prod-etcd-client").Labels["app.kubernetes.io/instance"], "")
+		w.equal("labels of the tenant's Secret",
+			w.secret("system/prod-etcd-client").Labels["app.kubernetes.io/instance"], "")
 	}
 	check("when it is new")
 	for _, o := range own() {

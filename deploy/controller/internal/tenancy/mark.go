@@ -28,6 +28,7 @@ func (p *reconciliation) syncMark(ctx context.Context) error {
 			had = append(had, w.keyspace)
 		}
 	}
+
 	before := p.resource.DeepCopy()
 	mark := strings.Join(had, ",")
 	done := resourceMarked
@@ -57,7 +58,9 @@ func (p *reconciliation) hasHad(ctx context.Context, w want) (bool, error) {
 		return true, nil
 	case p.record.UID == p.resource.UID:
 		return c != nil && c.Group != 0, nil
-	case !marked && p.resource.Status.Cluster == "" && controllerutil.ContainsFinalizer(p.resource, p.Release.finalizer()):
+	case !marked &&
+		p.resource.Status.Cluster == "" &&
+		controllerutil.ContainsFinalizer(p.resource, p.Release.finalizer()):
 		return true, nil // it comes from a backup that was made under version 0.4
 	case w.shard != "" || p.record.Deleted:
 		return false, nil
@@ -73,7 +76,10 @@ func (p *reconciliation) isMarked(keyspace string) bool {
 // `kubectl replace` has dropped.
 func (p *reconciliation) wasReported(keyspace string) bool {
 	status := &p.resource.Status
-	return status.Keyspace == keyspace || slices.ContainsFunc(status.Shards, func(s v1alpha1.ShardStatus) bool { return s.Keyspace == keyspace })
+	return status.Keyspace == keyspace ||
+		slices.ContainsFunc(status.Shards, func(s v1alpha1.ShardStatus) bool {
+			return s.Keyspace == keyspace
+		})
 }
 
 // hasOldSecret reports whether a Secret of the spec was written for a resource of this name. GitOps creates a resource again without
@@ -111,7 +117,11 @@ func (p *reconciliation) refuseStranger() error {
 	if _, exists := p.state.Keyspaces[main.Keyspace]; !exists {
 		return refuseMissing(main.Keyspace)
 	}
-	return refuse(reasonKeyspaceTaken, "an earlier resource of this name was not seen being deleted, and its certificates still open keyspace %s. "+
-		"To keep them, restore that resource's Secret, or have the operator set `reclaim` in the limits of this namespace. "+
-		"To revoke them and keep the data, delete this resource and create it again", main.Keyspace)
+	return refuse(
+		reasonKeyspaceTaken,
+		"an earlier resource of this name was not seen being deleted, and its certificates still open keyspace %s. "+
+			"To keep them, restore that resource's Secret, or have the operator set `reclaim` in the limits of this namespace. "+
+			"To revoke them and keep the data, delete this resource and create it again",
+		main.Keyspace,
+	)
 }

@@ -17,22 +17,28 @@ type gauges struct {
 }
 
 func newGauges() *gauges {
-	resource := []string{"resource_namespace", "resource"} // Prometheus uses "namespace" for that of the pod
+	// Prometheus uses "namespace" for that of the pod
+	resource := []string{"resource_namespace", "resource"}
 	return &gauges{
 		ready: prometheus.NewGaugeVec(prometheus.GaugeOpts{
-			Name: "flotilla_controller_resource_ready", Help: "1 if the condition Ready of a Keyspace resource is true, and otherwise 0.",
+			Name: "flotilla_controller_resource_ready",
+			Help: "1 if the condition Ready of a Keyspace resource is true, and otherwise 0.",
 		}, resource),
 		expiry: prometheus.NewGaugeVec(prometheus.GaugeOpts{
-			Name: "flotilla_controller_certificate_expiry_timestamp_seconds", Help: "When the first certificate in a resource's Secrets expires.",
+			Name: "flotilla_controller_certificate_expiry_timestamp_seconds",
+			Help: "When the first certificate in a resource's Secrets expires.",
 		}, resource),
 		absent: prometheus.NewGaugeVec(prometheus.GaugeOpts{
-			Name: "flotilla_controller_record_without_resource", Help: "1 if a resource is absent, its deletion was not seen, and its certificates still work.",
+			Name: "flotilla_controller_record_without_resource",
+			Help: "1 if a resource is absent, its deletion was not seen, and its certificates still work.",
 		}, resource),
 		lastPoll: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "flotilla_controller_last_poll_timestamp_seconds", Help: "When the cluster and the mounted files were last read without an error.",
+			Name: "flotilla_controller_last_poll_timestamp_seconds",
+			Help: "When the cluster and the mounted files were last read without an error.",
 		}),
 		writes: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "flotilla_controller_writes_total", Help: "Writes to flotilla and to the API server, except Events and the Lease.",
+			Name: "flotilla_controller_writes_total",
+			Help: "Writes to flotilla and to the API server, except Events and the Lease.",
 		}, []string{"step"}),
 	}
 }

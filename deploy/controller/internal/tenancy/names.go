@@ -58,7 +58,10 @@ func (r Release) Labels() map[string]string {
 func (r Release) finalizer() string { return r.Name + "." + r.Namespace + finalizerSuffix }
 
 func (r Release) recordKey(resource types.NamespacedName) types.NamespacedName {
-	return types.NamespacedName{Namespace: r.Namespace, Name: r.Name + "-record-" + digest(resource.Namespace, resource.Name)}
+	return types.NamespacedName{
+		Namespace: r.Namespace,
+		Name:      r.Name + "-record-" + digest(resource.Namespace, resource.Name),
+	}
 }
 
 // host returns the host name of a Service in the release's namespace.

@@ -79,7 +79,8 @@ func (o *observer) poll(ctx context.Context, claimed []string) error {
 		o.failures++
 		if o.readOutage(ctx, &next) || o.failures >= pollsUntilUnreachable {
 			next.reachable = false
-			o.close() // a new client starts from the endpoints again, and accepts a restored cluster
+			// a new client starts from the endpoints again, and accepts a restored cluster
+			o.close()
 		}
 	}
 	o.latest.Store(&next)
@@ -143,10 +144,12 @@ func (o *observer) readCluster(ctx context.Context, claimed []string, into *obse
 	if err != nil {
 		return err
 	}
+
 	list, err := o.client.Keyspaces(ctx)
 	if err != nil {
 		return err
 	}
+
 	o.polls++
 	keyspaces := make(map[string]keyspaceFacts, len(list))
 	for _, k := range list {
@@ -160,6 +163,7 @@ func (o *observer) readCluster(ctx context.Context, claimed []string, into *obse
 		}
 		keyspaces[k.Name] = v
 	}
+
 	missing := slices.DeleteFunc(slices.Clone(claimed), func(name string) bool {
 		_, exists := keyspaces[name]
 		return exists
@@ -168,6 +172,7 @@ func (o *observer) readCluster(ctx context.Context, claimed []string, into *obse
 	if err != nil {
 		return err
 	}
+
 	into.revoked = revoked
 	into.settings = settings
 	into.keyspaces = keyspaces
@@ -205,6 +210,9 @@ func (o *observer) close() {
 func (o *observation) changedSince(before *observation) func(recordUsage) bool {
 	forAll := !reflect.DeepEqual(o.conditions, before.conditions)
 	return func(h recordUsage) bool {
-		return forAll || slices.ContainsFunc(h.keyspaces, func(name string) bool { return o.keyspaces[name] != before.keyspaces[name] })
+		return forAll ||
+			slices.ContainsFunc(h.keyspaces, func(name string) bool {
+				return o.keyspaces[name] != before.keyspaces[name]
+			})
 	}
 }

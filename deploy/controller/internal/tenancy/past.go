@@ -17,17 +17,23 @@ import (
 
 // checkPast refuses to create a keyspace that the backup knows, unless an earlier resource had given that up before it was deleted. Even
 // that deletion may have been a mistake, so each gets a warning that names its restore.
-func (p *reconciliation) checkPast(ctx context.Context, plan *declared.Plan, file declared.File) (warnings []string, _ error) {
+func (p *reconciliation) checkPast(
+	ctx context.Context,
+	plan *declared.Plan,
+	file declared.File,
+) (warnings []string, _ error) {
 	var missing []string
 	for _, k := range file.Keyspaces {
 		if _, exists := plan.State.Keyspaces[k.Name]; !exists {
 			missing = append(missing, k.Name)
 		}
 	}
+
 	question := pastQuestion{p.resource.UID, strings.Join(missing, ",")}
 	if err := p.pastRefusals.find(question); err != nil {
 		return nil, err
 	}
+
 	deleted, err := plan.CheckPast(ctx, p.observed.client, file)
 	if past, had := errors.AsType[*declared.HadDataError](err); had {
 		err = refuse(reasonKeyspaceMissing, "%v", past)
@@ -35,6 +41,7 @@ func (p *reconciliation) checkPast(ctx context.Context, plan *declared.Plan, fil
 			p.pastRefusals.add(question, err)
 		}
 	}
+
 	for _, k := range deleted {
 		warnings = append(warnings, k.Warning())
 	}
@@ -75,6 +82,8 @@ func (r *pastRefusals) add(q pastQuestion, err error) {
 	if r.all == nil {
 		r.all = map[pastQuestion]pastRefusal{}
 	}
-	maps.DeleteFunc(r.all, func(_ pastQuestion, old pastRefusal) bool { return now.After(old.expires) })
+	maps.DeleteFunc(r.all, func(_ pastQuestion, old pastRefusal) bool {
+		return now.After(old.expires)
+	})
 	r.all[q] = pastRefusal{err, now.Add(resyncInterval)}
 }

@@ -74,10 +74,12 @@ func parsePolicy(text string) (p policy, err error) {
 	if len(file.Default.Adopt)+len(file.Default.Trust) > 0 {
 		return p, errors.New("default: adopt and trust belong under one namespace, or any namespace could claim them")
 	}
+
 	p.fallback, err = file.Default.over(namespaceLimits{keyspaces: defaultKeyspaces, storageBytes: defaultStorage})
 	if err != nil {
 		return p, fmt.Errorf("default: %w", err)
 	}
+
 	p.namespaces = map[string]namespaceLimits{}
 	for namespace, entry := range file.Namespaces {
 		p.namespaces[namespace], err = entry.over(p.fallback)
@@ -105,6 +107,7 @@ func (e policyEntry) over(a namespaceLimits) (namespaceLimits, error) {
 		}
 		a.quotaBytes = 0 // the inherited quota was chosen for other storage
 	}
+
 	if e.Quota != "" {
 		var err error
 		a.quotaBytes, err = declared.ParseQuota(string(e.Quota))
@@ -112,6 +115,7 @@ func (e policyEntry) over(a namespaceLimits) (namespaceLimits, error) {
 			return a, fmt.Errorf("quota %w", err)
 		}
 	}
+
 	for _, text := range e.Trust {
 		sum, err := hex.DecodeString(strings.ReplaceAll(text, ":", ""))
 		if err != nil || len(sum) != sha256.Size {

@@ -71,13 +71,19 @@ func (c *Controller) Reconcile(ctx context.Context, q reconcile.Request) (reconc
 		_, err := c.records.read(ctx, q.NamespacedName)
 		return reconcile.Result{}, err
 	}
-	p := &reconciliation{Controller: c, observed: c.observer.latest.Load(), resource: &v1alpha1.Keyspace{}}
+
+	p := &reconciliation{
+		Controller: c,
+		observed:   c.observer.latest.Load(),
+		resource:   &v1alpha1.Keyspace{},
+	}
 	err := c.API.Get(ctx, q.NamespacedName, p.resource)
 	if apierrors.IsNotFound(err) || err == nil && !c.serves(p.resource) {
 		p.resource = nil
 	} else if err != nil {
 		return reconcile.Result{}, err
 	}
+
 	p.record, err = c.records.read(ctx, q.NamespacedName)
 	if err != nil {
 		if p.resource != nil { // Ready must not stay true while nothing is checked
@@ -85,6 +91,7 @@ func (c *Controller) Reconcile(ctx context.Context, q reconcile.Request) (reconc
 		}
 		return reconcile.Result{}, err
 	}
+
 	p.reportAbsence(ctx)
 	work, cancel := context.WithTimeout(ctx, workTimeout)
 	defer cancel()
@@ -97,9 +104,11 @@ func (c *Controller) Reconcile(ctx context.Context, q reconcile.Request) (reconc
 			return reconcile.Result{}, err
 		}
 	}
-	if apierrors.IsConflict(err) { // another writer was first, which says nothing about the keyspace
+	// another writer was first, which says nothing about the keyspace
+	if apierrors.IsConflict(err) {
 		return reconcile.Result{RequeueAfter: firstRetry}, nil
 	}
+
 	if reportErr := p.report(ctx, err); reportErr != nil {
 		return reconcile.Result{}, errors.Join(err, reportErr)
 	}
@@ -111,11 +120,14 @@ func (c *Controller) serves(k *v1alpha1.Keyspace) bool {
 	if k.Spec.Cluster != "" {
 		return k.Spec.Cluster == c.Release.String()
 	}
-	i := slices.IndexFunc(k.Finalizers, func(f string) bool { return strings.HasSuffix(f, finalizerSuffix) })
+	i := slices.IndexFunc(k.Finalizers, func(f string) bool {
+		return strings.HasSuffix(f, finalizerSuffix)
+	})
 	if i >= 0 {
 		return k.Finalizers[i] == c.Release.finalizer()
 	}
-	if k.Status.Cluster != "" { // `kubectl replace` and an uninstall drop the finalizer, and the data has not moved
+	// `kubectl replace` and an uninstall drop the finalizer, and the data has not moved
+	if k.Status.Cluster != "" {
 		return k.Status.Cluster == c.Release.String()
 	}
 	return c.DefaultCluster
@@ -139,6 +151,7 @@ func (p *reconciliation) ensureDeclared(ctx context.Context) error {
 			return err
 		}
 	}
+
 	if err := p.loadCA(); err != nil {
 		return err
 	}
@@ -147,6 +160,7 @@ func (p *reconciliation) ensureDeclared(ctx context.Context) error {
 		p.state = nil // the status must not describe the other's keyspaces
 		return err
 	}
+
 	firstErr := p.syncKeyspaces(ctx)
 	if len(p.record.active()) == 0 {
 		return cmp.Or(firstErr, p.keepWaiting(ctx))
@@ -157,6 +171,7 @@ func (p *reconciliation) ensureDeclared(ctx context.Context) error {
 	if err := p.syncMark(ctx); err != nil {
 		return err
 	}
+
 	if err := p.syncCA(ctx); err != nil {
 		return err
 	}
@@ -168,7 +183,9 @@ func (p *reconciliation) ensureDeclared(ctx context.Context) error {
 // distrusted or revoked must reach the shards too.
 func (p *reconciliation) keepWaiting(ctx context.Context) (firstErr error) {
 	for _, c := range p.record.Claims {
-		obsolete := func(ca *x509.Certificate) bool { return p.record.supersedes(ca) && (p.ca == nil || !p.ca.hasKeyOf(ca)) }
+		obsolete := func(ca *x509.Certificate) bool {
+			return p.record.supersedes(ca) && (p.ca == nil || !p.ca.hasKeyOf(ca))
+		}
 		if c.Phase == retained {
 			obsolete = p.record.hasTrusted
 		}

@@ -44,7 +44,11 @@ func TestKilledAfterEachStep(t *testing.T) {
 
 		change("deletionPolicy: Delete, shards: [{name: events}]")
 		w.equal("old certificate", w.swap(first, "", ""), "refused")
-		w.equal("retained data", w.swap(w.clientOf(name), s.Keyspace, "")+w.swap(w.clientOf(name), shard, ""), "mainshard")
+		w.equal(
+			"retained data",
+			w.swap(w.clientOf(name), s.Keyspace, "")+w.swap(w.clientOf(name), shard, ""),
+			"mainshard",
+		)
 		remove()
 		w.wantNothingLeft()
 	}
@@ -69,7 +73,8 @@ func (w *testEnv) wantNothingLeft() {
 	revoked, err := w.admin().Revocations(w.Context())
 	w.check(err)
 	keyspaces := len(w.nodes.Node(1).Host.View().Keyspaces()) - 1 // without default
-	w.equal("Secrets, Services, revocations, keyspaces", []int{len(secrets.Items), len(services.Items), len(revoked), keyspaces}, "[0 0 0 0]")
+	w.equal("Secrets, Services, revocations, keyspaces",
+		[]int{len(secrets.Items), len(services.Items), len(revoked), keyspaces}, "[0 0 0 0]")
 }
 
 func TestAbsentResourceKeepsAccessUntilTheOperatorEndsIt(t *testing.T) {
@@ -79,6 +84,7 @@ func TestAbsentResourceKeepsAccessUntilTheOperatorEndsIt(t *testing.T) {
 	for _, name := range names {
 		clients = append(clients, w.tenantWithData(name, "deletionPolicy: Delete").client)
 	}
+
 	refused := func() (all []bool) {
 		for _, c := range clients {
 			all = append(all, w.swap(c, "", "data") == "refused")
@@ -88,8 +94,10 @@ func TestAbsentResourceKeepsAccessUntilTheOperatorEndsIt(t *testing.T) {
 	w.check(RemoveFinalizers(t.Context(), w.cfg.API, w.cfg.Release, ""))
 	for _, name := range names[:2] {
 		w.check(w.cfg.API.Delete(t.Context(), w.resource(name)))
-		w.check(w.cfg.API.Delete(t.Context(), w.secret(name+"-etcd-client"))) // as the garbage collector does
+		// as the garbage collector does
+		w.check(w.cfg.API.Delete(t.Context(), w.secret(name+"-etcd-client")))
 	}
+
 	w.declare("a/replaced", "")
 	w.controller.observer.latest.Store(&observation{}) // as at a start
 	w.poll()
@@ -102,10 +110,12 @@ func TestAbsentResourceKeepsAccessUntilTheOperatorEndsIt(t *testing.T) {
 		s := old.DeepCopy()
 		s.Annotations[revokeAnnotation] = "true"
 		w.check(w.cfg.API.Update(t.Context(), s))
-		w.equal("the annotation is noticed", secretChanged.Update(event.UpdateEvent{ObjectOld: old, ObjectNew: s}), true)
+		w.equal("the annotation is noticed",
+			secretChanged.Update(event.UpdateEvent{ObjectOld: old, ObjectNew: s}), true)
 		w.reconcile(name)
 		w.equal("the annotation stays", asksToRevoke(w.secret(s.Namespace+"/"+s.Name)), false)
 	}
+
 	w.equal("refused", refused(), "[true true false]")
 	w.equal("records without a resource", w.absentCount(), 0)
 	w.equal("data", w.swap(w.clientOf("a/replaced"), "", ""), "data")
@@ -122,7 +132,8 @@ func TestDeletionThatWasSeenIsFinishedWithoutTheFinalizer(t *testing.T) {
 	w := newTestEnv(t)
 	tenant := w.tenantWithData("a/r", "deletionPolicy: Delete")
 	w.check(w.cfg.API.Delete(t.Context(), w.resource("a/r")))
-	w.controller.observer.latest.Store(&observation{}) // the deletion hangs, because flotilla cannot be reached
+	// the deletion hangs, because flotilla cannot be reached
+	w.controller.observer.latest.Store(&observation{})
 	w.killAfter(1, "a/r")
 	w.check(RemoveFinalizers(t.Context(), w.cfg.API, w.cfg.Release, ""))
 	w.reconcile("a/r")
@@ -183,11 +194,16 @@ func TestSettings(t *testing.T) {
 	w.equal("the operator's setting", w.actual(name).Settings["audit-writes"], "on")
 
 	w.check(w.admin().Set(t.Context(), "compaction", "24h"))
-	w.equal("with a retention of the cluster", w.actual(w.apply("a/later", "", reasonAvailable).Keyspace).Settings["compaction"], inherited)
+	w.equal("with a retention of the cluster",
+		w.actual(w.apply("a/later", "", reasonAvailable).Keyspace).Settings["compaction"], inherited)
 }
 
 func TestCompactionWaitsForTheUpgrade(t *testing.T) {
-	p := reconciliation{Controller: &Controller{Config: Config{Compaction: "1h"}}, resource: &v1alpha1.Keyspace{}, state: &declared.State{Level: level.Tenants}}
+	p := reconciliation{
+		Controller: &Controller{Config: Config{Compaction: "1h"}},
+		resource:   &v1alpha1.Keyspace{},
+		state:      &declared.State{Level: level.Tenants},
+	}
 	if settings, err := p.settingsFor(&claim{}); err != nil || len(settings) > 0 || !p.compactionWaits {
 		t.Errorf("settings %v, error %v, waits %v", settings, err, p.compactionWaits)
 	}

@@ -92,7 +92,13 @@ func isResource(o kube.Object) bool {
 // backUpData returns an archive of the cluster.
 func (w *testEnv) backUpData() []byte {
 	path := filepath.Join(w.TempDir(), "archive")
-	manifest := archive.Manifest{ClusterID: w.nodes.Node(1).Host.View().Identity.ClusterID, Cluster: "test", Epoch: 1, Saved: time.Now().UTC().Truncate(time.Second), Program: "test"}
+	manifest := archive.Manifest{
+		ClusterID: w.nodes.Node(1).Host.View().Identity.ClusterID,
+		Cluster:   "test",
+		Epoch:     1,
+		Saved:     time.Now().UTC().Truncate(time.Second),
+		Program:   "test",
+	}
 	f, err := archive.Create(path, manifest, archive.Fresh)
 	w.check(err)
 	_, err = w.admin().Save(w.Context(), f, nil)
@@ -117,7 +123,12 @@ type observedRestore struct {
 	w *testEnv
 }
 
-func (c observedRestore) RestoreKeyspace(ctx context.Context, name string, r io.Reader, o client.RestoreOptions) (client.Imported, error) {
+func (c observedRestore) RestoreKeyspace(
+	ctx context.Context,
+	name string,
+	r io.Reader,
+	o client.RestoreOptions,
+) (client.Imported, error) {
 	defer c.w.poll()
 	return c.Client.RestoreKeyspace(ctx, name, r, o)
 }
@@ -137,9 +148,15 @@ func (w *testEnv) restoreConfirming(saved []byte, name string, answer error) key
 		g, err = r.Next()
 		w.check(err)
 	}
+
 	done, err := keyspacerestore.Keyspace(w.Context(), observedRestore{w.admin(), w}, keyspacerestore.Request{
-		Name: name, Options: client.RestoreOptions{State: true, Replace: true}, Source: keyspacerestore.FromArchive(r, id), Timeout: time.Minute,
-		Confirm: func(bool) error { return nil }, ConfirmAccess: func(backup.Terms) error { return answer }, Data: func() io.Reader { return g },
+		Name:          name,
+		Options:       client.RestoreOptions{State: true, Replace: true},
+		Source:        keyspacerestore.FromArchive(r, id),
+		Timeout:       time.Minute,
+		Confirm:       func(bool) error { return nil },
+		ConfirmAccess: func(backup.Terms) error { return answer },
+		Data:          func() io.Reader { return g },
 	})
 	w.check(err)
 	w.poll()
@@ -201,10 +218,12 @@ func TestRestoresInSeededOrders(t *testing.T) {
 				lost = append(lost, tenant.keyspaces...)
 			}
 		}
+
 		var steps, restores []func()
 		for _, o := range objects {
 			steps = append(steps, func() { queue = append(queue, w.restoreObject(o)...) })
 		}
+
 		steps = append(steps, func() { // a new controller reconciles every record
 			w.restart()
 			for resource := range w.controller.records.all() {
@@ -218,10 +237,12 @@ func TestRestoresInSeededOrders(t *testing.T) {
 				lost = slices.DeleteFunc(lost, func(other string) bool { return other == name })
 			})
 		}
+
 		run := func(steps []func()) {
 			for i, next := range random.Perm(len(steps)) {
 				steps[next]()
-				if random.IntN(3) > 0 || i == len(steps)-1 { // otherwise the controller lags, or does not run
+				// otherwise the controller lags, or does not run
+				if random.IntN(3) > 0 || i == len(steps)-1 {
 					for _, name := range queue {
 						w.reconcile(name)
 					}
@@ -239,14 +260,17 @@ func TestRestoresInSeededOrders(t *testing.T) {
 		if seed%2 == 0 {
 			steps, restores = append(steps, restores...), nil
 		}
+
 		run(steps)
 		if len(restores) > 0 {
 			for _, tenant := range tenants {
 				w.wantReason(tenant.name, reasonKeyspaceMissing)
-				w.equal("the message names the restore", strings.Contains(w.resource(tenant.name).Status.Conditions[0].Message, "keyspace restore"), true)
+				w.equal("the message names the restore",
+					strings.Contains(w.resource(tenant.name).Status.Conditions[0].Message, "keyspace restore"), true)
 			}
 			run(restores)
 		}
+
 		for _, tenant := range tenants {
 			w.wantReason(tenant.name, reasonAvailable)
 			w.wantData(tenant)
@@ -283,7 +307,11 @@ func TestDistrustedCADoesNotReturnWithABackup(t *testing.T) {
 	objects, data := w.backUpObjects(), w.backUpData()
 	wantRefused := func(when string) {
 		t.Helper()
-		w.equal(when, w.swap(tenant.client, "", "")+" "+w.swap(tenant.client, tenant.keyspaces[1], ""), "refused refused")
+		w.equal(
+			when,
+			w.swap(tenant.client, "", "")+" "+w.swap(tenant.client, tenant.keyspaces[1], ""),
+			"refused refused",
+		)
 	}
 	w.check(w.admin().DistrustAuthorities(t.Context(), tenant.keyspaces[0]))
 	w.loseObjects()
@@ -311,7 +339,8 @@ func TestResourceWithoutAMark(t *testing.T) {
 		w.apply("a/r", "deletionPolicy: Delete", reason)
 	}
 	createdAgain(isRecord, reasonKeyspaceTaken)
-	w.equal("Secret and status of a stranger", []any{len(w.secret("a/r-etcd-client").Data), w.resource("a/r").Status.Keyspace}, "[0 ]")
+	w.equal("Secret and status of a stranger",
+		[]any{len(w.secret("a/r-etcd-client").Data), w.resource("a/r").Status.Keyspace}, "[0 ]")
 	w.restoreObjects(objects, isSecret)
 	w.wantReason("a/r", reasonAvailable)
 	w.wantData(tenant)
@@ -319,7 +348,11 @@ func TestResourceWithoutAMark(t *testing.T) {
 	createdAgain(isRecord, reasonKeyspaceTaken)
 	w.remove("a/r")
 	w.apply("a/r", "", reasonAvailable)
-	w.equal("old and new client", w.swap(tenant.client, "", "")+" "+w.swap(w.clientOf("a/r"), "", ""), "refused "+tenant.keyspaces[0])
+	w.equal(
+		"old and new client",
+		w.swap(tenant.client, "", "")+" "+w.swap(w.clientOf("a/r"), "", ""),
+		"refused "+tenant.keyspaces[0],
+	)
 
 	w.loseVolumes()
 	createdAgain(isRecord, reasonKeyspaceMissing)
@@ -386,18 +419,24 @@ func TestRetainedDataIsNotForgottenOnNewVolumes(t *testing.T) {
 	w.apply("a/r", "", reasonKeyspaceMissing)
 	w.restoreKeyspace(data, tenant.keyspaces[0])
 	w.wantReason("a/r", reasonAvailable)
-	w.equal("old and new client", w.swap(tenant.client, "", "")+" "+w.swap(w.clientOf("a/r"), "", ""), "refused "+tenant.keyspaces[0])
+	w.equal(
+		"old and new client",
+		w.swap(tenant.client, "", "")+" "+w.swap(w.clientOf("a/r"), "", ""),
+		"refused "+tenant.keyspaces[0],
+	)
 }
 
 func TestOnlyADeletedKeyspaceIsMadeAnew(t *testing.T) {
 	w := newTestEnv(t)
 	lost := keyspaceName(key("a/lost"), "")
-	w.check(w.nodes.Node(1).Host.Admin().NoteMissing(t.Context(), lost, []catalog.Missing{{Name: property.Keys}})) // as `cluster restore` does
+	// as `cluster restore` does
+	w.check(w.nodes.Node(1).Host.Admin().NoteMissing(t.Context(), lost, []catalog.Missing{{Name: property.Keys}}))
 	w.apply("a/lost", "", reasonKeyspaceMissing)
 	w.wantEvent("flotilla keyspace restore " + lost)
 
 	name := w.tenantWithData("a/r", "deletionPolicy: Delete").keyspaces[0]
-	w.restoreKeyspace(w.backUpData(), name) // the copy that this sets aside outlives the keyspace, as a backup does
+	// the copy that this sets aside outlives the keyspace, as a backup does
+	w.restoreKeyspace(w.backUpData(), name)
 	w.remove("a/r")
 	past, err := declared.Past(t.Context(), w.admin(), name)
 	w.check(err)
@@ -411,7 +450,8 @@ func TestKeyspaceDeletedWhileInUseIsNotMadeAnew(t *testing.T) {
 	w := newTestEnv(t)
 	tenant := w.tenantWithData("a/r", "deletionPolicy: Delete")
 	name, data := tenant.keyspaces[0], w.backUpData()
-	w.restoreKeyspace(data, name) // the copy that this sets aside outlives the keyspace, as a backup does
+	// the copy that this sets aside outlives the keyspace, as a backup does
+	w.restoreKeyspace(data, name)
 	w.check(w.admin().DeleteKeyspace(t.Context(), name))
 	w.loseObjects()
 	w.apply("a/r", "deletionPolicy: Delete", reasonKeyspaceMissing)

@@ -27,8 +27,10 @@ func (p *reconciliation) reportAbsence(ctx context.Context) {
 	}
 	p.gauges.absent.WithLabelValues(r.Resource.Namespace, r.Resource.Name).Set(1)
 	key := p.Release.recordKey(r.Resource)
-	log.FromContext(ctx).Info("the resource is absent and its deletion was not seen, so its certificates still work", "next",
-		fmt.Sprintf("restore the resource, or run `kubectl -n %s annotate secret %s %s=true`", key.Namespace, key.Name, revokeAnnotation))
+	log.FromContext(ctx).Info("the resource is absent and its deletion was not seen, so its certificates still work",
+		"next",
+		fmt.Sprintf("restore the resource, or run `kubectl -n %s annotate secret %s %s=true`",
+			key.Namespace, key.Name, revokeAnnotation))
 }
 
 // finalize handles a resource that is being deleted or is absent. An absent one may be about to come back from a backup.
@@ -42,11 +44,13 @@ func (p *reconciliation) finalize(ctx context.Context) error {
 	if err := p.settleClaims(ctx); err != nil || p.resource == nil {
 		return err
 	}
+
 	// A restored Secret has no owner, and may have no record. If it stayed, a later resource would be taken for this one.
 	p.record.Secrets = p.secretNames()
 	if err := p.deleteSecretsExcept(ctx, nil); err != nil {
 		return err
 	}
+
 	before := p.resource.DeepCopy()
 	if !controllerutil.RemoveFinalizer(p.resource, p.Release.finalizer()) {
 		return nil
@@ -67,10 +71,12 @@ func (p *reconciliation) settleClaims(ctx context.Context) error {
 	}
 	if p.record.UID != "" && !p.record.Deleted {
 		if err := p.loadCA(); err != nil {
-			return nil // a restore is under way, and the poll that sees its end causes another reconcile
+			// a restore is under way, and the poll that sees its end causes another reconcile
+			return nil
 		}
 		return p.keepWaiting(ctx)
 	}
+
 	if p.discardsData() && p.resource.UID == p.record.UID {
 		if err := p.deleteData(ctx); err != nil {
 			return err
@@ -80,7 +86,9 @@ func (p *reconciliation) settleClaims(ctx context.Context) error {
 }
 
 func (p *reconciliation) discardsData() bool {
-	return p.resource != nil && p.resource.DeletionTimestamp != nil && p.resource.Spec.DeletionPolicy == v1alpha1.PolicyDelete
+	return p.resource != nil &&
+		p.resource.DeletionTimestamp != nil &&
+		p.resource.Spec.DeletionPolicy == v1alpha1.PolicyDelete
 }
 
 // followRestores records the new group of a keyspace that a restore has replaced. It is known by the resource's CA, so this must be
@@ -151,7 +159,9 @@ func (p *reconciliation) retireExcept(ctx context.Context, keep []string) error 
 			return err
 		}
 		if void {
-			p.record.Claims = slices.DeleteFunc(p.record.Claims, func(other *claim) bool { return other == c })
+			p.record.Claims = slices.DeleteFunc(p.record.Claims, func(other *claim) bool {
+				return other == c
+			})
 		}
 	}
 	return nil
@@ -172,7 +182,8 @@ func (p *reconciliation) retire(ctx context.Context, c *claim) error {
 		if err := p.revokeAccess(ctx, c); err != nil {
 			return err
 		}
-	} else if err := p.changeTrust(ctx, c, p.record.hasTrusted); err != nil { // the keyspace's other clients stay
+	} else if err := p.changeTrust(ctx, c, p.record.hasTrusted); err != nil {
+		// the keyspace's other clients stay
 		return err
 	}
 	if err := p.deleteService(ctx, c); err != nil {
@@ -184,7 +195,9 @@ func (p *reconciliation) retire(ctx context.Context, c *claim) error {
 
 // dropDeleted gives up the claims on retained keyspaces that were deleted. One that is only missing, as on new volumes, may be restored.
 func (p *reconciliation) dropDeleted() {
-	p.record.Claims = slices.DeleteFunc(p.record.Claims, func(c *claim) bool { return c.Phase == retained && slices.Contains(p.state.Deleted, c.Keyspace) })
+	p.record.Claims = slices.DeleteFunc(p.record.Claims, func(c *claim) bool {
+		return c.Phase == retained && slices.Contains(p.state.Deleted, c.Keyspace)
+	})
 }
 
 func (p *reconciliation) revokeAccess(ctx context.Context, c *claim) error {
@@ -234,10 +247,12 @@ func RemoveFinalizers(ctx context.Context, api kube.Client, release Release, nam
 	return retry.RetryOnConflict(retry.DefaultRetry, func() error {
 		var list v1alpha1.KeyspaceList
 		if err := api.List(ctx, &list, kube.InNamespace(namespace)); meta.IsNoMatchError(err) {
-			return nil // the installation failed before it made the CustomResourceDefinition, or that has been deleted
+			// the installation failed before it made the CustomResourceDefinition, or that has been deleted
+			return nil
 		} else if err != nil {
 			return fmt.Errorf("list the Keyspace resources: %w", err)
 		}
+
 		for _, k := range list.Items {
 			patch := kube.MergeFromWithOptions(k.DeepCopy(), kube.MergeFromWithOptimisticLock{})
 			if !controllerutil.RemoveFinalizer(&k, release.finalizer()) {

@@ -28,7 +28,8 @@ func (p *reconciliation) syncSecrets(ctx context.Context) error {
 	for _, l := range layouts {
 		firstErr = cmp.Or(firstErr, p.syncSecret(ctx, l))
 	}
-	if firstErr != nil && len(p.record.Secrets) <= maxRecordedSecrets { // clients keep the old Secrets until the new ones are there
+	// clients keep the old Secrets until the new ones are there
+	if firstErr != nil && len(p.record.Secrets) <= maxRecordedSecrets {
 		return firstErr
 	}
 	return cmp.Or(firstErr, p.deleteSecretsExcept(ctx, names))
@@ -39,10 +40,16 @@ func (p *reconciliation) syncSecret(ctx context.Context, l layout) error {
 	if err != nil {
 		return err
 	}
+
 	exists := old.ResourceVersion != ""
 	if exists && !p.owns(old) {
-		return refuse(reasonSecretTaken, "the Secret %s exists and does not belong to this resource: delete it, or give another name in spec.secrets", l.name)
+		return refuse(
+			reasonSecretTaken,
+			"the Secret %s exists and does not belong to this resource: delete it, or give another name in spec.secrets",
+			l.name,
+		)
 	}
+
 	var client *keyPair
 	var why string
 	if _, needed := l.keys[clientCert]; needed {
@@ -55,6 +62,7 @@ func (p *reconciliation) syncSecret(ctx context.Context, l layout) error {
 			}
 		}
 	}
+
 	if s := p.render(old, l, client); !equality.Semantic.DeepEqual(s, old) {
 		if exists {
 			err = p.API.Update(ctx, s)
@@ -69,8 +77,10 @@ func (p *reconciliation) syncSecret(ctx context.Context, l layout) error {
 			return err
 		}
 		p.recordWrite(ctx, secretWritten, l.name)
-		p.event(corev1.EventTypeNormal, "SecretWritten", "wrote the Secret %s, because %s", l.name, cmp.Or(why, "it was missing or out of date"))
+		p.event(corev1.EventTypeNormal, "SecretWritten", "wrote the Secret %s, because %s",
+			l.name, cmp.Or(why, "it was missing or out of date"))
 	}
+
 	if client != nil {
 		p.certificates = append(p.certificates, client.cert)
 	}
@@ -92,11 +102,14 @@ func (p *reconciliation) owns(s *corev1.Secret) bool {
 	if _, isRecord := s.Labels[recordLabel]; isRecord {
 		return false
 	}
-	return s.Annotations[resourceAnnotation] == p.record.Resource.String() || slices.ContainsFunc(s.OwnerReferences, p.namesResource)
+	return s.Annotations[resourceAnnotation] == p.record.Resource.String() ||
+		slices.ContainsFunc(s.OwnerReferences, p.namesResource)
 }
 
 func (p *reconciliation) namesResource(o metav1.OwnerReference) bool {
-	return o.APIVersion == v1alpha1.Kind.GroupVersion().String() && o.Kind == v1alpha1.Kind.Kind && o.Name == p.record.Resource.Name
+	return o.APIVersion == v1alpha1.Kind.GroupVersion().String() &&
+		o.Kind == v1alpha1.Kind.Kind &&
+		o.Name == p.record.Resource.Name
 }
 
 // checkCertificate returns the certificate in s, or else why it must be replaced. It checks what a node would check: p.ca is
@@ -140,6 +153,7 @@ func (p *reconciliation) render(old *corev1.Secret, l layout, client *keyPair) *
 			s.OwnerReferences = append(s.OwnerReferences, *metav1.NewControllerRef(p.resource, v1alpha1.Kind))
 		}
 	}
+
 	s.Data = map[string][]byte{}
 	for what, key := range l.keys {
 		switch what {

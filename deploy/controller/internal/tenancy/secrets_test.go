@@ -15,15 +15,25 @@ import (
 
 func TestEachHostFindsItsKeys(t *testing.T) {
 	w := newTestEnv(t)
-	w.apply("a/r", "secrets: [{name: h, format: HyperShift}, {name: c, format: ClusterAPI}, {name: own, keys: {tls.key: key.pem}}]", reasonAvailable)
+	w.apply("a/r", "secrets: [{name: h, format: HyperShift}, {name: c, format: ClusterAPI}, {name: own, keys: {tls.key: key.pem}}]",
+		reasonAvailable)
 	h, c, own := w.secret("a/h").Data, w.secret("a/c-apiserver-etcd-client"), w.secret("a/own").Data
 	w.swap(w.tls(h["etcd-client-ca.crt"], h["etcd-client.crt"], h["etcd-client.key"]), "", "1")
-	w.equal("Cluster API", w.swap(w.tls(w.secret("a/c-etcd").Data["tls.crt"], c.Data["tls.crt"], c.Data["tls.key"]), "", "2"), "1")
+	w.equal(
+		"Cluster API",
+		w.swap(w.tls(w.secret("a/c-etcd").Data["tls.crt"], c.Data["tls.crt"], c.Data["tls.key"]), "", "2"),
+		"1",
+	)
 	w.equal("its label", c.Labels[clusterAPILabel], "c")
 	w.equal("renamed key", w.swap(w.tls(own["ca.crt"], own["tls.crt"], own["key.pem"]), "", ""), "2")
 	w.equal("endpoint", string(own["endpoint"]), "https://flotilla.system.svc:2379")
 
-	for _, wrong := range []string{"{name: A}", "{name: s, keys: {ca.key: k}}", "{name: s, keys: {tls.key: tls.crt}}", "{name: c-etcd}, {name: c, format: ClusterAPI}"} {
+	for _, wrong := range []string{
+		"{name: A}",
+		"{name: s, keys: {ca.key: k}}",
+		"{name: s, keys: {tls.key: tls.crt}}",
+		"{name: c-etcd}, {name: c, format: ClusterAPI}",
+	} {
 		w.apply("a/r", "secrets: ["+wrong+"]", reasonInvalid)
 	}
 	w.equal("keys after mistakes", len(w.secret("a/h").Data), 4)
@@ -37,14 +47,19 @@ func TestKamajiSignsForItsOwnKeyspaceOnly(t *testing.T) {
 	w.apply("a/r", "secrets: [{name: s, format: Kamaji}]", reasonAvailable)
 	data := w.secret("a/s").Data
 	w.swap(w.tls(data["ca.crt"], data["tls.crt"], data["tls.key"]), "", "own")
-	ca, err := parseKeyPair(data["ca.crt"], data["ca.key"]) // like Kamaji, this takes the first certificate
+	// like Kamaji, this takes the first certificate
+	ca, err := parseKeyPair(data["ca.crt"], data["ca.key"])
 	w.check(err)
 	admin := w.cfg.Credentials.Current().Certificate.Leaf
 	for _, uris := range [][]*url.URL{nil, admin.URIs} {
 		signed, err := ca.sign(&x509.Certificate{Subject: admin.Subject, URIs: uris, NotAfter: admin.NotAfter}, ca.key)
 		w.check(err)
 		conf := w.tls(data["ca.crt"], certPEM(signed.cert), signed.keyPEM())
-		w.equal("own, other, default", []string{w.swap(conf, "", "own"), w.swap(conf, other, ""), w.swap(conf, "default", "")}, "[own refused refused]")
+		w.equal(
+			"own, other, default",
+			[]string{w.swap(conf, "", "own"), w.swap(conf, other, ""), w.swap(conf, "default", "")},
+			"[own refused refused]",
+		)
 	}
 }
 
@@ -91,6 +106,7 @@ func TestWrongCertificateIsReplaced(t *testing.T) {
 		w.wantEvent(why)
 		w.equal(why, w.swap(w.clientOf("a/r"), "", "own"), "own")
 	}
+
 	w.controller.Validity = time.Minute
 	if after := w.reconcile("a/r"); after <= 0 || after > 20*time.Second {
 		t.Errorf("a certificate of one minute is checked again after %v", after)
@@ -101,7 +117,9 @@ func TestPollNoticesWhatTheOperatorHasRevoked(t *testing.T) {
 	w, ctx := newTestEnv(t), t.Context()
 	name := w.apply("a/r", "quota: 1Gi", reasonAvailable).Keyspace
 	for what, act := range map[string]func() error{
-		"cert revoke FILE": func() error { return w.admin().RevokeCertificate(ctx, w.clientOf("a/r").Certificates[0].Leaf) },
+		"cert revoke FILE": func() error {
+			return w.admin().RevokeCertificate(ctx, w.clientOf("a/r").Certificates[0].Leaf)
+		},
 		"cert revoke keyspace": func() error {
 			return w.admin().Revoke(ctx, catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: name})
 		},
@@ -179,6 +197,7 @@ func TestClientsOutliveTheRenewalOfCAs(t *testing.T) {
 	w.check(w.cfg.Credentials.Swap(&rotating))
 	w.poll()
 	w.equal("the resource's CA is extended", time.Until(w.actual(name).Trust[0].NotAfter) > maxValidity, true)
-	w.equal("the Secret has the cluster's next CA", bytes.Contains(w.secret("a/r-etcd-client").Data["ca.crt"], next.PEM()), true)
+	w.equal("the Secret has the cluster's next CA",
+		bytes.Contains(w.secret("a/r-etcd-client").Data["ca.crt"], next.PEM()), true)
 	w.equal("earlier certificate", w.swap(conf, "", ""), "")
 }

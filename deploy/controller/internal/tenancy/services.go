@@ -32,11 +32,19 @@ func (p *reconciliation) syncServices(ctx context.Context) error {
 	for _, shard := range p.record.active()[1:] {
 		s, err := p.readService(ctx, shard)
 		if apierrors.IsNotFound(err) {
-			s.Labels, s.Annotations = p.Release.Labels(), map[string]string{resourceAnnotation: p.record.Resource.String()}
+			s.Labels, s.Annotations = p.Release.Labels(), map[string]string{
+				resourceAnnotation: p.record.Resource.String(),
+			}
 			p.Release.labelAsOwn(s)
-			s.Spec = corev1.ServiceSpec{Type: corev1.ServiceTypeExternalName, ExternalName: p.Release.host(p.Release.Name) + "." + p.Domain}
+			s.Spec = corev1.ServiceSpec{
+				Type:         corev1.ServiceTypeExternalName,
+				ExternalName: p.Release.host(p.Release.Name) + "." + p.Domain,
+			}
 			if err := p.API.Create(ctx, s); err != nil {
-				return lockedOutBy(reasonServiceMissing, fmt.Errorf("create the Service of shard %s: %w", shard.Shard, err))
+				return lockedOutBy(
+					reasonServiceMissing,
+					fmt.Errorf("create the Service of shard %s: %w", shard.Shard, err),
+				)
 			}
 			p.recordWrite(ctx, serviceCreated, s.Name)
 		} else if err != nil {

@@ -55,7 +55,11 @@ func refuse(reason, format string, args ...any) error {
 
 // lockedOutBy returns the error of a write that clients cannot do without.
 func lockedOutBy(reason string, cause error) error {
-	return &refusal{reason, cause.Error() + "; remove what refuses this write, such as a ResourceQuota, and the controller tries again", cause}
+	return &refusal{
+		reason,
+		cause.Error() + "; remove what refuses this write, such as a ResourceQuota, and the controller tries again",
+		cause,
+	}
 }
 
 var errUnreachable = refuse(reasonUnreachable,
@@ -72,15 +76,18 @@ func (p *reconciliation) report(ctx context.Context, outcome error) error {
 	if p.state != nil {
 		p.describe(status)
 	}
+
 	p.gauges.set(p.resource)
 	if equality.Semantic.DeepEqual(before.Status, *status) {
 		return nil
 	}
+
 	// The lock keeps this status off a later resource of the same name.
 	err := p.API.Status().Patch(ctx, p.resource, kube.MergeFromWithOptions(before, kube.MergeFromWithOptimisticLock{}))
 	if err != nil {
 		return kube.IgnoreNotFound(fmt.Errorf("write the status: %w", err))
 	}
+
 	p.recordWrite(ctx, statusWritten, ready.Reason)
 	if changed && outcome != nil {
 		p.event(corev1.EventTypeWarning, ready.Reason, "%s", ready.Message)
@@ -90,9 +97,20 @@ func (p *reconciliation) report(ctx context.Context, outcome error) error {
 
 func readiness(outcome error) metav1.Condition {
 	if outcome == nil {
-		return metav1.Condition{Type: conditionReady, Status: metav1.ConditionTrue, Reason: reasonAvailable, Message: "the keyspace and its Secrets are as declared"}
+		return metav1.Condition{
+			Type:    conditionReady,
+			Status:  metav1.ConditionTrue,
+			Reason:  reasonAvailable,
+			Message: "the keyspace and its Secrets are as declared",
+		}
 	}
-	c := metav1.Condition{Type: conditionReady, Status: metav1.ConditionUnknown, Reason: reasonRetrying, Message: printable(outcome.Error())}
+
+	c := metav1.Condition{
+		Type:    conditionReady,
+		Status:  metav1.ConditionUnknown,
+		Reason:  reasonRetrying,
+		Message: printable(outcome.Error()),
+	}
 	if r, refused := errors.AsType[*refusal](outcome); refused {
 		c.Reason = r.reason
 		if r.reason != reasonUnreachable {
@@ -108,6 +126,7 @@ func (p *reconciliation) describe(status *v1alpha1.Status) {
 	for _, s := range status.Shards {
 		last[s.Keyspace] = s.KeyspaceStatus
 	}
+
 	// The name stays, because the operator needs it to restore a missing keyspace.
 	status.KeyspaceStatus = v1alpha1.KeyspaceStatus{Keyspace: status.Keyspace}
 	status.Shards = nil
@@ -123,6 +142,7 @@ func (p *reconciliation) describe(status *v1alpha1.Status) {
 			status.Shards = append(status.Shards, v1alpha1.ShardStatus{Name: c.Shard, KeyspaceStatus: s})
 		}
 	}
+
 	for i, c := range p.certificates {
 		if i == 0 || c.NotAfter.Before(status.CertificateExpiry.Time) {
 			status.CertificateExpiry = metav1.NewTime(c.NotAfter)

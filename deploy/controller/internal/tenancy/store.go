@@ -45,6 +45,7 @@ func (l *recordStore) load(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("list the records: %w", err)
 		}
+
 		for i := range page.Items {
 			r, err := decodeRecord(&page.Items[i])
 			if err != nil {
@@ -52,6 +53,7 @@ func (l *recordStore) load(ctx context.Context) error {
 			}
 			usages[r.Resource] = usageOf(r.Claims)
 		}
+
 		next = page.Continue
 		if next == "" {
 			l.usages = usages
@@ -61,9 +63,14 @@ func (l *recordStore) load(ctx context.Context) error {
 }
 
 func decodeRecord(s *corev1.Secret) (*record, error) {
-	r := &record{stored: string(s.Data[recordDataKey]), version: s.ResourceVersion, revoke: asksToRevoke(s)}
+	r := &record{
+		stored:  string(s.Data[recordDataKey]),
+		version: s.ResourceVersion,
+		revoke:  asksToRevoke(s),
+	}
 	if json.Unmarshal(s.Data[recordDataKey], r) != nil || r.Format != recordFormat || slices.Contains(r.Claims, nil) {
-		return nil, fmt.Errorf("the record in Secret %s/%s is damaged or of a newer version: restore it, or upgrade the controller", s.Namespace, s.Name)
+		return nil, fmt.Errorf("the record in Secret %s/%s is damaged or of a newer version: restore it, or upgrade the controller",
+			s.Namespace, s.Name)
 	}
 	return r, nil
 }
@@ -94,12 +101,19 @@ func (l *recordStore) write(ctx context.Context, r *record) (step, error) {
 	if err != nil || string(encoded) == r.stored && !r.revoke || len(r.Claims) == 0 && r.version == "" {
 		return "", err
 	}
+
 	key := l.release.recordKey(r.Resource)
 	done := recordSaved
-	s := &corev1.Secret{Data: map[string][]byte{recordDataKey: encoded}, ObjectMeta: metav1.ObjectMeta{
-		Namespace: key.Namespace, Name: key.Name, ResourceVersion: r.version,
-		Labels: l.release.Labels(), Annotations: map[string]string{resourceAnnotation: r.Resource.String()},
-	}}
+	s := &corev1.Secret{
+		Data: map[string][]byte{recordDataKey: encoded},
+		ObjectMeta: metav1.ObjectMeta{
+			Namespace:       key.Namespace,
+			Name:            key.Name,
+			ResourceVersion: r.version,
+			Labels:          l.release.Labels(),
+			Annotations:     map[string]string{resourceAnnotation: r.Resource.String()},
+		},
+	}
 	s.Labels[recordLabel] = r.Resource.Namespace
 	l.release.labelAsOwn(s)
 	switch {
@@ -114,6 +128,7 @@ func (l *recordStore) write(ctx context.Context, r *record) (step, error) {
 	if err != nil {
 		return "", fmt.Errorf("write the record: %w", err)
 	}
+
 	r.stored = string(encoded)
 	r.version = s.ResourceVersion
 	r.revoke = false
@@ -160,7 +175,8 @@ func (l *recordStore) checkLocked(owner types.NamespacedName, held, claims []*cl
 		}
 		for _, name := range h.keyspaces {
 			if slices.Contains(wants.keyspaces, name) {
-				return refuse(reasonKeyspaceTaken, "keyspace %s belongs to another resource, or is retained for one", name)
+				return refuse(reasonKeyspaceTaken, "keyspace %s belongs to another resource, or is retained for one",
+					name)
 			}
 		}
 		if resource.Namespace == owner.Namespace {
@@ -168,20 +184,31 @@ func (l *recordStore) checkLocked(owner types.NamespacedName, held, claims []*cl
 			storage = storage + h.storageBytes
 		}
 	}
+
 	for _, c := range claims {
-		grows := !slices.ContainsFunc(held, func(had *claim) bool { return had.Keyspace == c.Keyspace && had.Bytes >= c.Bytes })
+		grows := !slices.ContainsFunc(held, func(had *claim) bool {
+			return had.Keyspace == c.Keyspace && had.Bytes >= c.Bytes
+		})
 		if limit.quotaBytes > 0 && c.Bytes > limit.quotaBytes && grows {
 			return refuse(reasonLimitExceeded, "keyspace %s would have a quota of %s, and may have %s: ask for less, "+
-				"or ask the operator for larger volumes and a higher limit", c.Keyspace, quantity(c.Bytes), quantity(limit.quotaBytes))
+				"or ask the operator for larger volumes and a higher limit", c.Keyspace, quantity(c.Bytes),
+				quantity(limit.quotaBytes))
 		}
 	}
+
 	const next = "shards and retained data count too; ask for less, or ask the operator to raise the limit"
 	if count > limit.keyspaces && len(wants.keyspaces) > len(has.keyspaces) {
-		return refuse(reasonLimitExceeded, "the namespace would have %d keyspaces, and may have %d: %s", count, limit.keyspaces, next)
+		return refuse(reasonLimitExceeded, "the namespace would have %d keyspaces, and may have %d: %s",
+			count, limit.keyspaces, next)
 	}
 	if storage > limit.storageBytes && wants.storageBytes > has.storageBytes {
-		return refuse(reasonLimitExceeded, "the namespace would have %s of storage (quota times replicas), and may have %s: %s",
-			quantity(storage), quantity(limit.storageBytes), next)
+		return refuse(
+			reasonLimitExceeded,
+			"the namespace would have %s of storage (quota times replicas), and may have %s: %s",
+			quantity(storage),
+			quantity(limit.storageBytes),
+			next,
+		)
 	}
 	return nil
 }

@@ -16,7 +16,9 @@ import (
 
 func TestNamesAreDistinctAndValid(t *testing.T) {
 	long, observed := strings.Repeat("x", 63), map[string]bool{}
-	for _, resource := range []string{"a-b/c", "a/b-c", "a/b.c", "a/b", "1/b", "k1/b", long + "/a", long + "/b", "a/" + long + long} {
+	for _, resource := range []string{
+		"a-b/c", "a/b-c", "a/b.c", "a/b", "1/b", "k1/b", long + "/a", long + "/b", "a/" + long + long,
+	} {
 		for _, shard := range []string{"", "c"} {
 			name := keyspaceName(key(resource), shard)
 			if faults := validation.IsDNS1035Label(name); observed[name] || faults != nil {
@@ -79,7 +81,10 @@ func TestDataAboveALoweredQuotaCounts(t *testing.T) {
 func TestEveryReplicaCounts(t *testing.T) {
 	p := reconciliation{state: &declared.State{Settings: map[string]string{"replication": "3"}}}
 	has := map[string]string{"replication": "5", "read-replicas": "1"}
-	claims := []*claim{{Bytes: 10, Replicas: p.replicas(has)}, {Bytes: 1, Replicas: p.replicas(has, map[string]string{"replication": inherited})}}
+	claims := []*claim{
+		{Bytes: 10, Replicas: p.replicas(has)},
+		{Bytes: 1, Replicas: p.replicas(has, map[string]string{"replication": inherited})},
+	}
 	if got := usageOf(claims).storageBytes; got != 64 {
 		t.Errorf("got %d bytes, want 10*6 + 1*4", got)
 	}

@@ -24,29 +24,41 @@ func (p *reconciliation) loadCA() error {
 	if main == nil || p.record.CA == "" {
 		return nil
 	}
+
 	actual, exists := p.state.Keyspaces[main.Keyspace]
 	ca, err := p.record.parseCA()
 	switch {
 	case err != nil:
 	case exists && !p.trusts(main, ca) && actual.TrustMissing:
-		return refuse(reasonKeyspaceMissing, "a restore has not given keyspace %s its CAs back yet. If it was interrupted or not confirmed, the operator can "+
-			"delete the keyspace and repeat `flotilla keyspace restore %[1]s --yes`, or end the old certificates with `flotilla keyspace distrust %[1]s all`", main.Keyspace)
+		return refuse(
+			reasonKeyspaceMissing,
+			"a restore has not given keyspace %s its CAs back yet. If it was interrupted or not confirmed, the operator can "+
+				"delete the keyspace and repeat `flotilla keyspace restore %[1]s --yes`, or end the old certificates with `flotilla keyspace distrust %[1]s all`",
+			main.Keyspace,
+		)
 	case exists && !p.trusts(main, ca):
-		main.Phase = pending // it may be another keyspace of the same name, which must be admitted again
+		// it may be another keyspace of the same name, which must be admitted again
+		main.Phase = pending
 		later := p.unrevokedCAs(main, ca.cert.NotBefore, lastRevoked(p.observed.revoked, given))
 		if len(later) > 0 {
 			// The record is from a backup, and its CA was replaced after that. Clients have certificates of the later one.
 			p.record.CA, p.record.Earlier = "", later
 			return nil
 		}
-		p.record.CA = string(certPEM(ca.cert)) // without its key, no restore can bring it back into use
+		// without its key, no restore can bring it back into use
+		p.record.CA = string(certPEM(ca.cert))
 	case lastRevoked(p.observed.revoked, given) <= p.record.RevokedAt:
 		p.ca = ca
 	case exists:
 		p.record.CA = string(certPEM(ca.cert))
 	}
+
 	p.record.Earlier = slices.DeleteFunc(p.record.Earlier, func(earlier string) bool {
-		return p.ca == nil || exists && !slices.ContainsFunc(actual.Trust, func(t *x509.Certificate) bool { return fingerprint(t) == earlier })
+		return p.ca == nil ||
+			exists &&
+				!slices.ContainsFunc(actual.Trust, func(t *x509.Certificate) bool {
+					return fingerprint(t) == earlier
+				})
 	})
 	return nil
 }
@@ -55,7 +67,9 @@ func (p *reconciliation) loadCA() error {
 // those that were made by revokedAt. If the record lacks their keys, they stay trusted for the sake of their clients.
 func (p *reconciliation) unrevokedCAs(main *claim, after time.Time, revokedAt uint64) (fingerprints []string) {
 	for _, ca := range p.state.Keyspaces[main.Keyspace].Trust {
-		if certauth.MadeByController(ca) && ca.NotBefore.After(after) && int64(revokedAt) < ca.NotBefore.Add(backdate).Unix() {
+		if certauth.MadeByController(ca) &&
+			ca.NotBefore.After(after) &&
+			int64(revokedAt) < ca.NotBefore.Add(backdate).Unix() {
 			fingerprints = append(fingerprints, fingerprint(ca))
 		}
 	}
@@ -89,11 +103,13 @@ func (p *reconciliation) syncCA(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+
 	for _, c := range claims {
 		if err := p.changeTrust(ctx, c, p.record.supersedes, p.ca.cert); err != nil {
 			return err
 		}
 	}
+
 	p.record.CA = string(certPEM(p.ca.cert)) + string(p.ca.keyPEM())
 	p.record.RevokedAt = revokedAt
 	if replaced {
@@ -119,13 +135,16 @@ func (p *reconciliation) syncTenantCAs(ctx context.Context) (firstErr error) {
 			}
 		}
 	}
+
 	p.record.Trust = union(p.record.Trust, wanted)
 	if err := p.save(ctx); err != nil {
 		return err
 	}
+
 	// A mistake in the list must not lock clients out. Until it is fixed, only CAs that the operator no longer allows are distrusted.
 	obsolete := func(ca *x509.Certificate) bool {
-		return slices.Contains(p.record.Trust, fingerprint(ca)) && (firstErr == nil || !slices.Contains(p.namespaceLimits().trust, fingerprint(ca)))
+		return slices.Contains(p.record.Trust, fingerprint(ca)) &&
+			(firstErr == nil || !slices.Contains(p.namespaceLimits().trust, fingerprint(ca)))
 	}
 	for _, c := range p.record.active() {
 		if err := p.changeTrust(ctx, c, obsolete, cas...); err != nil {
@@ -142,37 +161,63 @@ func (p *reconciliation) syncTenantCAs(ctx context.Context) (firstErr error) {
 // parent receives its clients (ADR 0033). So only the operator can say whose CA it is.
 func (p *reconciliation) admitCA(ctx context.Context, ca *x509.Certificate) error {
 	if certauth.MadeByController(ca) {
-		return refuse(reasonNotAllowed, "spec.trust: %.100q is the CA of a Keyspace resource, and cannot be shared", ca.Subject)
+		return refuse(reasonNotAllowed, "spec.trust: %.100q is the CA of a Keyspace resource, and cannot be shared",
+			ca.Subject)
 	}
 	if !slices.Contains(p.namespaceLimits().trust, fingerprint(ca)) {
-		return refuse(reasonNotAllowed, "spec.trust: to allow the CA %.100q, the operator must add %s to `trust` in the limits of this namespace",
-			ca.Subject, fingerprint(ca))
+		return refuse(
+			reasonNotAllowed,
+			"spec.trust: to allow the CA %.100q, the operator must add %s to `trust` in the limits of this namespace",
+			ca.Subject,
+			fingerprint(ca),
+		)
 	}
+
 	claims := p.record.active()
 	for _, c := range claims {
-		if slices.ContainsFunc(p.state.Keyspaces[c.Keyspace].Trust, func(t *x509.Certificate) bool { return certauth.IDOf(t) == certauth.IDOf(ca) }) {
+		if slices.ContainsFunc(p.state.Keyspaces[c.Keyspace].Trust, func(t *x509.Certificate) bool {
+			return certauth.IDOf(t) == certauth.IDOf(ca)
+		}) {
 			return nil
 		}
 	}
-	plan, err := ops.PlanTrust.Call(ctx, p.observed.client, ops.TrustRequest{Keyspace: claims[0].Keyspace, Authority: ca.Raw})
-	if err == nil && len(plan.Warnings) > 0 { // the warnings name other tenants, so they are not passed on
-		return refuse(reasonNotAllowed, "spec.trust: the clients of %.100q belong to another keyspace: the operator can share or move them with "+
-			"`flotilla keyspace trust %s`", ca.Subject, claims[0].Keyspace)
+
+	plan, err := ops.PlanTrust.Call(ctx, p.observed.client, ops.TrustRequest{
+		Keyspace:  claims[0].Keyspace,
+		Authority: ca.Raw,
+	})
+	// the warnings name other tenants, so they are not passed on
+	if err == nil && len(plan.Warnings) > 0 {
+		return refuse(
+			reasonNotAllowed,
+			"spec.trust: the clients of %.100q belong to another keyspace: the operator can share or move them with "+
+				"`flotilla keyspace trust %s`",
+			ca.Subject,
+			claims[0].Keyspace,
+		)
 	}
 	return err
 }
 
 // changeTrust makes a keyspace trust the wanted CAs, and distrust those others that are obsolete. It names each CA, because a complete
 // list could bring back one that the operator has just distrusted.
-func (p *reconciliation) changeTrust(ctx context.Context, c *claim, obsolete func(*x509.Certificate) bool, wanted ...*x509.Certificate) error {
+func (p *reconciliation) changeTrust(
+	ctx context.Context,
+	c *claim,
+	obsolete func(*x509.Certificate) bool,
+	wanted ...*x509.Certificate,
+) error {
 	trusted := p.state.Keyspaces[c.Keyspace].Trust
-	add := slices.DeleteFunc(slices.Clone(wanted), func(ca *x509.Certificate) bool { return slices.ContainsFunc(trusted, ca.Equal) })
+	add := slices.DeleteFunc(slices.Clone(wanted), func(ca *x509.Certificate) bool {
+		return slices.ContainsFunc(trusted, ca.Equal)
+	})
 	var remove [][sha256.Size]byte
 	for _, ca := range trusted {
 		if obsolete(ca) && !slices.ContainsFunc(wanted, ca.Equal) {
 			remove = append(remove, sha256.Sum256(ca.Raw))
 		}
 	}
+
 	// Adding comes first, so that the clients of a renewed CA stay connected. If a limit refuses it, the removal must still happen.
 	var addErr error
 	if len(add) > 0 {

@@ -35,6 +35,7 @@ func TestSchemaHasTheFieldsOfTheTypes(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	root := crd.Spec.Versions[0].Schema.OpenAPIV3Schema
 	compare(t, "spec", reflect.TypeFor[Spec](), root.Properties["spec"])
 	compare(t, "status", reflect.TypeFor[Status](), root.Properties["status"])
@@ -51,6 +52,7 @@ func compare(t *testing.T, path string, goType reflect.Type, schema property) {
 	if goType.Kind() != reflect.Struct {
 		return
 	}
+
 	var names []string
 	for _, field := range reflect.VisibleFields(goType) {
 		if name, _, _ := strings.Cut(field.Tag.Get("json"), ","); name != "" {
@@ -58,6 +60,7 @@ func compare(t *testing.T, path string, goType reflect.Type, schema property) {
 			compare(t, path+"."+name, field.Type, schema.Properties[name])
 		}
 	}
+
 	slices.Sort(names)
 	if inSchema := slices.Sorted(maps.Keys(schema.Properties)); !slices.Equal(names, inSchema) {
 		t.Errorf("%s: the type has %q, and the schema has %q", path, names, inSchema)
@@ -66,7 +69,10 @@ func compare(t *testing.T, path string, goType reflect.Type, schema property) {
 
 func TestSettingsNeedNoQuotes(t *testing.T) {
 	var spec Spec
-	sent, err := yaml.YAMLToJSON([]byte("settings: {compaction: off, audit-writes: on, replication: 5, leader-zones: a}")) // as kubectl does
+	// as kubectl does
+	sent, err := yaml.YAMLToJSON(
+		[]byte("settings: {compaction: off, audit-writes: on, replication: 5, leader-zones: a}"),
+	)
 	if err == nil {
 		err = json.Unmarshal(sent, &spec)
 	}

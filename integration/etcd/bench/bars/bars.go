@@ -42,10 +42,17 @@ func SVG(caption string, panels []Panel) []byte {
 		}
 		top += (lines + 1) * lineHeight
 	}
-	return fmt.Appendf(nil, `<svg xmlns="http://www.w3.org/2000/svg" width="%d" height="%d" font-family="sans-serif" font-size="12">
+
+	return fmt.Appendf(
+		nil,
+		`<svg xmlns="http://www.w3.org/2000/svg" width="%d" height="%d" font-family="sans-serif" font-size="12">
 <rect width="100%%" height="100%%" fill="white"/>
 %s</svg>
-`, 2*panelWidth+margin, top, body)
+`,
+		2*panelWidth+margin,
+		top,
+		body,
+	)
 }
 
 func (p Panel) lines() int {
@@ -61,10 +68,12 @@ func (p Panel) append(dst []byte, x, y int) []byte {
 		y += lineHeight
 		dst = appendText(dst, x, y, "normal", p.Note)
 	}
+
 	best := 0.0
 	for _, bar := range p.Bars {
 		best = max(best, bar.Value)
 	}
+
 	for _, bar := range p.Bars {
 		y += lineHeight
 		width, colour := int(barWidth*bar.Value/best), "#a8b0b8"
@@ -72,14 +81,28 @@ func (p Panel) append(dst []byte, x, y int) []byte {
 			colour = "#1668b8"
 		}
 		dst = appendText(dst, x, y, "normal", bar.Label)
-		dst = fmt.Appendf(dst, `<rect x="%d" y="%d" width="%d" height="13" fill="%s"/>`+"\n", x+labelWidth, y-11, width, colour)
+		dst = fmt.Appendf(
+			dst,
+			`<rect x="%d" y="%d" width="%d" height="13" fill="%s"/>`+"\n",
+			x+labelWidth,
+			y-11,
+			width,
+			colour,
+		)
 		dst = appendText(dst, x+labelWidth+width+5, y, "normal", bar.Text)
 	}
 	return dst
 }
 
 func appendText(dst []byte, x, y int, weight, text string) []byte {
-	return fmt.Appendf(dst, `<text x="%d" y="%d" font-weight="%s">%s</text>`+"\n", x, y, weight, html.EscapeString(text))
+	return fmt.Appendf(
+		dst,
+		`<text x="%d" y="%d" font-weight="%s">%s</text>`+"\n",
+		x,
+		y,
+		weight,
+		html.EscapeString(text),
+	)
 }
 
 // Number returns n with three significant digits, or as a whole number if that is longer.

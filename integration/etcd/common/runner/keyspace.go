@@ -46,6 +46,7 @@ func (k *keyspace) Client(options ...config.ClientOption) (interfaces.Client, er
 			cfg.TLS = &tls.Config{RootCAs: k.owner.RootCAs, ServerName: k.owner.ServerName}
 		}
 	}
+
 	c, err := clientv3.New(cfg)
 	if err != nil {
 		return nil, err
@@ -72,6 +73,7 @@ func (k *keyspace) WaitLeader(t testing.TB) (leader int) {
 				leader = i
 			}
 		}
+
 		if leader < 0 || slices.Min(named) != slices.Max(named) {
 			return fmt.Errorf("the running members name the leaders %x", named)
 		}
@@ -85,7 +87,9 @@ func (*keyspace) Close() error { return nil }
 
 // startStoppedNodes restarts the nodes that the test stopped, for the next test.
 func (k *keyspace) startStoppedNodes() {
-	stopped := slices.DeleteFunc(slices.Clone(k.members), func(m *member) bool { return !m.stopped })
+	stopped := slices.DeleteFunc(slices.Clone(k.members), func(m *member) bool {
+		return !m.stopped
+	})
 	if len(stopped) == 0 {
 		return
 	}

@@ -63,17 +63,28 @@ func (r *Runner) start(dir string) (err error) {
 	defer cancel()
 	o := rig.Options{Server: rig.Flotilla, Nodes: Nodes, Plaintext: true}
 	if r.closed {
-		o = rig.Options{Server: rig.Flotilla, Nodes: Nodes, Secure: true, Flags: []string{"--etcd-passwords"}}
+		o = rig.Options{
+			Server: rig.Flotilla,
+			Nodes:  Nodes,
+			Secure: true,
+			Flags:  []string{"--etcd-passwords"},
+		}
 	}
+
 	r.cluster, err = rig.Start(ctx, dir, o)
 	if err != nil {
 		return err
 	}
+
 	source, err := pki.OpenClient(r.cluster.AdminCertificate(), clusterName)
 	if err != nil {
 		return err
 	}
-	r.admin, err = client.Dial(ctx, client.Config{Endpoints: r.cluster.Peers(), TLS: source.DialNode(pki.ClientProtocol, wire.NoNode)})
+
+	r.admin, err = client.Dial(ctx, client.Config{
+		Endpoints: r.cluster.Peers(),
+		TLS:       source.DialNode(pki.ClientProtocol, wire.NoNode),
+	})
 	return err
 }
 
@@ -88,6 +99,7 @@ func (r *Runner) prepareNext(t testing.TB) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), rig.Timeout)
 	defer cancel()
+
 	r.keyspaces++
 	k := &keyspace{runner: r, name: fmt.Sprint("test-", r.keyspaces)}
 	_, err := r.admin.CreateKeyspace(ctx, k.name)
@@ -97,6 +109,7 @@ func (r *Runner) prepareNext(t testing.TB) {
 	} else {
 		must(t, r.admin.SetKeyspaceOpen(ctx, k.name, true))
 	}
+
 	for _, node := range r.cluster.Members {
 		c, err := clientv3.New(rig.Config(k.owner, k.name, node.Addr))
 		must(t, err)
@@ -134,7 +147,9 @@ func (r *Runner) NewCluster(ctx context.Context, t testing.TB, options ...config
 func (r *Runner) issueCertificate(t testing.TB, keyspace string) *tls.Config {
 	ca, err := pki.LoadCA(filepath.Join(r.cluster.Dir, "ca"))
 	must(t, err)
-	bundle, err := ca.IssueClientWithRights(clusterName, pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: keyspace}, time.Hour)
+	bundle, err := ca.IssueClientWithRights(
+		clusterName, pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: keyspace}, time.Hour,
+	)
 	must(t, err)
 	dir := filepath.Join(r.cluster.Dir, "tls-"+keyspace)
 	must(t, bundle.WriteDir(dir))

@@ -33,7 +33,8 @@ func (a *Alarm) Set(due time.Time) {
 	const margin = 10 * time.Microsecond // the timer must be due when the runtime wakes
 	if wait := time.Until(due); wait > 0 && !due.Equal(a.due) {
 		a.due = due
-		_ = unix.TimerfdSettime(a.fd, 0, &unix.ItimerSpec{Value: unix.NsecToTimespec(int64(wait + margin))}, nil) // at worst the timer is late
+		// at worst the timer is late
+		_ = unix.TimerfdSettime(a.fd, 0, &unix.ItimerSpec{Value: unix.NsecToTimespec(int64(wait + margin))}, nil)
 	}
 }
 

@@ -95,6 +95,7 @@ func (d *detour) run() error {
 		return err
 	}
 	defer punctual.Close()
+
 	buffer := make([]byte, 1<<16)
 	for {
 		next := d.release(time.Now())
@@ -150,6 +151,7 @@ func (d *detour) receive(packet []byte, now time.Time) {
 		}
 		return
 	}
+
 	d.delayed.Add(1)
 	held := heldPacket{due: now.Add(delay), bytes: bytes.Clone(packet)}
 	at := sort.Search(len(d.held), func(i int) bool { return d.held[i].due.After(held.due) })

@@ -49,7 +49,8 @@ func (f Fault) Validate() error {
 		errs = append(errs, fmt.Errorf("loss %v and duplicates %v must be shares from 0 to 1", f.Loss, f.Duplicate))
 	}
 	if min(f.Delay, f.Jitter, f.Flap) < 0 {
-		errs = append(errs, fmt.Errorf("delay %v, jitter %v and flap %v must not be negative", f.Delay, f.Jitter, f.Flap))
+		errs = append(errs, fmt.Errorf("delay %v, jitter %v and flap %v must not be negative",
+			f.Delay, f.Jitter, f.Flap))
 	}
 	if f.MTU < 0 {
 		errs = append(errs, fmt.Errorf("MTU %d must not be negative", f.MTU))

@@ -65,6 +65,7 @@ func Isolate() Isolation {
 	case os.Geteuid() != 0:
 		return Isolation{why: errors.New("namespaces need root")}
 	}
+
 	code, err := runKeeper()
 	if err != nil {
 		return Isolation{why: fmt.Errorf("make namespaces, which needs CAP_SYS_ADMIN: %w", err)}
@@ -87,13 +88,18 @@ func runKeeper() (code int, err error) {
 	}
 	defer theirs.Close()
 	defer ours.Close()
+
 	keeper := reexec("keeper")
 	keeper.ExtraFiles = []*os.File{theirs}
 	// Without a process group of its own, the worker would get a terminal's Ctrl-C three times, and the nodes would get it too.
-	keeper.SysProcAttr = &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWNET | unix.CLONE_NEWNS | unix.CLONE_NEWPID, Setpgid: true}
+	keeper.SysProcAttr = &syscall.SysProcAttr{
+		Cloneflags: unix.CLONE_NEWNET | unix.CLONE_NEWNS | unix.CLONE_NEWPID,
+		Setpgid:    true,
+	}
 	if err := startWithSignals(keeper); err != nil {
 		return 0, err
 	}
+
 	_ = keeper.Wait()
 	if keeper.ProcessState == nil {
 		return exitBroken, nil
@@ -111,16 +117,19 @@ func keeperMain() (code int, err error) {
 	if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""); err != nil {
 		return 0, fmt.Errorf("make the mounts private: %w", err)
 	}
+
 	if err := unix.Mount("proc", "/proc", "proc", unix.MS_NOSUID|unix.MS_NODEV|unix.MS_NOEXEC, ""); err != nil {
 		return 0, fmt.Errorf("mount /proc: %w", err)
 	}
 	if err := raiseLoopback(); err != nil {
 		return 0, fmt.Errorf("bring up the loopback device: %w", err)
 	}
+
 	worker := reexec("worker")
 	if err := startWithSignals(worker); err != nil {
 		return 0, err
 	}
+
 	for {
 		var status syscall.WaitStatus
 		pid, err := syscall.Wait4(-1, &status, 0, nil)

@@ -40,6 +40,7 @@ func guest(dir string) {
 		fmt.Println(n.LeftOut())
 		os.Exit(0)
 	}
+
 	n, err := New(isolation, 1)
 	check(err)
 	node, err := n.Add(1)
@@ -78,6 +79,7 @@ func TestNothingOutlivesAnIsolatedProgram(t *testing.T) {
 			out, in, err := os.Pipe()
 			must(t, err)
 			defer out.Close()
+
 			cmd := exec.CommandContext(t.Context(), "/proc/self/exe")
 			cmd.Env = append(os.Environ(), guestVariable+"="+dir)
 			cmd.Stdout = in
@@ -100,6 +102,7 @@ func TestNothingOutlivesAnIsolatedProgram(t *testing.T) {
 			if _, err := io.Copy(io.Discard, out); err != nil {
 				t.Fatalf("a process inside still holds the pipe: %v", err)
 			}
+
 			_ = cmd.Wait()
 			if cmd.ProcessState.ExitCode() != want {
 				t.Errorf("ended with %v, want the code %d", cmd.ProcessState, want)

@@ -75,7 +75,10 @@ func prepare(isolation Isolation) (*os.File, error) {
 func becomeRouter() error {
 	// These settings belong to the namespace. The check of the reverse path would drop all that comes back from the detour.
 	for name, value := range map[string]string{
-		"ip_forward": "1", "conf/all/rp_filter": "0", "conf/default/rp_filter": "0", "conf/" + deviceName + "/rp_filter": "0",
+		"ip_forward":                        "1",
+		"conf/all/rp_filter":                "0",
+		"conf/default/rp_filter":            "0",
+		"conf/" + deviceName + "/rp_filter": "0",
 	} {
 		if err := os.WriteFile("/proc/sys/net/ipv4/"+name, []byte(value), 0); err != nil {
 			return err
@@ -100,6 +103,7 @@ func (n *Network) Add(id int) (*Node, error) {
 	if n.mu.closed {
 		return nil, fmt.Errorf("add node %d: %w", id, os.ErrClosed)
 	}
+
 	if node := n.mu.nodes[id]; node != nil {
 		return node, nil
 	}
@@ -122,15 +126,21 @@ func connect(node *Node, wire string) (err error) {
 	if err != nil {
 		return err
 	}
+
 	err = ip(
-		fmt.Sprintf("link add %s type veth peer name eth0 netns /proc/%d/fd/%d", wire, os.Getpid(), node.namespace.Fd()),
+		fmt.Sprintf("link add %s type veth peer name eth0 netns /proc/%d/fd/%d",
+			wire, os.Getpid(), node.namespace.Fd()),
 		fmt.Sprintf("address add %s peer %s dev %s", routerAddr, node.addr, wire),
 		fmt.Sprintf("link set %s up", wire),
 	)
 	if err == nil {
 		err = node.Do(func() error {
-			return ip("link set lo up", fmt.Sprintf("address add %s peer %s dev eth0", node.addr, routerAddr), "link set eth0 up",
-				fmt.Sprintf("route add %s via %s", nodeRange, routerAddr))
+			return ip(
+				"link set lo up",
+				fmt.Sprintf("address add %s peer %s dev eth0", node.addr, routerAddr),
+				"link set eth0 up",
+				fmt.Sprintf("route add %s via %s", nodeRange, routerAddr),
+			)
 		})
 	}
 	if err != nil {
@@ -148,6 +158,7 @@ func (n *Network) Inject(fault Fault, links []Link) (heal func() error, err erro
 	if n.detour == nil {
 		return nil, fmt.Errorf("%w: %s", ErrNoFaults, n.leftOut)
 	}
+
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	added := newInjection(fault, links)
@@ -156,13 +167,16 @@ func (n *Network) Inject(fault Fault, links []Link) (heal func() error, err erro
 			return nil, fmt.Errorf("inject a fault: there is no link from node %d to node %d", link.From, link.To)
 		}
 	}
+
 	if err := n.enforce(append(slices.Clone(n.mu.injections), added)); err != nil {
 		return nil, fmt.Errorf("inject a fault: %w", err)
 	}
 	return func() error {
 		n.mu.Lock()
 		defer n.mu.Unlock()
-		return n.enforce(slices.DeleteFunc(slices.Clone(n.mu.injections), func(i *injection) bool { return i == added }))
+		return n.enforce(slices.DeleteFunc(slices.Clone(n.mu.injections), func(i *injection) bool {
+			return i == added
+		}))
 	}, nil
 }
 
@@ -188,6 +202,7 @@ func (n *Network) enforce(injections []*injection) error {
 			wanted[link] = true
 		}
 	}
+
 	for link := range n.mu.diverted {
 		if !wanted[link] {
 			commands = append(commands, "rule delete "+n.rule(link))
@@ -214,7 +229,12 @@ func (n *Network) Counts() Counts {
 		return Counts{}
 	}
 	d := n.detour
-	return Counts{Seen: d.seen.Load(), Dropped: d.dropped.Load(), Delayed: d.delayed.Load(), Duplicated: d.duplicated.Load()}
+	return Counts{
+		Seen:       d.seen.Load(),
+		Dropped:    d.dropped.Load(),
+		Delayed:    d.delayed.Load(),
+		Duplicated: d.duplicated.Load(),
+	}
 }
 
 // Close takes the network apart. It ends no process.

@@ -22,7 +22,8 @@ import (
 
 const (
 	timeout = 30 * time.Second // for what must happen
-	clients = 0                // stands for the router's namespace where a node's number is expected
+	// stands for the router's namespace where a node's number is expected
+	clients = 0
 )
 
 var all = []int{1, 2, 3}
@@ -83,6 +84,7 @@ func (b bench) send(from, to, count, size int) []arrival {
 		return err
 	}))
 	defer in.Close()
+
 	must(b.t, in.SetReadBuffer(4<<20))
 	must(b.t, b.node(from).Do(func() (err error) {
 		out, err = net.DialUDP("udp4", nil, in.LocalAddr().(*net.UDPAddr))
@@ -99,6 +101,7 @@ func (b bench) send(from, to, count, size int) []arrival {
 		_, err := out.Write(packet)
 		must(b.t, err)
 	}
+
 	// Each datagram arrives or is counted as dropped, so the test need not guess how long to wait.
 	var arrivals []arrival
 	for {
@@ -117,6 +120,7 @@ func (b bench) send(from, to, count, size int) []arrival {
 				from, to, len(arrivals), count, before, c)
 		}
 	}
+
 	must(b.t, out.SetReadDeadline(time.Now().Add(time.Millisecond)))
 	if _, err := out.Read(packet); !errors.Is(err, os.ErrDeadlineExceeded) {
 		b.t.Errorf("the sender was told %v", err)
@@ -148,7 +152,8 @@ func (b bench) wantHealthy() {
 	b.t.Helper()
 	before := b.Counts()
 	if got := len(b.send(1, 2, 50, 1500)); got != 50 || b.Counts() != before {
-		b.t.Errorf("%d of 50 datagrams arrived on a healthy link; the counts went from %+v to %+v", got, before, b.Counts())
+		b.t.Errorf("%d of 50 datagrams arrived on a healthy link; the counts went from %+v to %+v",
+			got, before, b.Counts())
 	}
 }
 
@@ -242,7 +247,9 @@ func TestDelayKeepsOrderAndJitterDoesNot(t *testing.T) {
 		b.send(1, 2, 1, 100) // while ARP is under way, the kernel may reorder
 		heal := b.inject(Fault{Delay: delay, Jitter: jitter}, []Link{{1, 2}})
 		got := b.send(1, 2, 50, 100)
-		if len(got) != 50 || inOrder(got) != (jitter == 0) || slices.ContainsFunc(got, func(a arrival) bool { return a.after < delay }) {
+		if len(got) != 50 ||
+			inOrder(got) != (jitter == 0) ||
+			slices.ContainsFunc(got, func(a arrival) bool { return a.after < delay }) {
 			t.Errorf("with a delay of %v and jitter of %v arrived %v", delay, jitter, got)
 		}
 		heal()
@@ -378,6 +385,7 @@ func BenchmarkRoundTrip(b *testing.B) {
 			case "detour":
 				n.inject(Fault{}, Between(all, all))
 			}
+
 			out, in := n.stream(1, to)
 			message := make([]byte, 1000)
 			for b.Loop() {

@@ -75,13 +75,17 @@ func installFilter() (*os.File, error) {
 	if err := unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0); err != nil {
 		return nil, err
 	}
+
 	// A signal must not restart the delay. And some kernels slow down a process that has a filter, unless it has SPEC_ALLOW.
 	const flags = unix.SECCOMP_FILTER_FLAG_NEW_LISTENER | unix.SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV | unix.SECCOMP_FILTER_FLAG_SPEC_ALLOW
 	program := unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}
-	fd, _, errno := unix.Syscall(unix.SYS_SECCOMP, unix.SECCOMP_SET_MODE_FILTER, flags, uintptr(unsafe.Pointer(&program)))
+	fd, _, errno := unix.Syscall(
+		unix.SYS_SECCOMP, unix.SECCOMP_SET_MODE_FILTER, flags, uintptr(unsafe.Pointer(&program)),
+	)
 	if errno != 0 {
 		return nil, errno
 	}
+
 	if err := unix.SetNonblock(int(fd), true); err != nil {
 		return nil, errors.Join(err, unix.Close(int(fd)))
 	}
@@ -121,8 +125,11 @@ func (h *delayer) release() {
 		time.Sleep(time.Until(s.due))
 		_ = h.raw.Control(func(fd uintptr) {
 			r := response{id: s.id, flags: unix.SECCOMP_USER_NOTIF_FLAG_CONTINUE}
-			for errno := unix.EINTR; errno == unix.EINTR; { // any other error means that the caller was killed
-				_, _, errno = unix.Syscall(unix.SYS_IOCTL, fd, unix.SECCOMP_IOCTL_NOTIF_SEND, uintptr(unsafe.Pointer(&r)))
+			// any other error means that the caller was killed
+			for errno := unix.EINTR; errno == unix.EINTR; {
+				_, _, errno = unix.Syscall(
+					unix.SYS_IOCTL, fd, unix.SECCOMP_IOCTL_NOTIF_SEND, uintptr(unsafe.Pointer(&r)),
+				)
 			}
 		})
 	}

@@ -63,11 +63,17 @@ func (p *Parent) count(call string) error {
 	if err != nil {
 		return err
 	}
+
 	id, err := strconv.ParseUint(strings.TrimSpace(string(text)), 10, 64)
 	if err != nil {
 		return err
 	}
-	event := unix.PerfEventAttr{Type: unix.PERF_TYPE_TRACEPOINT, Config: id, Bits: unix.PerfBitInherit}
+
+	event := unix.PerfEventAttr{
+		Type:   unix.PERF_TYPE_TRACEPOINT,
+		Config: id,
+		Bits:   unix.PerfBitInherit,
+	}
 	fd, err := unix.PerfEventOpen(&event, 0, -1, -1, unix.PERF_FLAG_FD_CLOEXEC)
 	if err == nil {
 		p.counters = append(p.counters, os.NewFile(uintptr(fd), call))
@@ -99,6 +105,7 @@ func (p *Parent) Probe(dir string) (time.Duration, error) {
 	if err != nil {
 		return 0, err
 	}
+
 	took := make([]time.Duration, probes)
 	page := make([]byte, 4096)
 	err = p.Do(func() error {

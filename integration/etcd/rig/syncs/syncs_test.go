@@ -14,7 +14,9 @@ import (
 // needKernel skips the test if err comes from missing rights or a missing feature of the kernel. Other errors fail it.
 func needKernel(t *testing.T, err error) {
 	t.Helper()
-	for _, lack := range []error{fs.ErrPermission, fs.ErrNotExist, errors.ErrUnsupported, syscall.EINVAL, syscall.ENODEV} {
+	for _, lack := range []error{
+		fs.ErrPermission, fs.ErrNotExist, errors.ErrUnsupported, syscall.EINVAL, syscall.ENODEV,
+	} {
 		testenv.Require(t, !errors.Is(err, lack), "root, tracepoints and the seccomp of Linux 5.19: %v", err)
 	}
 	if err != nil {
@@ -27,6 +29,7 @@ func TestSyncsOfChildrenAreDelayedAndCounted(t *testing.T) {
 	p, err := NewParent(delay)
 	needKernel(t, err)
 	defer p.Close()
+
 	dir := t.TempDir()
 	for _, args := range [][]string{{dir}, {"--data", dir}} {
 		began := time.Now()
@@ -37,6 +40,7 @@ func TestSyncsOfChildrenAreDelayedAndCounted(t *testing.T) {
 			t.Errorf("sync %v took %v, want at least %v", args, took, delay)
 		}
 	}
+
 	if err := exec.Command("sync", dir).Run(); err != nil { // not a child of p
 		t.Fatal(err)
 	}

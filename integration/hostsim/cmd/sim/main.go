@@ -41,6 +41,7 @@ func main() {
 		flag.Usage()
 		os.Exit(2)
 	}
+
 	out := bufio.NewWriterSize(os.Stdout, 1<<16)
 	ok := o.run(out)
 	if err := out.Flush(); err != nil || !ok {
@@ -86,6 +87,7 @@ func failureReport(out *bufio.Writer, r hostsim.Result) bool {
 	if r.Err == nil {
 		return true
 	}
-	fmt.Fprintf(out, "FAIL seed %d: %v\nreplay: go run ./integration/hostsim/cmd/sim -seed %d -v\n", r.Seed, r.Err, r.Seed)
+	fmt.Fprintf(out, "FAIL seed %d: %v\nreplay: go run ./integration/hostsim/cmd/sim -seed %d -v\n",
+		r.Seed, r.Err, r.Seed)
 	return false
 }

@@ -71,9 +71,12 @@ func (o *options) runs(ctx context.Context) <-chan hostsim.Result {
 			}
 		})
 	}
+
 	go func() {
 		limit := time.Now().Add(time.Duration(o.minutes * float64(time.Minute)))
-		for seed := o.first; seed < o.first+o.seeds && ctx.Err() == nil && (o.minutes == 0 || time.Now().Before(limit)); seed++ {
+		for seed := o.first; seed < o.first+o.seeds &&
+			ctx.Err() == nil &&
+			(o.minutes == 0 || time.Now().Before(limit)); seed++ {
 			seeds <- seed
 		}
 		close(seeds)
@@ -86,8 +89,10 @@ func (o *options) runs(ctx context.Context) <-chan hostsim.Result {
 // progress prints how far a search is, and how fast.
 func (o *options) progress(out *bufio.Writer, f *searchResult, began time.Time) {
 	real := time.Since(began)
-	fmt.Fprintf(out, "%d of %d seeds, %.1f simulated hours in %v: %.1f hours a minute, %.0f x real time; hash %016x\n", f.ran, o.seeds, f.sum.Simulated.Hours(),
-		real.Round(time.Second), f.sum.Simulated.Hours()/real.Minutes(), f.sum.Simulated.Seconds()/real.Seconds(), f.all)
+	fmt.Fprintf(out, "%d of %d seeds, %.1f simulated hours in %v: %.1f hours a minute, %.0f x real time; hash %016x\n",
+		f.ran, o.seeds, f.sum.Simulated.Hours(),
+		real.Round(time.Second), f.sum.Simulated.Hours()/real.Minutes(),
+		f.sum.Simulated.Seconds()/real.Seconds(), f.all)
 	_ = out.Flush()
 }
 

@@ -26,11 +26,13 @@ func start(_ context.Context, dir string, _ int) (system.Cluster, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var c cluster
 	var members []string
 	for i := range c {
 		members = append(members, strconv.Itoa(i)+"="+urls[i].String())
 	}
+
 	for i := range c {
 		cfg := embed.NewConfig()
 		cfg.Name, cfg.InitialCluster, cfg.LogLevel = strconv.Itoa(i), strings.Join(members, ","), "fatal"
@@ -72,7 +74,10 @@ func (c *cluster) Leaders() []int {
 }
 
 func (c *cluster) Write(ctx context.Context, node, _ int, command []byte) error {
-	_, err := c[node].Put(ctx, &etcdserverpb.PutRequest{Key: command[:system.KeyBytes], Value: command[system.KeyBytes:]})
+	_, err := c[node].Put(ctx, &etcdserverpb.PutRequest{
+		Key:   command[:system.KeyBytes],
+		Value: command[system.KeyBytes:],
+	})
 	return err
 }
 

@@ -75,6 +75,7 @@ func (v variant) startNode(n *node, id raft.ServerID, dir string) error {
 	if err := errors.Join(diskErr, logErr, snapshotsErr, err); err != nil {
 		return err
 	}
+
 	cfg := raft.DefaultConfig()
 	cfg.LocalID, cfg.LogLevel = id, "off"
 	if v.tuned {

@@ -30,6 +30,7 @@ func start(ctx context.Context, dir string, groups int) (system.Cluster, error) 
 	if err != nil {
 		return nil, err
 	}
+
 	addrs := map[flotilla.NodeID]string{}
 	var configs []flotilla.Config
 	for id := flotilla.NodeID(1); id <= system.Nodes; id++ {
@@ -39,10 +40,15 @@ func start(ctx context.Context, dir string, groups int) (system.Cluster, error) 
 		}
 		addrs[id] = conn.LocalAddr().String()
 		configs = append(configs, flotilla.Config{
-			Dir: filepath.Join(dir, id.String()), NodeID: id, Conn: conn, InitialCluster: addrs, Groups: groups,
-			NewMachine: func(flotilla.GroupID) flotilla.StateMachine { return &machine{} },
+			Dir:            filepath.Join(dir, id.String()),
+			NodeID:         id,
+			Conn:           conn,
+			InitialCluster: addrs,
+			Groups:         groups,
+			NewMachine:     func(flotilla.GroupID) flotilla.StateMachine { return &machine{} },
 		})
 	}
+
 	c := &cluster{groups: groups}
 	var opening errgroup.Group
 	for n, cfg := range configs {
@@ -121,7 +127,9 @@ func (m *machine) Apply(batch []flotilla.Command) ([][]byte, error) {
 
 func (m *machine) Query(key []byte) ([]byte, error) { return m.Get(key), nil }
 
-func (m *machine) Freeze() (flotilla.Frozen, error) { return frozen{bytes.NewReader(m.Save())}, nil }
+func (m *machine) Freeze() (flotilla.Frozen, error) {
+	return frozen{bytes.NewReader(m.Save())}, nil
+}
 
 func (m *machine) Restore(_ flotilla.Index, state io.Reader) error { return m.Load(state) }
 

@@ -38,7 +38,8 @@ type Running map[wire.NodeID]bool
 func RunningIn(st *protocol.Status) Running {
 	running := Running{}
 	for _, n := range st.Nodes {
-		running[n.ID] = n.Reached || st.Verdict == "" && n.State != "down" && n.State != "listed" && n.State != "removed"
+		running[n.ID] = n.Reached ||
+			st.Verdict == "" && n.State != "down" && n.State != "listed" && n.State != "removed"
 	}
 	return running
 }

@@ -59,11 +59,14 @@ func Simulate(t testing.TB) *Server {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() { minio.DefaultTransport = usual })
 	minio.DefaultTransport = func(secure bool) (*http.Transport, error) {
 		transport, err := usual(secure)
 		if err == nil {
-			transport.DialContext = func(ctx context.Context, _, addr string) (net.Conn, error) { return network.Dial(ctx, addr) }
+			transport.DialContext = func(ctx context.Context, _, addr string) (net.Conn, error) {
+				return network.Dial(ctx, addr)
+			}
 		}
 		return transport, err
 	}
@@ -77,10 +80,16 @@ func serve(t testing.TB, l net.Listener) *Server {
 	if err := backend.CreateBucket(Bucket); err != nil {
 		t.Fatal(err)
 	}
-	err := os.WriteFile(file, []byte("[default]\naws_access_key_id = "+ID+"\naws_secret_access_key = "+Secret+"\n"), 0o600)
+
+	err := os.WriteFile(
+		file,
+		[]byte("[default]\naws_access_key_id = "+ID+"\naws_secret_access_key = "+Secret+"\n"),
+		0o600,
+	)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	s, healthy := new(Server), gofakes3.New(backend).Server()
 	handler := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if fault := s.fault.Load(); fault != nil && *fault != nil {
@@ -96,7 +105,12 @@ func serve(t testing.TB, l net.Listener) *Server {
 		server.CloseClientConnections() // it ends the requests that hang
 		server.Close()
 	})
-	s.Location = bucket.Location{URL: "s3://" + Bucket + "/prefix", Endpoint: server.URL, Region: "us-east-1", Credentials: file}
+	s.Location = bucket.Location{
+		URL:         "s3://" + Bucket + "/prefix",
+		Endpoint:    server.URL,
+		Region:      "us-east-1",
+		Credentials: file,
+	}
 	return s
 }
 
@@ -118,7 +132,8 @@ func Refuse(status int, code string) Fault {
 // Answer answers with a body.
 func Answer(status int, body string) Fault {
 	return func(w http.ResponseWriter, r *http.Request, _ http.Handler) {
-		_, _ = io.Copy(io.Discard, r.Body) // otherwise the client may see a broken connection instead
+		// otherwise the client may see a broken connection instead
+		_, _ = io.Copy(io.Discard, r.Body)
 		w.WriteHeader(status)
 		_, _ = io.WriteString(w, body)
 	}

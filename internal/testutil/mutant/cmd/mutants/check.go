@@ -55,7 +55,12 @@ func killer(s string) (check, error) {
 
 // wholePackage runs all tests of a package.
 func wholePackage(pkg string) check {
-	return check{name: pkg, source: pkg + ".test", args: []string{"-test.short"}, passed: regexp.MustCompile(`(?m)^PASS$`)}
+	return check{
+		name:   pkg,
+		source: pkg + ".test",
+		args:   []string{"-test.short"},
+		passed: regexp.MustCompile(`(?m)^PASS$`),
+	}
 }
 
 // broad returns the check of a general search, which knows nothing of single faults, with the budget that each gets to find one.
@@ -63,11 +68,28 @@ func broad(p mutant.Proof) check {
 	const sim = "integration/hostsim/cmd/sim"
 	switch p {
 	case mutant.ByTranscripts:
-		return check{name: "transcripts", source: "raft.test", args: []string{"-test.run", "^TestTranscripts$"}, passed: regexp.MustCompile(`(?m)^PASS$`)}
+		return check{
+			name:   "transcripts",
+			source: "raft.test",
+			args:   []string{"-test.run", "^TestTranscripts$"},
+			passed: regexp.MustCompile(`(?m)^PASS$`),
+		}
 	case mutant.ByComparison:
-		return check{name: "comparison", source: "raft/rafttest/diff", args: []string{"-schedules", "2000", "-seed", "1"}, passed: regexp.MustCompile(`2000 schedules`), broad: true}
+		return check{
+			name:   "comparison",
+			source: "raft/rafttest/diff",
+			args:   []string{"-schedules", "2000", "-seed", "1"},
+			passed: regexp.MustCompile(`2000 schedules`),
+			broad:  true,
+		}
 	default:
-		return check{name: "hosts", source: sim, args: []string{"-seeds", "40"}, passed: regexp.MustCompile(`40 of 40 seeds`), broad: true}
+		return check{
+			name:   "hosts",
+			source: sim,
+			args:   []string{"-seeds", "40"},
+			passed: regexp.MustCompile(`40 of 40 seeds`),
+			broad:  true,
+		}
 	}
 }
 
@@ -88,12 +110,14 @@ func (rn *runner) run(c check, n mutant.Name) (outcome, error) {
 		return outcome{}, err
 	}
 	defer os.RemoveAll(dir)
+
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, rn.binary(c.source), c.args...)
 	if c.broad { // a mutant may make a core use all memory
 		cmd = exec.CommandContext(ctx, "sh", append([]string{"-c", memory, rn.binary(c.source)}, c.args...)...)
 	}
+
 	cmd.Dir = rn.directory(c.source)
 	cmd.Env = append(os.Environ(), active.Variable+"="+string(n), "TMPDIR="+dir)
 	var out bytes.Buffer

@@ -46,12 +46,14 @@ func run(names []string, o options) error {
 		}
 		return nil
 	}
+
 	began := time.Now()
 	rn, err := newRunner(o.jobs)
 	if err != nil {
 		return err
 	}
 	defer rn.close()
+
 	rows, err := rn.try(chosen, o.quick)
 	if err != nil {
 		return err

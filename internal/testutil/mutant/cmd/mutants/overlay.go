@@ -15,6 +15,7 @@ func (rn *runner) writeOverlay() (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	replace := map[string]string{}
 	for file, text := range patched {
 		path := filepath.Join(rn.scratch, "patched", file)
@@ -26,6 +27,7 @@ func (rn *runner) writeOverlay() (string, error) {
 		}
 		replace[filepath.Join(rn.root, file)] = path
 	}
+
 	raw, err := json.Marshal(map[string]any{"Replace": replace})
 	if err != nil {
 		return "", err

@@ -22,9 +22,11 @@ func report(out io.Writer, rows []row, took time.Duration) error {
 		case r.Killed == "":
 			bad = append(bad, fmt.Sprintf("%s survives", r.mutant.Name))
 		case len(r.Missed) > 0:
-			bad = append(bad, fmt.Sprintf("%s is not found by %s, as the table says", r.mutant.Name, strings.Join(r.Missed, " and ")))
+			bad = append(bad, fmt.Sprintf("%s is not found by %s, as the table says",
+				r.mutant.Name, strings.Join(r.Missed, " and ")))
 		}
 	}
+
 	fmt.Fprintf(out, "%d mutants, %d found as the table says, %.0f s\n", len(rows), len(rows)-len(bad), took.Seconds())
 	if len(bad) > 0 {
 		return errors.New(strings.Join(bad, "; "))

@@ -30,7 +30,11 @@ func newRunner(jobs int) (*runner, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &runner{root: filepath.Dir(strings.TrimSpace(string(out))), scratch: scratch, jobs: make(chan struct{}, max(1, jobs))}, nil
+	return &runner{
+		root:    filepath.Dir(strings.TrimSpace(string(out))),
+		scratch: scratch,
+		jobs:    make(chan struct{}, max(1, jobs)),
+	}, nil
 }
 
 func (rn *runner) close() { _ = os.RemoveAll(rn.scratch) }
@@ -66,12 +70,14 @@ func (rn *runner) try(chosen []mutant.Mutant, quick bool) ([]row, error) {
 			all = append(all, rn.others(m)...)
 		}
 	}
+
 	if err := rn.build(all); err != nil {
 		return nil, err
 	}
 	if err := rn.baseline(all); err != nil {
 		return nil, err
 	}
+
 	rows := make([]row, len(chosen))
 	err := rn.each(len(chosen), func(i int) (err error) {
 		rows[i], err = rn.tryMutant(chosen[i], named[i], quick)
@@ -98,13 +104,17 @@ func (rn *runner) build(checks []check) error {
 	if err != nil {
 		return err
 	}
+
 	once := distinct(checks, func(c check) string { return c.source })
 	return rn.each(len(once), func(i int) error {
 		source := once[i].source
 		pkg, tests := strings.CutSuffix(source, ".test")
 		args := []string{"build", "-ldflags=-s", "-overlay", overlay, "-o", rn.binary(source), "."}
 		if tests {
-			args = []string{"test", "-c", "-tags=integration", "-vet=off", "-ldflags=-s", "-overlay", overlay, "-o", rn.binary(source), "."}
+			args = []string{
+				"test", "-c", "-tags=integration", "-vet=off", "-ldflags=-s", "-overlay", overlay, "-o",
+				rn.binary(source), ".",
+			}
 		}
 		cmd := exec.Command("go", args...)
 		cmd.Dir = rn.directory(pkg)
@@ -117,7 +127,9 @@ func (rn *runner) build(checks []check) error {
 
 // distinct returns one check for each key.
 func distinct(checks []check, key func(check) string) []check {
-	sorted := slices.SortedFunc(slices.Values(checks), func(a, b check) int { return cmp.Compare(key(a), key(b)) })
+	sorted := slices.SortedFunc(slices.Values(checks), func(a, b check) int {
+		return cmp.Compare(key(a), key(b))
+	})
 	return slices.CompactFunc(sorted, func(a, b check) bool { return key(a) == key(b) })
 }
 
@@ -135,7 +147,13 @@ func (rn *runner) baseline(checks []check) error {
 
 // tryMutant tries one mutant.
 func (rn *runner) tryMutant(m mutant.Mutant, named check, quick bool) (row, error) {
-	r := row{mutant: m, Name: m.Name, Breaks: m.Breaks, Package: m.Package(), Broad: map[string]outcome{}}
+	r := row{
+		mutant:  m,
+		Name:    m.Name,
+		Breaks:  m.Breaks,
+		Package: m.Package(),
+		Broad:   map[string]outcome{},
+	}
 	runCheck := func(c check) (outcome, error) {
 		o, err := rn.run(c, m.Name)
 		if o.Killed && r.Killed == "" {
@@ -147,6 +165,7 @@ func (rn *runner) tryMutant(m mutant.Mutant, named check, quick bool) (row, erro
 	if err != nil {
 		return r, err
 	}
+
 	if !o.Killed {
 		r.Missed = append(r.Missed, named.name)
 	}
@@ -158,6 +177,7 @@ func (rn *runner) tryMutant(m mutant.Mutant, named check, quick bool) (row, erro
 			return r, err
 		}
 	}
+
 	for _, p := range m.Proofs() {
 		o, err := runCheck(broad(p))
 		if err != nil {
